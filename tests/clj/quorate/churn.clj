@@ -53,7 +53,7 @@
                      (use-atom! n))))
         leaks  (fn [] (mapcat #(resources/leaks baseline %) stores))]
     (run! deref (mapv #(future (client %)) (range clients)))
-    (when-not (clusters/eventually 120 #(empty? (leaks)))
+    (when-not (clusters/in-time? 120 #(empty? (leaks)))
       (vec (leaks)))))
 
 (defn with-stores

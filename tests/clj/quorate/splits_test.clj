@@ -49,7 +49,7 @@
                          (d/dosync store (swap! items #(assoc % (count %) n)) (d/add! total 1))
                          (cond
                            (not= n @total (count @items)) [n @total @items]
-                           (deref over 10 false)          (or (eventually #(= (range 1 (inc n)) @seen)) @seen)
+                           (deref over 10 false)          (eventually #(= (range 1 (inc n)) @seen))
                            :else                          (recur (inc n)))))))
           users  [(use! member 1) (use! (qt/client cluster) 2)]]
       (try

@@ -36,7 +36,7 @@
   "True if none of `refs` makes that claim for three rounds of barriers."
   [& refs]
   (let [ms (now-ms)]
-    (not (eventually 2 (fn [] (some #(current-since? % ms) refs))))))
+    (not-any? (fn [_] (Thread/sleep 20) (some #(current-since? % ms) refs)) (range 100))))
 
 (deftest staleness-grows-exactly-where-writes-may-be-missing
   (doseq [layout [{} {:replicas 3, :split-at ["m"]}]]

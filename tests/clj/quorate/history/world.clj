@@ -1,6 +1,7 @@
 (ns quorate.history.world
   "The processes of a history test, three members and two clients, and the record of what they did."
-  (:require [quorate.data :as d]
+  (:require [quorate.clusters :as clusters]
+            [quorate.data :as d]
             [quorate.history.bank :as bank]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
@@ -29,12 +30,7 @@
 (defn await!
   "Returns the first true value of `(f)`. Throws if there is none in time."
   [what f]
-  (let [end (+ (System/currentTimeMillis) patience-ms)]
-    (loop []
-      (or (f)
-          (if (< end (System/currentTimeMillis))
-            (throw (ex-info (str "Timed out waiting for " what ".") {}))
-            (do (Thread/sleep 20) (recur)))))))
+  (clusters/poll what (quot patience-ms 1000) f))
 
 (def ^:private outcomes
   "What the errors that a fault or an overloaded machine can cause say about a write."

@@ -57,7 +57,7 @@
 (defn await-none!
   "Waits for `(remaining)` to be empty, and records a `violation` if it never is."
   [world violation remaining]
-  (or (clusters/eventually (:patience world) #(empty? (remaining)))
+  (or (clusters/in-time? (:patience world) #(empty? (remaining)))
       (check! world false violation {:remaining (vec (take 10 (remaining)))})))
 
 (def ^:private fault-errors #{:raft/unavailable :raft/command-timeout :raft/shutdown :queues/lost :locks/lost})

@@ -108,7 +108,7 @@
   [variables f]
   (clusters/with-directory
    (fn [directory]
-     (let [[port raft-port] (map #(second (str/split % #":")) (clusters/free-addresses 2))
+     (let [[port raft-port] (map str (clusters/free-ports 2))
            url    (str "http://localhost:" port)
            server (ring/start (ring-config/from-env (assoc variables
                                                            "NAME" "a", "PORT" port, "RAFT_PORT" raft-port

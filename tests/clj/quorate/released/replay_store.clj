@@ -21,8 +21,7 @@
 (defn- in-ms [ms] (.plusMillis (Instant/now) ms))
 
 (defn- await! [what f]
-  (when-not (clusters/eventually 180 f)
-    (throw (ex-info (str "Timed out waiting for " what ".") {}))))
+  (clusters/poll what 180 f))
 
 (defn- await-no-keys! [store prefix]
   (await! (str "the keys of " prefix " to expire") #(zero? (kv/count-keys!! store prefix))))

@@ -27,8 +27,8 @@
   ;; A member answers only once its process has started, which must not count against the wait below.
   (run! #(call run % :status) servers)
   (doseq [server servers]
-    (clusters/eventually 120 #(= [version 3] (call run server :status)))
-    (is (= [version 3] (call run server :status)) (str "the cluster version and the number of voters on " server))))
+    (is (clusters/eventually 120 #(= [version 3] (call run server :status)))
+        (str "the cluster version and the number of voters on " server))))
 
 (defn- logs
   "How `server` opens two logs that keep a week of entries. Once upgraded, it opens the second by name only."

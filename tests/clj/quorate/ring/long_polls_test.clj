@@ -15,7 +15,6 @@
             [quorate.ring.main :as main]
             [quorate.test :as qt])
   (:import (java.io IOException)
-           (java.net InetAddress ServerSocket)
            (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
@@ -61,9 +60,7 @@
 (deftest stopping-a-standalone-server-ends-long-polls
   (clusters/with-directory
    (fn [directory]
-     (let [[port raft-port] (with-open [a (ServerSocket. 0 1 (InetAddress/getLoopbackAddress))
-                                        b (ServerSocket. 0 1 (InetAddress/getLoopbackAddress))]
-                              [(.getLocalPort a) (.getLocalPort b)])
+     (let [[port raft-port] (clusters/free-ports 2)
            config  (config/from-env {"PORT" (str port), "RAFT_PORT" (str raft-port), "DATA_DIR" (str directory)
                                      "COMMAND_TIMEOUT_MS" "30000"})
            running (main/start config)

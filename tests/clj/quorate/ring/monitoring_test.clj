@@ -102,7 +102,7 @@
                  wanted (mapcat #(names (slurp (io/file "dev/dist" %))) ["alerts.yml" "grafana.json"])
                  absent #(remove (names (str/replace (text) #"(?m)^#.*" "")) wanted)]
              (is (< 30 (count wanted)))
-             (is (nil? (when-not (eventually #(empty? (absent))) (absent))))
+             (is (eventually #(empty? (absent))))
              (testing "and the manual lists every metric"
                (is (empty? (remove (names (slurp "docs/monitoring.md"))
                                    (map second (re-seq #"# TYPE (\S+)" (text))))))))))))))

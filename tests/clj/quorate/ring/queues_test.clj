@@ -268,7 +268,7 @@
     (is (true? (clusters/eventually #(= 3 (count @(kv-store/tokens-known *store*))))))))
 
 (deftest a-client-that-goes-while-it-waits-gets-no-job
-  (let [port     (parse-long (last (str/split (first (clusters/free-addresses 1)) #":")))
+  (let [port     (first (clusters/free-ports 1))
         handler  *handler*
         asked    (atom 0)
         answers  (atom [])

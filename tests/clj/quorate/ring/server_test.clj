@@ -2,10 +2,11 @@
   "The protocol of the HTTP server, with raw requests."
   (:require [clojure.string :as str]
             [clojure.test :refer [are deftest is use-fixtures]]
+            [quorate.clusters :as clusters]
             [quorate.ring.request :as request]
             [quorate.ring.server :as server])
   (:import (java.io File)
-           (java.net InetAddress ServerSocket Socket)
+           (java.net InetAddress Socket)
            (java.nio.channels Channels FileChannel)
            (java.nio.charset StandardCharsets)
            (java.nio.file OpenOption StandardOpenOption)
@@ -18,10 +19,6 @@
 (set! *warn-on-reflection* true)
 
 (def ^:dynamic *port* nil)
-
-(defn- free-port []
-  (with-open [socket (ServerSocket. 0 1 (InetAddress/getLoopbackAddress))]
-    (.getLocalPort socket)))
 
 (def ^:private file "What /file answers with, late." (atom nil))
 
@@ -65,7 +62,7 @@
 
 (use-fixtures :once
   (fn [tests]
-    (let [port   (free-port)
+    (let [[port] (clusters/free-ports 1)
           server (start port)]
       (try (binding [*port* port] (tests))
            (finally (server/stop server))))))
@@ -178,17 +175,13 @@
     (Thread/sleep 50)
     ;; The server learns of it at once, by a reset.
     (.setSoLinger socket true 0))
-  (is (loop [tries 200]
-        (let [^FileChannel opened @file]
-          (cond (and opened (not (.isOpen opened))) true
-                (zero? tries)                       false
-                :else                               (do (Thread/sleep 10) (recur (dec tries))))))))
+  (is (clusters/eventually #(when-let [^FileChannel opened @file] (not (.isOpen opened))))))
 
 (deftest a-defect-is-answered
   (is (= [500 200] (statuses (talk "GET /fail HTTP/1.1\r\nHost: x\r\n\r\nGET /a HTTP/1.1\r\nHost: x\r\n\r\n")))))
 
 (deftest a-stop-waits-for-running-requests-only
-  (let [port    (free-port)
+  (let [[port]  (clusters/free-ports 1)
         arrived (promise)
         server  (server/start (fn [request respond raise] (handler request respond raise) (arrived true))
                               {:listen "127.0.0.1", :port port, :http server/defaults})

@@ -3,7 +3,6 @@
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters]
-            [quorate.common.address :as address]
             [quorate.ring.config :as config]
             [quorate.ring.main :as main]
             [quorate.ring.request :as request]
@@ -23,7 +22,7 @@
 (deftest readiness-fails-while-the-server-still-serves
   (clusters/with-directory
     (fn [folder]
-      (let [raft-port (address/port-of (first (clusters/free-addresses 1)))
+      (let [raft-port (first (clusters/free-ports 1))
             running   (main/start (assoc (config/from-env {"DATA_DIR" (str folder), "RAFT_PORT" (str raft-port)
                                                            "COMMAND_TIMEOUT_MS" "60000", "SHUTDOWN_DELAY_MS" "600000"})
                                          :port 0))

@@ -7,6 +7,7 @@
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.common.certificates :as certificates]
             [quorate.ring.server :as server]))
 
@@ -44,7 +45,7 @@
   (nodes/with-folder
     (fn [folder]
       (run! #(certificate! folder %) ["a" "b"])
-      (let [[a b]  (process/free-ports 2)
+      (let [[a b]  (clusters/server-ports 2)
             env    (fn [server port other]
                      {"PORT" port, "CLUSTER" (str "https://localhost:" other), "DATA_DIR" (str folder "/" port)
                       "HTTPS" "true"
@@ -57,7 +58,7 @@
             token! (fn [by & arguments] (let [[status out err] (apply run by "token" arguments)]
                                           (is (= [0 ""] [status err]))
                                           (str/trim out)))]
-        (is (process/eventually nodes/ready-seconds #(= 0 (first (run nil "put" "app/k" "v")))))
+        (is (eventually nodes/ready-seconds #(= 0 (first (run nil "put" "app/k" "v")))))
         (is (= 3 (first (quorate {"QUORATE_SERVER" url} "get" "app/k"))) "the authority is not trusted by default")
         (testing "tokens"
           (is (= [1 "" "The first token must be an admin token, so that it can create others.\n"]
@@ -77,7 +78,7 @@
             (is (= 1 (first (run writer "get" "app/k")) (first (run writer "put" "other" "w"))
                    (first (run writer "backup" (str folder "/x")))))
             (is (= [0 "app/k\n" ""] (run admin "keys")) "tokens are no keys")
-            (is (process/eventually 10 #(= [0 "w" ""] (quorate (assoc other "QUORATE_TOKEN" reader) "get" "app/k")))
+            (is (eventually 10 #(= [0 "w" ""] (quorate (assoc other "QUORATE_TOKEN" reader) "get" "app/k")))
                 "on every server")
             (is (= 0 (first (run admin "revoke" "reader"))))
             (is (= 1 (first (run reader "get" "app/k"))))
@@ -91,7 +92,7 @@
         (testing "a new certificate is used without a restart"
           (let [before (serial a)]
             (certificate! folder "a")
-            (is (process/eventually 20 #(not (contains? #{before ""} (serial a)))))))))))
+            (is (eventually 20 #(not (contains? #{before ""} (serial a)))))))))))
 
 (deftest https-sends-the-whole-response-before-it-closes
   (nodes/with-folder
@@ -125,7 +126,7 @@
 (deftest a-page-of-another-site-changes-nothing
   (nodes/with-folder
     (fn [folder]
-      (let [[port] (process/free-ports 1)
+      (let [[port] (clusters/server-ports 1)
             server (first (nodes/start (assoc (nodes/variables folder [port] port) "ALLOWED_HOSTS" "proxy.example")))
             put    #(http/raw server (.getBytes (str "PUT /k HTTP/1.1\r\n" % "\r\nConnection: close\r\n"
                                                      "Content-Length: 1\r\n\r\nv")))

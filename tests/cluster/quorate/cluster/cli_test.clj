@@ -10,6 +10,7 @@
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
             [quorate.cluster.program :refer [quorate]]
+            [quorate.clusters :as clusters]
             [quorate.impl.machine.backup-files :as backup-files]
             [quorate.impl.version :as version]
             [quorate.raft :as raft]
@@ -55,7 +56,7 @@
       (is (= ["monday"] (seq (.list (.getParentFile file))))))))
 
 (deftest wrong-usage-is-refused-before-any-server-is-asked
-  (let [[port] (process/free-ports 1)]
+  (let [[port] (clusters/server-ports 1)]
     (are [words said] (let [[status _ sentence] (apply quorate port words)]
                         (and (= 2 status) (str/includes? sentence said)))
       ["delete" "k" "--from" "1"]     "Unknown option: \"--from\""
@@ -99,7 +100,7 @@
 (deftest commands-do-what-the-help-says-and-their-status-tells-how-it-went
   (nodes/with-folder
     (fn [folder]
-      (let [ports (process/free-ports 2)
+      (let [ports (clusters/server-ports 2)
             port  (first ports)
             run   (partial quorate port)
             [server] (apply nodes/start (map #(nodes/variables folder ports %) ports))]
@@ -132,5 +133,5 @@
           (is (= 1 (first (run "remove" "nobody")))))
         (testing "wrong usage, and no server"
           (is (= 2 (first (run "gte" "x")) (first (run "get")) (first (run "keys" "--jsn"))))
-          (is (= 3 (first (quorate (first (process/free-ports 1)) "get" "x"))))
+          (is (= 3 (first (quorate (first (clusters/server-ports 1)) "get" "x"))))
           (is (str/includes? (second (run "help")) "quorate put colour blue")))))))

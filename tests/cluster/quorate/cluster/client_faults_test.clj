@@ -2,10 +2,11 @@
   "Clients of `quorate serve` when either process is paused or ends."
   (:require [clojure.java.shell :as shell]
             [clojure.test :refer [deftest is testing]]
-            [quorate.cluster.clients :as clients :refer [ask eventually]]
+            [quorate.cluster.clients :as clients :refer [ask]]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
             [quorate.cluster.program :as program]
+            [quorate.clusters :refer [eventually]]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.raft :as raft]))

@@ -1,10 +1,11 @@
 (ns quorate.cluster.client-port-test
   "CLIENT_PORT and READ_REPLICA on real servers."
   (:require [clojure.test :refer [deftest is testing]]
-            [quorate.cluster.clients :as clients :refer [eventually]]
+            [quorate.cluster.clients :as clients]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.kv :as kv]))
 
 (set! *warn-on-reflection* true)
@@ -12,7 +13,7 @@
 (def ^:private token "an-admin-token-for-tests")
 
 (defn- alone [folder]
-  (clients/with-port (nodes/variables folder [] (first (process/free-ports 1)))))
+  (clients/with-port (nodes/variables folder [] (first (clusters/server-ports 1)))))
 
 (deftest a-client-needs-the-admin-token-and-the-right-port
   (nodes/with-folder
@@ -36,7 +37,7 @@
 (deftest a-read-replica-serves-clients-and-never-costs-the-quorum
   (clients/with-servers ["a"]
     (fn [{:strs [a]}]
-      (let [ports     {"a" (:port a), "r" (first (process/free-ports 1))}
+      (let [ports     {"a" (:port a), "r" (first (clusters/server-ports 1))}
             variables (clients/with-port (nodes/named nil ports "r" "READ_REPLICA" true
                                                       "DATA_DIR" (str (get-in a [:variables "DATA_DIR"]) "-replica")))]
         ;; The first TTL is too long to explain the removal.

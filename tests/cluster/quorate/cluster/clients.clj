@@ -4,6 +4,7 @@
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters]
             [quorate.kv :as kv])
   (:import (com.sun.jdi Bootstrap VirtualMachine)
            (com.sun.jdi.connect AttachingConnector Connector$Argument)
@@ -13,13 +14,10 @@
 
 (def wait-seconds "Generous, for an overloaded machine." 120)
 
-(defn eventually [f]
-  (process/eventually wait-seconds f))
-
 (defn with-port
   "A server's `variables` with a free CLIENT_PORT."
   [variables]
-  (assoc variables "CLIENT_PORT" (first (process/free-ports 1))))
+  (assoc variables "CLIENT_PORT" (first (clusters/server-ports 1))))
 
 (defn members
   "Maps each member that `server` knows to whether it votes."
@@ -31,11 +29,10 @@
   [names f]
   (nodes/with-folder
     (fn [folder]
-      (let [ports   (zipmap names (process/free-ports (count names)))
+      (let [ports   (zipmap names (clusters/server-ports (count names)))
             servers (apply nodes/start (map #(with-port (nodes/named folder ports %)) names))]
         (doseq [server servers]
-          (when-not (eventually #(every? (members server) names))
-            (throw (ex-info (str "Not all servers became voters.\n" (process/report server)) {}))))
+          (process/await! "all servers to vote" wait-seconds [server] #(every? (members server) names)))
         (f (zipmap names servers))))))
 
 (defn options
@@ -81,7 +78,7 @@
 (defn launch-pausable
   "Like [[launch]], for [[pause!]]."
   [options id]
-  (let [[port] (process/free-ports 1)
+  (let [[port] (clusters/server-ports 1)
         agent  (str "-agentlib:jdwp=transport=dt_socket,server=y,suspend=n,quiet=y,address=127.0.0.1:" port)]
     (assoc (launch options [id] agent) :debug-port port)))
 

@@ -5,7 +5,7 @@
             [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process]))
+            [quorate.clusters :as clusters]))
 
 (set! *warn-on-reflection* true)
 
@@ -20,7 +20,7 @@
         (let [environment (fn [language port]
                             (assoc (nodes/variables folder [port] port) "JAVA_TOOL_OPTIONS"
                                    (str "-Duser.language=" language)))
-              servers     (apply nodes/start (map environment languages (process/free-ports (count languages))))]
+              servers     (apply nodes/start (map environment languages (clusters/server-ports (count languages))))]
           (binding [*servers* (zipmap languages servers)]
             (tests)))))))
 

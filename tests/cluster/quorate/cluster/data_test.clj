@@ -3,7 +3,8 @@
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
-            [quorate.cluster.process :as process])
+            [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters :refer [eventually]])
   (:import (java.io File)
            (java.util.concurrent TimeUnit)))
 
@@ -36,15 +37,15 @@
   "Waits until each has made `n` more changes."
   [changers n]
   (let [before (mapv changes changers)]
-    (process/eventually start-seconds
-                        (fn [] (every? true? (map #(<= (+ (long %2) (long n)) (changes %1)) changers before))))))
+    (eventually start-seconds
+                (fn [] (every? true? (map #(<= (+ (long %2) (long n)) (changes %1)) changers before))))))
 
 (defn- tell!
   "Sends one line to each, and waits until each has printed `word`."
   [changers word]
   (doseq [{:keys [^Process process]} changers]
     (doto (.getOutputStream process) (.write (.getBytes "\n")) (.flush)))
-  (is (process/eventually start-seconds #(every? (fn [changer] (seq (said changer word))) changers))
+  (is (eventually start-seconds #(every? (fn [changer] (seq (said changer word))) changers))
       (str/join "\n" (map (comp slurp :out) changers))))
 
 (defn- heard
@@ -53,8 +54,8 @@
   (mapv #(edn/read-string (str "[" % "]")) (said changer "heard")))
 
 (deftest a-process-that-is-killed-amid-its-changes-loses-none-and-makes-none-twice
-  (let [folder  (process/temporary-folder)
-        servers (zipmap ["a" "b" "c"] (map #(str "127.0.0.1:" %) (process/free-ports 3)))
+  (let [folder  (str (clusters/new-directory))
+        servers (zipmap ["a" "b" "c"] (map #(str "127.0.0.1:" %) (clusters/server-ports 3)))
         started (atom [])
         start!  (fn [server name] (peek (swap! started conj (start servers folder server name))))]
     (try
@@ -87,4 +88,4 @@
         (doseq [{:keys [^Process process]} @started]
           (.destroyForcibly process)
           (.waitFor process 10 TimeUnit/SECONDS))
-        (process/delete-folder folder)))))
+        (clusters/delete-tree folder)))))

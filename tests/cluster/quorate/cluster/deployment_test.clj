@@ -25,8 +25,7 @@
      (machines/exchange connection token "GET" path))))
 
 (defn- await! [what running condition]
-  (or (process/eventually 180 #(or (condition) (Thread/sleep 400)))
-      (throw (ex-info (str/join "\n" (cons (str "Timed out: " what) (map process/report (vals @running)))) {}))))
+  (process/await! what 180 (vals @running) #(or (condition) (Thread/sleep 400))))
 
 (defn- bootstrap!
   "Starts all servers before any of their names resolves."

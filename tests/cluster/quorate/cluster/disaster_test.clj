@@ -5,7 +5,8 @@
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
-            [quorate.cluster.program :refer [quorate]]))
+            [quorate.cluster.program :refer [quorate]]
+            [quorate.clusters :as clusters :refer [eventually]]))
 
 (set! *warn-on-reflection* true)
 
@@ -17,7 +18,7 @@
 (deftest a-dead-server-is-replaced-in-one-step-and-says-why-there-was-an-election
   (nodes/with-folder
     (fn [folder]
-      (let [ports (zipmap ["a" "b" "c" "d"] (process/free-ports 4))
+      (let [ports (zipmap ["a" "b" "c" "d"] (clusters/server-ports 4))
             three (dissoc ports "d")
             [a b c] (apply nodes/start (map #(nodes/named folder three %) ["a" "b" "c"]))
             gone  (first (filter #(str/includes? (:text (http/fetch a "/_cluster"))
@@ -26,7 +27,7 @@
             port  (ports (first (remove #{dead} ["a" "b" "c"])))]
         (http/put a "/k" "v")
         (process/kill-9 gone)
-        (is (process/eventually 20 #(= 0 (first (quorate port "put" "k" "w")))))
+        (is (eventually 20 #(= 0 (first (quorate port "put" "k" "w")))))
         (is (str/includes? (second (quorate port "explain"))
                            (str dead " is no longer the leader: nothing was heard from it for ")))
         (is (str/includes? (second (quorate port "add" "d")) "quorate serve --name d --join true --cluster "))
@@ -46,7 +47,7 @@
 (deftest a-backup-founds-a-new-cluster-elsewhere
   (nodes/with-folder
     (fn [folder]
-      (let [ports  (zipmap ["a" "x" "y"] (process/free-ports 3))
+      (let [ports  (zipmap ["a" "x" "y"] (clusters/server-ports 3))
             file   (str folder "/monday.backup")
             server (first (nodes/start (nodes/named folder (select-keys ports ["a"]) "a")))]
         (http/put server "/k" "v")
@@ -54,7 +55,7 @@
         (is (str/starts-with? (second (quorate 0 "verify" file)) "ok     backup    index "))
         (http/put server "/later" "v")
         (process/kill-9 server)
-        (process/delete-folder (str folder "/a"))
+        (clusters/delete-tree (str folder "/a"))
         (is (= 0 (first (quorate 0 "restore" file (str folder "/x")))))
         (is (= 1 (first (quorate 0 "restore" file (str folder "/x")))) "there is data already")
         (let [others  (dissoc ports "a")
@@ -68,14 +69,14 @@
 (deftest one-of-three-that-is-left-founds-a-new-cluster
   (nodes/with-folder
     (fn [folder]
-      (let [ports   (zipmap ["a" "b" "c"] (process/free-ports 3))
+      (let [ports   (zipmap ["a" "b" "c"] (clusters/server-ports 3))
             servers (apply nodes/start (map #(nodes/named folder ports %) ["a" "b" "c"]))
             left    (str folder "/c")]
         (http/put (first servers) "/k" "v")
         (is (nodes/everywhere? servers "/k" "v"))
         (is (= 1 (first (quorate 0 "recover" left))) "it runs")
         (run! process/kill-9 servers)
-        (run! #(process/delete-folder (str folder "/" %)) ["a" "b"])
+        (run! #(clusters/delete-tree (str folder "/" %)) ["a" "b"])
         (let [[status text] (quorate 0 "recover" left)]
           (is (re-find #"Tokens revoked since .* are valid again" text))
           (is (= 0 status))

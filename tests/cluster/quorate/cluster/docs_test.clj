@@ -6,8 +6,8 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is]]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process]
-            [quorate.cluster.skips :as skips])
+            [quorate.cluster.skips :as skips]
+            [quorate.clusters :as clusters])
   (:import (java.io IOException)))
 
 (set! *warn-on-reflection* true)
@@ -49,7 +49,7 @@
   (if (curl?)
     (nodes/with-folder
       (fn [folder]
-        (let [[port] (process/free-ports 1)]
+        (let [[port] (clusters/server-ports 1)]
           (nodes/start (nodes/variables folder [port] port))
           (spit (io/file folder ".curlrc") curl-options)
           (is (< 20 (count (filter second (commands port)))) "the page has commands with comments")

@@ -3,14 +3,15 @@
   (:require [clojure.test :refer [deftest is]]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process]))
+            [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters]))
 
 (set! *warn-on-reflection* true)
 
 (deftest a-single-server-keeps-its-keys
   (nodes/with-folder
     (fn [folder]
-      (let [ports    (process/free-ports 1)
+      (let [ports    (clusters/server-ports 1)
             [server] (nodes/start (nodes/variables folder ports (first ports)))
             tag      (:etag (http/put server "/kept" "over a stop"))
             took-ms  (process/terminate server)]
@@ -27,7 +28,7 @@
 (deftest a-single-server-gives-its-data-to-a-cluster
   (nodes/with-folder
     (fn [folder]
-      (let [[first-port & _ :as ports] (process/free-ports 3)
+      (let [[first-port & _ :as ports] (clusters/server-ports 3)
             [single] (nodes/start (nodes/variables folder [first-port] first-port))]
         (doseq [n (range 20)]
           (is (= 201 (:status (http/put single (str "/early/" n) (str n))))))

@@ -7,7 +7,8 @@
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
-            [quorate.cluster.skips :as skips])
+            [quorate.cluster.skips :as skips]
+            [quorate.clusters :as clusters :refer [eventually]])
   (:import (java.net InetAddress Socket)))
 
 (set! *warn-on-reflection* true)
@@ -15,7 +16,7 @@
 (defn- with-server [variables f]
   (nodes/with-folder
     (fn [folder]
-      (let [[port] (process/free-ports 1)]
+      (let [[port] (clusters/server-ports 1)]
         (f (first (nodes/start (merge (nodes/variables folder [port] port) variables))))))))
 
 (deftest accepting-resumes-after-running-out-of-descriptors
@@ -26,7 +27,7 @@
               limit!  #(is (= 0 (:exit (shell/sh "prlimit" "--pid" pid (str "--nofile=" % ":")))))
               _       (limit! (+ 20 (count (.list (io/file "/proc" pid "fd")))))
               clients (vec (repeatedly 60 #(Socket. (InetAddress/getLoopbackAddress) (int (:port server)))))]
-          (is (process/eventually 30 #(str/includes? (process/err-text server) "Accept Failure")))
+          (is (eventually 30 #(str/includes? (process/err-text server) "Accept Failure")))
           (limit! 1024)
           (run! #(.close ^Socket %) clients)
           (is (= 200 (http/raw-status server "GET" "/_alive")) (process/report server)))))
@@ -48,7 +49,7 @@
     (nodes/with-folder
       (fn [folder]
         (let [out    (io/file folder "out")
-              flags  ["--port" (str (first (process/free-ports 1))) "--data-dir" (str folder "/data")]
+              flags  ["--port" (str (first (clusters/server-ports 1))) "--data-dir" (str folder "/data")]
               server {:process (process/program 'quorate.cluster.doomed (cons part flags) out)}]
           (try (is (= 1 (process/wait-exit server nodes/ready-seconds)) part)
                (is (str/includes? (slurp out) "can no longer serve"))

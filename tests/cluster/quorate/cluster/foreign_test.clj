@@ -6,6 +6,7 @@
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
             [quorate.cluster.program :refer [quorate]]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.ring.json :as json]))
 
 (set! *warn-on-reflection* true)
@@ -19,23 +20,23 @@
   (set (map #(get % "name") (get (json/read (:text (http/fetch server "/_cluster"))) part))))
 
 (defn- health-remarks? [server status]
-  (process/eventually nodes/ready-seconds
-                      #(let [answer (http/fetch server "/_health")]
-                         (and (= status (:status answer)) (re-find #"(other|different) cluster" (:text answer))))))
+  (eventually nodes/ready-seconds
+              #(let [answer (http/fetch server "/_health")]
+                 (and (= status (:status answer)) (re-find #"(other|different) cluster" (:text answer))))))
 
 (defn- check-lone [{:keys [port variables] :as server}]
   (let [own (variables "NAME")]
     (is (health-remarks? server 503) (process/report server))
     (is (= 503 (:status (http/put server "/lock" own :headers {"If-None-Match" "*"}))))
     (is (= 200 (:status (http/fetch server "/_backup"))))
-    (is (process/eventually nodes/ready-seconds #(= (disj (set names) own) (listed server "foreign"))))
+    (is (eventually nodes/ready-seconds #(= (disj (set names) own) (listed server "foreign"))))
     (is (= #{own} (listed server "members")))
     (is (= 3 (first (quorate port "health"))))
     (is (str/includes? (second (quorate port "status")) "belongs to another cluster"))
     (is (not (str/includes? (process/out-text server) "Joining")))))
 
 (defn- with-ports [f]
-  (nodes/with-folder #(f % (zipmap names (process/free-ports 3)))))
+  (nodes/with-folder #(f % (zipmap names (clusters/server-ports 3)))))
 
 (deftest servers-that-each-ran-alone-refuse-writes
   (with-ports

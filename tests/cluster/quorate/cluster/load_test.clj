@@ -7,7 +7,8 @@
             [clojure.xml :as xml]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process])
+            [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters :refer [eventually]])
   (:import (java.io File IOException OutputStream)
            (java.nio.charset StandardCharsets)
            (java.util List Map)
@@ -18,7 +19,7 @@
 (def ^:private path
   "A PATH whose `java` starts quickly."
   (delay
-    (let [folder (doto (File. (str (process/temporary-folder))) (.deleteOnExit))]
+    (let [folder (doto (clusters/new-directory) (.deleteOnExit))]
       (doto (File. folder "java")
         (spit (str "#!/bin/sh\nexec '" (str/join "' '" process/java) "' \"$@\"\n"))
         (.setExecutable true)
@@ -74,7 +75,7 @@
   [n f]
   (nodes/with-folder
     (fn [folder]
-      (let [ports (process/free-ports n)]
+      (let [ports (clusters/server-ports n)]
         (f (apply nodes/start (map #(nodes/variables folder ports %) ports)))))))
 
 (defn- differing
@@ -156,7 +157,7 @@
 (defn- interrupted
   "Sends SIGINT after the loader's first progress report. Returns its result."
   [{:keys [^Process process err] :as loader}]
-  (is (process/eventually 60 #(re-find #"[1-9][0-9,]* operations" (slurp err))) (slurp err))
+  (is (eventually 60 #(re-find #"[1-9][0-9,]* operations" (slurp err))) (slurp err))
   (is (zero? (:exit (shell/sh "kill" "-INT" (str (.pid process))))))
   (is (.waitFor process 20 TimeUnit/SECONDS))
   (ended loader))

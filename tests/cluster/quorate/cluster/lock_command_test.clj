@@ -7,6 +7,7 @@
             [quorate.cluster.http :as http]
             [quorate.cluster.process :as process]
             [quorate.cluster.program :refer [quorate]]
+            [quorate.clusters :refer [eventually]]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.ring :as ring]
@@ -73,7 +74,7 @@
   (let [grant   (l/acquire!! *store* "turn")
         run     (locked "turn" "echo $QUORATE_FENCING_TOKEN; echo $QUORATE_LOCK_TICKET; read status; exit $status")
         quitter (locked "turn" "echo never")]
-    (is (process/eventually 120 #(= 3 (count (contenders "turn")))))
+    (is (eventually 120 #(= 3 (count (contenders "turn")))))
     (signal! quitter "TERM")
     (is (= [143 nil 2] [(exit quitter) (line quitter) (count (contenders "turn"))]))
     (is (not (.ready ^BufferedReader (:out run))))
@@ -123,7 +124,7 @@
     (signal! run "TERM")
     (is (= "ready" (line run)))
     (signal! run "KILL")
-    (is (process/eventually 60 #(not (running? worker))))))
+    (is (eventually 60 #(not (running? worker))))))
 
 (defn- last-renewal [lock-name]
   (:mod-revision (first (:entries (kv/scan!! *store* [:quorate.locks/line lock-name])))))
@@ -137,7 +138,7 @@
       (is (= 204 (:status (http/ask *server* "DELETE" (str "/_locks/broken/" (line broken))))))
       (.close one)
       (let [before (last-renewal "outage")]
-        (is (process/eventually 60 #(not= before (last-renewal "outage")))))
+        (is (eventually 60 #(not= before (last-renewal "outage")))))
       (is (running? worker))
       (.close two)
       (l/acquire!! *store* "outage")
@@ -148,7 +149,7 @@
 (deftest typed-keys-can-be-watched-and-are-hinted-at
   (let [watch  (launch [*server*] "watch" "[:users]" "--keys" "edn")
         change (future (line watch))]
-    (process/eventually 120 #(do (kv/put!! *store* [:users 1] {:name "\u009bAda"}) (realized? change)))
+    (eventually 120 #(do (kv/put!! *store* [:users 1] {:name "\u009bAda"}) (realized? change)))
     (is (str/ends-with? @change " put [:users 1] {:name \"\\u009bAda\"}"))
     (is (= [0 "" "There are keys under the prefix [:users] with --keys edn.\n"]
            (quorate (:port *server*) "keys" "users")))))

@@ -3,7 +3,7 @@
   (:require [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [quorate.cluster.beside :as beside]
-            [quorate.cluster.process :as process]
+            [quorate.clusters :refer [eventually]]
             [quorate.kv :as kv]
             [quorate.locks :as l])
   (:import (java.util List)
@@ -26,7 +26,7 @@
     (fn [store holder said]
       (is (nil? (l/acquire!! store :work {:timeout-ms 0})))
       (with-open [leader (l/leader store :work)]
-        (is (process/eventually 60 (fn [] (= "another process" (:note @leader)))))
+        (is (eventually 60 (fn [] (= "another process" (:note @leader)))))
         (testing "a pause that is shorter than its session"
           (signal! holder "STOP")
           (Thread/sleep 1500)
@@ -37,7 +37,7 @@
         (.destroyForcibly ^Process holder)
         (with-open [turn (lock store 60)]
           (is (< (parse-long (second (re-find #"held (\d+)" (said)))) (:token turn)) "the next token is greater")
-          (is (process/eventually 60 (fn [] (= (:token turn) (:token @leader))))))))))
+          (is (eventually 60 (fn [] (= (:token turn) (:token @leader))))))))))
 
 (deftest a-holder-that-was-away-for-too-long-learns-that-it-lost
   (with-holder
@@ -47,7 +47,7 @@
         (is (l/held? turn))
         (is (= {:succeeded? true} (select-keys (kv/put!! store :done "here" {:while turn}) [:succeeded?])))
         (signal! holder "CONT")
-        (is (process/eventually 60 #(str/includes? (said) "lost")) (said))))))
+        (is (eventually 60 #(str/includes? (said) "lost")) (said))))))
 
 (deftest the-lock-of-a-closed-holder-is-free-at-once
   (with-holder

@@ -4,6 +4,7 @@
             [clojure.java.shell :as shell]
             [clojure.string :as str]
             [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters]
             [quorate.common.certificates :as certificates])
   (:import (java.io Closeable)
            (java.net Socket)
@@ -51,7 +52,7 @@
   (sh! "cc" "-shared" "-fPIC" "-o" (str folder "/resolver.so") "tests/cluster/quorate/cluster/resolver.c" "-ldl")
   (sh! "cp" "dev/dist/make-certs.sh" folder)
   (sh! "sh" "-c" (str "mkdir hosts && " setup) :dir folder)
-  (vec (map-indexed (partial machine folder (process/free-ports 2)) servers)))
+  (vec (map-indexed (partial machine folder (clusters/server-ports 2)) servers)))
 
 (defn publish!
   "Makes the machine's name resolve."

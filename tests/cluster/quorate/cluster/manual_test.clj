@@ -6,7 +6,8 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is]]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process]))
+            [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters]))
 
 (set! *warn-on-reflection* true)
 
@@ -52,7 +53,7 @@ expect() { # expected command...
     (fn [folder]
       (unpack! folder)
       (let [work   (doto (io/file folder "work") (.mkdir))
-            ports  (process/free-ports 4)
+            ports  (clusters/server-ports 4)
             file   (io/file folder "page.sh")
             _      (spit file (str beginning (script ports)))
             {:keys [exit out err]}

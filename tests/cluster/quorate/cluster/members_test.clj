@@ -4,7 +4,8 @@
             [clojure.test :refer [deftest is testing]]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process]))
+            [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters :refer [eventually]]))
 
 (set! *warn-on-reflection* true)
 
@@ -19,18 +20,16 @@
           [member (when (= "true" reachable) url)])))
 
 (defn- seen?
-  "Waits until the server shows exactly these members. Returns true, or the members that it shows at the end of the
-  time."
+  "Waits until the server shows exactly these members."
   [server expected]
-  (or (process/eventually 30 #(= expected (members server)))
-      (members server)))
+  (eventually #(= expected (members server))))
 
 (defn- url [port] (str "http://localhost:" port))
 
 (deftest a-machine-that-is-gone-is-replaced-and-taken-out
   (nodes/with-folder
     (fn [folder]
-      (let [[pa pb pc pd] (process/free-ports 4)
+      (let [[pa pb pc pd] (clusters/server-ports 4)
             [a b c]       (apply nodes/start (map #(nodes/variables folder [pa pb pc] %) [pa pb pc]))
             gone          (str "localhost:" pc)]
         (process/kill-9 c)
@@ -44,13 +43,13 @@
           (is (= 204 (:status (http/delete d (str "/_members/" gone)))))
           (is (= 404 (:status (http/delete a (str "/_members/" gone)))))
           (process/kill-9 b)
-          (is (process/eventually 30 #(= 201 (:status (http/put a "/key" "value")))) "two of three run")
+          (is (eventually 30 #(= 201 (:status (http/put a "/key" "value")))) "two of three run")
           (is (= "value" (:text (http/fetch d "/key")))))))))
 
 (deftest a-server-with-a-name-moves
   (nodes/with-folder
     (fn [folder]
-      (let [[pa pb pc pd] (process/free-ports 4)
+      (let [[pa pb pc pd] (clusters/server-ports 4)
             ports     {"a" pa, "b" pb, "c" pc}
             variables (fn [server port]
                         {"NAME" server, "PORT" port, "DATA_DIR" (str folder "/" server)
@@ -77,13 +76,13 @@
           (testing "where the others know it, it finds itself, and that is no other server"
             (let [moved (nodes/restart moved "RAFT_PORT" (+ 10000 (long pc)))]
               (process/kill-9 b)
-              (is (process/eventually 30 #(= 201 (:status (http/put a "/k" "w")))) "it votes at its new place")
+              (is (eventually 30 #(= 201 (:status (http/put a "/k" "w")))) "it votes at its new place")
               (is (= "w" (:text (http/fetch moved "/k")))))))))))
 
 (deftest a-new-machine-takes-the-place-of-its-name
   (nodes/with-folder
     (fn [folder]
-      (let [[pa pb pc pd] (process/free-ports 4)
+      (let [[pa pb pc pd] (clusters/server-ports 4)
             ports   {"a" pa, "b" pb, "c" pc}
             [a b c] (apply nodes/start (for [[server port] ports]
                                          {"NAME" server, "PORT" port, "DATA_DIR" (str folder "/" server)
@@ -94,5 +93,5 @@
         (let [new-one (nodes/restart c "PORT" pd "DATA_DIR" (str folder "/new") "JOIN" "true")]
           (is (true? (seen? a {"a" (url pa), "b" (url pb), "c" (url pd)})) "three members, as before")
           (process/kill-9 b)
-          (is (process/eventually 30 #(= 201 (:status (http/put a "/k" "w")))))
+          (is (eventually 30 #(= 201 (:status (http/put a "/k" "w")))))
           (is (= "w" (:text (http/fetch new-one "/k")))))))))

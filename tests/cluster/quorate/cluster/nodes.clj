@@ -3,7 +3,8 @@
   (:require [clojure.string :as str]
             [clojure.test :refer [is]]
             [quorate.cluster.http :as http]
-            [quorate.cluster.process :as process]))
+            [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters :refer [eventually]]))
 
 (set! *warn-on-reflection* true)
 
@@ -27,7 +28,7 @@
   "Waits until every server sees a quorum. The test fails if one does not."
   [servers]
   (doseq [server servers]
-    (is (process/eventually ready-seconds #(or (http/ready? server) (not (process/alive? server))))
+    (is (eventually ready-seconds #(or (http/ready? server) (not (process/alive? server))))
         (process/report server))
     (is (process/alive? server) (process/report server)))
   servers)
@@ -45,11 +46,8 @@
 (defn with-folder
   "Calls `(f folder)` with a new folder. Then ends all servers and deletes the folder."
   [f]
-  (let [folder (process/temporary-folder)]
-    (try (f folder)
-         (finally
-           (process/kill-all)
-           (process/delete-folder folder)))))
+  (clusters/with-directory #(try (f (str %))
+                                 (finally (process/kill-all)))))
 
 (defn leader-port
   "The HTTP port of the leader that the server knows; nil if there is none."
@@ -65,8 +63,8 @@
   (second (re-find #"\"leader\":\"([^\"]+)\"" (str (:text (http/fetch server "/_cluster"))))))
 
 (defn everywhere?
-  "Waits until every server has `value` under `path` in its local state. Returns false after the time limit."
+  "Waits until every server has `value` under `path` in its local state."
   [servers path value]
   (every? (fn [server]
-            (process/eventually 30 #(= value (:text (http/local server path)))))
+            (eventually #(= value (:text (http/local server path)))))
           servers))

@@ -4,14 +4,14 @@
             [clojure.test :refer [deftest is]]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process]))
+            [quorate.clusters :as clusters]))
 
 (set! *warn-on-reflection* true)
 
 (deftest the-server-serves-the-whole-console
   (nodes/with-folder
     (fn [folder]
-      (let [[server] (nodes/start (nodes/named folder {"a" (first (process/free-ports 1))} "a"))
+      (let [[server] (nodes/start (nodes/named folder {"a" (first (clusters/server-ports 1))} "a"))
             files    (keep #(second (re-find #"/page/(.*\.(?:js|css))$" (str %))) (file-seq (io/file "clj/resources")))
             index    (:text (http/fetch server "/" :headers {"Accept" "text/html"}))]
         (is (re-find #"src=\"_page/page.js\"" index))

@@ -9,6 +9,7 @@
             [quorate.cluster.process :as process]
             [quorate.cluster.program :refer [quorate]]
             [quorate.cluster.table-test :as table]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.config :as config]
             [quorate.ring.json :as json]))
@@ -85,7 +86,7 @@
     (is (not-any? #(str/ends-with? % ".tmp") (.list (io/file folder "a/group-0/snapshots"))))
     (is (str/includes? (second (quorate 0 "verify" file)) "replicas 1, split at [\"g\" \"n/5\" \"t,u\"]"))
     (is (= 0 (first (quorate 0 "restore" file (str folder "/x")))))
-    (let [[x] (nodes/start (apply nodes/named folder {"x" (first (process/free-ports 1))} "x" layout))]
+    (let [[x] (nodes/start (apply nodes/named folder {"x" (first (clusters/server-ports 1))} "x" layout))]
       (is (= (keys-in (pages a)) (keys-in (pages x))))
       (is (= "2" (get-in (data x "/_logs/events?wait=15") ["entries" 0 "value"])))
       (is (= 201 (:status (http/put x "/z/new" "v"))))
@@ -96,8 +97,8 @@
     (prints (str "Partition " number " is pinned to " to ".\n") (run "move" number to)))
   (are [status path] (= status (:status (post server (str "/_partitions/" path))))
     404 "5/move?to=a", 400 "1/move", 400 "1/move?to=a,b", 409 "1/move?to=nobody")
-  (is (process/eventually 30 #(re-find #"(?s)\nc +2 +2 +no\n.*\n2 +\"g\" +\"n/5\" +c +c +\d+ +[\d.]+ \w*B +pinned\n"
-                                       (second (run "status")))))
+  (is (eventually 30 #(re-find #"(?s)\nc +2 +2 +no\n.*\n2 +\"g\" +\"n/5\" +c +c +\d+ +[\d.]+ \w*B +pinned\n"
+                               (second (run "status")))))
   (is (= {"partition" 4, "from" "t,u", "to" nil, "servers" ["c"], "leader" "c", "joining" [], "leaving" []
           "pinned" true, "problems" []}
          (dissoc (get-in (data server "/_cluster") ["partitions" 3]) "keys" "bytes" "revision")))
@@ -106,7 +107,7 @@
   (is (= 0 (first (run "unpin" "1")))))
 
 (defn- other-partitions-do-not-join [folder ports]
-  (let [env (nodes/named folder (assoc ports "d" (first (process/free-ports 1))) "d")]
+  (let [env (nodes/named folder (assoc ports "d" (first (clusters/server-ports 1))) "d")]
     (doseq [other [{} {"REPLICAS" 1, "SPLIT_AT" "g"}]
             :let [config (config/from-env (update-vals (merge env other) str))]]
       (is (thrown-with-msg? clojure.lang.ExceptionInfo #"differs in REPLICAS or SPLIT_AT"
@@ -114,7 +115,7 @@
 
 (defn- without-c [a run]
   (let [loading (future (post a "/_keys" {:key "b/0x", :value "v"} {:key "g", :value "v"}))]
-    (is (process/eventually 30 #(re-find #"^503 .*no leader.*: 2, 4\." (said (http/fetch a "/_health")))))
+    (is (eventually 30 #(re-find #"^503 .*no leader.*: 2, 4\." (said (http/fetch a "/_health")))))
     (is (= 200 (:status (http/fetch a "/_alive")) (:status (http/fetch a "/b/1x"))))
     (is (str/includes? (second (run "status")) "c, partition 2, 4: "))
     (is (re-find #"^202 c is draining" (said (http/delete a "/_members/c"))))
@@ -128,15 +129,15 @@
                                        (get (json/read (:text (http/ask a "POST" "/_tokens" :body (json/write content)
                                                                         :headers headers))) "token"))})
         admin  (make {:name "ops", :admin true} {})
-        _      (is (process/eventually 30 #(= 401 (:status (http/fetch a "/g")))))
+        _      (is (eventually 30 #(= 401 (:status (http/fetch a "/g")))))
         user   (make {:name "user", :read [""], :write [""]} admin)]
-    (is (process/eventually 30 #(= 403 (:status (http/ask b "POST" "/_partitions/1/unpin" :headers user)))))
+    (is (eventually 30 #(= 403 (:status (http/ask b "POST" "/_partitions/1/unpin" :headers user)))))
     (is (= (map #(get % "next") before) (map #(get % "next") (pages b :headers user))) "no cursor names a token")))
 
 (deftest every-request-works-or-says-why-not
   (nodes/with-folder
     (fn [folder]
-      (let [ports (zipmap ["a" "b" "c"] (process/free-ports 3))
+      (let [ports (zipmap ["a" "b" "c"] (clusters/server-ports 3))
             [a b c :as servers] (apply nodes/start (map #(apply nodes/named folder ports % layout) ["a" "b" "c"]))
             run   (partial quorate (ports "a"))]
         (several-keys a b)

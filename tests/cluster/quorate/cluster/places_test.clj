@@ -5,7 +5,8 @@
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
-            [quorate.cluster.skips :as skips])
+            [quorate.cluster.skips :as skips]
+            [quorate.clusters :as clusters])
   (:import (java.io File)
            (java.nio.file Files Path StandardCopyOption)
            (java.util List Map)))
@@ -15,7 +16,7 @@
 (deftest a-place-that-cannot-be-read-is-no-other-place
   (nodes/with-folder
     (fn [folder]
-      (let [[port]    (process/free-ports 1)
+      (let [[port]    (clusters/server-ports 1)
             variables {"PORT" port, "DATA_DIR" (str folder "/Gr\u00f6\u00dfe")}
             [server]  (nodes/start (assoc variables "LC_ALL" "C.UTF-8"))]
         (is (= 201 (:status (http/put server "/k" "v"))))
@@ -67,7 +68,7 @@
   (nodes/with-folder
     (fn [folder]
       (testing "three servers on one port, each with an address of its own"
-        (let [[port]  (process/free-ports 1)
+        (let [[port]  (clusters/server-ports 1)
               hosts   ["127.0.0.1" "127.0.0.2" "127.0.0.3"]
               start   (fn [host] {"HOST" host, "PORT" port, "DATA_DIR" (str folder "/" host)
                                   "CLUSTER" (str/join "," (for [other hosts :when (not= other host)]
@@ -77,7 +78,7 @@
           (is (nodes/everywhere? servers "/k" "v"))
           (run! process/terminate servers)))
       (testing "an address of IPv6, also for a directory from when it was taken for 127.0.0.1"
-        (let [[port other] (process/free-ports 2)
+        (let [[port other] (clusters/server-ports 2)
               [former]     (nodes/start {"PORT" port, "DATA_DIR" (str folder "/six")})
               _            (http/put former "/k" "six")
               _            (process/terminate former)

@@ -1,12 +1,9 @@
 (ns quorate.cluster.process
   "Runs ring servers as processes: start, wait, stop, kill."
-  (:require [clojure.java.io :as io]
-            [clojure.string :as str]
+  (:require [clojure.string :as str]
+            [quorate.clusters :as clusters]
             [quorate.ring.settings :as settings])
   (:import (java.io File)
-           (java.net InetAddress InetSocketAddress ServerSocket)
-           (java.nio.file Files)
-           (java.nio.file.attribute FileAttribute)
            (java.util List Map)
            (java.util.concurrent TimeUnit)))
 
@@ -15,31 +12,6 @@
 (def ^:private own-variables (map first settings/all))
 
 (defonce ^:private started (atom []))
-
-(defn- free? [^long port]
-  (try (with-open [socket (ServerSocket.)]
-         (.setReuseAddress socket true)
-         (.bind socket (InetSocketAddress. (InetAddress/getLoopbackAddress) (int port)))
-         true)
-       (catch java.io.IOException _ false)))
-
-(defonce ^:private next-port (atom (+ 20000 (* 10 (long (rand-int 200))))))
-
-(defn free-ports
-  "`n` ports that are free, as are the ports 10,000 higher. They are below the range that the system assigns automatically."
-  [n]
-  (vec (take n (filter #(and (free? %) (free? (+ 10000 (long %))))
-                       (repeatedly #(swap! next-port (fn [p] (if (< 22600 (long p)) 20000 (inc (long p))))))))))
-
-(defn temporary-folder
-  "The path of a new folder."
-  []
-  (str (Files/createTempDirectory "quorate-cluster" (make-array FileAttribute 0))))
-
-(defn delete-folder
-  "Deletes a folder with its contents."
-  [path]
-  (run! #(io/delete-file % true) (reverse (file-seq (io/file path)))))
 
 (def ^:private archive (System/getProperty "quorate.server.archive"))
 
@@ -131,22 +103,18 @@
     (when (wait-exit server 20)
       (quot (- (System/nanoTime) began) 1000000))))
 
-(defn eventually
-  "Calls `f` until it returns a true value, for `seconds` at most. Returns its last value."
-  [seconds f]
-  (let [deadline (+ (System/nanoTime) (* (long seconds) 1000000000))]
-    (loop []
-      (let [result (f)]
-        (if (or result (< deadline (System/nanoTime)))
-          result
-          (do (Thread/sleep 100)
-              (recur)))))))
-
 (defn report
   "The server's output, for failing tests."
   [server]
   (str "--- server " (:port server) (if (alive? server) "" (str ", exited with " (wait-exit server 0)))
        "\n" (str/join "\n" (take-last 40 (str/split-lines (str (out-text server) (err-text server)))))))
+
+(defn await!
+  "Like `clusters/eventually`, with the output of `servers` in the error."
+  [what seconds servers f]
+  (try (clusters/poll what seconds f)
+       (catch clojure.lang.ExceptionInfo e
+         (throw (ex-info (str/join "\n" (cons (ex-message e) (map report servers))) {} (ex-cause e))))))
 
 (defn kill-all
   "Kills every process that this namespace has started."

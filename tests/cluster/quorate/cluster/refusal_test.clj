@@ -4,7 +4,8 @@
             [clojure.test :refer [are deftest is]]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process])
+            [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters])
   (:import (java.net InetAddress ServerSocket)))
 
 (set! *warn-on-reflection* true)
@@ -23,7 +24,7 @@
 (deftest bad-configuration
   (nodes/with-folder
     (fn [folder]
-      (let [[port] (process/free-ports 1)
+      (let [[port] (clusters/server-ports 1)
             base   (nodes/variables folder [port] port)]
         (are [variables pattern] (re-find pattern (str (refusal (merge base variables))))
           {"PORT" "http"}                       #"PORT is \"http\""
@@ -34,7 +35,7 @@
 (deftest a-used-port
   (nodes/with-folder
     (fn [folder]
-      (let [[port] (process/free-ports 1)
+      (let [[port] (clusters/server-ports 1)
             used   (fn [number pattern]
                      (with-open [_ (ServerSocket. (int number) 1 (InetAddress/getByName "127.0.0.1"))]
                        (is (re-find pattern (str (refusal (nodes/variables folder [port] port)))))))]
@@ -44,7 +45,7 @@
 (deftest a-locked-directory
   (nodes/with-folder
     (fn [folder]
-      (let [[port other] (process/free-ports 2)
+      (let [[port other] (clusters/server-ports 2)
             [server]     (nodes/start (nodes/variables folder [port] port))
             sentence     (refusal (assoc (nodes/variables folder [other] other) "DATA_DIR" (str folder "/" port)))]
         (is (re-find #"use|lock" (str sentence)))

@@ -5,6 +5,7 @@
             [quorate.cluster.clients :as clients]
             [quorate.cluster.http :as http]
             [quorate.cluster.process :as process]
+            [quorate.clusters :refer [eventually]]
             [quorate.kv :as kv]
             [quorate.locks :as l]))
 
@@ -31,7 +32,7 @@
 (defn- check-progress [applications]
   (let [before (ask applications :report)
         moved? (fn [old new] (or (:failure new) (< (+ 5 (:writes old)) (:writes new))))]
-    (is (clients/eventually #(every? identity (map moved? before (ask applications :report)))))
+    (is (eventually clients/wait-seconds #(every? identity (map moved? before (ask applications :report)))))
     (is (empty? (keep :failure (ask applications :report))))))
 
 (defn- connections [servers]
@@ -40,7 +41,7 @@
               (parse-long n))))
 
 (defn- check-size [servers n]
-  (is (clients/eventually #(= (inc n) (connections servers))) "one connection each, plus the observer's")
+  (is (eventually clients/wait-seconds #(= (inc n) (connections servers))) "one connection each, plus the observer's")
   (is (every? #{{"a" true, "b" true, "c" true}} (map clients/members servers))))
 
 (defn- close! [application]
@@ -63,7 +64,8 @@
                 (check-progress (concat steady more))
                 (run! stop! more)
                 (check-size servers 2)
-                (is (clients/eventually #(= (set ids) (set (l/locks observer)))) "only their locks are released")
+                (is (eventually clients/wait-seconds #(= (set ids) (set (l/locks observer))))
+                    "only their locks are released")
                 (check-progress steady))))
           (doseq [[id [{:keys [writes slowest-ms]}]] (zipmap ids (map close! steady))]
             (is (= writes (:value (kv/get!! observer [:writes id]))))

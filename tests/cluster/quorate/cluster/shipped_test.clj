@@ -7,8 +7,8 @@
             [clojure.test :refer [deftest is]]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process]
             [quorate.cluster.skips :as skips]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.ring.config :as config]
             [quorate.ring.json :as json])
   (:import (java.io BufferedReader ByteArrayOutputStream)
@@ -184,7 +184,7 @@ tests:
     (fn [folder]
       (archive! folder)
       (let [root        (str folder "/image")
-            [port repl] (process/free-ports 2)
+            [port repl] (clusters/server-ports 2)
             words       #(json/read (first (all-of %)))
             setting     (str/join " " (map #(within root %) (all-of "ENV")))
             options     (str "-XX:TieredStopAtLevel=1 -Dquorate.library=" (System/getProperty "quorate.library")
@@ -201,7 +201,7 @@ tests:
                           (.redirectOutput (io/file folder "output"))
                           (.start))]
           (try
-            (is (process/eventually nodes/ready-seconds #(and (http/ready? {:port port}) (healthy?)))
+            (is (eventually nodes/ready-seconds #(and (http/ready? {:port port}) (healthy?)))
                 (slurp (io/file folder "output")))
             (is (seq (.list (io/file root "data"))) "its data is in the volume")
             (is (= "user=> 3" (evaluated repl '(+ 1 2))))

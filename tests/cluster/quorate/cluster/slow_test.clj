@@ -4,7 +4,7 @@
             [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process])
+            [quorate.clusters :as clusters])
   (:import (java.io IOException)
            (java.net InetAddress InetSocketAddress Socket SocketTimeoutException)
            (java.nio.charset StandardCharsets)))
@@ -19,7 +19,7 @@
   (fn [run]
     (nodes/with-folder
       (fn [folder]
-        (let [[port] (process/free-ports 1)]
+        (let [[port] (clusters/server-ports 1)]
           (binding [*server* (first (nodes/start (assoc (nodes/variables folder [port] port)
                                                         "HTTP_CONNECTIONS" connections, "HTTP_IDLE_MS" 15000, "HTTP_BODY_BYTES" 4000000
                                                         "HTTP_HEADER_MS" 1500, "HTTP_BODY_MS" 1500, "HTTP_SEND_MS" 12000)))]

@@ -4,7 +4,7 @@
             [clojure.test :refer [are deftest is testing use-fixtures]]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process])
+            [quorate.clusters :as clusters])
   (:import (java.util Arrays Random)))
 
 (set! *warn-on-reflection* true)
@@ -15,7 +15,7 @@
   (fn [tests]
     (nodes/with-folder
       (fn [folder]
-        (let [ports    (process/free-ports 1)
+        (let [ports    (clusters/server-ports 1)
               [server] (nodes/start (nodes/variables folder ports (first ports)))]
           (binding [*server* server]
             (tests)))))))

@@ -4,7 +4,8 @@
             [clojure.test :refer [deftest is testing]]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process]))
+            [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters :refer [eventually]]))
 
 (set! *warn-on-reflection* true)
 
@@ -15,7 +16,7 @@
   [f]
   (nodes/with-folder
     (fn [folder]
-      (let [ports (process/free-ports 3)]
+      (let [ports (clusters/server-ports 3)]
         (f (apply nodes/start (map #(nodes/variables folder ports %) ports)) folder)))))
 
 (defn- write-until
@@ -30,7 +31,7 @@
   "Waits until every writer has had 50 more writes acknowledged."
   [written]
   (let [before @written]
-    (process/eventually 120 #(every? (fn [[prefix numbers]] (<= (+ 50 (count numbers)) (count (@written prefix)))) before))))
+    (eventually 120 #(every? (fn [[prefix numbers]] (<= (+ 50 (count numbers)) (count (@written prefix)))) before))))
 
 (defn- missing
   "The acknowledged writes that the server does not have."
@@ -66,7 +67,7 @@
         (is (= 3 (count (re-seq #"\"reachable\":true" (:text (http/fetch a "/_cluster")))))))
       (testing "one is killed: the consensus stays"
         (process/kill-9 c)
-        (is (process/eventually 20 #(= 201 (:status (http/put a "/without-c" "1")))))
+        (is (eventually 20 #(= 201 (:status (http/put a "/without-c" "1")))))
         (is (= "1" (:text (http/fetch b "/without-c")))))
       (process/kill-9 b)
       (lost-majority a)
@@ -102,7 +103,7 @@
       (doseq [n (range 50)]
         (http/put a (str "/k" n) (str n)))
       (process/kill-9 c)
-      (process/delete-folder (get (:variables c) "DATA_DIR"))
+      (clusters/delete-tree (get (:variables c) "DATA_DIR"))
       (is (= 201 (:status (http/put b "/meanwhile" "v"))))
       (doseq [join ["true" "false"]]
         (let [back (nodes/restart c "JOIN" join)]
@@ -111,8 +112,8 @@
           (is (= 201 (:status (http/put back (str "/again-" join) "v"))))
           (is (= "v" (:text (http/fetch a (str "/again-" join)))))
           (process/kill-9 back)
-          (process/delete-folder (str folder "/" (:port c)))))
-      (is (process/eventually 20 #(= 201 (:status (http/put a "/two-are-enough" "v")))) "it never became a fourth vote")
+          (clusters/delete-tree (str folder "/" (:port c)))))
+      (is (eventually 20 #(= 201 (:status (http/put a "/two-are-enough" "v")))) "it never became a fourth vote")
       (is (= "v" (:text (http/fetch b "/two-are-enough")))))))
 
 (deftest one-of-many-creates-a-key

@@ -12,6 +12,7 @@
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters]
             [quorate.kv :as kv])
   (:import (java.io File)
            (java.util List)
@@ -48,9 +49,7 @@
   (process/launch variables))
 
 (defn- wait-ready [server]
-  (when-not (process/eventually ready-seconds #(and (process/alive? server) (http/ready? server)))
-    (throw (ex-info (str "The server on port " (:port server) " was not ready within " ready-seconds " s.\n"
-                         (process/report server)) {})))
+  (process/await! "a quorum" ready-seconds [server] #(and (process/alive? server) (http/ready? server)))
   server)
 
 (defn- figure
@@ -90,9 +89,7 @@
   (mapv #(.get ^Future %) (mapv #(.submit pool ^Callable (fn [] (f %))) xs)))
 
 (defn- mark! [server path]
-  (or (process/eventually 30 #(#{200 201 204} (:status (http/put server path "mark"))))
-      (throw (ex-info (str "The server on port " (:port server) " accepted no write within 30 s.\n"
-                           (process/report server)) {}))))
+  (process/await! "a write" 30 [server] #(#{200 201 204} (:status (http/put server path "mark")))))
 
 ;; --------------------------------------------------------------------------------------------------- clients
 
@@ -121,9 +118,11 @@
                 counts    (fn [{:keys [written seen consumed]}] [written (seen "old") (seen "new") consumed])
                 before    (counts (report))
                 advanced? #(every? true? (map < before (counts %)))
-                _         (clients/eventually #(let [now (report)] (or (seq (:failures now)) (advanced? now))))
+                ended?    (clusters/in-time? clients/wait-seconds
+                                             #(let [now (report)] (or (seq (:failures now)) (advanced? now))))
                 now       (report)]]
-    (check (and (empty? (:failures now)) (advanced? now)) (str "the " (:name client) " client works " stage) now)))
+    (check (and ended? (empty? (:failures now)) (advanced? now))
+           (str "the " (:name client) " client works " stage) now)))
 
 (defn- check-clients-finish
   "Each client must have seen all writes of both, consumed all jobs of the other, and kept its session."
@@ -132,7 +131,8 @@
     (doseq [[{own :name :as client} other] [both (reverse both)]
             :let [expected {:seen written, :consumed (written (:name other)), :failures []}
                   found    #(select-keys (clients/ask-all client :report) (keys expected))]]
-      (check (clients/eventually #(= expected (found))) (str "the " own " client missed no change and no job") (found)))
+      (check (clusters/in-time? clients/wait-seconds #(= expected (found)))
+             (str "the " own " client missed no change and no job") (found)))
     (doseq [{own :name :as client} both
             :let [found (clients/ask-all client :final)]]
       (check (= {:counter (written own), :jobs-left 0, :lock-held? true, :others-lock-free? false, :ephemeral? true
@@ -194,7 +194,7 @@
         named   (fn []
                   (reset! message (:message (clients/refusal upgraded :connect-timeout-ms 2000)))
                   (filter #(str/includes? (str @message) (str "localhost:" (:port %))) (concat upgraded outdated)))]
-    (check (process/eventually settle-seconds #(= outdated (named))) "connect names the outdated servers" @message)))
+    (check (clusters/in-time? settle-seconds #(= outdated (named))) "connect names the outdated servers" @message)))
 
 (defn- check-client-admitted [store]
   (let [value (:value (kv/add!! store :upgraded 1))]
@@ -208,7 +208,7 @@
   [old upgraded outdated]
   (let [expected [(:level old) (sort (map #(str "localhost:" (:port %)) outdated))]
         found    #(distinct (map (comp (juxt :level :level-behind) status) upgraded))]
-    (check (process/eventually settle-seconds #(= [expected] (found))) "the level, and the servers that hold it back"
+    (check (clusters/in-time? settle-seconds #(= [expected] (found))) "the level, and the servers that hold it back"
            (pr-str (found)))))
 
 (defn- steps
@@ -240,17 +240,17 @@
 (defn- check-voters [servers stage]
   ;; Release 0.2.0 has no metric for this.
   (let [voters (fn [] (mapv #(count (filter :voter (:members (status %)))) servers))]
-    (check (process/eventually settle-seconds #(= [3 3 3] (voters))) (str "voters " stage) (voters))))
+    (check (clusters/in-time? settle-seconds #(= [3 3 3] (voters))) (str "voters " stage) (voters))))
 
 (defn- check-level
   "Waits until the cluster has the level of `release`. Release 0.2.0 has level 0 and does not report it."
   [servers release]
   (let [levels (fn [] (mapv #(or (figure % "quorate_level") 0) servers))]
-    (check (process/eventually settle-seconds #(every? #{(:level release)} (levels)))
+    (check (clusters/in-time? settle-seconds #(every? #{(:level release)} (levels)))
            "the cluster's level, on each server" (levels))))
 
 (defn- upgrade [old new folder pool]
-  (let [ports   (process/free-ports 3)
+  (let [ports   (clusters/server-ports 3)
         servers (atom (mapv wait-ready (mapv #(launch old (clients/with-port (nodes/variables folder ports %)))
                                              ports)))
         _       (check-voters @servers "before the upgrade")
@@ -284,7 +284,7 @@
   "Takes the library, class path and level of each release. Exits with 0 if all checks succeeded."
   [old-library old-classpath old-level new-library new-classpath new-level]
   (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable process/kill-all))
-  (let [folder (process/temporary-folder)
+  (let [folder (str (clusters/new-directory))
         pool   (Executors/newFixedThreadPool writers)]
     (try
       (upgrade {:library old-library, :classpath old-classpath, :level (parse-long old-level)}
@@ -295,7 +295,7 @@
       (finally
         (.shutdownNow pool)
         (process/kill-all)
-        (process/delete-folder folder))))
+        (clusters/delete-tree folder))))
   (println (if (zero? (long @failures)) "The upgrade succeeded." (str @failures " checks failed.")))
   (shutdown-agents)
   (System/exit (min 1 (long @failures))))

@@ -28,7 +28,7 @@
   (test/is (= 0 (process/wait-exit {:process process} 120)) "the member shuts down cleanly"))
 
 (defn- upgrade! [[old-library old-classpath from new-library new-classpath to] directory]
-  (let [addresses (zipmap rolling/servers (map #(str "127.0.0.1:" %) (process/free-ports 3)))
+  (let [addresses (zipmap rolling/servers (map #(str "127.0.0.1:" %) (clusters/server-ports 3)))
         running   (atom {})
         start!    (fn [library classpath server]
                     (some-> (@running server) stop!)

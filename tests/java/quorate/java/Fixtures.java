@@ -1,19 +1,15 @@
 package quorate.java;
 
 import clojure.java.api.Clojure;
+import clojure.lang.AFn;
 import clojure.lang.IFn;
-import java.io.IOException;
-import java.net.BindException;
-import java.net.InetAddress;
-import java.net.ServerSocket;
 import java.time.Duration;
+import java.util.List;
 import java.util.function.BooleanSupplier;
 
 /** Helpers shared by the tests. */
 final class Fixtures {
     static final Duration LONG = Duration.ofSeconds(60);
-
-    private static int nextPort = 11_300;
 
     private Fixtures() {}
 
@@ -38,19 +34,24 @@ final class Fixtures {
         return ((IFn) Clojure.var("clojure.core", "load-string").invoke(source)).invoke(store.unwrap());
     }
 
-    /** Bounded by the test's timeout. */
-    static void until(BooleanSupplier condition) throws InterruptedException {
-        while (!condition.getAsBoolean()) {
-            Thread.sleep(10);
-        }
+    /** Waits for {@code condition}, and fails after {@link #LONG}. The stack trace shows which one it was. */
+    static void until(BooleanSupplier condition) {
+        fixture("poll").invoke("a condition", LONG.toSeconds(), new AFn() {
+            @Override
+            public Object invoke() {
+                return condition.getAsBoolean();
+            }
+        });
     }
 
-    /** Below the ephemeral range, so that no other connection takes the port before a late server binds it. */
-    static synchronized String freeAddress() throws IOException {
-        try (ServerSocket socket = new ServerSocket(nextPort++, 1, InetAddress.getLoopbackAddress())) {
-            return "127.0.0.1:" + socket.getLocalPort();
-        } catch (BindException taken) {
-            return freeAddress();
-        }
+    /** A loopback address that no other test process will use. */
+    static String freeAddress() {
+        return (String) ((List<?>) fixture("free-addresses").invoke(1)).get(0);
+    }
+
+    /** These tests share a JVM, and so its reserved ports, with the Clojure tests. */
+    private static IFn fixture(String name) {
+        Clojure.var("clojure.core", "require").invoke(Clojure.read("quorate.clusters"));
+        return Clojure.var("quorate.clusters", name);
     }
 }

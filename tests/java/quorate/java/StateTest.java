@@ -4,8 +4,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import java.net.InetAddress;
-import java.net.ServerSocket;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -224,17 +222,11 @@ class StateTest {
 
     @Test
     void aStateCannotJoinAStore(@TempDir Path root) throws Exception {
-        Map<String, String> servers;
-        try (ServerSocket a = new ServerSocket(0, 1, InetAddress.getLoopbackAddress());
-                ServerSocket b = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
-            servers = Map.of("a", "127.0.0.1:" + a.getLocalPort(), "b", "127.0.0.1:" + b.getLocalPort());
-        }
+        var servers = Map.of("a", Fixtures.freeAddress(), "b", Fixtures.freeAddress());
         try (var store = Quorate.kv("a").servers(servers).directory(root.resolve("a")).open();
                 var state = sum("b").servers(servers).directory(root.resolve("b")).open()) {
-            while (!Stream.of(store.status(), state.status())
-                    .allMatch(status -> String.valueOf(status.problem()).contains("need the same kind"))) {
-                Thread.sleep(20);
-            }
+            Fixtures.until(() -> Stream.of(store.status(), state.status())
+                    .allMatch(status -> String.valueOf(status.problem()).contains("need the same kind")));
         }
     }
 }
