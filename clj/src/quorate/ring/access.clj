@@ -7,7 +7,6 @@
             [clojure.string :as str]
             [quorate.common.address :as address]
             [quorate.common.header-text :as header-text]
-            [quorate.ring.console :as console]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.sites :as sites]
@@ -84,58 +83,10 @@
   (when-not (may? grant right k)
     (request/refuse 403 "The token " (:name grant) " is not allowed to " (name right) " \"" k "\".")))
 
-(def ^:private open-to-all
-  "Routes that need no token: for load balancers, supervisors, other servers and browsers."
-  #{"_alive" "_health" "_node" "" "_openapi.json" "_page/page.js" "_page/page.css"})
-
-(defn- public? [k]
-  (or (contains? open-to-all k) (console/asset? k)))
-
-(defn- reads? [method]
-  (contains? #{:get :head} method))
-
 (defn right
-  "The right that `request` needs to its key, queue or log."
-  [{:keys [request-method]}]
-  (if (reads? request-method) :read :write))
-
-(def ^:private diagnostics #{"metrics" "_cluster" "_explain" "_trends" "_whoami"})
-
-(defn offline-purpose
-  "Why the request for the decoded path `k` should work without a quorum: `:diagnosis`, `:local-read`, or nil."
-  [k {:keys [request-method query-string]}]
-  (when (reads? request-method)
-    (cond (diagnostics k) :diagnosis
-
-          (and (or (= "_keys" k) (not (str/starts-with? k "_")))
-               (= ["consistency=local"] (re-seq #"(?<![^&])consistency=[^&]*" (or query-string ""))))
-          :local-read)))
-
-(defn reveals-data?
-  "Whether the answer may hold data written while the request waited, and can be withheld without hiding a write."
-  [k {:keys [request-method]}]
-  (and (reads? request-method) (not (or (public? k) (diagnostics k)))))
-
-(defn- need
-  "What the request for the decoded path `k` needs: nil, `:any`, `:admin`, `:later` if its route checks that, or
-  `[right prefix]`."
-  [k {:keys [request-method query-string uri] :as request}]
-  (let [place   (fn [] (str/join "/" (take 2 (request/segments uri)))) ; a queue or log, whatever is done with it
-        known   ["prefix" "cursor" "limit" "values" "consistency" "after" "wait" "delimiter" "ttl" "rights"]
-        listing (fn [] (get (request/parameters query-string known) "prefix" ""))
-        reads?  (reads? request-method)]
-    (cond (public? k)                                         nil
-          (diagnostics k)                                     :any
-          (:keyspace request)                                 :later
-          (or (= "_locks" k) (str/starts-with? k "_locks/"))  :later
-          (not (str/starts-with? k "_"))                      [(right request) k]
-          (str/starts-with? k "_ttl/")                        [:read (subs k (count "_ttl/"))]
-          (= "_txn" k)                                        :later
-          (= "_keys" k)                                       (if reads? [:read (listing)] :later)
-          (= "_changes" k)                                    [:read (listing)]
-          (re-find #"^_(?:queues|logs)/" k)                   [(right request) (place)]
-          (contains? #{"_queues" "_logs"} k)                  :any ; the listing is filtered
-          :else                                               :admin)))
+  "The right that `request` needs to its key, lock, queue or log: `:read` or `:write`."
+  [request]
+  (if (= :read (:right (:route request))) :read :write))
 
 (defn- bearer [headers]
   (second (re-matches #"(?i)bearer +(\S+) *" (get headers "authorization" ""))))
@@ -187,28 +138,28 @@
                              (str "There are no tokens yet, so only clients on this server's own machine are served; "
                                   "create the first one there with quorate token NAME --admin.")))))
 
-(defn- with-token [grant k request]
-  (let [needed (need k request)]
-    (when (vector? needed)
-      (check grant (first needed) (second needed)))
+(defn- with-token [grant {:keys [route keyspace] :as request}]
+  (let [{needed :right, :keys [subject]} route]
+    (when (and subject (not keyspace))
+      (check grant (right request) (subject request)))
     (if (and (= :admin needed) (not (:admin? grant)))
       {:refusal (response/sentence 403 (str "The token " (:name grant) " is not an admin token."))}
       {:grant grant})))
 
-(defn entered
-  "`{:grant g}` for a request for the decoded path `k` that may go on, otherwise `{:refusal response}`. `tokens` are the
+(defn decide
+  "`{:grant g}` for a request with a `:route` that may go on, otherwise `{:refusal response}`. `tokens` are the
   known [[grants]]; while they are `:unknown`, only `own-tokens` admit, and others get `{:wait? true}`. Without any
   notion of tokens, nil, everything may go on."
-  [{:keys [tokens own-tokens sites] :as context} k {:keys [headers] :as request}]
+  [{:keys [tokens own-tokens sites] :as context} {:keys [headers route] :as request}]
   ;; Another site cannot attach a token, so Origin matters only where none is needed.
   (let [elsewhere (when tokens
                     (sites/origin-refusal sites (cond-> request (not= {} tokens) (update :headers dissoc "origin"))))
         unknown?  (= :unknown tokens)]
-    (cond elsewhere                           {:refusal elsewhere}
-          (or (nil? tokens) (public? k))  {}
-          (= {} tokens)                       {:refusal (without-token context request)}
+    (cond elsewhere                                     {:refusal elsewhere}
+          (or (nil? tokens) (= :public (:right route))) {}
+          (= {} tokens)                                 {:refusal (without-token context request)}
           :else (let [token (bearer headers)
                       grant (when token (grant-of (if unknown? own-tokens tokens) token))]
-                  (cond grant    (with-token grant k request)
+                  (cond grant    (with-token grant request)
                         unknown? {:wait? true}
                         :else    {:refusal (if token token-unknown token-missing)})))))

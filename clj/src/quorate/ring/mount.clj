@@ -39,4 +39,4 @@
                                       (str "./" (escape-url (re-find #"[^/]*$" uri)) "/")))
 
             :else
-            (respond (response/as-asked (response/sentence 404 "There is no such path.") headers))))))
+            (respond (response/as-asked response/no-such-path headers))))))

@@ -29,3 +29,8 @@
   "The name in a path `segment`, if the client has the right that `request` needs."
   [context request kind segment]
   (check context (access/right request) kind (if (:keyspace context) (payloads/read-edn "name" segment) segment)))
+
+(defn enter
+  "`context` with the `:name` from the request's path, if that has one."
+  [kind context {{segment :name} :path-params, :as request}]
+  (cond-> context segment (assoc :name (of-segment context request kind segment))))

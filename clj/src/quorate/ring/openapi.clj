@@ -1,10 +1,12 @@
 (ns quorate.ring.openapi
   "Assembles the OpenAPI 3.1 description, `/_openapi.json`. `make openapi` tests it against the server."
-  (:require [quorate.ring.json :as json]
-            [quorate.ring.openapi.operations :as operations]
+  (:require [clojure.string :as str]
+            [quorate.ring.json :as json]
             [quorate.ring.openapi.parameters :as parameters]
             [quorate.ring.openapi.schemas :as schemas]
             [quorate.ring.openapi.types :as types]
+            [quorate.ring.routes :as routes]
+            [quorate.ring.views :as views]
             [quorate.spi :as spi])
   (:import (java.nio.charset StandardCharsets)))
 
@@ -50,45 +52,51 @@
         "Retry-After"]
    505 ["A protocol other than HTTP/1"]})
 
-(defn- responses [{:keys [returns body access] :or {returns {204 ["Done"]}} :as operation}]
+(defn- responses [{:keys [returns body right] :or {returns {204 ["Done"]}} :as operation}]
   (into (sorted-map)
         (concat (for [[status returned] returns] [(str status) (response returned)])
                 (for [status (concat [400 414 431 500 503 505]
-                                     (when-not (= :public access) [401 403 404])
+                                     (when-not (= :public right) [401 403 404])
                                      (when body [408 413 415 417 501])
                                      (:errors operation))]
                   [(str status) {:$ref (str "#/components/responses/" status)}]))))
 
-(defn- operation [parameters {:keys [path id summary tag takes body access] :as details}]
+(defn- operation [{:keys [method path right id summary tag takes views body] :as route}]
   (cond-> {:operationId id
            :summary     summary
            :tags        [tag]
-           :parameters  (mapv parameters (concat (map #(keyword "path" (second %)) (re-seq #"\{(\w+)\}" path)) takes))
-           :responses   (responses details)}
+           :parameters  (mapv parameters/all (concat (map #(keyword "path" (second %)) (re-seq #"\{(\w+)\}" path))
+                                                     takes (views/parameters views method)))
+           :responses   (responses route)}
     ;; No bytes are a valid value, but not valid JSON.
-    body               (assoc :requestBody {:required (not (#{:value :bytes :lines} body)), :content (content body)})
-    (= :public access) (assoc :security [])
-    (= :admin access)  (assoc :description "Requires an admin token.")))
+    body              (assoc :requestBody {:required (not (#{:value :bytes :lines} body)), :content (content body)})
+    (= :public right) (assoc :security [])
+    (= :admin right)  (assoc :description "Requires an admin token.")))
+
+(def documented
+  "The routes as the documentation shows them."
+  (for [route routes/all :when (:id route)]
+    (-> (update route :path str/replace "{*" "{")
+        (update :body #(when (not= :ignored %) %)))))
 
 (def description
   "The description as data."
-  (let [parameters (parameters/all)]
-    {:openapi    "3.1.0"
-     :info       {:title "Quorate", :version spi/version
-                  :description (str "Any member accepts any request. HEAD works wherever GET does, and JSON results "
-                                    "are available as EDN with Accept: application/edn. See docs/http-api.md.")}
-     ;; Relative, so that it holds under a proxy's path prefix.
-     :servers    [{:url "."}]
-     :security   [{:token []} {}]
-     :paths      (reduce (fn [paths {:keys [path method] :as details}]
-                           (assoc-in paths [path (name method)] (operation parameters details)))
-                         (sorted-map) (operations/all))
-     :components {:securitySchemes {:token {:type "http", :scheme "bearer"
-                                            :description "Required as soon as the cluster has a token."}}
-                  :schemas         (schemas/all)
-                  :headers         (parameters/response-headers)
-                  :responses       (into (sorted-map) (for [[status [text & headers]] errors]
-                                                        [(str status) (response (list* text :sentence headers))]))}}))
+  {:openapi    "3.1.0"
+   :info       {:title "Quorate", :version spi/version
+                :description (str "Any member accepts any request. HEAD works wherever GET does, and JSON results "
+                                  "are available as EDN with Accept: application/edn. See docs/http-api.md.")}
+   ;; Relative, so that it holds under a proxy's path prefix.
+   :servers    [{:url "."}]
+   :security   [{:token []} {}]
+   :paths      (reduce (fn [paths {:keys [path method] :as route}]
+                         (assoc-in paths [path (name method)] (operation route)))
+                       (sorted-map) documented)
+   :components {:securitySchemes {:token {:type "http", :scheme "bearer"
+                                          :description "Required as soon as the cluster has a token."}}
+                :schemas         (schemas/all)
+                :headers         (parameters/response-headers)
+                :responses       (into (sorted-map) (for [[status [text & headers]] errors]
+                                                      [(str status) (response (list* text :sentence headers))]))}})
 
 (defn document
   "The description as JSON, in UTF-8."

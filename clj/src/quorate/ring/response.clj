@@ -75,6 +75,8 @@
   [s]
   (header (sentence 503 s) "Retry-After" retry-after-seconds))
 
+(def no-such-path "The response at a path that no route has." (sentence 404 "There is no such path."))
+
 (defn not-allowed
   "405, with the methods that are allowed."
   [methods]

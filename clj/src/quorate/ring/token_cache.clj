@@ -111,7 +111,7 @@
               grants)))))
 
 (defn best-effort
-  "Like [[confirmed]], but falls back on the local state for `purpose`, see `quorate.ring.access/offline-purpose`.
+  "Like [[confirmed]], but falls back on the local state for `purpose`, the `:offline` of a route.
   For nil, it does so only with `:assume-no-tokens?`."
   ^CompletableFuture [{:keys [state timeout-ms] :as cache} purpose]
   (let [asked   (confirmed cache)

@@ -7,7 +7,7 @@
              :refer [fill! go! open! press! sees sees-disabled sees-no until value with-server]]
             [quorate.raft :as raft]
             [quorate.ring.api :as api]
-            [quorate.ring.console :as console]
+            [quorate.ring.api.console :as console]
             [quorate.spi :as spi]
             [quorate.test :as qt]))
 

@@ -2,9 +2,8 @@
   "What tokens allow, and that no way of writing a path allows more."
   (:require [clojure.test :refer [are deftest is]]
             [quorate.ring.access :as access]
-            [quorate.ring.api.logs :as logs]
-            [quorate.ring.api.queues :as queues]
-            [quorate.ring.request :as request])
+            [quorate.ring.router :as router]
+            [quorate.ring.routes :as routes])
   (:import (clojure.lang ExceptionInfo)))
 
 (def ^:private tokens
@@ -13,13 +12,15 @@
                           :value (.getBytes (pr-str {:hash (access/hashed "shop-token"), :read ["prices/"]
                                                       :write ["orders/" "_queues/mail" "_logs/a/"]}))}])))
 
+(def ^:private route (partial router/match (router/router routes/all)))
+
 (defn- status
   "The status with which a request is refused, or nil."
   [token method target]
   (try
-    (get-in (access/entered {:tokens tokens, :anybody? true} (request/path-key target)
-                            {:uri target, :request-method method
-                             :headers (if token {"authorization" (str "Bearer " token)} {})})
+    (get-in (access/decide {:tokens tokens, :anybody? true}
+                           (route {:uri target, :request-method method
+                                   :headers (if token {"authorization" (str "Bearer " token)} {})}))
             [:refusal :status])
     (catch ExceptionInfo e (:status (ex-data e)))))
 
@@ -45,8 +46,9 @@
   (is (= [401 401 nil] (map #(status % :get "/prices/1") [nil "another" "admin-token"]))))
 
 (deftest an-escaped-slash-leads-to-no-other-log
-  (doseq [target ["/_logs%2Fa/b" "/_queues%2Fmail/b" "/_logs%2Fa%2F/b"], route [queues/route logs/route]]
-    (is (nil? (route {:store :none} {:uri target, :request-method :get})) target)))
+  (doseq [target ["/_logs%2Fa/b" "/_queues%2Fmail/b" "/_logs%2Fa%2F/b"]
+          :let   [{:keys [route path-params]} (route {:uri target, :request-method :get})]]
+    (is (= [nil nil] [(:path route) path-params]) target)))
 
 (deftest without-tokens-in-its-options-a-handler-asks-for-none
-  (is (= {} (access/entered {} "k" {:uri "/k", :request-method :put, :headers {}, :remote-addr "10.0.0.1"}))))
+  (is (= {} (access/decide {} (route {:uri "/k", :request-method :put, :headers {}, :remote-addr "10.0.0.1"})))))

@@ -7,25 +7,24 @@
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
-            [quorate.ring.access :as access]
-            [quorate.ring.api.pages :as pages]
             [quorate.ring.kv-store :as kv-store]
-            [quorate.ring.openapi :as openapi]
+            [quorate.ring.routes :as routes]
             [quorate.ring.servers :refer [admin! admin-body answer ask send! server status]]
             [quorate.test :as qt])
   (:import (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
-(def ^:private public #{"/" "/_alive" "/_health" "/_node" "/_openapi.json" "/_page/page.js" "/_page/page.css"})
+(def ^:private public #{"/" "/_alive" "/_health" "/_node" "/_openapi.json" "/_page/page.js"})
 (def ^:private diagnostics #{"/metrics" "/_cluster" "/_explain" "/_trends" "/_whoami"})
 (def ^:private local-reads #{"/key?consistency=local" "/_keys?consistency=local"})
 
+(defn- target [{:keys [path]}]
+  (-> path (str/replace "{*file}" "page.js") (str/replace #"[{*}]" "")))
+
 (def ^:private routes
-  "`[method target]` of all that needs a token; `quorate.ring.openapi-test` checks the description against the server."
-  (->> (concat (for [[path operations] (:paths openapi/description), method (keys operations)]
-                 [(keyword method) (str/replace path #"[{}]" "")])
-               (for [page (keys @#'pages/pages)] [:get (str "/" page)])
+  "`[method target]` of all that needs a token."
+  (->> (concat (map (juxt :method target) routes/all)
                (for [target local-reads] [:get target])
                [[:head "/key"] [:get "/key?consistency=lease"] [:get "/key?consistency=local&consistency=linearizable"]
                 [:post "/_queues/name/dead/dead/retry"] [:post "/_a-future-route"]])
@@ -56,7 +55,7 @@
   (qt/until-leader cluster))
 
 (deftest a-starting-server-serves-only-public-routes
-  (is (= public (set (map #(str "/" %) @#'access/open-to-all))))
+  (is (= public (set (map target (filter #(= :public (:right %)) routes/all)))))
   (is (< 55 (count routes)))
   (is (= #{} (open-routes (server nil) nil)))
   (is (= [200 200 503] (map #(status (server nil) :get %) ["/_alive" "/_node" "/_health"]))))

@@ -7,7 +7,6 @@
             [quorate.clusters :as clusters]
             [quorate.kv :as kv]
             [quorate.queues :as q]
-            [quorate.ring :as ring]
             [quorate.ring.api :as api :refer [with-server]]
             [quorate.ring.openapi :as openapi]
             [quorate.skips :as skips]
@@ -19,44 +18,6 @@
 (def ^:private described
   "The operations by path and method, with 0 for each path parameter."
   (update-keys (:paths openapi/description) #(str/replace % #"\{\w+\}" "0")))
-
-(defn- source-words
-  "Routes are code, so any word that the server's sources quote may be a path segment."
-  []
-  (into #{} (comp (filter #(.isFile ^File %)) (mapcat #(re-seq #"\"/?([a-z_][a-z_.-]*)/?\"" (slurp %))) (map second))
-        (mapcat #(.listFiles (io/file %)) ["clj/src/quorate/ring" "clj/src/quorate/ring/api"])))
-
-(defn- methods-at
-  "No route has TRACE, so the refusal lists its methods."
-  [handle path]
-  (some-> (handle {:request-method :trace, :uri path, :headers {}})
-          (get-in [:headers "Allow"]) str/lower-case (str/split #", ") set (disj "head")))
-
-(defn- routes-below
-  "A word is a route if it is treated differently from the placeholder."
-  [handle words parent]
-  (let [wildcard (methods-at handle (str parent "/0"))]
-    (cond-> (into {} (for [word words
-                           path (cond-> [(str parent "/" word)] (not wildcard) (conj (str parent "/" word "/0")))
-                           :let  [found (methods-at handle path)]
-                           :when (and found (not= wildcard found))]
-                       [path found]))
-      wildcard (assoc (str parent "/0") wildcard))))
-
-(deftest the-description-has-every-route-and-no-other
-  (with-open [cluster (qt/cluster 1 api/patient)]
-    (let [handle  (ring/handler (qt/node cluster "a") {:insecure? true})
-          words   (source-words)
-          parents (into (set (for [word words :when (str/starts-with? word "_")] (str "/" word)))
-                        (mapcat #(reductions str "" (re-seq #"/[^/]+" %)))
-                        (keys described))
-          ;; Keys may contain slashes, and every unknown path is taken for a key.
-          key?    (fn [[path methods]]
-                    (or (str/starts-with? path "/_ttl/0/") (and (not= "/0" path) (= #{"get" "put" "delete"} methods))))
-          served  (into #{} (comp (mapcat #(routes-below handle words %)) (remove key?)) parents)
-          listed  (set (update-vals described (comp set keys)))]
-      (is (empty? (remove listed served)) "undescribed")
-      (is (empty? (remove served listed)) "not served"))))
 
 (deftest the-description-has-every-query-parameter
   (with-server [_ http]

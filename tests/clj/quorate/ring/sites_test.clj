@@ -14,7 +14,7 @@
 
 (defn- refusal [headers & {:as context}]
   (-> (merge {:tokens {}, :anybody? true, :sites (allowed "Proxy.example, ui.example:8443")} context)
-      (access/entered "k" {:uri "/k", :request-method :put, :headers headers})
+      (access/decide {:route {:right :write}, :request-method :put, :headers headers})
       (get-in [:refusal :status])))
 
 (deftest anonymous-requests-must-name-this-server

@@ -3,7 +3,6 @@
   (:require [quorate.ring.futures :refer [then]]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.payloads :as payloads]
-            [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
             [quorate.ring.view-store :as view-store]
@@ -30,20 +29,18 @@
 
 (defn whoami
   "The response with the caller's own rights."
-  [{:keys [grant] :as context} {:keys [query-string] :as request}]
-  (let [{k "key"} (request/parameters query-string ["key"])]
-    (response/json 200 (merge {:name      (:name grant)
-                               :anonymous (nil? grant)
-                               :admin     (or (nil? grant) (true? (:admin? grant)))
-                               :typed     (boolean (keyspaces/typed-allowed? context request))
-                               :roots-edn (typed-roots grant)}
-                              (zipmap grant-kinds (map #(get grant % []) grant-kinds))
-                              (some->> k (rights-to context))))))
+  [{:keys [grant] :as context} {{k "key"} :params, :as request}]
+  (response/json 200 (merge {:name      (:name grant)
+                             :anonymous (nil? grant)
+                             :admin     (or (nil? grant) (true? (:admin? grant)))
+                             :typed     (boolean (keyspaces/typed-allowed? context request))
+                             :roots-edn (typed-roots grant)}
+                            (zipmap grant-kinds (map #(get grant % []) grant-kinds))
+                            (some->> k (rights-to context)))))
 
 (defn clients
   "A future of the response with the connections to all members' client ports. Each reports only its oldest."
-  [{:keys [store command-timeout-ms]} {:keys [query-string]}]
-  (request/no-query query-string)
+  [{:keys [store command-timeout-ms]} _]
   (then (spi/member-reports! (view-store/node store) (max 2000 (long command-timeout-ms)))
         (fn [others]
           (let [own     (store/status store)

@@ -72,10 +72,8 @@
     (assoc :hint (str "There are " (name kind) " whose names are not strings; list them with ?keys=edn."))))
 
 (defn listing
-  "The route that lists one `kind`. See [[details]] for `summary`."
-  [{:keys [store] :as context} request kind summary]
-  {:answer (fn []
-             (let [parameters (request/parameters (:query-string request) ["limit" "cursor" "contains" "details"])]
-               (spi/run-blocking! (view-store/node store)
-                                  #(response/json 200 (-> (page context kind summary parameters)
-                                                          (with-hint context request kind))))))})
+  "A future of the response that lists one `kind`. See [[details]] for `summary`."
+  ([kind context request] (listing kind inspection/summary context request))
+  ([kind summary {:keys [store] :as context} {:keys [params] :as request}]
+   (spi/run-blocking! (view-store/node store)
+                      #(response/json 200 (with-hint (page context kind summary params) context request kind)))))

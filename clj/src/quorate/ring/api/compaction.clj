@@ -2,9 +2,7 @@
   "`/_compact`. A compaction can outlast any proxy's timeout, so clients start it and then poll."
   (:require [clojure.tools.logging :as log]
             [quorate.ring.futures :refer [otherwise then]]
-            [quorate.ring.request :as request]
             [quorate.ring.response :as response]
-            [quorate.ring.routes :as routes]
             [quorate.ring.store :as store]
             [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi]))
@@ -13,7 +11,7 @@
 
 (def ^:private timeout-ms "The engine's maximum, a day." 86400000)
 
-(defn- start!
+(defn- ensure-running!
   "`compaction` is an atom of the state of this handler's latest run."
   [{:keys [store compaction]}]
   (locking compaction
@@ -34,16 +32,18 @@
                                  (when (:running state) (spi/progress (view-store/node store)))
                                  state))))
 
-(defn route
-  "The route for a request; see `quorate.ring.api.queues/route`."
-  [context {:keys [request-method query-string]}]
-  (request/no-query query-string)
-  (routes/by-method {:get  {:answer #(report context 200)}
-                     :post {:answer #(do (start! context) (report context 202))}}
-                    request-method))
+(defn start!
+  "Starts a compaction unless one is running."
+  [context _]
+  (ensure-running! context)
+  (report context 202))
+
+(defn latest
+  "The response with the state of the latest compaction."
+  [context _]
+  (report context 200))
 
 (defn progress
   "The response to `/_progress`: how far this server's compaction, or snapshot for a backup, has come."
-  [{:keys [store]} {:keys [query-string]}]
-  (request/no-query query-string)
+  [{:keys [store]} _]
   (response/json 200 (or (spi/progress (view-store/node store)) {})))

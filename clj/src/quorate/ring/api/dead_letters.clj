@@ -2,7 +2,6 @@
   "A queue's dead letters, below `/_queues/NAME/dead`."
   (:require [quorate.queues :as queues]
             [quorate.ring.access :as access]
-            [quorate.ring.api.handles :as handles]
             [quorate.ring.api.jobs :as jobs]
             [quorate.ring.api.leases :as leases]
             [quorate.ring.futures :refer [then then-compose]]
@@ -19,13 +18,15 @@
   (when-not (= [(:name queue) :dead] dead-name)
     (names/check-right grant right :queues dead-name)))
 
-(defn- open-both
-  "A future of `[queue dead-letter-queue]`."
-  [{:keys [grant]} open request]
-  (then-compose (open) (fn [queue]
-                         (spi/run-blocking! queue #(let [dead (queues/dead-letters queue)]
-                                                     (check-access grant (access/right request) queue dead)
-                                                     [queue dead])))))
+(defn opener
+  "Like `open`, but the `:handle` is that queue's dead-letter queue, and the queue itself is the `:source`."
+  [open]
+  (fn [context request]
+    (then-compose (open context request)
+                  (fn [{queue :handle, :keys [grant] :as context}]
+                    (spi/run-blocking! queue #(let [dead (queues/dead-letters queue)]
+                                                (check-access grant (access/right request) queue dead)
+                                                (assoc context :source queue, :handle dead)))))))
 
 (defn- letter-json
   "Any value can be put on a dead-letter queue, so `letter` may not be a dead letter."
@@ -40,31 +41,23 @@
                       (if undecodable {:undecodable undecodable} (payloads/as-json dead job)))})
     (payloads/as-json dead letter)))
 
-(defn- retry!
+(defn listing
+  "Lists dead letters."
+  [context request]
+  (jobs/page letter-json context request))
+
+(defn take!
+  "Takes a dead letter."
+  [context request]
+  (leases/take-as! #(response/json 200 (letter-json %1 %2)) context request))
+
+(defn retry!
   "Uses the dead-letter queue that was authorized, even if the queue has been given another since."
-  [[queue dead] parameters]
-  (then (queues/retry-dead! queue (cond-> {:from dead} (seq parameters) (assoc :id (jobs/given-id parameters))))
+  [{:keys [source handle]} {:keys [params]}]
+  (then (queues/retry-dead! source (cond-> {:from handle} (seq params) (assoc :id (jobs/given-id params))))
         #(response/json 200 {:retried %})))
 
-(defn- purge! [[queue dead] _]
-  (then (queues/purge-dead! queue {:from dead}) #(response/json 200 {:purged %})))
-
-(defn- management-routes [context open request segments]
-  (let [both #(open-both context open request)
-        dead #(then (both) second)]
-    (case (vec segments)
-      []         {:get (handles/action dead request ["state" "limit" "cursor"] (partial jobs/page letter-json))}
-      ["retry"]  {:post (handles/action both request ["ref"] retry!)}
-      ["purge"]  {:post (handles/action both request [] purge!)}
-      ["cancel"] {:post (handles/action dead request ["id" "ref"] jobs/cancel!)}
-      nil)))
-
-(defn routes
-  "The routes, by method, for the path `segments` below the `/dead` of the queue from `(open)`; or nil."
-  [context open request segments]
-  (let [dead #(then (open-both context open request) second)]
-    ;; Letters that fail in turn cannot be taken again: deleting the queue would not reach a third level.
-    (if (= "dead" (first segments))
-      (management-routes context dead request (rest segments))
-      (or (management-routes context open request segments)
-          (leases/routes context dead request #(response/json 200 (letter-json %1 %2)) segments)))))
+(defn purge!
+  "Removes all dead letters."
+  [{:keys [source handle]} _]
+  (then (queues/purge-dead! source {:from handle}) #(response/json 200 {:purged %})))

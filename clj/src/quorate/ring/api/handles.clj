@@ -1,5 +1,5 @@
 (ns quorate.ring.api.handles
-  "What the routes of queues and logs share: options and deletion. Each request opens its own handle."
+  "What the routes of queues and logs share. Each request opens its own handle, which is the context's `:handle`."
   (:require [quorate.queues :as queues]
             [quorate.ring.access :as access]
             [quorate.ring.futures :refer [done then then-compose]]
@@ -29,19 +29,6 @@
   "A future of the response with `(f handle)`, which may block."
   [handle f]
   (spi/run-blocking! handle #(response/json 200 (f handle))))
-
-(defn action
-  "A route that accepts the query parameters `known` and returns `(f handle parameters)`, a future of the response.
-  `(open)` returns a future of the handle."
-  [open {:keys [query-string]} known f]
-  {:answer (fn []
-             (let [parameters (request/parameters query-string known)]
-               (then-compose (open) #(f % parameters))))})
-
-(defn upload
-  "Like [[action]], with the request's body as the third argument of `f`."
-  [open request known f]
-  {:body (fn [octets] ((:answer (action open request known #(f %1 %2 octets)))))})
 
 (defn unless-cut-off
   "`result`, a future. If it is `nothing?`, it fails without a quorum: a server that is cut off hears of nothing."
@@ -90,11 +77,12 @@
           :else                           (assoc (dissoc options :dead) :dead-edn (spi/write-edn handle dead)))))
 
 (defn options
-  "The routes, by method, for the stored options. Clients may set the JSON `fields`."
-  [{:keys [grant]} open request fields]
-  {:get   (action open request [] (fn [handle _] (read-json handle shown-options)))
-   :patch (upload open request []
-                  (fn [handle _ octets]
-                    (let [given (dissoc (json/read-object (values/body-text octets) fields) "dead_edn")]
-                      (then (queues/configure! handle (into {} (map #(option grant %)) given))
-                            (constantly no-content)))))})
+  "A future of the response with the stored options."
+  [{:keys [handle]} _]
+  (read-json handle shown-options))
+
+(defn configure!
+  "Changes the stored options. Clients may set the JSON `fields`."
+  [{:keys [grant handle]} {:keys [octets]} fields]
+  (let [given (dissoc (json/read-object (values/body-text octets) fields) "dead_edn")]
+    (then (queues/configure! handle (into {} (map #(option grant %)) given)) (constantly no-content))))

@@ -1,5 +1,5 @@
 (ns quorate.ring.api.jobs
-  "Enqueues, lists, cancels and reschedules jobs. Each request's function takes a queue and the query parameters."
+  "Enqueues, lists, cancels and reschedules jobs."
   (:require [quorate.queues :as queues]
             [quorate.ring.api.handles :as handles]
             [quorate.ring.futures :refer [then]]
@@ -25,12 +25,12 @@
 
 (defn put!
   "Enqueues the body of `request`."
-  [request queue {:strs [id replace] :as parameters} octets]
+  [{queue :handle} {{:strs [id replace] :as params} :params, :keys [octets] :as request}]
   (let [replace? (request/flag "replace" replace)]
     (when (and replace? (not id))
       (request/refuse 400 "replace=true needs the id of the job to replace."))
     (then (queues/offer! queue (payloads/sent request octets)
-                         (cond-> (times/due parameters)
+                         (cond-> (times/due params)
                            id       (assoc :id id)
                            replace? (assoc :replace? true)))
           #(response/header (response/text 201 (str (:id %))) "Job-Status" (name (:status %))))))
@@ -48,35 +48,40 @@
 
 (defn page
   "Lists jobs. `(payload queue value)` returns the JSON fields for a job's value."
-  [payload queue {:strs [state limit cursor]}]
+  [payload {queue :handle} {{:strs [state limit cursor]} :params}]
   (let [opts {:state (state-of state), :limit (handles/page-size limit), :after cursor}]
     (handles/read-json queue (fn [_]
                                (let [{:keys [jobs next]} (queues/jobs queue opts)]
                                  (cond-> {:jobs (mapv #(shown payload queue %) jobs)}
                                    next (assoc :next next)))))))
 
+(defn listing
+  "A [[page]] of an ordinary queue."
+  [context request]
+  (page payloads/as-json context request))
+
 (def ^:private no-such-job "There is no such job. It may be finished; a generated id must be passed as ref.")
 
 (defn one
   "Shows one job."
-  [queue parameters]
-  (handles/read-json queue #(shown payloads/as-json % (or (queues/job % (given-id parameters))
+  [{queue :handle} {:keys [params]}]
+  (handles/read-json queue #(shown payloads/as-json % (or (queues/job % (given-id params))
                                                           (request/refuse 404 no-such-job)))))
 
 (defn cancel!
   "Removes one job."
-  [queue parameters]
-  (handles/found (queues/cancel! queue (given-id parameters)) no-such-job))
+  [{queue :handle} {:keys [params]}]
+  (handles/found (queues/cancel! queue (given-id params)) no-such-job))
 
 (defn reschedule!
   "Changes when one job is due."
-  [queue parameters]
-  (handles/found (queues/reschedule! queue (given-id parameters)
-                                     (or (times/due parameters)
+  [{queue :handle} {:keys [params]}]
+  (handles/found (queues/reschedule! queue (given-id params)
+                                     (or (times/due params)
                                          (request/refuse 400 "Specify the new due time with delay or at.")))
                  "No such job is waiting. It may be held or finished; a generated id must be passed as ref."))
 
 (defn purge!
   "Removes all ready and delayed jobs."
-  [queue _]
+  [{queue :handle} _]
   (then (queues/purge! queue) #(response/json 200 {:purged %})))

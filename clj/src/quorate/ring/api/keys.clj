@@ -60,9 +60,8 @@
 
 (defn listing
   "The answer to `GET /_keys`, a future."
-  [context {:keys [query-string] :as request}]
-  (let [{:strs [prefix delimiter cursor limit values ttl rights consistency] :or {prefix ""}}
-        (request/parameters query-string ["prefix" "delimiter" "cursor" "limit" "values" "ttl" "rights" "consistency"])
+  [context {:keys [params] :as request}]
+  (let [{:strs [prefix delimiter cursor limit values ttl rights consistency] :or {prefix ""}} params
         ttl? (request/flag "ttl" ttl)
         view {:prefix  (checked-prefix context prefix)
               :values? (request/flag "values" values)
@@ -84,15 +83,13 @@
 
 (defn ttl
   "The answer to `GET /_ttl/KEY`, a future."
-  [{:keys [store keyspace] :as context} {:keys [uri query-string] :as request}]
-  (request/no-query query-string)
-  (let [k (subs (request/path-key uri) (count "_ttl/"))]
-    (when (and (nil? keyspace) (str/starts-with? k "_"))
-      (request/refuse 400 "Keys that start with _ are reserved."))
-    (then-compose (store/ttl store (keyspaces/checked-key context :read k))
-                  #(if %
-                     (done (response/json 200 (expiry-json %)))
-                     (hints/no-such-key context request k)))))
+  [{:keys [store keyspace] :as context} {{k :key} :path-params, :as request}]
+  (when (and (nil? keyspace) (str/starts-with? k "_"))
+    (request/refuse 400 "Keys that start with _ are reserved."))
+  (then-compose (store/ttl store (keyspaces/checked-key context :read k))
+                #(if %
+                   (done (response/json 200 (expiry-json %)))
+                   (hints/no-such-key context request k))))
 
 ;; --- changes
 
@@ -116,9 +113,8 @@
 
 (defn changes
   "The answer to `GET /_changes`, a future."
-  [{:keys [polls store] :as context} {:keys [query-string headers]}]
-  (let [{:strs [prefix after wait]} (request/parameters query-string ["prefix" "after" "wait"])
-        sse?   (values/event-stream? headers)
+  [{:keys [polls store] :as context} {{:strs [prefix after wait]} :params, :keys [headers]}]
+  (let [sse?   (values/event-stream? headers)
         after  (or (not-empty (get headers "last-event-id")) after)
         prefix (checked-prefix context (or prefix ""))
         wait   (request/whole "wait" wait 0 values/wait-seconds-max (if sse? values/wait-seconds-max 0))

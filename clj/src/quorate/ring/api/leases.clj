@@ -2,10 +2,12 @@
   "Hands jobs to HTTP workers. They have no session, so they hold a job under a visibility timeout."
   (:require [clojure.tools.logging :as log]
             [quorate.queues :as queues]
+            [quorate.ring.admission :as admission]
             [quorate.ring.api.handles :as handles]
             [quorate.ring.api.links :as links]
             [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.long-polls :as long-polls]
+            [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.times :as times]
@@ -19,7 +21,7 @@
 (def ^:private lease-seconds "The default visibility timeout." 60)
 (def ^:private lease-seconds-max 86400)
 
-(defn- release!
+(defn- give-back!
   "Requeues a job that the client never saw."
   [^Closeable job]
   (when job
@@ -40,19 +42,21 @@
               (response/header "Attempt" (:attempt job))))))
 
 (defn- abandon [job]
-  (release! job)
+  (give-back! job)
   (request/refuse 400 "No job was taken because the client closed the connection; keep it open while waiting."))
 
 (defn- if-still-admitted
   "`(proceed)`, unless the client lost its access while it waited."
-  [readmit job proceed]
-  (then-compose (otherwise (readmit (constantly nil)) response/failure)
+  [context request job proceed]
+  (then-compose (otherwise (admission/readmit context request (constantly nil)) response/failure)
                 (fn [refusal]
-                  (cond refusal (do (release! job) (done refusal))
+                  (cond refusal (do (give-back! job) (done refusal))
                         job     (proceed)
                         :else   (done handles/no-content)))))
 
-(defn- take! [{:keys [polls readmit] :as context} {:keys [when-gone gone?] :as request} render queue {:strs [wait for]}]
+(defn take-as!
+  "Takes a job. `(render queue value)` returns the response for it."
+  [render {queue :handle, :keys [polls] :as context} {{:strs [wait for]} :params, :keys [when-gone gone?] :as request}]
   (let [wait    (long (request/whole "wait" wait 0 values/wait-seconds-max 0))
         seconds (request/whole "for" for 1 lease-seconds-max lease-seconds)
         taking  (long-polls/track polls (queues/take! queue {:timeout-ms (max 1 (* 1000 wait))}))]
@@ -63,21 +67,33 @@
                   (fn [job]
                     (cond (= ::gone job)                      (abandon nil)
                           (and job gone? (pos? wait) (gone?)) (abandon job)
-                          :else (if-still-admitted readmit job
+                          :else (if-still-admitted context request job
                                                    #(hand-over request (partial render queue) seconds job)))))))
 
-(defn routes
-  "The routes, by method, for the path `segments` below a queue; nil if they are not a worker's.
-  `(render queue value)` returns the response for a taken job."
-  [context open request render [what ticket how :as segments]]
-  (let [settle (fn [queue f] (then (then-compose (spi/leased-job! queue ticket) f) (constantly handles/no-content)))
-        post   (fn [known f]
-                 {:post (handles/upload open request known
-                                        (fn [queue parameters octets] (settle queue #(f % parameters octets))))})]
-    (case [(count segments) what how]
-      [1 "take" nil]       {:post (handles/action open request ["wait" "for"] (partial take! context request render))}
-      [2 "jobs" nil]       {:delete (handles/action open request [] (fn [queue _] (settle queue queues/done!)))}
-      [3 "jobs" "retry"]   (post ["delay"] (fn [job parameters _] (queues/retry! job (times/due parameters))))
-      [3 "jobs" "release"] (post [] (fn [job _ _] (queues/release! job)))
-      [3 "jobs" "dead"]    (post [] (fn [job _ octets] (queues/dead! job (values/text-of octets))))
-      nil)))
+(defn take!
+  "Takes a job, and responds with its value."
+  [context request]
+  (take-as! payloads/answer context request))
+
+(defn- settle! [{queue :handle} {:keys [path-params]} f]
+  (then (then-compose (spi/leased-job! queue (:job path-params)) f) (constantly handles/no-content)))
+
+(defn acknowledge!
+  "Finishes a leased job."
+  [context request]
+  (settle! context request queues/done!))
+
+(defn retry!
+  "Requeues a leased job after a failed attempt."
+  [context {:keys [params] :as request}]
+  (settle! context request #(queues/retry! % (times/due params))))
+
+(defn release!
+  "Requeues a leased job without counting the attempt."
+  [context request]
+  (settle! context request queues/release!))
+
+(defn reject!
+  "Makes a leased job a dead letter, with the body as the reason."
+  [context {:keys [octets] :as request}]
+  (settle! context request #(queues/dead! % (values/text-of octets))))

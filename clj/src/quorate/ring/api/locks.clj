@@ -1,7 +1,7 @@
 (ns quorate.ring.api.locks
   "Locks, below `/_locks`. HTTP clients have no session, so they hold and await a lock under a TTL."
-  (:require [clojure.string :as str]
-            [clojure.tools.logging :as log]
+  (:require [clojure.tools.logging :as log]
+            [quorate.ring.admission :as admission]
             [quorate.ring.api.catalog :as catalog]
             [quorate.ring.api.links :as links]
             [quorate.ring.api.tickets :as tickets]
@@ -11,7 +11,6 @@
             [quorate.ring.names :as names]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
-            [quorate.ring.routes :as routes]
             [quorate.ring.values :as values]
             [quorate.spi :as spi]
             [quorate.spi.inspection :as inspection])
@@ -23,10 +22,11 @@
 (def ^:private ttl-seconds-max 86400)
 (def ^:private ^:const text-bytes-max "A name must fit into Location, and every server keeps notes in memory." 512)
 
-(defn mine?
-  "Whether the decoded path `k` is one of these."
-  [k]
-  (or (= "_locks" k) (str/starts-with? k "_locks/")))
+(defn check-typed
+  "Returns `context` if the client may use locks at all."
+  [context request]
+  (keyspaces/check-typed context request)
+  context)
 
 ;; --- holding and waiting
 
@@ -64,18 +64,18 @@
     (cond-> (links/locate (response/json (if held? 200 202) fields) request (str parent ticket))
       held? (response/header "Fencing-Token" token))))
 
-(defn- renew! [{:keys [readmit] :as context} request lease deadline-ms]
+(defn- await-lease [context request lease deadline-ms]
   (then-compose (renew-until context request lease deadline-ms)
-                (fn [lease] (readmit #(lease-response request lease)))))
+                (fn [lease] (admission/readmit context request #(lease-response request lease)))))
 
-(defn- release! [{{:keys [kv timeout-ms]} :store} lease]
+(defn- release-lease! [{{:keys [kv timeout-ms]} :store} lease]
   (then (spi/release-lock! kv lease timeout-ms) (constantly (response/empty-body 204))))
 
 (defn- release-if-failed
   "A client that gets no ticket cannot release its lease, which would block others until it expires."
   [context lease {:keys [status] :as answer}]
   (when (<= 400 (long status))
-    (otherwise (then-compose (done lease) #(release! context %))
+    (otherwise (then-compose (done lease) #(release-lease! context %))
                #(log/debug % "Failed to release an undelivered lock ticket; it expires with its TTL.")))
   answer)
 
@@ -83,7 +83,10 @@
   (when (and text (< text-bytes-max (alength (request/key-bytes text))))
     (request/refuse 400 "A lock's " what " has at most " text-bytes-max " bytes over HTTP; use a shorter one.")))
 
-(defn- acquire! [{{:keys [kv timeout-ms]} :store, :as context} request segment {:strs [id ttl wait permits note]}]
+(defn acquire!
+  "Joins a lock's wait queue. A future of the response with the ticket."
+  [{{:keys [kv timeout-ms]} :store, :as context}
+   {{segment :name} :path-params, {:strs [id ttl wait permits note]} :params, :as request}]
   (check-size "name" segment)
   (check-size "note" note)
   (let [lock-name   (names/of-segment context request :locks segment)
@@ -95,18 +98,28 @@
                      :id      (when id (or (parse-uuid id) (request/refuse 400 "id must be a random UUID.")))}]
     (then-compose (spi/enqueue-lock! kv lock-name opts timeout-ms)
                   (fn [lease]
-                    (-> (then-compose (done (assoc lease :edn edn)) #(renew! context request % deadline-ms))
+                    (-> (then-compose (done (assoc lease :edn edn)) #(await-lease context request % deadline-ms))
                         (otherwise response/failure)
                         ;; With an id, a retry on another server may already have got this ticket.
                         (then #(if id % (release-if-failed context lease %))))))))
 
 (defn- lease-at
   "The ticket determines the lock, so its path needs no `keys` parameter."
-  [context segment ticket]
+  [context {{segment :name, :keys [ticket]} :path-params}]
   (let [lease (tickets/redeem context ticket)]
     (when-not (or (= segment (:name lease)) (= segment (:edn lease)))
       (request/refuse 400 "This ticket belongs to another lock; use the Location that came with it."))
     lease))
+
+(defn renew!
+  "Renews a ticket, and waits for the lock."
+  [context {{:strs [wait]} :params, :as request}]
+  (await-lease context request (lease-at context request) (deadline wait)))
+
+(defn release!
+  "Releases a lock, or leaves its wait queue."
+  [context request]
+  (release-lease! context (lease-at context request)))
 
 ;; --- inspection
 
@@ -125,29 +138,17 @@
     (cond-> {:holders (shown holders), :waiters (shown waiters), :waiting (count waiters)}
       capped? (assoc :capped? true, :waiting contenders-max))))
 
-(defn- inspect [{{:keys [kv timeout-ms]} :store} lock-name]
-  (spi/run-blocking! kv #(response/json 200 (-> (line kv lock-name {:timeout-ms timeout-ms} contenders-max)
-                                                (dissoc :waiting)))))
+(defn inspect
+  "A future of the response with a lock's holders and waiters."
+  [{{:keys [kv timeout-ms]} :store, :as context} {:keys [path-params] :as request}]
+  (let [lock-name (names/of-segment context request :locks (:name path-params))]
+    (spi/run-blocking! kv #(response/json 200 (-> (line kv lock-name {:timeout-ms timeout-ms} contenders-max)
+                                                  (dissoc :waiting))))))
 
 (defn- summary [kv _ lock-name]
   (line kv lock-name {:consistency :local} listed-max))
 
-(defn route
-  "The route for a request; see `quorate.ring.api.queues/route`."
-  [context {:keys [uri request-method query-string] :as request}]
-  (keyspaces/check-typed context request)
-  (let [[root segment ticket & more] (request/segments uri)
-        action (fn [known f] {:answer #(f (request/parameters query-string known))})
-        lease  #(lease-at context segment ticket)]
-    (some-> (cond (or (not= "_locks" root) more) nil
-                  (nil? segment)                 {:get (catalog/listing context request :locks summary)}
-                  (str/blank? segment)           nil
-
-                  (nil? ticket)
-                  {:get  (action [] (fn [_] (inspect context (names/of-segment context request :locks segment))))
-                   :post (action ["id" "ttl" "wait" "permits" "note"] #(acquire! context request segment %))}
-
-                  :else
-                  {:put    (action ["wait"] #(renew! context request (lease) (deadline (% "wait"))))
-                   :delete (action [] (fn [_] (release! context (lease))))})
-            (routes/by-method request-method))))
+(defn listing
+  "A future of the response with the held locks."
+  [context request]
+  (catalog/listing :locks summary context request))

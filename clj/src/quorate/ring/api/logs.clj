@@ -3,19 +3,15 @@
   (:require [clojure.string :as str]
             [quorate.queues :as queues]
             [quorate.ring.access :as access]
-            [quorate.ring.api.catalog :as catalog]
             [quorate.ring.api.handles :as handles]
             [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.long-polls :as long-polls]
-            [quorate.ring.names :as names]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
-            [quorate.ring.routes :as routes]
             [quorate.ring.store :as store]
             [quorate.ring.values :as values]
-            [quorate.spi :as spi]
-            [quorate.spi.inspection :as inspection]))
+            [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)
 
@@ -28,7 +24,14 @@
     (or numbers
         (request/refuse 400 "Invalid position \"" text "\"; use \"next\" or \"id\" from a response, or \"last\"."))))
 
-(defn- append! [request log _ octets]
+(defn open
+  "A future of `context` with the `:handle` of the log that it names."
+  [{:keys [store name] :as context} _]
+  (then (store/log store name) #(assoc context :handle %)))
+
+(defn append!
+  "Appends the body."
+  [{log :handle} {:keys [octets] :as request}]
   (then (queues/append! log (payloads/sent request octets))
         #(response/text 201 (str %))))
 
@@ -58,7 +61,9 @@
     (response/json 200 (cond-> {:entries (mapv shown entries), :missed missed, :next (place-text next)}
                          restored? (assoc :restored true)))))
 
-(defn- read-page [{:keys [polls] :as context} {:keys [headers]} log {:strs [after limit wait]}]
+(defn read-page
+  "Reads entries, and may wait for the first."
+  [{log :handle, :keys [polls] :as context} {{:strs [after limit wait]} :params, :keys [headers]}]
   (let [sse?  (values/event-stream? headers)
         limit (handles/page-size limit)
         wait  (long (request/whole "wait" wait 0 values/wait-seconds-max (if sse? values/wait-seconds-max 0)))
@@ -71,9 +76,9 @@
                (handles/unless-cut-off context (comp empty? :entries)))
           (partial (if sse? events listing) log))))
 
-(defn- delete!
-  "A forgotten `upto` must not delete the log."
-  [log {:strs [upto all]}]
+(defn delete!
+  "Trims or deletes the log. A forgotten `upto` must not delete it."
+  [{log :handle} {{:strs [upto all]} :params}]
   (let [all? (request/flag "all" all)]
     (cond (= all? (some? upto))
           (request/refuse 400 "Specify either the last entry to remove with upto=ID, or all=true to delete the log.")
@@ -81,36 +86,25 @@
           all?  (handles/found (queues/delete! log) "There is no such log.")
           :else (then (spi/trim-log! log (place-of upto)) (constantly handles/no-content)))))
 
-(defn- readers [log]
-  {:readers (vec (for [[reader position] (queues/readers log)]
-                   (into (if (string? reader) {:name reader} {:edn (spi/write-edn log reader)}) position)))})
+(defn- reader-json [log [reader position]]
+  (into (if (string? reader) {:name reader} {:edn (spi/write-edn log reader)}) position))
 
-(defn- stats [{:keys [grant]} log]
-  (assoc (dissoc @log :readers) :writable (access/may-use? grant :write :logs (:name log))))
+(defn readers
+  "Lists the durable readers."
+  [{log :handle} _]
+  (handles/read-json log (fn [_] {:readers (mapv #(reader-json log %) (queues/readers log))})))
 
-(defn- log-routes [context open request [what reader :as segments]]
-  (let [action (partial handles/action open request)
-        show   (fn [f] {:get (action [] (fn [log _] (handles/read-json log f)))})
-        forget (fn [log parameters]
-                 (handles/found (queues/forget! log (payloads/path-name reader parameters))
-                                "There is no such reader."))]
-    (case [(count segments) what]
-      [0 nil]       {:get    (action ["after" "limit" "wait"] (partial read-page context request))
-                     :post   (handles/upload open request [] (partial append! request))
-                     :delete (action ["upto" "all"] delete!)}
-      [1 "stats"]   (show #(stats context %))
-      [1 "options"] (handles/options context open request #{"keep" "limit"})
-      [1 "readers"] (show readers)
-      [2 "readers"] {:delete (action ["edn"] forget)}
-      nil)))
+(defn forget!
+  "Deletes a durable reader."
+  [{log :handle} {:keys [path-params params]}]
+  (handles/found (queues/forget! log (payloads/path-name (:reader path-params) params)) "There is no such reader."))
 
-(defn route
-  "The route for a request; see `quorate.ring.api.queues/route`."
-  [{:keys [store] :as context} {:keys [uri request-method] :as request}]
-  (let [[root log-name & segments] (request/segments uri)]
-    (some-> (cond (not= "_logs" root)   nil
-                  (nil? log-name)       {:get (catalog/listing context request :logs inspection/summary)}
-                  (str/blank? log-name) nil
-                  :else                 (let [log-name (names/of-segment context request :logs log-name)]
-                                          (log-routes context #(store/log store log-name) request segments)))
-            (routes/by-method request-method))))
+(defn stats
+  "Counts the entries."
+  [{log :handle, :keys [grant]} _]
+  (handles/read-json log #(assoc (dissoc @% :readers) :writable (access/may-use? grant :write :logs (:name %)))))
+
+(defn configure!
+  "Changes the stored options."
+  [context request]
+  (handles/configure! context request #{"keep" "limit"}))

@@ -5,7 +5,6 @@
             [quorate.ring.futures :refer [complete-after done then then-compose]]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
-            [quorate.ring.routes :as routes]
             [quorate.ring.store :as store])
   (:import (java.util.concurrent CompletableFuture)))
 
@@ -50,14 +49,17 @@
                         (done (response/sentence 409 why))
                         (out)))))))
 
-(defn- remove-member [{:keys [store] :as context} server {:keys [query-string]}]
+(defn remove-member
+  "A future of the response to a member's removal."
+  [{:keys [store] :as context} {{:keys [server]} :path-params, :keys [query-string]}]
   (let [force? (request/force? query-string)]
     (if-let [why (unknown store server)]
       (done (response/sentence 404 why))
       (remove! context server force? nil))))
 
-(defn- transfer-lead [{:keys [store]} server {:keys [query-string]}]
-  (request/no-query query-string)
+(defn transfer-lead
+  "A future of the response, once the member leads."
+  [{:keys [store]} {{:keys [server]} :path-params}]
   (if-let [why (unknown store server)]
     (done (response/sentence 404 why))
     (then (store/transfer-lead store server) (constantly (response/empty-body 204)))))
@@ -84,28 +86,12 @@
                                                       " with an empty directory, JOIN=true and a member in CLUSTER, "
                                                       "then retry.")))))))
 
-(defn- replace-member [{:keys [store] :as context} server {:keys [query-string]}]
-  (let [{:strs [by force]} (request/parameters query-string ["by" "force"])
-        force? (request/force? (when force (str "force=" force)))]
+(defn replace-member
+  "Checks the request, then see [[replace!]]."
+  [{:keys [store] :as context} {{:keys [server]} :path-params, {:strs [by force]} :params}]
+  (let [force? (request/force? (when force (str "force=" force)))]
     (cond (str/blank? by)        (request/refuse 400 "Specify the replacement server with by=NAME.")
           (= by server)
           (request/refuse 400 "To replace a server under the same name, start it empty with JOIN=true.")
           (unknown store server) (done (response/sentence 404 (unknown store server)))
           :else                  (replace! context server by force?))))
-
-(defn mine?
-  "Whether the decoded path `k` is about a member."
-  [k]
-  (str/starts-with? k "_members/"))
-
-(defn route
-  "The route for a request; see `quorate.ring.api.queues/route`."
-  [context {:keys [uri request-method] :as request}]
-  (let [[_ server what & more] (request/segments uri)]
-    (when-not (or more (str/blank? server))
-      (some-> (case what
-                nil       {:delete {:answer #(remove-member context server request)}}
-                "lead"    {:post {:answer #(transfer-lead context server request)}}
-                "replace" {:post {:answer #(replace-member context server request)}}
-                nil)
-              (routes/by-method request-method)))))

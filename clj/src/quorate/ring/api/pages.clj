@@ -1,14 +1,10 @@
 (ns quorate.ring.api.pages
-  "Health, status, metrics, backups and the console."
+  "Health, status, metrics and backups."
   (:require [quorate.common.text :as text]
             [quorate.ring.access :as access]
-            [quorate.ring.api.callers :as callers]
-            [quorate.ring.api.compaction :as compaction]
             [quorate.ring.api.unconfigured-logs :as unconfigured-logs]
-            [quorate.ring.console :as console]
             [quorate.ring.futures :refer [done fail-after otherwise then then-compose]]
             [quorate.ring.metrics :as metrics]
-            [quorate.ring.openapi :as openapi]
             [quorate.ring.queue-metrics :as queue-metrics]
             [quorate.ring.redaction :as redaction]
             [quorate.ring.request :as request]
@@ -70,7 +66,7 @@
   [{:keys [query-string]}]
   (request/flag "check_host" (second (re-find #"(?<![^&])check_host=([^&]*)" (or query-string "")))))
 
-(defn- health
+(defn health
   "200 if reads and writes are possible here: a majority confirms a leader, and this node has caught up with it.
   A refused `Host` is only a warning by default, because probes may use a name that no client does."
   [{:keys [store command-timeout-ms] :as context} request]
@@ -88,27 +84,33 @@
                      (when thrown (unhealthy context ms)))))
         (then-compose #(if % (done %) (then host answer))))))
 
-(defn- alive
+(defn alive
   "200 if this process responds, whatever the state of the cluster. For supervisors that restart dead processes."
   [_ _]
   (response/text 200 "ok\n"))
 
-(defn- cluster [{:keys [members] :as context} _]
+(defn cluster
+  "A future of the response with every member's status."
+  [{:keys [members] :as context} _]
   (let [logs (unconfigured-logs/report context)]
     (then-compose (members) (fn [overview] (then logs #(response/json 200 (merge overview %)))))))
 
-(defn- own-report [{:keys [report] :as context} _]
+(defn own-report
+  "The response with what this server tells other servers about itself."
+  [{:keys [report] :as context} _]
   (let [report (report)
         public (cond-> report (:status report) (update :status redaction/status context))]
     (response/answer 200 "application/edn" (.getBytes (pr-str public) StandardCharsets/UTF_8))))
 
-(defn- metrics-page [{:keys [store registry grant] :as context} _]
+(defn metrics
+  "A future of the response with the metrics that the client may see."
+  [{:keys [store registry grant] :as context} _]
   (let [page (str (metrics/exposition registry)
                   (inspection/with-visible-logs #(access/may-use? grant :read :logs %) #(some-> store store/metrics)))]
     (then (queue-metrics/exposition context)
           #(response/answer 200 metrics/content-type (.getBytes (str page %) StandardCharsets/UTF_8)))))
 
-(defn- backup
+(defn backup
   "The state of the cluster as a file, see `quorate.backup`."
   [{:keys [store]} _]
   (then (store/backup store)
@@ -116,36 +118,19 @@
           (-> (response/stream 200 "application/octet-stream" channel (.size channel))
               (response/header "Content-Disposition" (str "attachment; filename=\"quorate-" index ".backup\""))))))
 
-(defn- explain [{:keys [store]} _]
+(defn explain
+  "The response with this node's recent events."
+  [{:keys [store]} _]
   (response/json 200 {:events (store/events store)}))
 
-(defn- trends-page [{:keys [trends]} _]
+(defn trends
+  "The response with this server's recent rates and latencies."
+  [{:keys [trends]} _]
   (response/json 200 (if trends (trends) {})))
 
-(def ^:private description (delay (openapi/document)))
-
-(defn- description-page [_ _]
+(defn description
+  "The response with the OpenAPI description."
+  [{:keys [description]} _]
   (-> (response/answer 200 "application/json" @description)
       (response/header "X-Content-Type-Options" "nosniff")
       (response/header "Cache-Control" "no-cache")))
-
-(def ^:private pages
-  "Path without its slash → the function, whether it needs an open store, and whether it may take longer than other
-  requests."
-  {"_health"        {:page health :store? true}
-   "_alive"         {:page alive}
-   "_cluster"       {:page cluster :store? true :slow? true}
-   "_node"          {:page own-report}
-   "_backup"        {:page backup :store? true :slow? true}
-   "_explain"       {:page explain :store? true}
-   "_whoami"        {:page callers/whoami :store? true}
-   "_clients"       {:page callers/clients :store? true :slow? true}
-   "_progress"      {:page compaction/progress :store? true}
-   "_trends"        {:page trends-page}
-   "_openapi.json"  {:page description-page}
-   "metrics"        {:page metrics-page}})
-
-(defn page
-  "The page at the decoded path `k`, or nil."
-  [k request]
-  (or (pages k) (console/page k request)))

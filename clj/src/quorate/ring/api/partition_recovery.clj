@@ -1,6 +1,7 @@
 (ns quorate.ring.api.partition-recovery
   "`/_partitions/N/recover`: lists the surviving replicas of a partition, and recovers it."
   (:require [clojure.java.io :as io]
+            [quorate.ring.api.partitions :as partitions]
             [quorate.ring.futures :refer [then]]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
@@ -20,9 +21,8 @@
       (request/refuse 400 "Copy the backup into this server's data directory, and specify its file name alone."))
     (str file)))
 
-(defn- options [node query]
-  (let [{:strs [survivor backup revision] :as given}
-        (request/parameters query ["force" "survivor" "backup" "empty" "revision"])]
+(defn- options [node {:keys [route query-string]}]
+  (let [{:strs [survivor backup revision] :as given} (request/parameters query-string (:query-names route))]
     (when-not (request/flag "force" (given "force"))
       (request/refuse 409 "Recovery can lose acknowledged writes. List the survivors with GET, then add force=true."))
     (cond-> {:timeout-ms recovery-ms}
@@ -31,10 +31,20 @@
       (request/flag "empty" (given "empty")) (assoc :empty? true)
       revision (assoc :revision (request/whole "revision" revision 1 Long/MAX_VALUE nil)))))
 
-(defn handlers
-  "The route's handlers by method. `(number)` returns the partition's number, or rejects the request."
-  [store number query]
-  (let [node    (view-store/node store)
-        respond (fn [n force? opts] (then (spi/recover-partition! node n force? opts) #(response/json 200 %)))]
-    {:get  {:answer #(do (request/no-query query) (respond (number) false {:timeout-ms survey-ms}))}
-     :post {:answer #(respond (number) true (options node query))}}))
+(defn with-node
+  "`context` with its store's `:node`."
+  [{:keys [store] :as context} _]
+  (assoc context :node (view-store/node store)))
+
+(defn- number [{:keys [store]} {:keys [path-params]}]
+  (:partition (partitions/described store (:number path-params))))
+
+(defn survivors
+  "A future of the response with a partition's surviving replicas."
+  [{:keys [node] :as context} request]
+  (then (spi/recover-partition! node (number context request) false {:timeout-ms survey-ms}) #(response/json 200 %)))
+
+(defn recover!
+  "Like [[survivors]], and recovers the partition. An unknown one is reported before any mistake in the query."
+  [{:keys [node] :as context} request]
+  (then (spi/recover-partition! node (number context request) true (options node request)) #(response/json 200 %)))

@@ -34,23 +34,14 @@
 (defn- empty-prefix? [{:keys [keyspace]} text]
   (or (empty? text) (and (= :edn keyspace) (contains? #{nil "" []} (payloads/read-edn "prefix" text)))))
 
-(defn- delete! [{:keys [command-timeout-ms] :as context} query]
-  (let [{:strs [prefix limit] :or {prefix ""} :as given} (request/parameters query ["prefix" "all" "limit"])]
-    ;; An empty prefix usually comes from an unset variable in a script.
-    (when (not= (empty-prefix? context prefix) (request/flag "all" (given "all")))
-      (request/refuse 400 "Specify either a prefix that is not empty, or all=true to delete every key."))
-    (delete-from! context
-                  {:prefix      (keyspaces/check context :write (keyspaces/prefix-bytes context prefix) prefix)
-                   :limit       (request/whole "limit" limit 1 keys-max keys-max)
-                   :deadline-ns (+ (System/nanoTime) (* 1000000 (quot (long command-timeout-ms) 2)))}
-                  0 {:keys-only? true})))
-
-(defn mine?
-  "Whether the request for the decoded path `k` is this one."
-  [k {:keys [request-method]}]
-  (and (= "_keys" k) (= :delete request-method)))
-
-(defn route
-  "The route for a request; see `quorate.ring.api.queues/route`."
-  [context {:keys [query-string]}]
-  {:answer #(delete! context query-string)})
+(defn delete!
+  "A future of the response, once the keys are gone or a limit is reached."
+  [{:keys [command-timeout-ms] :as context} {{:strs [prefix limit] :or {prefix ""} :as params} :params}]
+  ;; An empty prefix usually comes from an unset variable in a script.
+  (when (not= (empty-prefix? context prefix) (request/flag "all" (params "all")))
+    (request/refuse 400 "Specify either a prefix that is not empty, or all=true to delete every key."))
+  (delete-from! context
+                {:prefix      (keyspaces/check context :write (keyspaces/prefix-bytes context prefix) prefix)
+                 :limit       (request/whole "limit" limit 1 keys-max keys-max)
+                 :deadline-ns (+ (System/nanoTime) (* 1000000 (quot (long command-timeout-ms) 2)))}
+                0 {:keys-only? true}))

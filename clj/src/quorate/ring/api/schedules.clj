@@ -31,26 +31,25 @@
          (when start-at {:start (str start-at)})
          (if undecodable {:undecodable undecodable} (payloads/as-json queue value))))
 
-(defn- listing [queue {:strs [limit cursor]}]
+(defn listing
+  "Lists a queue's recurring jobs."
+  [{queue :handle} {{:strs [limit cursor]} :params}]
   (let [opts (cond-> {:limit (handles/page-size limit)} cursor (assoc :after (payloads/read-edn "cursor" cursor)))]
     (handles/read-json queue (fn [_]
                                (let [{:keys [schedules more?]} (spi/schedule-page queue opts)]
                                  (cond-> {:schedules (mapv #(shown queue %) schedules)}
                                    more? (assoc :next (spi/write-edn queue (:id (peek schedules))))))))))
 
-(defn- schedule! [request id queue parameters octets]
-  (then (queues/schedule! queue (payloads/path-name id parameters) (payloads/sent request octets)
-                          (recurrence parameters))
+(defn- schedule-id [{:keys [path-params params]}]
+  (payloads/path-name (:schedule path-params) params))
+
+(defn schedule!
+  "Creates or replaces a recurring job."
+  [{queue :handle} {:keys [params octets] :as request}]
+  (then (queues/schedule! queue (schedule-id request) (payloads/sent request octets) (recurrence params))
         #(response/json 200 {:next (str %)})))
 
-(defn- unschedule! [id queue parameters]
-  (handles/found (queues/unschedule! queue (payloads/path-name id parameters)) "There is no such schedule."))
-
-(defn routes
-  "The routes, by method, for the path segments below `/schedules`; or nil."
-  [open request [id & more]]
-  (cond (nil? id) {:get (handles/action open request ["limit" "cursor"] listing)}
-
-        (and (seq id) (not more))
-        {:put    (handles/upload open request ["every" "start" "cron" "zone" "edn"] (partial schedule! request id))
-         :delete (handles/action open request ["edn"] (partial unschedule! id))}))
+(defn unschedule!
+  "Deletes a recurring job."
+  [{queue :handle} request]
+  (handles/found (queues/unschedule! queue (schedule-id request)) "There is no such schedule."))

@@ -14,7 +14,7 @@
 
 (defn- target
   "The store and the key for `quorate.kv/split!`."
-  [{:keys [store] :as context} request {:strs [at edn]}]
+  [{:keys [store] :as context} {{:strs [at edn]} :params, :as request}]
   (when (empty? at)
     (request/refuse 400 "Specify the first key of the new partition, as in at=users/m."))
   (if (request/flag "edn" edn)
@@ -25,17 +25,20 @@
 (defn- options [{:keys [store]}]
   (select-keys store [:timeout-ms]))
 
-(defn- preview [context {:keys [query-string] :as request}]
-  (let [[kv k] (target context request (request/parameters query-string ["at" "edn"]))]
+(defn preview
+  "A future of the response with what a split would change."
+  [context request]
+  (let [[kv k] (target context request)]
     (then (kv/check-split kv k (options context))
           #(response/json 200 (assoc % :exists (spi/split-key? kv k))))))
 
 (defn- start! [kv k opts]
   (response/of-change (kv/split! kv k opts) (constantly "The split is in progress.")))
 
-(defn- split [context {:keys [query-string] :as request}]
-  (let [given  (request/parameters query-string ["at" "edn" "force" "replicas"])
-        [kv k] (target context request given)
+(defn split
+  "Starts a split, unless it changes behaviour and is not forced."
+  [context {given :params, :as request}]
+  (let [[kv k] (target context request)
         opts   (cond-> (options context)
                  (given "replicas") (assoc :replicas (request/whole "replicas" (given "replicas") 1 64 nil)))]
     (if (request/flag "force" (given "force"))
@@ -46,13 +49,7 @@
                         (request/refuse 409 (str/join " " differences) " To split anyway, add force=true."))
                       (start! kv k opts))))))
 
-(defn- cancel [{:keys [store] :as context} {:keys [query-string]}]
-  (request/no-query query-string)
+(defn cancel
+  "Cancels the running split."
+  [{:keys [store] :as context} _]
   (then (kv/cancel-split! (view-store/node store) (options context)) #(response/json 200 {:cancelled %})))
-
-(defn handlers
-  "The route's handlers by method."
-  [context request]
-  {:get    {:answer #(preview context request)}
-   :post   {:answer #(split context request)}
-   :delete {:answer #(cancel context request)}})

@@ -9,7 +9,6 @@
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
-            [quorate.ring.routes :as routes]
             [quorate.ring.store :as store]
             [quorate.ring.values :as values]
             [quorate.spi.tokens :as tokens])
@@ -166,26 +165,26 @@
                  (log/info (str "The token " token-name " was revoked by " (:name caller) ".")))
                (after-leases (response/empty-body 204)))}))
 
-(defn- listing [{:keys [store tokens]}]
+(defn listing
+  "A future of the response with all tokens, without their secrets."
+  [{:keys [store tokens]} _]
   (then (stored (partial store/scan store))
         (fn [{:keys [grants]}]
           (response/json 200 {:tokens (->> (concat (vals grants) (remove access/revision (vals tokens)))
                                            (map #(dissoc % :read-hex :write-hex))
                                            (sort-by :name))}))))
 
-(defn mine?
-  "Whether the decoded path `k` is about tokens."
-  [k]
-  (or (= "_tokens" k) (str/starts-with? k access/prefix)))
+(defn create!
+  "A future of the response with a new token."
+  [{:keys [grant] :as context} {:keys [octets]}]
+  (change! context (partial creation grant (wanted octets)) attempts-max))
 
-(defn route
-  "The route for a request; see `quorate.ring.api.queues/route`."
-  [{:keys [tokens grant] :as context} {:keys [uri request-method query-string]}]
-  (let [[_ token-name & more] (request/segments uri)
-        create #(change! context (partial creation grant (wanted %)) attempts-max)
-        revoke #(change! context (partial revocation context token-name (request/force? query-string)) attempts-max)]
-    (when (and tokens (not more))
-      (routes/by-method (if token-name
-                          {:delete {:answer revoke}}
-                          {:get {:answer #(listing context)}, :post {:body create}})
-                        request-method))))
+(defn revoke!
+  "A future of the response to a token's revocation."
+  [context {:keys [path-params query-string]}]
+  (change! context (partial revocation context (:name path-params) (request/force? query-string)) attempts-max))
+
+(defn check-enabled
+  "Returns `context`, unless its handler was built without tokens."
+  [context _]
+  (if (:tokens context) context (request/refuse 404 (:sentence response/no-such-path))))

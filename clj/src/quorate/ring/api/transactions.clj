@@ -6,7 +6,6 @@
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
-            [quorate.ring.routes :as routes]
             [quorate.ring.store :as store]
             [quorate.ring.times :as times]
             [quorate.ring.values :as values])
@@ -111,7 +110,9 @@
         (int? value)      {:sum value}
         :else             (entry context found)))
 
-(defn- transact [{:keys [store] :as context} octets]
+(defn transact
+  "A future of the response with a transaction's outcome."
+  [{:keys [store] :as context} {:keys [octets]}]
   (let [content (json/read-object (values/body-text octets) #{"if" "then" "else"})]
     (then (store/transact store {:if   (items #(guard context %) "if" content)
                                  :then (items #(write context %) "then" content)
@@ -176,9 +177,9 @@
                                                    "resend the rest. One partition failed:")
                                               %)))))
 
-(defn- load-keys
+(defn load-keys
   "All lines are read before the first one is written, so that a mistake in one changes nothing."
-  [{:keys [store] :as context} octets]
+  [{:keys [store] :as context} {:keys [octets]}]
   (let [lines (remove (comp str/blank? second) (map-indexed vector (str/split-lines (values/body-text octets))))
         puts  (into [] (keep (fn [[n text]] (line context n text))) lines)
         parts (partition-all part-lines puts)]
@@ -188,17 +189,3 @@
           #(if (and (:data %) (< (count puts) (count lines)))
              (response/json 200 (assoc (:data %) :skipped (- (count lines) (count puts))))
              %))))
-
-;; --- routes
-
-(defn mine?
-  "Whether the request for the decoded path `k` is one of these."
-  [k {:keys [request-method]}]
-  (or (= "_txn" k) (and (= "_keys" k) (= :post request-method))))
-
-(defn route
-  "The route for a request; see `quorate.ring.api.queues/route`."
-  [context {:keys [uri request-method query-string]}]
-  (request/no-query query-string)
-  (routes/by-method {:post {:body (if (= "_txn" (request/path-key uri)) #(transact context %) #(load-keys context %))}}
-                    request-method))

@@ -87,9 +87,8 @@
    :empty          [flag "Start without data."]
    :revision       [positive "The revision at which to continue; by default derived from the clock."]})
 
-(defn all
+(def all
   "The Parameter Objects by keyword."
-  []
   (into {} (for [[in table] {"path" (in-path), "header" (in-headers)
                              "query" (merge (about-keys) (about-objects) (about-partitions))}
                  [k [schema description required]] table]

@@ -1,4 +1,4 @@
-(ns quorate.ring.console
+(ns quorate.ring.api.console
   "Serves the console's static files. They contain no data, so they need no token."
   (:require [clojure.java.io :as io]
             [quorate.ring.request :as request]
@@ -38,26 +38,28 @@
 
 (def ^:private asset-path
   "Allows no dot but the extension's, so a path cannot leave the console's directory."
-  #"_page/((?:[a-z]+/)?[a-z-]+\.(js|css))")
+  #"_page/(?:[a-z]+/)?[a-z-]+\.(?:js|css)")
 
 (defn asset?
   "Whether the decoded path `k` has the form of one of the console's scripts or style sheets."
-  [^String k]
-  (and (.startsWith k "_page/") (some? (re-matches asset-path k))))
+  [k _]
+  (some? (re-matches asset-path k)))
 
-(defn- asset [k]
-  (let [[_ file extension] (re-matches asset-path k)]
-    (file-response (if (= "js" extension) "javascript" "css")
-                   (case file
-                     "vendor/uplot.js"  (uplot "uPlot.esm.js")
-                     "vendor/uplot.css" (uplot "uPlot.min.css")
-                     (resource (str "quorate/page/" file))))))
+(defn asset
+  "The response with a script or style sheet."
+  [_ {{:keys [^String file]} :path-params}]
+  (file-response (if (.endsWith file ".js") "javascript" "css")
+                 (case file
+                   "vendor/uplot.js"  (uplot "uPlot.esm.js")
+                   "vendor/uplot.css" (uplot "uPlot.min.css")
+                   (resource (str "quorate/page/" file)))))
 
-(defn page
-  "The entry for `quorate.ring.api.pages` at the decoded path `k`, or nil. The root serves the console to browsers only."
-  [k {:keys [request-method headers]}]
-  (cond (asset? k)
-        {:page (fn [_ _] (asset k))}
+(defn browser?
+  "Whether the request asks for a web page."
+  [_ {:keys [request-method headers]}]
+  (and (contains? #{:get :head} request-method) (request/accepts? headers "text/html")))
 
-        (and (= "" k) (contains? #{:get :head} request-method) (request/accepts? headers "text/html"))
-        {:page (fn [_ _] (file-response "html" (resource "quorate/page/index.html")))}))
+(defn index
+  "The response with the console's page."
+  [_ _]
+  (file-response "html" (resource "quorate/page/index.html")))
