@@ -6,6 +6,7 @@
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters]
             [quorate.compatibility.differences :as differences]
+            [quorate.compatibility.moves :as moves]
             [quorate.compatibility.selection :as selection])
   (:import (clojure.lang DynamicClassLoader RT)
            (java.io File)))
@@ -60,7 +61,9 @@
        (:require [clojure.test :refer [deftest]]
                  [quorate.former.support :as support :refer [peek-inside]]
                  [quorate.kv :as kv]
-                 [quorate.ring.former :as ring])
+                 [quorate.ring.former :as ring]
+                 [quorate.ring.futures :refer [done]]
+                 [quorate.ring.text :as text])
        (:import (quorate.impl Former)))
      (defn- indirectly [] (support/peek-inside))
      (deftest public [kv/open (support/harmless)])
@@ -70,6 +73,8 @@
      (deftest by-static-method (Former/now))
      (deftest by-private-var #'kv/put-options)
      (deftest by-removed-part-of-the-server (ring/handle))
+     (deftest by-moved-parts-of-the-server (done (text/fmt "")))
+     (deftest by-var-removed-after-a-move (text/former))
      (deftest by-script ["bin/quorate-load"])
      (deftest removed-public-function (kv/former))]
 
@@ -91,6 +96,15 @@
                (mapcat (selection/loader directory) libs))
          (finally (run! remove-ns (concat (keys sources) '[quorate.impl.former quorate.ring.former]))))))
 
+(deftest every-moved-namespace-is-at-its-new-place-only
+  (doseq [names moves/namespaces]
+    (is (= [false true] (for [lib names]
+                          (.isFile (io/file "clj/src" (str (str/replace (namespace-munge lib) "." "/") ".clj")))))
+        (pr-str names)))
+  (is (= "[quorate.common.text :as t] quorate.common.text/fmt quorate.ring.text-test :quorate.ring.text/k"
+         (moves/updated
+          "[quorate.ring.text :as t] quorate.ring.text/fmt quorate.ring.text-test :quorate.ring.text/k"))))
+
 (deftest a-test-is-left-out-exactly-if-it-depends-on-internals
   (is (= {"public"                        :runs
           "removed-public-function"       :fails
@@ -101,5 +115,7 @@
           "by-static-method"              "quorate.impl.Former"
           "by-private-var"                "quorate.kv/put-options"
           "by-removed-part-of-the-server" "quorate.ring.former"
+          "by-moved-parts-of-the-server"  :runs
+          "by-var-removed-after-a-move"   "quorate.common.text/former"
           "by-script"                     "bin/quorate-load"}
          (clusters/with-directory #(selected % '[quorate.former.api-test quorate.former.fixture-test])))))

@@ -16,8 +16,7 @@
 
 (def key-fields "An entry has one of these." ["key" "key_base64"])
 (def value-fields "An entry has one of these." ["value" "base64" "edn"])
-(def ^:private expiry-fields ["ttl" "ttl_ms" "expires_at" "keep_ttl"])
-(def fields "All fields." (into #{"keys" "revision" "ephemeral"} cat [key-fields value-fields expiry-fields]))
+(def fields "All fields." (into #{"keys" "revision" "ephemeral"} cat [key-fields value-fields times/expiry-fields]))
 
 (defn reject
   "Makes the current [[record]] invalid."
@@ -68,6 +67,6 @@
 (defn put-request
   "The `:target`, `:type` and `:body` of the PUT for an entry that has a \"key\"."
   [{:strs [value base64 edn] :as entry}]
-  {:target (keys/key-target (entry "keys") (entry "key") (select-keys entry expiry-fields))
+  {:target (keys/key-target (entry "keys") (entry "key") (select-keys entry times/expiry-fields))
    :type   (when edn "application/edn")
    :body   (if base64 (decoded base64) (.getBytes (str (or value edn)) StandardCharsets/UTF_8))})

@@ -2,8 +2,10 @@
   "Loads an earlier release's test namespaces form by form, without the forms that depend on that release's internals.
   tests/compatibility/README.md states the rule."
   (:require [clojure.java.io :as io]
-            [clojure.string :as str])
-  (:import (clojure.lang LineNumberingPushbackReader RT)))
+            [clojure.string :as str]
+            [quorate.compatibility.moves :as moves])
+  (:import (clojure.lang LineNumberingPushbackReader RT)
+           (java.io StringReader)))
 
 (set! *warn-on-reflection* true)
 
@@ -13,9 +15,11 @@
   "The one exception: its values are documented, and the test of the manual's examples raises a timeout in it."
   'quorate.impl.config/defaults)
 
-(def ^:private undocumented
-  "The parts of the server and the command line. Tests may use them for as long as they exist."
-  #"^quorate\.(ring\.(?!(handler|main)$)|load\.|cli\.|spi\b)")
+(defn- undocumented?
+  "True for the parts of the server and the command line. Tests may use them for as long as they exist, anywhere."
+  [lib]
+  (or (moves/moved? (str lib))
+      (re-find #"^quorate\.(ring\.(?!(handler|main)$)|load\.|cli\.|spi\b)" (str lib))))
 
 (def ^:private in-text
   "Internals in code for another JVM, and the release's scripts and REPL tools, which need its own sources."
@@ -38,9 +42,9 @@
 (defn- unavailable?
   "True if the namespace or class `lib` must not or cannot be loaded."
   [lib]
-  (or (re-find internal (str lib))
-      (and (re-find undocumented (str lib))
-           (not-any? #(io/resource (str (path-of lib) %)) ["__init.class" ".class" ".clj"]))))
+  (if (undocumented? lib)
+    (not-any? #(io/resource (str (path-of lib) %)) ["__init.class" ".class" ".clj"])
+    (re-find internal (str lib))))
 
 (defn- parts
   "Everything in `form`, including type hints."
@@ -68,7 +72,7 @@
           (cond (unavailable? lib) (str lib)
                 (if found
                   (and (str/starts-with? (str lib) "quorate.") (:private (meta found)))
-                  (and (re-find undocumented (str lib)) (find-ns lib)))
+                  (and (undocumented? lib) (find-ns lib)))
                 (str full))))))
 
 (defn- reason
@@ -142,7 +146,7 @@
 (defn- load! [state lib]
   (when-not (get-in @state [:tests lib])
     (swap! state assoc-in [:tests lib] [])
-    (with-open [in (LineNumberingPushbackReader. (io/reader (test-source lib)))]
+    (with-open [in (LineNumberingPushbackReader. (StringReader. (moves/updated (slurp (test-source lib)))))]
       (binding [*ns* *ns*, *file* (str (path-of lib) ".clj"), *warn-on-reflection* false
                 *source-path* (str (peek (str/split (path-of lib) #"/")) ".clj")]
         (enter! state (read in))
