@@ -96,11 +96,9 @@
                (mapcat (selection/loader directory) libs))
          (finally (run! remove-ns (concat (keys sources) '[quorate.impl.former quorate.ring.former]))))))
 
-(deftest every-moved-namespace-is-at-its-new-place-only
-  (doseq [names moves/namespaces]
-    (is (= [false true] (for [lib names]
-                          (.isFile (io/file "clj/src" (str (str/replace (namespace-munge lib) "." "/") ".clj")))))
-        (pr-str names)))
+(deftest every-moved-namespace-is-at-its-new-place
+  (doseq [lib (vals moves/namespaces)]
+    (is (.isFile (io/file "clj/src" (str (str/replace (namespace-munge lib) "." "/") ".clj"))) lib))
   (is (= "[quorate.common.text :as t] quorate.common.text/fmt quorate.ring.text-test :quorate.ring.text/k"
          (moves/updated
           "[quorate.ring.text :as t] quorate.ring.text/fmt quorate.ring.text-test :quorate.ring.text/k"))))

@@ -1,14 +1,14 @@
 (ns quorate.ring.admission
   "Applies `quorate.ring.access` to a routed request: waits until the tokens are known, and checks again whenever the
   request has waited."
-  (:require [quorate.ring.access :as access]
-            [quorate.ring.futures :refer [done otherwise then then-compose]]
+  (:require [quorate.impl.futures :refer [done otherwise then then-compose]]
+            [quorate.impl.lambdas :as lambdas]
+            [quorate.ring.access :as access]
             [quorate.ring.long-polls :as long-polls]
             [quorate.ring.response :as response]
             [quorate.ring.timeouts :as timeouts])
   (:import (java.io Closeable)
-           (java.util.concurrent CompletableFuture Executor TimeoutException)
-           (java.util.function Function)))
+           (java.util.concurrent CompletableFuture Executor TimeoutException)))
 
 (set! *warn-on-reflection* true)
 
@@ -56,9 +56,8 @@
                                 request)
           (nil? store) (starting context)
           :else        (.thenComposeAsync (tokens-later context request)
-                                          (reify Function
-                                            (apply [_ tokens]
-                                              (as-future (admit-by (assoc context :tokens tokens) request proceed))))
+                                          (lambdas/function
+                                           #(as-future (admit-by (assoc context :tokens %) request proceed)))
                                           ^Executor executor))))
 
 (defn admit

@@ -4,8 +4,9 @@
   It is asynchronous: a request that waits for the cluster uses no thread, so health and status still respond while a missing
   quorum makes all other requests wait for their timeout."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.futures :refer [then-compose]]
+            [quorate.impl.lambdas :as lambdas]
             [quorate.ring.admission :as admission]
-            [quorate.ring.futures :refer [then-compose]]
             [quorate.ring.limits :as limits]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.openapi :as openapi]
@@ -17,8 +18,7 @@
             [quorate.ring.uploads :as uploads]
             [quorate.ring.values :as values]
             [quorate.ring.views :as views])
-  (:import (java.util.concurrent CompletableFuture Executor Semaphore)
-           (java.util.function BiConsumer)))
+  (:import (java.util.concurrent CompletableFuture Executor Semaphore)))
 
 (set! *warn-on-reflection* true)
 
@@ -91,9 +91,7 @@
 (defn- answer-later
   "Calls `finish` with the answer: on the thread that completes `future`, or, if `finish` may block, on a thread of `executor`."
   [^CompletableFuture future ^Executor executor blocks? finish]
-  (let [both (reify BiConsumer
-               (accept [_ answer thrown]
-                 (finish (if thrown (response/failure thrown) answer))))]
+  (let [both (lambdas/bi-consumer (fn [answer thrown] (finish (if thrown (response/failure thrown) answer))))]
     (if blocks?
       (.whenCompleteAsync future both executor)
       (.whenComplete future both))))

@@ -2,7 +2,7 @@
   "Responses, and the mapping from failures to responses."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
-            [quorate.ring.futures :refer [otherwise then]]
+            [quorate.impl.futures :refer [otherwise then]]
             [quorate.ring.json :as json]
             [quorate.ring.request :as request])
   (:import (java.nio.channels Channels FileChannel)

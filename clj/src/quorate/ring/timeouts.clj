@@ -1,6 +1,6 @@
 (ns quorate.ring.timeouts
   "Limits how long a request waits for the store."
-  (:require [quorate.ring.futures :refer [fail-after]])
+  (:require [quorate.impl.futures :refer [fail-after]])
   (:import (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)

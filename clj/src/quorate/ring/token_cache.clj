@@ -5,10 +5,10 @@
   read's start. A change that takes access away waits that long before it is acknowledged. No request that begins
   afterwards is admitted by an older copy, yet a busy server pays for only two reads per lease."
   (:require [quorate.common.text :as text]
+            [quorate.impl.futures :refer [complete-after done otherwise then then-compose]]
             [quorate.kv :as kv]
             [quorate.ring.access :as access]
             [quorate.ring.api.tokens :as tokens]
-            [quorate.ring.futures :refer [complete-after done otherwise then then-compose]]
             [quorate.ring.request :as request]
             [quorate.spi :as spi])
   (:import (java.util.concurrent CompletableFuture)))
@@ -61,8 +61,7 @@
                (then (fn [_] (:grants (swap! state assoc :confirmed began, :tried? true, :outage nil))))
                (otherwise (fn [thrown]
                             (swap! state assoc :tried? true)
-                            (let [cause (or (ex-cause thrown) thrown)]
-                              (throw (unconfirmed cache (:reason (ex-data cause) (ex-message cause)))))))))))
+                            (throw (unconfirmed cache (:reason (ex-data thrown) (ex-message thrown))))))))))
 
 (def ^:private renew-ms (quot (long tokens/lease-ms) 2))
 

@@ -1,12 +1,12 @@
 (ns quorate.ring.uploads
   "Reads request bodies within the server's memory budget."
-  (:require [quorate.ring.admission :as admission]
-            [quorate.ring.futures :refer [done then-compose]]
+  (:require [quorate.impl.futures :refer [attempt done on-complete! then-compose]]
+            [quorate.impl.lambdas :as lambdas]
+            [quorate.ring.admission :as admission]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response])
-  (:import (java.util.concurrent CompletableFuture Executor Semaphore)
-           (java.util.concurrent.atomic AtomicBoolean)
-           (java.util.function BiConsumer Function)))
+  (:import (java.util.concurrent Executor Semaphore)
+           (java.util.concurrent.atomic AtomicBoolean)))
 
 (set! *warn-on-reflection* true)
 
@@ -39,10 +39,9 @@
                  (if (refused?)
                    (done (response/unavailable "This server is receiving too many large values at once; try again."))
                    (admission/readmit context request #(use octets))))]
-    (-> (try (request/body request body-bytes-max body-ms taken?)
-             (catch Throwable thrown (CompletableFuture/failedFuture thrown)))
+    (-> (attempt #(request/body request body-bytes-max body-ms taken?))
         (then-compose answer)
-        (.whenComplete (reify BiConsumer (accept [_ _ _] (give-back)))))))
+        (on-complete! (fn [_ _] (give-back))))))
 
 (defn with-body
   "Gives the body to `use`, which returns a future of an answer. Small ones need no budget, since the number of
@@ -50,7 +49,7 @@
   [{:keys [executor] :as context} {:keys [small-body keyspace] :as request} use]
   ;; Encoding a typed value may block, which the thread that has read the body must not.
   (let [use (if keyspace
-              #(.thenComposeAsync (done %) (reify Function (apply [_ octets] (use octets))) ^Executor executor)
+              #(.thenComposeAsync (done %) (lambdas/function use) ^Executor executor)
               use)]
     (if small-body
       (use small-body)

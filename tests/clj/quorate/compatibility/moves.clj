@@ -17,6 +17,7 @@
           ring.address      common.address
           ring.catalog      ring.api.catalog
           ring.certificates common.certificates
+          ring.console      ring.api.console
           ring.futures      impl.futures
           ring.logs         ring.api.logs
           ring.pages        ring.api.pages

@@ -1,6 +1,6 @@
 (ns quorate.ring.api.callers
   "Who uses the cluster: `/_whoami` and `/_clients`."
-  (:require [quorate.ring.futures :refer [then]]
+  (:require [quorate.impl.futures :refer [then]]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.response :as response]

@@ -1,7 +1,7 @@
 (ns quorate.ring.api.compaction
   "`/_compact`. A compaction can outlast any proxy's timeout, so clients start it and then poll."
   (:require [clojure.tools.logging :as log]
-            [quorate.ring.futures :refer [otherwise then]]
+            [quorate.impl.futures :refer [otherwise then]]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
             [quorate.ring.view-store :as view-store]
@@ -20,7 +20,7 @@
         (reset! compaction {:running true})
         (otherwise (then run #(reset! compaction %))
                    (fn [thrown]
-                     (let [message (ex-message (or (ex-cause thrown) thrown))]
+                     (let [message (ex-message thrown)]
                        (log/warn "The compaction failed:" message)
                        (reset! compaction {:error message}))))))))
 

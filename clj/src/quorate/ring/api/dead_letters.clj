@@ -1,10 +1,10 @@
 (ns quorate.ring.api.dead-letters
   "A queue's dead letters, below `/_queues/NAME/dead`."
-  (:require [quorate.queues :as queues]
+  (:require [quorate.impl.futures :refer [then then-compose]]
+            [quorate.queues :as queues]
             [quorate.ring.access :as access]
             [quorate.ring.api.jobs :as jobs]
             [quorate.ring.api.leases :as leases]
-            [quorate.ring.futures :refer [then then-compose]]
             [quorate.ring.names :as names]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.response :as response]

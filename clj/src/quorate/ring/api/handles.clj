@@ -1,8 +1,8 @@
 (ns quorate.ring.api.handles
   "What the routes of queues and logs share. Each request opens its own handle, which is the context's `:handle`."
-  (:require [quorate.queues :as queues]
+  (:require [quorate.impl.futures :refer [done then then-compose]]
+            [quorate.queues :as queues]
             [quorate.ring.access :as access]
-            [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.json :as json]
             [quorate.ring.long-polls :as long-polls]
             [quorate.ring.request :as request]

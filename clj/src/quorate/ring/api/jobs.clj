@@ -1,8 +1,8 @@
 (ns quorate.ring.api.jobs
   "Enqueues, lists, cancels and reschedules jobs."
-  (:require [quorate.queues :as queues]
+  (:require [quorate.impl.futures :refer [then]]
+            [quorate.queues :as queues]
             [quorate.ring.api.handles :as handles]
-            [quorate.ring.futures :refer [then]]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]

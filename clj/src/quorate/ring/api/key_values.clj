@@ -1,8 +1,8 @@
 (ns quorate.ring.api.key-values
   "Reads, writes and deletes one key."
-  (:require [quorate.ring.api.writes :as writes]
+  (:require [quorate.impl.futures :refer [done then then-compose]]
+            [quorate.ring.api.writes :as writes]
             [quorate.ring.conditions :as conditions]
-            [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.hints :as hints]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.request :as request]

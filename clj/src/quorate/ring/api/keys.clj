@@ -1,9 +1,9 @@
 (ns quorate.ring.api.keys
   "Reads about keys: `/_keys`, `/_ttl` and `/_changes`."
   (:require [clojure.string :as str]
+            [quorate.impl.futures :refer [all done then then-compose]]
             [quorate.ring.api.tree :as tree]
             [quorate.ring.cursors :as cursors]
-            [quorate.ring.futures :refer [all done then then-compose]]
             [quorate.ring.hints :as hints]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.long-polls :as long-polls]

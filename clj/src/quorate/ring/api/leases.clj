@@ -1,11 +1,11 @@
 (ns quorate.ring.api.leases
   "Hands jobs to HTTP workers. They have no session, so they hold a job under a visibility timeout."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.futures :refer [done otherwise then then-compose]]
             [quorate.queues :as queues]
             [quorate.ring.admission :as admission]
             [quorate.ring.api.handles :as handles]
             [quorate.ring.api.links :as links]
-            [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.long-polls :as long-polls]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]

@@ -1,11 +1,11 @@
 (ns quorate.ring.api.locks
   "Locks, below `/_locks`. HTTP clients have no session, so they hold and await a lock under a TTL."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.futures :refer [done otherwise then then-compose]]
             [quorate.ring.admission :as admission]
             [quorate.ring.api.catalog :as catalog]
             [quorate.ring.api.links :as links]
             [quorate.ring.api.tickets :as tickets]
-            [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.long-polls :as long-polls]
             [quorate.ring.names :as names]

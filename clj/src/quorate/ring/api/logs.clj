@@ -1,10 +1,10 @@
 (ns quorate.ring.api.logs
   "Logs, below `/_logs`. HTTP clients track their own position."
   (:require [clojure.string :as str]
+            [quorate.impl.futures :refer [done then then-compose]]
             [quorate.queues :as queues]
             [quorate.ring.access :as access]
             [quorate.ring.api.handles :as handles]
-            [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.long-polls :as long-polls]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]

@@ -1,8 +1,8 @@
 (ns quorate.ring.api.members
   "Membership changes, under `/_members/`."
   (:require [clojure.string :as str]
+            [quorate.impl.futures :refer [complete-after done then then-compose]]
             [quorate.ring.api.removal :as removal]
-            [quorate.ring.futures :refer [complete-after done then then-compose]]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store])

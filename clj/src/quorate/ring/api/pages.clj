@@ -1,9 +1,9 @@
 (ns quorate.ring.api.pages
   "Health, status, metrics and backups."
   (:require [quorate.common.text :as text]
+            [quorate.impl.futures :refer [done fail-after handle otherwise then then-compose]]
             [quorate.ring.access :as access]
             [quorate.ring.api.unconfigured-logs :as unconfigured-logs]
-            [quorate.ring.futures :refer [done fail-after otherwise then then-compose]]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.queue-metrics :as queue-metrics]
             [quorate.ring.redaction :as redaction]
@@ -14,8 +14,7 @@
             [quorate.spi.inspection :as inspection])
   (:import (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
-           (java.util.concurrent CompletableFuture)
-           (java.util.function BiFunction)))
+           (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
@@ -79,9 +78,7 @@
                         :else                       (unhealthy context ms)))]
     (-> (.copy (confirm store ms))
         (fail-after (+ ms 100))
-        (.handle (reify BiFunction
-                   (apply [_ _ thrown]
-                     (when thrown (unhealthy context ms)))))
+        (handle (fn [_ failure] (when failure (unhealthy context ms))))
         (then-compose #(if % (done %) (then host answer))))))
 
 (defn alive

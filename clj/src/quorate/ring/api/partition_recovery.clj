@@ -1,8 +1,8 @@
 (ns quorate.ring.api.partition-recovery
   "`/_partitions/N/recover`: lists the surviving replicas of a partition, and recovers it."
   (:require [clojure.java.io :as io]
+            [quorate.impl.futures :refer [then]]
             [quorate.ring.api.partitions :as partitions]
-            [quorate.ring.futures :refer [then]]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.view-store :as view-store]

@@ -1,6 +1,6 @@
 (ns quorate.ring.api.prefix-deletes
   "`DELETE /_keys`. It deletes what a listing would show, so reserved keys are out of its reach."
-  (:require [quorate.ring.futures :refer [all done otherwise then-compose]]
+  (:require [quorate.impl.futures :refer [all done otherwise then-compose]]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]

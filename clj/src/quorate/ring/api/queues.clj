@@ -1,9 +1,9 @@
 (ns quorate.ring.api.queues
   "Requests about a queue as a whole."
-  (:require [quorate.queues :as queues]
+  (:require [quorate.impl.futures :refer [then]]
+            [quorate.queues :as queues]
             [quorate.ring.api.catalog :as catalog]
             [quorate.ring.api.handles :as handles]
-            [quorate.ring.futures :refer [then]]
             [quorate.ring.store :as store]
             [quorate.spi.inspection :as inspection]))
 

@@ -1,9 +1,9 @@
 (ns quorate.ring.api.schedules
   "Recurring jobs, below `/_queues/NAME/schedules`."
-  (:require [quorate.queues :as queues]
+  (:require [quorate.impl.futures :refer [then]]
+            [quorate.queues :as queues]
             [quorate.ring.api.handles :as handles]
             [quorate.ring.api.jobs :as jobs]
-            [quorate.ring.futures :refer [then]]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]

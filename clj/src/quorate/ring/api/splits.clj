@@ -1,8 +1,8 @@
 (ns quorate.ring.api.splits
   "`/_partitions/split`: previews, starts and cancels splits. `/_cluster` reports their progress."
   (:require [clojure.string :as str]
+            [quorate.impl.futures :refer [then then-compose]]
             [quorate.kv :as kv]
-            [quorate.ring.futures :refer [then then-compose]]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]

@@ -3,8 +3,8 @@
   guards that keep the decision true, so concurrent changes can neither open a cluster nor leave it without an admin."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
+            [quorate.impl.futures :refer [complete-after done then then-compose]]
             [quorate.ring.access :as access]
-            [quorate.ring.futures :refer [complete-after done then then-compose]]
             [quorate.ring.json :as json]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]

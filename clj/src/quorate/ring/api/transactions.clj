@@ -1,7 +1,7 @@
 (ns quorate.ring.api.transactions
   "Several keys in one request: `POST /_txn`, which is atomic, and `POST /_keys`, a bulk load in batches."
   (:require [clojure.string :as str]
-            [quorate.ring.futures :refer [done otherwise then then-compose]]
+            [quorate.impl.futures :refer [done otherwise then then-compose]]
             [quorate.ring.json :as json]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.request :as request]

@@ -2,7 +2,7 @@
   "Lists one level of the key tree. The scan seeks past each folder, so its cost does not depend on the folder's size.
 
   A *folder* has the `:json` to list and an `:end`, a position after its keys but before all later ones."
-  (:require [quorate.ring.futures :refer [done then-compose]]
+  (:require [quorate.impl.futures :refer [done then-compose]]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.scans :as scans]

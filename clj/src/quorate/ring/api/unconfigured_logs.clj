@@ -1,8 +1,8 @@
 (ns quorate.ring.api.unconfigured-logs
   "The part of `/_cluster` about logs without stored options. They date from 0.3.0, and are never trimmed."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.futures :refer [done fail-after otherwise]]
             [quorate.ring.access :as access]
-            [quorate.ring.futures :refer [done fail-after otherwise]]
             [quorate.spi :as spi]
             [quorate.spi.inspection :as inspection]))
 

@@ -1,8 +1,8 @@
 (ns quorate.ring.api.writes
   "Atomic PUT and DELETE with conditions: each transaction is guarded by the state of the key for which the condition
   was checked."
-  (:require [quorate.ring.conditions :as conditions]
-            [quorate.ring.futures :refer [done then-compose]]
+  (:require [quorate.impl.futures :refer [done then-compose]]
+            [quorate.ring.conditions :as conditions]
             [quorate.ring.store :as store])
   (:import (java.util.concurrent CompletableFuture)))
 
