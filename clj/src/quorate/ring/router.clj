@@ -113,7 +113,8 @@
                    (map (fn [[place area]] (map->Area (assoc place :matcher (matcher routes place area)))))
                    (sort-by (comp nil? :applies?)))]
     {:exact    (group-by :exact (filter :exact areas))
-     :prefixed (vec (sort-by (comp count :prefix) > (filter :prefix areas)))}))
+     ;; By first character, so that a request for a key passes none of the others.
+     :prefixed (group-by (comp first :prefix) (sort-by (comp count :prefix) > (filter :prefix areas)))}))
 
 (defn- first-match [areas ^String k request]
   (reduce (fn [_ {:keys [prefix applies? matcher]}]
@@ -126,4 +127,6 @@
   [{:keys [exact prefixed]} {:keys [uri] :as request}]
   (request/check-path uri)
   (let [k (request/path-key uri)]
-    (or (first-match (exact k) k request) (first-match prefixed k request))))
+    (or (first-match (exact k) k request)
+        (first-match (prefixed (first k)) k request)
+        (first-match (prefixed nil) k request))))
