@@ -10,13 +10,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use quorate_engine::limits::POLL_BUFFER_BYTES_MIN;
 use quorate_engine::session::{Op, Polled, Queue, Session};
 use quorate_engine::{Code, Failure};
 
 use crate::log_lines::Lines;
 
-/// Smallest buffer that can be attached, in bytes; it fits one log line and any record without a body.
-pub const BUFFER_BYTES_MIN: usize = 16 << 10;
 /// How often a waiting poll checks for log lines.
 const LOG_LOOK: Duration = Duration::from_millis(100);
 
@@ -100,9 +99,9 @@ impl<B: AsMut<[u8]>> Table<B> {
     pub fn attach(&self, handle: i64, queue: Queue, mut buffer: B) -> Result<(), Failure> {
         let slot = self.slot(handle)?.ok_or_else(Failure::closed)?;
         let size = buffer.as_mut().len();
-        if size < BUFFER_BYTES_MIN {
+        if size < POLL_BUFFER_BYTES_MIN {
             return Err(Failure::invalid(format!(
-                "The buffer has {size} bytes; at least {BUFFER_BYTES_MIN} are needed."
+                "The buffer has {size} bytes; at least {POLL_BUFFER_BYTES_MIN} are needed."
             )));
         }
         let outlet = slot.outlet(queue);
@@ -257,7 +256,7 @@ mod tests {
 
     fn open_and_listen(table: &Table<Vec<u8>>) -> i64 {
         let handle = open(table);
-        table.attach(handle, Queue::Events, vec![0; BUFFER_BYTES_MIN]).expect("attached");
+        table.attach(handle, Queue::Events, vec![0; POLL_BUFFER_BYTES_MIN]).expect("attached");
         handle
     }
 
@@ -307,7 +306,7 @@ mod tests {
         table.close(handle).expect("closed");
         assert!(table.is_empty());
         assert_eq!(poll(&table, handle), Ok(Polled::Closed));
-        let late = table.attach(handle, Queue::Events, vec![0; BUFFER_BYTES_MIN]);
+        let late = table.attach(handle, Queue::Events, vec![0; POLL_BUFFER_BYTES_MIN]);
         assert_eq!(late.map_err(|failure| failure.code), Err(Code::Closed));
     }
 
@@ -331,7 +330,7 @@ mod tests {
         let table = table();
         let handle = open(&table);
         assert_eq!(poll(&table, handle), Err(Code::Invalid));
-        let small = table.attach(handle, Queue::Events, vec![0; BUFFER_BYTES_MIN - 1]);
+        let small = table.attach(handle, Queue::Events, vec![0; POLL_BUFFER_BYTES_MIN - 1]);
         assert_eq!(small.map_err(|failure| failure.code), Err(Code::Invalid));
     }
 
@@ -346,7 +345,7 @@ mod tests {
         while poll_now(&table, handle) != Err(Code::Invalid) {
             thread::yield_now();
         }
-        let replaced = table.attach(handle, Queue::Events, vec![0; BUFFER_BYTES_MIN]);
+        let replaced = table.attach(handle, Queue::Events, vec![0; POLL_BUFFER_BYTES_MIN]);
         assert_eq!(replaced.map_err(|failure| failure.code), Err(Code::Invalid));
         let other = open(&table);
         table.close(other).expect("closed");
@@ -364,7 +363,7 @@ mod tests {
         let table: Table<Vec<u8>> = Table::new(&LINES);
         let handle =
             table.insert(Echo::start(EchoConfig { name: "e".into(), mirror: false, in_flight: 9 }).expect("echo"));
-        table.attach(handle, Queue::Events, vec![0; BUFFER_BYTES_MIN]).expect("attached");
+        table.attach(handle, Queue::Events, vec![0; POLL_BUFFER_BYTES_MIN]).expect("attached");
         LINES.add(3, "t", "one".into());
         submit(&table, handle, "body").expect("accepted");
         const LINE: usize = 4 + 1 + 1 + 2 + 1 + 3;

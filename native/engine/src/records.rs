@@ -8,22 +8,49 @@ mod queue;
 use bytes::BufMut;
 
 use crate::base::machine::{Committed, Outcome};
+use crate::base::numbered::numbered;
 
 pub use queue::RecordQueue;
 
-const COMPLETION: u8 = 1;
-const LEADER: u8 = 2;
-const LOG: u8 = 3;
-const WATCH: u8 = 4;
-const EVENTS_CLOSED: u8 = 5;
-const DATAGRAM: u8 = 6;
-const ASK: u8 = 7;
-const ROUTES: u8 = 8;
-const ENTRY: u8 = 1;
-const SNAPSHOT: u8 = 2;
-const INSTALL: u8 = 3;
-const APPLY_CLOSED: u8 = 4;
-const DIGEST: u8 = 5;
+numbered! {
+    "type of event",
+    /// The type of a record in [`crate::session::Queue::Events`].
+    pub enum EventRecord {
+        /// The answer to a submission.
+        Completion = 1,
+        /// A change of leadership.
+        Leader = 2,
+        /// A log line.
+        Log = 3,
+        /// An event of a watch.
+        Watch = 4,
+        /// The last record of the queue.
+        Closed = 5,
+        /// A datagram for the host to carry.
+        Datagram = 6,
+        /// A question from another host.
+        Ask = 7,
+        /// A new routing table.
+        Routes = 8,
+    }
+}
+
+numbered! {
+    "type of apply record",
+    /// The type of a record in [`crate::session::Queue::Apply`].
+    pub enum ApplyRecord {
+        /// A committed command.
+        Entry = 1,
+        /// A request to write a snapshot.
+        Snapshot = 2,
+        /// A request to install a snapshot.
+        Install = 3,
+        /// The last record of the queue.
+        Closed = 4,
+        /// A request for a digest of the state.
+        Digest = 5,
+    }
+}
 
 /// Bytes of the length in front of a record.
 const PREFIX_BYTES: usize = 4;
@@ -44,7 +71,7 @@ pub fn completion(out: &mut Vec<u8>, ticket: u64, outcome: &Outcome) {
         Ok(result) => (0, &result[..]),
         Err(failure) => (failure.code as u8, failure.message.as_bytes()),
     };
-    record(out, COMPLETION, |out| {
+    record(out, EventRecord::Completion as u8, |out| {
         out.put_u64_le(ticket);
         out.put_u8(status);
         out.put_slice(payload);
@@ -53,18 +80,18 @@ pub fn completion(out: &mut Vec<u8>, ticket: u64, outcome: &Outcome) {
 
 /// Appends a LEADER event; `edn` is an EDN map.
 pub fn leader(out: &mut Vec<u8>, edn: &str) {
-    record(out, LEADER, |out| out.put_slice(edn.as_bytes()));
+    record(out, EventRecord::Leader as u8, |out| out.put_slice(edn.as_bytes()));
 }
 
 /// Appends a ROUTES event; `edn` is an EDN map.
 pub fn routes(out: &mut Vec<u8>, edn: &str) {
-    record(out, ROUTES, |out| out.put_slice(edn.as_bytes()));
+    record(out, EventRecord::Routes as u8, |out| out.put_slice(edn.as_bytes()));
 }
 
 /// Appends a LOG line of `level` (1 error … 5 trace). A target too long for a `u16` length is cut at a character
 /// boundary.
 pub fn log(out: &mut Vec<u8>, level: u8, target: &str, message: &str) {
-    record(out, LOG, |out| {
+    record(out, EventRecord::Log as u8, |out| {
         out.put_u8(level);
         short_text(out, target);
         out.put_slice(message.as_bytes());
@@ -73,7 +100,7 @@ pub fn log(out: &mut Vec<u8>, level: u8, target: &str, message: &str) {
 
 /// Appends a DATAGRAM for the named server.
 pub fn datagram(out: &mut Vec<u8>, server: &str, datagram: &[u8]) {
-    record(out, DATAGRAM, |out| {
+    record(out, EventRecord::Datagram as u8, |out| {
         short_text(out, server);
         out.put_slice(datagram);
     });
@@ -81,7 +108,7 @@ pub fn datagram(out: &mut Vec<u8>, server: &str, datagram: &[u8]) {
 
 /// Appends an ASK: a question of the host of server `from` to this host.
 pub fn ask(out: &mut Vec<u8>, ticket: u64, from: &str, question: &[u8]) {
-    record(out, ASK, |out| {
+    record(out, EventRecord::Ask as u8, |out| {
         out.put_u64_le(ticket);
         short_text(out, from);
         out.put_slice(question);
@@ -100,7 +127,7 @@ fn short_text(out: &mut Vec<u8>, text: &str) {
 
 /// Appends an event of the watch `watch`; `event` is encoded as described in [`crate::kv::op`].
 pub fn watch(out: &mut Vec<u8>, watch: u64, event: &[u8]) {
-    record(out, WATCH, |out| {
+    record(out, EventRecord::Watch as u8, |out| {
         out.put_u64_le(watch);
         out.put_slice(event);
     });
@@ -108,7 +135,7 @@ pub fn watch(out: &mut Vec<u8>, watch: u64, event: &[u8]) {
 
 /// Appends the CLOSED record of the events queue.
 pub fn events_closed(out: &mut Vec<u8>) {
-    record(out, EVENTS_CLOSED, |_| {});
+    record(out, EventRecord::Closed as u8, |_| {});
 }
 
 /// Appends the ENTRY record of a committed command.
@@ -124,7 +151,7 @@ pub fn entry(out: &mut Vec<u8>, command: &Committed) {
     fields.put_u64_le(command.id.node);
     fields.put_u64_le(command.id.incarnation);
     fields.put_u64_le(command.id.sequence);
-    record(out, ENTRY, |out| {
+    record(out, ApplyRecord::Entry as u8, |out| {
         out.put_slice(&head);
         out.put_slice(&command.body);
     });
@@ -133,16 +160,16 @@ pub fn entry(out: &mut Vec<u8>, command: &Committed) {
 /// Appends a SNAPSHOT request: the host must write its state as of `index` to the file `path`, then report `ticket`
 /// as done.
 pub fn snapshot(out: &mut Vec<u8>, ticket: u64, index: u64, path: &str) {
-    transfer(out, SNAPSHOT, ticket, index, path);
+    transfer(out, ApplyRecord::Snapshot, ticket, index, path);
 }
 
 /// Appends an INSTALL request: the host must replace its state by the file `path`, then report `ticket` as done.
 pub fn install(out: &mut Vec<u8>, ticket: u64, index: u64, path: &str) {
-    transfer(out, INSTALL, ticket, index, path);
+    transfer(out, ApplyRecord::Install, ticket, index, path);
 }
 
-fn transfer(out: &mut Vec<u8>, kind: u8, ticket: u64, index: u64, path: &str) {
-    record(out, kind, |out| {
+fn transfer(out: &mut Vec<u8>, kind: ApplyRecord, ticket: u64, index: u64, path: &str) {
+    record(out, kind as u8, |out| {
         out.put_u64_le(ticket);
         out.put_u64_le(index);
         out.put_slice(path.as_bytes());
@@ -151,12 +178,12 @@ fn transfer(out: &mut Vec<u8>, kind: u8, ticket: u64, index: u64, path: &str) {
 
 /// Appends a DIGEST request: the host must compute a digest of its state as of `index`.
 pub fn digest(out: &mut Vec<u8>, index: u64) {
-    record(out, DIGEST, |out| out.put_u64_le(index));
+    record(out, ApplyRecord::Digest as u8, |out| out.put_u64_le(index));
 }
 
 /// Appends the CLOSED record of the apply queue.
 pub fn apply_closed(out: &mut Vec<u8>) {
-    record(out, APPLY_CLOSED, |_| {});
+    record(out, ApplyRecord::Closed as u8, |_| {});
 }
 
 #[cfg(test)]

@@ -4,83 +4,62 @@ use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The kind of error, as a stable number. The bridge passes it to Java unchanged; Clojure turns it into a keyword.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[repr(u8)]
-pub enum Code {
-    /// The node was closed, or is closing.
-    Closed = 1,
-    /// An argument or a configuration value is wrong.
-    Invalid = 2,
-    /// A bounded queue is full; nothing was accepted.
-    Overloaded = 3,
-    /// The entry is larger than [`crate::base::limits::ENTRY_BYTES_MAX`].
-    TooLarge = 4,
-    /// The outcome did not arrive in time. The command may still commit.
-    Timeout = 5,
-    /// This node is not the leader, and was asked not to forward.
-    NotLeader = 6,
-    /// No quorum or no leader within the timeout: nothing was done.
-    Unavailable = 7,
-    /// The state machine failed on this command.
-    StateMachine = 8,
-    /// Reading or writing the disk failed.
-    Io = 9,
-    /// Data on disk is damaged: the message names file, offset and the way out.
-    Corrupt = 10,
-    /// The peer belongs to another cluster, speaks a newer protocol, or is not the expected node.
-    Refused = 11,
-    /// The data directory is in use by another process.
-    Locked = 12,
-    /// The address is already in use.
-    AddressInUse = 13,
-    /// A membership change is impossible: the message says why.
-    Membership = 14,
-    /// The requested data is no longer kept (a revision before the oldest, a purged index).
-    Compacted = 15,
-    /// A bug in Quorate: a caught panic or a violated invariant.
-    Internal = 16,
-    /// A number was to be added to a value that is none, or the sum is too large; nothing was changed.
-    NoNumber = 17,
-    /// The keys are in several partitions, and must be in one; nothing was done.
-    CrossPartition = 18,
-    /// A client's token is unknown or lacks a right; nothing was done.
-    Denied = 19,
-    /// A split has moved the keys to another partition; nothing was done. The engine retries there by itself.
-    Moved = 20,
-    /// A transaction across partitions has locked the keys; nothing was done. The engine retries by itself.
-    Busy = 21,
+use crate::base::numbered::numbered;
+
+numbered! {
+    "error code",
+    /// The kind of error, as a stable number. The bridge passes it to Java unchanged; Clojure turns it into a keyword.
+    #[derive(Hash)]
+    pub enum Code {
+        /// The node was closed, or is closing.
+        Closed = 1,
+        /// An argument or a configuration value is wrong.
+        Invalid = 2,
+        /// A bounded queue is full; nothing was accepted.
+        Overloaded = 3,
+        /// The entry is larger than [`crate::base::limits::ENTRY_BYTES_MAX`].
+        TooLarge = 4,
+        /// The outcome did not arrive in time. The command may still commit.
+        Timeout = 5,
+        /// This node is not the leader, and was asked not to forward.
+        NotLeader = 6,
+        /// No quorum or no leader within the timeout: nothing was done.
+        Unavailable = 7,
+        /// The state machine failed on this command.
+        StateMachine = 8,
+        /// Reading or writing the disk failed.
+        Io = 9,
+        /// Data on disk is damaged: the message names file, offset and the way out.
+        Corrupt = 10,
+        /// The peer belongs to another cluster, speaks a newer protocol, or is not the expected node.
+        Refused = 11,
+        /// The data directory is in use by another process.
+        Locked = 12,
+        /// The address is already in use.
+        AddressInUse = 13,
+        /// A membership change is impossible: the message says why.
+        Membership = 14,
+        /// The requested data is no longer kept (a revision before the oldest, a purged index).
+        Compacted = 15,
+        /// A bug in Quorate: a caught panic or a violated invariant.
+        Internal = 16,
+        /// A number was to be added to a value that is none, or the sum is too large; nothing was changed.
+        NoNumber = 17,
+        /// The keys are in several partitions, and must be in one; nothing was done.
+        CrossPartition = 18,
+        /// A client's token is unknown or lacks a right; nothing was done.
+        Denied = 19,
+        /// A split has moved the keys to another partition; nothing was done. The engine retries there by itself.
+        Moved = 20,
+        /// A transaction across partitions has locked the keys; nothing was done. The engine retries by itself.
+        Busy = 21,
+    }
 }
 
 impl Code {
-    /// All codes.
-    pub const ALL: [Code; 21] = [
-        Code::Closed,
-        Code::Invalid,
-        Code::Overloaded,
-        Code::TooLarge,
-        Code::Timeout,
-        Code::NotLeader,
-        Code::Unavailable,
-        Code::StateMachine,
-        Code::Io,
-        Code::Corrupt,
-        Code::Refused,
-        Code::Locked,
-        Code::AddressInUse,
-        Code::Membership,
-        Code::Compacted,
-        Code::Internal,
-        Code::NoNumber,
-        Code::CrossPartition,
-        Code::Denied,
-        Code::Moved,
-        Code::Busy,
-    ];
-
     /// The code with this number, if there is one.
     pub fn of(number: u8) -> Option<Code> {
-        Code::ALL.into_iter().find(|code| *code as u8 == number)
+        Code::try_from(number).ok()
     }
 }
 

@@ -30,6 +30,8 @@ pub const APPLY_WINDOW_BYTES: usize = 32 << 20;
 pub const EVENTS_MAX: usize = 131_072;
 /// Bytes of events that wait for a poll. At the limit, no submission is accepted that would need another answer.
 pub const EVENTS_BYTES_MAX: usize = 256 << 20;
+/// Smallest buffer that a host may poll into, in bytes; it fits one log line and any record without a body.
+pub const POLL_BUFFER_BYTES_MIN: usize = 16 << 10;
 /// Events that a node can explain.
 pub const JOURNAL_EVENTS_MAX: usize = 256;
 /// Log lines that wait for a poll; older ones are dropped and counted.
@@ -126,6 +128,8 @@ pub const STORED_BYTES_MAX: usize = LETTER_BYTES_MAX + 1_024;
 pub const SESSION_MS: u64 = 10_000;
 /// Prefixes of the key-value store that may be declared. Members must agree on it: another number needs a new level.
 pub const DECLARED_MAX: usize = 4_096;
+/// Transitions of the time zone that a cron schedule carries. Members must agree on it.
+pub const CRON_TRANSITIONS_MAX: u16 = 512;
 /// Prefixes of which the key-value store knows the first keys, because entries were taken there; then it forgets them all.
 pub const FRONTS_MAX: usize = 3 * DECLARED_MAX;
 /// First keys that it knows of each.

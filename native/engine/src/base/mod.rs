@@ -9,6 +9,7 @@ pub mod error;
 pub mod limits;
 pub mod machine;
 pub mod meter;
+pub mod numbered;
 pub mod planted;
 pub mod registrations;
 pub mod revision;

@@ -286,7 +286,7 @@ mod tests {
 
     use super::*;
     use crate::base::codec::Reader;
-    use crate::records::{COMPLETION, completion, events_closed};
+    use crate::records::{EventRecord, completion, events_closed};
 
     const NOW: Duration = Duration::ZERO;
     const LONG: Duration = Duration::from_secs(20);
@@ -309,7 +309,7 @@ mod tests {
         let mut found = Vec::new();
         while reader.remaining() > 0 {
             let mut one = Reader::new(reader.bytes().unwrap());
-            if one.u8().unwrap() == COMPLETION {
+            if one.u8().unwrap() == EventRecord::Completion as u8 {
                 found.push(one.u64().unwrap());
             }
         }

@@ -14,9 +14,9 @@ use chrono::{DateTime, Datelike};
 
 use crate::base::codec::Reader;
 use crate::base::error::Failure;
+use crate::base::limits::CRON_TRANSITIONS_MAX;
 
 const INTERVAL_MIN_MS: u64 = 1_000;
-const TRANSITIONS_MAX: u16 = 512;
 const DAY_MINUTES: i64 = 24 * 60;
 const DAY_SECONDS: i64 = DAY_MINUTES * 60;
 /// 29 February falls on a given weekday at least every 40 years.
@@ -82,7 +82,7 @@ impl Cron {
         }
         let _description = reader.bytes()?;
         let valid_zone = offsets.is_sorted() && offsets.iter().all(|(_, offset)| offset.abs() <= DAY_SECONDS);
-        if transitions > TRANSITIONS_MAX || !valid_zone || minutes == 0 || hours == 0 {
+        if transitions > CRON_TRANSITIONS_MAX || !valid_zone || minutes == 0 || hours == 0 {
             return Err(Failure::invalid("The schedule's time of day or time zone is invalid."));
         }
         Ok(Cron { minutes, hours, days, months, weekdays, either, offsets })
