@@ -59,8 +59,8 @@
 (defn with-stores
   "Calls `f` with the stores of a new cluster and their baseline resource usage."
   [f]
-  (with-open [cluster (qt/cluster 3 {:default-command-timeout 120000, :session-ms 120000, :timeout-ms 1000
-                                     :log-bytes clusters/log-bytes})]
+  (with-open [cluster (clusters/start 3 {:default-command-timeout 120000, :session-ms 120000, :timeout-ms 1000
+                                         :log-bytes clusters/log-bytes})]
     (let [stores (mapv #(qt/node cluster %) (qt/servers cluster))]
       (f stores (resources/usage (first stores))))))
 

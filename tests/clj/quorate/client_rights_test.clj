@@ -58,7 +58,7 @@
         (let [held    (l/acquire!! (member) :x {:note :first})
               _       (is (nil? (l/acquire!! store :x {:timeout-ms 0})))
               waiting (l/acquire! store :x {:note :second})]
-          (is (eventually 60 #(= [:second] (map :note (:waiters (l/info store :x))))))
+          (is (eventually #(= [:second] (map :note (:waiters (l/info store :x))))))
           (is (= [:x] (l/locks store)))
           @(l/release! held)
           (is (l/held? @waiting))
@@ -178,7 +178,7 @@
           (kv/put!! store (first ks) 1 {:ttl-ms 600000})
           (kv/update!! store (second ks) (fnil inc 0))
           (is (some? (kv/ttl!! store (first ks))))
-          (is (eventually 60 #(every? @seen ks)))
+          (is (eventually #(every? @seen ks)))
           (let [pages (iteration #(kv/scan!! store prefix (when % {:after %})) :kf :next)]
             (is (= ks (map :key (mapcat :entries pages)) (mapv :key (kv/entries store prefix)))))
           (is (= 2 (kv/count-keys!! store prefix) (:count (kv/delete-range!! store prefix))))

@@ -161,7 +161,7 @@
                       (nil? (.get ^java.lang.ref.Reference @closed)))))))
 
 (deftest closing-without-a-quorum-ends-locks-and-their-waiters
-  (with-open [cluster (qt/cluster 2)]
+  (with-open [cluster (clusters/start 2)]
     (let [store   (qt/node cluster "a")
           grant   (l/acquire!! store :lock)
           outcome (waiting #(l/acquire!! store :lock {:timeout-ms 600000}))]

@@ -1,9 +1,10 @@
 (ns quorate.clusters
-  "Fixtures for all JVM tests: ports, directories, waits and nodes. Several JVMs can use them at once."
+  "Fixtures for all JVM tests: ports, waits, directories and nodes. Several JVMs can use them at once."
   (:require [clojure.java.io :as io]
             [clojure.test :refer [is]]
             [quorate.impl.node.closing :as closing]
-            [quorate.raft :as raft])
+            [quorate.raft :as raft]
+            [quorate.test :as qt])
   (:import (java.io File)
            (java.lang.management ManagementFactory)
            (java.net BindException InetSocketAddress ServerSocket Socket)
@@ -119,6 +120,18 @@
        (catch clojure.lang.ExceptionInfo e
          (if (and (::timeout (ex-data e)) (not (ex-cause e))) false (throw e)))))
 
+;; -------------------------------------------------------------------------------------------------------- errors
+
+(defmacro failure
+  "The data and `:message` of the ex-info that `body` throws, or nil."
+  [& body]
+  `(try ~@body nil (catch clojure.lang.ExceptionInfo e# (assoc (ex-data e#) :message (ex-message e#)))))
+
+(defmacro error-of
+  "The `:error` of the ex-info that `body` throws, or nil."
+  [& body]
+  `(:error (failure ~@body)))
+
 ;; ------------------------------------------------------------------------------------- processes and directories
 
 (defn java-command
@@ -145,6 +158,17 @@
          (finally (delete-tree directory)))))
 
 ;; --------------------------------------------------------------------------------------------------------- nodes
+
+(def election-ms
+  "Outlasts the stalls of a busy machine, unlike the 300 ms of `quorate.test`. Bootstrapping and failover each take up
+  to twice as long, so only clusters that many tests share should use more."
+  1000)
+
+(defn start
+  "A `quorate.test/cluster` with [[election-ms]], unless `config` has its own `:timeout-ms`."
+  (^java.io.Closeable [n] (start n {}))
+  (^java.io.Closeable [n config]
+   (qt/cluster n (fn [server] (merge {:timeout-ms election-ms} (if (fn? config) (config server) config))))))
 
 (defn formed?
   "Whether each of `nodes` knows a leader and has exactly all of them as voters. Before that a node may still be joining, and the
@@ -175,9 +199,9 @@
   (raft/close node))
 
 (defn with-nodes
-  "Starts a node for each of `names` with `(start config)`, waits until they form a cluster, and calls `(f nodes)` with a map by name.
-  Calls `close` on every node at the end, even if it is closed already."
-  [names start close f]
+  "Starts a node for each of `names` with `(open config)`, waits until they form a cluster, and calls `(f nodes)` with
+  a map by name. Calls `close` on every node at the end, even if it is closed already."
+  [names open close f]
   (with-directory
    (fn [directory]
      (let [servers (zipmap names (free-addresses (count names)))
@@ -185,8 +209,8 @@
        (try
          (doseq [server names]
            (swap! nodes assoc server
-                  (start {:this-server server, :servers servers, :log-directory (io/file directory server), :log-level :error
-                          :log-bytes log-bytes})))
+                  (open {:this-server server, :servers servers, :log-directory (io/file directory server)
+                         :log-level :error, :log-bytes log-bytes, :timeout-ms election-ms})))
          (is (eventually #(formed? (vals @nodes))) (pr-str (map raft/status (vals @nodes))))
          (f (update-vals @nodes #(under-test % (vals @nodes))))
          (finally

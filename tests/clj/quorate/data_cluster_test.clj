@@ -2,7 +2,7 @@
   "quorate.data on three in-process nodes, with failures."
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.data :as d]
             [quorate.fluree.bus :as bus]
             [quorate.impl.data.ref :as ref]
@@ -18,9 +18,6 @@
   "An atom with a short timeout. That also applies to opening it, which may therefore take several attempts."
   [store k timeout-ms]
   (eventually #(d/atom store k nil {:timeout-ms timeout-ms})))
-
-(defmacro ^:private error-of [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
 (deftest three-nodes-share-and-lose-two
   (clusters/with-nodes ["a" "b" "c"] (fn [config] (kv/open (assoc config :default-command-timeout 20000))) kv/close
@@ -73,14 +70,14 @@
                             :log-level :error
                             :send-rpc-fn (bus/source-style network), :timeout-ms 1000, :heartbeat-ms 150
                             :snapshot-threshold 40, :log-keep-entries 5, :default-command-timeout 30000})))
-         (is (eventually 60 #(clusters/formed? (vals @(:nodes network)))))
+         (is (eventually #(clusters/formed? (vals @(:nodes network)))))
          (f network @(:nodes network))
          (finally
            (run! kv/close (vals @(:nodes network)))
            (bus/stop! network)))))))
 
 (deftest a-connection-lost-during-a-change
-  (with-open [cluster (qt/cluster 3 {:timeout-ms 1000, :default-command-timeout 30000})]
+  (with-open [cluster (clusters/start 3 {:timeout-ms 1000, :default-command-timeout 30000})]
     (let [nodes #(qt/node cluster %)
           a     (d/atom (nodes "a") :n 0)]
       (testing "a change that has time takes effect once"
@@ -99,8 +96,8 @@
             (is (contains? #{:raft/command-timeout :raft/unavailable} error))
             (is (= 60 @a))
             (qt/heal! cluster)
-            (let [{:keys [outcome]} (eventually 30 #(let [found (raft/outcome (nodes "a") id)]
-                                                      (when-not (= :pending (:outcome found)) found)))]
+            (let [{:keys [outcome]} (eventually #(let [found (raft/outcome (nodes "a") id)]
+                                                   (when-not (= :pending (:outcome found)) found)))]
               (is (contains? (cond-> #{:applied :never} (clusters/client? (nodes "a")) (conj :unknown)) outcome))
               (is (contains? ({:applied #{61}, :never #{60}, :unknown #{60 61}} outcome)
                              (deref a 30000 :late))))))))))
@@ -123,8 +120,8 @@
           (swap! m dissoc :old)
           (dotimes [i 300] (swap! here inc) (swap! m assoc i i))
           (is (= 0 @there))
-          (is (eventually 60 (fn [] (every? #(some-> (:purged-log-index (raft/status (nodes %))) (> (+ 10 (long has))))
-                                            (remove #{away} servers))))))
+          (is (eventually (fn [] (every? #(some-> (:purged-log-index (raft/status (nodes %))) (> (+ 10 (long has))))
+                                         (remove #{away} servers))))))
         (reset! cut #{})
         (is (= 301 (deref (future (swap! there inc)) 60000 :late)))
         (is (= 301 @there))

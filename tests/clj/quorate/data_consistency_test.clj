@@ -2,8 +2,8 @@
   "Outcomes that send no command, and the parts of a result that no guard covers, are as current as a write."
   (:require [clojure.string :as str]
             [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :refer [eventually]]
-            [quorate.connect.support :as support :refer [awaited failure]]
+            [quorate.clusters :as clusters :refer [eventually failure]]
+            [quorate.connect.support :as support :refer [awaited]]
             [quorate.data :as d]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.cache :as cache]
@@ -322,7 +322,7 @@
 ;; ------------------------------------------------------------------------------------------------------- outages
 
 (deftest in-an-outage-only-the-default-and-local-levels-answer
-  (with-open [cluster (qt/cluster 3 support/config)]
+  (with-open [cluster (clusters/start 3 support/config)]
     (let [stores [(qt/node cluster "a") (qt/client cluster {:servers ["a"]})]
           strict (qt/client cluster {:servers ["a"], :transaction-consistency :linearizable})
           atoms  (mapv #(d/atom % :n 0) stores)
@@ -360,7 +360,7 @@
       (is (= [1 0] [(d/dosync [store {:timeout-ms 2000}] @a) (unconfirmed store)])))))
 
 (deftest a-dead-partition-affects-only-its-own-readers
-  (with-open [cluster (qt/cluster 3 (assoc support/config :replicas 1, :split-at [[:m]]))]
+  (with-open [cluster (clusters/start 3 (assoc support/config :replicas 1, :split-at [[:m]]))]
     (run! deref [(kv/move! (qt/node cluster "a") 1 ["a"]) (kv/move! (qt/node cluster "a") 2 ["c"])])
     (let [stores [(qt/node cluster "a") (qt/client cluster {:servers ["a"]})]
           atoms  (mapv (fn [store] [(d/atom store [:a] 1) (d/atom store [:z] 2)]) stores)]

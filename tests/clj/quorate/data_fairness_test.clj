@@ -1,7 +1,7 @@
 (ns quorate.data-fairness-test
   "Servers take turns at contended keys, and a failed one does not block the others."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.data :as d]
             [quorate.impl.data.turns :as turns]
             [quorate.kv :as kv]
@@ -17,8 +17,8 @@
 (use-fixtures :once
   (fn [tests]
     (reset! reports [])
-    (with-open [cluster (qt/cluster 3 {:default-command-timeout 120000, :timeout-ms 1000, :log-level :error
-                                       :session-ms 10000, :error-fn #(swap! reports conj %)})]
+    (with-open [cluster (clusters/start 3 {:default-command-timeout 120000, :timeout-ms 1000, :log-level :error
+                                           :session-ms 10000, :error-fn #(swap! reports conj %)})]
       (binding [*cluster* cluster]
         (tests)))))
 
@@ -56,13 +56,13 @@
           medians (map #(nth (sort (map second %)) (quot (count %) 2)) made)]
       (is (= (range 1 (inc (count results))) results) "no update is lost")
       (is (<= (apply max medians) 6) (pr-str what medians (map count made)))))
-  (is (eventually 60 #(zero? (tickets (on "a"))))))
+  (is (eventually #(zero? (tickets (on "a"))))))
 
 (deftest uncontended-updates-write-no-tickets
   (let [queue (d/map (on "a") :quorate.data/turn)
         puts  (atom 0)
         done  (promise)
-        _     (is (eventually 60 #(zero? (tickets (on "a")))))
+        _     (is (eventually #(zero? (tickets (on "a")))))
         watch (kv/watch! (on "a") [:quorate.data/turn] {:prefix? true}
                          #(when (= :put (:type %))
                             (if (= :end (peek (:key %))) (deliver done @puts) (swap! puts inc))))]
@@ -106,14 +106,14 @@
     (qt/partition! *cluster* "a")
     (try
       (is (= 1 (increment "b" :cut)))
-      (is (eventually 60 #(zero? (tickets (on "b")))))
-      (is (eventually 60 #(not (or (contains? @members "a") (kv/get!! (on "b") [:present "a"])))))
+      (is (eventually #(zero? (tickets (on "b")))))
+      (is (eventually #(not (or (contains? @members "a") (kv/get!! (on "b") [:present "a"])))))
       (finally
         (qt/heal! *cluster*)
         (deliver resume true)))
     (is (= 101 (deref hung 60000 :late)))
     (testing "a member rejoins, and other ephemeral entries are reported"
-      (is (eventually 60 #(contains? @members "a")))
-      (is (eventually 60 #(some #{[:present "a"]} (mapcat :keys @reports))))
+      (is (eventually #(contains? @members "a")))
+      (is (eventually #(some #{[:present "a"]} (mapcat :keys @reports))))
       (.close staying)
-      (is (eventually 60 #(not (contains? @members "a")))))))
+      (is (eventually #(not (contains? @members "a")))))))

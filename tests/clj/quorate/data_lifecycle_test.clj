@@ -1,7 +1,7 @@
 (ns quorate.data-lifecycle-test
   "Listing, closing and deleting structures, and combinations of their options, on a single store."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [eventually failure]]
             [quorate.data :as d]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.handle :as handle]
@@ -11,8 +11,7 @@
             [quorate.kv :as kv]
             [quorate.locks :as locks]
             [quorate.test :as qt])
-  (:import (clojure.lang ExceptionInfo)
-           (java.io ByteArrayInputStream ByteArrayOutputStream Closeable ObjectInputStream ObjectOutputStream)
+  (:import (java.io ByteArrayInputStream ByteArrayOutputStream Closeable ObjectInputStream ObjectOutputStream)
            (java.lang.ref WeakReference)
            (java.time Instant)
            (java.util ArrayList)))
@@ -30,13 +29,10 @@
                                                            (java.io.File. (str %))
                                                            (throw (Exception. "The format has changed.")))}})]
     (binding [*store* (qt/node cluster "a")]
-      (is (eventually 60 #(cluster-version/at-least? (node/store-runtime *store*) 2)))
+      (is (eventually #(cluster-version/at-least? (node/store-runtime *store*) 2)))
       (f))))
 
 (use-fixtures :once with-store)
-
-(defmacro ^:private failure [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (assoc (ex-data e#) :message (ex-message e#)))))
 
 (defn- close! [^Closeable x] (.close x))
 
@@ -99,7 +95,7 @@
             (close! (d/atom *store* k 1)))
           (is (= [0 2 3] (names)))
           (kv/delete!! *store* 2)
-          (is (eventually 60 #(= [0 3] (names))))
+          (is (eventually #(= [0 3] (names))))
           (sweep!)
           (close! (d/atom *store* 3))
           (sweep!)
@@ -111,7 +107,7 @@
 
 (deftest ^{:members-only "reloads from the local replica"} closed-references-are-readable-without-a-quorum
   (with-redefs [handle/sweep-ms 3600000]
-    (with-open [cluster (qt/cluster 2 {:default-command-timeout 60000, :log-level :error})]
+    (with-open [cluster (clusters/start 2 {:default-command-timeout 60000, :log-level :error})]
       (let [store (qt/node cluster "a")
             freed (doto (d/map store :freed) close!)]
         (doto (d/map store :recent) (swap! assoc :k 1) close!)

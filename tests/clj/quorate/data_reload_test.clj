@@ -13,5 +13,5 @@
         (doseq [[k v] before] (swap! m assoc k v))
         (add-watch m :w #(swap! calls conj [%3 %4]))
         (reset! m {:b 2})
-        (is (eventually 60 #(= {:b 2} (second (peek @calls)))))
+        (is (eventually #(= {:b 2} (second (peek @calls)))))
         (is (= [[before {:b 2}]] @calls))))))

@@ -1,7 +1,7 @@
 (ns quorate.data-retention-test
   "What a process remembers of closed structures and ephemeral keys, and which writes renew a TTL."
   (:require [clojure.test :refer [deftest is]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.data :as d]
             [quorate.impl.data.handle :as handle]
             [quorate.impl.node :as node]
@@ -34,7 +34,7 @@
       (is (not (renews? #(update-vals % identity)))))))
 
 (deftest only-the-first-opening-needs-a-quorum
-  (with-open [cluster (qt/cluster 2 config)]
+  (with-open [cluster (clusters/start 2 config)]
     (let [store (qt/node cluster "a")]
       (run! close! [(d/map store :filled) (d/atom store :empty)])
       (kv/put!! store [:filled :k] 1)
@@ -46,15 +46,15 @@
 
 (deftest deleted-ephemeral-keys-are-forgotten-however-many-there-were
   (let [reports (atom [])]
-    (with-open [cluster (qt/cluster 2 (assoc config :error-fn #(swap! reports conj (:where %))))]
+    (with-open [cluster (clusters/start 2 (assoc config :error-fn #(swap! reports conj (:where %))))]
       (let [[a b]   (map #(qt/node cluster %) ["a" "b"])
             tracked (:kv-ephemerals (node/store-runtime a))
             write!  (fn [k n] (kv/txn!! a {:then (for [i (range n)] [:put [k i] 1 {:while-alive? true}])}))]
         (write! :own 1100)
         (kv/delete-range!! a [:own])
-        (is (eventually 60 #(empty? @tracked)))
+        (is (eventually #(empty? @tracked)))
         (write! :others 1000)
         (kv/delete-range!! b [:others])
         (write! :kept 100)
-        (is (eventually 60 #(= 100 (count (get-in @tracked [0 :listed])))))
+        (is (eventually #(= 100 (count (get-in @tracked [0 :listed])))))
         (is (not-any? #{:ephemeral-keys-lost} @reports))))))

@@ -3,7 +3,7 @@
   (:require [clojure.core.async :as async]
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.data :as d]
             [quorate.kv :as kv]
             [quorate.locks :as locks]
@@ -31,9 +31,6 @@
        (with-open [^java.io.Closeable store (open-store directory)]
          (binding [*store* store]
            (tests)))))))
-
-(defmacro ^:private error-of [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
 (defmacro ^:private in-parallel
   "Evaluates `body` on `n` threads, binding `i` to each index, and returns the values."

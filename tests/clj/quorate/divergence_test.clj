@@ -24,7 +24,7 @@
   (every? (comp f raft/status) (vals nodes)))
 
 (defn- agreed? [nodes index]
-  (eventually 30 (fn [] (everywhere? nodes #(= index (:agreed-index %))))))
+  (eventually (fn [] (everywhere? nodes #(= index (:agreed-index %))))))
 
 (defn- named-c?
   "Digests are also taken at intervals of the leader's clock, so the reported range may be narrower than the writes."
@@ -41,7 +41,7 @@
       (write! a 25)
       (is (agreed? nodes 25))
       (write! c 25)
-      (is (eventually 30 (fn [] (everywhere? nodes named-c?)))
+      (is (eventually (fn [] (everywhere? nodes named-c?)))
           (pr-str (map (comp :diverged raft/status) (vals nodes))))
       (is (str/includes? (:problem (raft/status c)) "rebuild!"))
       (is (nil? (:problem (raft/status a))))
@@ -50,7 +50,7 @@
       (is (= 50 (:index (backup/save! a (java.io.OutputStream/nullOutputStream)))))
       (is (= 50 @(raft/rebuild! c)))
       (is (not (contains? (raft/state c) :oops)))
-      (is (eventually 30 (fn [] (everywhere? nodes #(= [] (:diverged %))))))
+      (is (eventually (fn [] (everywhere? nodes #(= [] (:diverged %))))))
       (write! c 10)
       (is (agreed? nodes 60)))))
 
@@ -68,7 +68,7 @@
         (let [result (promise)]
           (raft/new-entry a 5 #(deliver result %))
           (is (= :done (deref result 20000 :late))))
-        (is (eventually 30 (fn [] (everywhere? nodes #(= [{:server "b", :from 0, :to 1}] (:diverged %)))))
+        (is (eventually (fn [] (everywhere? nodes #(= [{:server "b", :from 0, :to 1}] (:diverged %)))))
             (pr-str (map (comp (juxt :name :index :diverged :agreed-index) raft/status) (vals nodes))))
         (is (thrown-with-msg? clojure.lang.ExceptionInfo #"cannot be replaced while the node runs"
                               (raft/rebuild! b)))))))

@@ -3,7 +3,7 @@
   answer, in order and at the latest at close, whatever callbacks do."
   (:require [clojure.test :refer [deftest is testing]]
             [clojure.tools.logging :as log]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :refer [error-of eventually]]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.node :as node]
             [quorate.impl.threads.pending :as pending]
@@ -44,9 +44,6 @@
                    (and (.startsWith (.getName t) prefix)
                         (= Thread$State/WAITING (.getState t))))
                  (keys (Thread/getAllStackTraces)))))
-
-(defmacro ^:private error-of [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
 (deftest each-of-many-threads-gets-its-own-answers-once
   (with-echo [node]
@@ -228,7 +225,7 @@
       (is (= :closed (raft/close node)))
       (is (= [:raft/shutdown] (distinct (map #(deref % 10000 :hung) workers))))
       (is (pos? (.get accepted)))
-      (is (eventually 60 #(= (.get accepted) (.get answered)))
+      (is (eventually #(= (.get accepted) (.get answered)))
           "all: close waits some seconds for their callbacks, which are more than that on a busy machine")
       (is (zero? (.get twice))))))
 

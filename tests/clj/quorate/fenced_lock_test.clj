@@ -1,7 +1,7 @@
 (ns quorate.fenced-lock-test
   "What a lock's holder can rely on when it unlocks, loses the lock or cannot reach the cluster."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.data :as d]
             [quorate.impl.locks.java-lock :as java-lock]
             [quorate.impl.locks.outage :as outage]
@@ -12,8 +12,7 @@
             [quorate.logged :as logged]
             [quorate.raft :as raft]
             [quorate.test :as qt])
-  (:import (clojure.lang ExceptionInfo)
-           (java.io Closeable)
+  (:import (java.io Closeable)
            (java.util.concurrent TimeUnit)))
 
 (set! *warn-on-reflection* true)
@@ -24,9 +23,6 @@
   {:default-command-timeout patience-ms, :session-ms 60000, :timeout-ms 1000, :error-fn #(swap! reports conj %)})
 
 (use-fixtures :once (qt/cluster-fixture 3 config))
-
-(defmacro ^:private error-of [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
 (defn- leader []
   (qt/node qt/*cluster* (qt/until-leader qt/*cluster*)))
@@ -171,7 +167,7 @@
 
 ;; Regression: tryLock blocked for the whole command timeout.
 (deftest nothing-waits-for-an-outage-to-end-and-holders-outlast-it
-  (with-open [cluster (qt/cluster 2 (assoc config :session-ms 4000))]
+  (with-open [cluster (clusters/start 2 (assoc config :session-ms 4000))]
     (let [stores  {"member" (qt/node cluster "a")
                    "client" (qt/client cluster (assoc (select-keys config [:error-fn]) :session-ms 4000))}
           each!   (fn [f] (run! deref (mapv #(future (testing % (f %))) (keys stores))))

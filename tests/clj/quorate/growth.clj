@@ -121,7 +121,7 @@
   "Takes the `steps` under load, calls `report` with each result, and asserts the bank's invariants. Returns the final
   number of `:partitions`, and how often each operation ran."
   [directory {:keys [steps ballast pause-ms report]}]
-  (let [cluster (atom (qt/cluster 3 config))
+  (let [cluster (atom (clusters/start 3 config))
         history (atom {})
         over    (promise)
         files   (mapv #(io/file directory (str "step-" % ".backup")) (range (count steps)))

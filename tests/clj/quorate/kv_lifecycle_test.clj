@@ -1,7 +1,7 @@
 (ns quorate.kv-lifecycle-test
   "Scans, watches, ephemeral keys and waiters end, say so, and leave nothing behind."
   (:require [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [eventually failure]]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.wire :refer [utf-8]]
             [quorate.impl.node :as node]
@@ -9,16 +9,12 @@
             [quorate.impl.node.kv-scans :as kv-scans]
             [quorate.kv :as kv]
             [quorate.test :as qt])
-  (:import (clojure.lang ExceptionInfo)
-           (java.time Instant LocalDate)
+  (:import (java.time Instant LocalDate)
            (java.util Iterator)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private config {:default-command-timeout 60000})
-
-(defmacro ^:private failure [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (assoc (ex-data e#) :message (ex-message e#)))))
 
 (defn- inside [store k]
   (get (:quorate.raft/runtime store) k))
@@ -48,7 +44,7 @@
         (is (re-find #"more than 32" (str (:message (failure (dorun (first @kept))))))))
       (reset! kept nil)))
   (testing "unreachable scans end"
-    (is (eventually 60 #(do (System/gc) (Thread/sleep 500) (and (empty? (kv/scans store)) (idle? store))))))
+    (is (eventually #(do (System/gc) (Thread/sleep 500) (and (empty? (kv/scans store)) (idle? store))))))
   (testing "a lazy loop outlives the scans that it abandons"
     (is (= (range 2000) (for [{:keys [value]} (kv/entries store [:e])]
                           (do (when (< value 50) (first (kv/entries store [:e])))
@@ -61,7 +57,7 @@
     (dotimes [_ (if @(inside store :routes) 10 (inc abi/watches-max))]
       (kv/unwatch! store (kv/watch! store :k nil identity)))
     (is (= [] (kv/watches store)))
-    (is (eventually 60 #(and (idle? store) (= {} @(inside store :kv-watches) @(inside store :kv-probes)))))))
+    (is (eventually #(and (idle? store) (= {} @(inside store :kv-watches) @(inside store :kv-probes)))))))
 
 (deftest ended-watches-and-abandoned-scans-cost-nothing
   (doseq [more [nil {:replicas 1, :split-at [[:e 1500]]}]]
@@ -94,14 +90,14 @@
         (is (= day (:value (first (kv/entries store [:due])))))
         (is (= 2 (count (:entries (kv/scan!! store [:due] {:keys-only? true})))))
         (is (:existed? (kv/delete!! store k)))
-        (is (eventually 60 #(nil? (kv/get!! store :code))))
+        (is (eventually #(nil? (kv/get!! store :code))))
         (testing "a watch reports the key and continues"
           (let [seen (promise)]
             (kv/watch! store :w nil #(when (= :put (:type %)) (deliver seen (:value %))))
             (run! #(kv/put!! store :w %) [(tagged-literal 'my/here 1) 2])
             (is (= 2 (deref seen 60000 nil)))
             (is (= [:raft/undecodable :w]
-                   ((juxt :error :key) (ex-data (:error (eventually 60 #(first @reports)))))))))))))
+                   ((juxt :error :key) (ex-data (:error (eventually #(first @reports)))))))))))))
 
 (defn- check-lost-keys [cluster reports]
   (let [[a b]  (map #(qt/node cluster %) ["a" "b"])
@@ -126,7 +122,7 @@
     (is (= [(count named) []] [(count (lost)) (remove named (lost))]))
     (is (= 3 (count (losses))))
     (is (= #{:kv/session-expired} (set (map (comp :error ex-data :error) (losses)))))
-    (is (eventually 60 #(and (idle? a) (empty? @(inside a :kv-ephemerals)))))))
+    (is (eventually #(and (idle? a) (empty? @(inside a :kv-ephemerals)))))))
 
 (defn- check-close [cluster]
   (let [store   (qt/node cluster "a")
@@ -156,8 +152,8 @@
 
 (deftest a-cut-off-node-learns-of-lost-keys-and-close-releases-its-waiters
   (let [reports (atom [])]
-    (with-open [cluster (qt/cluster 3 (assoc config :replicas 3, :split-at [[:m]], :timeout-ms 1000
-                                             :error-fn #(swap! reports conj %)))]
+    (with-open [cluster (clusters/start 3 (assoc config :replicas 3, :split-at [[:m]], :timeout-ms 1000
+                                                 :error-fn #(swap! reports conj %)))]
       (check-lost-keys cluster reports)
       (check-close cluster))))
 
@@ -172,7 +168,7 @@
         (is (nil? (kv/get!! store [:from 1])))
         (dotimes [_ 2]
           (let [seen (timers)]
-            (is (eventually 60 #(seq (remove seen (timers)))) "another check has finished")))
+            (is (eventually #(seq (remove seen (timers)))) "another check has finished")))
         (is (= [] @reports))))))
 
 (deftest new-features-are-refused-while-a-member-is-behind

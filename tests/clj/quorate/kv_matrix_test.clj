@@ -160,8 +160,8 @@
     (is (not-any? room? stores))
     (doseq [store stores]
       (kv/txn!! store {:then [[:put [:short] 0 {:ttl-ms 1}] [:add [:short] 1 {:ttl-ms hour, :keep-ttl? true}]]}))
-    (is (eventually 60 #(every? (fn [[store k]] (= [nil nil] @(state store k))) ks)))
-    (is (eventually 60 #(every? room? stores)))))
+    (is (eventually #(every? (fn [[store k]] (= [nil nil] @(state store k))) ks)))
+    (is (eventually #(every? room? stores)))))
 
 (deftest a-transaction-sees-its-own-expiries-in-either-branch
   (doseq [store [*plain* *partitioned*], [guard branch] {:absent :then, :exists :else}

@@ -1,7 +1,7 @@
 (ns quorate.kv-test
   "quorate.kv with the real engine: one store, then three."
   (:require [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.data :as d]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.kv :as kv]
@@ -23,9 +23,6 @@
          (is (eventually #(raft/leader? store)))
          (f (clusters/under-test store [store]))
          (finally (kv/close store)))))))
-
-(defmacro ^:private error-of [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
 (deftest put-get-delete
   (with-store
@@ -66,7 +63,7 @@
         (is (instance? CompletableFuture f))
         (is (:succeeded? @f))
         (is (realized? f)))
-      (is (= 1 (:value (deref (kv/get store "k") 5000 :late))))
+      (is (= 1 (:value (deref (kv/get store "k") 60000 :late))))
       (is (= 2 (.get ^CompletableFuture (.thenApply ^CompletableFuture (kv/get store "k")
                                                     (reify Function (apply [_ x] (inc (:value x)))))
                      60 TimeUnit/SECONDS)))

@@ -160,7 +160,7 @@
           (System/setIn stream)
           (try (let [imported (future (cli/output (:url server) "import" "--separator" "~|~"))]
                  (write! "key~|~value\na~|~1\nb~|")
-                 (is (eventually 20 #(= "1" (api/text server "GET /a"))))
+                 (is (eventually #(= "1" (api/text server "GET /a"))))
                  (write! "~2\n")
                  (write! nil)
                  (is (= "Imported 2 keys." (deref imported 60000 :stalled)))

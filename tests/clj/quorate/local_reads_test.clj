@@ -2,8 +2,8 @@
   "A blocking local get runs on the calling thread, with the guarantees of any local read."
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.connect.support :refer [config failure wait-ms]]
+            [quorate.clusters :as clusters :refer [eventually failure]]
+            [quorate.connect.support :refer [config wait-ms]]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.test :as qt])
@@ -35,7 +35,7 @@
       (kv/put!! store :probe probe)
       (doseq [opts [nil {:consistency :lease} {:consistency :linearizable} (assoc local :timeout-ms wait-ms)]]
         (is (read-elsewhere? (kv/get!! store :probe opts)) (pr-str opts)))
-      (is (eventually 60 #(read-here? (kv/get!! store :probe local))))
+      (is (eventually #(read-here? (kv/get!! store :probe local))))
       (is (read-elsewhere? @(kv/get store :probe local)))
       (is (read-elsewhere? (kv/get!! (qt/client cluster) :probe local)))
       (testing "with the same results"
@@ -72,7 +72,7 @@
          (is (= 1 (:value (kv/get!! store :k local)))))))))
 
 (deftest reads-wait-for-a-snapshot-installation-but-not-for-a-quorum
-  (with-open [cluster (qt/cluster 3 config)]
+  (with-open [cluster (clusters/start 3 config)]
     (let [follower (first (remove #{(qt/until-leader cluster wait-ms)} (qt/servers cluster)))
           store    (doto (qt/node cluster follower) (kv/put!! :large (byte-array 1000000)) (kv/put!! :k 1))
           value    #(:value (kv/get!! store :k local))
@@ -84,7 +84,7 @@
 
 (deftest every-server-reads-its-own-writes
   (doseq [[layout replicas] {{} 3, {:replicas 2, :split-at ["m"]} 2}]
-    (with-open [cluster (qt/cluster 3 (merge probing layout))]
+    (with-open [cluster (clusters/start 3 (merge probing layout))]
       (let [stores (mapv #(qt/node cluster %) (qt/servers cluster))]
         (doseq [k ["a" "z"]]
           (kv/put!! (first stores) k probe)

@@ -1,7 +1,7 @@
 (ns quorate.lock-lifecycle-test
   "Reentrancy, inspection, closing, and what locks cost and leave behind."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :as clusters]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.grant :as grant]
@@ -12,8 +12,7 @@
             [quorate.locks :as l]
             [quorate.raft :as raft]
             [quorate.test :as qt])
-  (:import (clojure.lang ExceptionInfo)
-           (java.util.concurrent CompletableFuture TimeUnit)
+  (:import (java.util.concurrent CompletableFuture TimeUnit)
            (quorate.impl.locks.wait_queue Queues)))
 
 (set! *warn-on-reflection* true)
@@ -32,17 +31,11 @@
          :readers {'test/secret (fn [_] (if (= "a" server) (Secret.) (throw (IllegalStateException. "No access."))))}))
 
 (use-fixtures :once (fn [run]
-                      (with-open [cluster (qt/cluster 2 secrets-readable-by-a)]
+                      (with-open [cluster (clusters/start 2 secrets-readable-by-a)]
                         (binding [*a* (qt/node cluster "a"), *b* (qt/node cluster "b")]
                           (run)))))
 
 (def ^:private runtime :quorate.raft/runtime)
-
-(defn- eventually [f]
-  (clusters/eventually 120 f))
-
-(defmacro ^:private error-of [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
 (defn- waiters? [store lock-name n]
   (eventually #(= n (count (:waiters (l/info store lock-name))))))
@@ -201,7 +194,7 @@
   (is (true? @(l/release! (l/acquire!! *a* :again)))))
 
 (deftest waiters-outlast-an-outage-but-not-their-store
-  (with-open [cluster (qt/cluster 2 config)]
+  (with-open [cluster (clusters/start 2 config)]
     (let [store   (qt/node cluster "a")
           submit! session/submit!]
       (testing "a command that times out is replaced"

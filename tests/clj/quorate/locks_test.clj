@@ -1,15 +1,14 @@
 (ns quorate.locks-test
   "quorate.locks, TTLs and ephemeral keys on the real engine."
   (:require [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.locks.tracker :as tracker]
             [quorate.impl.machine.session :as session]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.raft :as raft])
-  (:import (clojure.lang ExceptionInfo)
-           (java.io Closeable)
+  (:import (java.io Closeable)
            (java.util.concurrent TimeUnit)))
 
 (set! *warn-on-reflection* true)
@@ -21,9 +20,6 @@
 
 (defn- with-store [f]
   (with-stores ["s"] f))
-
-(defmacro ^:private error-of [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
 (defn- nobody-in-line? [store]
   (eventually #(zero? (long (kv/count-keys!! store [:quorate.locks/line])))))

@@ -39,7 +39,7 @@
       found)))
 
 (defn- await-count [log n]
-  (eventually 60 #(= n (:count @log))))
+  (eventually #(= n (:count @log))))
 
 (defn- await-trimming!
   "Returns once the engine has had its chance to trim."
@@ -118,7 +118,7 @@
     (is (= (range 4500) (consume! log 4500)))
     (let [cursor @(pages/newest! log)]
       (is (= [true false] [@(q/delete! log) @(q/delete! log)]))
-      (is (eventually 60 #(and (empty? (keys-of log)) (= baseline (resources)))) (pr-str (keys-of log) (resources)))
+      (is (eventually #(and (empty? (keys-of log)) (= baseline (resources)))) (pr-str (keys-of log) (resources)))
       (is (not (str/includes? (raft/metrics (store)) ":doomed")))
       (testing "the handle re-creates the log, and an old cursor skips nothing"
         (q/append!! log :again)
@@ -140,7 +140,7 @@
   (with-messages
     (fn [logged]
       (fill! (q/log (store) :filling {:limit {:count 10}}) 8)
-      (is (eventually 60 #(= 1 (logged #":filling has used 80 %")))))))
+      (is (eventually #(= 1 (logged #":filling has used 80 %")))))))
 
 (deftest a-lock-fences-appends-even-while-they-wait
   (let [log     (q/log (store) :fenced {:limit {:count 1}})
@@ -181,7 +181,7 @@
         @(q/configure! log {})
         (is (await-count log 2))
         @(q/delete! log)
-        (is (eventually 60 #(empty? (keys-of log))))))))
+        (is (eventually #(empty? (keys-of log))))))))
 
 (deftest limits-and-reader-counts-work-with-the-commands-of-version-1
   (let [log (at-version-1 (q/log (store) :mixed {:limit {:count 3}}))]

@@ -1,7 +1,7 @@
 (ns quorate.log-readers-test
   "What log readers do when handlers, transactions, decoding or the network fail."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :refer [client? eventually]]
+            [quorate.clusters :as clusters :refer [client? eventually]]
             [quorate.data :as d]
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.logs.pages :as pages]
@@ -324,7 +324,7 @@
         (is (= 0 (first active)))
         (is (= [true false] (map q/held? [active standby])))
         (let [waiting (future (read! standby 1))]
-          (is (eventually 60 #(= 2 (contenders (store) log))))
+          (is (eventually #(= 2 (contenders (store) log))))
           @(delete! log)
           (with-open [successor (q/reader log :r {:from :now})]
             (is (identical? active (result told)))
@@ -339,16 +339,16 @@
     (with-redefs [grant/acquire! (fn [store k ms opts] (swap! deadlines conj ms) (acquire! store k ms opts))]
       (let [waiting (with-open [one (q/reader log :r), two (q/reader log :r)]
                       (let [waiting (mapv #(future (read! % 1)) [one two])]
-                        (is (eventually 60 #(= 2 (contenders (store) log))))
+                        (is (eventually #(= 2 (contenders (store) log))))
                         waiting))]
         (is (= [[] []] (map deref waiting)))))
     (is (= #{grant/no-deadline} @deadlines))
-    (is (eventually 60 #(zero? (contenders (store) log))))))
+    (is (eventually #(zero? (contenders (store) log))))))
 
 (deftest a-reader-that-is-cut-off-stops-in-the-middle-of-its-backlog
   (let [reported (promise)]
-    (with-open [cluster (qt/cluster 3 (assoc config :timeout-ms 1000
-                                             :error-fn #(when (= :reader (:where %)) (deliver reported (:key %)))))]
+    (with-open [cluster (clusters/start 3 (assoc config :timeout-ms 1000
+                                                 :error-fn #(when (= :reader (:where %)) (deliver reported (:key %)))))]
       (let [[a b]   (remove #{(qt/until-leader cluster)} (qt/servers cluster))
             log     (q/log (qt/node cluster a) :events {:keep {:count 100}})
             told    (promise)

@@ -2,9 +2,10 @@
   "Traversals of a log in which auto-commit cannot see what was processed."
   (:require [clojure.test :refer [deftest is use-fixtures]]
             [clojure.tools.logging.test :as log-test]
+            [quorate.clusters :refer [error-of]]
             [quorate.data :as d]
             [quorate.queues :as q]
-            [quorate.queues.support :as support :refer [error-of store]]))
+            [quorate.queues.support :as support :refer [store]]))
 
 (set! *warn-on-reflection* true)
 

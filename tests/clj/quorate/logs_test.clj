@@ -205,7 +205,7 @@
       (let [log (q/log store :events {:keep {:ms 1500}})]
         (run! #(q/append!! log %) (range 5))
         (is (= 5 (:count @log)))
-        (is (eventually 30 #(zero? (long (:count @log)))))))))
+        (is (eventually #(zero? (long (:count @log)))))))))
 
 (deftest a-reader-whose-place-was-forgotten-is-told
   (with-store

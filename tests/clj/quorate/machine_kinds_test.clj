@@ -40,7 +40,7 @@
                      machine)))
 
 (defn- problem [node]
-  (str (eventually 30 #(:problem (raft/status node)))))
+  (str (eventually #(:problem (raft/status node)))))
 
 ;; A reducer joined, became a voter, and took the marker of a user's snapshot for its state.
 (deftest a-server-of-another-kind-is-refused-with-the-reason
@@ -88,8 +88,8 @@
     (let [file (first (filter #(re-find #"\.snap$" (str %)) (file-seq root)))]
       (backup/restore! file (io/file root "b"))
       (with-open [node (start root "b" ["b"] (kinds "reducer"))]
-        (is (eventually 30 #(re-find #"snapshot of a :state-machine, but this node has a :reducer.*start a new cluster"
-                                     (str (:problem (raft/status node))))))
+        (is (eventually #(re-find #"snapshot of a :state-machine, but this node has a :reducer.*start a new cluster"
+                                  (str (:problem (raft/status node))))))
         (is (= {} (machine/current (:machine (:quorate.raft/runtime node)))))))))
 
 (deftest a-reducer-accepts-any-other-state

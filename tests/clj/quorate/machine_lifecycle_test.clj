@@ -3,7 +3,7 @@
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.fluree.nodes :as nodes :refer [in-directory]]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.task-queues :as task-queues]
@@ -124,7 +124,7 @@
       (raft/close node)
       (await-threads! node)
       (is (= [] @seen))
-      (is (= :raft/shutdown (nodes/error-of (wait answer))))
+      (is (= :raft/shutdown (error-of (wait answer))))
       (is (= [0 nil] ((juxt :index :last-error) (raft/status node)))))))
 
 (deftest a-second-close-from-a-callback-also-waits-until-the-machine-has-stopped

@@ -4,6 +4,7 @@
   A seed determines the sequence of steps, but not thread scheduling. After the last step, everything is drained,
   compared with the model and deleted, and each store's resource usage must return to its baseline."
   (:require [clojure.pprint :as pprint]
+            [quorate.clusters :as clusters]
             [quorate.data :as d]
             [quorate.model.atoms :as atoms]
             [quorate.model.faults :as faults]
@@ -76,7 +77,7 @@
   the `:violations`, and the number of `:commits` of each kind. `config` is added to each node's configuration."
   [plan patience config]
   (without-handler-errors
-   #(with-open [cluster (qt/cluster 3 (assoc config :session-ms 2000, :default-command-timeout (* 1000 patience)))]
+   #(with-open [cluster (clusters/start 3 (assoc config :session-ms 2000, :default-command-timeout (* 1000 patience)))]
       (let [world   (w/world cluster patience)
             commits (run-on world plan)]
         {:commits commits, :violations @(:violations world)}))))

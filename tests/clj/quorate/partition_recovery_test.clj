@@ -84,7 +84,7 @@
           (is (= :kept (:value (kv/get!! store "h")))))))))
 
 (deftest a-partition-is-recovered-from-its-survivor
-  (with-open [^Closeable cluster (qt/cluster 3 {:replicas 2, :default-command-timeout 60000, :timeout-ms 1000})]
+  (with-open [^Closeable cluster (clusters/start 3 {:replicas 2, :default-command-timeout 60000, :timeout-ms 1000})]
     (let [store (qt/node cluster "a")]
       (kv/put!! store "a" 1)
       (kv/move!! store 1 ["b" "c"])

@@ -1,7 +1,7 @@
 (ns quorate.queues-test
   "Queues of quorate.queues with the real engine."
   (:require [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.data :as d]
             [quorate.kv :as kv]
             [quorate.queues :as q]
@@ -19,9 +19,6 @@
 
 (defn- with-store [f]
   (with-stores ["s"] f))
-
-(defmacro ^:private error-of [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
 (defn- now!! [queue]
   (q/take!! queue {:timeout-ms 50}))

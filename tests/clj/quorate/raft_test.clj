@@ -4,7 +4,7 @@
             [clojure.pprint :as pprint]
             [clojure.test :refer [deftest is testing]]
             [clojure.tools.logging :as log]
-            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.kv :as kv]
             [quorate.raft :as raft])
   (:import (clojure.lang ExceptionInfo)
@@ -38,9 +38,6 @@
 (defmacro ^:private with-single [[sym directory more] & body]
   `(let [~sym (ready! (raft/start (single-config ~directory ~more)))]
      (try ~@body (finally (raft/close ~sym)))))
-
-(defmacro ^:private error-of [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
 (deftest a-single-node-applies-answers-and-remembers
   (clusters/with-directory

@@ -32,7 +32,7 @@
       (dotimes [i 8]
         (swap! replicas conj (open-replica voter directory (str "app" i))))
       (is (= (range 1 9) (mapv visit! @replicas)))
-      (is (clusters/eventually 60 #(= {:voters 2, :replicas 8} (census voter))))
+      (is (clusters/eventually #(= {:voters 2, :replicas 8} (census voter))))
       (is (locks/acquire!! (first @replicas) :report))
       (doseq [replica @replicas]
         (kv/close replica)

@@ -2,7 +2,7 @@
   "History, past states and recordings on the real engine."
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.impl.machine.digests :as digests]
             [quorate.impl.replay.recording :as recording]
             [quorate.kv :as kv]
@@ -47,9 +47,6 @@
   "The state after the entry `index`."
   [index]
   (reduce (fn [state i] (update state (mod i 7) (fnil + 0) i)) {} (range 1 (inc index))))
-
-(defmacro ^:private error-of [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
 (deftest the-history-has-each-entry-once-and-shows-former-states-also-after-a-restart
   (clusters/with-directory

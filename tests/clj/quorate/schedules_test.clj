@@ -2,6 +2,7 @@
   "Recurring jobs and the cron compiler."
   (:require [clojure.string :as str]
             [clojure.test :refer [are deftest is testing use-fixtures]]
+            [quorate.clusters :refer [error-of]]
             [quorate.data :as d]
             [quorate.impl.queues.cron :as cron]
             [quorate.locks :as l]
@@ -13,12 +14,9 @@
 
 (set! *warn-on-reflection* true)
 
-(use-fixtures :once (qt/cluster-fixture 3 {:default-command-timeout 60000, :session-ms 120000, :log-level :error}))
+(use-fixtures :once (qt/cluster-fixture 3 {:default-command-timeout 60000, :session-ms 120000, :timeout-ms 3000}))
 
 (defn- store [] (qt/node qt/*cluster* "a"))
-
-(defmacro ^:private error-of [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
 ;; ------------------------------------------------------------------------------------------------------------ cron
 

@@ -54,7 +54,7 @@
         (reset! level 1)
         (is (not (cluster-version/at-least? rt 2)))
         (reset! level 2)
-        (is (eventually 60 #(cluster-version/at-least? rt 2)))))))
+        (is (eventually #(cluster-version/at-least? rt 2)))))))
 
 (deftest a-leader-ref-opens-while-the-locks-cannot-be-read
   (kv/put!! *store* [:quorate.locks/line :role (random-uuid)] {:server "a", :note nil})

@@ -1,8 +1,8 @@
 (ns quorate.splits-test
   "Splitting a running store, and what a process has open meanwhile."
   (:require [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :refer [eventually]]
-            [quorate.connect.support :as support :refer [awaited failure]]
+            [quorate.clusters :as clusters :refer [eventually failure]]
+            [quorate.connect.support :as support :refer [awaited]]
             [quorate.data :as d]
             [quorate.kv :as kv]
             [quorate.test :as qt])
@@ -95,7 +95,7 @@
 (deftest outages-and-lost-keys-are-reported-for-the-new-partition
   (let [reports (atom [])
         config  (assoc support/config :session-ms 3000, :error-fn #(swap! reports conj %))]
-    (with-open [cluster (qt/cluster 3 #(cond-> config (= "c" %) (assoc :default-command-timeout 1000)))]
+    (with-open [cluster (clusters/start 3 #(cond-> config (= "c" %) (assoc :default-command-timeout 1000)))]
       (let [[a c]    (map #(qt/node cluster %) ["a" "c"])
             patient  {:timeout-ms support/wait-ms}
             reported (fn [where] (filter #(= where (:where %)) @reports))]

@@ -3,8 +3,8 @@
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is testing]]
             [quorate.backup :as backup]
-            [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.connect.support :refer [awaited config failure]]
+            [quorate.clusters :as clusters :refer [eventually failure]]
+            [quorate.connect.support :refer [awaited config]]
             [quorate.data :as d]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.freshness :as freshness]
@@ -40,7 +40,7 @@
 
 (deftest staleness-grows-exactly-where-writes-may-be-missing
   (doseq [layout [{} {:replicas 3, :split-at ["m"]}]]
-    (with-open [cluster (qt/cluster 3 (merge config layout))]
+    (with-open [cluster (clusters/start 3 (merge config layout))]
       (let [leader (qt/until-leader cluster)
             other  (first (remove #{leader} (qt/servers cluster)))
             writer (qt/node cluster other)
@@ -98,7 +98,7 @@
           (is (<= (d/staleness ref) (+ 2 (- (now-ms) asked)))))))))
 
 (deftest loading-without-a-quorum-proves-nothing
-  (with-open [cluster (qt/cluster 2)]
+  (with-open [cluster (clusters/start 2)]
     (let [store  (qt/node cluster "a")
           closed (doto ^Closeable (d/atom store :closed) .close)
           _      (.close ^Closeable (d/atom store :reopened))

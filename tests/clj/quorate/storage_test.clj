@@ -55,10 +55,10 @@
          (is (< 100000 bytes-after (- (long bytes-before) 5000000))))
        (is (nil? (spi/progress store)))
        (is (= {:phase "log", :done 0, :total 0, :part 1, :parts 1}
-              (clusters/eventually 60 (fn []
-                                        (kv/compact! store)
-                                        (let [progress (spi/progress store)]
-                                          (when (= "log" (:phase progress)) progress))))))))))
+              (clusters/eventually (fn []
+                                     (kv/compact! store)
+                                     (let [progress (spi/progress store)]
+                                       (when (= "log" (:phase progress)) progress))))))))))
 
 (deftest backups-report-progress-and-survive-a-failing-callback
   (clusters/with-directory

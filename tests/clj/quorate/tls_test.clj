@@ -60,7 +60,7 @@
       (doseq [[server files] tls]
         (swap! nodes assoc server (start directory servers server files)))
       (let [known (map @nodes expected)]
-        (is (eventually 40 #(every? (comp :leader raft/status) known)) (pr-str (map raft/status known))))
+        (is (eventually #(every? (comp :leader raft/status) known)) (pr-str (map raft/status known))))
       (f @nodes servers)
       (finally (run! raft/close (vals @nodes))))))
 
@@ -97,11 +97,10 @@
             (run! io/delete-file (filter #(.isFile ^File %) (file-seq certificates)))
             (make-certificates certificates)
             (raft/close (nodes "c"))
-            (Thread/sleep 5000)
             (let [again (start directory servers "c" (files certificates "c"))]
               (try
                 (is (nat-int? (entry! (nodes "a") "after the change")))
-                (is (eventually 30 #(some #{"after the change"} (raft/state again))) (last-errors again))
+                (is (eventually #(some #{"after the change"} (raft/state again))) (last-errors again))
                 (finally (raft/close again))))))))))
 
 (deftest one-without-the-right-certificate-gets-nothing

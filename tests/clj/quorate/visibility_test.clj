@@ -1,8 +1,8 @@
 (ns quorate.visibility-test
   "In a partitioned store, a lock, job or log entry makes the writes that preceded it visible."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :refer [eventually]]
-            [quorate.connect.support :as support :refer [awaited failure]]
+            [quorate.clusters :as clusters :refer [eventually failure]]
+            [quorate.connect.support :as support :refer [awaited]]
             [quorate.data :as d]
             [quorate.impl.data.cut :as cut]
             [quorate.impl.data.visibility :as visibility]
@@ -19,7 +19,7 @@
 (defn- on [server] (qt/node qt/*cluster* server))
 
 (use-fixtures :once
-  (qt/cluster-fixture 3 (assoc support/config :replicas 1, :split-at [[:m]]))
+  (qt/cluster-fixture 3 (assoc support/config :replicas 1, :split-at [[:m]], :timeout-ms 3000))
   (fn [tests]
     (run! deref [(kv/move! (on "a") 1 ["a"]) (kv/move! (on "a") 2 ["b"])])
     (tests)))
@@ -88,7 +88,7 @@
            (is (= [true 2 1] [@(locks/release! (awaited locking)) @(doto (awaited taking) q/done!!) @near]))))))))
 
 (deftest local-reads-catch-up-too
-  (with-open [cluster (qt/cluster 3 (assoc support/config :replicas 3))]
+  (with-open [cluster (clusters/start 3 (assoc support/config :replicas 3))]
     (binding [qt/*cluster* cluster]
       (kv/move!! (on "a") 1 ["b" "a" "c"])
       (kv/put!! (on "c") :n 1)

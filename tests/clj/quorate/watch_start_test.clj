@@ -1,7 +1,7 @@
 (ns quorate.watch-start-test
   "Where a new watch starts. It used to replay whatever its process had not yet heard of."
   (:require [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.connect.support :refer [awaited config]]
             [quorate.data :as d]
             [quorate.impl.node.kv-watch-start :as start]
@@ -34,7 +34,7 @@
 
 (deftest a-new-watch-gets-every-later-write-and-no-earlier-one
   (doseq [layout [{} {:replicas 2, :split-at [[:wide 5]]}]]
-    (with-open [cluster (qt/cluster 3 (merge config layout))]
+    (with-open [cluster (clusters/start 3 (merge config layout))]
       (let [leader   (qt/until-leader cluster)
             follower (first (remove #{leader} (qt/servers cluster)))
             writer   (qt/node cluster leader)
@@ -55,7 +55,7 @@
                  (is (= (str revision) (re-find #"\d+" (:text (ask http :get "/_changes?prefix=k"))))))))))))))
 
 (deftest a-lagging-member-catches-up-first-but-its-refs-keep-their-chain
-  (with-open [cluster (qt/cluster 3 (assoc config :timeout-ms 3000))]
+  (with-open [cluster (clusters/start 3 (assoc config :timeout-ms 3000))]
     (let [leader   (qt/until-leader cluster)
           follower (first (remove #{leader} (qt/servers cluster)))
           [writer store] (map #(qt/node cluster %) [leader follower])
@@ -78,7 +78,7 @@
 
 (deftest a-watch-needs-no-quorum-and-an-outage-delays-only-the-first
   (doseq [layout [{} {:replicas 3, :split-at ["m"]}]]
-    (with-open [cluster (qt/cluster 3 (merge config layout {:error-fn identity}))]
+    (with-open [cluster (clusters/start 3 (merge config layout {:error-fn identity}))]
       (let [[writer member] (map #(qt/node cluster %) ["a" "c"])
             client          (qt/client cluster {:servers ["c"]})]
         (kv/put!! member "z" :first)
@@ -93,7 +93,7 @@
             (is (= :new (peek (until-new values 1))))))))))
 
 (deftest without-a-leader-a-watch-starts-at-once
-  (with-open [cluster (qt/cluster 2 {:error-fn identity})]
+  (with-open [cluster (clusters/start 2 {:error-fn identity})]
     (let [stores [(qt/node cluster "a") (qt/client cluster {:servers ["b"]})]]
       (qt/kill! cluster "b")
       (doseq [store stores]

@@ -25,16 +25,16 @@
   (ServerSocket. 0 50 (InetAddress/getByName "127.0.0.1")))
 
 (deftest dead-hung-and-leaderless-servers-are-passed-over
-  (with-open [cluster (qt/cluster 3 (assoc api/patient :timeout-ms 1000))
+  (with-open [cluster (clusters/start 3 (assoc api/patient :timeout-ms 1000))
               hung    (hung-server)
               dead    (doto (Socket.) (.bind (InetSocketAddress. "127.0.0.1" 0)))]
     (let [[a b]       (mapv #(:url (api/serve (qt/node cluster %) :assume-no-tokens? true)) ["a" "b"])
           [hung dead] (map #(str "127.0.0.1:" %) [(.getLocalPort hung) (.getLocalPort dead)])]
       (output a "put" "k" "1")
-      (is (eventually 60 #(= 0 (first (run a "status")))))
+      (is (eventually #(= 0 (first (run a "status")))))
       (qt/partition! cluster "a")
       (output b "health" "--wait" 60)
-      (is (eventually 60 #(= 3 (first (run a "health")))))
+      (is (eventually #(= 3 (first (run a "health")))))
       (output [dead hung a b] "put" "k" "2")
       (is (= "2" (:value (first (objects [a b] "get" "k")))))
       (testing "status prints what it knows, and fails"

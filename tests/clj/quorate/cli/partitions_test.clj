@@ -5,7 +5,7 @@
             [clojure.test :refer [deftest is testing]]
             [quorate.backup :as backup]
             [quorate.cli.support :refer [failure objects output]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.kv :as kv]
             [quorate.ring.api :as api]
             [quorate.ring.cluster :as cluster]
@@ -45,7 +45,7 @@
     (is (= {} (:status (cluster/own-report {} {:split {:key "secret"}, :unsplittable [{:reason "secret"}]}))))))
 
 (deftest a-lost-partition-is-recovered-from-a-backup
-  (with-open [cluster (qt/cluster 3 (assoc api/patient :replicas 1))]
+  (with-open [cluster (clusters/start 3 (assoc api/patient :replicas 1))]
     (let [store (qt/node cluster "a"), {:keys [url]} (api/serve store)]
       (output url "put" "k" "v")
       (kv/move!! store 1 ["c"])

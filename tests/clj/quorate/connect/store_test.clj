@@ -4,8 +4,8 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [quorate.backup :as backup]
-            [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.connect.support :as support :refer [awaited config failure]]
+            [quorate.clusters :as clusters :refer [eventually failure]]
+            [quorate.connect.support :as support :refer [awaited config]]
             [quorate.data :as d]
             [quorate.impl.codec.wire :refer [utf-8]]
             [quorate.impl.tokens :as tokens]
@@ -91,7 +91,7 @@
         (is (l/held? (awaited (peek answers))))))))
 
 (deftest a-job-whose-take-was-never-answered-is-redelivered-while-the-client-lives
-  (with-open [cluster (qt/cluster 3 (assoc config :session-ms 300000))
+  (with-open [cluster (clusters/start 3 (assoc config :session-ms 300000))
               client  (qt/client cluster)]
     (let [queue     (doto (q/queue client :jobs) (q/put!! :first) (q/put!! :second))
           first-job (q/take!! queue)

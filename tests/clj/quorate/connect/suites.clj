@@ -49,7 +49,7 @@
       (assoc :connect-timeout-ms 120000, :token (when (= :server topology) admin-token))))
 
 (defn- client-address [member]
-  (clusters/eventually 60 #(:listen (:clients (raft/status member)))))
+  (clusters/eventually #(:listen (:clients (raft/status member)))))
 
 ;; -------------------------------------------------------------------------------------------------------- pairs
 

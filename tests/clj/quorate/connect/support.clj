@@ -8,11 +8,6 @@
 
 (def config {:default-command-timeout wait-ms, :session-ms wait-ms, :timeout-ms 1000})
 
-(defmacro failure
-  "The data and `:message` of the ex-info that `body` throws, or nil."
-  [& body]
-  `(try ~@body nil (catch clojure.lang.ExceptionInfo e# (assoc (ex-data e#) :message (ex-message e#)))))
-
 (defn awaited [x]
   (deref x wait-ms ::timed-out))
 

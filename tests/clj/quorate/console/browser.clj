@@ -46,7 +46,7 @@
                       (.redirectOutput ProcessBuilder$Redirect/DISCARD)
                       .start)]
     (try
-      (clusters/eventually 60 #(get (call "GET" (str base "/status") nil) "ready"))
+      (clusters/eventually #(get (call "GET" (str base "/status") nil) "ready"))
       (let [created (call "POST" (str base "/session") {"capabilities" {"alwaysMatch" capabilities}})]
         (binding [*session* (str base "/session/" (get created "sessionId"))]
           (try (f) (finally (call "DELETE" *session* nil)))))

@@ -1,7 +1,7 @@
 (ns quorate.console.cluster-test
   "The overview and the cluster view in Chromium, while servers fail."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.console.browser :as browser]
             [quorate.console.user :as user
              :refer [fill! go! open! press! sees sees-disabled sees-no until value with-server]]
@@ -17,7 +17,7 @@
 (use-fixtures :each user/check-page)
 
 (deftest a-cluster-loses-its-servers
-  (with-open [cluster (qt/cluster 3 user/patient)]
+  (with-open [cluster (clusters/start 3 user/patient)]
     (let [old           (qt/until-leader cluster 120000)
           [own, failed] (remove #{old} (qt/servers cluster))
           server        (api/serve (qt/node cluster own) :admin-token api/admin)]
@@ -63,7 +63,7 @@
         (is (value "document.title.startsWith('(!)')"))))))
 
 (deftest partitions-lose-their-leaders
-  (with-open [cluster (qt/cluster 2 (assoc user/patient :replicas 2, :raw-split-at ["<b>m"]))]
+  (with-open [cluster (clusters/start 2 (assoc user/patient :replicas 2, :raw-split-at ["<b>m"]))]
     (let [server (api/serve (qt/node cluster "a") :admin-token api/admin)]
       (doseq [k ["1st" "last"]]
         (is (= 201 (api/status server (str "PUT /" k) :body "v"))))
@@ -126,7 +126,7 @@
     (open! server "cluster")
     (testing "the policy keeps strings from being parsed as HTML"
       (is (= "TypeError" (browser/js "try { document.body.innerHTML = '<b>' } catch (e) { return e.name }")))
-      (is (eventually 60 #(seq (browser/errors)))))
+      (is (eventually #(seq (browser/errors)))))
     (is (= [["n1 took 7.5 ms" 2] ["n2 took 900 ms" 1]]
            (value "(await import('./_page/overview/events.js')).fold(args.map(text => ({ text })))
                      .map(repeats => [repeats[0].text, repeats.length])"

@@ -34,6 +34,6 @@
             command   [program "-p" (str directory) "-c" "conf" "-e" "stderr"]
             process   (.start (.inheritIO (ProcessBuilder. ^List command)))]
         (try
-          (clusters/eventually 60 #(= 200 (client/status "GET" (str origin "/quorate/_alive"))))
+          (clusters/eventually #(= 200 (client/status "GET" (str origin "/quorate/_alive"))))
           (f origin)
           (finally (.waitFor (.destroyForcibly process))))))))

@@ -1,6 +1,7 @@
 (ns quorate.console.screenshots
   "Captures every view of a real cluster, for review and for the manual."
-  (:require [quorate.console.browser :as browser]
+  (:require [quorate.clusters :as clusters]
+            [quorate.console.browser :as browser]
             [quorate.console.user :as user]
             [quorate.kv :as kv]
             [quorate.locks :as locks]
@@ -54,7 +55,7 @@
     (browser/screenshot! (str directory "/" state "-" view ".png"))))
 
 (defn capture-all! [directory]
-  (with-open [cluster (qt/cluster 3 user/patient)]
+  (with-open [cluster (clusters/start 3 user/patient)]
     (let [store  (qt/node cluster "a")
           server (api/serve store :admin-token api/admin)
           shoot! (partial capture! directory)]

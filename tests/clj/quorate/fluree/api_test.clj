@@ -2,8 +2,8 @@
   "fluree/raft's functions on real nodes: what they take, return, and pass to their callbacks."
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :refer [eventually]]
-            [quorate.fluree.nodes :as nodes :refer [config entry! error-of got in-directory ready! with-single with-three]]
+            [quorate.clusters :refer [error-of eventually]]
+            [quorate.fluree.nodes :as nodes :refer [config entry! got in-directory ready! with-single with-three]]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.raft :as raft]

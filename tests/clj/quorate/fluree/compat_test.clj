@@ -2,8 +2,8 @@
   "`:compat :strict`, which follows fluree/raft's own behaviour where this does no harm, compared with the default."
   (:require [clojure.test :refer [deftest is testing]]
             [clojure.tools.logging :as log]
-            [quorate.clusters :refer [eventually]]
-            [quorate.fluree.nodes :as nodes :refer [config entry! error-of got in-directory ready! with-single with-three]]
+            [quorate.clusters :refer [error-of eventually]]
+            [quorate.fluree.nodes :as nodes :refer [config entry! got in-directory ready! with-single with-three]]
             [quorate.impl.config :as checked]
             [quorate.raft :as raft]))
 

@@ -1,7 +1,6 @@
 (ns quorate.fluree.consumers-test
   "fluree/raft's API used the ways that fluree/server and fluree/ledger use it."
-  (:require [clojure.core.async :as async]
-            [clojure.java.io :as io]
+  (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.fluree.group :as group]
@@ -112,10 +111,10 @@
       (swap! groups assoc "JKL" (group/start network (io/file directory "JKL") "JKL" ["ABC" "DEF" "GHI" "JKL"] {:join? true}))
       (let [answer (group/change-server! (leading groups) :add-server "JKL")]
         (is (= {:op :add, :server "JKL"} (select-keys answer [:op :server])) (pr-str answer)))
-      (is (eventually 30 #(= 250 (count @(:state-atom (@groups "JKL"))))) "its state came as a snapshot, then entries")
+      (is (eventually #(= 250 (count @(:state-atom (@groups "JKL"))))) "its state came as a snapshot, then entries")
       (is (= 7 (group/call! (@groups "JKL") [:read 7])))
       (let [gone (first (remove #{"JKL" (:this-server (leading groups))} (keys @groups)))]
-        (is (eventually 30 #(= :remove (:op (group/change-server! (leading groups) :remove-server gone))))
+        (is (eventually #(= :remove (:op (group/change-server! (leading groups) :remove-server gone))))
             "as soon as the change before is over: one at a time")
         (is (eventually #(= 3 (count (:members (raft/status (:raft (leading groups)))))))))
       (is (true? (group/call! (leading groups) [:write :after true]))))))
@@ -149,4 +148,4 @@
         (let [expected (into {} (for [w (range writers), i (range each)] [[w i] i]))]
           (testing "the one that came back too"
             (doseq [g (vals @groups)]
-              (is (eventually 30 #(= expected @(:state-atom g)))))))))))
+              (is (eventually #(= expected @(:state-atom g)))))))))))

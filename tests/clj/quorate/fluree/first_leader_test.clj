@@ -1,7 +1,7 @@
 (ns quorate.fluree.first-leader-test
   "What a leader watch hears of the election that follows a start."
   (:require [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.fluree.nodes :as nodes :refer [in-directory]]
             [quorate.impl.fluree.watches :as watches]
             [quorate.raft :as raft]
@@ -93,7 +93,7 @@
         (report! node "s" nil)
         (is (eventually #(seq @declining)))
         (is (= [[[:become-follower "s" nil]] []] (heard node declining (watch! node :k nil {:current? true}))))
-        (is (= :raft/invalid (nodes/error-of (watch! node :k nil {:curent? true}))))))))
+        (is (= :raft/invalid (error-of (watch! node :k nil {:curent? true}))))))))
 
 ;; The first candidacy used to be reported as :become-follower, with nil as both leaders.
 (deftest a-change-of-role-without-a-leader-is-no-event

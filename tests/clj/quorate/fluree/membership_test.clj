@@ -3,8 +3,8 @@
   (:require [clojure.core.async :as async]
             [clojure.java.io :as io]
             [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.fluree.nodes :as nodes :refer [entry! error-of got in-directory with-single with-three]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
+            [quorate.fluree.nodes :as nodes :refer [entry! got in-directory with-single with-three]]
             [quorate.impl.node.members :as members]
             [quorate.raft :as raft])
   (:import (clojure.lang ExceptionInfo)))
@@ -60,7 +60,7 @@
         (is (= {:id "d", :op :add, :command-id "id"} (:pending-server (raft/raft-state a-leader))))))
     (fn [_nodes a-leader fourth state]
       (do
-        (is (eventually 30 #(= #{"a" "b" "c" "d"} (voters a-leader) (voters fourth))))
+        (is (eventually #(= #{"a" "b" "c" "d"} (voters a-leader) (voters fourth))))
         (is (eventually #(= (zipmap (range 50) (range 50)) @state)))
         (is (eventually #(not (contains? (raft/raft-state a-leader) :pending-server))) "the change is over")
         (is (true? (entry! fourth [:write :from "d"])) "it takes part")
@@ -74,7 +74,7 @@
           (let [answer (got #(raft/invoke-rpc a-leader :remove-server "d" %))]
             (is (= [:remove "d" true] ((juxt :op :server (comp string? :message)) answer)))
             (is (uuid? (parse-uuid (:command-id answer)))))
-          (is (eventually 30 #(= #{"a" "b" "c"} (member-names a-leader))))
+          (is (eventually #(= #{"a" "b" "c"} (member-names a-leader))))
           (is (= [:raft/cannot-remove-server "d is not in our network configuration. Cannot remove."]
                  (let [e (got #(raft/invoke-rpc a-leader :remove-server ["id" "d"] %))]
                    [(:error (ex-data e)) (ex-message e)]))))))))
@@ -86,12 +86,12 @@
         (is (= [:add "d"] ((juxt :op :server) (got #(async/put! commands [:add-server ["id" "d" address] %])))))))
     (fn [_nodes a-leader _fourth _]
       (let [commands (get-in a-leader [:config :command-chan])]
-        (is (eventually 30 #(= #{"a" "b" "c" "d"} (voters a-leader))))
+        (is (eventually #(= #{"a" "b" "c" "d"} (voters a-leader))))
         ;; The previous change may still be in progress when its effect is visible. Then this one is refused.
-        (is (eventually 30 #(= [:remove "d" "my id"]
-                               ((juxt :op :server :command-id)
-                                (got (fn [tell] (async/put! commands [:remove-server ["my id" "d"] tell])))))))
-        (is (eventually 30 #(= #{"a" "b" "c"} (member-names a-leader))))))))
+        (is (eventually #(= [:remove "d" "my id"]
+                            ((juxt :op :server :command-id)
+                             (got (fn [tell] (async/put! commands [:remove-server ["my id" "d"] tell])))))))
+        (is (eventually #(= #{"a" "b" "c"} (member-names a-leader))))))))
 
 (deftest the-leader-can-be-removed-and-the-others-go-on
   (with-three {:heartbeat-ms 50, :timeout-ms 300}
@@ -102,7 +102,7 @@
         (is (true? (entry! a-leader [:write "before" 1])))
         (is (= {:op :remove, :server gone, :command-id "id"}
                (dissoc (got #(raft/invoke-rpc a-leader :remove-server ["id" gone] %)) :message)))
-        (let [next-leader (eventually 30 (fn [] (first (filter raft/leader? others))))]
+        (let [next-leader (eventually (fn [] (first (filter raft/leader? others))))]
           (is (some? next-leader) "another one leads")
           (is (eventually #(= (disj #{"a" "b" "c"} gone) (member-names next-leader))))
           (is (true? (entry! next-leader [:write "after" 2])))
@@ -186,7 +186,7 @@
         (is (true? (entry! follower [:write :at "d"])))
         (is (eventually #(= "d" (:at @state))))
         (is (true? @(raft/remove-server! follower "d" {:timeout-ms 20000})) "also when it leads")
-        (is (eventually 30 #(= #{"a" "b" "c"} (member-names follower))))
+        (is (eventually #(= #{"a" "b" "c"} (member-names follower))))
         (is (some? (nodes/leader nodes)))
         (is (= "d" (entry! follower [:read :at]))))))))
 
@@ -200,7 +200,7 @@
         (let [fourth (nodes/joiner {:1 node} (first (clusters/free-addresses 1)) directory
                                    {:this-server :d, :servers {:1 address, :d (first (clusters/free-addresses 1))}})]
           (try
-            (is (eventually 30 #(= #{:1 :d} (voters node) (voters fourth))) "a server that came later is a keyword, too")
+            (is (eventually #(= #{:1 :d} (voters node) (voters fourth))) "a server that came later is a keyword, too")
             (is (= [:d] (:other-servers (raft/raft-state node))))
             (finally (raft/close fourth))))
         (finally (raft/close node))))))
@@ -217,15 +217,15 @@
             (let [early  (when-not joins-first? (add! "d"))
                   fourth (nodes/joiner nodes (first (clusters/free-addresses 1)) directory {:join? false})]
               (try
-                (is (eventually 30 #(contains? (voters node) "d")))
+                (is (eventually #(contains? (voters node) "d")))
                 (is (= [:add "d"] ((juxt :op :server) (deref (or early (add! "d")) 30000 nil))) joins-first?)
-                (is (eventually 30 #(not (:pending-server (raft/raft-state node)))))
+                (is (eventually #(not (:pending-server (raft/raft-state node)))))
                 (doseq [server ["a" "b" "c" "d"]]
                   (is (= (str server " already exists in our network configuration.")
                          (ex-message (deref (add! server) 30000 nil)))))
                 (finally (raft/close fourth))))
             (is (true? @(raft/remove-server! (first (nodes/followers nodes)) "d" {:timeout-ms 30000})))
-            (is (eventually 30 #(= #{"a" "b" "c"} (member-names node))))))))))
+            (is (eventually #(= #{"a" "b" "c"} (member-names node))))))))))
 
 (deftest add-server-neither-changes-a-member-nor-trusts-a-stale-view
   (with-three {:heartbeat-ms 50, :timeout-ms 300, :default-command-timeout 1500}
@@ -241,7 +241,7 @@
                                     (got #(raft/invoke-rpc node :add-server data %)))
               duplicate           "d already exists in our network configuration."]
           (try
-            (is (eventually 30 #(contains? (voters node) "d")))
+            (is (eventually #(contains? (voters node) "d")))
             @(raft/add-server! node "d" address {:learner? true, :timeout-ms 30000})
             (is (eventually #(not (contains? (voters node) "d"))))
             (is (re-find #"member without a vote" (ex-message (add! "d"))))

@@ -2,8 +2,8 @@
   "Leader watches and the monitor get all events in order, and delay nobody."
   (:require [clojure.core.async :as async]
             [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.fluree.nodes :as nodes :refer [config entry! error-of got in-directory told with-single with-three]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
+            [quorate.fluree.nodes :as nodes :refer [config entry! got in-directory told with-single with-three]]
             [quorate.impl.threads.task-queues :as task-queues]
             [quorate.impl.threads.runner :as runner]
             [quorate.raft :as raft]))

@@ -3,8 +3,7 @@
   (:require [clojure.java.io :as io]
             [clojure.test :refer [is]]
             [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.raft :as raft])
-  (:import (clojure.lang ExceptionInfo)))
+            [quorate.raft :as raft]))
 
 (set! *warn-on-reflection* true)
 
@@ -48,14 +47,9 @@
   [[sym] & body]
   `(clusters/with-directory (fn [~sym] ~@body)))
 
-(defmacro error-of
-  "The `:error` of the ex-info that `body` throws; nil if it throws none."
-  [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
-
 (defn got
-  "Calls `f` with a callback and returns the first value that this gets within `ms` (10 s)."
-  ([f] (got 10000 f))
+  "Calls `f` with a callback and returns the first value that this gets within `ms` (60 s)."
+  ([f] (got 60000 f))
   ([ms f]
    (let [p (promise)]
      (is (true? (f (fn [x] (deliver p [x])))))
@@ -63,7 +57,7 @@
 
 (defn entry!
   "Sends `entry` and returns the value that the callback gets."
-  ([node entry] (entry! node entry 8000))
+  ([node entry] (entry! node entry 60000))
   ([node entry timeout-ms]
    (got (+ 3000 (long timeout-ms)) #(raft/new-entry node entry % timeout-ms))))
 

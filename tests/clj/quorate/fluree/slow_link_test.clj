@@ -26,12 +26,12 @@
                   (raft/start {:this-server server, :servers servers, :log-directory (io/file directory server)
                                :log-level :error, :send-rpc-fn send!, :timeout-ms 1000, :default-command-timeout 60000
                                :initial-state 0, :reducer (fn [n _ _] [(inc n) n])})))
-         (is (eventually 60 #(clusters/formed? (vals @nodes))))
-         (let [leader   (eventually 60 (fn [] (first (filter #(raft/leader? (@nodes %)) servers))))
+         (is (eventually #(clusters/formed? (vals @nodes))))
+         (let [leader   (eventually (fn [] (first (filter #(raft/leader? (@nodes %)) servers))))
                follower (first (remove #{leader} servers))]
            (reset! slow follower)
            (run! deref (mapv (fn [_] (raft/submit (@nodes leader) (byte-array 100000))) (range 30)))
-           (is (eventually 60 #(= 30 (raft/state (@nodes follower)))))
+           (is (eventually #(= 30 (raft/state (@nodes follower)))))
            ;; Leaves room for the timeouts and elections of a busy machine.
            (is (< @sent 9000000) "3 MB of entries"))
          (finally

@@ -31,7 +31,7 @@
         start!  (fn [server fns] (started! directory servers nodes fns server))]
     (try
       (doseq [server names] (start! server (fns-of server)))
-      (is (eventually 30 #(clusters/formed? (vals @nodes))))
+      (is (eventually #(clusters/formed? (vals @nodes))))
       (f nodes start! #(stopped! nodes %))
       (finally
         (run! raft/close (vals @nodes))))))

@@ -6,7 +6,6 @@
             [quorate.fluree.bus :as bus]
             [quorate.fluree.file-snapshots :as files]
             [quorate.impl.fluree.user-transport :as user-transport]
-            [quorate.impl.threads.runner :as runner]
             [quorate.raft :as raft])
   (:import (java.nio ByteBuffer)
            (java.util.concurrent CountDownLatch TimeUnit)
@@ -49,16 +48,16 @@
                    (start! bus directory servers server user (more-of server))))]
        (try
          (run! go! servers)
-         (is (eventually 60 #(clusters/formed? (vals @(:nodes bus)))) (pr-str (map raft/status (vals @(:nodes bus)))))
+         (is (eventually #(clusters/formed? (vals @(:nodes bus)))) (pr-str (map raft/status (vals @(:nodes bus)))))
          (f go!)
          (finally
            (run! raft/close (vals @(:nodes bus)))
            (bus/stop! bus)))))))
 
 (defn- leader-of [{:keys [nodes cut]}]
-  (eventually 60 (fn [] (first (keep (fn [[server node]]
-                                       (when (and (not (@cut server)) (raft/leader? node)) server))
-                                     @nodes)))))
+  (eventually (fn [] (first (keep (fn [[server node]]
+                                    (when (and (not (@cut server)) (raft/leader? node)) server))
+                                  @nodes)))))
 
 (defn- all-have? [users n]
   (every? #(= (files/kept n) @(:state %)) (vals @users)))
@@ -86,12 +85,12 @@
            (let [has     (:last-log-index (raft/status (node away)))
                  beyond? (fn [server]
                            (some-> (:purged-log-index (raft/status (node server))) (> (+ 10 (long has)))))]
-             (is (eventually 60 #(every? beyond? (remove #{away} servers)))))
+             (is (eventually #(every? beyond? (remove #{away} servers)))))
            ;; The restart drops messages that are still pending on its connections and could bring it up to date, too.
            (stop! bus away)
            (start-server! away)
            (reset! (:cut bus) #{})
-           (is (eventually 60 #(all-have? users 250)))
+           (is (eventually #(all-have? users 250)))
            (let [parts (map first (files/calls (get @users away) :install))]
              (is (= [1 2 3 4] (map :snapshot-part (take-last 4 parts))))
              (is (every? #{4} (map :snapshot-parts parts))))))
@@ -101,7 +100,7 @@
            (sets! (node (other leader)) 250 300)
            (is (not= leader (leader-of bus)))
            (start-server! leader)
-           (is (eventually 60 #(all-have? users 300)))))
+           (is (eventually #(all-have? users 300)))))
        (is (every? #(nat-int? (:messages-dropped (raft/status %))) (vals @nodes)))
        (testing "every fault came up"
          (is (every? #(pos? (long (get @(:counts bus) % 0))) [:lost :doubled :throws :delivered]) (pr-str @(:counts bus))))))))

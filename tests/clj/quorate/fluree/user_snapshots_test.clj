@@ -262,7 +262,7 @@
            (reset! broken false)
            (ready! node)
            ;; The next attempt may come eight seconds later, after the timeout of an entry.
-           (is (eventually 30 #(= (files/kept 100) @(:state again))))
+           (is (eventually #(= (files/kept 100) @(:state again))))
            (is (= 100 (entry! node [:set 100 100])))
            (is (= (files/kept 101) @(:state again)))
            (finally (raft/close node))))))))

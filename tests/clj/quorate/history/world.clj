@@ -85,10 +85,10 @@
   (let [world {:began (System/nanoTime), :last-id (atom 0), :processes (atom {}), :ops (atom []), :holds (atom [])
                :reports (atom []), :violations (atom []), :splits (atom []), :declared (atom (sorted-set))
                :cut-off (atom #{})}]
-    (assoc world :cluster (qt/cluster 3 (fn [server]
-                                          {:timeout-ms 1000, :heartbeat-ms 200, :session-ms 2500
-                                           :default-command-timeout bank/timeout-ms
-                                           :error-fn #(report! world server %)})))))
+    (assoc world :cluster (clusters/start 3 (fn [server]
+                                              {:timeout-ms 1000, :heartbeat-ms 200, :session-ms 2500
+                                               :default-command-timeout bank/timeout-ms
+                                               :error-fn #(report! world server %)})))))
 
 (defn populate! [{:keys [cluster] :as world}]
   (bank/create! (qt/node cluster "a") {:timeout-ms patience-ms})

@@ -1,7 +1,7 @@
 (ns quorate.queues.clients-test
   "Shared data, readers and workers on a client that fails over, is cut off or lacks a right."
   (:require [clojure.test :refer [deftest is]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.data :as d]
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.futures :as futures]
@@ -10,7 +10,7 @@
             [quorate.impl.tokens :as tokens]
             [quorate.kv :as kv]
             [quorate.queues :as q]
-            [quorate.queues.support :as support :refer [awaited error-of errors-of]]
+            [quorate.queues.support :as support :refer [awaited errors-of]]
             [quorate.raft :as raft]
             [quorate.test :as qt]))
 
@@ -19,11 +19,11 @@
 (def ^:private config (assoc support/config :session-ms 300000))
 
 (deftest a-load-survives-a-failover-between-two-pages
-  (with-open [cluster (qt/cluster 3 config)]
+  (with-open [cluster (clusters/start 3 config)]
     (let [client   (qt/client cluster)
           entries  (zipmap (range 4200) (range))
           page!    @#'subscription/page!
-          failover (delay (let [gateway (eventually 60 #(:gateway (raft/status client)))]
+          failover (delay (let [gateway (eventually #(:gateway (raft/status client)))]
                             (qt/kill! cluster gateway)
                             (kv/txn!! (qt/node cluster (first (remove #{gateway} (qt/servers cluster))))
                                       {:then [[:delete [:m 0]] [:put [:m 1] :new] [:delete [:m 4199]]]})))]
@@ -47,7 +47,7 @@
                                                  (doto (futures/attempt #(ask! rt request 50 decode))
                                                    (futures/on-complete! #(when %2 (swap! failures inc)))))]
                       (let [reading (future (into [] (take 1) reader))]
-                        (is (eventually 60 #(or (realized? reading) (< 3 @failures))))
+                        (is (eventually #(or (realized? reading) (< 3 @failures))))
                         reading))]
         (q/append!! (q/log (qt/node cluster "a") :events) :after)
         (qt/heal! cluster)
@@ -61,9 +61,9 @@
             other  (q/queue client (random-uuid))]
         (is (= :raft/denied (error-of (awaited (q/take! other)))))
         (with-open [workers (q/work! other identity)]
-          (is (eventually 60 #(not-any? (fn [^Thread t] (.isAlive t))
-                                        (keys (.-by-thread ^quorate.impl.queues.workers.Workers workers)))))
-          (is (eventually 60 #(= [:raft/denied] (map (comp :error ex-data) (errors-of other))))))
+          (is (eventually #(not-any? (fn [^Thread t] (.isAlive t))
+                                     (keys (.-by-thread ^quorate.impl.queues.workers.Workers workers)))))
+          (is (eventually #(= [:raft/denied] (map (comp :error ex-data) (errors-of other))))))
         (q/dead!! (support/next-job mail) "no")
         (is (= 1 (q/retry-dead!! mail)))
         (support/next-job mail)
@@ -78,6 +78,6 @@
           _      @(kv/raw-put! server k (.getBytes ^String (tokens/record {:token token, :name "app", :admin? true})))
           reader (q/reader (q/log (qt/client cluster {:token token}) :events) :r)
           result (future (error-of (run! identity reader)))]
-      (is (eventually 60 #(q/held? reader)))
+      (is (eventually #(q/held? reader)))
       @(kv/raw-txn! server {:then [[:delete k]]})
       (is (= :raft/denied (awaited result))))))

@@ -1,7 +1,7 @@
 (ns quorate.queues.hardening-test
   "Queues at scale, beside bad neighbours, and in races."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :refer [error-of eventually]]
             [quorate.impl.data.change :as change]
             [quorate.impl.futures :as futures]
             [quorate.impl.queues.arrivals :as arrivals]
@@ -12,7 +12,7 @@
             [quorate.impl.queues.layout :as layout]
             [quorate.kv :as kv]
             [quorate.queues :as q]
-            [quorate.queues.support :as support :refer [awaited error-of fresh listed next-job store]]
+            [quorate.queues.support :as support :refer [awaited fresh listed next-job store]]
             [quorate.ring.servers :as servers]
             [quorate.spi :as spi]
             [quorate.test :as qt]))
@@ -86,7 +86,7 @@
                                 #(next-job queue))]
         (is (= [:claimed 1] [(some-> job deref) (:attempt job)]))
         (is (every? q/done!! [kept job]))
-        (is (eventually 60 #(empty? (:entries (kv/scan!! (store) [:quorate.queues/take])))))))))
+        (is (eventually #(empty? (:entries (kv/scan!! (store) [:quorate.queues/take])))))))))
 
 (deftest forged-letters-are-not-retried
   (let [shared (fresh)
@@ -117,7 +117,7 @@
         call!   (fn [_] (spi/run-blocking! (store) #(do (swap! threads conj (Thread/currentThread)) @gate)))
         calls   (mapv call! (range 200))]
     (try
-      (is (eventually 60 #(<= 64 (count @threads))))
+      (is (eventually #(<= 64 (count @threads))))
       (when (is (= 64 (count @threads)))
         (let [refused (filterv future-done? (mapv call! (range 16384)))]
           (is (= {:raft/overloaded 136} (frequencies (map #(error-of @(futures/then % identity)) refused))))))
@@ -142,10 +142,10 @@
     (body)))
 
 (defn- await-idle! [handles]
-  (is (eventually 60 #(every? (fn [{{:keys [rt id]} :inside}]
-                                (let [{:keys [watch notified in-flight]} @(:state (get @(:queues rt) id))]
-                                  (and watch (not notified) (= 0 in-flight))))
-                              handles))))
+  (is (eventually #(every? (fn [{{:keys [rt id]} :inside}]
+                             (let [{:keys [watch notified in-flight]} @(:state (get @(:queues rt) id))]
+                               (and watch (not notified) (= 0 in-flight))))
+                           handles))))
 
 (deftest waiting-processes-do-not-all-race-for-every-job
   (let [queue  (fresh)
@@ -155,11 +155,11 @@
     (with-backoff 3600000
       (fn []
         (q/put!! queue :first)
-        (let [winner (eventually 60 #(some (fn [[r taking]] (when (realized? taking) r)) (map vector rivals takes)))
+        (let [winner (eventually #(some (fn [[r taking]] (when (realized? taking) r)) (map vector rivals takes)))
               losers (remove #{winner} rivals)]
-          (is (eventually 60 #(every? (fn [{{:keys [rt id]} :inside}]
-                                        (pos? (:backoff-ms @(:arrivals (get @(:queues rt) id)))))
-                                      losers)))
+          (is (eventually #(every? (fn [{{:keys [rt id]} :inside}]
+                                     (pos? (:backoff-ms @(:arrivals (get @(:queues rt) id)))))
+                                   losers)))
           (is (>= 30 (:take (commands #(dotimes [n 10]
                                          (let [taking (q/take! winner)]
                                            (await-idle! [winner])
@@ -177,7 +177,7 @@
               (await-idle! [loser])
               (swap! state assoc :backoff-ms 3600000)
               (q/put!! queue :late)
-              (is (eventually 60 #(arrivals/pending? state)))
+              (is (eventually #(arrivals/pending? state)))
               (@timer)
               (is (= :late (some-> (awaited taking) deref))))))))))
 
@@ -188,7 +188,7 @@
     (await-idle! rivals)
     (dotimes [n 8]
       (q/put!! queue n)
-      (is (eventually 60 #(= (inc n) (count (filter realized? takes))))))))
+      (is (eventually #(= (inc n) (count (filter realized? takes))))))))
 
 (deftest a-process-does-not-back-off-from-its-own-threads
   (let [state (doto (arrivals/arrivals) (arrivals/polled! nil true))]
@@ -204,7 +204,7 @@
       (q/take!! (reopened mail) {:timeout-ms 1})
       (qt/kill! qt/*cluster* "a")
       (qt/restart! qt/*cluster* "a")
-      (is (eventually 60 #(every? ready? [mail video]))))
+      (is (eventually #(every? ready? [mail video]))))
     (is (= [[:healthy 1]] (listed (reopened mail) (juxt :value :attempts))))))
 
 (deftest checks-of-held-jobs-do-not-pile-up
@@ -216,7 +216,7 @@
     (with-redefs [holdings/look-up!  (fn [_ job] (when (own? job) (swap! lookups inc)) stalled)
                   job/check-session! #(do (when (and (own? %) (pos? @lookups)) (swap! ticks inc)) true)]
       (next-job queue)
-      (is (eventually 60 #(< 3 @ticks)))
+      (is (eventually #(< 3 @ticks)))
       (is (= 1 @lookups)))
     (.complete stalled nil)))
 

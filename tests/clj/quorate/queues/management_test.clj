@@ -2,7 +2,7 @@
   "Stored options, administration, dead letters, and how queue writes combine."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [clojure.tools.logging.test :as log-test]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :refer [error-of eventually]]
             [quorate.data :as d]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.wire :as wire]
@@ -12,7 +12,7 @@
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
-            [quorate.queues.support :as support :refer [awaited error-of fresh listed next-job store]]
+            [quorate.queues.support :as support :refer [awaited fresh listed next-job store]]
             [quorate.test :as qt])
   (:import (java.time Instant)
            (java.util Arrays Random)))
@@ -91,7 +91,7 @@
       (let [job (q/take!! queue {:within-ms hour})]
         (is (= [:mail [:mail :dead]] (q/queues store)))
         (is (true? (q/delete!! queue)))
-        (is (eventually 60 #(= baseline (resources))) (pr-str baseline (resources)))
+        (is (eventually #(= baseline (resources))) (pr-str baseline (resources)))
         (is (= :queues/lost (error-of (q/done!! job)))))
       (testing "and the handle re-creates the queue with its options"
         (q/put!! queue :again)
@@ -171,7 +171,7 @@
               (error-of (q/cancel!! queue :c fence))
               (error-of (q/reschedule!! queue :c (assoc fence :delay-ms hour)))
               (error-of (q/purge!! queue fence)))))
-     (is (eventually 60 #(= [[:b :ready] [:c :ready]] (listed queue (juxt :value :state))))))))
+     (is (eventually #(= [[:b :ready] [:c :ready]] (listed queue (juxt :value :state))))))))
 
 (deftest dead-letters-can-be-retried-and-purged
   (both-versions
@@ -246,7 +246,7 @@
      (try
        (is (string? (first (listed queue :undecodable))))
        (with-open [_ (q/work! queue deref)]
-         (is (eventually 60 #(= 1 (:dead @queue)))))
+         (is (eventually #(= 1 (:dead @queue)))))
        (let [[{:keys [job undecodable attempts]}] (listed (q/dead-letters queue))]
          (is (= [nil true 2] [job (string? undecodable) attempts])))
        (is (= 1 (q/retry-dead!! queue)))

@@ -1,7 +1,7 @@
 (ns quorate.queues.ownership-test
   "What happens to jobs and workers in timeouts, cancellations, shutdowns, crashes and outages."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :refer [client? eventually]]
+            [quorate.clusters :as clusters :refer [client? error-of eventually]]
             [quorate.data :as d]
             [quorate.impl.data.change :as change]
             [quorate.impl.futures :as futures]
@@ -9,7 +9,7 @@
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
-            [quorate.queues.support :as support :refer [awaited error-of errors-of fresh listed next-job store]]
+            [quorate.queues.support :as support :refer [awaited errors-of fresh listed next-job store]]
             [quorate.raft :as raft]
             [quorate.test :as qt]))
 
@@ -60,15 +60,15 @@
 (deftest a-visibility-timeout-interrupts-reports-and-backs-off
   (let [queue (doto (fresh {:retry-ms 3600000}) (q/put!! :hangs) (q/put!! :also))]
     (with-open [_ (q/work! queue (fn [_] @(promise)) {:within-ms 200, :grace-ms 0})]
-      (is (eventually 60 #(= [[:delayed 1] [:delayed 1]] (listed queue (juxt :state :attempts)))))
-      (is (eventually 60 #(= [:timeout :timeout] (causes queue)))))))
+      (is (eventually #(= [[:delayed 1] [:delayed 1]] (listed queue (juxt :state :attempts)))))
+      (is (eventually #(= [:timeout :timeout] (causes queue)))))))
 
 (deftest a-job-that-ignores-interrupts-cannot-take-all-threads
   (let [queue (doto (fresh {:retry-ms 1}) (q/put!! :hangs))
         end   (java.util.concurrent.CompletableFuture.)
         runs  (atom 0)]
     (with-open [_ (q/work! queue (fn [_] (swap! runs inc) (.join end)) {:within-ms 100, :threads 4})]
-      (is (eventually 60 #(or (< 2 (long @runs)) (= 1 (:dead @queue)))))
+      (is (eventually #(or (< 2 (long @runs)) (= 1 (:dead @queue)))))
       (.complete end nil))
     (is (<= (long @runs) 2))))
 
@@ -78,7 +78,7 @@
     (with-open [_ (q/work! queue #(swap! held conj (if (empty? @held)
                                                      (with-redefs [lease/alive? (constantly false)] (q/held? %))
                                                      (q/held? %))))]
-      (is (eventually 60 #(empty? (listed queue)))))
+      (is (eventually #(empty? (listed queue)))))
     (is (= [false true] @held))))
 
 (deftest cancelling-or-deleting-interrupts-the-worker
@@ -91,7 +91,7 @@
         (is (false? (awaited held)))
         (q/put!! queue :next)
         (is (false? (awaited next)))
-        (is (eventually 60 #(= [:revoked] (causes queue))))))))
+        (is (eventually #(= [:revoked] (causes queue))))))))
 
 (deftest a-slow-commit-is-not-mistaken-for-a-lost-job
   (let [queue  (doto (fresh) (q/put!! :job))
@@ -112,14 +112,14 @@
         job   (next-job queue)]
     (is (= :abort (error-of (d/dosync (store) (q/done! job) (throw (ex-info "" {:error :abort}))))))
     (q/cancel!! queue :k)
-    (is (eventually 60 #(not (q/held? job))))))
+    (is (eventually #(not (q/held? job))))))
 
 (deftest a-failed-fenced-write-does-not-turn-into-an-acknowledgement
   (let [queue (doto (fresh {:attempts 1}) (q/put!! :job))
         grant (l/acquire!! (store) (:name queue))]
     @(l/release! grant)
     (with-open [_ (q/work! queue #(error-of (q/done!! % {:while grant})))]
-      (is (eventually 60 #(empty? (listed queue)))))
+      (is (eventually #(empty? (listed queue)))))
     (is (= 1 (:dead @queue)))))
 
 (deftest handlers-can-close-their-own-workers
@@ -153,7 +153,7 @@
         (with-open [_ (q/work! queue #(with-open [^java.io.Closeable job %] ((hanging began held) job)) {:grace-ms 0})]
           (is (true? (awaited began))))
         (is (false? (awaited held)))))
-    (is (eventually 60 #(= [[:ready 0]] (listed queue (juxt :state :attempts)))))
+    (is (eventually #(= [[:ready 0]] (listed queue (juxt :state :attempts)))))
     (is (empty? (errors-of queue)))))
 
 (deftest closing-the-store-refunds-attempts-and-honours-the-grace-period
@@ -172,18 +172,18 @@
         crash!     (fn []
                      (qt/kill! qt/*cluster* "a")
                      (qt/restart! qt/*cluster* "a")
-                     (is (eventually 60 #(not-any? #{:held} (listed (queue) :state)))))]
+                     (is (eventually #(not-any? #{:held} (listed (queue) :state)))))]
     (run! #(q/put!! (queue) %) [:poison :a :b])
     (dotimes [_ 3] (next-job (queue)))
     (crash!)
     (is (= [:poison nil] [@(next-job (queue)) (q/take!! (queue) {:timeout-ms 1})]))
     (crash!)
     (with-open [_ (q/work! (queue) deref {:threads 3})]
-      (is (eventually 60 #(empty? (listed (queue))))))
+      (is (eventually #(empty? (listed (queue))))))
     (is (= [[:poison 2]] (map (juxt :job :attempts) (listed (q/dead-letters (queue))))))))
 
 (deftest an-outage-does-not-fail-a-job-that-succeeded
-  (with-open [cluster (qt/cluster 3 support/config)]
+  (with-open [cluster (clusters/start 3 support/config)]
     (let [store  (qt/node cluster "a")
           queue  (q/queue store (random-uuid) {:attempts 1})
           send!  change/send!
@@ -200,27 +200,27 @@
                                    :commits (with-open [^java.io.Closeable job job]
                                               (d/dosync [store {:timeout-ms 500}] (q/done! job))))))
                              {:threads 3})]
-        (is (eventually 60 #(= 3 (count @runs))))
+        (is (eventually #(= 3 (count @runs))))
         (qt/partition! cluster "a" "b" "c")
-        (is (eventually 60 #(error-of (kv/get!! store :k {:timeout-ms 1000}))))
+        (is (eventually #(error-of (kv/get!! store :k {:timeout-ms 1000}))))
         ;; Commands time out quickly only while none can succeed.
         (with-redefs [change/send! (fn [rt operation guards writes _] (send! rt operation guards writes 100))]
           (deliver outage true)
-          (is (eventually 60 #(= 2 (count (errors-of queue))))))
+          (is (eventually #(= 2 (count (errors-of queue))))))
         (testing "and only the first reopening waits for the cluster"
-          (is (eventually 60 #(nil? (:leader (raft/status store)))))
+          (is (eventually #(nil? (:leader (raft/status store)))))
           (let [reopen #(q/queue store (:name queue) {:attempts 1, :timeout-ms %})]
             (if (client? store)
               (is (= :raft/unavailable (error-of (reopen 2000))) "a client has no replica to fall back on")
               (do (reopen 2000)
                   (is (= (:name queue) (:name (awaited (future (reopen 600000))))))))))
         (qt/heal! cluster)
-        (is (eventually 60 #(empty? (listed queue)))))
+        (is (eventually #(empty? (listed queue)))))
       (is (= {:returns 1, :acks 1} (dissoc (frequencies @runs) :commits)))
       (is (= [] (listed (q/dead-letters queue)))))))
 
 (deftest a-worker-that-is-cut-off-stops
-  (with-open [cluster (qt/cluster 3 (assoc support/config :session-ms 10000))]
+  (with-open [cluster (clusters/start 3 (assoc support/config :session-ms 10000))]
     (let [store        (qt/node cluster "a")
           queue        (doto (q/queue store (random-uuid) {:limit {:count 1}, :attempts 99}) (q/put!! :job))
           waiters      [(q/put! queue :parked {:timeout-ms 600000}) (q/take! (q/queue store :empty))]
@@ -229,7 +229,7 @@
       (awaited began)
       (qt/partition! cluster "a")
       (is (false? (awaited held)))
-      (is (eventually 60 #(some #{:session} (causes queue))))
+      (is (eventually #(some #{:session} (causes queue))))
       (is (= :job @(next-job (q/queue (qt/node cluster "b") (:name queue)))))
       (testing "and closing without a majority releases every waiter"
         (kv/close store)

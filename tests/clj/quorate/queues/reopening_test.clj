@@ -2,7 +2,7 @@
   "Programs written for 0.3.0 open a queue or log for every use, and expect the options in their code to apply."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [clojure.tools.logging :as logging]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
@@ -10,7 +10,7 @@
             [quorate.impl.queues.notes :as notes]
             [quorate.kv :as kv]
             [quorate.queues :as q]
-            [quorate.queues.support :as support :refer [awaited error-of store]]
+            [quorate.queues.support :as support :refer [awaited store]]
             [quorate.raft :as raft]
             [quorate.test :as qt])
   (:import (java.util Map)))
@@ -67,7 +67,7 @@
     (is (= (repeat reads abi/kind-read) @sent))))
 
 (deftest reopening-needs-no-quorum
-  (with-open [cluster (qt/cluster 3 support/config)]
+  (with-open [cluster (clusters/start 3 support/config)]
     (let [stores   [(qt/node cluster "a") (qt/client cluster)]
           open-all #(vec (for [store stores, open [q/queue q/log], [id opts] {:by-name nil, :limited limit}]
                            (open store id (assoc opts :timeout-ms 600000))))
@@ -75,7 +75,7 @@
       (qt/partition! cluster "a" "b" "c")
       (testing "before the outage is detected"
         (is (true? (= before (awaited (future (open-all)))))))
-      (is (eventually 60 #(not-any? (comp :leader raft/status) stores)))
+      (is (eventually #(not-any? (comp :leader raft/status) stores)))
       (is (true? (= before (awaited (future (open-all))))))
       (testing "but changed options do"
         (doseq [store stores]
@@ -103,7 +103,7 @@
   (let [open #(q/log (store) :upgraded {:keep {:count 1}})]
     (with-redefs [cluster-version/at-least? (constantly false), cluster-version/await-known! (constantly false)]
       (dotimes [i 3] (q/append!! (open) i)))
-    (is (eventually 60 #(= 1 (:count @(open)))))))
+    (is (eventually #(= 1 (:count @(open)))))))
 
 (deftest handles-do-not-accumulate
   (with-open [cluster (qt/cluster 1 support/config)]
@@ -114,13 +114,13 @@
                   (mapv (fn [^Map m] (locking m (.size m))) ((juxt :interned :confirmed) (handles/registry rt))))]
       (doseq [open [q/queue q/log], i (range 20)]
         (q/delete!! (open store i limit)))
-      (is (eventually 60 #(= [0 0] (sizes))))
+      (is (eventually #(= [0 0] (sizes))))
       (is (= {} @(notes/all rt)))
       (testing "even if this process deletes none"
         (let [kept (q/queue store :kept)]
           (dotimes [i 6000] (q/queue store i))
           (dotimes [i 100] (q/queue store 0 {:timeout-ms (+ 60001 i)}))
-          (is (eventually 60 #(= [(+ 4095 @#'handles/variants-max 1) 4096] (sizes))) (sizes))
+          (is (eventually #(= [(+ 4095 @#'handles/variants-max 1) 4096] (sizes))) (sizes))
           (is (identical? kept (q/queue store :kept))))))))
 
 (deftest options-that-a-program-no-longer-names-are-reported
@@ -138,8 +138,8 @@
           (q/log (store) :changed {:limit {:count 1000}, :timeout-ms timeout-ms})
           (q/log (store) :bare {:timeout-ms timeout-ms}))
         (q/queue (store) :limited {:attempts 2})
-        (is (eventually 60 #(= [":limited"] (named #"option :limit \{:count 5\}.*:replace-options\? true"))))
-        (is (eventually 60 #(= [":bare" ":changed"] (sort (named #"option :keep \{:count 5\}")))))
+        (is (eventually #(= [":limited"] (named #"option :limit \{:count 5\}.*:replace-options\? true"))))
+        (is (eventually #(= [":bare" ":changed"] (sort (named #"option :keep \{:count 5\}")))))
         (is (= {:keep {:count 5}, :limit {:count 1000}} (q/options (q/log (store) :changed))) "they still merge")))))
 
 (deftest all-options-can-be-replaced

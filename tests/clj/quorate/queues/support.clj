@@ -2,8 +2,7 @@
   "A shared single-node store and helpers for the queue tests."
   (:require [quorate.impl.data.change :as change]
             [quorate.queues :as q]
-            [quorate.test :as qt])
-  (:import (clojure.lang ExceptionInfo)))
+            [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)
 
@@ -32,9 +31,6 @@
 
 (defn errors-of [queue]
   (map :error (filter #(= (:name queue) (:queue %)) @reports)))
-
-(defmacro error-of [& body]
-  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
 (defn with-patient-commands
   "Calls `f`. In it, a short `:timeout-ms` still bounds the wait for capacity or a job, but commands outlast a stall."

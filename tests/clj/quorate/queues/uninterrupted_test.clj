@@ -32,7 +32,7 @@
     (with-open [_ (q/work! queue f (assoc opts :interrupt? false))]
       (let [job (awaited began)]
         (lose! queue id)
-        (is (eventually 60 #(= [cause] (causes queue))))
+        (is (eventually #(= [cause] (causes queue))))
         (is (not (q/held? job)))
         (deliver resume true)
         (is (= :finished (awaited ended)))))))
@@ -60,5 +60,5 @@
         (is (false? (q/held? @(:began asking)))))
       (run! #(deliver (:resume %) true) [patient asking witness])
       (is (= [:finished :finished] (map (comp awaited :ended) [patient asking])))
-      (is (eventually 60 #(every? (comp empty? listed :queue) [patient asking])))
+      (is (eventually #(every? (comp empty? listed :queue) [patient asking])))
       (is (= [1 2] (map (comp (frequencies @runs) :name :queue) [patient asking]))))))

@@ -23,7 +23,7 @@
       entries)))
 
 (defn- check-jobs [queue generated-id]
-  (is (clusters/eventually 60 #(= :ready (:state (q/job queue :held)))) "the crashed process's job is requeued")
+  (is (clusters/eventually #(= :ready (:state (q/job queue :held)))) "the crashed process's job is requeued")
   (is (= {:held :ready, :ready :ready, generated-id :ready, :delayed-1 :delayed, :delayed-2 :delayed}
          (into {} (map (juxt :id :state)) (:jobs (q/jobs queue {})))))
   (is (= :duplicate (:status @(q/offer! queue "again" {:id :ready}))))
@@ -48,7 +48,7 @@
   (let [log (q/log store :control)]
     (q/append!! log 1)
     (read-entries log :billing 1)
-    (is (clusters/eventually 60 #(zero? (:count @log))))
+    (is (clusters/eventually #(zero? (:count @log))))
     (q/delete!! log)))
 
 (defn- check-logs [store]
@@ -61,7 +61,7 @@
       (is (= (range 21) (read-entries log :replay 21)) "nothing is trimmed until the options are known")
       (q/configure!! log {:keep {:count 3}}))
     (doseq [log logs]
-      (is (clusters/eventually 60 #(= 3 (:count @log))))
+      (is (clusters/eventually #(= 3 (:count @log))))
       (is (true? (q/delete!! log))))))
 
 (defn- check-stored [storage]
@@ -79,7 +79,7 @@
            (kv/delete!! store [:generated-id k])))
        (check-logs store)
        (let [remaining #(into [] (map :key) (kv/entries store nil))]
-         (is (clusters/eventually 60 #(empty? (remaining))) (pr-str (remaining))))
+         (is (clusters/eventually #(empty? (remaining))) (pr-str (remaining))))
        (is (empty? (kv/declared!! store)))))))
 
 (deftest stored-queues-and-logs-can-be-listed-edited-and-deleted

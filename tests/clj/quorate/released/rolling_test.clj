@@ -2,6 +2,7 @@
   "Rolling upgrades from cluster versions 1 and 2, which cover the commands that this release sends in a mixed cluster.
   The old members are current code that announces an earlier version; `make upgrade` uses the real releases instead."
   (:require [clojure.test :refer [deftest]]
+            [quorate.clusters :as clusters]
             [quorate.impl.config :as config]
             [quorate.released.member :as member]
             [quorate.released.rolling :as rolling]
@@ -14,7 +15,7 @@
 (defn- cluster-at ^java.io.Closeable [version]
   ;; Only test builds of the native library accept :level.
   (with-redefs [config/for-engine (comp #(assoc % :level version) config/for-engine)]
-    (qt/cluster 3 member/config)))
+    (clusters/start 3 member/config)))
 
 (defn- upgrade-from [version]
   (with-open [cluster (cluster-at version)]

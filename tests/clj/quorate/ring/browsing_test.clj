@@ -3,6 +3,7 @@
   (:require [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
             [clojure.test.check.generators :as gen]
+            [quorate.clusters :as clusters]
             [quorate.common.http :refer [escaped]]
             [quorate.impl.futures :refer [then then-compose]]
             [quorate.kv :as kv]
@@ -58,7 +59,7 @@
       (is (< 0 @seen 50)))))
 
 (deftest trees-and-deletes-span-partitions
-  (with-open [cluster (qt/cluster 2 (assoc api/patient :replicas 1, :split-at [[:a 1]], :raw-split-at ["a/b"]))]
+  (with-open [cluster (clusters/start 2 (assoc api/patient :replicas 1, :split-at [[:a 1]], :raw-split-at ["a/b"]))]
     (let [store (qt/node cluster "a")
           http  (api/serve (qt/node cluster "b") :admin-token api/admin)
           word  (gen/fmap str/join (gen/vector (gen/elements "ab/é") 1 5))

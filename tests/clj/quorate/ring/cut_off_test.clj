@@ -1,7 +1,7 @@
 (ns quorate.ring.cut-off-test
   "Watches and long polls on a server that is cut off or removed report that, instead of no changes."
   (:require [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.servers :refer [answer ask send! server status]]
@@ -17,7 +17,7 @@
 
 (deftest long-polls-fail-and-event-streams-go-on
   (doseq [layout layouts]
-    (with-open [cluster (qt/cluster 3 layout)]
+    (with-open [cluster (clusters/start 3 layout)]
       ;; This token needs no quorum, so it is not the access check that refuses.
       (let [c       (server (qt/node cluster "c") :admin-token "own")
             _       (is (eventually #(= 201 (status c :put "/k" :token "own"))))
@@ -38,7 +38,7 @@
             (is (re-matches #"retry: 1000\n\nevent: unavailable\ndata: .+\n\n" text) "and the last id stays")))))))
 
 (deftest local-reads-wait-for-a-quorum-only-once-per-outage
-  (with-open [cluster (qt/cluster 3)]
+  (with-open [cluster (clusters/start 3)]
     (let [node-status spi/status
           c           (server (qt/node cluster "c") :command-timeout-ms 600000)
           read!       #(status c :get "/k?consistency=local")]
@@ -58,9 +58,9 @@
 (deftest a-watch-reports-outages-and-resumes
   (doseq [layout layouts
           :let [reports (atom []), seen (atom [])]]
-    (with-open [cluster (qt/cluster 3 (cond-> (assoc layout :error-fn #(swap! reports conj %)
-                                                     :default-command-timeout 4000)
-                                        (seq layout) (assoc :replicas 3)))]
+    (with-open [cluster (clusters/start 3 (cond-> (assoc layout :error-fn #(swap! reports conj %)
+                                                         :default-command-timeout 4000)
+                                            (seq layout) (assoc :replicas 3)))]
       (let [[a c]  (map #(qt/node cluster %) ["a" "c"])
             _      (raft/sync c {:timeout-ms 30000})
             watch  (kv/watch! c "k" {:prefix? true} #(swap! seen conj %))
@@ -68,7 +68,7 @@
             told   #(map (juxt :where :watches (comp :error ex-data :error)) @reports)
             report [:watch-outage #{watch} :raft/unavailable]]
         (qt/partition! cluster "c")
-        (is (eventually 60 #(seq (told))))
+        (is (eventually #(seq (told))))
         (kv/put!! a "k" 1 {:timeout-ms 30000})
         (qt/heal! cluster)
         (is (eventually #(= [1] (keep :value @seen))))
@@ -77,7 +77,7 @@
         (when (empty? layout)
           (testing "removed"
             @(raft/remove-server! a "c" {:timeout-ms 30000})
-            (is (eventually 60 #(= [report report] (told))))))))))
+            (is (eventually #(= [report report] (told))))))))))
 
 (deftest java-hears-of-it-in-on-error
   (let [heard    (promise)

@@ -34,7 +34,7 @@
 
 (deftest status-is-right-for-members-with-and-without-http
   (doseq [layout [{} {:replicas 2, :split-at [[:users 5]], :raw-split-at ["m"]}]]
-    (with-open [cluster (qt/cluster 3 layout)
+    (with-open [cluster (clusters/start 3 layout)
                 a       (ring/serve (qt/node cluster "a") any-port)
                 b       (ring/serve (qt/node cluster "b") (assoc any-port :prefix "/q"))]
       (let [shows? (fn [expected] (eventually #(= (assoc expected "a" [(:url a) :up]) (rows (:url a)))))]

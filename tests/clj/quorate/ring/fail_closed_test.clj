@@ -99,7 +99,7 @@
              (is (serves? handler)))))))))
 
 (deftest a-member-that-missed-a-change-of-tokens-serves-only-its-old-state
-  (with-open [cluster (qt/cluster 3 {:snapshot-threshold 20, :log-keep-entries 1})]
+  (with-open [cluster (clusters/start 3 {:snapshot-threshold 20, :log-keep-entries 1})]
     (let [[a c]   (mapv #(server (qt/node cluster %)) ["a" "c"])
           offline (into diagnostics local-reads)
           _       (is (= 201 (status c :put "/key" :body "public")))
@@ -111,9 +111,9 @@
         (is (= "public" (:text (ask c :get "/key?consistency=local")))))
       (testing "catching up by a snapshot"
         (let [index #(or (%2 (raft/status (qt/node cluster %1))) 0)]
-          (is (eventually 60 (fn []
-                               (kv/put!! (qt/node cluster "a") :filler 1)
-                               (every? #(< (index "c" :last-log-index) (index % :purged-log-index)) ["a" "b"])))))
+          (is (eventually (fn []
+                            (kv/put!! (qt/node cluster "a") :filler 1)
+                            (every? #(< (index "c" :last-log-index) (index % :purged-log-index)) ["a" "b"])))))
         (qt/heal! cluster)
         (is (eventually (fn []
                           (let [sent (send-all c nil)]
@@ -134,7 +134,7 @@
           (is (= #{200} (set (map #(status c :get % :token token) offline)))))))))
 
 (deftest members-that-were-down-or-removed-when-the-first-token-was-made
-  (with-open [cluster (qt/cluster 4 {:timeout-ms 1000})]
+  (with-open [cluster (clusters/start 4 {:timeout-ms 1000})]
     ;; The election after the leader is killed must not make the removed server believe that it is a member again.
     (let [leader         (qt/until-leader cluster)
           [kept removed] (remove #{leader} (qt/servers cluster))
@@ -142,9 +142,9 @@
           outsider       (server (qt/node cluster removed))]
       (is (= 201 (status outsider :put "/key" :body "secret")))
       @(raft/remove-server! (qt/node cluster kept) removed {:timeout-ms 30000})
-      (is (eventually 60 #(= :waiting (:role (raft/status (qt/node cluster removed))))))
+      (is (eventually #(= :waiting (:role (raft/status (qt/node cluster removed))))))
       (qt/kill! cluster leader)
-      (is (eventually 60 #(= 200 (status member :get "/_health"))))
+      (is (eventually #(= 200 (status member :get "/_health"))))
       (admin! member nil "ops")
       (is (= diagnostics (open-routes outsider nil)))
       (let [restarted (server (qt/restart! cluster leader) :had-data? true, :command-timeout-ms 30000)]
@@ -152,7 +152,7 @@
 
 (deftest no-lease-outlasts-the-acknowledgement
   (doseq [layout [{} {:replicas 3, :split-at ["m"]}]]
-    (with-open [cluster (qt/cluster 3 layout)]
+    (with-open [cluster (clusters/start 3 layout)]
       (let [leader (qt/until-leader cluster)
             other  (first (remove #{leader} (qt/servers cluster)))
             [a c]  (mapv #(server (qt/node cluster %)) [leader other])]
@@ -162,7 +162,7 @@
         (is (= (cond-> diagnostics (empty? layout) (into local-reads)) (open-routes c nil)))))))
 
 (deftest a-new-token-is-never-rejected-as-unknown
-  (with-open [cluster (qt/cluster 3)]
+  (with-open [cluster (clusters/start 3)]
     (let [leader (qt/until-leader cluster)
           other  (first (remove #{leader} (qt/servers cluster)))
           [a c]  (mapv #(server (qt/node cluster %)) [leader other])
@@ -172,7 +172,7 @@
       (is (= 503 (status c :get "/key" :token (admin! a ops "new")))))))
 
 (deftest assuming-no-tokens-keeps-partitions-available-without-a-majority
-  (with-open [cluster (qt/cluster 3 {:replicas 1})]
+  (with-open [cluster (clusters/start 3 {:replicas 1})]
     (raft/sync (qt/node cluster "a") {:timeout-ms 30000})
     (let [holder  (eventually #(:leader (first (kv/partitions (qt/node cluster "a")))))
           lenient (server (qt/node cluster holder) :assume-no-tokens? true)]
@@ -201,7 +201,7 @@
       (is (= "secret" (:text (ask a :post "/_queues/q/take?wait=20" :token token))) "the job went back"))))
 
 (deftest concurrent-changes-of-tokens-leave-one-admin
-  (with-open [cluster (qt/cluster 3)]
+  (with-open [cluster (clusters/start 3)]
     (let [[a b :as all] (mapv #(server (qt/node cluster %)) (qt/servers cluster))
           answers       #(sort-by :status (mapv answer %))
           firsts        (answers (mapv #(send! %1 :post "/_tokens" :body (admin-body (str %2))) (cycle all) (range 9)))

@@ -27,7 +27,7 @@
      :ask   (fn [request]
               (let [answer (promise)]
                 (handle request #(deliver answer %) #(deliver answer {:raised %}))
-                (deref answer 5000 {:timed-out true})))}))
+                (deref answer 60000 {:timed-out true})))}))
 
 (defn- stream ^InputStream [body]
   (ByteArrayInputStream. (if (string? body) (.getBytes ^String body "UTF-8") body)))

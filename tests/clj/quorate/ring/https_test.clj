@@ -142,7 +142,7 @@
       (with-open [^Closeable http (ring/serve store {:port 0, :tls (issue! "a" :until "20210101")})]
         (let [page   #(:out (shell/sh "curl" "-sk" "--noproxy" "*" "-m" "60" (str (:url http) %)))
               shows? (fn [target text]
-                       (clusters/eventually 60 #(or (str/includes? (page target) text) (Thread/sleep 300))))]
+                       (clusters/eventually #(or (str/includes? (page target) text) (Thread/sleep 300))))]
           (is (shows? "/_cluster" "expired at 2021-01-01"))
           (is (shows? "/metrics" "\nquorate_https_certificate_expiry_timestamp_seconds 1609459200\n"))
           (spit (path "a.key") "")

@@ -5,7 +5,7 @@
             [clojure.test.check :as check]
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.common.http :refer [escaped]]
             [quorate.data :as d]
             [quorate.kv :as kv]
@@ -232,7 +232,7 @@
       (is (= allowed? (str/includes? (:text (ask "/a")) "keys=text"))))))
 
 (deftest typed-keys-span-partitions
-  (with-open [cluster (qt/cluster 2 (assoc api/patient :replicas 1, :split-at ["m" [:users 5]]))]
+  (with-open [cluster (clusters/start 2 (assoc api/patient :replicas 1, :split-at ["m" [:users 5]]))]
     (let [store (qt/node cluster "a")
           http  (api/serve (qt/node cluster "b"))
           ks    ["a" "z" [:users 1] [:users 9] [:quorate/everywhere 1] [:z/z]]]

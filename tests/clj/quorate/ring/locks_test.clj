@@ -7,7 +7,7 @@
             [clojure.test.check.properties :as prop]
             [quorate.cli.lease :as lease]
             [quorate.cli.locks :as cli-locks]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.common.http :as http]
             [quorate.impl.locks.entries :as entries]
             [quorate.kv :as kv]
@@ -34,7 +34,7 @@
 
 (defn- renew [http lease & [query]] (call http (str "PUT " (:location lease) query)))
 (defn- release [http lease] (status http (str "DELETE " (:location lease))))
-(defn- waiters? [store lock-name n] (eventually 60 #(= n (count (:waiters (l/info store lock-name))))))
+(defn- waiters? [store lock-name n] (eventually #(= n (count (:waiters (l/info store lock-name))))))
 
 (deftest http-and-jvm-contenders-take-turns-in-order
   (let [first-grant (l/acquire!! *store* :order {:note {:n 1}})
@@ -221,7 +221,7 @@
       (is (l/acquire!! client "l")))))
 
 (deftest contenders-on-all-servers-exclude-each-other-and-survive-a-failover
-  (with-open [cluster (qt/cluster 3 api/patient)]
+  (with-open [cluster (clusters/start 3 api/patient)]
     (let [https    (into {} (for [server ["a" "b" "c"]] [server (api/serve (qt/node cluster server))]))
           history  (atom [])
           work     (fn [token] (swap! history conj token) (Thread/sleep 5) (swap! history conj token))
@@ -240,7 +240,7 @@
             cut-off         (api/serve (qt/node cluster leader) :timeout-ms 500, :assume-no-tokens? true)]
         (qt/partition! cluster [leader])
         (is (= 503 (:status (renew cut-off lease))) "a server without a quorum confirms no lock")
-        (is (eventually 60 #(= (:json lease) (:json (renew http lease)))))
+        (is (eventually #(= (:json lease) (:json (renew http lease)))))
         (is (nil? (l/acquire!! (qt/node cluster survivor) "l" {:timeout-ms 0})))
         (is (= 201 (status http (str "PUT /k?keys=text&while=" (:ticket (:json lease))) :edn "1")))
         (is (= 1 (:value (kv/get!! (qt/node cluster survivor) "k"))))

@@ -152,7 +152,7 @@
           {"id" "b", "cron" "0 3 * * *", "zone" "Europe/Berlin", "value" "tick"}]
          (map #(dissoc % "next") (get (data :get "/_queues/ticks/schedules") "schedules"))))
   (data :put "/_queues/ticks/schedules/b?every=1" "tick")
-  (let [job (eventually 60 #(first (jobs "/_queues/ticks/jobs")))]
+  (let [job (eventually #(first (jobs "/_queues/ticks/jobs")))]
     (is (= "tick" (get (data :get (str "/_queues/ticks/job?ref=" (escaped (job "ref")))) "value"))))
   (is (= [204 404] (repeatedly 2 #(status :delete "/_queues/ticks/schedules/b")))))
 
@@ -181,7 +181,7 @@
     (is (= {"keep" {"count" 2}} (data :get "/_logs/events/options")))
     (run! #(.close (q/reader log %)) ["audit" :billing])
     (run! #(ask :post "/_logs/events" %) ["a" "b" "c"])
-    (is (eventually 60 #(= 2 (get (data :get "/_logs/events/stats") "count"))))
+    (is (eventually #(= 2 (get (data :get "/_logs/events/stats") "count"))))
     (is (= #{{"name" "audit", "behind" 2} {"edn" ":billing", "behind" 2}}
            (set (map #(dissoc % "offset") (get (data :get "/_logs/events/readers") "readers")))))
     (is (= [204 404 204] (mapv #(status :delete (str "/_logs/events/readers/" %))

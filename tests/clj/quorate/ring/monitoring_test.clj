@@ -46,7 +46,7 @@
    "metrics_truncated{kind=\"queues\"}" 0.0})
 
 (deftest queues-and-logs-have-bounded-metrics
-  (with-open [cluster (qt/cluster 2 (assoc api/patient :replicas 2, :split-at ["m"], :session-ms 120000))]
+  (with-open [cluster (clusters/start 2 (assoc api/patient :replicas 2, :split-at ["m"], :session-ms 120000))]
     (let [store      (doto (qt/node cluster "a") fill!)
           server     (api/serve store :admin-token api/admin)
           limited    (api/with-token server {:read ["_queues/mail"]})

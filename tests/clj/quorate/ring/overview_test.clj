@@ -2,7 +2,7 @@
   "What operators see of queues, logs, locks and callers."
   (:require [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.impl.queues.overview :as overview]
             [quorate.impl.queues.worker-registry :as registry]
             [quorate.kv :as kv]
@@ -67,11 +67,11 @@
     (is (= [] (:entries (data http "GET /_logs/events?after=last" :headers {"Last-Event-ID" ""}))))))
 
 (deftest only-admins-see-the-clients-of-all-members
-  (with-open [cluster (qt/cluster 2 api/patient)]
+  (with-open [cluster (clusters/start 2 api/patient)]
     (kv/put!! (qt/client cluster) :connected true)
     (doseq [server ["a" "b"]
             :let   [http (api/serve (qt/node cluster server) :admin-token api/admin)]]
-      (is (eventually 60 #(some :since_ms (:clients (data http "GET /_clients")))))
+      (is (eventually #(some :since_ms (:clients (data http "GET /_clients")))))
       (doseq [path ["/_node" "/_cluster"]]
         (is (not (re-find #"connections\"?[ :]\[" (api/text http (str "GET " path)))) path)))))
 
@@ -92,11 +92,11 @@
       (let [workers #((juxt :workers :processes) (data http "GET /_queues/mail/stats"))
             start   #(q/work! (q/queue store "mail") identity {:threads %})]
         (with-open [^Closeable _ (start 2), ^Closeable _ (start 1)]
-          (is (eventually 60 #(= [3 [{:server "a", :threads 3}]] (workers))))
+          (is (eventually #(= [3 [{:server "a", :threads 3}]] (workers))))
           (kv/delete-range!! store [:quorate.queues/worker])
-          (is (eventually 60 #(= 3 (first (workers)))) "as after an expired session"))
+          (is (eventually #(= 3 (first (workers)))) "as after an expired session"))
         (.close ^Closeable (start 1))
-        (is (eventually 60 #(= [0 []] (workers))))))))
+        (is (eventually #(= [0 []] (workers))))))))
 
 (deftest locks-show-who-holds-since-when-and-who-waits
   (with-server [store http]
@@ -105,7 +105,7 @@
           began   (System/currentTimeMillis)
           ticket  (:location (call http "POST /_locks/a?ttl=3600&note=cron"))
           waiting (l/acquire! store "a" {:note "jvm", :timeout-ms 600000})
-          _       (is (eventually 60 #(= 1 (:waiting (lock)))))
+          _       (is (eventually #(= 1 (:waiting (lock)))))
           {[holder] :holders, [waiter] :waiters} (lock)]
       (is (= [["http" "cron"] ["a" "jvm"]] (map (juxt :server :note) [holder waiter])))
       (is (<= began (since holder) (since waiter) (System/currentTimeMillis)))
@@ -114,7 +114,7 @@
       (is (= [holder] (:holders (lock))) "a renewal keeps the time")
       (let [released (System/currentTimeMillis)]
         (call http (str "DELETE " ticket))
-        (is (eventually 60 #(<= released (since (first (:holders (lock)))))) "the wait does not count as holding"))
+        (is (eventually #(<= released (since (first (:holders (lock)))))) "the wait does not count as holding"))
       (is (= {:holders [{:server "a", :note "jvm", :token (:token @waiting)}], :waiters []} (l/info store "a")))
       (is (:succeeded? (kv/put!! store :k 1 {:while @waiting})))
       (is (= {:ephemeral? true} (kv/ttl!! store (:entry @waiting))))

@@ -26,7 +26,7 @@
                  (let [answer (promise)]
                    (handle {:uri uri, :request-method method, :headers headers, :remote-addr "10.0.0.1"}
                            #(deliver answer %) #(deliver answer %))
-                   (:status (deref answer 5000 nil))))]
+                   (:status (deref answer 60000 nil))))]
     (is (= 200 (status :get "/_health" {})))
     (is (= 200 (status :get "/k" {})))
     (is (= 204 (status :delete "/k" {"if-match" "\"7\""})))

@@ -28,14 +28,14 @@
                                          :port 0))
             ask       (partial respond (:port (:http running)))]
         (try
-          (is (clusters/eventually 60 #(re-find #"^HTTP/1.1 200" (ask "GET /_health"))))
+          (is (clusters/eventually #(re-find #"^HTTP/1.1 200" (ask "GET /_health"))))
           (ask "POST /_queues/mail")
           (ask "POST /_logs/events")
           (is (clusters/eventually #(re-find #"(?s)queue_jobs\{queue=.mail.} 1.*log_entries\{log=.events.} 1"
                                              (ask "GET /metrics")))
               "a standalone server has the metrics of queues and logs")
           (let [stopping (future (main/stop running))]
-            (is (clusters/eventually 60 #(re-find #"(?s)^HTTP/1.1 503.*is stopping" (ask "GET /_health"))))
+            (is (clusters/eventually #(re-find #"(?s)^HTTP/1.1 503.*is stopping" (ask "GET /_health"))))
             (is (re-find #"^HTTP/1.1 200" (ask "GET /_alive")))
             (is (re-find #"^HTTP/1.1 201" (ask "PUT /k")))
             (is (future-cancel stopping) "it is still in its delay"))
@@ -53,8 +53,8 @@
                     (set (take-while seq (repeatedly #(.readLine in)))))]
           (is (contains? (put) "HTTP/1.1 204 No Content"))
           (force stopping)
-          (is (clusters/eventually 60 #(try (.close (Socket. "127.0.0.1" (int port)))
-                                            (catch ConnectException _ true))))
+          (is (clusters/eventually #(try (.close (Socket. "127.0.0.1" (int port)))
+                                         (catch ConnectException _ true))))
           (is (clusters/eventually #(contains? (put) "Connection: close")))))
       (finally @@stopping))))
 

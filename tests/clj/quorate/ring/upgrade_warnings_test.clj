@@ -41,7 +41,7 @@
         (is (= [3 3] (map (comp :count deref) logs)) "reporting trims nothing")
         (doseq [[_ command] commands]
           (apply cli/output url (str/split command #" ")))
-        (is (eventually 60 #(= [0 0] (map (comp :count deref) logs))))
+        (is (eventually #(= [0 0] (map (comp :count deref) logs))))
         (is (= #{} (flagged)))
         (is (not (re-find #"trimmed" (cli/output url "status"))))
         (testing "a token sees only the names that it may read"
@@ -69,7 +69,7 @@
                                                          :headers {"host" host}})]
                       (str status " " (slurp body))))
           ;; A check fails if the machine is too busy for its deadline.
-          answers (fn [pattern & request] (eventually 60 #(re-find pattern (apply ask request))))
+          answers (fn [pattern & request] (eventually #(re-find pattern (apply ask request))))
           open    (handler {:allowed-hosts ["kv.example"]})]
       (with-redefs [logging/log* (fn [_ _ _ message] (swap! logged conj (str message)))]
         (is (answers #"^200 ok\nwarning: .*\"quorate.svc\".*ALLOWED_HOSTS" open "quorate.svc" "/_health" "probe=1"))

@@ -78,7 +78,7 @@
             (is (= 1 (first (run writer "get" "app/k")) (first (run writer "put" "other" "w"))
                    (first (run writer "backup" (str folder "/x")))))
             (is (= [0 "app/k\n" ""] (run admin "keys")) "tokens are no keys")
-            (is (eventually 10 #(= [0 "w" ""] (quorate (assoc other "QUORATE_TOKEN" reader) "get" "app/k")))
+            (is (eventually #(= [0 "w" ""] (quorate (assoc other "QUORATE_TOKEN" reader) "get" "app/k")))
                 "on every server")
             (is (= 0 (first (run admin "revoke" "reader"))))
             (is (= 1 (first (run reader "get" "app/k"))))
@@ -92,7 +92,7 @@
         (testing "a new certificate is used without a restart"
           (let [before (serial a)]
             (certificate! folder "a")
-            (is (eventually 20 #(not (contains? #{before ""} (serial a)))))))))))
+            (is (eventually #(not (contains? #{before ""} (serial a)))))))))))
 
 (deftest https-sends-the-whole-response-before-it-closes
   (nodes/with-folder

@@ -27,7 +27,7 @@
             port  (ports (first (remove #{dead} ["a" "b" "c"])))]
         (http/put a "/k" "v")
         (process/kill-9 gone)
-        (is (eventually 20 #(= 0 (first (quorate port "put" "k" "w")))))
+        (is (eventually #(= 0 (first (quorate port "put" "k" "w")))))
         (is (str/includes? (second (quorate port "explain"))
                            (str dead " is no longer the leader: nothing was heard from it for ")))
         (is (str/includes? (second (quorate port "add" "d")) "quorate serve --name d --join true --cluster "))

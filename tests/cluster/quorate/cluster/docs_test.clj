@@ -6,8 +6,8 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is]]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.skips :as skips]
-            [quorate.clusters :as clusters])
+            [quorate.clusters :as clusters]
+            [quorate.skips :as skips])
   (:import (java.io IOException)))
 
 (set! *warn-on-reflection* true)

@@ -7,8 +7,8 @@
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
-            [quorate.cluster.skips :as skips]
-            [quorate.clusters :as clusters :refer [eventually]])
+            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.skips :as skips])
   (:import (java.net InetAddress Socket)))
 
 (set! *warn-on-reflection* true)
@@ -27,7 +27,7 @@
               limit!  #(is (= 0 (:exit (shell/sh "prlimit" "--pid" pid (str "--nofile=" % ":")))))
               _       (limit! (+ 20 (count (.list (io/file "/proc" pid "fd")))))
               clients (vec (repeatedly 60 #(Socket. (InetAddress/getLoopbackAddress) (int (:port server)))))]
-          (is (eventually 30 #(str/includes? (process/err-text server) "Accept Failure")))
+          (is (eventually #(str/includes? (process/err-text server) "Accept Failure")))
           (limit! 1024)
           (run! #(.close ^Socket %) clients)
           (is (= 200 (http/raw-status server "GET" "/_alive")) (process/report server)))))

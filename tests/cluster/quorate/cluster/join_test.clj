@@ -30,10 +30,10 @@
         (is (not (str/includes? (process/out-text b) "Joining")))
         (let [[a] (nodes/start (nodes/named folder (select-keys ports ["a"]) "a"))]
           (doseq [server (nodes/wait-ready [b c])]
-            (is (eventually 60 #(re-find #"quorate_voters 3" (:text (http/fetch server "/metrics"))))))
+            (is (eventually #(re-find #"quorate_voters 3" (:text (http/fetch server "/metrics"))))))
           (is (= 201 (:status (http/put b "/k" "v"))))
           (process/kill-9 a))
-        (is (eventually 60 #(= 201 (:status (http/put c "/k" "w")))))
+        (is (eventually #(= 201 (:status (http/put c "/k" "w")))))
         (process/kill-9 b)
         (testing "without a majority, a watch ends and the status still works"
           (is (= 3 (first (quorate (ports "c") "watch"))))

@@ -157,7 +157,7 @@
 (defn- interrupted
   "Sends SIGINT after the loader's first progress report. Returns its result."
   [{:keys [^Process process err] :as loader}]
-  (is (eventually 60 #(re-find #"[1-9][0-9,]* operations" (slurp err))) (slurp err))
+  (is (eventually #(re-find #"[1-9][0-9,]* operations" (slurp err))) (slurp err))
   (is (zero? (:exit (shell/sh "kill" "-INT" (str (.pid process))))))
   (is (.waitFor process 20 TimeUnit/SECONDS))
   (ended loader))

@@ -124,7 +124,7 @@
     (signal! run "TERM")
     (is (= "ready" (line run)))
     (signal! run "KILL")
-    (is (eventually 60 #(not (running? worker))))))
+    (is (eventually #(not (running? worker))))))
 
 (defn- last-renewal [lock-name]
   (:mod-revision (first (:entries (kv/scan!! *store* [:quorate.locks/line lock-name])))))
@@ -138,7 +138,7 @@
       (is (= 204 (:status (http/ask *server* "DELETE" (str "/_locks/broken/" (line broken))))))
       (.close one)
       (let [before (last-renewal "outage")]
-        (is (eventually 60 #(not= before (last-renewal "outage")))))
+        (is (eventually #(not= before (last-renewal "outage")))))
       (is (running? worker))
       (.close two)
       (l/acquire!! *store* "outage")

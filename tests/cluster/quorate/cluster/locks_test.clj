@@ -26,7 +26,7 @@
     (fn [store holder said]
       (is (nil? (l/acquire!! store :work {:timeout-ms 0})))
       (with-open [leader (l/leader store :work)]
-        (is (eventually 60 (fn [] (= "another process" (:note @leader)))))
+        (is (eventually (fn [] (= "another process" (:note @leader)))))
         (testing "a pause that is shorter than its session"
           (signal! holder "STOP")
           (Thread/sleep 1500)
@@ -37,7 +37,7 @@
         (.destroyForcibly ^Process holder)
         (with-open [turn (lock store 60)]
           (is (< (parse-long (second (re-find #"held (\d+)" (said)))) (:token turn)) "the next token is greater")
-          (is (eventually 60 (fn [] (= (:token turn) (:token @leader))))))))))
+          (is (eventually (fn [] (= (:token turn) (:token @leader))))))))))
 
 (deftest a-holder-that-was-away-for-too-long-learns-that-it-lost
   (with-holder
@@ -47,7 +47,7 @@
         (is (l/held? turn))
         (is (= {:succeeded? true} (select-keys (kv/put!! store :done "here" {:while turn}) [:succeeded?])))
         (signal! holder "CONT")
-        (is (eventually 60 #(str/includes? (said) "lost")) (said))))))
+        (is (eventually #(str/includes? (said) "lost")) (said))))))
 
 (deftest the-lock-of-a-closed-holder-is-free-at-once
   (with-holder

@@ -43,7 +43,7 @@
           (is (= 204 (:status (http/delete d (str "/_members/" gone)))))
           (is (= 404 (:status (http/delete a (str "/_members/" gone)))))
           (process/kill-9 b)
-          (is (eventually 30 #(= 201 (:status (http/put a "/key" "value")))) "two of three run")
+          (is (eventually #(= 201 (:status (http/put a "/key" "value")))) "two of three run")
           (is (= "value" (:text (http/fetch d "/key")))))))))
 
 (deftest a-server-with-a-name-moves
@@ -76,7 +76,7 @@
           (testing "where the others know it, it finds itself, and that is no other server"
             (let [moved (nodes/restart moved "RAFT_PORT" (+ 10000 (long pc)))]
               (process/kill-9 b)
-              (is (eventually 30 #(= 201 (:status (http/put a "/k" "w")))) "it votes at its new place")
+              (is (eventually #(= 201 (:status (http/put a "/k" "w")))) "it votes at its new place")
               (is (= "w" (:text (http/fetch moved "/k")))))))))))
 
 (deftest a-new-machine-takes-the-place-of-its-name
@@ -93,5 +93,5 @@
         (let [new-one (nodes/restart c "PORT" pd "DATA_DIR" (str folder "/new") "JOIN" "true")]
           (is (true? (seen? a {"a" (url pa), "b" (url pb), "c" (url pd)})) "three members, as before")
           (process/kill-9 b)
-          (is (eventually 30 #(= 201 (:status (http/put a "/k" "w")))))
+          (is (eventually #(= 201 (:status (http/put a "/k" "w")))))
           (is (= "w" (:text (http/fetch new-one "/k")))))))))

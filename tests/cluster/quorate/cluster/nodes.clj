@@ -14,13 +14,14 @@
   "The environment of the server on `port`, among the servers on `ports`."
   [folder ports port]
   (let [others (remove #{port} ports)]
-    (cond-> {"PORT" port, "DATA_DIR" (str folder "/" port)}
+    (cond-> {"PORT" port, "DATA_DIR" (str folder "/" port), "ELECTION_TIMEOUT_MS" clusters/election-ms}
       (seq others) (assoc "CLUSTER" (str/join "," (map #(str "http://localhost:" %) others))))))
 
 (defn named
   "The environment of the server named `server`, among `ports`, from names to ports."
   [folder ports server & {:as more}]
   (merge {"NAME" server, "PORT" (ports server), "DATA_DIR" (str folder "/" server)
+          "ELECTION_TIMEOUT_MS" clusters/election-ms
           "CLUSTER" (str/join "," (for [[other port] (dissoc ports server)] (str other "=http://localhost:" port)))}
          more))
 

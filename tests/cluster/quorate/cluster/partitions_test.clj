@@ -97,8 +97,8 @@
     (prints (str "Partition " number " is pinned to " to ".\n") (run "move" number to)))
   (are [status path] (= status (:status (post server (str "/_partitions/" path))))
     404 "5/move?to=a", 400 "1/move", 400 "1/move?to=a,b", 409 "1/move?to=nobody")
-  (is (eventually 30 #(re-find #"(?s)\nc +2 +2 +no\n.*\n2 +\"g\" +\"n/5\" +c +c +\d+ +[\d.]+ \w*B +pinned\n"
-                               (second (run "status")))))
+  (is (eventually #(re-find #"(?s)\nc +2 +2 +no\n.*\n2 +\"g\" +\"n/5\" +c +c +\d+ +[\d.]+ \w*B +pinned\n"
+                            (second (run "status")))))
   (is (= {"partition" 4, "from" "t,u", "to" nil, "servers" ["c"], "leader" "c", "joining" [], "leaving" []
           "pinned" true, "problems" []}
          (dissoc (get-in (data server "/_cluster") ["partitions" 3]) "keys" "bytes" "revision")))
@@ -115,7 +115,7 @@
 
 (defn- without-c [a run]
   (let [loading (future (post a "/_keys" {:key "b/0x", :value "v"} {:key "g", :value "v"}))]
-    (is (eventually 30 #(re-find #"^503 .*no leader.*: 2, 4\." (said (http/fetch a "/_health")))))
+    (is (eventually #(re-find #"^503 .*no leader.*: 2, 4\." (said (http/fetch a "/_health")))))
     (is (= 200 (:status (http/fetch a "/_alive")) (:status (http/fetch a "/b/1x"))))
     (is (str/includes? (second (run "status")) "c, partition 2, 4: "))
     (is (re-find #"^202 c is draining" (said (http/delete a "/_members/c"))))
@@ -129,9 +129,9 @@
                                        (get (json/read (:text (http/ask a "POST" "/_tokens" :body (json/write content)
                                                                         :headers headers))) "token"))})
         admin  (make {:name "ops", :admin true} {})
-        _      (is (eventually 30 #(= 401 (:status (http/fetch a "/g")))))
+        _      (is (eventually #(= 401 (:status (http/fetch a "/g")))))
         user   (make {:name "user", :read [""], :write [""]} admin)]
-    (is (eventually 30 #(= 403 (:status (http/ask b "POST" "/_partitions/1/unpin" :headers user)))))
+    (is (eventually #(= 403 (:status (http/ask b "POST" "/_partitions/1/unpin" :headers user)))))
     (is (= (map #(get % "next") before) (map #(get % "next") (pages b :headers user))) "no cursor names a token")))
 
 (deftest every-request-works-or-says-why-not

@@ -5,8 +5,8 @@
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
-            [quorate.cluster.skips :as skips]
-            [quorate.clusters :as clusters])
+            [quorate.clusters :as clusters]
+            [quorate.skips :as skips])
   (:import (java.io File)
            (java.nio.file Files Path StandardCopyOption)
            (java.util List Map)))

@@ -91,17 +91,21 @@
   (when (.waitFor process (long seconds) TimeUnit/SECONDS)
     (.exitValue process)))
 
+(defn- await-exit [server]
+  (or (wait-exit server 60)
+      (throw (ex-info (str "A process ignored a signal for 60 s:\n" (err-text server)) {}))))
+
 (defn kill-9 [{:keys [^Process process] :as server}]
   (.destroyForcibly process)
-  (wait-exit server 10))
+  (await-exit server))
 
 (defn terminate
-  "Sends SIGTERM. Returns how long the process took to end, in milliseconds, or nil if it did not end within 20 s."
+  "Sends SIGTERM. Returns how long the process took to end, in milliseconds."
   [{:keys [^Process process] :as server}]
   (let [began (System/nanoTime)]
     (.destroy process)
-    (when (wait-exit server 20)
-      (quot (- (System/nanoTime) began) 1000000))))
+    (await-exit server)
+    (quot (- (System/nanoTime) began) 1000000)))
 
 (defn report
   "The server's output, for failing tests."

@@ -7,10 +7,10 @@
             [clojure.test :refer [deftest is]]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.skips :as skips]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.ring.config :as config]
-            [quorate.ring.json :as json])
+            [quorate.ring.json :as json]
+            [quorate.skips :as skips])
   (:import (java.io BufferedReader ByteArrayOutputStream)
            (java.net Socket)
            (java.util.concurrent TimeUnit)

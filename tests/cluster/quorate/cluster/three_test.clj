@@ -67,7 +67,7 @@
         (is (= 3 (count (re-seq #"\"reachable\":true" (:text (http/fetch a "/_cluster")))))))
       (testing "one is killed: the consensus stays"
         (process/kill-9 c)
-        (is (eventually 20 #(= 201 (:status (http/put a "/without-c" "1")))))
+        (is (eventually #(= 201 (:status (http/put a "/without-c" "1")))))
         (is (= "1" (:text (http/fetch b "/without-c")))))
       (process/kill-9 b)
       (lost-majority a)
@@ -113,7 +113,7 @@
           (is (= "v" (:text (http/fetch a (str "/again-" join)))))
           (process/kill-9 back)
           (clusters/delete-tree (str folder "/" (:port c)))))
-      (is (eventually 20 #(= 201 (:status (http/put a "/two-are-enough" "v")))) "it never became a fourth vote")
+      (is (eventually #(= 201 (:status (http/put a "/two-are-enough" "v")))) "it never became a fourth vote")
       (is (= "v" (:text (http/fetch b "/two-are-enough")))))))
 
 (deftest one-of-many-creates-a-key

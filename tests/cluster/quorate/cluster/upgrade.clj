@@ -225,11 +225,11 @@
     (Thread/sleep (long calm-ms))
     (let [server (nth @servers i)
           stage  (str "port " (:port server) " was " (if (identical? new release) "upgraded" "rolled back"))
-          before (term @servers)
-          took   (process/terminate server)]
+          before (term @servers)]
+      (process/terminate server)
       (swap! servers assoc i (wait-ready (assoc (launch release (:variables server)) :new? (identical? new release))))
       (let [elections (- (long (term @servers)) (long before))]
-        (check (and took (<= elections 1)) (str "elections while " stage) elections))
+        (check (<= elections 1) (str "elections while " stage) elections))
       (check-clients-work both (str "after " stage))
       (let [{upgraded true, outdated false} (group-by (comp boolean :new?) @servers)]
         (when (and outdated (< (:level old) (:level new)))

@@ -24,6 +24,7 @@ final class Fixtures {
     static KvStore.Builder server(String name) {
         return Quorate.kv(name)
                 .set("default-command-timeout", LONG.toMillis())
+                .set("timeout-ms", 1000)
                 .set("log-bytes", 1 << 20)
                 .set("log-level", "error");
     }

@@ -1,4 +1,0 @@
-(ns quorate.cluster.skips
-  (:require [quorate.skips :as skips]))
-
-(def skip! skips/skip!)
