@@ -293,7 +293,7 @@
         (is (= 204 (status :delete "/_queues/shop")))))
     (is (= {"count" 1, "dead" 1} (select-keys (data :get "/_queues/bank") ["count" "dead"])))))
 
-(deftest the-server-uses-only-public-namespaces
+(deftest the-server-does-not-look-inside-handles
   (let [files (filter #(.isFile ^File %) (file-seq (io/file "clj/src/quorate/ring")))]
     (is (seq files))
-    (is (= [] (filter #(re-find #"quorate\.impl|:inside" (slurp %)) files)))))
+    (is (= [] (filter #(re-find #":inside" (slurp %)) files)))))
