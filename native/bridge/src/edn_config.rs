@@ -1,38 +1,13 @@
 //! The configuration of a session, as an EDN map in UTF-8, read into the engine's own types.
 //!
+//! `:engine` says what to open, and so which other keys there are:
+//!
 //! ```text
-//! {:engine :node               ; or :group, :client, :archive, :echo
-//!  :log-level :info            ; :off :error :warn :info :debug :trace, for the whole process
-//!
-//!  ; :node
-//!  :name "a"  :servers {"a" "127.0.0.1:7001" ...}  :listen nil  :data-dir "..."
-//!  :heartbeat-ms 100  :election-timeout-ms 500
-//!  :machine :kv                ; or :hosted, then  :machine-name "reducer"  says what it is
-//!  :snapshot-format nil        ; or a text, if machines of one name can differ in that
-//!  :strict-kind false
-//!  :storage nil                ; or :sled, :fjall
-//!  :snapshot-commands 100000  :log-keep-entries 20000  :log-keep-bytes 33554432  :log-bytes 268435456  :keep-history 0
-//!  :retry-ms 250  :join-only false  :forward true
-//!  :spin-us 700
-//!  :tls {:cert "cert.pem" :key "key.pem" :ca "ca.pem"}  ; or nil, then nothing beyond loopback without  :insecure true
-//!  :transport :tcp              ; or :host, then the addresses in :servers are the names, or nil; or :either
-//!  :snapshots true  :snapshot-timeout-ms 60000  :session-ms 10000  :pause-ms 30000
-//!  :replicas 3  :split-at "0167 016e"  :everywhere "0130"  :replace-after-ms 1800000  ; partitions, if :replicas; keys in hex
-//!  :clients {:listen "127.0.0.1:23000" :tokens ["record" ...] :max 4096}  :client-ttl-ms 600000
-//!  :read-replica false  :read-replica-ttl-ms 60000
-//!
-//!  ; :client; also :name, :machine, :insecure, :session-ms and :pause-ms
-//!  :servers ["127.0.0.1:23000" ...]  :token "secret"  :ca "ca.pem"  :group "orders"
-//!
-//!  ; :group, beside the running node with the handle :node; also the keys of :node from :machine to :keep-history, :forward and
-//!  ; :snapshots
-//!  :node 1  :group "orders"  :servers {"a" nil}  ; or nil, for all of the node's
-//!
-//!  ; :archive, a stopped node's directory
-//!  :data-dir "..."
-//!
-//!  ; :echo, only with the Cargo feature `echo`
-//!  :name "a"  :mirror false  :in-flight 65536}
+//! {:engine :node :name "a" :servers {"a" "127.0.0.1:7001"} :data-dir "d" ...}  ; the default, see `read_node`
+//! {:engine :group :node 1 :group "orders" ...}                ; beside the running node with that handle
+//! {:engine :client :name "app" :servers ["127.0.0.1:23000"] ...}
+//! {:engine :archive :data-dir "d"}                            ; a stopped node's directory
+//! {:engine :echo ...}                                         ; only with the Cargo feature `echo`
 //! ```
 //! A key whose value is nil counts as absent. For an unknown key the error suggests the nearest known one; for a
 //! value of the wrong type it states the right type.
@@ -50,54 +25,7 @@ use tracing::level_filters::LevelFilter;
 use crate::echo::EchoConfig;
 use crate::edn_shape;
 
-const COMMON_KEYS: &[&str] = &["engine", "log-level", "name"];
-const ECHO_KEYS: &[&str] = &["mirror", "in-flight"];
-const ARCHIVE_KEYS: &[&str] = &["data-dir"];
-/// Of a node and of a group.
-const MACHINE_KEYS: &[&str] = &[
-    "machine",
-    "machine-name",
-    "snapshot-format",
-    "strict-kind",
-    "storage",
-    "snapshot-commands",
-    "log-keep-entries",
-    "log-keep-bytes",
-    "log-bytes",
-    "keep-history",
-    "forward",
-    "snapshots",
-    "snapshot-timeout-ms",
-];
-const GROUP_KEYS: &[&str] = &["node", "group", "servers"];
-const CLIENT_KEYS: &[&str] = &["servers", "token", "ca", "insecure", "group", "machine", "session-ms", "pause-ms"];
 const MACHINES: &[(&str, MachineKind)] = &[("kv", MachineKind::KeyValue), ("hosted", MachineKind::Hosted)];
-const NODE_KEYS: &[&str] = &[
-    "servers",
-    "listen",
-    "data-dir",
-    "heartbeat-ms",
-    "election-timeout-ms",
-    "join-only",
-    "tls",
-    "insecure",
-    "retry-ms",
-    "spin-us",
-    "transport",
-    "session-ms",
-    "pause-ms",
-    "replicas",
-    "split-bytes",
-    "split-at",
-    "everywhere",
-    "replace-after-ms",
-    "clients",
-    "client-ttl-ms",
-    "read-replica",
-    "read-replica-ttl-ms",
-    #[cfg(feature = "echo")]
-    "level",
-];
 
 /// The parsed configuration.
 #[derive(Debug)]
@@ -146,13 +74,6 @@ pub fn read(text: &[u8]) -> Result<Settings, Failure> {
         ("echo", Kind::Echo),
     ];
     let kind = fields.choice("engine", &kinds)?.unwrap_or(Kind::Node);
-    fields.refuse_unknown(&match kind {
-        Kind::Node => [NODE_KEYS, MACHINE_KEYS].concat(),
-        Kind::Group => [GROUP_KEYS, MACHINE_KEYS].concat(),
-        Kind::Client => CLIENT_KEYS.to_vec(),
-        Kind::Archive => ARCHIVE_KEYS.to_vec(),
-        Kind::Echo => ECHO_KEYS.to_vec(),
-    })?;
     let log_level = fields.log_level()?;
     let engine = match kind {
         Kind::Node => Engine::Node(Box::new(read_node(&mut fields)?)),
@@ -172,6 +93,7 @@ pub fn read(text: &[u8]) -> Result<Settings, Failure> {
             ));
         }
     };
+    fields.refuse_unknown()?;
     Ok(Settings { log_level, engine })
 }
 
@@ -296,8 +218,11 @@ fn wrong(key: &str, expected: &str, found: &Edn) -> Failure {
     Failure::invalid(format!(":{key} must be {expected}, not {found}."))
 }
 
-/// The map by key name; reading a key removes it.
-struct Fields(BTreeMap<String, Edn>);
+/// The map by key name. The known keys are those that have been asked for.
+struct Fields {
+    unread: BTreeMap<String, Edn>,
+    known: Vec<&'static str>,
+}
 
 impl Fields {
     fn data_dir(&mut self) -> Result<String, Failure> {
@@ -329,12 +254,12 @@ impl Fields {
             }
             fields.insert(name.to_string(), value);
         }
-        Ok(Fields(fields))
+        Ok(Fields { unread: fields, known: Vec::new() })
     }
 
-    fn refuse_unknown(&self, keys: &[&str]) -> Result<(), Failure> {
-        let known = || COMMON_KEYS.iter().chain(keys).copied();
-        let Some(unknown) = self.0.keys().find(|key| !known().any(|one| one == *key)) else {
+    fn refuse_unknown(&self) -> Result<(), Failure> {
+        let known = || self.known.iter().copied();
+        let Some(unknown) = self.unread.keys().next() else {
             return Ok(());
         };
         Err(Failure::invalid(match nearest(unknown, known()) {
@@ -348,11 +273,12 @@ impl Fields {
         }))
     }
 
-    fn take(&mut self, key: &str) -> Option<Edn> {
-        self.0.remove(key).filter(|value| *value != Edn::Nil)
+    fn take(&mut self, key: &'static str) -> Option<Edn> {
+        self.known.push(key);
+        self.unread.remove(key).filter(|value| *value != Edn::Nil)
     }
 
-    fn string(&mut self, key: &str) -> Result<Option<String>, Failure> {
+    fn string(&mut self, key: &'static str) -> Result<Option<String>, Failure> {
         match self.take(key) {
             None => Ok(None),
             Some(Edn::Str(text)) => Ok(Some(text)),
@@ -360,7 +286,7 @@ impl Fields {
         }
     }
 
-    fn strings(&mut self, key: &str) -> Result<Option<Vec<String>>, Failure> {
+    fn strings(&mut self, key: &'static str) -> Result<Option<Vec<String>>, Failure> {
         let invalid = || Failure::invalid(format!(":{key} must be a vector of strings."));
         let string = |item| if let Edn::Str(text) = item { Ok(text) } else { Err(invalid()) };
         match self.take(key) {
@@ -379,7 +305,7 @@ impl Fields {
         let mut port = ClientPort::new(fields.string("listen")?.ok_or_else(|| missing("listen in :clients"))?);
         set(&mut port.tokens, fields.strings("tokens")?);
         set(&mut port.max, fields.number("max")?.map(|max| max as usize));
-        match fields.0.into_keys().next() {
+        match fields.unread.into_keys().next() {
             None => Ok(Some(port)),
             Some(unknown) => Err(Failure::invalid(format!(
                 ":clients has the unknown key :{unknown}; the known keys are :listen :tokens :max."
@@ -388,7 +314,7 @@ impl Fields {
     }
 
     /// Keys of the store in hex, with spaces between them.
-    fn keys(&mut self, key: &str) -> Result<Vec<Vec<u8>>, Failure> {
+    fn keys(&mut self, key: &'static str) -> Result<Vec<Vec<u8>>, Failure> {
         let text = self.string(key)?.unwrap_or_default();
         let bytes =
             |hex: &str| (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok()).collect();
@@ -396,7 +322,7 @@ impl Fields {
         keys.ok_or_else(|| wrong(key, "keys in hex", &Edn::Str(text)))
     }
 
-    fn number(&mut self, key: &str) -> Result<Option<u64>, Failure> {
+    fn number(&mut self, key: &'static str) -> Result<Option<u64>, Failure> {
         match self.take(key) {
             None => Ok(None),
             Some(Edn::UInt(number)) => Ok(Some(number)),
@@ -404,7 +330,7 @@ impl Fields {
         }
     }
 
-    fn flag(&mut self, key: &str) -> Result<Option<bool>, Failure> {
+    fn flag(&mut self, key: &'static str) -> Result<Option<bool>, Failure> {
         match self.take(key) {
             None => Ok(None),
             Some(Edn::Bool(flag)) => Ok(Some(flag)),
@@ -412,7 +338,7 @@ impl Fields {
         }
     }
 
-    fn choice<T: Copy>(&mut self, key: &str, choices: &[(&str, T)]) -> Result<Option<T>, Failure> {
+    fn choice<T: Copy>(&mut self, key: &'static str, choices: &[(&str, T)]) -> Result<Option<T>, Failure> {
         let Some(found) = self.take(key) else {
             return Ok(None);
         };
@@ -437,7 +363,7 @@ impl Fields {
             None => Err(Failure::invalid(format!(":tls needs :{key}, the path of a PEM file."))),
         };
         let found = TlsFiles { cert: file("cert")?, key: file("key")?, ca: file("ca")? };
-        match files.0.into_keys().next() {
+        match files.unread.into_keys().next() {
             None => Ok(Some(found)),
             Some(unknown) => Err(Failure::invalid(format!(
                 ":tls has the unknown key :{unknown}; the known keys are :cert :key :ca."

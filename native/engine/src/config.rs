@@ -240,6 +240,15 @@ impl NodeConfig {
         }
     }
 
+    /// The settings whose only rule is a minimum: name, value and minimum.
+    fn minimums(&self) -> Vec<(&'static str, u64, u64)> {
+        vec![
+            (":session-ms", self.session_ms, SESSION_MS_MIN),
+            (":pause-ms", self.pause_ms, PAUSE_MS_MIN),
+            (":read-replica-ttl-ms", self.read_replica_ttl_ms, READ_REPLICA_TTL_MS_MIN),
+        ]
+    }
+
     /// The configuration with names as addresses when the host carries the messages. A read replica only joins.
     pub fn normalized(mut self) -> NodeConfig {
         self.join_only |= self.read_replica;

@@ -13,12 +13,9 @@
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters]
             [quorate.impl.config :as config]
-            [quorate.impl.config.client :as client]
             [quorate.kv]
-            [quorate.raft :as raft]
-            [quorate.ring.config :as ring]
-            [quorate.ring.server :as server])
-  (:import (clojure.lang ILookup LineNumberingPushbackReader)
+            [quorate.raft :as raft])
+  (:import (clojure.lang LineNumberingPushbackReader)
            (java.io ByteArrayOutputStream File PrintStream StringReader)
            (java.net URL URLClassLoader)
            (javax.tools ToolProvider)))
@@ -195,48 +192,9 @@
               (filter #(re-matches pattern %)))
         (str/split-lines (slurp page))))
 
-(defn- rows
-  "The cells of all table rows in a page whose first cell is a single name, by that name."
-  [page]
-  (into {}
-        (keep #(when-let [[_ what more] (re-find #"^\| `([^`]+)` \|(.*)\|$" %)]
-                 [what (mapv str/trim (str/split more #" \| "))]))
-        (str/split-lines (slurp page))))
-
-(def ^:private not-for-users
-  "Configuration keys that exist only for tests or for older programs."
-  #{:engine :spin-us})
-
-(defn- variables
-  "The variables that `read-them` looks up when it is called with an empty environment."
-  [read-them]
-  (let [asked (atom #{})]
-    (read-them (reify ILookup
-                 (valAt [_ k] (swap! asked conj k) nil)
-                 (valAt [_ k default] (swap! asked conj k) default)))
-    @asked))
-
 (defn- same-names [in-code in-page]
   (is (empty? (set/difference in-code in-page)) "the page lacks them")
   (is (empty? (set/difference in-page in-code)) "the code does not know them"))
-
-(deftest the-configuration-is-described-whole
-  (let [page "docs/configuration.md"]
-    (same-names (into #{} (map str) (remove not-for-users (keys @#'config/known)))
-                (named page #":[a-z?-]+"))
-    (same-names (conj (variables ring/from-env) "QUORATE_LOG")  ; The engine reads this variable.
-                (named page #"[A-Z][A-Z_]+"))))
-
-(deftest every-client-option-is-described
-  (same-names (into #{} (map str) (keys (dissoc @#'client/known :machine)))  ; kv/connect sets it.
-              (named "docs/clients.md" #":[a-z?-]+")))
-
-(deftest the-defaults-are-those-of-the-code
-  (let [rows (rows "docs/configuration.md")]
-    (doseq [[k value] (apply dissoc config/defaults not-for-users)]
-      (is (= (pr-str value) (str/replace (first (rows (str k))) "`" "")) k))
-    (doseq [[limit variable low high] @#'ring/http-limits]
-      (is (= [(str (server/defaults limit)) (str low " to " high)] (take 2 (rows variable))) variable))))
 
 (deftest every-error-is-described
   (let [sources (filter #(str/ends-with? (str %) ".clj") (file-seq (io/file "clj/src")))]

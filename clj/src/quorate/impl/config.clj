@@ -2,7 +2,6 @@
   "Checks the configuration map that a user passes to `start`, adds the defaults, and converts it to the engine's own
   configuration."
   (:require [clojure.java.io :as io]
-            [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
@@ -11,9 +10,10 @@
             [quorate.impl.config.conventions :as conventions]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.layout :as layout]
+            [quorate.impl.config.rules :as rules]
+            [quorate.impl.config.settings :as settings :refer [server-name? text?]]
             [quorate.impl.config.suggest :as suggest])
-  (:import (java.io File)
-           (java.util List Map)))
+  (:import (java.util List Map)))
 
 (set! *warn-on-reflection* true)
 
@@ -24,94 +24,11 @@
 
 ;; ---------------------------------------------------------------------------------------------------- the keys
 
-(defn server-name? [x]
-  (or (and (string? x) (not= "" x)) (keyword? x)))
-
-(defn- servers? [x]
-  (if (map? x)
-    (every? server-name? (keys x))
-    (and (sequential? x) (every? server-name? x))))
-
-(defn- functions-by?
-  "True for a map of functions whose keys satisfy `key?`."
-  [key? x]
-  (and (map? x) (every? key? (keys x)) (every? ifn? (vals x))))
-
-(defn- text? [x] (and (string? x) (not (str/blank? x))))
-(defn path? [x] (or (text? x) (instance? File x)))
-
-(defn- tls? [x]
-  (and (map? x) (= #{:cert :key :ca} (set (keys x))) (every? path? (vals x))))
-
-(def ^:private ms ["a positive whole number of milliseconds" pos-int?])
-(def ^:private function ["a function" ifn?])
-(def ^:private flag ["true or false" boolean?])
-(def ^:private amount ["a positive integer" pos-int?])
+(def ^:private rows (settings/rows :node :store))
 
 (def known
   "All known keys: what the value must be, in words and as a predicate."
-  {:this-server             ["the name of this server, a string or a keyword" server-name?]
-   :servers                 ["a vector of server names, or a map from names to addresses" servers?]
-   :addresses               ["a map from server names to addresses, \"host:port\"" #(and (map? %) (every? server-name? (keys %)))]
-   :listen                  ["an address, \"host:port\"" text?]
-   :log-directory           ["the path of a directory" path?]
-   :state-machine           ["a function (fn [entry raft-state] result)" ifn?]
-   :reducer                 ["a function (fn [state entry ctx] [state' result])" ifn?]
-   :initial-state           ["any value" any?]
-   :machine                 [":kv" #{:kv}]
-   :storage                 [":sled or :fjall" #{:sled :fjall}]
-   :replicas                amount
-   :split-at                ["a vector of keys other than nil" #(and (sequential? %) (every? some? %))]
-   :raw-split-at            ["a vector of byte arrays or strings" #(and (sequential? %) (every? (some-fn bytes? string?) %))]
-   :split-bytes             amount
-   :replace-after-ms        ms
-   :timeout-ms              ms
-   :heartbeat-ms            ms
-   :default-command-timeout ms
-   :transaction-consistency [":prefer-linearizable, :linearizable, :lease or :local" #{:prefer-linearizable :linearizable :lease :local}]
-   :retry-ms                ms
-   :session-ms              ["a number of milliseconds, at least 1000" #(and (int? %) (<= 1000 (long %)))]
-   :pause-ms                ["a number of milliseconds, at least 2000" #(and (int? %) (<= 2000 (long %)))]
-   :snapshot-threshold      amount
-   :log-keep-entries        amount
-   :log-keep-bytes          amount
-   :keep-history            amount
-   :log-bytes               ["a number of bytes, at least 65536" #(and (int? %) (<= 65536 (long %)))]
-   :snapshot-timeout-ms     ms
-   :spin-us                 ["a number of microseconds, 0 to 10000" #(and (int? %) (<= 0 (long %) 10000))]
-   :log-history             amount
-   :catch-up-rounds         amount
-   :entries-max             amount
-   :entry-cache-size        amount
-   :snapshot-write          function
-   :snapshot-reify          function
-   :snapshot-install        function
-   :snapshot-xfer           function
-   :snapshot-list-indexes   function
-   :state-hash              function
-   :send-rpc-fn             function
-   :transport               [":native or :user" #{:native :user}]
-   :callbacks               [":readme or :source" #{:readme :source}]
-   :compat                  [":strict or nil" #{:strict}]
-   :leader-change-fn        function
-   :close-fn                function
-   :error-fn                function
-   :validate                function
-   :readers                 ["a map from tags, symbols, to functions (fn [form] value)" #(functions-by? symbol? %)]
-   :writers                 ["a map from classes to functions (fn [value] [tag form])" #(functions-by? class? %)]
-   :command-chan            ["a core.async channel" any?]
-   :event-chan              ["a core.async channel" any?]
-   :forward?                flag
-   :strict-kind?            flag
-   :tls                     ["a map of PEM files, {:cert file, :key file, :ca file}" tls?]
-   :insecure                flag
-   :join?                   flag
-   :read-replica?           flag
-   :read-replica-ttl-ms     ["a number of milliseconds, at least 1000" #(and (int? %) (<= 1000 (long %)))]
-   :clients                 ["checked separately, so that its tokens are never printed" any?]
-   :strict-config           flag
-   :log-level               ["one of :error :warn :info :debug :trace" #{:error :warn :info :debug :trace}]
-   :engine                  [":node or :echo" #{:node :echo}]})
+  (rules/by-key rows))
 
 (def ^:private without-need
   "Keys of fluree/raft and of earlier releases that are accepted and change nothing, with the reason."
@@ -120,17 +37,11 @@
    :catch-up-rounds  "a server that is added catches up before it votes, however long it takes"
    :spin-us          "the engine's threads sleep as soon as they have nothing to do"})
 
+(def ^:private all-defaults (settings/defaults rows))
+
 (def defaults
-  "The defaults. Others are the engine's (:snapshot-threshold by size,
-  :log-keep-entries 20000, :log-keep-bytes 33554432, :log-bytes 268435456, :retry-ms 250, :snapshot-timeout-ms 60000,
-  :session-ms 10000, :pause-ms 30000),
-  but see [[fluree-snapshots]] and [[log-keep-bytes-of-users]]."
-  {:log-directory           "raftlog/"
-   :timeout-ms              500
-   :heartbeat-ms            100
-   :default-command-timeout 4000
-   :forward?                true
-   :engine                  :node})
+  "The defaults that [[checked]] adds. The others apply where a key is absent, most of them in the engine."
+  (select-keys all-defaults [:log-directory :timeout-ms :heartbeat-ms :default-command-timeout :forward? :engine]))
 
 ;; --------------------------------------------------------------------------------------------------- checking
 
@@ -273,7 +184,8 @@
   that lag, at least [[log-keep-least]] entries."
   [{:keys [state-machine snapshot-write] :as config}]
   (if (and state-machine snapshot-write)
-    (let [{:keys [snapshot-threshold log-history] :as config} (merge {:snapshot-threshold 100, :log-history 10} config)]
+    (let [{:keys [snapshot-threshold log-history] :as config}
+          (merge {:snapshot-threshold 100, :log-history (:log-history all-defaults)} config)]
       (merge {:log-keep-entries (max (long log-keep-least) (* (long log-history) (long snapshot-threshold)))} config))
     config))
 
@@ -319,13 +231,15 @@
       (refuse! :timeout-ms (str "The election timeout, :timeout-ms " timeout-ms ", must be at least " least ", twice :heartbeat-ms "
                                 heartbeat-ms "; otherwise one lost heartbeat triggers an election.")))))
 
+(def ^:private known-anywhere (merge (rules/by-key (settings/rows :client)) known))
+
 (defn from-java
   "`config` as a Clojure map. Converts a java.util.Map, whose keys may be strings, and Java maps and lists that are its values, except `:initial-state`,
   which belongs to the user. Throws ex-info `:raft/config` if it is not a map."
   [config]
   (when-not (instance? Map config)
     (refuse! nil (str "The configuration must be a map, not " (pr-str config) ".")))
-  (let [config (from-java/clojure-map known config)]
+  (let [config (from-java/clojure-map known-anywhere config)]
     (reduce-kv (fn [config k v]
                  (cond
                    (or (coll? v) (= :initial-state k)) config
@@ -364,10 +278,9 @@
 
 ;; --------------------------------------------------------------------------------------------------------- groups
 
-(def ^:private of-the-node
-  "The keys that a group has in common with its node."
-  [:this-server :servers :addresses :timeout-ms :heartbeat-ms :retry-ms :session-ms :pause-ms :transport :send-rpc-fn :callbacks :tls :insecure
-   :join? :compat :strict-config :log-level :engine ::either?])
+(def ^:private inherited (into [::either?] (comp (filter :inherited?) (map :key)) rows))
+
+(def ^:private only-of-the-node (mapv :key (remove (comp :group :in) (settings/rows :node))))
 
 (defn- group-servers
   "The `:servers` of a group for the engine, which has their addresses; nil for all of the node's."
@@ -385,11 +298,10 @@
     (refuse! nil (str "The name of a group must be a string or a keyword, not " (pr-str group) ".")))
   (let [config (from-java config)
         text   (server-text group)]
-    (when-let [k (some #(when (some? (get (dissoc config :servers) %)) %) (conj of-the-node :listen :log-directory :clients :read-replica? :read-replica-ttl-ms))]
+    (when-let [k (some #(when (some? (get config %)) %) only-of-the-node)]
       (refuse! k (str k " is inherited from the node; remove it from the group's configuration.")))
-    (checked (merge (select-keys node [:default-command-timeout :transaction-consistency :forward?])
-                    config
-                    (select-keys node of-the-node)
+    (checked (merge (select-keys node inherited)
+                    (apply dissoc config :servers only-of-the-node)
                     ;; The engine puts the data there, see `native/engine/src/datadir.rs`.
                     {:log-directory (str (io/file (:log-directory node) (str "group-" text)))
                      ::group        {:node handle, :group text, :servers (group-servers (:servers config))}}))))
@@ -414,18 +326,11 @@
   [{:keys [servers]}]
   (if (map? servers) (vec (keys servers)) (vec servers)))
 
-(def ^:private as-they-are
-  "Keys whose values are passed to the engine unchanged, and the engine's names for them."
-  {:listen :listen, :storage :storage, :snapshot-threshold :snapshot-commands, :log-keep-entries :log-keep-entries,
-   :log-keep-bytes :log-keep-bytes, :keep-history :keep-history, :log-bytes :log-bytes, :retry-ms :retry-ms,
-   :session-ms :session-ms, :pause-ms :pause-ms, :read-replica-ttl-ms :read-replica-ttl-ms,
-   :insecure :insecure, :join? :join-only, :read-replica? :read-replica, :log-level :log-level})
-
 (def ^:private ^:const snapshot-margin-ms
   "The engine's timeout for a user's snapshot is this much longer than ours, because our error message is more precise."
   5000)
 
-(def ^:const snapshot-timeout-ms-default "The engine's default of `:snapshot-timeout-ms`." 60000)
+(def snapshot-timeout-ms-default "The engine's default of `:snapshot-timeout-ms`." (:snapshot-timeout-ms all-defaults))
 
 (defn user-snapshots?
   "True when the `:state-machine` of `config` has snapshot functions."
@@ -448,37 +353,29 @@
                               :snapshot-timeout-ms (+ (long (or snapshot-timeout-ms snapshot-timeout-ms-default))
                                                       (long snapshot-margin-ms))
                               :log-keep-bytes      (or log-keep-bytes log-keep-bytes-of-users)}
-    state-machine            {:snapshots false}
-    snapshot-timeout-ms      {:snapshot-timeout-ms snapshot-timeout-ms}))
+    state-machine            {:snapshots false}))
 
 (defn- absolute [file]
   (.getAbsolutePath (io/file file)))
 
-(defn- for-node [{:keys [this-server transport tls clients reducer state-machine] :as config}]
-  (into (cond-> {:engine              :node
-                 :name                (server-text this-server)
-                 :servers             (update-keys (with-addresses config (names config)) server-text)
-                 :data-dir            (absolute (:log-directory config))
-                 :machine             (if (= :kv (:machine config)) :kv :hosted)
-                 :heartbeat-ms        (:heartbeat-ms config)
-                 :election-timeout-ms (:timeout-ms config)
-                 :forward             (:forward? config)}
-          (= :user transport) (assoc :transport :host)
-          (::either? config)  (assoc :transport :either)
-          (:strict-kind? config) (assoc :strict-kind true)
-          tls                 (assoc :tls (update-vals tls absolute))
-          clients             (assoc :clients (client-port/for-engine clients))
-          reducer             (assoc :machine-name "reducer")
-          state-machine       (assoc :machine-name "state machine")
-          true                (merge (snapshots-for-engine config) (layout/for-engine config)))
-        (keep (fn [[ours theirs]]
-                (when (contains? config ours)
-                  [theirs (get config ours)])))
-        as-they-are))
+(defn- machine-for-engine
+  "What a node and a group have in common; `rows` are the settings of the one in question."
+  [rows {:keys [machine reducer state-machine] :as config}]
+  (cond-> (merge (rules/for-engine rows config) (snapshots-for-engine config) {:machine (or machine :hosted)})
+    reducer       (assoc :machine-name "reducer")
+    state-machine (assoc :machine-name "state machine")))
 
-(def ^:private engine-keys-of-a-group
-  [:machine :machine-name :storage :snapshot-commands :log-keep-entries :log-keep-bytes :log-bytes :keep-history :forward :snapshots :snapshot-timeout-ms
-   :snapshot-format :strict-kind])
+(defn- for-node [{:keys [this-server transport tls clients] :as config}]
+  (cond-> (merge (machine-for-engine rows config)
+                 (layout/for-engine config)
+                 {:engine   :node
+                  :name     (server-text this-server)
+                  :servers  (update-keys (with-addresses config (names config)) server-text)
+                  :data-dir (absolute (:log-directory config))})
+    (= :user transport) (assoc :transport :host)
+    (::either? config)  (assoc :transport :either)
+    tls                 (assoc :tls (update-vals tls absolute))
+    clients             (assoc :clients (client-port/for-engine clients))))
 
 (defn for-engine
   "The engine's configuration for a [[checked]] one. The echo engine, `:engine :echo`, only takes a name: it answers every submission
@@ -486,6 +383,6 @@
   [config]
   (case (:engine config)
     :node (if-let [group (::group config)]
-            (merge {:engine :group} group (select-keys (for-node config) engine-keys-of-a-group))
+            (merge {:engine :group} group (machine-for-engine (settings/rows :group) config))
             (for-node config))
     :echo {:engine :echo, :name (server-text (:this-server config))}))

@@ -5,62 +5,17 @@
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [quorate.common.address :as address]
-            [quorate.common.files :as files]
             [quorate.common.text :refer [lower]]
             [quorate.ring.limits :as limits]
-            [quorate.ring.settings :as settings]
-            [quorate.ring.sites :as sites]
-            [quorate.ring.split-keys :as split-keys])
+            [quorate.ring.settings :as settings :refer [refuse refuse-value]]
+            [quorate.ring.sites :as sites])
   (:import (java.net URI URISyntaxException)))
 
 (set! *warn-on-reflection* true)
 
-(def default-port "The HTTP port when PORT is not set." 3000)
-
-(def default-command-timeout-ms "How long a request may wait for the cluster, in milliseconds." 4000)
-
 (def variables
   "All variables."
-  (into #{} (map first) settings/all))
-
-(defn- refuse [& sentence]
-  (throw (ex-info (apply str sentence) {:error :ring/config})))
-
-(defn- refuse-value
-  "Like [[refuse]], for an error that would go away without `variable`. The sentence begins with its name."
-  [variable & sentence]
-  (throw (ex-info (apply str variable sentence) {:error :ring/config, :variable variable})))
-
-(defn- setting
-  "The variable's value without surrounding space; nil when it is unset or blank."
-  [env variable]
-  (let [value (some-> (get env variable) str/trim)]
-    (when-not (str/blank? value) value)))
-
-(defn- file
-  "The variable as the name of a file or directory; nil when it is not set."
-  [env variable problem]
-  (when-let [path (some-> (setting env variable) files/expand-home)]
-    (when-let [why (or (problem path) (files/unexpanded path))]
-      (refuse variable " " why "."))
-    path))
-
-(defn- whole-number
-  "The variable as a whole number from `low` to `high`; `default` when it is not set."
-  [env variable default low high]
-  (if-let [text (setting env variable)]
-    (let [number (when (re-matches #"[0-9]{1,12}" text) (parse-long text))]
-      (if (and number (<= (long low) (long number) (long high)))
-        number
-        (refuse-value variable " is \"" text "\"; it must be an integer from " low " to " high ".")))
-    default))
-
-(defn- truth [env variable]
-  (let [text (setting env variable)]
-    (case (some-> text lower)
-      ("true" "yes" "1")      true
-      (nil "false" "no" "0")  false
-      (refuse-value variable " is \"" text "\"; it must be true or false."))))
+  (set (keys settings/all)))
 
 (defn- raft-port-of [what port]
   (let [raft-port (+ (long port) (long address/raft-port-offset))]
@@ -93,8 +48,8 @@
 
 (defn- given-name
   "NAME; nil when none is given."
-  [env]
-  (when-let [given (setting env "NAME")]
+  [env given]
+  (when given
     (cond (wsl-machine? env given)          nil
           (re-matches server-name given)    given
           :else                             (refuse-value "NAME" " is \"" given "\"; it must have 1 to 200 characters: letters A to Z, digits and . _ - : [ ]."))))
@@ -128,8 +83,8 @@
 
 (defn- listed
   "The entries of CLUSTER."
-  [env scheme]
-  (let [found (->> (str/split (or (setting env "CLUSTER") "") #"[,\r\n]")
+  [cluster scheme]
+  (let [found (->> (str/split (or cluster "") #"[,\r\n]")
                    (map str/trim)
                    (remove str/blank?)
                    (mapv (partial peer scheme)))]
@@ -139,12 +94,11 @@
 (defn- identify
   "This server's `:host` and `:port`, its `:given` name, and its `:own` entry among `entries`, if any. The entry is
   found by name or by address, and supplies whichever is not set."
-  [env entries]
-  (let [given (given-name env)
-        entry (fn [k value] (first (filter #(= value (k %)) entries)))
+  [given {:keys [host port]} entries]
+  (let [entry (fn [k value] (first (filter #(= value (k %)) entries)))
         named (entry :name given)
-        host  (or (setting env "HOST") (:host named) "127.0.0.1")
-        port  (whole-number env "PORT" (:port named default-port) 1 65535)
+        host  (or host (:host named) "127.0.0.1")
+        port  (or port (:port named) (:port settings/defaults))
         place (address/node-name host port)
         own   (or named (entry :place place) (when-not given (entry :name place)))]
     (cond (and own (not= place (:place own)))
@@ -165,14 +119,10 @@
                              raft-port
                              (raft-port-of (str "The server " url " in CLUSTER") port))))))
 
-(defn- check-address [variable host]
-  (when-not (re-matches #"[A-Za-z0-9._:\[\]-]+" host)
-    (refuse-value variable " is \"" host "\", which is not a host name or address.")))
-
 (defn- check-host [host]
   (when (contains? #{"0.0.0.0" "::" "*"} (address/without-brackets host))
     (refuse "HOST is " host ", which other servers cannot connect to; set it to the address that they list in CLUSTER, and LISTEN to " host "."))
-  (check-address "HOST" host))
+  (settings/check-address "HOST" host))
 
 (defn- check-trust
   "Refuses other machines unless their requests are encrypted, or INSECURE is set."
@@ -182,54 +132,36 @@
 
 (defn- tls
   "The files of TLS_CERT, TLS_KEY and TLS_CA, as `quorate.raft/start` takes them; nil when none is given."
-  [env]
+  [{:keys [tls-cert tls-key tls-ca]}]
   (let [variables {:cert "TLS_CERT", :key "TLS_KEY", :ca "TLS_CA"}
-        files     (into {} (keep (fn [[k variable]] (when-let [path (file env variable files/unusable)] [k path]))) variables)]
+        files     (into {} (filter val) {:cert tls-cert, :key tls-key, :ca tls-ca})]
     (when (seq files)
       (doseq [[k variable] variables]
         (cond (nil? (files k))                    (refuse variable " is not set; set TLS_CERT, TLS_KEY and TLS_CA together.")
               (not (.isFile (io/file (files k)))) (refuse variable " is \"" (files k) "\", which is not a file.")))
       files)))
 
-(defn- admin-token [env]
-  (when-let [token (setting env "ADMIN_TOKEN")]
-    (when-not (re-matches #"\S{16,}" token)
-      (refuse "ADMIN_TOKEN must have at least 16 characters, and no space."))
-    token))
+(defn- check-admin-token [token]
+  (when (and token (not (re-matches #"\S{16,}" token)))
+    (refuse "ADMIN_TOKEN must have at least 16 characters, and no space.")))
 
-(defn- allowed-hosts [env]
-  (let [entries (vec (re-seq #"[^,\s]+" (or (setting env "ALLOWED_HOSTS") "")))]
+(defn- allowed-hosts [text]
+  (let [entries (vec (re-seq #"[^,\s]+" (or text "")))]
     (when-let [bad (first (remove #(or (= "*" %) (sites/host-name %)) entries))]
       (refuse-value "ALLOWED_HOSTS" " has the entry \"" bad "\"; write it like kv.example or kv.example:8443."))
     entries))
 
-(def ^:private http-limits limits/ranges)
-
-(defn- limits [env]
-  (into {}
-        (map (fn [[limit variable low high]] [limit (whole-number env variable (limit limits/defaults) low high)]))
-        http-limits))
-
-(defn- replace-after-ms [env]
-  (whole-number env "REPLACE_AFTER_MS" nil 1000 999999999))
-
 (defn- layout
   "The partitions, as `quorate.kv/open` takes them; nil without any."
-  [env]
-  (let [split-at (some-> (setting env "SPLIT_AT") split-keys/parse)
-        replicas (whole-number env "REPLICAS" (when split-at 3) 1 64)]
-    (when replicas
-      {:replicas replicas, :raw-split-at split-at, :replace-after-ms (replace-after-ms env)})))
+  [{:keys [split-at replicas replace-after-ms]}]
+  (when (or split-at replicas)
+    {:replicas (or replicas (:replicas settings/defaults)), :raw-split-at split-at
+     :replace-after-ms replace-after-ms}))
 
 (defn- client-address
   "The `host:port` to bind for clients; nil without CLIENT_PORT. `taken` maps the server's other ports to their uses."
-  [env listen taken remote-allowed?]
-  (let [port  (whole-number env "CLIENT_PORT" nil 1 65535)
-        given (setting env "CLIENT_LISTEN")
-        host  (or given (if (address/loopback? listen) listen "127.0.0.1"))]
-    (when (re-matches #"([^:]*|\[.*\]):\d*" host)
-      (refuse-value "CLIENT_LISTEN" " is \"" host "\"; give only the host, and set the port with CLIENT_PORT."))
-    (check-address "CLIENT_LISTEN" host)
+  [{port :client-port, given :client-listen} listen taken remote-allowed?]
+  (let [host (or given (if (address/loopback? listen) listen "127.0.0.1"))]
     (cond (nil? port)
           (when given (refuse-value "CLIENT_LISTEN" " has no effect without CLIENT_PORT; set that too, or remove it."))
 
@@ -242,30 +174,17 @@
 
           :else (address/raft-address host port))))
 
-(defn- read-replica-ttl [env replica?]
-  (when-let [ttl-ms (whole-number env "READ_REPLICA_TTL_MS" nil 1000 999999999)]
-    (if replica?
-      ttl-ms
-      (refuse "READ_REPLICA_TTL_MS is a setting of the read replica itself; set READ_REPLICA=true, or remove it."))))
+(defn- check-read-replica [{:keys [read-replica? read-replica-ttl-ms]}]
+  (when (and read-replica-ttl-ms (not read-replica?))
+    (refuse "READ_REPLICA_TTL_MS is a setting of the read replica itself; set READ_REPLICA=true, or remove it.")))
 
-(defn- storage [env]
-  (when-let [text (setting env "STORAGE")]
-    (or (#{:sled :fjall} (keyword (lower text)))
-        (refuse-value "STORAGE" " is \"" text "\"; it must be sled or fjall."))))
-
-(defn- tuning
-  "Only the options that are set: a default for `:storage` would convert an existing store."
-  [env]
-  (let [timeout   (whole-number env "ELECTION_TIMEOUT_MS" nil 10 600000)
-        heartbeat (whole-number env "HEARTBEAT_MS" nil 5 300000)]
-    (when (< (long (or timeout 500)) (* 2 (long (or heartbeat 100))))
-      (throw (ex-info (str "ELECTION_TIMEOUT_MS (" (or timeout 500) ") must be at least twice HEARTBEAT_MS ("
-                           (or heartbeat 100) "), or one lost heartbeat triggers an election.")
+(defn- check-times [values]
+  (let [{:keys [timeout-ms heartbeat-ms]} (merge settings/defaults values)]
+    (when (< (long timeout-ms) (* 2 (long heartbeat-ms)))
+      (throw (ex-info (str "ELECTION_TIMEOUT_MS (" timeout-ms ") must be at least twice HEARTBEAT_MS (" heartbeat-ms
+                           "), or one lost heartbeat triggers an election.")
                       ;; With both set, both are meant for this server.
-                      {:error :ring/config, :variable (when-not timeout "HEARTBEAT_MS")})))
-    (into {} (filter val) {:timeout-ms timeout, :heartbeat-ms heartbeat, :storage (storage env)
-                           :replace-after-ms (replace-after-ms env)
-                           :split-bytes (whole-number env "SPLIT_BYTES" nil 1024 999999999999)})))
+                      {:error :ring/config, :variable (when-not (:timeout-ms values) "HEARTBEAT_MS")})))))
 
 (defn- former-name
   "The name under which older releases stored the data of this address: they treated all loopback addresses as localhost. nil if it is
@@ -278,10 +197,10 @@
   "The configuration that the variables in the map `env` (String → String) describe:
 
     :name :former-name :url :scheme :host :listen :port :raft-port :data-dir :join? :insecure? :command-timeout-ms
-    :shutdown-delay-ms
-    :tuning {:timeout-ms :heartbeat-ms :storage :replace-after-ms :split-bytes}, those that are set
+    :shutdown-delay-ms :assume-no-tokens? :read-replica? :read-replica-ttl-ms
+    :tuning  the node's other settings, as `quorate.kv/open` takes them. Only those that are set: a default for
+             `:storage` would convert an existing store
     :tls    {:cert :key :ca}, files, or nil
-    :read-replica? :read-replica-ttl-ms  as `quorate.kv/open` takes them
     :client-address  host:port, or nil
     :admin-token  a text, or nil
     :allowed-hosts  the entries of ALLOWED_HOSTS
@@ -291,50 +210,43 @@
 
   Throws an ex-info with a message of one sentence if a variable is wrong."
   [env]
-  (let [https?    (truth env "HTTPS")
+  (let [{:keys [https? insecure? read-replica?] :as values} (settings/values env)
         scheme    (if https? "https" "http")
-        entries   (listed env scheme)
-        {:keys [host port given own]} (identify env entries)
+        entries   (listed (:cluster values) scheme)
+        {:keys [host port given own]} (identify (given-name env (:name values)) values entries)
         _         (check-host host)
-        listen    (or (setting env "LISTEN") host)
-        _         (check-address "LISTEN" listen)
-        _         (when (and (setting env "LISTEN") (re-matches #"([^:]*|\[.*\]):\d*" listen))
-                    (refuse-value "LISTEN" " is \"" listen "\"; give only the host, and set the port with PORT."))
-        own-name  (or given (address/node-name host port))
-        tls       (tls env)
+        listen    (:listen values host)
+        tls       (tls values)
         _         (when (and https? (nil? tls))
                     (refuse "HTTPS is true; set TLS_CERT, TLS_KEY and TLS_CA, too."))
-        url       (address/url scheme host port)
-        raft-port (or (whole-number env "RAFT_PORT" nil 1 65535) (raft-port-of "This server" port))
+        raft-port (or (:raft-port values) (raft-port-of "This server" port))
         found     (peers entries own raft-port)
-        replica?  (truth env "READ_REPLICA")
-        join?     (or (truth env "JOIN") replica?)
-        insecure? (truth env "INSECURE")]
+        join?     (boolean (or (:join? values) read-replica?))]
     (check-trust (or https? insecure?) (list* host listen (map :host found)))
     (when (and join? (empty? found))
-      (refuse (if replica? "READ_REPLICA" "JOIN") " is true, but CLUSTER lists no server to join."))
-    {:name               own-name
-     :former-name        (when-not given (former-name host port))
-     :url                url
-     :scheme             scheme
-     :host               (address/without-brackets host)
-     :listen             (address/without-brackets listen)
-     :port               port
-     :raft-port          raft-port
-     :client-address     (client-address env listen (hash-map port "HTTP", raft-port "Raft") (or tls insecure?))
-     :read-replica?      replica?
-     :read-replica-ttl-ms (read-replica-ttl env replica?)
-     ;; The engine opens the directory, not the JVM, so the path only has to be decoded correctly.
-     :data-dir           (or (file env "DATA_DIR" files/unread) (str "data/" port))
-     :join?              join?
-     :insecure?          insecure?
-     :tls                tls
-     :admin-token        (admin-token env)
-     :assume-no-tokens?  (truth env "ASSUME_NO_TOKENS")
-     :allowed-hosts      (allowed-hosts env)
-     :layout             (layout env)
-     :http               (limits env)
-     :command-timeout-ms (whole-number env "COMMAND_TIMEOUT_MS" default-command-timeout-ms 50 600000)
-     :shutdown-delay-ms  (whole-number env "SHUTDOWN_DELAY_MS" 0 0 600000)
-     :tuning             (tuning env)
-     :peers              found}))
+      (refuse (if read-replica? "READ_REPLICA" "JOIN") " is true, but CLUSTER lists no server to join."))
+    (check-read-replica values)
+    (check-admin-token (:admin-token values))
+    (check-times values)
+    (merge (select-keys (merge settings/defaults values)
+                        [:insecure? :admin-token :assume-no-tokens? :command-timeout-ms :shutdown-delay-ms
+                         :read-replica?])
+           {:name                (or given (address/node-name host port))
+            :former-name         (when-not given (former-name host port))
+            :url                 (address/url scheme host port)
+            :scheme              scheme
+            :host                (address/without-brackets host)
+            :listen              (address/without-brackets listen)
+            :port                port
+            :raft-port           raft-port
+            :client-address      (client-address values listen (hash-map port "HTTP", raft-port "Raft")
+                                                 (or tls insecure?))
+            :read-replica-ttl-ms (:read-replica-ttl-ms values)
+            :data-dir            (:data-dir values (str "data/" port))
+            :join?               join?
+            :tls                 tls
+            :allowed-hosts       (allowed-hosts (:allowed-hosts values))
+            :layout              (layout values)
+            :http                (merge limits/defaults (settings/applying-in values :http))
+            :tuning              (dissoc (settings/applying-in values :node :store) :join? :replicas)
+            :peers               found})))

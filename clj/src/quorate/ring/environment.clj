@@ -5,30 +5,31 @@
   An invalid value under the plain name probably belongs to another program, so it is ignored where that is safe."
   (:require [clojure.string :as str]
             [quorate.common.address :as address]
-            [quorate.ring.config :as config])
+            [quorate.ring.config :as config]
+            [quorate.ring.settings :as settings])
   (:import (clojure.lang ExceptionInfo)))
 
 (set! *warn-on-reflection* true)
 
-(def ^:private strict
-  "Their defaults could expose the server, fix another layout permanently, or break the leases of other servers."
-  #{"ADMIN_TOKEN" "HTTPS" "REPLICAS" "SPLIT_AT" "ELECTION_TIMEOUT_MS"})
-
-(def ^:private lenient
-  "For each variable, whether an invalid value may be ignored, given the value and the configuration without it."
-  (merge (zipmap ["STORAGE" "CLIENT_PORT" "CLIENT_LISTEN" "ALLOWED_HOSTS" "ASSUME_NO_TOKENS" "HEARTBEAT_MS"
-                  "SHUTDOWN_DELAY_MS" "SPLIT_BYTES" "REPLACE_AFTER_MS" "READ_REPLICA_TTL_MS"]
-                 (repeat (constantly true)))
-         {;; The default is HOST, which may be open to more clients.
-          "LISTEN"       (fn [_ {:keys [listen]}] (address/loopback? listen))
-          ;; Among named servers, this one would join as a stranger.
-          "NAME"         (fn [_ {::keys [named-servers?]}] (not named-servers?))
-          ;; A database's address is unrelated, but a misspelt "true" must not make this server a voter.
-          "READ_REPLICA" (fn [value _] (re-find #"\w[.:/@]+\w" value))}))
-
 (def prefixed
   "The variables that also have a name with the prefix. PORT is not among them: Kubernetes sets QUORATE_PORT."
-  (into strict (keys lenient)))
+  (into #{} (comp (filter :plain-name) (map :variable)) (vals settings/all)))
+
+(def ^:private lenient
+  "The defaults of the others could expose the server, fix another layout permanently, or break other servers' leases."
+  (into #{} (filter #(= :ignored (:plain-name (settings/all %)))) prefixed))
+
+(defn- safe-to-ignore?
+  "Whether the invalid `value` of a [[lenient]] variable may be ignored, given the configuration without it."
+  [variable value {:keys [listen], ::keys [named-servers?]}]
+  (case variable
+    ;; The default is HOST, which may be open to more clients.
+    "LISTEN"       (address/loopback? listen)
+    ;; Among named servers, this one would join as a stranger.
+    "NAME"         (not named-servers?)
+    ;; A database's address is unrelated, but a misspelt "true" must not make this server a voter.
+    "READ_REPLICA" (re-find #"\w[.:/@]+\w" value)
+    true))
 
 (defn- prefixed-values
   "Kubernetes sets QUORATE_CLIENT_PORT to a URL if there is a Service named quorate-client."
@@ -64,13 +65,13 @@
   [env given]
   (let [own       (apply dissoc (prefixed-values env) (keys given))
         variables (merge (into {} env) own given)
-        optional  (apply disj (set (keys lenient)) (concat (keys own) (keys given)))]
+        optional  (apply disj lenient (concat (keys own) (keys given)))]
     (try
       (let [{:keys [config ignored]} (without-invalid variables optional)
             facts (assoc config ::named-servers? (str/includes? (get variables "CLUSTER" "") "="))]
         (doseq [error ignored
                 :let  [{:keys [variable]} (ex-data error)]
-                :when (not ((lenient variable) (variables variable) facts))]
+                :when (not (safe-to-ignore? variable (variables variable) facts))]
           (throw error))
         {:config config, :warnings (mapv warning ignored)})
       (catch ExceptionInfo e

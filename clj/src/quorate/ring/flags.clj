@@ -5,24 +5,31 @@
             [clojure.tools.cli :as cli]
             [quorate.common.files :as files]
             [quorate.common.text :as text]
-            [quorate.ring.settings :as settings]
-            [quorate.ring.split-keys :as split-keys])
+            [quorate.ring.split-keys :as split-keys]
+            [quorate.spi.settings :as settings])
   (:import (clojure.lang LineNumberingPushbackReader)
            (java.io File IOException StringReader)))
 
 (set! *warn-on-reflection* true)
 
-(defn- option-of [variable]
-  (str/replace (text/lower variable) "_" "-"))
+(defn- option-of [{:keys [variable]}]
+  (-> (str/replace variable #"^QUORATE_" "") text/lower (str/replace "_" "-")))
 
-(def ^:private variable-of
-  "The name of an option → its variable. `timeout-ms` is the library's name for the election timeout."
-  (into (sorted-map "timeout-ms" "ELECTION_TIMEOUT_MS")
-        (for [[variable] settings/all] [(option-of variable) variable])))
+(def ^:private row-of
+  "The name of an option → its setting. `timeout-ms` is the library's name for the election timeout."
+  (let [rows (into (sorted-map) (map (juxt option-of identity)) settings/rows)]
+    (assoc rows "timeout-ms" (rows "election-timeout-ms"))))
 
-(def ^:private switches
-  "Options that are true without a value."
-  (set (for [[variable value] settings/all :when (nil? value)] (option-of variable))))
+(defn- type-of [option]
+  (:type (some-> option row-of)))
+
+(defn- help-line [{:keys [type placeholder doc default-text] :as row}]
+  (let [value   (cond placeholder    placeholder
+                      (vector? type) (str/join "|" (map name type))
+                      :else          (case type :flag nil, :count "N", :directory "DIR", (text/upper (name type))))
+        summary (first (str/split (str/replace doc #"\[([^\]]+)\]\(\S+?\)" "$1") #"\. "))
+        default (when (and default-text (not= "false" default-text)) (str " (" default-text ")"))]
+    (text/fmt "  --%-24s %s\n" (str (option-of row) " " value) (str/replace (str summary default) "`" ""))))
 
 (defn help
   "The text of `quorate serve --help`."
@@ -31,12 +38,16 @@
        "Runs a server. Each option, such as --data-dir, is also a key in the EDN file (:data-dir) and an\n"
        "environment variable (DATA_DIR), in that order of precedence. Defaults are in parentheses.\n"
        "A variable that another program uses too can be overridden, as in QUORATE_STORAGE; see the manual.\n"
-       (str/join (for [[title & rows] settings/sections]
-                   (apply str "\n" title ":\n"
-                          (for [[variable value description] rows]
-                            (text/fmt "  --%-24s %s\n" (str (option-of variable) " " value) description)))))
+       (str/join (for [rows (partition-by :section settings/rows)]
+                   (apply str "\n" (:section (first rows)) ":\n" (map help-line rows))))
        "\nExample, to repeat with --name b and --name c:\n"
        "  quorate serve --name a --cluster a=http://localhost:3000,b=http://localhost:4000,c=http://localhost:5000"))
+
+(defn- word
+  "A single value as a variable has it; nil for anything else."
+  [value]
+  (cond (keyword? value)                                    (subs (str value) 1)
+        ((some-fn string? symbol? integer? boolean?) value) (str value)))
 
 (defn for-joining
   "The flags that a new member should share with the server that has this configuration. Includes no secrets."
@@ -45,15 +56,17 @@
                (when insecure? ["--insecure"])
                (mapcat (fn [[k ^String file]] [(str "--tls-" (name k)) (.getAbsolutePath (File. file))]) tls)
                (when (#{"0.0.0.0" "::"} listen) ["--listen" listen])
-               (some->> (:timeout-ms tuning) str (vector "--election-timeout-ms"))
-               (some->> (:heartbeat-ms tuning) str (vector "--heartbeat-ms"))
-               (some->> (:storage tuning) name (vector "--storage")))))
+               (for [row   (filter :same-on-all? settings/rows)
+                     :let  [value (get tuning (:key row))]
+                     :when (some? value)
+                     text  [(str "--" (option-of row)) (word value)]]
+                 text))))
 
 (defn- refuse [error & sentence]
   (throw (ex-info (apply str sentence) {:error error})))
 
 (defn- all-options [mark]
-  (str/join ", " (map #(str mark %) (keys variable-of))))
+  (str/join ", " (map #(str mark %) (keys row-of))))
 
 (defn- check-aliases [error options]
   (when (every? (set options) ["timeout-ms" "election-timeout-ms"])
@@ -63,12 +76,12 @@
   "Whether an option has no value. An empty one, as from a shell variable that is not set, would hide the environment's
   and choose the default."
   [option value]
-  (or (nil? value) (and (str/blank? value) (not (#{"cluster" "allowed-hosts"} option)))))
+  (or (nil? value) (and (str/blank? value) (not= :list (type-of option)))))
 
 ;; --- flags
 
 (def ^:private option-specs
-  (for [option (cons "config" (keys variable-of))]
+  (for [option (cons "config" (keys row-of))]
     [nil (str "--" option " VALUE") :id option, :multi true, :update-fn (fnil conj [])]))
 
 (defn- missing-value [option]
@@ -79,8 +92,8 @@
   [argument following]
   (let [[_ option] (re-matches #"--([^=]+)" argument)]
     (cond (or (nil? option) (not (str/starts-with? following "--"))) argument
-          (switches option)                                          (str argument "=true")
-          (or (variable-of option) (= "config" option))              (missing-value option)
+          (= :flag (type-of option))                                 (str argument "=true")
+          (or (row-of option) (= "config" option))                   (missing-value option)
           :else                                                      argument)))
 
 (defn- options
@@ -153,17 +166,11 @@
                                              "has content after its map; put all options between one pair of braces.")
           :else                 settings)))
 
-(defn- word
-  "A single value as a variable has it; nil for anything else."
-  [value]
-  (cond (keyword? value)                                    (subs (str value) 1)
-        ((some-fn string? symbol? integer? boolean?) value) (str value)))
-
 (defn- setting [file [k value]]
   (let [option   (when (keyword? k) (word k))
-        variable (or (some-> option variable-of)
+        variable (or (some-> option row-of :variable)
                      (refuse-file file "has the unknown key " (pr-str k) "; the keys are " (all-options ":") "."))
-        many?    (and (#{:cluster :allowed-hosts} k) (coll? value) (every? word value))
+        many?    (and (= :list (type-of option)) (coll? value) (every? word value))
         text     (cond many?                                                      (str/join "," (map word value))
                        (and (= :split-at k) (coll? value) (every? string? value)) (split-keys/text value)
                        :else                                                      (word value))]
@@ -189,4 +196,4 @@
   (let [{files "config", :as given} (options arguments)]
     (-> {}
         (into (mapcat variables-in) files)
-        (into (map (fn [[option [value]]] [(variable-of option) value])) (dissoc given "config")))))
+        (into (map (fn [[option [value]]] [(:variable (row-of option)) value])) (dissoc given "config")))))

@@ -2,11 +2,11 @@
   "The ring server's store on `quorate.kv`: a node of this process, replicated and durable."
   (:require [clojure.tools.logging :as log]
             [quorate.common.address :as address]
+            [quorate.impl.futures :refer [done otherwise then then-compose]]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
             [quorate.ring.expiry :as expiry]
-            [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.store :as store]
             [quorate.ring.token-cache :as token-cache]
             [quorate.spi :as spi])
@@ -116,7 +116,6 @@
                      layout                          (merge layout)
                      (:tuning config)                (merge (:tuning config))
                      (:client-address config)        (assoc :clients (client-port config))
-                     (:read-replica? config)         (merge (select-keys config [:read-replica? :read-replica-ttl-ms]))
                      (and listen (not= host listen)) (assoc :listen (address/host-port listen raft-port))))
           config))
 

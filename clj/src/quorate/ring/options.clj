@@ -4,6 +4,7 @@
             [clojure.string :as str]
             [quorate.common.address :as address]
             [quorate.ring.limits :as limits]
+            [quorate.ring.settings :as settings]
             [quorate.ring.sites :as sites])
   (:import (java.util Collection)))
 
@@ -15,7 +16,7 @@
 (defn- matching [pattern]
   #(and (string? %) (re-matches pattern %)))
 
-(defn- between [low high]
+(defn- between [[low high]]
   [(str "an integer from " low " to " high) #(and (int? %) (<= (long low) (long %) (long high)))])
 
 (defn- hosts? [hosts]
@@ -32,19 +33,18 @@
    :allow-local?      flag
    :insecure?         flag
    :assume-no-tokens? flag
-   :timeout-ms        (between 50 600000)
+   :timeout-ms        (between (:range (settings/all "COMMAND_TIMEOUT_MS")))
    :limits            ["a map" map?]})
 
 (def ^:private server-rules
   (assoc handler-rules
-         :port   (between 0 65535)
+         :port   (between [0 65535])
          :host   host
          :listen host
          :tls    ["a map with the existing files :cert, :key and :ca"
                   (fn [tls] (every? #(.isFile (io/file (str (get tls %)))) [:cert :key :ca]))]))
 
-(def ^:private limit-rules
-  (into {} (for [[limit _ low high] limits/ranges] [limit (between low high)])))
+(def ^:private limit-rules (update-vals limits/ranges between))
 
 (defn- check
   "Never quotes a value, which may be a secret."
@@ -82,5 +82,6 @@
     (when-not (or tls insecure? (every? address/loopback? [host listen]))
       (refuse :host "Plain HTTP is restricted to loopback; set :tls, or :insecure? true on a trusted network."))
     (assoc opts
-           :host host, :listen listen, :port (:port opts 3000), :allow-local? (:allow-local? opts true)
+           :host host, :listen listen, :port (:port opts (:port settings/defaults))
+           :allow-local? (:allow-local? opts true)
            :scheme (if tls "https" "http"), :tls (some-> tls (update-vals str)))))

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use quorate_engine::config::HEARTBEAT_MS_MIN;
+
 use super::*;
 
 fn node(text: &str) -> NodeConfig {
@@ -61,6 +63,62 @@ fn what_is_absent_or_nil_has_its_default() {
     assert_eq!(config.heartbeat_ms, quorate_engine::config::HEARTBEAT_MS);
     assert_eq!(config.machine, MachineKind::KeyValue);
     assert!(config.forward);
+}
+
+/// The rows of the manual's tables as `(key, default, values)`, with the engine's name for the key. The JVM's table of
+/// settings generates them, and `settings_test.clj` keeps them current.
+fn documented(page: &str) -> Vec<(String, String, String)> {
+    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page)).unwrap();
+    let row = |line: &str| {
+        let mut cells = line.strip_prefix("| `:")?.split('|').map(|cell| cell.trim().replace('`', ""));
+        let key = match cells.next()?.as_str() {
+            "timeout-ms" => "election-timeout-ms".into(),
+            "join?" => "join-only".into(),
+            key => key.trim_end_matches('?').to_string(),
+        };
+        Some((key, cells.next()?, cells.next()?))
+    };
+    page.lines().filter_map(row).collect()
+}
+
+#[test]
+fn defaults_and_ranges_are_those_of_the_jvms_settings() {
+    let client = |more: &str| format!(r#"{{:engine :client :name "app" :servers ["a:1"] {more}}}"#);
+    let pages: [(_, &dyn Fn(&str) -> String); 2] = [("configuration.md", &with), ("clients.md", &client)];
+    let mut compared = 0;
+    for (page, text) in pages {
+        let engine = |more: &str| read(text(more).as_bytes()).map(|settings| settings.engine);
+        let shown = |more: &str| match engine(more).unwrap() {
+            Engine::Client(config) => format!("{:?}", (config.insecure, config.session_ms, config.pause_ms)),
+            other => format!("{other:?}"),
+        };
+        let accepts = |key: &str, value: u64| match engine(&format!(":{key} {value}")).unwrap() {
+            Engine::Client(config) => config.validate().is_ok(),
+            // These two limit each other.
+            Engine::Node(config) if key == "election-timeout-ms" => {
+                NodeConfig { heartbeat_ms: HEARTBEAT_MS_MIN, ..*config }.validate().is_ok()
+            }
+            Engine::Node(config) => config.validate().is_ok(),
+            other => panic!("{other:?}"),
+        };
+        for (key, default, values) in documented(page) {
+            if engine(&format!(":{key} 1")).is_err_and(|failure| failure.message.contains("is unknown")) {
+                continue; // Only the JVM uses it.
+            }
+            // The JVM adds the default of :replicas, whose presence asks for partitions.
+            if key != "replicas" && (default.parse::<u64>().is_ok() || default.parse::<bool>().is_ok()) {
+                assert_eq!(shown(&format!(":{key} {default}")), shown(""), "the default of :{key}");
+                compared += 1;
+            }
+            let bounds: Vec<u64> = values.split(' ').filter_map(|word| word.parse().ok()).collect();
+            for (&bound, outwards) in bounds.iter().zip([-1, 1]) {
+                let beyond = bound.wrapping_add_signed(outwards);
+                assert!(accepts(&key, bound) && !accepts(&key, beyond), ":{key} must be {values}");
+                compared += 1;
+            }
+        }
+    }
+    assert!(compared >= 33, "only {compared} defaults and bounds were found");
 }
 
 #[test]

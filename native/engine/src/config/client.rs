@@ -3,8 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use super::validation::{check_address, check_group, check_session, is_loopback};
-use super::{MachineKind, NodeConfig, PAUSE_MS, SESSION_MS};
+use super::validation::{check_address, check_group, check_minimums, is_loopback};
+use super::{MachineKind, NodeConfig, PAUSE_MS, PAUSE_MS_MIN, SESSION_MS, SESSION_MS_MIN};
 use crate::base::error::Failure;
 use crate::base::limits::{MEMBERS_MAX, NAME_BYTES_MAX};
 use crate::partitions::GROUP_PREFIX;
@@ -115,7 +115,7 @@ impl ClientConfig {
         if self.session_ms > CLIENT_SESSION_MS_MAX {
             return refuse(format!(":session-ms is {}; a client's limit is {CLIENT_SESSION_MS_MAX}.", self.session_ms));
         }
-        check_session(self.session_ms, self.pause_ms)
+        check_minimums([(":session-ms", self.session_ms, SESSION_MS_MIN), (":pause-ms", self.pause_ms, PAUSE_MS_MIN)])
     }
 }
 

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use super::{
-    ELECTION_TIMEOUT_MS_MAX, HEARTBEAT_MS_MIN, LOG_BYTES_MIN, MachineKind, NodeConfig, PAUSE_MS_MIN,
-    READ_REPLICA_TTL_MS_MIN, SESSION_MS_MIN, SPLIT_BYTES_MIN, TransportKind,
+    ELECTION_TIMEOUT_MS_MAX, HEARTBEAT_MS_MIN, LOG_BYTES_MIN, MachineKind, NodeConfig, SPLIT_BYTES_MIN, TransportKind,
 };
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{GROUP_NAME_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX};
@@ -24,7 +23,7 @@ impl NodeConfig {
             TransportKind::Host => self.validate_no_addresses()?,
         }
         self.validate_times()?;
-        check_session(self.session_ms, self.pause_ms)?;
+        check_minimums(self.minimums())?;
         self.clients.iter().try_for_each(|port| port.validate(self))?;
         self.validate_partitions()?;
         self.validate_read_replica()?;
@@ -139,10 +138,6 @@ impl NodeConfig {
     }
 
     fn validate_read_replica(&self) -> Result<(), Failure> {
-        let (ttl, least) = (self.read_replica_ttl_ms, READ_REPLICA_TTL_MS_MIN);
-        if ttl < least {
-            return Err(Failure::invalid(format!(":read-replica-ttl-ms is {ttl}; it must be at least {least} ms.")));
-        }
         if self.read_replica && self.peers().next().is_none() {
             return Err(Failure::invalid(
                 "A read replica joins an existing cluster: list at least one of its voters in :servers (CLUSTER).",
@@ -198,12 +193,13 @@ pub(super) fn check_group(name: &str) -> Result<(), Failure> {
     )))
 }
 
-pub(super) fn check_session(session_ms: u64, pause_ms: u64) -> Result<(), Failure> {
-    let shortest = [(":session-ms", session_ms, SESSION_MS_MIN), (":pause-ms", pause_ms, PAUSE_MS_MIN)];
-    match shortest.into_iter().find(|(_, ms, least)| ms < least) {
-        Some((name, ms, least)) => Err(Failure::invalid(format!("{name} is {ms}; it must be at least {least} ms."))),
-        None => Ok(()),
-    }
+/// Refuses the first `(name, value, minimum)` whose value is too small.
+pub(super) fn check_minimums(settings: impl IntoIterator<Item = (&'static str, u64, u64)>) -> Result<(), Failure> {
+    let Some((name, value, least)) = settings.into_iter().find(|(_, value, least)| value < least) else {
+        return Ok(());
+    };
+    let unit = if name.ends_with("-ms") { " ms" } else { "" };
+    Err(Failure::invalid(format!("{name} is {value}; it must be at least {least}{unit}.")))
 }
 
 pub(crate) fn check_address(address: &str) -> Result<(), Failure> {

@@ -2,28 +2,19 @@
   "Validates the configuration of `connect`."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.config :as config]
+            [quorate.impl.config.rules :as rules]
+            [quorate.impl.config.settings :as settings]
             [quorate.impl.config.suggest :as suggest])
   (:import (java.util Map)))
 
 (set! *warn-on-reflection* true)
 
-(def ^:const session-ms-max "A dead client's locks are held for at most this long." 300000)
+(def ^:private rows (settings/rows :client))
+(def ^:private known (rules/by-key rows))
 
-(def ^:private known
-  (merge (select-keys config/known [:this-server :machine :default-command-timeout :pause-ms :insecure :log-level
-                                    :readers :writers :validate :leader-change-fn :close-fn :error-fn
-                                    :transaction-consistency])
-         {:servers            ["a vector of client port addresses, \"host:port\""
-                               #(and (sequential? %) (seq %) (every? string? %))]
-          :token              ["checked separately, so that it is never printed" any?]
-          :tls                ["{:ca file}, since a client has no certificate of its own"
-                               #(and (map? %) (= [:ca] (keys %)) (config/path? (:ca %)))]
-          :group              ["a string or a keyword" config/server-name?]
-          :throw-when-failed? ["true or false" boolean?]
-          :connect-timeout-ms ["a positive whole number of milliseconds" pos-int?]
-          :session-ms         [(str "a number of milliseconds from 1000 to " session-ms-max)
-                               #(and (int? %) (<= 1000 (long %) session-ms-max))]}))
+(def ^:const session-ms-max "A dead client's locks are held for at most this long." abi/client-session-ms-max)
 
 (defn- unknown-key [k]
   (cond
@@ -56,17 +47,16 @@
       (config/refuse! :token ":token must be a non-empty string; omit it if the cluster has no tokens."))
     (config/check-values known given)
     (config/check-types given)
-    (merge {:this-server             (str "client-" (subs (str (random-uuid)) 24))
-            :connect-timeout-ms      10000
-            ;; Longer than a member's: a client must first notice that its server is unresponsive.
-            :default-command-timeout 10000}
+    (merge {:this-server (str "client-" (subs (str (random-uuid)) 24))}
+           (select-keys (settings/defaults rows) [:connect-timeout-ms :default-command-timeout])
            given
            {:engine :client, :servers (into [] (comp (map address) (distinct)) servers)})))
 
 (defn for-engine
   "The engine's configuration for a [[checked]] one."
   [{:keys [this-server machine tls group] :as checked}]
-  (cond-> (assoc (select-keys checked [:engine :servers :token :insecure :session-ms :pause-ms :log-level])
+  (cond-> (assoc (rules/for-engine rows checked)
+                 :engine  :client
                  :name    (config/server-text this-server)
                  :machine (or machine :hosted))
     tls   (assoc :ca (.getAbsolutePath (io/file (:ca tls))))

@@ -2,15 +2,12 @@
   "Configuration of a partitioned key-value store."
   (:require [clojure.string :as str]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.split-keys :as split-keys]))
+            [quorate.impl.codec.split-keys :as split-keys]
+            [quorate.impl.config.settings :as settings]))
 
 (set! *warn-on-reflection* true)
 
-(def config-keys
-  "The configuration keys related to partitioning."
-  [:replicas :split-at :raw-split-at :replace-after-ms :split-bytes])
-
-(def ^:private ^:const replicas-default 3)
+(def ^:private rows (settings/rows :store))
 
 (defn- refuse! [k message]
   (throw (errors/error :raft/config message {:key k})))
@@ -38,7 +35,7 @@
 (defn check!
   "Throws ex-info `:raft/config` if the partition settings are invalid. `group?` is true for a group's configuration."
   [config group?]
-  (when-let [k (first (filter config config-keys))]
+  (when-let [k (first (filter config (map :key rows)))]
     (cond
       group?                       (refuse! k (str "A group cannot have partitions; pass " k
                                                    " to quorate.kv/open."))
@@ -47,10 +44,9 @@
       :else                        (encoded-split-keys config))))
 
 (defn for-engine
-  "The partition settings in the engine's format. An undivided store uses some of them once it has been split."
+  "The initial partitions in the engine's format; nil for an undivided store."
   [config]
-  (merge (into {} (filter val) (select-keys config [:replace-after-ms :split-bytes]))
-         (when-let [all (encoded-split-keys config)]
-           {:replicas   (:replicas config replicas-default)
-            :split-at   (str/join " " all)
-            :everywhere (str/join " " split-keys/everywhere)})))
+  (when-let [all (encoded-split-keys config)]
+    {:replicas   (:replicas config (:replicas (settings/defaults rows)))
+     :split-at   (str/join " " all)
+     :everywhere (str/join " " split-keys/everywhere)}))
