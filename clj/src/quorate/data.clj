@@ -30,10 +30,10 @@
       :validator :meta     as for clojure.core/atom
       :timeout-ms n        defaults to the node's :default-command-timeout
       :sorted? true        maps and sets only: sort in the store's key order
-      :ttl-ms n            a TTL: each entry expires n ms after its last write; see `quorate.kv/put!`
+      :ttl-ms n            a TTL: each entry expires n ms after its last write
       :while-alive? true   ephemeral keys: each entry is deleted when the process that wrote it ends
-      :expires-at t        each entry expires at this wall-clock time
-      :keep-ttl? true      an existing entry keeps its expiry; the three options above apply only to new entries
+
+  The other expiry options of `quorate.kv/put!` apply to each entry in the same way.
 
   Options belong to the reference, not to the stored data. To fence writes with a lock, use [[dosync]].
 
@@ -42,7 +42,7 @@
   written), `:data/no-number`, and those of `quorate.kv`. A failed validation throws IllegalStateException."
   (:refer-clojure :exclude [atom await dosync map send set])
   (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.kv-txn :as txn]
+            [quorate.impl.codec.write-options :as write-options]
             [quorate.impl.config :as config]
             [quorate.impl.config.options :as options]
             [quorate.impl.data.cache :as cache]
@@ -60,15 +60,16 @@
 
 ;; -------------------------------------------------------------------------------------------------------- opening
 
-(def ^:private atom-options (into #{:validator :meta :timeout-ms} txn/expiry-options))
+(def ^:private atom-options (into #{:validator :meta :timeout-ms} write-options/expiry-keys))
 (def ^:private map-options (conj atom-options :sorted?))
 
 (defn- expiry
   "The expiry settings in a structure's options; see `quorate.impl.data.view/expiry`."
   [rt opts]
-  (let [expiry (not-empty (into {} (filter val) (select-keys opts txn/expiry-options)))]
-    (txn/check-expiry expiry)
-    (some->> (txn/version-2-feature [:put nil nil expiry]) (cluster-version/require! rt 2))
+  (let [expiry (write-options/expiry opts)]
+    (write-options/check-expiry expiry)
+    (when-let [[version feature] (write-options/requirement expiry)]
+      (cluster-version/require! rt version feature))
     expiry))
 
 (defn- checked [function known opts]

@@ -63,8 +63,9 @@
       (is (= (example row) (engine (if (keyword? engine-key) engine-key key))) key))))
 
 (deftest the-engine-knows-every-setting-that-it-is-given
-  (let [rows   (filter :engine (settings/rows :node :store))
-        config (merge (into {} (map (juxt :key example)) (filter example rows))
+  ;; A test cluster sets :listen and :join? itself, and the default of :keep-history, 0, cannot be written.
+  (let [rows   (->> (settings/rows :node :store) (filter :engine) (remove (comp #{:listen :join?} :key)))
+        config (merge (into {} (map (juxt :key example)) rows)
                       (settings/defaults rows)
                       {:keep-history 1})]
     (with-open [cluster (qt/cluster 1 config)]

@@ -228,7 +228,7 @@ public final class KvStore implements AutoCloseable {
         Args.given(key, "key");
         Args.given(options, "options");
         Transactions.outside("KvStore.delete");
-        Option.refuse(options, "a delete has no lifetime", "expiresAfter", "expiresAt", "whileOpen", "keepTtl");
+        PutOption.refuseExpiry(options);
         return Clj.then(() -> DELETE.invoke(view, keys.key(key), Option.map(options)), Written::of);
     }
 

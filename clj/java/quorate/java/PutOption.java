@@ -9,6 +9,11 @@ public final class PutOption extends Option {
         super(method, name, value);
     }
 
+    /** Rejects the options that make no sense for a delete. */
+    static void refuseExpiry(PutOption[] options) {
+        refuse(options, "a delete has no lifetime", "expiresAfter", "expiresAt", "whileOpen", "keepTtl");
+    }
+
     /**
      * Requires the key to be absent.
      *

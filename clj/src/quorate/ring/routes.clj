@@ -18,7 +18,8 @@
             [quorate.ring.api.transactions :as transactions]
             [quorate.ring.request :as request]
             [quorate.ring.routes.queues :as queues]
-            [quorate.ring.routes.table :as table :refer [below ok with]]))
+            [quorate.ring.routes.table :as table :refer [below ok with]]
+            [quorate.ring.times :as times]))
 
 (set! *warn-on-reflection* true)
 
@@ -43,8 +44,8 @@
                {:takes   (conj conditions :consistency), :query :own, :offline :local-read, :timed? true, :errors [412]
                 :returns {200 ["The value" :value "ETag"], 304 ["Not modified" nil "ETag"]}}]
               [:put "/{*key}" :write key-values/put-key "putKey" "Write a value"
-               {:takes   (conj conditions :ttl :ttl_ms :expires_at :keep_ttl), :query :own, :errors [409 410 412]
-                :body    :value, :reads-body? true
+               {:takes   (into conditions (map keyword) times/expiry-fields), :query :own
+                :errors  [409 410 412], :body :value, :reads-body? true
                 :returns {201 ["Written, whether or not the key existed" :text "ETag"]}}]
               [:delete "/{*key}" :write key-values/delete-key "deleteKey" "Delete a key"
                {:takes conditions, :query :none, :timed? true, :errors [409 410 412]}])

@@ -12,7 +12,8 @@
     "Applies `{:if [...] :then [...] :else [...]}` atomically: `:then` if every guard holds, else `:else`. Returns a CompletableFuture of
     `{:succeeded? bool :revision n :current {:revision n}}`; `:current` is the revision of the key whose guard failed, nil if the key is
     absent. Guards are `[:mod-revision k n]`, `[:absent k]`, `[:exists k]`, `[:value k v]`; writes are `[:put k v life]`, where life is
-    nil or a map of `:ttl-ms`, `:expires-at` and `:keep-ttl?`, `[:delete k]` and `[:get k]`. There may be `:results`, see `quorate.kv/txn!`.")
+    nil or the expiry options of `quorate.kv/put!`, `[:delete k]` and `[:get k]`.
+    There may be `:results`, see `quorate.kv/txn!`.")
   (confirm [store timeout-ms]
     "A CompletableFuture that completes once a majority has confirmed a leader and this node has caught up with it; it fails after
     `timeout-ms`.")

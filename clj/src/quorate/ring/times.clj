@@ -2,14 +2,17 @@
   "Parses timestamps, the expiry of keys and the due times of jobs."
   (:require [clojure.string :as str]
             [quorate.ring.json :as json]
-            [quorate.ring.request :as request])
+            [quorate.ring.request :as request]
+            [quorate.spi.settings :as settings])
   (:import (java.time OffsetDateTime)
            (java.time.format DateTimeParseException)))
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ttl-seconds-max 9999999999)
-(def ^:private ttl-ms-max "Whatever the JVM can set must load again." Long/MAX_VALUE)
+(def integer-max
+  "The largest value of each numeric type of field. Whatever the JVM can set must load again."
+  {:seconds 9999999999, :ms Long/MAX_VALUE})
+
 (def ^:private delay-seconds-max 31536000)
 
 (defn instant
@@ -25,41 +28,53 @@
       (request/refuse 400 field " must be an RFC 3339 time between 1970 and 9999, such as 2030-01-31T09:00:00Z, not "
                       (json/shown text) ".")))
 
-(def expiry-fields
-  "The JSON fields and query parameters that set a key's expiry."
-  ["ttl" "ttl_ms" "expires_at" "keep_ttl"])
+(def expiry-rows
+  "The JSON fields and query parameters that set a key's expiry. Only HTTP has a TTL in seconds."
+  (into [{:key :ttl-ms, :type :seconds, :lifetime? true
+          :field "ttl", :doc "The TTL in seconds. Excludes ttl_ms and expires_at."}]
+        settings/write-fields))
 
-(defn- invalid? [n most]
-  (not (or (nil? n) (and (pos-int? n) (<= (long n) (long most))))))
+(def expiry-fields "The names of the [[expiry-rows]]." (mapv :field expiry-rows))
+
+(defn- refuse [item & problem]
+  (request/refuse 400 (apply str problem) ": " (json/shown item) "."))
+
+(defn- option-value [{:keys [field type]} value item]
+  (case type
+    :instant       (instant field value)
+    :flag          (if (boolean? value) value (refuse item field " must be true or false"))
+    (:ms :seconds) (let [most (long (integer-max type)), seconds? (= :seconds type)]
+                     (if (and (pos-int? value) (<= (long value) most))
+                       (* (long value) (if seconds? 1000 1))
+                       (refuse item field " must be an integer from 1 to " most
+                               (when seconds? ", in seconds; ttl_ms is finer"))))))
 
 (defn expiry
   "The `quorate.kv` options for the [[expiry-fields]] of a JSON object; nil if it has none."
-  [{:strs [ttl ttl_ms expires_at keep_ttl] :as item}]
-  (when-let [problem (cond (invalid? ttl ttl-seconds-max)
-                           (str "ttl must be an integer from 1 to " ttl-seconds-max ", in seconds; ttl_ms is finer")
-
-                           (invalid? ttl_ms ttl-ms-max) (str "ttl_ms must be an integer from 1 to " ttl-ms-max)
-                           (and ttl ttl_ms)             "Specify ttl or ttl_ms, not both"
-
-                           (and (or ttl ttl_ms) expires_at)               "Specify ttl or expires_at, not both"
-                           (not (or (nil? keep_ttl) (boolean? keep_ttl))) "keep_ttl must be true or false")]
-    (request/refuse 400 problem ": " (json/shown item) "."))
-  (cond-> nil
-    ttl                (assoc :ttl-ms (* 1000 (long ttl)))
-    ttl_ms             (assoc :ttl-ms (long ttl_ms))
-    (some? expires_at) (assoc :expires-at (instant "expires_at" expires_at))
-    keep_ttl           (assoc :keep-ttl? true)))
+  [item]
+  (when-let [given (not-empty (filterv #(some? (get item (:field %))) expiry-rows))]
+    (let [opts        (reduce (fn [opts row]
+                                (let [value (option-value row (get item (:field row)) item)]
+                                  (cond-> opts value (assoc (:key row) value))))
+                              nil given)
+          [one other] (filterv :lifetime? given)]
+      (if other
+        (refuse item "Specify " (:field one) " or " (:field other) ", not both")
+        opts))))
 
 (defn query-expiry
   "[[expiry]] for the query string of a PUT."
   [query]
   (when-not (str/blank? query)
-    (let [{:strs [ttl ttl_ms keep_ttl] :as given}
-          (request/parameters query expiry-fields "; write a question mark in a key as %3F")]
-      (expiry (cond-> given
-                ttl      (assoc "ttl" (request/whole "ttl" ttl 1 ttl-seconds-max nil))
-                ttl_ms   (assoc "ttl_ms" (request/whole "ttl_ms" ttl_ms 1 ttl-ms-max nil))
-                keep_ttl (assoc "keep_ttl" (request/flag "keep_ttl" keep_ttl)))))))
+    (expiry (reduce (fn [item {:keys [field type]}]
+                      (if-let [text (get item field)]
+                        (assoc item field (case type
+                                            :instant       text
+                                            :flag          (request/flag field text)
+                                            (:ms :seconds) (request/whole field text 1 (integer-max type) nil)))
+                        item))
+                    (request/parameters query expiry-fields "; write a question mark in a key as %3F")
+                    expiry-rows))))
 
 (defn due
   "The `quorate.queues` options for the query parameters `delay` and `at`; nil if there is neither."

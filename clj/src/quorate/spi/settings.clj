@@ -1,6 +1,8 @@
 (ns quorate.spi.settings
-  "The settings of front ends. Unlike `quorate.spi`, this does not load the library, so `--help` is quick."
-  (:require [quorate.impl.config.rules :as rules]
+  "The settings and write options of front ends.
+  Unlike `quorate.spi`, this does not load the library, so `--help` is quick."
+  (:require [quorate.impl.codec.write-options :as write-options]
+            [quorate.impl.config.rules :as rules]
             [quorate.impl.config.settings :as settings]))
 
 (set! *warn-on-reflection* true)
@@ -16,3 +18,7 @@
                                 :port               [1 65535]
                                 (:ms :bytes :count) (or variable-range [(or least 1) (or most 999999999999)])
                                 nil)))))
+
+(def write-fields
+  "The rows of `quorate.impl.codec.write-options` that have a `:field`."
+  (filterv :field write-options/all))

@@ -3,6 +3,7 @@
   (:require [clojure.string :as str]
             [quorate.common.text :refer [lower]]
             [quorate.ring.json :as json]
+            [quorate.ring.times :as times]
             [quorate.tools.entries :as entries :refer [reject]]
             [quorate.tools.input :as input])
   (:import (java.io InputStream Reader UncheckedIOException)
@@ -96,11 +97,13 @@
           (str "has the unknown column " (json/shown (first unknown)) "; to ignore other columns, give "
                "--value-column, which loads only keys and values"))))
 
+(def ^:private field-types (into {"ephemeral" :flag} (map (juxt :field :type)) times/expiry-rows))
+
 (defn- typed [field text]
-  (case field
+  (case (field-types field)
     ;; pandas writes 60.0 if the column has gaps. 1.000 could mean a thousand.
-    ("ttl" "ttl_ms")         (or (parse-long (str/replace text #"\.00?$" "")) text)
-    ("keep_ttl" "ephemeral") (get {"true" true, "false" false} (lower text) text)
+    (:ms :seconds) (or (parse-long (str/replace text #"\.00?$" "")) text)
+    :flag          (get {"true" true, "false" false} (lower text) text)
     text))
 
 (defn- entry [header fields cells]

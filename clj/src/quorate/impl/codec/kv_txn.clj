@@ -1,11 +1,13 @@
 (ns quorate.impl.codec.kv-txn
   "Encodes the key-value store's transactions and decodes their outcomes."
-  (:require [quorate.impl.codec.abi :as abi]
+  (:require [clojure.string :as str]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.instants :as instants]
             [quorate.impl.codec.kv-op
              :refer [decoded-entry flag found key-bytes key-of prefix-bytes raw value-at value-bytes value-of]]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.codec.write-options :as write-options])
   (:import (java.nio ByteBuffer)
            (java.util List Map)))
 
@@ -81,22 +83,11 @@
     (bad "write: raw values do not support :add" write))
   (wire/u64! out n))
 
-(def expiry-options
-  "The options of :put and :add that determine when the key expires."
-  #{:ttl-ms :expires-at :while-alive? :keep-ttl?})
-
-(defn check-expiry
-  "Throws ex-info `:raft/invalid` if the [[expiry-options]] in `opts` contradict each other."
-  [{:keys [ttl-ms expires-at while-alive?] :as opts}]
-  (when (if ttl-ms (or expires-at while-alive?) (and expires-at while-alive?))
-    (let [[one other] (filter opts [:ttl-ms :expires-at :while-alive?])]
-      (throw (errors/error :raft/invalid (str "A key has only one expiry: use either " one " or " other ", not both.")
-                           {:key other})))))
-
 (defn- check-options [known opts write]
   (when-not (or (nil? opts) (and (map? opts) (every? known (keys opts))))
-    (bad "write: its options are :ttl-ms, :expires-at, :while-alive? and :keep-ttl?" write))
-  (check-expiry opts))
+    (let [names (filter write-options/expiry-keys (map :key write-options/all))]
+      (bad (str "write: its options are " (str/join ", " (butlast names)) " and " (last names)) write)))
+  (write-options/check-expiry opts))
 
 (defn- expires? [{:keys [ttl-ms expires-at while-alive?]}]
   (or ttl-ms expires-at while-alive?))
@@ -111,10 +102,10 @@
     (pos-int? ttl-ms) (-> out (wire/u8! 2) (wire/u64! ttl-ms))
     :else             (bad "write: :ttl-ms is a positive whole number of milliseconds" write)))
 
-(def ^:private put-options (conj expiry-options :home))
+(def ^:private put-options (conj write-options/expiry-keys :home))
 
 (defn- put!
-  "A put with the [[expiry-options]] in `life`. With `:home`, the entry moves to that key instead of expiring."
+  "A put with the expiry options in `life`. With `:home`, the entry moves to that key instead of expiring."
   [coder out k v {:keys [ttl-ms keep-ttl? home] :as life} write]
   (check-options put-options life write)
   (wire/u8! out (cond home 10, keep-ttl? 12, (expires? life) 9, :else 1))
@@ -127,7 +118,7 @@
     (or keep-ttl? (expires? life) (false? ttl-ms)) (life! out life write)))
 
 (defn- add! [coder out k n {:keys [keep-ttl?] :as life} write]
-  (check-options expiry-options life write)
+  (check-options write-options/expiry-keys life write)
   (let [plain? (not (or keep-ttl? (expires? life)))]
     (wire/u8! out (if plain? 3 13))
     (wire/blob! out (key-bytes coder k))
@@ -136,16 +127,19 @@
       (wire/u8! out (if keep-ttl? 1 0))
       (life! out life write))))
 
-(defn version-2-feature
-  "Names what `write` needs cluster version 2 for, or returns nil. Does not look into `[:raw bytes]`."
+(defn requirement
+  "`[cluster-version feature]` if `write` needs more than version 1, otherwise nil. Does not look into `[:raw bytes]`."
   [write]
   (let [[kind _ _ life] (items write)]
     (cond
-      (= :undeclare kind)                 "The write :undeclare"
-      (not (map? life))                   nil
-      (:expires-at life)                  "The option :expires-at"
-      (:keep-ttl? life)                   "The option :keep-ttl?"
-      (and (= :add kind) (expires? life)) "Adding to a key with :ttl-ms or :while-alive?")))
+      (= :undeclare kind) [2 "The write :undeclare"]
+      (map? life)         (or (write-options/requirement life)
+                              (when (and (= :add kind) (expires? life))
+                                [2 "Adding to a key with :ttl-ms or :while-alive?"])))))
+
+(def expiry-options "See [[write-options/expiry-keys]]." write-options/expiry-keys)
+(def check-expiry "See [[write-options/check-expiry]]." write-options/check-expiry)
+(def version-2-feature "The feature of [[requirement]]." (comp second requirement))
 
 (def ^:private vector-end "What the key of a vector ends with." (byte-array 1))
 
@@ -163,7 +157,7 @@
     (when-not (<= 3 (count (items write)) 4)
       (bad write-forms write))
     (check-place coder prefix write)
-    (when (and (not aside) (some #(get opts %) expiry-options))
+    (when (and (not aside) (some #(get opts %) write-options/expiry-keys))
       (bad "write: an appended key cannot expire; use :put, or a log with :keep" write))
     (-> out
         (wire/u8! 4)

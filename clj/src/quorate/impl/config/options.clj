@@ -4,6 +4,7 @@
             [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.instants :as instants]
+            [quorate.impl.codec.write-options :as write-options]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.suggest :as suggest])
   (:import (java.time ZoneId)
@@ -19,18 +20,15 @@
 
 (def ^:private instant [instants/description instants/instant])
 
-(def ^:private meanings
-  "A description and a predicate for each option's valid values. Unlisted options accept anything, including nil."
-  {:timeout-ms    ["a positive whole number of milliseconds" pos-int?]
+(def ^:private ms ["a positive whole number of milliseconds" pos-int?])
+
+(def ^:private other-meanings
+  {:timeout-ms    ms
    :consistency   [":linearizable, :lease or :local" #{:linearizable :lease :local}]
    :learner?      flag
    :force?        flag
    :current?      flag
    :replicas      ["an integer from 1 to 255" #(and (pos-int? %) (<= (long %) 255))]
-   :ttl-ms        ["a positive whole number of milliseconds" pos-int?]
-   :while-alive?  flag
-   :expires-at    instant
-   :keep-ttl?     flag
    :at            instant
    :start-at      instant
    :every-ms      ["a whole number of milliseconds, at least 1000" #(and (int? %) (<= 1000 (long %)))]
@@ -46,13 +44,10 @@
    :progress-fn   ["a function" ifn?]
    :attempts      ["a positive integer" pos-int?]
    :threads       ["a positive integer" pos-int?]
-   :retry-ms      ["a positive whole number of milliseconds" pos-int?]
+   :retry-ms      ms
    :delay-ms      ["a non-negative number of milliseconds" nat-int?]
-   :within-ms     ["a positive whole number of milliseconds" pos-int?]
+   :within-ms     ms
    :heft          ["a function" ifn?]
-   :if-revision   revision
-   :if-absent?    flag
-   :if-exists?    flag
    :limit         ["an integer from 1 to 4294967295" #(and (pos-int? %) (<= (long %) 0xffffffff))]
    :keys-only?    flag
    :prefix?       flag
@@ -61,6 +56,11 @@
    :revision      revision
    :seeds         ["a positive integer" pos-int?]
    :seed          ["an integer" int?]})
+
+(def ^:private meanings
+  "A description and a predicate for each option's valid values. Unlisted options accept anything, including nil."
+  (into other-meanings (for [{:keys [key type]} write-options/all]
+                         [key (case type :flag flag, :ms ms, :instant instant, :revision revision)])))
 
 (defn- display [x]
   (binding [*print-length* 8, *print-level* 3] (pr-str x)))

@@ -19,7 +19,7 @@
 (defprotocol-once View
   (location [_] "The structure's encoded key or key prefix.")
   (prefix? [_] "True if [[location]] is a prefix.")
-  (expiry [_] "How written entries expire: a map of [[kv-txn/expiry-options]], or nil.")
+  (expiry [_] "How written entries expire: see `quorate.impl.codec.write-options/expiry`.")
   (family [_] "A value that is equal for all views that may share keys: a map, a set and atoms under one name.")
   (element [_ entry] "The name of `entry` within the [[family]].")
   (entry-name [_ key-bytes] "The entry name for an encoded key, or [[no-entry]].")

@@ -1,7 +1,8 @@
 (ns quorate.ring.openapi.parameters
   "Parameters and headers. A keyword's namespace distinguishes parameters of the same name."
   (:require [quorate.ring.openapi.types :refer [base64-of choice flag integer matching natural positive string
-                                                timestamp]]))
+                                                timestamp]]
+            [quorate.ring.times :as times]))
 
 (set! *warn-on-reflection* true)
 
@@ -25,15 +26,17 @@
    :Last-Event-ID      [string "Overrides after; an EventSource sends it."]
    :X-Forwarded-Prefix [string "The path prefix that a proxy has stripped; Location then starts with it."]})
 
+(def expiry
+  "The schema and description of each parameter that sets a key's expiry. JSON bodies have the same fields."
+  (into {} (for [{:keys [field type doc]} times/expiry-rows]
+             [(keyword field)
+              [(case type :flag flag, :instant timestamp, (:ms :seconds) (integer 1 (times/integer-max type))) doc]])))
+
 (defn- about-keys []
   {:keys           [(assoc (choice "raw" "text" "edn") :default "raw")
                     "text selects the JVM's string keys; edn all of its keys and names, written as EDN."]
    :while          [ticket "A lock ticket. The write commits only while it holds its lock."]
    :consistency    [(assoc (choice "linearizable" "lease" "local") :default "linearizable") "local may be stale."]
-   :ttl            [(integer 1 9999999999) "The TTL in seconds. Excludes ttl_ms and expires_at."]
-   :ttl_ms         [positive "The TTL in milliseconds."]
-   :expires_at     [timestamp "When the key is deleted; after 1970."]
-   :keep_ttl       [flag "An existing key keeps its expiry; the given one applies only to a new key."]
    :prefix         [string "Selects the keys that start with it."]
    :delimiter      [nonempty "Folds keys into prefixes: strings at this text, vectors by their next element."]
    :cursor         [(base64-of "[A-Za-z0-9_-]") "The next field of the previous page."]
@@ -90,7 +93,7 @@
 (def all
   "The Parameter Objects by keyword."
   (into {} (for [[in table] {"path" (in-path), "header" (in-headers)
-                             "query" (merge (about-keys) (about-objects) (about-partitions))}
+                             "query" (merge expiry (about-keys) (about-objects) (about-partitions))}
                  [k [schema description required]] table]
              [k {:name (name k), :in in, :description description, :schema schema
                  :required (or (= "path" in) (some? required))}])))
