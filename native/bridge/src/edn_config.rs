@@ -9,8 +9,8 @@
 //! {:engine :archive :data-dir "d"}                            ; a stopped node's directory
 //! {:engine :echo ...}                                         ; only with the Cargo feature `echo`
 //! ```
-//! A key whose value is nil counts as absent. For an unknown key the error suggests the nearest known one; for a
-//! value of the wrong type it states the right type.
+//! A key whose value is nil counts as absent. The JVM has already checked what users write, so an unknown key here
+//! means that its table of settings and this file disagree.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -258,19 +258,10 @@ impl Fields {
     }
 
     fn refuse_unknown(&self) -> Result<(), Failure> {
-        let known = || self.known.iter().copied();
-        let Some(unknown) = self.unread.keys().next() else {
-            return Ok(());
-        };
-        Err(Failure::invalid(match nearest(unknown, known()) {
-            Some(near) => {
-                format!("The configuration key :{unknown} is unknown; did you mean :{near}?")
-            }
-            None => {
-                let all = known().map(|key| format!(":{key}")).collect::<Vec<_>>().join(" ");
-                format!("The configuration key :{unknown} is unknown; known are {all}.")
-            }
-        }))
+        self.unread.keys().next().map_or(Ok(()), |unknown| {
+            let known = self.known.join(" :");
+            Err(Failure::invalid(format!("The configuration key :{unknown} is unknown; known are :{known}.")))
+        })
     }
 
     fn take(&mut self, key: &'static str) -> Option<Edn> {
@@ -305,12 +296,8 @@ impl Fields {
         let mut port = ClientPort::new(fields.string("listen")?.ok_or_else(|| missing("listen in :clients"))?);
         set(&mut port.tokens, fields.strings("tokens")?);
         set(&mut port.max, fields.number("max")?.map(|max| max as usize));
-        match fields.unread.into_keys().next() {
-            None => Ok(Some(port)),
-            Some(unknown) => Err(Failure::invalid(format!(
-                ":clients has the unknown key :{unknown}; the known keys are :listen :tokens :max."
-            ))),
-        }
+        fields.refuse_unknown()?;
+        Ok(Some(port))
     }
 
     /// Keys of the store in hex, with spaces between them.
@@ -363,12 +350,8 @@ impl Fields {
             None => Err(Failure::invalid(format!(":tls needs :{key}, the path of a PEM file."))),
         };
         let found = TlsFiles { cert: file("cert")?, key: file("key")?, ca: file("ca")? };
-        match files.unread.into_keys().next() {
-            None => Ok(Some(found)),
-            Some(unknown) => Err(Failure::invalid(format!(
-                ":tls has the unknown key :{unknown}; the known keys are :cert :key :ca."
-            ))),
-        }
+        files.refuse_unknown()?;
+        Ok(Some(found))
     }
 
     fn log_level(&mut self) -> Result<Option<LevelFilter>, Failure> {
@@ -425,28 +408,6 @@ fn unquote(key: &str) -> Option<String> {
         });
     }
     Some(text)
-}
-
-/// The known key that `unknown` was probably meant to be: only a few edits away, relative to its length.
-fn nearest<'a>(unknown: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let near = known.map(|key| (edits(unknown, key), key)).min()?;
-    (near.0 <= unknown.chars().count().div_ceil(3)).then_some(near.1)
-}
-
-/// Levenshtein's distance.
-fn edits(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, from) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, to) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(from != *to);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]

@@ -141,10 +141,9 @@ fn strings_arrive_exactly_as_clojure_prints_them() {
 }
 
 #[test]
-fn unknown_keys_are_refused_with_the_nearest_known_one() {
-    assert!(refusal(&with(":heartbeat 5")).contains(":heartbeat is unknown; did you mean :heartbeat-ms?"));
-    assert!(refusal(&with(":election-timout-ms 5")).contains("did you mean :election-timeout-ms?"));
-    assert!(refusal(&with(":colour 5")).contains("known are :engine"));
+fn unknown_keys_are_refused_with_the_known_ones() {
+    let message = refusal(&with(":heartbeat 5"));
+    assert!(message.contains(":heartbeat is unknown; known are :engine") && message.contains(" :heartbeat-ms "));
     assert!(refusal(&with(":mirror true")).contains(":mirror is unknown"));
     assert!(refusal("{:engine :echo :servers {}}").contains(":servers is unknown"));
     assert!(refusal("{\"name\" \"a\"}").contains("\"name\" is not a keyword"));
@@ -163,7 +162,7 @@ fn wrong_types_are_refused_with_the_right_one() {
     assert!(refusal(&with(":tls {:cert \"c\" :key \"k\"}")).contains(":tls needs :ca"));
     assert!(refusal(&with(":tls {:cert \"c\" :key \"\" :ca \"a\"}")).contains(":tls needs :key"));
     assert!(refusal(&with(":tls {:cert 1 :key \"k\" :ca \"a\"}")).contains(":cert must be a string"));
-    assert!(refusal(&with(":tls {:cert \"c\" :key \"k\" :ca \"a\" :cn \"x\"}")).contains("unknown key :cn"));
+    assert!(refusal(&with(":tls {:cert \"c\" :key \"k\" :ca \"a\" :cn \"x\"}")).contains(":cn is unknown"));
     assert!(refusal(&with(":listen :x")).contains(":listen must be a string"));
     assert!(refusal(&with(":log-level :loud")).contains(":log-level is \"loud\""));
     assert!(refusal("{:name \"a\" :data-dir \"d\" :servers [\"a\"]}").contains(":servers must be a map"));
@@ -257,7 +256,7 @@ fn client_ports_and_read_replicas_are_read() {
     assert_eq!((config.client_ttl_ms, config.read_replica, config.read_replica_ttl_ms), (5, true, 9));
     assert_eq!(node(&with(r#":clients {:listen "h:1" :tokens []}"#)).clients, Some(ClientPort::new("h:1")));
     assert!(refusal(&with(":clients {}")).contains(":listen in :clients"));
-    assert!(refusal(&with(r#":clients {:listen "h:1" :token "t"}"#)).contains("unknown key :token"));
+    assert!(refusal(&with(r#":clients {:listen "h:1" :token "t"}"#)).contains(":token is unknown"));
 }
 
 #[test]

@@ -381,7 +381,7 @@ public final class BridgeTest {
             {"{:engine :echo", "closed"},
             {"{:engine :echo} {}", "one EDN map"},
             {"{:engine :echo :name}", "without a value"},
-            {"{:engine :echo :in-fligth 3}", ":in-flight?"},
+            {"{:engine :echo :in-fligth 3}", ":in-fligth is unknown"},
             {"{:engine :echo :späße🦀 3}", ":späße🦀"},
             {"{:engine :echo :in-flight \"3\"}", ":in-flight must be"},
             {"{:engine :echo :name \"a\\qb\"}", "cannot be read"},
