@@ -35,8 +35,8 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
-            [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.codec.split-keys :as split-keys]
+            [quorate.impl.codec.write-options :as write-options]
             [quorate.impl.config :as config]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.options :as options]
@@ -105,8 +105,7 @@
       :throw-when-failed?   true: once the client has failed (see below), reading an atom, map or set of `quorate.data`
                             throws too, instead of returning its last value
 
-  As in `quorate.raft.configuration`: `:default-command-timeout` (10000 here) `:session-ms` (at most 300000) `:pause-ms
-  :transaction-consistency :readers :writers :error-fn :leader-change-fn :close-fn :log-level`.
+  `(doc quorate.raft.configuration)` lists all keys.
 
   Throws ex-info `:raft/config`, `:raft/denied` (token), `:raft/refused` (wrong port, certificate or state machine) or
   `:raft/unavailable` (timeout). If its token is revoked later, or the cluster is replaced, the client closes itself:
@@ -136,9 +135,9 @@
 
 ;; Writes accept :consistency without effect, so that programs can use one map of options for all calls.
 (def ^:private txn-options #{:timeout-ms :consistency :while})
-(def ^:private write-options #{:timeout-ms :consistency :while :if-revision :if-absent? :if-exists?})
-(def ^:private put-options (into write-options txn/expiry-options))
-(def ^:private cas-options (into txn-options txn/expiry-options))
+(def ^:private delete-options (into txn-options write-options/condition-keys))
+(def ^:private put-options (into delete-options write-options/expiry-keys))
+(def ^:private cas-options (into txn-options write-options/expiry-keys))
 (def ^:private read-options #{:timeout-ms :consistency})
 (def ^:private scan-options #{:timeout-ms :consistency :limit :after :keys-only?})
 (def ^:private range-options #{:timeout-ms :while :from :to})
@@ -151,7 +150,7 @@
 (defn- check-without-expiry!
   "[[options/check!]] for a write that takes no expiry options, for this `reason`."
   [function known reason opts]
-  (when-let [k (and (instance? Map opts) (some txn/expiry-options (keys (from-java/clojure-map opts))))]
+  (when-let [k (and (instance? Map opts) (some write-options/expiry-keys (keys (from-java/clojure-map opts))))]
     (throw (errors/error :raft/invalid (str (name function) " has no option " k ": " reason ".") {:key k})))
   (options/check! function known opts))
 
@@ -182,14 +181,15 @@
   ([store key value] (put! store key value nil))
   ([store key value opts]
    (let [opts (options/check! `put! put-options opts)]
-     (writes/write-one! store (coder-of store) :put key [:put key value (writes/expiry opts)] opts))))
+     (writes/write-one! store (coder-of store) :put key [:put key value (write-options/expiry opts)] opts))))
 
 (defn delete!
   "Removes `key`. Returns a CompletableFuture of `{:succeeded? true :revision n :existed? bool}`. `opts`: the conditions of
   [[put!]], and `:while`."
   ([store key] (delete! store key nil))
   ([store key opts]
-   (writes/write-one! store (coder-of store) :delete key [:delete key] (check-without-expiry! `delete! write-options deleted-keys opts))))
+   (writes/write-one! store (coder-of store) :delete key [:delete key]
+                      (check-without-expiry! `delete! delete-options deleted-keys opts))))
 
 (defn add!
   "Adds the whole number `n` to the number of `key`; a key that does not exist counts as 0. Returns a CompletableFuture of `{:succeeded? true
@@ -201,7 +201,7 @@
   ([store key n] (add! store key n nil))
   ([store key n opts]
    (let [opts (options/check! `add! put-options opts)]
-     (writes/write-one! store (coder-of store) :add key [:add key n (writes/expiry opts)] opts))))
+     (writes/write-one! store (coder-of store) :add key [:add key n (write-options/expiry opts)] opts))))
 
 (defn txn!
   "Runs an atomic transaction. `txn` is a map of vectors:
@@ -576,14 +576,14 @@
   ([store key-bytes value-bytes] (raw-put! store key-bytes value-bytes nil))
   ([store key-bytes value-bytes opts]
    (let [opts (options/check! `raw-put! put-options opts)]
-     (writes/write-one! store kv-op/raw :put key-bytes [:put key-bytes value-bytes (writes/expiry opts)] opts))))
+     (writes/write-one! store kv-op/raw :put key-bytes [:put key-bytes value-bytes (write-options/expiry opts)] opts))))
 
 (defn raw-delete!
   "[[delete!]] for a key that is a byte array."
   ([store key-bytes] (raw-delete! store key-bytes nil))
   ([store key-bytes opts]
    (writes/write-one! store kv-op/raw :delete key-bytes [:delete key-bytes]
-                      (check-without-expiry! `raw-delete! write-options deleted-keys opts))))
+                      (check-without-expiry! `raw-delete! delete-options deleted-keys opts))))
 
 (defn raw-get
   "[[get]] for a key that is a byte array; `:value` is one, too."

@@ -137,10 +137,6 @@
                               (when (and (= :add kind) (expires? life))
                                 [2 "Adding to a key with :ttl-ms or :while-alive?"])))))
 
-(def expiry-options "See [[write-options/expiry-keys]]." write-options/expiry-keys)
-(def check-expiry "See [[write-options/check-expiry]]." write-options/check-expiry)
-(def version-2-feature "The feature of [[requirement]]." (comp second requirement))
-
 (def ^:private vector-end "What the key of a vector ends with." (byte-array 1))
 
 (defn- check-place

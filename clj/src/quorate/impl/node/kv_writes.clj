@@ -5,6 +5,7 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.codec.split-keys :as split-keys]
+            [quorate.impl.codec.write-options :as write-options :refer [expiry]]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
@@ -19,22 +20,11 @@
 
 (set! *warn-on-reflection* true)
 
-(defn expiry [opts]
-  (some-> opts (select-keys txn/expiry-options)))
-
 (defn- command! ^Answer [store operation command opts decode]
   (in-transaction/check-outside "A quorate.kv write")
   (let [rt (runtime store)]
     (node/request! rt abi/kind-command operation command (node/timeout-of rt opts)
                    (fn [payload] (decode (txn/outcome kv-op/encoded payload))))))
-
-(defn- guards-of
-  "The guards for the options of a single write."
-  [k {:keys [if-revision if-absent? if-exists?]}]
-  (cond-> []
-    if-revision (conj [:mod-revision k if-revision])
-    if-absent?  (conj [:absent k])
-    if-exists?  (conj [:exists k])))
 
 (defn- single [{:keys [succeeded? revision results] :as outcome}]
   (if succeeded?
@@ -50,7 +40,8 @@
     (throw (errors/error :raft/invalid
                          (str "The prefix " (errors/brief k)
                               " belongs to a queue or log; use quorate.queues/delete!."))))
-  (some->> (txn/version-2-feature write) (cluster-version/require! (runtime store) 2)))
+  (when-let [[version feature] (txn/requirement write)]
+    (cluster-version/require! (runtime store) version feature)))
 
 (defn- fencing-coder
   "`coder` for guards that include the lock's key, which is typed even in a raw transaction."
@@ -91,7 +82,7 @@
 (defn write-one!
   "Submits `write` to the key `k`, under the conditions in `opts`."
   [store coder operation k write opts]
-  (submit! store coder operation {:if (guards-of k opts), :then [write]} opts single))
+  (submit! store coder operation {:if (write-options/guards k opts), :then [write]} opts single))
 
 (defn- java-operation
   "The guard or write `operation`, a list whose first element may be a string; options are its fourth."
@@ -199,7 +190,7 @@
 (defn update! [store key f opts]
   (let [deadline-ns (deadline store opts)
         out         (node/answer (runtime store))]
-    (txn/check-expiry opts)
+    (write-options/check-expiry opts)
     (proceed! out (reads/get-with store (coder-of store) key opts)
               (fn [current]
                 (try
