@@ -37,6 +37,7 @@ use std::time::Duration;
 use fs2::FileExt;
 
 use crate::base::cluster_version::CLUSTER_VERSION;
+use crate::base::error::details::Details;
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
 use crate::runtime::disk::{Disk, Open, OsDisk, write_all_at};
@@ -123,11 +124,7 @@ impl DataDir {
         let recovery = ordered_in(path)?;
         // A cluster may be recovered under other names.
         if let Some(stored) = identity.as_ref().filter(|stored| stored.name != name && recovery.is_none()) {
-            return Err(Failure::invalid(format!(
-                "The data directory {} belongs to the node \"{}\", not to \"{name}\".",
-                path.display(),
-                stored.name
-            )));
+            return Err(Details::WrongOwner { directory: &path.to_string_lossy(), owner: &stored.name, name }.into());
         }
         let machine = noted.machine.clone();
         Ok(DataDir { path: path.to_path_buf(), disk, lock: Some(lock), place, identity, noted, machine, recovery })

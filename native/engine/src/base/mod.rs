@@ -5,6 +5,7 @@ pub mod cluster_version;
 pub mod codec;
 pub mod command;
 pub mod dedup;
+pub mod edn;
 pub mod error;
 pub mod limits;
 pub mod machine;

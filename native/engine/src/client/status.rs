@@ -1,7 +1,7 @@
 //! A client's status and metrics.
 
 use super::state::State;
-use crate::node::report::status::Edn;
+use crate::base::edn::Edn;
 use crate::node::tasks::bootstrap::short;
 
 /// The status as an EDN map, with a member's keys where they apply.

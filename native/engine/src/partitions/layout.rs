@@ -4,7 +4,8 @@ use std::fmt::{self, Write as _};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::error::{Code, Failure};
+use crate::base::error::Failure;
+use crate::base::error::details::Details;
 use crate::base::limits::{MEMBERS_MAX, PARTITIONS_MAX};
 use crate::kv::op::{Condition, Txn, Write, check_key};
 
@@ -242,12 +243,7 @@ impl Routes {
 
     fn of_range(&self, from: &[u8], to: Option<&[u8]>) -> Result<u16, Failure> {
         let Some(next) = self.between(from, to).get(1) else { return Ok(self.owner(from)) };
-        let (from, split_key) = (hex(from), hex(&next.from));
-        let message = format!(
-            "The keys from #x{from} onward cross the split key #x{split_key} of their partition, so nothing was \
-             done: use one partition at a time."
-        );
-        Err(Failure::new(Code::CrossPartition, message))
+        Err(Details::RangeApart { from: &hex(from), split_key: &hex(&next.from) }.into())
     }
 
     /// The one partition of all that `txn` touches. Fails with `CrossPartition`.
@@ -316,12 +312,8 @@ impl<'a> Route<'a> {
             return Ok(());
         }
         let (low, high) = (first.min(key), first.max(key));
-        let (low, split_key, high) = (hex(low), hex(&self.routes.pieces[self.routes.position(high)].from), hex(high));
-        let message = format!(
-            "The keys #x{low} and #x{high} are in different partitions, with the split key #x{split_key} between \
-             them, so nothing was done: use one transaction for each partition."
-        );
-        Err(Failure::new(Code::CrossPartition, message))
+        let split_key = &self.routes.pieces[self.routes.position(high)].from;
+        Err(Details::KeysApart { low: &hex(low), high: &hex(high), split_key: &hex(split_key) }.into())
     }
 }
 
@@ -345,6 +337,7 @@ pub fn hex(key: &[u8]) -> String {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::base::error::Code;
 
     fn layout() -> Layout {
         Layout { replicas: 3, borders: vec![b"b".into(), b"ca".into()], everywhere: vec![b"bb".into(), vec![0xff]] }

@@ -10,12 +10,13 @@ use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
 
 use crate::base::codec::{Reader, put_bytes};
+use crate::base::edn::Edn;
 use crate::base::error::Failure;
 use crate::base::meter::{Meter, Phase};
 use crate::consensus::log::OfflineLog;
 use crate::datadir::confirm_copy;
 use crate::node::apply::history::{self, Source};
-use crate::partitions::backup;
+use crate::partitions::{backup, hex};
 use crate::raft_types::Entry;
 use crate::session::{Kind, Op, Polled, Queue, Session};
 use crate::snapshot::{Older, open_metered};
@@ -104,6 +105,16 @@ fn backup(file: &Path, meter: &Meter) -> Part {
     Part { name: "backup".into(), found }
 }
 
+/// See [`Op::Parameters`].
+fn backup_layout(file: &Path, meter: &Meter) -> Result<Vec<u8>, Failure> {
+    let layout = backup::contents(&open_metered(file, meter)?)?.and_then(|contents| contents.configured);
+    let edn = Edn::map().with(layout, |edn, layout| {
+        let split_keys: Vec<String> = layout.borders.iter().map(|key| hex(key)).collect();
+        edn.raw("replicas", layout.replicas).texts("split-keys", &split_keys)
+    });
+    Ok(edn.end().into_bytes())
+}
+
 /// See [`Op::Verify`].
 fn encode(parts: &[Part]) -> Vec<u8> {
     let mut out = Vec::new();
@@ -145,6 +156,7 @@ impl Session for Archive {
             // A damaged log is one of the things that it finds.
             Op::Verify if self.dir.is_file() => Ok(encode(&[backup(&self.dir, &self.meter)])),
             Op::Verify => Ok(encode(&Offline::open(&self.dir)?.metered(&self.meter).verify(path(&body)?))),
+            Op::Parameters if self.dir.is_file() => backup_layout(&self.dir, &self.meter),
             Op::Describe => self.opened()?.describe(body),
             Op::Recover => {
                 let opened = self.opened()?;

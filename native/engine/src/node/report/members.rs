@@ -6,10 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
+use crate::base::edn::Edn;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::node::core::Core;
-use crate::node::report::status::{self, Edn};
+use crate::node::report::status;
 use crate::node::state::messages::{MEMBER_REPORT, decode, encode};
 use crate::node::tasks::service;
 

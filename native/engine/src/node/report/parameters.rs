@@ -1,7 +1,7 @@
-//! The limits and the routing table that a host needs, so that it does not keep copies of them.
+//! The routing table, and the limits for hosts that have no generated copy of them.
 
+use crate::base::edn::{Edn, quote};
 use crate::base::limits;
-use crate::node::report::status::{Edn, quote};
 use crate::partitions::{Routes, Split, hex};
 
 /// The routing table, which is empty while the store is undivided, and the splits behind it.

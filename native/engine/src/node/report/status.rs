@@ -1,10 +1,9 @@
 //! A node's status as an EDN map: its role, progress and problems.
 
-use std::fmt::Write;
-
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 
+use crate::base::edn::{Edn, quote};
 use crate::node::core::Core;
 use crate::node::report::partitions;
 use crate::node::report::splits;
@@ -18,78 +17,6 @@ use crate::runtime::chance::wall_ms;
 
 /// How many client connections the status lists.
 const CONNECTIONS_LISTED: usize = 100;
-
-/// Writes EDN maps with keyword keys.
-#[derive(Default)]
-pub struct Edn(String);
-
-impl Edn {
-    /// An open map.
-    pub fn map() -> Edn {
-        Edn("{".into())
-    }
-
-    /// `:key value`, where the value already is EDN.
-    pub fn raw(mut self, key: &str, value: impl std::fmt::Display) -> Edn {
-        if self.0.len() > 1 {
-            self.0.push(' ');
-        }
-        // Writing to a String cannot fail.
-        let _ = write!(self.0, ":{key} {value}");
-        self
-    }
-
-    /// `:key "text"`.
-    pub fn text(self, key: &str, value: &str) -> Edn {
-        let quoted = quote(value);
-        self.raw(key, quoted)
-    }
-
-    /// `:key "text"` or `:key nil`.
-    pub fn text_or_nil(self, key: &str, value: Option<&str>) -> Edn {
-        match value {
-            Some(value) => self.text(key, value),
-            None => self.raw(key, "nil"),
-        }
-    }
-
-    /// `:key number` or `:key nil`.
-    pub fn number_or_nil(self, key: &str, value: Option<u64>) -> Edn {
-        match value {
-            Some(value) => self.raw(key, value),
-            None => self.raw(key, "nil"),
-        }
-    }
-
-    /// `:key true`, or nothing.
-    pub fn flag(self, key: &str, set: bool) -> Edn {
-        if set { self.raw(key, true) } else { self }
-    }
-
-    /// The closed map.
-    pub fn end(mut self) -> String {
-        self.0.push('}');
-        self.0
-    }
-}
-
-/// Text as an EDN string. EDN knows `\t \r \n \\ \"`; other characters stand for themselves.
-pub fn quote(text: &str) -> String {
-    let mut quoted = String::with_capacity(text.len() + 2);
-    quoted.push('"');
-    for character in text.chars() {
-        match character {
-            '"' => quoted.push_str("\\\""),
-            '\\' => quoted.push_str("\\\\"),
-            '\n' => quoted.push_str("\\n"),
-            '\r' => quoted.push_str("\\r"),
-            '\t' => quoted.push_str("\\t"),
-            other => quoted.push(other),
-        }
-    }
-    quoted.push('"');
-    quoted
-}
 
 /// The unanswered commands in all windows and in the router's queue, and their bytes.
 pub(super) fn in_flight(core: &Core) -> (usize, usize) {
@@ -444,15 +371,4 @@ pub fn leader_event(server: &str, event: &LeaderEvent) -> String {
         .raw("old-role", format_args!(":{}", event.old_role.name()))
         .raw("role", format_args!(":{}", event.new_role.name()))
         .end()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn text_is_quoted_so_that_edn_reads_it_back() {
-        assert_eq!(quote("a\"b\\c\nd"), r#""a\"b\\c\nd""#);
-        assert_eq!(Edn::map().text("a", "b").raw("c", 1).text_or_nil("d", None).end(), r#"{:a "b" :c 1 :d nil}"#);
-    }
 }
