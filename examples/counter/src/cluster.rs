@@ -96,8 +96,7 @@ impl Cluster {
     /// Waits until all three are voters. Only then can the cluster lose any one of them. Fails with `Timeout`.
     pub fn all_vote(&self) -> Result<(), Failure> {
         eventually("all nodes to be voters", || {
-            let votes = |member: &Member| member.node.status().matches(":voter true").count();
-            self.running.values().all(|member| votes(member) == NAMES.len()).then_some(())
+            self.running.values().all(|member| member.node.report().voters == NAMES.len()).then_some(())
         })
     }
 

@@ -318,7 +318,7 @@ impl<'a> Run<'a> {
             self.close_all();
         } else {
             for host in &self.hosts {
-                if let Some(problem) = host.reported("problem") {
+                if let Some(problem) = host.report().problem {
                     self.shared.lock().note(format_args!("n{}", host.index), format_args!("reports: {problem}"));
                 }
             }

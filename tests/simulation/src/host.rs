@@ -387,9 +387,9 @@ impl Host {
         command(&self.directory)
     }
 
-    /// The text under `key` in the node's status, with its escapes. Nested maps do not count.
-    pub fn reported(&self, key: &str) -> Option<String> {
-        crate::status::text(&self.with(|life| life.node.status())?, key).map(str::to_owned)
+    /// The node's status; an empty one while it is down.
+    pub fn report(&self) -> quorate_engine::node::Status {
+        self.with(|life| life.node.report()).unwrap_or_default()
     }
 
     /// Its data directory.

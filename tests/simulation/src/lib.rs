@@ -34,7 +34,6 @@ pub mod remote;
 pub mod runner;
 pub mod shrink;
 pub mod state;
-mod status;
 pub mod store;
 pub mod tally;
 pub mod world;

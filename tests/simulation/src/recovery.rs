@@ -131,7 +131,7 @@ impl Run<'_> {
 
     /// Wipes a running node that refuses its log, and returns whether it did. Its data must have been damaged.
     pub(crate) fn begin_anew(&mut self, host: usize) -> std::io::Result<bool> {
-        let Some(problem) = self.hosts[host].reported("problem").filter(|problem| is_refusal(problem)) else {
+        let Some(problem) = self.hosts[host].report().problem.filter(|problem| is_refusal(problem)) else {
             return Ok(false);
         };
         self.shared.lock().note(format_args!("n{host}"), format_args!("refuses: {problem}"));

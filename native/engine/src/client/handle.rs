@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use super::run::run;
 use super::state::State;
-use super::status::status;
+use super::status::{Status, status};
 use crate::base::codec::Reader;
 use crate::base::error::Failure;
 use crate::base::machine::Outcome;
@@ -170,6 +170,11 @@ impl Client {
 
     /// The status as an EDN map.
     pub fn status(&self) -> String {
+        self.report().to_string()
+    }
+
+    /// The status, for programs in Rust.
+    pub fn report(&self) -> Status {
         status(&self.state)
     }
 

@@ -21,3 +21,4 @@ mod writer;
 
 pub use handle::Client;
 pub use session::start;
+pub use status::Status;

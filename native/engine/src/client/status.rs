@@ -1,39 +1,106 @@
 //! A client's status and metrics.
 
+use std::fmt;
+
 use super::state::State;
 use crate::base::edn::Edn;
+use crate::base::error::Code;
 use crate::node::tasks::bootstrap::short;
 
-/// The status as an EDN map, with a member's keys where they apply.
-pub fn status(state: &State) -> String {
-    let (revision, in_flight) = (state.watches.lock().revision(), state.in_flight());
+/// A client's connection and what it knows of its cluster. It is displayed as the EDN map of
+/// [`super::Client::status`], with a member's keys where they apply. Later releases add fields.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Status {
+    /// The client's name.
+    pub name: String,
+    /// Its id.
+    pub id: u64,
+    /// The named group that it uses.
+    pub group: Option<String>,
+    /// Whether it was closed.
+    pub closed: bool,
+    /// Whether it is connected.
+    pub connected: bool,
+    /// The server that it is connected to.
+    pub gateway: Option<String>,
+    /// The leader's name.
+    pub leader: Option<String>,
+    /// The leader's term.
+    pub term: u64,
+    /// The short form of the cluster's id.
+    pub cluster_id: Option<String>,
+    /// The newest revision that it has seen.
+    pub index: u64,
+    /// The cluster version in use.
+    pub level: u16,
+    /// The kind of the cluster's state machine.
+    pub machine: Option<String>,
+    /// The name and address of each member, and whether it votes.
+    pub members: Vec<(String, String, bool)>,
+    /// Requests that wait for their answer.
+    pub in_flight: usize,
+    /// Connections after the first.
+    pub reconnects: u64,
+    /// What is wrong now.
+    pub problem: Option<String>,
+    /// Why it has failed permanently.
+    pub failed: Option<Code>,
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let members = self.members.iter();
+        let members = members
+            .map(|(name, address, voter)| Edn::map().text("name", name).text("address", address).raw("voter", voter));
+        let edn = Edn::map()
+            .text("name", &self.name)
+            .text("id", &format!("{:x}", self.id))
+            .text("version", env!("CARGO_PKG_VERSION"))
+            .text_or_nil("group", self.group.as_deref())
+            .keyword("role", if self.closed { "closed" } else { "client" })
+            .raw("connected", self.connected)
+            .text_or_nil("gateway", self.gateway.as_deref())
+            .text_or_nil("leader", self.leader.as_deref())
+            .raw("term", self.term)
+            .text_or_nil("cluster-id", self.cluster_id.as_deref())
+            .raw("index", self.index)
+            .raw("level", self.level)
+            .text_or_nil("machine", self.machine.as_deref())
+            .maps("members", members)
+            .raw("in-flight", self.in_flight)
+            .raw("reconnects", self.reconnects)
+            .text_or_nil("problem", self.problem.as_deref())
+            .number_or_nil("failed", self.failed.map(|code| code as u64));
+        f.write_str(&edn.end())
+    }
+}
+
+/// The status of a client.
+pub fn status(state: &State) -> Status {
+    let (index, in_flight) = (state.watches.lock().revision(), state.in_flight());
     let writing = state.windows().find_map(|window| window.problem.lock().clone());
     let view = state.view.borrow();
     let description = view.welcome.as_ref().map(|welcome| &welcome.description);
-    let members = description.iter().flat_map(|description| &description.members);
-    let members: Vec<String> = members
-        .map(|(name, address, voter)| Edn::map().text("name", name).text("address", address).raw("voter", voter).end())
-        .collect();
-    Edn::map()
-        .text("name", &state.config.name)
-        .text("id", &format!("{:x}", state.id))
-        .text("version", env!("CARGO_PKG_VERSION"))
-        .text_or_nil("group", state.config.group.as_deref())
-        .raw("role", if *state.closing.borrow() { ":closed" } else { ":client" })
-        .raw("connected", view.connected)
-        .text_or_nil("gateway", view.gateway().map(|welcome| welcome.server.as_str()))
-        .text_or_nil("leader", view.leader().as_deref())
-        .raw("term", view.term())
-        .text_or_nil("cluster-id", state.cluster.get().map(|cluster| short(&cluster.id)).as_deref())
-        .raw("index", revision)
-        .raw("level", description.map_or(0, |description| description.version))
-        .text_or_nil("machine", view.welcome.as_ref().and_then(|welcome| welcome.machine.as_deref()))
-        .raw("members", format_args!("[{}]", members.join(" ")))
-        .raw("in-flight", in_flight)
-        .raw("reconnects", view.connections.saturating_sub(1))
-        .text_or_nil("problem", view.problem.as_deref().or(writing.as_deref().filter(|_| in_flight > 0)))
-        .number_or_nil("failed", state.failure.get().map(|failure| failure.code as u64))
-        .end()
+    Status {
+        name: state.config.name.clone(),
+        id: state.id,
+        group: state.config.group.clone(),
+        closed: *state.closing.borrow(),
+        connected: view.connected,
+        gateway: view.gateway().map(|welcome| welcome.server.clone()),
+        leader: view.leader(),
+        term: view.term(),
+        cluster_id: state.cluster.get().map(|cluster| short(&cluster.id)),
+        index,
+        level: description.map_or(0, |description| description.version),
+        machine: view.welcome.as_ref().and_then(|welcome| welcome.machine.clone()),
+        members: description.map(|description| description.members.clone()).unwrap_or_default(),
+        in_flight,
+        reconnects: view.connections.saturating_sub(1),
+        problem: view.problem.clone().or(writing.filter(|_| in_flight > 0)),
+        failed: state.failure.get().map(|failure| failure.code),
+    }
 }
 
 /// The metrics in Prometheus' text format.
@@ -50,4 +117,37 @@ pub fn metrics(state: &State) -> String {
         format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n")
     };
     all.map(family).concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_text_is_that_of_0_4_0() {
+        let s = String::from;
+        let status = Status {
+            name: s("app"),
+            id: 255,
+            connected: true,
+            gateway: Some(s("a")),
+            leader: Some(s("b")),
+            term: 1,
+            cluster_id: Some(s("c1")),
+            index: 2,
+            level: 3,
+            machine: Some(s("kv")),
+            members: vec![(s("a"), s("a:1"), true)],
+            in_flight: 4,
+            reconnects: 5,
+            failed: Some(Code::Denied),
+            ..Status::default()
+        };
+        let expected = [
+            concat!(r#"{:name "app" :id "ff" :version ""#, env!("CARGO_PKG_VERSION"), r#"" :group nil :role :client"#),
+            r#":connected true :gateway "a" :leader "b" :term 1 :cluster-id "c1" :index 2 :level 3 :machine "kv""#,
+            r#":members [{:name "a" :address "a:1" :voter true}] :in-flight 4 :reconnects 5 :problem nil :failed 19}"#,
+        ];
+        assert_eq!(status.to_string(), expected.join(" "));
+    }
 }

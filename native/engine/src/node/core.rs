@@ -111,7 +111,7 @@ impl Network {
 }
 
 /// The size of a file system.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub struct DiskSpace {
     /// Available to unprivileged processes.
     pub free_bytes: u64,

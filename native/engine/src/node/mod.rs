@@ -26,11 +26,17 @@ mod start;
 pub(crate) mod state;
 pub(crate) mod tasks;
 
+pub use self::core::DiskSpace;
 pub use self::kind::{Around, Machine};
 pub use self::partitions::watching::Watching;
 pub use self::report::inspect::{EntryKind, Inspection, LogEntry};
+pub use self::report::status::types::{
+    CertificateStatus, ClientPortStatus, Election, ForeignPeer, LogStatus, MemberStatus, PlacedPartition, Placement,
+    Status,
+};
 pub use self::session::start;
 pub use self::start::Node;
+pub use self::state::client_port::ClientConnection;
 pub use self::state::divergence::Diverged;
 pub use self::state::observer::{LeaderEvent, Observer, Role};
 pub use self::state::pending::{Fate, Reply};

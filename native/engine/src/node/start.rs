@@ -26,7 +26,7 @@ use crate::node::partitions::{self, admin, backups, recovery, writing};
 use crate::node::report::inspect::{self, Inspection, LogEntry};
 use crate::node::report::members;
 use crate::node::report::metrics;
-use crate::node::report::status;
+use crate::node::report::status::{self, types::Status};
 use crate::node::state::asks;
 use crate::node::state::divergence::Diverged;
 use crate::node::state::links;
@@ -544,6 +544,11 @@ impl Node {
 
     /// The status as an EDN map.
     pub fn status(&self) -> String {
+        self.report().to_string()
+    }
+
+    /// The status, for programs in Rust.
+    pub fn report(&self) -> Status {
         let _clock = self.clock();
         status::status(&self.core)
     }

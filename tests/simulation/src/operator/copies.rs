@@ -99,8 +99,8 @@ impl Run<'_> {
     /// Why `host`, or one of its replicas, waits on its copy.
     fn waits_because(&self, host: usize) -> Option<String> {
         match self.has_cluster(host) {
-            true => self.hosts[host].reported("problem").filter(|problem| problem.contains(CONFIRM)),
-            false => self.hosts[host].reported("waiting-for"),
+            true => self.hosts[host].report().problem.filter(|problem| problem.contains(CONFIRM)),
+            false => self.hosts[host].report().waiting_for,
         }
     }
 

@@ -15,8 +15,7 @@ const NAME: &str = "one_cluster";
 const ALONE_MS: u64 = 1_000;
 
 fn reports_foreign_peers(host: &Host) -> bool {
-    let status = host.with(|life| life.node.status()).unwrap_or_default();
-    status.split_once(":foreign-peers [").is_some_and(|(_, peers)| !peers.starts_with(']'))
+    !host.report().foreign_peers.is_empty()
 }
 
 impl Run<'_> {
@@ -92,7 +91,7 @@ impl Run<'_> {
 
     fn expect_refusals(&mut self, lone: impl for<'a> Fn(&'a Self) -> &'a Host) -> Step {
         let host = lone(self).index;
-        if lone(self).reported("writes-refused").is_none() {
+        if lone(self).report().writes_refused.is_none() {
             return Err(violated(NAME, format!("node {host} is alone among foreign peers and reports no refusal")));
         }
         for group in self.groups() {

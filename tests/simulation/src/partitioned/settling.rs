@@ -92,10 +92,12 @@ impl Run<'_> {
     /// Adds drained servers back and unpins partitions, once those operations have completed.
     fn rests(&mut self) -> Reached {
         let leader = self.agenda.leader().ok_or("the cluster has no leader")?;
-        let seen = self.hosts[leader].with(|life| (life.node.status(), life.node.inspect(), life.node.partitions()));
+        let seen = self.hosts[leader].with(|life| (life.node.report(), life.node.inspect(), life.node.partitions()));
         let (status, own, all) = seen.ok_or("the leader is down")?;
         all.iter().try_for_each(|partition| self.has_arrived(partition))?;
-        require(status.contains(":draining []"), || format!("a server still drains: {all:?}"))?;
+        require(status.placement.is_some_and(|placement| placement.draining.is_empty()), || {
+            format!("a server still drains: {all:?}")
+        })?;
         let votes =
             |host: &usize| own.members.iter().any(|(_, one, votes)| *votes && one.name == self.plan.name(*host));
         if let Some(host) = self.agenda.present.iter().copied().find(|host| !votes(host)) {

@@ -31,7 +31,7 @@ pub fn parse_url(body: &[u8]) -> Result<Option<String>, Failure> {
 /// This node's response to [`MEMBER_REPORT`].
 pub fn local(core: &Core) -> Outcome {
     let url = core.diagnostics.url.lock().clone();
-    encode::<Report>(&(url, status::status(core)))
+    encode::<Report>(&(url, status::status(core).to_string()))
 }
 
 /// Completes `ticket` as [`crate::session::Kind::MemberReports`] describes.

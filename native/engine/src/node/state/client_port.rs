@@ -11,6 +11,7 @@ use crate::runtime::worker::Worker;
 use crate::transport::wire::Wire;
 
 /// An authenticated connection, for the status.
+#[derive(Clone, Debug)]
 pub struct ClientConnection {
     /// The client's id.
     pub id: u64,

@@ -1,0 +1,197 @@
+//! A [`Status`] as an EDN map. Programs and other releases read these keys.
+
+use std::fmt;
+
+use super::types::{ClientPortStatus, MemberStatus, PlacedPartition, Status};
+use crate::base::edn::Edn;
+use crate::consensus::log::LogStats;
+use crate::kv::Usage;
+use crate::partitions::{SplitStatus, hex};
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sections = [identity, progress, consensus, partitions, problems, health];
+        f.write_str(&sections.iter().fold(Edn::map(), |edn, section| section(edn, self)).end())
+    }
+}
+
+fn identity(edn: Edn, status: &Status) -> Edn {
+    edn.text("name", &status.name)
+        .flag("read-replica", status.read_replica)
+        .with(status.group.as_ref(), |edn, group| edn.text("group", group))
+        .when(!status.groups.is_empty(), |edn| edn.texts("groups", &status.groups))
+        .text("id", &format!("{:x}", status.id))
+        .text("version", env!("CARGO_PKG_VERSION"))
+        .raw("incarnation", status.incarnation)
+        .text_or_nil("cluster-id", status.cluster_id.as_deref())
+}
+
+fn progress(edn: Edn, status: &Status) -> Edn {
+    edn.keyword("role", status.role.name())
+        .raw("term", status.term)
+        .text_or_nil("leader", status.leader.as_deref())
+        .text_or_nil("leader-address", status.leader_address.as_deref())
+        .raw("index", status.index)
+        .raw("latest-index", status.latest_index)
+        .text_or_nil("voted-for", status.voted_for.as_deref())
+        .raw("snapshot-index", status.snapshot_index)
+        .number_or_nil("snapshot-term", status.snapshot_term)
+        .raw("in-flight", status.in_flight)
+        .raw("in-flight-bytes", status.in_flight_bytes)
+        .raw("requests", status.requests)
+        .with(status.clients.as_ref(), |edn, clients| edn.raw("clients", client_port(clients).end()))
+        .raw("level", status.level)
+        .when(!status.level_behind.is_empty(), |edn| edn.texts("level-behind", &status.level_behind))
+}
+
+fn consensus(edn: Edn, status: &Status) -> Edn {
+    let members = status.members.iter().map(member);
+    let Some(log) = status.log else { return edn.maps("members", members).raw("apply-lag", status.apply_lag) };
+    edn.number_or_nil("last-log-index", log.last_index)
+        .number_or_nil("committed-index", log.committed_index)
+        .raw("applied-log-index", log.applied_index)
+        .number_or_nil("purged-log-index", log.purged_index)
+        .number_or_nil("log-first-index", log.first_index)
+        .raw("apply-lag", status.apply_lag)
+        .number_or_nil("quorum-ack-ms", log.quorum_ack.map(|age| age.as_millis() as u64))
+        .maps("members", members)
+}
+
+fn partitions(edn: Edn, status: &Status) -> Edn {
+    let reasons =
+        status.unsplittable.iter().map(|(number, why)| Edn::map().raw("partition", number).text("reason", why));
+    edn.with(status.split.as_ref(), |edn, current| edn.raw("split", split(current).end()))
+        .when(!status.unsplittable.is_empty(), |edn| edn.maps("unsplittable", reasons))
+        .with(status.placement.as_ref(), |edn, placement| {
+            edn.raw("replicas", placement.replicas)
+                .maps("partitions", placement.partitions.iter().map(partition))
+                .texts("draining", &placement.draining)
+        })
+}
+
+fn problems(edn: Edn, status: &Status) -> Edn {
+    let past = status.last_problems.iter();
+    let past = past.map(|(problem, age)| Edn::map().text("problem", problem).raw("ms-ago", age.as_millis()));
+    let foreign = status.foreign_peers.iter().map(|peer| {
+        Edn::map().text("name", &peer.name).text("address", &peer.address).text("cluster-id", &peer.cluster_id)
+    });
+    let diverged = status.diverged.iter();
+    let diverged = diverged.map(|one| Edn::map().text("server", &one.server).raw("from", one.from).raw("to", one.to));
+    edn.text_or_nil("problem", status.problem.as_deref())
+        .maps("last-problems", past)
+        .text_or_nil("waiting-for", status.waiting_for.as_deref())
+        .maps("foreign-peers", foreign)
+        .text_or_nil("writes-refused", status.writes_refused.as_deref())
+        .raw("agreed-index", status.agreed_index)
+        .maps("diverged", diverged)
+}
+
+fn health(edn: Edn, status: &Status) -> Edn {
+    let election = status
+        .election
+        .map(|last| Edn::map().keyword("cause", last.cause).raw("term", last.term).raw("ms-ago", last.age.as_millis()));
+    let peers = status.peers.iter().map(|peer| {
+        Edn::map()
+            .text("address", &peer.address)
+            .raw("connected", peer.connected)
+            .number_or_nil("round-trip-us", peer.round_trip_us)
+            .text_or_nil("last-error", peer.last_error.as_deref())
+    });
+    let disk =
+        status.disk.map(|disk| Edn::map().raw("free-bytes", disk.free_bytes).raw("total-bytes", disk.total_bytes));
+    let certificates = status.certificates.iter().map(|one| {
+        Edn::map()
+            .keyword("kind", one.kind)
+            .text("file", &one.file.to_string_lossy())
+            .raw("expires-ms", one.expires_ms)
+            .raw("expiring", one.expiring)
+    });
+    edn.map_or_nil("election", election)
+        .map_or_nil("fsync", status.fsync.map(fsync))
+        .maps("peers", peers)
+        .raw("voters", status.voters)
+        .number_or_nil("failure-tolerance", status.failure_tolerance)
+        .with(status.storage, |edn, usage| edn.raw("storage", storage(usage).end()))
+        .map_or_nil("disk", disk)
+        .when(!status.certificates.is_empty(), |edn| edn.maps("certificates", certificates))
+}
+
+fn client_port(port: &ClientPortStatus) -> Edn {
+    let connections = port.connections.iter().map(|client| {
+        Edn::map()
+            .text("id", &format!("{:x}", client.id))
+            .text("name", &client.name)
+            .text("address", &client.address)
+            .text("token", &client.token)
+            .text_or_nil("group", client.group.as_deref())
+            .raw("since-ms", client.since_ms)
+    });
+    Edn::map()
+        .text("listen", &port.listen)
+        .maps("connections", connections)
+        .raw("connected", port.connected)
+        .raw("registered", port.registered)
+}
+
+fn member(member: &MemberStatus) -> Edn {
+    Edn::map()
+        .text("name", &member.name)
+        .text("id", &format!("{:x}", member.id))
+        .text("address", &member.address)
+        .raw("voter", member.voter)
+        .flag("read-replica", member.read_replica)
+        .number_or_nil("matched-log-index", member.matched_log_index)
+        .number_or_nil("next-index", member.next_index)
+}
+
+fn split(split: &SplitStatus) -> Edn {
+    Edn::map()
+        .raw("partition", split.partition)
+        .raw("child", split.child)
+        .text("key", &hex(&split.key))
+        .keyword("phase", split.phase)
+        .raw("copied-bytes", split.copied_bytes)
+        .raw("total-bytes", split.total_bytes)
+        .text_or_nil("problem", split.problem.as_deref())
+}
+
+fn partition(PlacedPartition { status, from, bytes }: &PlacedPartition) -> Edn {
+    let problems = status.problems.iter();
+    Edn::map()
+        .raw("partition", status.number)
+        .text_or_nil("from", from.as_deref().map(hex).as_deref())
+        .texts("servers", &status.servers)
+        .text_or_nil("leader", status.leader.as_deref())
+        .texts("joining", &status.joining)
+        .texts("leaving", &status.leaving)
+        .raw("pinned?", status.pinned)
+        .raw("revision", status.revision)
+        .raw("keys", status.keys)
+        .raw("bytes", bytes)
+        .maps("problems", problems.map(|(server, problem)| Edn::map().text("server", server).text("problem", problem)))
+}
+
+fn fsync(stats: LogStats) -> Edn {
+    Edn::map()
+        .raw("count", stats.syncs)
+        .raw("entries", stats.entries)
+        .raw("bytes", stats.bytes)
+        .raw("last-us", stats.sync_last_us)
+        .raw("mean-us", stats.sync_mean_us)
+        .raw("max-us", stats.sync_max_us)
+}
+
+fn storage(usage: Usage) -> Edn {
+    let compaction =
+        usage.compaction.map(|progress| Edn::map().raw("done", progress.done).raw("total", progress.total));
+    Edn::map()
+        .keyword("engine", usage.storage)
+        .raw("keys", usage.keys)
+        .raw("data-bytes", usage.data_bytes)
+        .raw("disk-bytes", usage.disk_bytes)
+        .raw("compactions", usage.compactions)
+        .map_or_nil("compaction", compaction)
+}
+
+#[cfg(test)]
+mod tests;
