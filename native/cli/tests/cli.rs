@@ -6,14 +6,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use quorate_engine::NodeConfig;
 use quorate_engine::kv::op::Txn;
 use quorate_engine::machine::Outcome;
 use quorate_engine::node::{LeaderEvent, Node, Observer, Reply};
+use quorate_fixtures::{PATIENCE, await_value};
 
-const PATIENCE: Duration = Duration::from_secs(20);
 const WRITES: u64 = 600;
 
 struct Nobody;
@@ -27,11 +26,7 @@ fn start(dir: &Path) -> Node {
     let mut config = NodeConfig::new("solo", [("solo".to_string(), String::new())].into(), dir);
     (config.snapshot_commands, config.log_keep_entries, config.log_bytes) = (200, 50, 1 << 20);
     let node = Node::start(config, Arc::new(Nobody)).unwrap();
-    let begun = Instant::now();
-    while !node.status().contains(":role :leader") {
-        assert!(begun.elapsed() < PATIENCE, "{}", node.status());
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    await_value("a leader", || node.status(), |status| status.contains(":role :leader"));
     node
 }
 
@@ -47,11 +42,7 @@ fn put(node: &Node, number: u64) {
 fn make(dir: &Path) {
     let node = start(dir);
     (0..WRITES).for_each(|number| put(&node, number));
-    let begun = Instant::now();
-    while node.status().contains(":purged-log-index nil") {
-        assert!(begun.elapsed() < PATIENCE, "{}", node.status());
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    await_value("a purge", || node.status(), |status| !status.contains(":purged-log-index nil"));
     (0..20).for_each(|number| put(&node, number));
     node.close();
 }
@@ -136,8 +127,7 @@ fn a_directory_in_use_and_nonsense_are_refused() {
     assert!(said.contains("in use"), "{said}");
     node.close();
     // The threads of a closed node end a moment later.
-    let begun = Instant::now();
-    while verify(&dir).0 == 2 && begun.elapsed() < PATIENCE {}
+    await_value("the lock's release", || verify(&dir), |(status, ..)| *status != 2);
     assert_eq!(verify(&dir).0, 0);
     assert_eq!(quorate(&["help"]).0, 0);
     for (words, cause) in [

@@ -1,11 +1,11 @@
 //! A cluster of one, three or five node processes, each with its directory and addresses.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_engine::{Failure, Storage};
+pub use quorate_fixtures::holds_within as eventually;
 
 use crate::process::{self, Answer, Process};
 
@@ -95,7 +95,7 @@ impl Cluster {
         logs: &Path,
         tuning: Tuning,
     ) -> Result<Cluster, Failure> {
-        let listens = free_addresses(names.len())?;
+        let listens = Vec::from_iter(names.iter().map(|_| quorate_fixtures::free_address()));
         let members = names.iter().zip(dirs).zip(listens).zip([engine(0)?, engine(1)?].into_iter().cycle());
         let members = members.map(|(((name, dir), listen), storage)| Member {
             name: name.to_string(),
@@ -237,20 +237,6 @@ pub fn scan(process: &Process, operation: &str, prefix: &str) -> Result<Vec<(Str
     }
 }
 
-/// Waits until `holds` returns true, at most `patience`. Returns whether it did.
-pub fn eventually(patience: Duration, mut holds: impl FnMut() -> bool) -> bool {
-    let limit = Instant::now() + patience;
-    loop {
-        if holds() {
-            return true;
-        }
-        if Instant::now() >= limit {
-            return false;
-        }
-        std::thread::sleep(LOOK);
-    }
-}
-
 /// Writes until the process acknowledges a write, which shows that there is a leader with a quorum. Fails after `patience`.
 pub fn wait_for_writes(process: &Process, patience: Duration) -> Result<(), Failure> {
     let mut last = Answer::Unknown;
@@ -288,14 +274,6 @@ fn is_voter(status: &str) -> bool {
     // While the old member of this name exists, the change is unfinished, and both memberships need a quorum.
     let namesakes = members.iter().filter(|member| member.trim().starts_with(name)).count();
     mine.contains(":voter true") && namesakes == 1
-}
-
-/// Loopback addresses with free ports. Fails with `Io`.
-pub fn free_addresses(count: usize) -> Result<Vec<String>, Failure> {
-    let failed = |error: std::io::Error| Failure::io("Finding free ports", &error);
-    let listeners: Vec<_> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>().map_err(failed)?;
-    listeners.iter().map(|one| one.local_addr().map(|address| address.to_string()).map_err(failed)).collect()
 }
 
 #[cfg(test)]

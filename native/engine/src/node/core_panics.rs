@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use quorate_fixtures::eventually;
 
 use crate::base::error::Code;
 use crate::base::machine::Outcome;
@@ -27,14 +29,6 @@ fn put(node: &Node, key: &str) -> Receiver<Outcome> {
     let reply = Reply::Call(Box::new(move |outcome| drop(say.send(outcome))));
     node.submit(Txn::put(key.to_string(), "v").encode().unwrap().into(), DEADLINE, reply).unwrap();
     hear
-}
-
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !holds() {
-        assert!(begun.elapsed() < PATIENCE, "{what} did not happen");
-        std::thread::sleep(Duration::from_millis(10));
-    }
 }
 
 #[test]

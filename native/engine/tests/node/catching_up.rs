@@ -6,7 +6,7 @@ use quorate_engine::kv::op::Txn;
 use quorate_engine::node::Node;
 use quorate_engine::session::Consistency;
 
-use crate::support::fleet::{self, pass, until};
+use crate::support::fleet::{self, await_node, pass};
 use crate::support::inline::TIMEOUT;
 
 fn latest_index(node: &Node) -> u64 {
@@ -21,7 +21,7 @@ async fn read_error(node: &Node) -> String {
 fn a_follower_knows_that_it_lacks_entries_that_it_has_not_received() {
     fleet::run(async |fleet| {
         fleet.tune = |config| config.snapshot_commands = u64::MAX;
-        fleet.bulk_delay = Duration::from_millis(30);
+        fleet.network.delay_bulk(Duration::from_millis(30));
         fleet.start_voters().await;
         fleet.lead("a").await;
         fleet.close("c").await;
@@ -32,20 +32,20 @@ fn a_follower_knows_that_it_lacks_entries_that_it_has_not_received() {
         assert_eq!(latest_index(fleet.node("a")), last);
 
         let follower = fleet.start(fleet.config("c")).await;
-        until(follower, |node| node.leader().is_some()).await;
+        await_node(follower, |node| node.leader().is_some()).await;
         let error = read_error(follower).await;
         assert!(error.starts_with("This server is still applying committed entries"), "{error}");
-        until(follower, |node| {
+        await_node(follower, |node| {
             assert!(node.index() == last || latest_index(node) > node.index(), "{}", node.status());
             latest_index(node) == last && node.index() == last
         })
         .await;
 
-        fleet.deafen(&["c"]);
+        fleet.network.deafen(&["c"]);
         pass(2).await;
         assert_eq!(latest_index(fleet.node("c")), last);
         let error = read_error(fleet.node("c")).await;
         assert!(error.starts_with("No quorum answered in time"), "{error}");
-        fleet.deafen(&[]);
+        fleet.network.deafen(&[]);
     });
 }

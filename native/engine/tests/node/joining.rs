@@ -6,7 +6,7 @@ use quorate_engine::NodeConfig;
 use quorate_engine::kv::op::Txn;
 use tokio::time::{sleep, timeout};
 
-use crate::support::fleet::{Fleet, address, logged, members, pass, put, run, until};
+use crate::support::fleet::{Fleet, address, await_node, logged, members, pass, put, run};
 use crate::support::inline::{Dice, NAMES, TIMEOUT};
 
 /// a and b bootstrap without c. Returns as soon as the leader, a, begins to add c under a new id.
@@ -28,7 +28,7 @@ async fn start_late(fleet: &mut Fleet) {
 async fn await_joined(fleet: &Fleet) {
     let version = format!(":level {}", fleet.config("a").level);
     for name in NAMES {
-        until(fleet.node(name), |node| members(node) == "a b c" && node.status().contains(&version)).await;
+        await_node(fleet.node(name), |node| members(node) == "a b c" && node.status().contains(&version)).await;
     }
     put(fleet.node("c")).await;
 }
@@ -59,9 +59,9 @@ fn a_late_server_joins_although_servers_stall_meanwhile() {
             start_late(fleet).await;
             for _ in 0..4 {
                 sleep(Duration::from_millis(dice.roll() % 60)).await;
-                fleet.deafen(&Vec::from_iter(NAMES.into_iter().filter(|_| dice.roll() % 5 < 2)));
+                fleet.network.deafen(&Vec::from_iter(NAMES.into_iter().filter(|_| dice.roll() % 5 < 2)));
                 sleep(Duration::from_millis(dice.roll() % (500 << (dice.roll() % 4)))).await;
-                fleet.deafen(&[]);
+                fleet.network.deafen(&[]);
             }
             await_joined(fleet).await;
         });
@@ -78,7 +78,7 @@ fn a_change_that_cannot_commit_is_reported_and_finishes_later() {
         }
         fleet.node("a").write(Txn::put("k", "v").encode().unwrap().into(), TIMEOUT * 20).await.unwrap();
         fleet.lead("a").await;
-        fleet.deafen(&["b"]);
+        fleet.network.deafen(&["b"]);
         let log = logged(async {
             let failure = fleet.node("a").add_member("c", &address("c"), false, TIMEOUT * 2).await.unwrap_err();
             assert!(failure.message.contains("may still take effect"), "{failure}");
@@ -87,7 +87,7 @@ fn a_change_that_cannot_commit_is_reported_and_finishes_later() {
         assert!(log.contains("A membership change has not finished after 30 s"), "{log}");
         let promotion = fleet.node("a").add_member("c", &address("c"), true, Duration::from_secs(1)).await;
         assert!(promotion.is_err(), "c is about to lose its vote");
-        fleet.deafen(&[]);
+        fleet.network.deafen(&[]);
         fleet.await_members("a b (c)").await;
     });
 }
@@ -95,7 +95,7 @@ fn a_change_that_cannot_commit_is_reported_and_finishes_later() {
 #[test]
 fn a_server_that_receives_a_long_snapshot_is_not_given_up() {
     run(async |fleet| {
-        fleet.bulk_delay = Duration::from_millis(120);
+        fleet.network.delay_bulk(Duration::from_millis(120));
         let alone = |config: NodeConfig| NodeConfig {
             servers: [(config.name.clone(), address(&config.name))].into(),
             ..config
@@ -125,10 +125,10 @@ fn a_demotion_that_outlives_its_leader_does_not_remove_the_server() {
     run(async |fleet| {
         fleet.start_voters().await;
         fleet.lead("a").await;
-        fleet.deafen(&["b"]);
+        fleet.network.deafen(&["b"]);
         fleet.node("a").add_member("c", &address("c"), false, Duration::from_millis(300)).await.unwrap_err();
         fleet.kill("a").await;
-        fleet.deafen(&[]);
+        fleet.network.deafen(&[]);
         fleet.start(fleet.config("a")).await;
         fleet.await_members("a b (c)").await;
     });

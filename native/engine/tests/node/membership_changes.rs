@@ -51,12 +51,12 @@ fn a_removal_succeeds_although_the_leader_dies_before_it_answers() {
         fleet.await_members("a b c d").await;
         fleet.lead("c").await;
         put(fleet.node("b")).await;
-        fleet.deafen(&["b"]);
+        fleet.network.deafen(&["b"]);
         let removal = fleet.node("b").remove_member("d", TIMEOUT);
         fleet.await_members("a b c").await;
         fleet.kill("c").await;
-        fleet.disconnect("b");
-        fleet.deafen(&[]);
+        fleet.network.cut("b");
+        fleet.network.deafen(&[]);
         removal.await.unwrap();
         assert!(fleet.node("b").remove_member("d", TIMEOUT).await.unwrap_err().message.contains("no member"));
     });
@@ -68,10 +68,10 @@ fn leadership_is_transferred_to_a_server_that_answers_slowly() {
         fleet.tune = |config| config.election_timeout_ms = 2_000;
         fleet.start_voters().await;
         fleet.lead("a").await;
-        fleet.deafen(&["b"]);
+        fleet.network.deafen(&["b"]);
         let transfer = fleet.node("a").transfer_leader("b", TIMEOUT);
         sleep(Duration::from_millis(1_200)).await;
-        fleet.deafen(&[]);
+        fleet.network.deafen(&[]);
         transfer.await.unwrap();
         assert_eq!(fleet.node("b").leader().as_deref(), Some("b"));
     });

@@ -5,12 +5,12 @@ use std::time::Duration;
 use quorate_engine::NodeConfig;
 use quorate_engine::partitions::Layout;
 
-use crate::support::fleet::{Fleet, address, pass, put, run, until};
+use crate::support::fleet::{Fleet, await_node, pass, put, run};
 use crate::support::inline::TIMEOUT;
 
 /// Starts one partition on a, b and c, and adds the distant server d.
 async fn start<const ROUND_TRIP_MS: u64, const ELECTION_TIMEOUT_MS: u64>(fleet: &mut Fleet) {
-    fleet.latency = |to| Duration::from_millis(if to == address("d") { ROUND_TRIP_MS / 2 } else { 0 });
+    fleet.network.set_latency(|to| Duration::from_millis(if to == "d" { ROUND_TRIP_MS / 2 } else { 0 }));
     fleet.tune = |config| {
         let defaults = NodeConfig::new(&config.name, config.servers.clone(), &config.data_dir);
         let partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
@@ -35,10 +35,10 @@ fn a_partition_moves_despite_advice_on_the_election_timeout() {
         start::<300, 500>(fleet).await;
         move_to(fleet, ["a", "b", "d"]).await;
         let advised = |(_, problem): &&(String, String)| problem.starts_with("The round trip");
-        until(fleet.node("a"), |node| node.partitions()[0].problems.iter().filter(advised).count() >= 2).await;
+        await_node(fleet.node("a"), |node| node.partitions()[0].problems.iter().filter(advised).count() >= 2).await;
         // Only the leadership moves, because new members would interrupt the advice.
         move_to(fleet, ["b", "a", "d"]).await;
-        until(fleet.node("a"), |node| node.partitions()[0].leader.as_deref() == Some("b")).await;
+        await_node(fleet.node("a"), |node| node.partitions()[0].leader.as_deref() == Some("b")).await;
     });
 }
 
@@ -58,7 +58,7 @@ fn a_partition_moves_to_a_distant_server_under_constant_writes() {
         start::<400, 1_000>(fleet).await;
         let writes = async {
             // Earlier writes would only slow the test down.
-            until(fleet.node("a"), |node| node.inspect_partition(1).unwrap().members.len() == 4).await;
+            await_node(fleet.node("a"), |node| node.inspect_partition(1).unwrap().members.len() == 4).await;
             loop {
                 put(fleet.node("a")).await;
             }

@@ -33,10 +33,10 @@ fn plain(_: usize) -> Txn {
 
 fn run(test: impl AsyncFn(&mut Fleet)) {
     let latencies: [fn(&str) -> Duration; 2] =
-        [|_| Duration::from_millis(1), |address| Duration::from_millis(if address.starts_with('b') { 9 } else { 3 })];
+        [|_| Duration::from_millis(1), |host| Duration::from_millis(if host == "b" { 9 } else { 3 })];
     for latency in latencies {
         fleet::run(async |fleet| {
-            fleet.latency = latency;
+            fleet.network.set_latency(latency);
             fleet.tune = |config| config.snapshot_commands = u64::MAX;
             test(fleet).await;
         });

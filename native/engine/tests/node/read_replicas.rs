@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_engine::kv::op::Txn;
 use quorate_engine::{Code, NodeConfig};
 
-use crate::support::fleet::{Fleet, address, members, pass, put, run, until};
+use crate::support::fleet::{Fleet, address, await_node, members, pass, put, run};
 use crate::support::inline::{NAMES, TIMEOUT};
 use crate::support::{Events, copy};
 
@@ -58,15 +58,15 @@ fn a_silent_replica_is_removed_after_its_own_ttl_and_rejoins_while_running() {
         fleet.start_voters().await;
         join(fleet, "r").await;
         put(fleet.start(NodeConfig { read_replica_ttl_ms: 600_000, ..replica(fleet, "s") }).await).await;
-        fleet.deafen(&["r", "s"]);
+        fleet.network.deafen(&["r", "s"]);
         pass(TTL_S).await;
         assert_eq!(members(fleet.node("a")), "a b c (r) (s)");
         fleet.await_members("a b c (s)").await;
         for _ in 0..100 {
             put(fleet.node("a")).await;
         }
-        until(fleet.node(&fleet.node("a").leader().unwrap()), |leader| leader.inspect().purged.is_some()).await;
-        fleet.deafen(&[]);
+        await_node(fleet.node(&fleet.node("a").leader().unwrap()), |leader| leader.inspect().purged.is_some()).await;
+        fleet.network.deafen(&[]);
         put(fleet.node("r")).await;
         assert_eq!(members(fleet.node("a")), "a b c (r) (s)");
     });
@@ -78,11 +78,11 @@ fn elections_and_outages_do_not_count_as_silence() {
         fleet.start_voters().await;
         join(fleet, "r").await;
         let before = fleet.node("a").inspect().membership;
-        fleet.deafen(&["a", "b", "c", "r"]);
+        fleet.network.deafen(&["a", "b", "c", "r"]);
         pass(3 * TTL_S).await;
-        fleet.deafen(&["r"]);
+        fleet.network.deafen(&["r"]);
         pass(TTL_S - 2).await;
-        fleet.deafen(&[]);
+        fleet.network.deafen(&[]);
         for name in NAMES {
             fleet.lead(name).await;
         }
@@ -97,7 +97,7 @@ fn a_write_is_not_repeated_after_the_cluster_has_forgotten_its_replica() {
         fleet.start_voters().await;
         join(fleet, "r").await;
         let before = fleet.node("r").index();
-        fleet.deafen(&["r"]);
+        fleet.network.deafen(&["r"]);
         let write = fleet.node("r").write(Txn::put("once", "v").encode().unwrap().into(), TIMEOUT * 100);
         fleet.await_members("a b c").await;
         assert_eq!(fleet.node("a").index(), before + 1);
@@ -107,8 +107,8 @@ fn a_write_is_not_repeated_after_the_cluster_has_forgotten_its_replica() {
             fleet.close("s").await;
             fleet.wipe("s");
         }
-        fleet.disconnect("r");
-        fleet.deafen(&[]);
+        fleet.network.cut("r");
+        fleet.network.deafen(&[]);
         fleet.await_members("a b c (r)").await;
         put(fleet.node("r")).await;
         assert_eq!(fleet.node("r").index(), before + others + 2);
@@ -231,13 +231,13 @@ fn replicas_leave_room_for_voters() {
         for count in 4..=60 {
             let name = format!("r{count}");
             fleet.start(NodeConfig { read_replica_ttl_ms: u64::MAX, ..replica(fleet, &name) }).await;
-            until(fleet.node("a"), |node| node.inspect().members.len() == count).await;
+            await_node(fleet.node("a"), |node| node.inspect().members.len() == count).await;
             fleet.kill(&name).await;
         }
         fleet.start(replica(fleet, "s")).await;
         fleet.await_status("s", "accepts no more read replicas").await;
         fleet.start(fleet.config("d")).await;
-        until(fleet.node("a"), |node| members(node).starts_with("a b c d ")).await;
+        await_node(fleet.node("a"), |node| members(node).starts_with("a b c d ")).await;
     });
 }
 

@@ -16,7 +16,7 @@ use quorate_engine::{Code, NodeConfig};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::Events;
-use crate::support::fleet::{Fleet, pass, run, until};
+use crate::support::fleet::{Fleet, await_node, pass, run};
 use crate::support::inline::{NAMES, TIMEOUT};
 
 const LONG: Duration = Duration::from_secs(120);
@@ -67,7 +67,7 @@ async fn count(node: &Node) -> u64 {
 
 /// Waits until the partitions, in key order, store so many keys.
 async fn await_keys(node: &Node, keys: &[u64]) {
-    until(node, |node| node.partitions().iter().map(|one| one.keys).eq(keys.iter().copied())).await;
+    await_node(node, |node| node.partitions().iter().map(|one| one.keys).eq(keys.iter().copied())).await;
 }
 
 async fn await_phase(node: &Node, phase: &str) {
@@ -139,7 +139,7 @@ fn an_undivided_store_is_split_under_load_and_needs_no_new_configuration() {
             write(node, Txn::add("x", 1)).await;
             assert_eq!((count(node).await, get(node, "k").await), (45, before.clone()));
         }
-        until(fleet.node("a"), |node| node.partitions().iter().any(|one| one.servers.contains(&"d".into()))).await;
+        await_node(fleet.node("a"), |node| node.partitions().iter().any(|one| one.servers.contains(&"d".into()))).await;
     });
 }
 
@@ -157,13 +157,13 @@ fn a_split_survives_the_loss_of_any_server_or_all_in_every_phase() {
                     fleet.kill(name).await;
                 }
                 if victims.len() == 1 {
-                    until(fleet.node(witness), |node| node.split_status().is_none()).await;
+                    await_node(fleet.node(witness), |node| node.split_status().is_none()).await;
                 }
                 for name in victims {
                     fleet.start(fleet.config(name)).await;
                 }
                 assert_eq!(count(fleet.node(witness)).await, 41);
-                until(fleet.node(witness), |node| node.split_status().is_none()).await;
+                await_node(fleet.node(witness), |node| node.split_status().is_none()).await;
             }
             await_keys(fleet.node("a"), &[1, 0, 0, 0, 40]).await;
         });
@@ -180,12 +180,13 @@ fn a_cancelled_split_leaves_nothing_behind_and_its_child_is_reused() {
             assert_eq!(b.cancel_split(LONG).await.unwrap(), [0][..]);
             fill(a, "n", 600).await;
             let cancelled = split(a, "m");
-            until(b, |node| node.split_status().is_some_and(|it| (1..it.total_bytes).contains(&it.copied_bytes))).await;
+            await_node(b, |node| node.split_status().is_some_and(|it| (1..it.total_bytes).contains(&it.copied_bytes)))
+                .await;
             assert_eq!(b.cancel_split(LONG).await.unwrap(), [1][..]);
             fails(cancelled.await, Code::Unavailable, "was cancelled");
             assert_eq!(count(a).await, 601);
             pass(30).await;
-            until(a, |node| node.metrics().contains("quorate_store_keys 601\n")).await;
+            await_node(a, |node| node.metrics().contains("quorate_store_keys 601\n")).await;
             write(a, txn([Write::DeleteRange { from: "n".into(), to: "n 590".into(), limit: 0 }])).await;
             let second = split(a, "l");
             await_phase(b, "sealing").await;
@@ -296,12 +297,12 @@ fn partitions_are_split_by_size_but_never_inside_what_may_be_a_map() {
         fleet.await_status("b", ":unsplittable [{:partition 0").await;
         split(a, "m").await.unwrap();
         fleet.await_status("b", "Most of its data starts with #x01302062696700").await;
-        until(a, |node| node.partitions().len() == 4 && node.split_status().is_none()).await;
+        await_node(a, |node| node.partitions().len() == 4 && node.split_status().is_none()).await;
         pass(10).await;
         let keys = Vec::from_iter(a.partitions().iter().map(|one| one.keys));
         assert!(matches!(keys[..], [60, 21, 25..=35, 25..=35]), "{keys:?}");
         split(a, &vector(&["big", "001"])).await.unwrap();
-        until(a, |node| node.partitions().len() == 6 && !node.status().contains(":unsplittable")).await;
+        await_node(a, |node| node.partitions().len() == 6 && !node.status().contains(":unsplittable")).await;
         assert_eq!(count(a).await, 141);
     });
 }
@@ -328,7 +329,7 @@ fn a_split_changes_nothing_until_the_last_member_is_upgraded() {
         }
         restart(fleet, fleet.config("c")).await;
         let a = fleet.node("a");
-        until(a, |node| node.partitions().len() == 2).await;
+        await_node(a, |node| node.partitions().len() == 2).await;
         assert_eq!(split(a, "m").await.unwrap(), [3, 0][..]);
         assert_eq!(count(a).await, 50);
     });
@@ -352,7 +353,7 @@ fn splits_stop_at_64_partitions() {
         fails(a.check_split("m".into(), forced(), LONG).await, Code::Invalid, "which is the limit");
         assert_eq!(split(a, key).await.unwrap(), [64, 0][..]);
         fill(a, "z", 60).await;
-        until(a, |node| node.status().contains(":partition 64 :reason \"The store has 64 partitions")).await;
+        await_node(a, |node| node.status().contains(":partition 64 :reason \"The store has 64 partitions")).await;
         assert_eq!((a.partitions().len(), count(a).await), (64, 60));
     });
 }
@@ -440,8 +441,8 @@ fn running_replicas_give_up_memory_to_new_partitions() {
         let store = a.inspect_store(1).unwrap();
         for (key, shares, compactions) in [("w", 2, 1), ("x", 4, 2), ("y", 4, 2), ("z", 8, 3)] {
             let last = split(a, key).await.unwrap()[0].into();
-            until(a, |node| (1..=last).all(|number| node.inspect_store(number).unwrap().shares() == shares)).await;
-            until(a, |_| store.usage().compactions == compactions).await;
+            await_node(a, |node| (1..=last).all(|number| node.inspect_store(number).unwrap().shares() == shares)).await;
+            await_node(a, |_| store.usage().compactions == compactions).await;
             let events = Arc::new(Recorded::default());
             store.watch(first, true, b"a", events.clone()).unwrap();
             assert_eq!(matches!(events.0.lock()[0], Event::Compacted { .. }), shares == 8);

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use quorate_engine::config::MachineKind;
 use quorate_engine::datadir::bytes_in;
@@ -51,12 +50,8 @@ fn check(cluster: &Cluster, name: &str, keys: u64, bytes: usize) {
 }
 
 /// Compactions copy all the data, so this waits longer than other tests do.
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + LONG * 8;
-    while !holds() {
-        assert!(Instant::now() < deadline, "{what} did not happen");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+fn eventually(what: &str, holds: impl FnMut() -> bool) {
+    assert!(quorate_fixtures::holds_within(LONG * 8, holds), "Timed out waiting for {what}.");
 }
 
 fn compact(node: &Node) {

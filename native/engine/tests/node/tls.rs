@@ -45,18 +45,9 @@ fn a_cluster_on_tls_changes_its_certificates_under_way_and_says_what_is_wrong_wi
     complains(false);
     cluster.stop("c");
     cluster.put("a", "k", "3").unwrap();
-    eventually("c, by the new CA", || {
-        start(&mut cluster, "c", &successor, directory.path());
-        let seen = (0..100).any(|_| {
-            std::thread::sleep(std::time::Duration::from_millis(20));
-            cluster.get_within("c", "k", quorate_engine::session::Consistency::Local, LONG).unwrap().as_deref()
-                == Some("3")
-        });
-        if !seen {
-            cluster.stop("c");
-        }
-        seen
-    });
+    // "a" may notice its new files up to two seconds after "b". Until then it refuses "c", which keeps dialing.
+    start(&mut cluster, "c", &successor, directory.path());
+    cluster.sees("c", "k", "3");
 }
 
 #[test]

@@ -3,7 +3,9 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
+
+pub use quorate_fixtures::eventually;
 
 use bytes::Bytes;
 
@@ -325,14 +327,6 @@ pub(crate) use also_on_fjall;
 
 pub fn options() -> StoreOptions {
     StoreOptions { storage: Some(STORAGE.get()), shares: 1 }
-}
-
-pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !holds() {
-        assert!(started.elapsed() < Duration::from_secs(60), "{what} did not happen");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 pub fn open(dir: &Path) -> (KvMachine, KvReader) {

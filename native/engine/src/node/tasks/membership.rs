@@ -452,6 +452,8 @@ fn refused(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Failur
 
 #[cfg(test)]
 mod tests {
+    use quorate_fixtures::{eventually, free_address};
+
     use super::*;
     use crate::NodeConfig;
     use crate::base::machine::Outcome;
@@ -466,22 +468,13 @@ mod tests {
     }
 
     fn start_three(root: &std::path::Path) -> ([(String, String); 3], [Node; 3]) {
-        let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        let servers = ["a", "b", "c"].map(|name| (name.to_string(), free()));
+        let servers = ["a", "b", "c"].map(|name| (name.to_string(), free_address()));
         let start = |name: &str| {
             let config = NodeConfig::new(name, servers.clone().into(), root.join(name));
             Node::start(config, Arc::new(Silent)).unwrap()
         };
         let nodes = ["a", "b", "c"].map(start);
         (servers, nodes)
-    }
-
-    fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-        let started = Instant::now();
-        while !holds() {
-            assert!(started.elapsed() < Duration::from_secs(20), "{what} did not happen");
-            std::thread::sleep(Duration::from_millis(10));
-        }
     }
 
     #[test]
@@ -529,15 +522,14 @@ mod tests {
     #[test]
     fn a_learner_that_asks_another_leader_to_be_let_in_gets_no_vote() {
         let root = tempfile::tempdir().unwrap();
-        let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        let servers = ["a", "b"].map(|name| (name.to_string(), free()));
+        let servers = ["a", "b"].map(|name| (name.to_string(), free_address()));
         let start = |name: &str, servers: &[(String, String)]| {
             let mut config = NodeConfig::new(name, servers.iter().cloned().collect(), root.path().join(name));
             config.join_only = name == "d";
             Node::start(config, Arc::new(Silent)).unwrap()
         };
         let nodes = ["a", "b"].map(|name| start(name, &servers));
-        let newcomer = start("d", &[("d".into(), free())]);
+        let newcomer = start("d", &[("d".into(), free_address())]);
         let address = newcomer.core().config.address().to_string();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let ask = |change: Change| {

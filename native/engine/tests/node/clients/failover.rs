@@ -6,25 +6,27 @@ use futures_util::future::join_all;
 use quorate_engine::Code;
 use quorate_engine::session::Consistency;
 
-use super::network::APP;
-use super::world::*;
+use super::support::{LAYOUTS, LONG, increment, lock, run};
+use crate::support::fleet::pause;
 use crate::support::inline::NAMES;
+use crate::support::network::APP;
+use crate::support::store::{command, number};
 
 #[test]
 fn a_write_whose_response_is_lost_counts_once_and_returns_its_result() {
     // By role: the gateway fails, the leader fails, and the gateway is the leader.
     for (layout, (gateway, victim)) in LAYOUTS.into_iter().flat_map(|one| [(1, 1), (1, 0), (0, 0)].map(|at| (one, at)))
     {
-        run(layout, async |world| {
-            let roles = world.roles();
-            let client = world.connect_at(roles[gateway], &NAMES).await;
+        run(layout, async |fleet| {
+            let roles = fleet.roles();
+            let client = fleet.connect_at(roles[gateway], &NAMES).await;
             client.write(command(&quorate_engine::kv::op::Txn::put("registered", "")), LONG).await.unwrap();
-            world.network.hold(roles[gateway], APP);
+            fleet.network.hold(roles[gateway], APP);
             let answers = join_all((0..10).map(|_| increment(&client)));
             pause(100).await;
-            assert_eq!(world.count(roles[2], "n").await, 1, "the writes have committed");
-            world.network.separate(roles[victim], &NAMES);
-            world.nodes.remove(roles[victim]).unwrap().close_inline().await;
+            assert_eq!(fleet.count_at(roles[2], "n").await, 1, "the writes have committed");
+            fleet.network.separate(roles[victim], &NAMES);
+            fleet.close(roles[victim]).await;
             assert!(answers.await.into_iter().map(number).eq(1..=10));
             assert_eq!(number(increment(&client).await), 11);
         });
@@ -34,18 +36,18 @@ fn a_write_whose_response_is_lost_counts_once_and_returns_its_result() {
 #[test]
 fn a_client_leaves_an_isolated_or_frozen_gateway_before_its_session_expires() {
     for (role, unreachable) in [(0, &NAMES[..]), (1, &NAMES), (0, &["a", "b", "c", APP]), (1, &[APP])] {
-        run(LAYOUTS[0], async |world| {
-            let roles = world.roles();
-            let client = world.connect_at(roles[role], &NAMES).await;
+        run(LAYOUTS[0], async |fleet| {
+            let roles = fleet.roles();
+            let client = fleet.connect_at(roles[role], &NAMES).await;
             let began = lock(&client).await;
             pause(2_400).await;
-            world.network.separate(roles[role], unreachable);
+            fleet.network.separate(roles[role], unreachable);
             for _ in 0..150 {
                 pause(100).await;
                 assert!(matches!(client.session_left(), (left, since) if !left.is_zero() && since == began));
             }
             assert_ne!(client.gateway().unwrap(), roles[role]);
-            assert_eq!(world.count(roles[2], "lock").await, 1);
+            assert_eq!(fleet.count_at(roles[2], "lock").await, 1);
         });
     }
 }
@@ -54,25 +56,25 @@ fn a_client_leaves_an_isolated_or_frozen_gateway_before_its_session_expires() {
 fn after_expiry_a_sent_write_is_unknown_and_the_client_recovers() {
     run(
         |config| config.client_ttl_ms = 15_000,
-        async |world| {
-            let client = world.connect(&["a"]).await;
+        async |fleet| {
+            let client = fleet.connect(&["a"]).await;
             lock(&client).await;
             pause(100).await;
-            world.network.hold("a", APP);
+            fleet.network.hold("a", APP);
             let sent = increment(&client);
-            world.await_registrations(0).await;
-            assert_eq!(world.count("a", "lock").await, 0);
+            fleet.await_registrations(0).await;
+            assert_eq!(fleet.count_at("a", "lock").await, 0);
             assert!(client.session_left().0.is_zero());
             let unsent = increment(&client);
-            world.network.heal();
+            fleet.network.heal();
             let failure = sent.await.unwrap_err();
             assert!(failure.code == Code::Timeout && failure.message.contains("registration expired"), "{failure}");
             assert_eq!(number(unsent.await), 2);
             let began = lock(&client).await;
             pause(15_000).await;
-            assert_eq!((client.session_left().1, world.count("a", "lock").await), (began, 1));
+            assert_eq!((client.session_left().1, fleet.count_at("a", "lock").await), (began, 1));
             client.close_inline().await;
-            assert_eq!(world.count("a", "lock").await, 0);
+            assert_eq!(fleet.count_at("a", "lock").await, 0);
         },
     );
 }
@@ -81,11 +83,11 @@ fn after_expiry_a_sent_write_is_unknown_and_the_client_recovers() {
 fn an_idle_client_writes_again_without_an_error() {
     run(
         |config| config.client_ttl_ms = 2_000,
-        async |world| {
-            let client = world.connect(&NAMES).await;
+        async |fleet| {
+            let client = fleet.connect(&NAMES).await;
             assert_eq!(number(increment(&client).await), 1);
             pause(45_000).await;
-            world.await_registrations(0).await;
+            fleet.await_registrations(0).await;
             assert_eq!(number(increment(&client).await), 2);
             assert!(client.status().contains(":reconnects 0"), "{}", client.status());
         },
@@ -96,8 +98,8 @@ fn an_idle_client_writes_again_without_an_error() {
 fn during_an_upgrade_connecting_names_the_outdated_server() {
     run(
         |config| config.level = if config.name == "c" { 1 } else { config.level },
-        async |world| {
-            let client = world.start(&["a", "b"]);
+        async |fleet| {
+            let client = fleet.client(&["a", "b"]);
             let failure = client.barrier(Consistency::Linearizable, LONG / 10).await.unwrap_err();
             assert!(failure.code == Code::Unavailable && failure.message.contains("(not yet c)"), "{failure}");
             assert_eq!(client.failure(), None, "it keeps trying");
@@ -112,10 +114,10 @@ fn a_retry_that_is_denied_does_not_claim_to_have_had_no_effect() {
             let record = &mut config.clients.as_mut().unwrap().tokens[0];
             *record = record.replace("true", &(config.name == "a").to_string());
         },
-        async |world| {
-            let client = world.connect_at("a", &NAMES).await;
+        async |fleet| {
+            let client = fleet.connect_at("a", &NAMES).await;
             increment(&client).await.unwrap();
-            world.network.hold("a", APP);
+            fleet.network.hold("a", APP);
             assert_eq!(increment(&client).await.unwrap_err().code, Code::Timeout);
             assert_eq!(increment(&client).await.unwrap_err().code, Code::Denied);
         },
@@ -124,9 +126,9 @@ fn a_retry_that_is_denied_does_not_claim_to_have_had_no_effect() {
 
 #[test]
 fn silent_servers_delay_a_connection_by_a_second_each() {
-    run(LAYOUTS[0], async |world| {
-        world.network.separate(APP, &["a", "b"]);
-        let clients = [(); 20].map(|()| world.start(&NAMES));
+    run(LAYOUTS[0], async |fleet| {
+        fleet.network.separate(APP, &["a", "b"]);
+        let clients = [(); 20].map(|()| fleet.client(&NAMES));
         pause(2_200).await;
         assert!(clients.iter().all(|client| client.gateway().as_deref() == Some("c")));
     });
@@ -134,10 +136,10 @@ fn silent_servers_delay_a_connection_by_a_second_each() {
 
 #[test]
 fn a_slow_cluster_keeps_its_clients_and_their_locks() {
-    run(LAYOUTS[0], async |world| {
-        world.network.latency.send_replace(Duration::from_millis(120));
+    run(LAYOUTS[0], async |fleet| {
+        fleet.network.delay_servers(Duration::from_millis(120));
         pause(2_000).await;
-        let clients = join_all((0..12).map(|_| world.connect(&NAMES))).await;
+        let clients = join_all((0..12).map(|_| fleet.connect(&NAMES))).await;
         let work = async |client| {
             lock(client).await;
             for _ in 0..15 {
@@ -145,8 +147,8 @@ fn a_slow_cluster_keeps_its_clients_and_their_locks() {
             }
         };
         join_all(clients.iter().map(work)).await;
-        world.network.latency.send_replace(Duration::ZERO);
-        assert_eq!(world.count("a", "lock").await, 12);
+        fleet.network.delay_servers(Duration::ZERO);
+        assert_eq!(fleet.count_at("a", "lock").await, 12);
         assert!(clients.iter().all(|client| client.status().contains(":reconnects 0 ")));
     });
 }
@@ -155,9 +157,9 @@ fn a_slow_cluster_keeps_its_clients_and_their_locks() {
 fn a_client_waits_a_minute_for_the_only_server_that_knows_its_token() {
     run(
         |config| config.clients.as_mut().unwrap().tokens.truncate(usize::from(config.name == "a")),
-        async |world| {
-            let client = world.connect(&NAMES).await;
-            world.nodes.remove("a").unwrap().close_inline().await;
+        async |fleet| {
+            let client = fleet.connect(&NAMES).await;
+            fleet.close("a").await;
             pause(50_000).await;
             assert_eq!(client.failure(), None);
             assert_eq!(increment(&client).await.unwrap_err().code, Code::Denied);

@@ -9,8 +9,10 @@ use quorate_engine::machine::Outcome;
 use quorate_engine::node::Node;
 use tokio::time::Instant;
 
-use super::world::{LAYOUTS, LONG, command, increment, number, pause, run};
+use super::support::{LAYOUTS, LONG, increment, run};
+use crate::support::fleet::pause;
 use crate::support::inline::NAMES;
+use crate::support::store::{command, number};
 use crate::support::{Cluster, block_on, fleet};
 
 const PROMPT: Duration = Duration::from_millis(100);
@@ -42,9 +44,9 @@ async fn load<F: Future<Output = Outcome>>(done: &Cell<bool>, write: impl Fn() -
 #[test]
 fn no_write_fails_or_waits_for_an_election_timeout_whichever_server_closes() {
     for (layout, at) in LAYOUTS.into_iter().flat_map(|layout| [0, 1, 2].map(|at| (layout, at))) {
-        run(layout, async |world| {
-            let (closing, other) = (&world.nodes[NAMES[at]], &world.nodes[NAMES[(at + 1) % 3]]);
-            let (client, done) = (world.connect_at(NAMES[at], &NAMES).await, Cell::new(false));
+        run(layout, async |fleet| {
+            let (closing, other) = (&fleet.nodes[NAMES[at]], &fleet.nodes[NAMES[(at + 1) % 3]]);
+            let (client, done) = (fleet.connect_at(NAMES[at], &NAMES).await, Cell::new(false));
             let stop = async {
                 pause(100).await;
                 let own = [add(closing, "b"), add(closing, "y")];
@@ -80,8 +82,8 @@ fn a_server_that_has_just_restarted_is_not_left_in_backoff() {
 #[test]
 fn servers_that_close_together_do_not_wait_for_each_other() {
     for layout in LAYOUTS {
-        run(layout, async |world| {
-            let took = join_all(world.nodes.values().map(close)).await;
+        run(layout, async |fleet| {
+            let took = join_all(fleet.nodes.values().map(close)).await;
             assert!(took.iter().all(|took| *took <= PROMPT), "{took:?}");
         });
     }
@@ -89,8 +91,8 @@ fn servers_that_close_together_do_not_wait_for_each_other() {
 
 #[test]
 fn a_leader_closes_at_once_if_no_quorum_would_remain() {
-    run(LAYOUTS[0], async |world| {
-        let [leader, gone, left] = world.roles().map(|name| &world.nodes[name]);
+    run(LAYOUTS[0], async |fleet| {
+        let [leader, gone, left] = fleet.roles().map(|name| &fleet.nodes[name]);
         let term = left.inspect().term;
         gone.close_inline().await;
         assert!(close(leader).await <= PROMPT);
@@ -101,12 +103,12 @@ fn a_leader_closes_at_once_if_no_quorum_would_remain() {
 #[test]
 fn an_isolated_leader_closes_in_bounded_time() {
     for (isolated_ms, bound) in [(0, Duration::from_secs(1)), (2_000, Duration::ZERO)] {
-        run(LAYOUTS[0], async |world| {
-            let [leader, others @ ..] = world.roles();
-            world.network.separate(leader, &others);
+        run(LAYOUTS[0], async |fleet| {
+            let [leader, others @ ..] = fleet.roles();
+            fleet.network.separate(leader, &others);
             pause(isolated_ms).await;
-            let write = add(&world.nodes[leader], "n");
-            assert!(close(&world.nodes[leader]).await <= bound);
+            let write = add(&fleet.nodes[leader], "n");
+            assert!(close(&fleet.nodes[leader]).await <= bound);
             assert!(write.await.is_err());
         });
     }
@@ -147,10 +149,10 @@ fn a_longer_election_timeout_allows_a_slower_handover() {
         fleet.tune = |config| config.election_timeout_ms = 4_000;
         fleet.start_voters().await;
         fleet.lead("a").await;
-        fleet.deafen(&["b"]);
+        fleet.network.deafen(&["b"]);
         let handover = fleet.node("a").hand_over();
         pause(2_500).await;
-        fleet.deafen(&[]);
+        fleet.network.deafen(&[]);
         handover.await.unwrap();
         assert!(fleet.node("a").leader().is_some_and(|leader| leader != "a"));
     });

@@ -6,8 +6,9 @@ use std::time::Duration;
 use quorate_engine::config::ClientPort;
 use quorate_engine::node::Node;
 
-use super::world::{LAYOUTS, pause, run, until};
+use super::support::{LAYOUTS, run};
 use crate::support::certificates::Authority;
+use crate::support::fleet::{pause, until};
 use crate::support::{Cluster, Events, eventually, says};
 
 fn metric(node: &Node, series: &str) -> Option<f64> {
@@ -16,9 +17,9 @@ fn metric(node: &Node, series: &str) -> Option<f64> {
 
 #[test]
 fn a_dead_voter_lowers_the_failure_tolerance_and_has_no_round_trip() {
-    run(LAYOUTS[0], async |world| {
-        let [leader, dead, other] = world.roles().map(|name| &world.nodes[name]);
-        let round_trip = format!("quorate_peer_round_trip_seconds{{server=\"{}\"}}", world.roles()[1]);
+    run(LAYOUTS[0], async |fleet| {
+        let [leader, dead, other] = fleet.roles().map(|name| &fleet.nodes[name]);
+        let round_trip = format!("quorate_peer_round_trip_seconds{{server=\"{}\"}}", fleet.roles()[1]);
         assert!(leader.status().contains(":voters 3 :failure-tolerance 1"));
         assert!(other.status().contains(":voters 3 :failure-tolerance nil"));
         assert!(metric(leader, &round_trip).is_some());
@@ -31,27 +32,27 @@ fn a_dead_voter_lowers_the_failure_tolerance_and_has_no_round_trip() {
 
 #[test]
 fn clients_are_listed_while_they_are_connected() {
-    run(LAYOUTS[0], async |world| {
-        let client = world.connect(&["a"]).await;
-        let status = world.nodes["a"].status();
+    run(LAYOUTS[0], async |fleet| {
+        let client = fleet.connect(&["a"]).await;
+        let status = fleet.nodes["a"].status();
         assert!(status.contains(&format!(":connections [{{:id \"{:x}\" :name \"app\" :address", client.id())));
-        assert!(
-            status.contains(":token \"number 1 under :clients\" :group nil :since-ms 1700000000000}] :connected 1")
-        );
+        let since = status.split_once(":token \"number 1 under :clients\" :group nil :since-ms ").unwrap().1;
+        let since: u64 = since.split_once("}] :connected 1").unwrap().0.parse().unwrap();
+        assert!((1_700_000_003_000..1_700_000_010_000).contains(&since), "the fleet's clock after its start: {since}");
         client.close_inline().await;
-        until(|| world.nodes["a"].status().contains(":connections [] :connected 0")).await;
+        until(|| fleet.nodes["a"].status().contains(":connections [] :connected 0")).await;
     });
 }
 
 #[test]
 fn commits_reads_and_syncs_are_timed_on_every_server() {
-    run(LAYOUTS[0], async |world| {
-        for (name, node) in &world.nodes {
+    run(LAYOUTS[0], async |fleet| {
+        for (name, node) in &fleet.nodes {
             let all = ["commit_seconds_count", "commit_seconds_sum", "read_seconds_count", "log_sync_seconds_count"];
             let sample = || all.map(|series| metric(node, &format!("quorate_{series}")).unwrap());
             let before = sample();
-            world.put(name, "k").await;
-            world.count(name, "k").await;
+            fleet.put_at(name, "k").await;
+            fleet.count_at(name, "k").await;
             assert!(sample().iter().zip(before).all(|(after, before)| *after > before), "{before:?} {:?}", sample());
         }
     });
@@ -59,12 +60,12 @@ fn commits_reads_and_syncs_are_timed_on_every_server() {
 
 #[test]
 fn slow_round_trips_cause_one_event_even_if_they_come_and_go() {
-    run(LAYOUTS[0], async |world| {
+    run(LAYOUTS[0], async |fleet| {
         for ms in [150, 0, 160] {
-            world.network.latency.send_replace(Duration::from_millis(ms));
+            fleet.network.delay_servers(Duration::from_millis(ms));
             pause(30_000).await;
         }
-        let counts = world.nodes.values().map(|node| node.explain().matches("ELECTION_TIMEOUT_MS").count());
+        let counts = fleet.nodes.values().map(|node| node.explain().matches("ELECTION_TIMEOUT_MS").count());
         assert_eq!(counts.max(), Some(1));
     });
 }

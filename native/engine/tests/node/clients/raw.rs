@@ -9,14 +9,16 @@ use quorate_engine::protocol::{self, Commands, Hello, Inbound, Outbound, Request
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
 
-use super::network::APP;
-use super::world::*;
+use super::support::{LAYOUTS, LONG, TOKEN, increment, run};
+use crate::support::fleet::{Fleet, client_address, pause};
+use crate::support::network::APP;
+use crate::support::store::{command, number};
 
 pub struct Raw(Inbound, Outbound);
 
 impl Raw {
-    pub async fn connect(world: &World, nonce: u8) -> Raw {
-        let connection = world.network.wire(APP).connect(&address("a")).await.unwrap();
+    pub async fn connect(fleet: &Fleet, nonce: u8) -> Raw {
+        let connection = fleet.network.wire(APP).connect(&client_address("a")).await.unwrap();
         let (mut inbound, mut outbound) = protocol::open(connection, FRAME_BYTES_MAX);
         let (name, token, nonce) = (APP.into(), Some(TOKEN.into()), [nonce; 16]);
         outbound.push(&Hello { name, token, nonce, group: None, hosted: false, cluster: None }).unwrap();
@@ -49,24 +51,24 @@ impl Raw {
 fn a_command_replayed_after_expiry_has_no_effect() {
     run(
         |config| config.client_ttl_ms = 2_000,
-        async |world| {
-            let (mut raw, add) = (Raw::connect(world, 1).await, command(&Txn::add("n", 1)));
+        async |fleet| {
+            let (mut raw, add) = (Raw::connect(fleet, 1).await, command(&Txn::add("n", 1)));
             let old = raw.register().await;
             let first = raw.execute(old, 1, add.clone()).await.unwrap();
             assert_eq!(raw.execute(old, 1, add.clone()).await, Ok(first));
-            world.await_registrations(0).await;
+            fleet.await_registrations(0).await;
             assert_ne!(raw.register().await, old);
             assert_eq!(raw.execute(old, 1, add).await, Ok(Written::Expired));
-            assert_eq!(number(increment(&world.connect(&["a"]).await).await), 2);
+            assert_eq!(number(increment(&fleet.connect(&["a"]).await).await), 2);
         },
     );
 }
 
 #[test]
 fn ticks_long_sessions_misrouted_keys_and_foreign_ids_are_refused() {
-    run(LAYOUTS[1], async |world| {
-        let (mut raw, foreign) = (Raw::connect(world, 1).await, Raw::connect(world, 2).await.register().await);
-        let (own, before) = (raw.register().await, world.nodes["a"].index());
+    run(LAYOUTS[1], async |fleet| {
+        let (mut raw, foreign) = (Raw::connect(fleet, 1).await, Raw::connect(fleet, 2).await.register().await);
+        let (own, before) = (raw.register().await, fleet.nodes["a"].index());
         for (body, code) in [
             (Upkeep::Tick { term: 1, elapsed_ms: 1_000 }.encode(), Code::Denied),
             (Upkeep::Renew { last_ms: u64::MAX }.encode(), Code::Invalid),
@@ -84,8 +86,8 @@ fn ticks_long_sessions_misrouted_keys_and_foreign_ids_are_refused() {
         raw.write(0, Write::Unregister(foreign)).await.unwrap();
         assert_eq!(raw.write(9, Write::Register).await.unwrap_err().code, Code::Invalid);
         pause(500).await;
-        world.await_registrations(2).await;
-        assert_eq!(world.nodes["a"].index(), before);
+        fleet.await_registrations(2).await;
+        assert_eq!(fleet.nodes["a"].index(), before);
     });
 }
 
@@ -95,8 +97,8 @@ async fn walk(client: &Client, read: Read) -> Result<WalkAnswer, Failure> {
 
 #[test]
 fn cursors_belong_to_their_connection_and_end_with_it() {
-    run(LAYOUTS[0], async |world| {
-        let (owner, other) = (world.connect(&["a"]).await, world.connect(&["a"]).await);
+    run(LAYOUTS[0], async |fleet| {
+        let (owner, other) = (fleet.connect(&["a"]).await, fleet.connect(&["a"]).await);
         let writes = (0..5_000).flat_map(|key| Txn::put(format!("k{key}"), "").writes).collect();
         owner.write(command(&Txn { writes, ..Txn::put("", "") }), LONG).await.unwrap();
         let all = || Read::Walk { from: "k".into(), to: "l".into(), descending: false };
@@ -107,7 +109,7 @@ fn cursors_belong_to_their_connection_and_end_with_it() {
         let second = walk(&owner, Read::Next { walk: first.walk }).await.unwrap();
         assert!(second.part.entries[0].key > first.part.entries.last().unwrap().key);
         for _ in 0..=WALKS_MAX / CLIENT_CURSORS_MAX {
-            world.network.cut_clients();
+            fleet.network.cut(APP);
             for _ in 0..CLIENT_CURSORS_MAX {
                 walk(&owner, all()).await.unwrap();
             }

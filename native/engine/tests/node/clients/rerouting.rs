@@ -10,39 +10,42 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::routing::{Sender, assert_like_one_log, writes};
-use super::world::*;
+use super::support::{LAYOUTS, LONG, increment, run};
+use crate::support::fleet::{Fleet, pause};
+use crate::support::network::APP;
+use crate::support::store::{command, number, outcome};
 
-pub async fn split(world: &World, key: &str) {
+pub async fn split(fleet: &Fleet, key: &str) {
     let options = SplitOptions { force: true, everywhere: vec![b"lock".into()], ..SplitOptions::default() };
-    world.nodes["a"].split(key.into(), options, LONG).await.unwrap();
+    fleet.nodes["a"].split(key.into(), options, LONG).await.unwrap();
 }
 
 #[test]
 fn results_are_those_of_one_log_while_the_store_is_divided_and_split() {
-    assert_like_one_log(LAYOUTS[0], 16, async |world| {
-        split(world, "m").await;
-        split(world, "t").await;
+    assert_like_one_log(LAYOUTS[0], 16, async |fleet| {
+        split(fleet, "m").await;
+        split(fleet, "t").await;
         pause(100).await;
     });
 }
 
 #[test]
 fn a_client_that_missed_splits_keeps_its_order_tickets_and_exactly_once_delivery() {
-    run(LAYOUTS[0], async |world| {
-        let client = world.connect(&["b"]).await;
+    run(LAYOUTS[0], async |fleet| {
+        let client = fleet.connect(&["b"]).await;
         assert_eq!(number(increment(&client).await), 1);
         let submit = || {
             let (reply, answer) = oneshot::channel();
             let reply = Reply::Call(Box::new(move |outcome| reply.send(outcome).unwrap()));
             (client.submit(command(&Txn::add("n", 1)), LONG, reply).unwrap(), answer)
         };
-        world.network.hold("b", super::network::APP);
+        fleet.network.hold("b", crate::support::network::APP);
         // The first takes effect before the splits, but its answer is lost.
         let mut pending = vec![submit()];
-        split(world, "m").await;
+        split(fleet, "m").await;
         pending.push(submit());
-        world.network.cut_clients();
-        world.network.heal();
+        fleet.network.cut(APP);
+        fleet.network.heal();
         for _ in 0..1_000 {
             pending.push(submit());
             pause(1).await;
@@ -57,25 +60,25 @@ fn a_client_that_missed_splits_keeps_its_order_tickets_and_exactly_once_delivery
 
 #[test]
 fn sessions_are_renewed_and_ended_where_their_keys_have_moved() {
-    run(LAYOUTS[0], async |world| {
-        let (client, member) = (world.connect(&["b"]).await, &world.nodes["c"]);
+    run(LAYOUTS[0], async |fleet| {
+        let (client, member) = (fleet.connect(&["b"]).await, &fleet.nodes["c"]);
         for (sender, key) in [(Sender::Client(&client), "x/client"), (Sender::Member(member), "x/member")] {
             sender.write(&Txn::put_for(key, "", Life::Session)).await.unwrap();
         }
-        split(world, "m").await;
+        split(fleet, "m").await;
         pause(25_000).await;
-        assert_eq!(world.count("a", "x/").await, 2);
+        assert_eq!(fleet.count_at("a", "x/").await, 2);
         client.close_inline().await;
-        assert_eq!(world.count("a", "x/").await, 1);
+        assert_eq!(fleet.count_at("a", "x/").await, 1);
         member.end_session().await.unwrap();
-        assert_eq!(world.count("a", "x/").await, 0);
+        assert_eq!(fleet.count_at("a", "x/").await, 0);
     });
 }
 
 #[test]
 fn a_transaction_refused_after_its_deadline_does_not_wait_for_the_split() {
-    run(LAYOUTS[1], async |world| {
-        let (client, done) = (world.connect(&["b"]).await, Cell::new(false));
+    run(LAYOUTS[1], async |fleet| {
+        let (client, done) = (fleet.connect(&["b"]).await, Cell::new(false));
         let txn = command(&writes(["a", "x"].map(|key| Write::Add { key: key.into(), number: 1 })));
         client.write(txn.clone(), LONG).await.unwrap();
         let submitting = async {
@@ -87,7 +90,7 @@ fn a_transaction_refused_after_its_deadline_does_not_wait_for_the_split() {
             }
         };
         tokio::join!(submitting, async {
-            split(world, "t").await;
+            split(fleet, "t").await;
             done.set(true);
         });
     });

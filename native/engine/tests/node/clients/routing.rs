@@ -11,8 +11,10 @@ use quorate_engine::machine::Outcome;
 use quorate_engine::node::Node;
 use quorate_engine::{Code, NodeConfig};
 
-use super::world::*;
+use super::support::{LAYOUTS, LONG, run};
+use crate::support::fleet::{Fleet, pause};
 use crate::support::inline::Dice;
+use crate::support::store::command;
 
 const KEYS: [&str; 8] = ["a", "b", "f", "lock", "m", "n", "t", "x"];
 
@@ -66,12 +68,12 @@ fn without_revisions(answer: Outcome) -> Result<TxnOutcome, Code> {
 }
 
 /// Submits random transactions without waiting for them during `disturb`, and compares the results with one log's.
-pub fn assert_like_one_log(layout: fn(&mut NodeConfig), wide_one_in: u64, disturb: impl AsyncFn(&World)) {
+pub fn assert_like_one_log(layout: fn(&mut NodeConfig), wide_one_in: u64, disturb: impl AsyncFn(&Fleet)) {
     for through_client in [false, true] {
         let (dice, mut txns, mut answers) = (Dice(AtomicU64::new(11 + u64::from(through_client))), vec![], vec![]);
-        run(layout, async |world| {
-            let (client, done) = (world.connect(&["b"]).await, Cell::new(false));
-            let sender = if through_client { Sender::Client(&client) } else { Sender::Member(&world.nodes["b"]) };
+        run(layout, async |fleet| {
+            let (client, done) = (fleet.connect(&["b"]).await, Cell::new(false));
+            let sender = if through_client { Sender::Client(&client) } else { Sender::Member(&fleet.nodes["b"]) };
             let submitting = async {
                 let mut pending = Vec::new();
                 while !done.get() {
@@ -82,13 +84,13 @@ pub fn assert_like_one_log(layout: fn(&mut NodeConfig), wide_one_in: u64, distur
                 join_all(pending).await
             };
             (answers, ()) = tokio::join!(submitting, async {
-                disturb(world).await;
+                disturb(fleet).await;
                 done.set(true);
             });
         });
         assert!(txns.len() > 200, "{}", txns.len());
-        run(LAYOUTS[0], async |world| {
-            let expected = join_all(txns.iter().map(|txn| Sender::Member(&world.nodes["a"]).write(txn))).await;
+        run(LAYOUTS[0], async |fleet| {
+            let expected = join_all(txns.iter().map(|txn| Sender::Member(&fleet.nodes["a"]).write(txn))).await;
             for (at, (answer, expected)) in answers.into_iter().zip(expected).enumerate() {
                 let context =
                     format!("client: {through_client}, number {at}: {:?} {:?}", txns[at], answer.as_ref().err());
@@ -100,10 +102,10 @@ pub fn assert_like_one_log(layout: fn(&mut NodeConfig), wide_one_in: u64, distur
 
 #[test]
 fn results_are_those_of_one_log_while_another_sender_locks_the_keys() {
-    assert_like_one_log(LAYOUTS[1], 4, async |world| {
+    assert_like_one_log(LAYOUTS[1], 4, async |fleet| {
         for key in KEYS.iter().cycle().take(60) {
             let locking = writes(["lock/other", *key].map(|key| Write::Get { key: key.into() }));
-            Sender::Member(&world.nodes["c"]).write(&locking).await.unwrap();
+            Sender::Member(&fleet.nodes["c"]).write(&locking).await.unwrap();
         }
     });
 }

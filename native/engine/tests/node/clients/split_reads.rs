@@ -17,9 +17,11 @@ use quorate_engine::partitions::SplitOptions;
 use quorate_engine::session::Consistency::{self, Lease, Linearizable, Local};
 use quorate_engine::{Code, Failure};
 
-use super::network::{APP, Network};
-use super::world::*;
+use super::support::{LAYOUTS, LONG, run};
+use crate::support::fleet::{Fleet, pause, until};
 use crate::support::inline::NAMES;
+use crate::support::network::{APP, Network};
+use crate::support::store::{command, outcome};
 
 #[derive(Clone, Copy)]
 enum User<'a> {
@@ -27,8 +29,8 @@ enum User<'a> {
     Client(&'a Client),
 }
 
-fn users<'a>(world: &'a World, client: &'a Client) -> Vec<User<'a>> {
-    world.nodes.values().map(User::Member).chain([User::Client(client)]).collect()
+fn users<'a>(fleet: &'a Fleet, client: &'a Client) -> Vec<User<'a>> {
+    fleet.nodes.values().map(User::Member).chain([User::Client(client)]).collect()
 }
 
 impl User<'_> {
@@ -137,12 +139,12 @@ async fn split(node: &Node, key: &str) {
 }
 
 /// Repeats `step` for each user while an undivided store becomes four partitions, and a little longer.
-async fn while_splitting<'a>(world: &World, users: &[User<'a>], step: impl AsyncFn(usize, User<'a>)) {
-    world.network.latency.send_replace(Duration::from_millis(2));
+async fn while_splitting<'a>(fleet: &Fleet, users: &[User<'a>], step: impl AsyncFn(usize, User<'a>)) {
+    fleet.network.delay_servers(Duration::from_millis(2));
     let done = Cell::new(false);
     let splitting = async {
         for key in ["m", "t", "f"] {
-            split(&world.nodes["a"], key).await;
+            split(&fleet.nodes["a"], key).await;
         }
         pause(100).await;
         done.set(true);
@@ -158,13 +160,13 @@ async fn while_splitting<'a>(world: &World, users: &[User<'a>], step: impl Async
 
 #[test]
 fn every_kind_of_read_is_right_in_every_phase() {
-    run(LAYOUTS[0], async |world| {
-        let client = world.connect(&NAMES).await;
-        let (users, keys) = (users(world, &client), ["a", "g", "lock", "ly", "n", "x0", "x1", "x2", "x3"]);
+    run(LAYOUTS[0], async |fleet| {
+        let client = fleet.connect(&NAMES).await;
+        let (users, keys) = (users(fleet, &client), ["a", "g", "lock", "ly", "n", "x0", "x1", "x2", "x3"]);
         users[0].set(&keys, 0).await.unwrap();
         join_all(users.iter().map(|user| user.barrier())).await;
         let last = Cell::new(0);
-        while_splitting(world, &users.repeat(2), async |number, user| {
+        while_splitting(fleet, &users.repeat(2), async |number, user| {
             last.set(last.get() + 1);
             let (value, consistency) = (last.get(), [Linearizable, Lease, Local][last.get() as usize % 3]);
             if let Some(key) = keys.get(5 + number) {
@@ -183,13 +185,13 @@ fn every_kind_of_read_is_right_in_every_phase() {
 
 #[test]
 fn watches_follow_their_keys_and_have_each_change_before_its_writer_is_answered() {
-    run(LAYOUTS[0], async |world| {
-        let client = world.connect(&NAMES).await;
-        let (users, keys) = (users(world, &client), ["g", "n", "x", "y"]);
+    run(LAYOUTS[0], async |fleet| {
+        let client = fleet.connect(&NAMES).await;
+        let (users, keys) = (users(fleet, &client), ["g", "n", "x", "y"]);
         let own: Vec<_> = users.iter().zip(keys).map(|(user, key)| user.watch(0, key, true).unwrap()).collect();
         let mut whole: Vec<_> = users.iter().map(|user| user.watch(0, "", false).unwrap()).collect();
         let written = Mutex::new(keys.map(|_| Vec::new()));
-        while_splitting(world, &users, async |number, user| {
+        while_splitting(fleet, &users, async |number, user| {
             let revision = user.put(keys[number]).await;
             written.lock()[number].push(revision);
             assert_eq!(own[number].changes(keys[number]), written.lock()[number]);
@@ -214,16 +216,16 @@ fn watches_follow_their_keys_and_have_each_change_before_its_writer_is_answered(
 
 #[test]
 fn a_member_and_a_client_that_were_cut_off_catch_up_across_several_splits() {
-    run(LAYOUTS[0], async |world| {
-        let [leader, other, absent] = world.roles();
-        let (client, node) = (world.connect(&[leader]).await, &world.nodes[leader]);
-        let (writer, users) = (User::Member(node), [User::Member(&world.nodes[absent]), User::Client(&client)]);
+    run(LAYOUTS[0], async |fleet| {
+        let [leader, other, absent] = fleet.roles();
+        let (client, node) = (fleet.connect(&[leader]).await, &fleet.nodes[leader]);
+        let (writer, users) = (User::Member(node), [User::Member(&fleet.nodes[absent]), User::Client(&client)]);
         let seen = users.map(|user| user.watch(0, "x", true).unwrap());
-        world.network.separate(APP, &NAMES);
-        world.network.cut_clients();
+        fleet.network.separate(APP, &NAMES);
+        fleet.network.cut(APP);
         let mut written = vec![writer.put("x").await];
         split(node, "f").await;
-        world.network.separate(absent, &[leader, other]);
+        fleet.network.separate(absent, &[leader, other]);
         for (key, stays) in [("m", "g"), ("t", "n")] {
             written.push(writer.put("x").await);
             split(node, key).await;
@@ -231,8 +233,8 @@ fn a_member_and_a_client_that_were_cut_off_catch_up_across_several_splits() {
             join_all((0..50).map(|_| writer.put(stays))).await;
         }
         written.push(writer.put("x").await);
-        world.network.latency.send_replace(Duration::from_millis(5));
-        world.network.heal();
+        fleet.network.delay_servers(Duration::from_millis(5));
+        fleet.network.heal();
         assert_watches_come_first(&users, &seen, &written).await;
     });
 }
@@ -254,16 +256,16 @@ async fn assert_watches_come_first(users: &[User<'_>], seen: &[Arc<Seen>], writt
     join_all(checks).await;
 }
 
-async fn heal_soon(world: &World) {
+async fn heal_soon(fleet: &Fleet) {
     pause(1_000).await;
-    world.network.heal();
+    fleet.network.heal();
 }
 
 #[test]
 fn the_child_answers_only_after_a_watch_has_read_an_unreachable_parent() {
-    run(LAYOUTS[0], async |world| {
-        let [leader, _, absent] = world.roles();
-        let (client, node) = (world.connect(&[leader]).await, &world.nodes[leader]);
+    run(LAYOUTS[0], async |fleet| {
+        let [leader, _, absent] = fleet.roles();
+        let (client, node) = (fleet.connect(&[leader]).await, &fleet.nodes[leader]);
         let users = [User::Member(node), User::Client(&client)];
         node.split("f".into(), SplitOptions { replicas: 1, ..forced() }, LONG).await.unwrap();
         node.move_partition(2, vec![absent.into()], LONG).await.unwrap();
@@ -271,24 +273,24 @@ fn the_child_answers_only_after_a_watch_has_read_an_unreachable_parent() {
         node.split("m".into(), SplitOptions::default(), LONG).await.unwrap();
         node.move_partition(3, vec![leader.into()], LONG).await.unwrap();
         let written = [before, users[1].put("x").await];
-        world.network.separate(absent, &NAMES);
+        fleet.network.separate(absent, &NAMES);
         let seen = users.map(|user| user.watch(before, "x", true).unwrap());
-        tokio::join!(assert_watches_come_first(&users, &seen, &written), heal_soon(world));
+        tokio::join!(assert_watches_come_first(&users, &seen, &written), heal_soon(fleet));
     });
 }
 
 #[test]
 fn a_replica_that_has_missed_the_seal_does_not_count_the_moved_keys() {
-    run(LAYOUTS[1], async |world| {
-        let [leader, other, lagging] = world.roles();
-        let (node, reader) = (&world.nodes[leader], User::Member(&world.nodes[lagging]));
+    run(LAYOUTS[1], async |fleet| {
+        let [leader, other, lagging] = fleet.roles();
+        let (node, reader) = (&fleet.nodes[leader], User::Member(&fleet.nodes[lagging]));
         node.move_partition(2, [other, leader, lagging].map(String::from).into(), LONG).await.unwrap();
         reader.set(&["n", "x"], 0).await.unwrap();
         pause(1_000).await;
-        world.network.hold(other, lagging);
+        fleet.network.hold(other, lagging);
         split(node, "t").await;
         reader.get(Linearizable, "lock").await;
-        let (count, ()) = tokio::join!(reader.read(Local, Read::Count { prefix: "".into() }), heal_soon(world));
+        let (count, ()) = tokio::join!(reader.read(Local, Read::Count { prefix: "".into() }), heal_soon(fleet));
         assert_eq!(CountAnswer::decode(count).unwrap().count, 2);
     });
 }
@@ -296,13 +298,13 @@ fn a_replica_that_has_missed_the_seal_does_not_count_the_moved_keys() {
 #[test]
 fn a_watch_that_lost_events_in_the_parent_is_told_so_in_the_child() {
     for layout in LAYOUTS {
-        run(layout, async |world| {
-            let client = world.connect(&NAMES).await;
-            let users = users(world, &client);
+        run(layout, async |fleet| {
+            let client = fleet.connect(&NAMES).await;
+            let users = users(fleet, &client);
             let seen: Vec<_> = users.iter().map(|user| user.watch(0, "x", false).unwrap()).collect();
             seen.iter().for_each(|seen| seen.full.store(true, Ordering::Relaxed));
             users[0].put("x").await;
-            split(&world.nodes["a"], "t").await;
+            split(&fleet.nodes["a"], "t").await;
             pause(1_000).await;
             seen.iter().for_each(|seen| seen.full.store(false, Ordering::Relaxed));
             until(|| seen.iter().all(|seen| seen.changes("x") == [0])).await;
@@ -315,12 +317,12 @@ fn a_watch_that_lost_events_in_the_parent_is_told_so_in_the_child() {
 #[test]
 fn a_prefix_that_a_client_of_another_server_watches_with_progress_is_not_cut() {
     for layout in LAYOUTS {
-        run(layout, async |world| {
-            let client = world.connect(&["b"]).await;
+        run(layout, async |fleet| {
+            let client = fleet.connect(&["b"]).await;
             User::Client(&client).watch(0, "x", true).unwrap();
             User::Client(&client).barrier().await;
-            assert_eq!(world.nodes["a"].split("x5".into(), forced(), LONG).await.unwrap_err().code, Code::Invalid);
-            split(&world.nodes["a"], "x").await;
+            assert_eq!(fleet.nodes["a"].split("x5".into(), forced(), LONG).await.unwrap_err().code, Code::Invalid);
+            split(&fleet.nodes["a"], "x").await;
         });
     }
 }
@@ -328,9 +330,9 @@ fn a_prefix_that_a_client_of_another_server_watches_with_progress_is_not_cut() {
 #[test]
 fn cursors_continue_across_splits_in_both_directions() {
     for layout in LAYOUTS {
-        run(layout, async |world| {
-            let client = world.connect(&NAMES).await;
-            let (users, mut cursors) = ([User::Member(&world.nodes["b"]), User::Client(&client)], Vec::new());
+        run(layout, async |fleet| {
+            let client = fleet.connect(&NAMES).await;
+            let (users, mut cursors) = ([User::Member(&fleet.nodes["b"]), User::Client(&client)], Vec::new());
             let keys = ["a", "g", "lock", "n", "x"].map(|start| (1000..1400).map(move |end| format!("{start}{end}")));
             let keys: Vec<String> = keys.into_iter().flatten().collect();
             for part in keys.chunks(100) {
@@ -340,8 +342,8 @@ fn cursors_continue_across_splits_in_both_directions() {
                 let first = user.read(Linearizable, Read::Walk { from: "a".into(), to: "z".into(), descending }).await;
                 cursors.push((user, descending, WalkAnswer::decode(first).unwrap()));
             }
-            split(&world.nodes["a"], "t").await;
-            split(&world.nodes["a"], "f").await;
+            split(&fleet.nodes["a"], "t").await;
+            split(&fleet.nodes["a"], "f").await;
             for (user, descending, WalkAnswer { mut part, walk }) in cursors {
                 assert!(part.more);
                 let mut found = part.entries;
@@ -360,18 +362,18 @@ fn cursors_continue_across_splits_in_both_directions() {
 
 #[test]
 fn a_local_read_after_catching_up_is_never_stale_and_the_next_one_needs_no_leader() {
-    run(LAYOUTS[1], async |world| {
-        let leader = world.nodes["a"].partitions()[1].leader.clone().unwrap();
+    run(LAYOUTS[1], async |fleet| {
+        let leader = fleet.nodes["a"].partitions()[1].leader.clone().unwrap();
         let lagging = NAMES.into_iter().find(|name| *name != leader).unwrap();
-        let reader = User::Member(&world.nodes[lagging]);
-        world.network.separate(lagging, &NAMES);
-        User::Member(&world.nodes[&leader]).set(&["x"], 1).await.unwrap();
+        let reader = User::Member(&fleet.nodes[lagging]);
+        fleet.network.separate(lagging, &NAMES);
+        User::Member(&fleet.nodes[&leader]).set(&["x"], 1).await.unwrap();
         assert_eq!(reader.get(Local, "x").await, 0);
-        world.nodes[lagging].catch_up();
-        assert_eq!(tokio::join!(reader.get(Local, "x"), heal_soon(world)).0, 1);
+        fleet.nodes[lagging].catch_up();
+        assert_eq!(tokio::join!(reader.get(Local, "x"), heal_soon(fleet)).0, 1);
         pause(3_000).await;
         assert_eq!(reader.get(Local, "x").await, 1);
-        world.network.separate(lagging, &NAMES);
+        fleet.network.separate(lagging, &NAMES);
         assert_eq!(reader.get(Local, "x").await, 1);
     });
 }
@@ -388,13 +390,13 @@ impl WatchSink for CutsClients {
 
 #[test]
 fn whoever_sees_one_part_of_a_transaction_sees_the_others_although_its_coordinator_is_gone() {
-    run(LAYOUTS[1], async |world| {
-        let (client, node) = (world.connect(&NAMES).await, &world.nodes[world.roles()[0]]);
+    run(LAYOUTS[1], async |fleet| {
+        let (client, node) = (fleet.connect(&NAMES).await, &fleet.nodes[fleet.roles()[0]]);
         let (reader, writer) = (User::Member(node), User::Client(&client));
         let seen = reader.watch(0, "x", true).unwrap();
         writer.set(&["lock", "x", "y"], 1).await.unwrap();
-        world.network.latency.send_replace(Duration::from_millis(5));
-        node.watch(0, true, b"lock", Arc::new(CutsClients(world.network.clone()))).unwrap();
+        fleet.network.delay_servers(Duration::from_millis(5));
+        node.watch(0, true, b"lock", Arc::new(CutsClients(fleet.network.clone()))).unwrap();
         let _unanswered = writer.set(&["lock", "x"], 2);
         pause(300).await;
         assert_eq!((reader.get(Local, "lock").await, reader.get(Local, "x").await), (2, 1));

@@ -1,28 +1,25 @@
 //! Two-phase commit. Keys before "m" are in partition 1, the others in 2, and "lock" is in the root group.
 
 use std::cell::Cell;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use parking_lot::Mutex;
-use quorate_engine::disk::OsDisk;
 use quorate_engine::kv::op::{
     Condition, Decide, Decision, Guard, Life, Prepare, TwoPhase, Txn, TxnId, Verdict, Write, Written, unpack,
 };
 use quorate_engine::machine::Outcome;
-use quorate_engine::node::{Fate, Machine, Node, Reply};
-use quorate_engine::surroundings::{Chance, Surroundings, enter};
+use quorate_engine::node::{Fate, Reply};
 use quorate_engine::{Code, NodeConfig, protocol};
 use tokio::time::Instant;
 
-use super::network::APP;
 use super::raw::Raw;
 use super::routing::{Sender, writes};
-use super::world::*;
-use crate::support::Events;
-use crate::support::inline::{Dice, SlowSync};
+use super::support::{LAYOUTS, TOKEN, lock, run};
+use crate::support::fleet::{Fleet, pause, until};
+use crate::support::inline::{Dice, NAMES};
+use crate::support::network::APP;
+use crate::support::store::{command, outcome};
 
 fn add(key: &'static str, number: i64) -> Write {
     Write::Add { key: key.into(), number }
@@ -41,8 +38,8 @@ fn numbers(answer: Outcome) -> Vec<i64> {
     outcome(answer).results.into_iter().map(number).collect()
 }
 
-async fn balances(world: &World, keys: &[&'static str]) -> Vec<i64> {
-    numbers(Sender::Member(&world.nodes["c"]).write(&writes(keys.iter().map(|key| add(key, 0)))).await)
+async fn balances(fleet: &Fleet, keys: &[&'static str]) -> Vec<i64> {
+    numbers(Sender::Member(&fleet.nodes["c"]).write(&writes(keys.iter().map(|key| add(key, 0)))).await)
 }
 
 /// A coordinator that the test moves step by step.
@@ -53,9 +50,9 @@ pub struct Manual {
 }
 
 impl Manual {
-    pub async fn connect(world: &World) -> Manual {
+    pub async fn connect(fleet: &Fleet) -> Manual {
         let id = TxnId { owner: quorate_engine::access::client_id(Some(TOKEN), &[1; 16]), run: 1, number: 1 };
-        Manual { raw: Raw::connect(world, 1).await, id, sequence: 0 }
+        Manual { raw: Raw::connect(fleet, 1).await, id, sequence: 0 }
     }
 
     pub async fn send(&mut self, partition: u16, step: TwoPhase) -> Outcome {
@@ -87,26 +84,12 @@ pub fn decide(id: TxnId, participants: Vec<u16>) -> TwoPhase {
     })
 }
 
-/// A wall clock that follows simulated time: a partition gives priority to commands that have waited long.
-struct Ticking(Dice, Instant);
-
-impl Chance for Ticking {
-    fn fill(&self, bytes: &mut [u8]) {
-        self.0.fill(bytes);
-    }
-
-    fn wall_ms(&self) -> u64 {
-        self.0.wall_ms() + self.1.elapsed().as_millis() as u64
-    }
-}
-
 #[test]
 fn contended_transfers_keep_the_total_and_do_not_starve_an_audit() {
     const ACCOUNTS: [&str; 6] = ["a", "b", "lock", "x", "y", "z"];
-    run(LAYOUTS[1], async |world| {
-        let _clock = enter(Arc::new(Ticking(Dice(AtomicU64::new(5)), Instant::now())));
+    run(LAYOUTS[1], async |fleet| {
         let (clients, dice) =
-            (join_all([["a"], ["b"], ["c"]].iter().map(|at| world.connect(at))).await, Dice(AtomicU64::new(3)));
+            (join_all([["a"], ["b"], ["c"]].iter().map(|at| fleet.connect(at))).await, Dice(AtomicU64::new(3)));
         let (done, expected) = (Cell::new(false), ACCOUNTS.map(|_| Cell::new(0)));
         let work = async |sender: Sender| {
             let mut transfers = 0;
@@ -123,88 +106,80 @@ fn contended_transfers_keep_the_total_and_do_not_starve_an_audit() {
             for _ in 0..5 {
                 pause(50).await;
                 let began = Instant::now();
-                assert_eq!(balances(world, &ACCOUNTS).await.iter().sum::<i64>(), 0);
+                assert_eq!(balances(fleet, &ACCOUNTS).await.iter().sum::<i64>(), 0);
                 assert!(began.elapsed() < Duration::from_secs(4), "the audit starved in simulated time");
             }
             done.set(true);
         };
-        let senders = clients.iter().map(Sender::Client).chain(world.nodes.values().map(Sender::Member));
+        let senders = clients.iter().map(Sender::Client).chain(fleet.nodes.values().map(Sender::Member));
         tokio::join!(join_all(senders.clone().chain(senders).map(work)), audit);
-        assert_eq!(balances(world, &ACCOUNTS).await, expected.map(Cell::into_inner));
+        assert_eq!(balances(fleet, &ACCOUNTS).await, expected.map(Cell::into_inner));
     });
 }
 
 #[test]
 fn a_decision_delayed_past_its_abort_writes_nothing() {
-    run(LAYOUTS[1], async |world| {
-        let mut manual = Manual::connect(world).await;
+    run(LAYOUTS[1], async |fleet| {
+        let mut manual = Manual::connect(fleet).await;
         manual.send(2, prepare(manual.id, 1)).await.unwrap();
-        assert_eq!(balances(world, &["x"]).await, [0]);
+        assert_eq!(balances(fleet, &["x"]).await, [0]);
         let decision = manual.send(1, decide(manual.id, vec![2])).await.unwrap();
         assert!(matches!(unpack(&decision), Ok(Decision::Stale { .. })));
-        assert_eq!(balances(world, &["a", "x"]).await, [0, 0]);
+        assert_eq!(balances(fleet, &["a", "x"]).await, [0, 0]);
     });
 }
 
 #[test]
 fn the_commit_of_a_dead_coordinator_is_completed_and_its_record_deleted() {
-    run(LAYOUTS[1], async |world| {
-        let mut manual = Manual::connect(world).await;
+    run(LAYOUTS[1], async |fleet| {
+        let mut manual = Manual::connect(fleet).await;
         manual.send(2, prepare(manual.id, 1)).await.unwrap();
         manual.send(1, decide(manual.id, vec![2])).await.unwrap();
         drop(manual);
-        assert_eq!(balances(world, &["a", "x"]).await, [-1, 1]);
+        assert_eq!(balances(fleet, &["a", "x"]).await, [-1, 1]);
         pause(5_000).await;
-        let before = world.put("a", "b").await;
+        let before = fleet.put_at("a", "b").await;
         pause(5_000).await;
-        assert_eq!(world.put("a", "b").await, before + 1, "the resolver is still at work");
+        assert_eq!(fleet.put_at("a", "b").await, before + 1, "the resolver is still at work");
     });
 }
 
 #[test]
 fn servers_restarted_without_forwarding_resolve_intents_too() {
-    static CONFIGS: Mutex<Vec<NodeConfig>> = Mutex::new(Vec::new());
-    let remember = |config: &mut NodeConfig| CONFIGS.lock().push(config.clone());
-    run(remember, async |world| {
-        super::rerouting::split(world, "m").await;
-        let configs = CONFIGS.lock().clone();
-        for mut config in configs {
-            config.forward = false;
-            let name = config.name.clone();
-            world.nodes.remove(&name).unwrap().close_inline().await;
+    run(LAYOUTS[0], async |fleet| {
+        super::rerouting::split(fleet, "m").await;
+        for name in NAMES {
+            fleet.close(name).await;
             pause(1_000).await;
-            let (wire, disk, delays) = (world.network.wire(&name), Arc::new(OsDisk), Arc::new(SlowSync));
-            let around = Surroundings { wire, disk, delays, host_bounds: Default::default() };
-            let node = Node::start_inline(config, Machine::KeyValue, Arc::new(Events::default()), around).await;
-            world.nodes.insert(name, node.unwrap());
+            fleet.start(NodeConfig { forward: false, ..fleet.config(name) }).await;
             pause(4_000).await;
         }
-        assert_eq!(balances(world, &["a", "x"]).await, [0, 0]);
-        let mut manual = Manual::connect(world).await;
+        assert_eq!(balances(fleet, &["a", "x"]).await, [0, 0]);
+        let mut manual = Manual::connect(fleet).await;
         let id = manual.id;
         manual.send(2, prepare(id, 0)).await.unwrap();
         manual
             .send(1, TwoPhase::Prepare(Prepare { id, decider: 0, epoch: 0, extension_ms: 0, part: Txn::add("a", 1) }))
             .await
             .unwrap();
-        assert_eq!(balances(world, &["a", "x"]).await, [0, 0]);
+        assert_eq!(balances(fleet, &["a", "x"]).await, [0, 0]);
     });
 }
 
 #[test]
 fn a_coordinator_that_stalls_at_any_step_commits_once_and_gets_its_results() {
-    run(LAYOUTS[1], async |world| {
-        let (client, mut committed_meanwhile) = (world.connect(&["a"]).await, Vec::new());
+    run(LAYOUTS[1], async |fleet| {
+        let (client, mut committed_meanwhile) = (fleet.connect(&["a"]).await, Vec::new());
         for round in 1..=7 {
             // Also learns the current abort epoch.
             Sender::Client(&client).write(&transfer()).await.unwrap();
             let stalled = Sender::Client(&client).write(&transfer());
             pause(2 * round as u64 - 1).await;
-            world.network.hold(APP, "a");
-            let seen = balances(world, &["a", "x"]).await;
+            fleet.network.hold(APP, "a");
+            let seen = balances(fleet, &["a", "x"]).await;
             assert_eq!(seen[0] + seen[1], 0);
             committed_meanwhile.push(seen[1] == 2 * round);
-            world.network.heal();
+            fleet.network.heal();
             assert_eq!(numbers(stalled.await), [-2 * round, 2 * round]);
         }
         assert!(committed_meanwhile.contains(&true) && committed_meanwhile.contains(&false));
@@ -213,16 +188,16 @@ fn a_coordinator_that_stalls_at_any_step_commits_once_and_gets_its_results() {
 
 #[test]
 fn a_deadline_at_any_step_is_atomic_and_reported_truthfully() {
-    run(LAYOUTS[1], async |world| {
-        let (client, mut codes) = (world.connect(&["a"]).await, Vec::new());
+    run(LAYOUTS[1], async |fleet| {
+        let (client, mut codes) = (fleet.connect(&["a"]).await, Vec::new());
         for round in 1..=7 {
             let before = numbers(Sender::Client(&client).write(&transfer()).await)[1];
             let stalled = client.write(command(&transfer()), Duration::from_millis(300));
             pause(2 * round - 1).await;
-            world.network.hold("a", APP);
+            fleet.network.hold("a", APP);
             let code = stalled.await.err().map(|failure| failure.code);
-            world.network.heal();
-            let seen = balances(world, &["a", "x"]).await;
+            fleet.network.heal();
+            let seen = balances(fleet, &["a", "x"]).await;
             assert_eq!(seen[0] + seen[1], 0);
             let effect = (code, seen[1] - before);
             assert!(
@@ -237,29 +212,29 @@ fn a_deadline_at_any_step_is_atomic_and_reported_truthfully() {
 
 #[test]
 fn a_lock_is_checked_at_the_commit_point() {
-    run(LAYOUTS[1], async |world| {
-        let client = world.connect(&["a"]).await;
+    run(LAYOUTS[1], async |fleet| {
+        let client = fleet.connect(&["a"]).await;
         let sender = Sender::Client(&client);
-        world.put("a", "lock").await;
+        fleet.put_at("a", "lock").await;
         let revision = outcome(sender.write(&under_lock(Txn::put("y", "1"))).await).revision;
         assert!(outcome(sender.write(&Txn::put_if("y", Condition::ModRevision(revision), "2")).await).succeeded());
         sender.write(&Txn::put_for("lock", "", Life::Ttl(100))).await.unwrap();
         let stalled = sender.write(&under_lock(Txn::put("x", "")));
         pause(1).await;
-        world.network.hold(APP, "a");
-        while world.count("a", "lock").await > 0 {
+        fleet.network.hold(APP, "a");
+        while fleet.count_at("a", "lock").await > 0 {
             pause(50).await;
         }
-        world.network.heal();
+        fleet.network.heal();
         assert_eq!(outcome(stalled.await).failed.unwrap().index, 0);
-        assert_eq!(world.count("a", "x").await, 0);
+        assert_eq!(fleet.count_at("a", "x").await, 0);
     });
 }
 
 #[test]
 fn a_locked_key_delays_only_its_own_writes_and_their_queue_is_bounded() {
-    run(LAYOUTS[1], async |world| {
-        let (mut manual, client) = (Manual::connect(world).await, world.connect(&["b"]).await);
+    run(LAYOUTS[1], async |fleet| {
+        let (mut manual, client) = (Manual::connect(fleet).await, fleet.connect(&["b"]).await);
         manual.send(2, prepare(manual.id, 1)).await.unwrap();
         let (put, soon) = (command(&Txn::put("x", "")), Duration::from_millis(500));
         let ticket = client.submit(put.clone(), soon, Reply::Observer).unwrap();
@@ -276,14 +251,14 @@ fn a_locked_key_delays_only_its_own_writes_and_their_queue_is_bounded() {
         assert_eq!(client.submit(put, soon, Reply::Observer).unwrap_err().code, Code::Overloaded);
         lock(&client).await;
         assert!(join_all(queued).await.into_iter().all(|answer| answer.unwrap_err().code == Code::Unavailable));
-        assert_eq!(world.count("a", "x").await, 0);
+        assert_eq!(fleet.count_at("a", "x").await, 0);
     });
 }
 
 #[test]
 fn closing_completes_the_writes_under_a_lock_before_it_releases_the_lock() {
-    run(LAYOUTS[1], async |world| {
-        let (client, member) = (world.connect(&["a"]).await, &world.nodes["b"]);
+    run(LAYOUTS[1], async |fleet| {
+        let (client, member) = (fleet.connect(&["a"]).await, &fleet.nodes["b"]);
         for sender in [Sender::Client(&client), Sender::Member(member)] {
             sender.write(&Txn::put_for("lock", "", Life::Session)).await.unwrap();
             let pending: Vec<_> = (0..5).map(|_| sender.write(&under_lock(transfer()))).collect();
@@ -292,7 +267,7 @@ fn closing_completes_the_writes_under_a_lock_before_it_releases_the_lock() {
                 Sender::Member(member) => drop(member.end_session().await.unwrap()),
             }
             assert!(join_all(pending).await.into_iter().all(|answer| outcome(answer).succeeded()));
-            assert_eq!(world.count("a", "lock").await, 0);
+            assert_eq!(fleet.count_at("a", "lock").await, 0);
         }
         let drained = Sender::Member(member).write(&transfer());
         member.hand_over().await.unwrap();
@@ -304,8 +279,8 @@ fn closing_completes_the_writes_under_a_lock_before_it_releases_the_lock() {
 
 #[test]
 fn the_gateway_refuses_foreign_misrouted_and_unresolvable_steps() {
-    run(LAYOUTS[1], async |world| {
-        let mut manual = Manual::connect(world).await;
+    run(LAYOUTS[1], async |fleet| {
+        let mut manual = Manual::connect(fleet).await;
         let (id, foreign) = (manual.id, TxnId { owner: 1, ..manual.id });
         for (partition, step, code) in [
             (2, prepare(foreign, 1), Code::Denied),
@@ -327,12 +302,12 @@ fn the_gateway_refuses_foreign_misrouted_and_unresolvable_steps() {
 
 #[test]
 fn a_burst_of_transactions_is_not_retried() {
-    run(LAYOUTS[1], async |world| {
-        world.put("a", "lock").await;
-        let (sender, before) = (Sender::Member(&world.nodes["b"]), world.put("a", "y").await);
+    run(LAYOUTS[1], async |fleet| {
+        fleet.put_at("a", "lock").await;
+        let (sender, before) = (Sender::Member(&fleet.nodes["b"]), fleet.put_at("a", "y").await);
         let burst = (0..3_000).map(|key| sender.write(&under_lock(Txn::put(format!("x{key}"), ""))));
         assert!(join_all(burst).await.into_iter().all(|answer| outcome(answer).succeeded()));
-        assert_eq!(world.put("a", "y").await - before, 2 * 3_000 + 1, "one prepare and one finish each");
+        assert_eq!(fleet.put_at("a", "y").await - before, 2 * 3_000 + 1, "one prepare and one finish each");
     });
 }
 
@@ -344,15 +319,15 @@ fn each_part_needs_the_rights_to_its_keys() {
         let record = &mut config.clients.as_mut().unwrap().tokens[0];
         *record = record.replace(":admin? true", r#":read-hex ["0161" "0178"], :write-hex ["0161" "0178"]"#);
     };
-    run(tune, async |world| {
-        let client = world.connect(&["a"]).await;
+    run(tune, async |fleet| {
+        let client = fleet.connect(&["a"]).await;
         let [a, b, x, y] = ["\x01a", "\x01b", "\x01x", "\x01y"];
         for keys in [[a, y], [b, x]] {
             let denied = Sender::Client(&client).write(&writes(keys.map(|key| add(key, 1)))).await;
             assert_eq!(denied.unwrap_err().code, Code::Denied);
         }
         Sender::Client(&client).write(&writes([add(a, -1), add(x, 1)])).await.unwrap();
-        assert_eq!(balances(world, &[a, b, x, y]).await, [-1, 0, 1, 0]);
+        assert_eq!(balances(fleet, &[a, b, x, y]).await, [-1, 0, 1, 0]);
     });
 }
 
@@ -363,14 +338,14 @@ fn a_transaction_that_is_slower_than_the_grace_period_commits() {
         LAYOUTS[1](config);
         config.partitions.as_mut().unwrap().borders = KEYS[1..].iter().map(|key| key.as_bytes().into()).collect();
     };
-    run(tune, async |world| {
-        let (client, txn) = (world.connect(&["a"]).await, writes(KEYS.map(|key| add(key, 1))));
+    run(tune, async |fleet| {
+        let (client, txn) = (fleet.connect(&["a"]).await, writes(KEYS.map(|key| add(key, 1))));
         Sender::Client(&client).write(&txn).await.unwrap();
         let throttle = async {
             loop {
-                world.network.hold(APP, "a");
+                fleet.network.hold(APP, "a");
                 pause(900).await;
-                world.network.heal();
+                fleet.network.heal();
                 pause(1).await;
             }
         };
@@ -389,14 +364,14 @@ fn only_the_right_to_write_a_key_extends_a_lock_on_it() {
         let record = &mut config.clients.as_mut().unwrap().tokens[0];
         *record = record.replace(":admin? true", r#":read-hex ["0161" "0162"], :write-hex ["0161"]"#);
     };
-    run(tune, async |world| {
-        let mut manual = Manual::connect(world).await;
+    run(tune, async |fleet| {
+        let mut manual = Manual::connect(fleet).await;
         for (number, key) in [(1, "\x01a"), (2, "\x01b")] {
             let (id, part) = (TxnId { number, ..manual.id }, writes([Write::Get { key: key.into() }]));
             let prepare = Prepare { id, decider: 0, epoch: 0, extension_ms: 20_000, part };
             manual.send(1, TwoPhase::Prepare(prepare)).await.unwrap();
         }
-        world.put("a", "\x01b").await;
+        fleet.put_at("a", "\x01b").await;
         let TwoPhase::Decide(request) = decide(manual.id, vec![1]) else { unreachable!() };
         let decision = manual.send(0, TwoPhase::Decide(Decide { part: Txn::default(), ..request })).await.unwrap();
         assert!(matches!(unpack(&decision), Ok(Decision::Decided { verdict: Verdict::Then, .. })));
@@ -405,8 +380,8 @@ fn only_the_right_to_write_a_key_extends_a_lock_on_it() {
 
 #[test]
 fn a_member_counts_the_writes_in_flight_to_all_partitions() {
-    run(LAYOUTS[1], async |world| {
-        let member = &world.nodes["b"];
+    run(LAYOUTS[1], async |fleet| {
+        let member = &fleet.nodes["b"];
         until(|| member.status().contains(":in-flight 0")).await;
         let txns = [Txn::put("lock", ""), Txn::put("b", ""), Txn::put("y", ""), transfer()];
         let pending = txns.map(|txn| Sender::Member(member).write(&txn));

@@ -12,9 +12,11 @@ use quorate_engine::kv::op::{Event, Txn, Write};
 use quorate_engine::limits::CLIENT_RESPONSE_BYTES_MAX;
 use tokio::time::Instant;
 
-use super::network::APP;
-use super::world::*;
+use super::support::{LAYOUTS, LONG, get_locally, increment, run};
+use crate::support::fleet::{pause, until};
 use crate::support::inline::NAMES;
+use crate::support::network::APP;
+use crate::support::store::{command, number, outcome};
 
 #[derive(Default)]
 struct Seen {
@@ -62,19 +64,19 @@ fn puts(keys: impl IntoIterator<Item = &'static str>) -> bytes::Bytes {
 #[test]
 fn a_watch_that_is_cut_before_its_first_event_misses_nothing_and_sees_transactions_whole() {
     for layout in LAYOUTS {
-        run(layout, async |world| {
-            let client = world.connect(&NAMES).await;
-            world.network.separate(APP, &NAMES);
+        run(layout, async |fleet| {
+            let client = fleet.connect(&NAMES).await;
+            fleet.network.separate(APP, &NAMES);
             let seen = Seen::watching(&client, &["x", "y"]);
-            let revision = outcome(world.nodes["a"].write(puts(["x", "y"]), LONG).await).revision;
-            world.network.cut_clients();
-            world.network.heal();
+            let revision = outcome(fleet.nodes["a"].write(puts(["x", "y"]), LONG).await).revision;
+            fleet.network.cut(APP);
+            fleet.network.heal();
             until(|| seen.changes().len() == 2).await;
             assert!(matches!(
                 seen.events.lock()[..],
                 [Event::Put { .. }, Event::Put { .. }, Event::Progress { .. }, _]
             ));
-            world.network.cut_clients();
+            fleet.network.cut(APP);
             let next = outcome(client.write(puts(["x"]), LONG).await).revision;
             assert_eq!(seen.changes(), [revision, revision, next], "the watch has a write before its response");
         });
@@ -84,18 +86,18 @@ fn a_watch_that_is_cut_before_its_first_event_misses_nothing_and_sees_transactio
 #[test]
 fn a_lagging_server_takes_neither_reads_nor_events_back() {
     for layout in LAYOUTS {
-        run(layout, async |world| {
-            let [leader, lagging, _] = world.roles();
-            let client = world.connect_at(leader, &[leader, lagging]).await;
+        run(layout, async |fleet| {
+            let [leader, lagging, _] = fleet.roles();
+            let client = fleet.connect_at(leader, &[leader, lagging]).await;
             let seen = Seen::watching(&client, &["x"]);
-            world.network.separate(lagging, &NAMES);
+            fleet.network.separate(lagging, &NAMES);
             let revision = outcome(client.write(puts(["x"]), LONG).await).revision;
-            world.network.separate(APP, &[leader]);
-            world.network.cut_clients();
+            fleet.network.separate(APP, &[leader]);
+            fleet.network.cut(APP);
             let (found, ()) = tokio::join!(get_locally(&client, "x"), async {
                 pause(500).await;
-                world.network.heal();
-                world.network.separate(APP, &[leader]);
+                fleet.network.heal();
+                fleet.network.separate(APP, &[leader]);
             });
             assert_eq!((client.gateway().unwrap(), found.found.unwrap().modified), (lagging.into(), revision));
             let next = outcome(client.write(puts(["x"]), LONG).await).revision;
@@ -106,17 +108,17 @@ fn a_lagging_server_takes_neither_reads_nor_events_back() {
 
 #[test]
 fn unrelated_writes_compact_only_a_disconnected_watch() {
-    run(LAYOUTS[0], async |world| {
-        let (connected, away) = (world.connect(&["a"]).await, world.connect(&["b"]).await);
+    run(LAYOUTS[0], async |fleet| {
+        let (connected, away) = (fleet.connect(&["a"]).await, fleet.connect(&["b"]).await);
         let seen = [&connected, &away].map(|client| Seen::watching(client, &["x"]));
-        world.network.separate(APP, &["b"]);
+        fleet.network.separate(APP, &["b"]);
         for _ in 0..200 {
-            world.nodes["a"].write(puts(["other"; 1_000]), LONG).await.unwrap();
+            fleet.nodes["a"].write(puts(["other"; 1_000]), LONG).await.unwrap();
         }
         pause(1_100).await;
-        world.network.cut_clients();
-        world.network.heal();
-        let revision = world.put("a", "x").await;
+        fleet.network.cut(APP);
+        fleet.network.heal();
+        let revision = fleet.put_at("a", "x").await;
         until(|| seen.iter().all(|seen| seen.changes().contains(&revision))).await;
         assert_eq!(seen.map(|seen| seen.changes()), [vec![revision], vec![0, revision]]);
     });
@@ -125,8 +127,8 @@ fn unrelated_writes_compact_only_a_disconnected_watch() {
 #[test]
 fn a_write_outside_the_watched_keys_waits_for_no_timer() {
     for layout in LAYOUTS {
-        run(layout, async |world| {
-            let client = world.connect(&NAMES).await;
+        run(layout, async |fleet| {
+            let client = fleet.connect(&NAMES).await;
             Seen::watching(&client, &["x"]);
             increment(&client).await.unwrap();
             // Simulated time, in which a sync takes 3 ms.
@@ -141,8 +143,8 @@ fn a_write_outside_the_watched_keys_waits_for_no_timer() {
 
 #[test]
 fn a_watch_whose_sink_was_full_is_told() {
-    run(LAYOUTS[0], async |world| {
-        let client = world.connect(&NAMES).await;
+    run(LAYOUTS[0], async |fleet| {
+        let client = fleet.connect(&NAMES).await;
         let seen = Seen::watching(&client, &["x"]);
         seen.full.store(true, Ordering::Relaxed);
         let lost = outcome(client.write(puts(["x"]), LONG).await).revision;
@@ -153,17 +155,17 @@ fn a_watch_whose_sink_was_full_is_told() {
 
 #[test]
 fn a_client_that_does_not_read_costs_bounded_memory_and_is_told_of_the_gap() {
-    run(LAYOUTS[0], async |world| {
-        let client = world.connect(&["a"]).await;
+    run(LAYOUTS[0], async |fleet| {
+        let client = fleet.connect(&["a"]).await;
         let seen = Seen::watching(&client, &["x"; 40]);
         get_locally(&client, "x").await;
-        world.network.hold("a", APP);
+        fleet.network.hold("a", APP);
         for _ in 0..5 {
-            world.nodes["a"].write(command(&Txn::put("x", vec![0; 1 << 20])), LONG).await.unwrap();
+            fleet.nodes["a"].write(command(&Txn::put("x", vec![0; 1 << 20])), LONG).await.unwrap();
         }
         let (answers, ()) = tokio::join!(join_all((0..8).map(|_| get_locally(&client, "x"))), async {
             pause(500).await;
-            world.network.heal();
+            fleet.network.heal();
         });
         assert!(answers.iter().all(|answer| answer.found.is_some()), "reads wait for room");
         let gaps = seen.changes().iter().filter(|revision| **revision == 0).count();
@@ -174,23 +176,23 @@ fn a_client_that_does_not_read_costs_bounded_memory_and_is_told_of_the_gap() {
 
 #[test]
 fn a_gateway_with_too_many_watches_refuses_new_ones_and_keeps_its_clients() {
-    run(LAYOUTS[0], async |world| {
-        let (clients, key) = (join_all((0..4).map(|_| world.connect(&["a"]))).await, "k".repeat(64_000));
+    run(LAYOUTS[0], async |fleet| {
+        let (clients, key) = (join_all((0..4).map(|_| fleet.connect(&["a"]))).await, "k".repeat(64_000));
         for client in &clients {
             Seen::watching(client, &[key.as_str(); 120]);
         }
         pause(1_100).await;
         let refusal = clients[0].watch(0, true, b"x", Arc::new(Seen::default())).unwrap_err();
         assert!(refusal.message.contains("too many watches"), "{refusal}");
-        world.network.cut_clients();
+        fleet.network.cut(APP);
         assert_eq!(number(increment(&clients[0]).await), 1);
     });
 }
 
 #[test]
 fn the_events_of_one_transaction_may_exceed_a_frame() {
-    run(LAYOUTS[0], async |world| {
-        let client = world.connect(&NAMES).await;
+    run(LAYOUTS[0], async |fleet| {
+        let client = fleet.connect(&NAMES).await;
         let seen = Seen::watching(&client, &["x"; 100]);
         let revision = outcome(client.write(command(&Txn::put("x", vec![0; 1 << 20])), LONG).await).revision;
         assert_eq!(seen.changes(), [revision; 100]);

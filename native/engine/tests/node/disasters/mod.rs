@@ -5,5 +5,5 @@ mod intents;
 mod offline;
 mod online;
 mod races;
-mod site;
+mod support;
 mod transactions;

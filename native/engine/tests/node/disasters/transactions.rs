@@ -6,31 +6,32 @@ use futures_util::future::join_all;
 use quorate_engine::Code;
 use quorate_engine::kv::op::{Prepare, TwoPhase, Txn, TxnId, Write};
 
-use super::site::{LONG, Site, assert_refused, layout, simulate};
+use super::support::{LONG, assert_refused, layout, running, stopped};
 use crate::clients::transactions::{Manual, decide, prepare, transfer};
-use crate::clients::world::{World, command, outcome, until};
+use crate::support::fleet::{Fleet, simulate, until};
+use crate::support::store::{command, outcome};
 
 /// The commit records in partition 1, and the intents in 2.
-fn unsettled(site: &Site) -> Option<(usize, usize)> {
-    Some((site.a().inspect_store(1)?.commits().len(), site.a().inspect_store(2)?.intents().len()))
+fn unsettled(fleet: &Fleet) -> Option<(usize, usize)> {
+    Some((fleet.a().inspect_store(1)?.commits().len(), fleet.a().inspect_store(2)?.intents().len()))
 }
 
 #[test]
 fn a_restored_cluster_completes_decided_transactions_and_aborts_the_others() {
     simulate(async {
-        let mut site = Site::running("a", layout(&["m"])).await;
-        site.write(transfer()).await;
-        until(|| unsettled(&site) == Some((0, 0))).await;
-        let mut manual = Manual::connect(&World { network: site.network.clone(), nodes: Default::default() }).await;
+        let mut fleet = running("a", layout(&["m"])).await;
+        fleet.write(transfer()).await;
+        until(|| unsettled(&fleet) == Some((0, 0))).await;
+        let mut manual = Manual::connect(&fleet).await;
         let id = TxnId { number: 2, ..manual.id };
         let undecided =
             TwoPhase::Prepare(Prepare { id, decider: 1, epoch: 0, extension_ms: 0, part: Txn::add("y", 1) });
         for (partition, step) in [(2, undecided), (2, prepare(manual.id, 1)), (1, decide(manual.id, vec![2]))] {
             manual.send(partition, step).await.unwrap();
         }
-        let file = site.backup().await;
-        site.stop("a").await;
-        let restored = site.restored(&file).await;
+        let file = fleet.backup().await;
+        fleet.close_each("a").await;
+        let restored = fleet.restored(&file).await;
         until(|| unsettled(&restored) == Some((1, 2))).await;
         assert_eq!(join_all(["a", "x", "y"].map(|key| restored.balance(key))).await, [-2, 2, 0]);
         until(|| unsettled(&restored) == Some((0, 0))).await;
@@ -41,39 +42,39 @@ fn a_restored_cluster_completes_decided_transactions_and_aborts_the_others() {
 #[test]
 fn transactions_span_partitions_only_once_every_server_is_upgraded() {
     simulate(async {
-        let mut site = Site::new("abc", layout(&["m"]));
-        site.tune = |config| {
+        let mut fleet = stopped("abc", layout(&["m"]));
+        fleet.tune = |config| {
             if config.name == "c" {
                 (config.level, config.clients) = (1, None);
             }
         };
-        site.start("abc").await;
+        fleet.start_each("abc").await;
         // The node does not know the cluster version yet.
-        assert_refused(site.a().write(command(&transfer()), Duration::from_secs(5)).await, "cluster version 2");
-        assert_eq!((site.balance("a").await, site.balance("x").await), (0, 0));
-        assert_eq!(site.a().write(command(&transfer()), LONG).await.unwrap_err().code, Code::CrossPartition);
-        site.stop("c").await;
-        site.tune = |_| {};
-        site.start("c").await;
-        until(|| site.a().status().contains(":level 3")).await;
-        site.write(transfer()).await;
-        assert_eq!((site.balance("a").await, site.balance("x").await), (-1, 1));
+        assert_refused(fleet.a().write(command(&transfer()), Duration::from_secs(5)).await, "cluster version 2");
+        assert_eq!((fleet.balance("a").await, fleet.balance("x").await), (0, 0));
+        assert_eq!(fleet.a().write(command(&transfer()), LONG).await.unwrap_err().code, Code::CrossPartition);
+        fleet.close_each("c").await;
+        fleet.tune = |_| {};
+        fleet.start_each("c").await;
+        until(|| fleet.a().status().contains(":level 3")).await;
+        fleet.write(transfer()).await;
+        assert_eq!((fleet.balance("a").await, fleet.balance("x").await), (-1, 1));
     });
 }
 
 #[test]
 fn a_read_only_transaction_releases_its_locks_without_its_decider() {
     simulate(async {
-        let mut site = Site::running("abcd", layout(&["m"])).await;
-        site.pin(1, "acd").await;
-        site.pin(2, "abc").await;
-        site.settle().await;
-        site.network.separate("a", &["c", "d"]);
+        let mut fleet = running("abcd", layout(&["m"])).await;
+        fleet.pin(1, "acd").await;
+        fleet.pin(2, "abc").await;
+        fleet.settle().await;
+        fleet.network.separate("a", &["c", "d"]);
         let writes = ["a", "x"].map(|key| Write::Get { key: key.into() }).into();
-        let audit = site.a().write(command(&Txn { writes, ..Txn::default() }), Duration::from_secs(1));
-        site.stop("cd").await;
+        let audit = fleet.a().write(command(&Txn { writes, ..Txn::default() }), Duration::from_secs(1));
+        fleet.close_each("cd").await;
         assert_eq!(audit.await.unwrap_err().code, Code::Timeout);
-        site.put("x", "").await;
+        fleet.put("x", "").await;
     });
 }
 
@@ -81,13 +82,13 @@ fn a_read_only_transaction_releases_its_locks_without_its_decider() {
 #[test]
 fn writes_keep_their_order_on_a_server_that_has_just_started() {
     simulate(async {
-        let mut site = Site::new("abc", layout(&["m"]));
+        let mut fleet = stopped("abc", layout(&["m"]));
         for started in ["abc", "a"] {
-            site.start(started).await;
-            let pending = [Txn::add("x", 1), Txn::put("y", "")].map(|txn| site.a().write(command(&txn), LONG));
+            fleet.start_each(started).await;
+            let pending = [Txn::add("x", 1), Txn::put("y", "")].map(|txn| fleet.a().write(command(&txn), LONG));
             assert!(join_all(pending).await.into_iter().map(|answer| outcome(answer).revision).is_sorted());
-            site.settle().await;
-            site.stop("a").await;
+            fleet.settle().await;
+            fleet.close_each("a").await;
         }
     });
 }

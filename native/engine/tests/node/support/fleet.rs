@@ -1,134 +1,53 @@
-//! Nodes that come and go in virtual time, on a network that can stall.
+//! Nodes that come and go in virtual time, on a [`Network`] that the test controls.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::collections::BTreeMap;
+use std::panic::Location;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
+use futures_util::future::join_all;
 use quorate_engine::NodeConfig;
 use quorate_engine::disk::OsDisk;
 use quorate_engine::hosted::Bounds;
 use quorate_engine::kv::op::Txn;
 use quorate_engine::node::{Machine, Node};
-use quorate_engine::surroundings::{Surroundings, enter};
-use quorate_engine::transport::wire::{Duplex, Listener, Wire};
+use quorate_engine::surroundings::{Chance, Surroundings, enter};
 use tempfile::TempDir;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 use super::Events;
-use super::inline::{self, Dice, Memory, NAMES, SlowSync, TIMEOUT};
+use super::inline::{Dice, NAMES, SlowSync, TIMEOUT, small_log};
+use super::network::{Network, host_of};
 
-/// When the connections to each address were last reset.
-type Resets = Arc<Mutex<BTreeMap<String, Instant>>>;
+/// Seeded randomness, and a wall clock that follows virtual time.
+struct Seeded(Dice, Instant);
 
-/// One process's view of the network.
-#[derive(Clone)]
-struct Port {
-    address: String,
-    network: Memory,
-    deaf: watch::Receiver<BTreeSet<String>>,
-    killed: Arc<AtomicBool>,
-    resets: Resets,
-    bulk_delay: Duration,
-    latency: fn(&str) -> Duration,
-}
-
-/// Delays what `from` yields, without limiting its throughput.
-fn delayed(mut from: DuplexStream, latency: Duration) -> DuplexStream {
-    if latency.is_zero() {
-        return from;
+impl Chance for Seeded {
+    fn fill(&self, bytes: &mut [u8]) {
+        self.0.fill(bytes);
     }
-    let ((mut to, reader), (sent, mut in_flight)) = (tokio::io::duplex(64 << 10), mpsc::channel(4_096));
-    tokio::spawn(async move {
-        let mut buffer = vec![0; 16 << 10];
-        while let Ok(read @ 1..) = from.read(&mut buffer).await
-            && sent.send((Instant::now() + latency, buffer[..read].to_vec())).await.is_ok()
-        {}
-    });
-    tokio::spawn(async move {
-        while let Some((due, bytes)) = in_flight.recv().await {
-            sleep_until(due).await;
-            if to.write_all(&bytes).await.is_err() {
-                break;
-            }
-        }
-    });
-    reader
-}
 
-impl Port {
-    async fn relay(mut self, mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, receiver: String) {
-        let (mut buffer, opened) = (vec![0; 16 << 10], Instant::now());
-        while let Ok(read @ 1..) = from.read(&mut buffer).await {
-            if read == buffer.len() && !self.bulk_delay.is_zero() {
-                sleep(self.bulk_delay).await;
-            }
-            let ended = self.deaf.wait_for(|deaf| !deaf.contains(&receiver)).await.is_err()
-                || self.resets.lock().get(&receiver).is_some_and(|reset| *reset >= opened);
-            if ended || self.killed.load(Ordering::Relaxed) || to.write_all(&buffer[..read]).await.is_err() {
-                break;
-            }
-        }
-        drop(to.shutdown().await);
+    fn wall_ms(&self) -> u64 {
+        self.0.wall_ms() + self.1.elapsed().as_millis() as u64
     }
 }
 
-impl Wire for Port {
-    fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
-        let (port, remote) = (self.clone(), address.to_owned());
-        Box::pin(async move {
-            let far = port.network.connect(&remote).await?;
-            let ((writer, outgoing), (incoming, reader)) = (tokio::io::duplex(64 << 10), tokio::io::duplex(64 << 10));
-            let latency = (port.latency)(&remote).max((port.latency)(&port.address));
-            let (outgoing, reader) = (delayed(outgoing, latency), delayed(reader, latency));
-            tokio::spawn(port.clone().relay(outgoing, far.writer, remote.clone()));
-            tokio::spawn(port.clone().relay(far.reader, incoming, port.address));
-            Ok(Duplex { reader: Box::new(reader), writer: Box::new(writer), remote })
-        })
-    }
-
-    fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
-        self.network.listen(address)
-    }
-}
-
-pub struct Fleet {
-    root: TempDir,
-    network: Memory,
-    deaf: watch::Sender<BTreeSet<String>>,
-    resets: Resets,
-    nodes: BTreeMap<String, (Node, Port)>,
-    pub tune: fn(&mut NodeConfig),
-    /// How long each 16 KiB of a large message takes, for nodes that start from now on.
-    pub bulk_delay: Duration,
-    /// The one-way latency to and from an address, for nodes that start from now on.
-    pub latency: fn(&str) -> Duration,
-}
-
-/// Runs `test` with no node started yet.
-pub fn run(test: impl AsyncFnOnce(&mut Fleet)) {
+/// Runs `test` in virtual time.
+pub fn simulate(test: impl Future<Output = ()>) {
     super::show_log();
-    let _chance = enter(Arc::new(Dice(AtomicU64::new(7))));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    runtime.block_on(async {
-        let (root, deaf) = (tempfile::tempdir().unwrap(), watch::Sender::default());
-        let mut fleet = Fleet {
-            root,
-            network: Memory::default(),
-            deaf,
-            resets: Resets::default(),
-            nodes: BTreeMap::new(),
-            tune: |_| {},
-            bulk_delay: Duration::ZERO,
-            latency: |_| Duration::ZERO,
-        };
+    let _chance = enter(Arc::new(Seeded(Dice(AtomicU64::new(7)), runtime.block_on(async { Instant::now() }))));
+    runtime.block_on(Box::pin(test));
+}
+
+/// Runs `test` with the servers a, b and c, none of them started yet. They take snapshots often.
+pub fn run(test: impl AsyncFnOnce(&mut Fleet)) {
+    simulate(async {
+        let mut fleet = Fleet::new("abc", small_log);
         test(&mut fleet).await;
-        for (node, _) in fleet.nodes.values() {
+        for node in fleet.nodes.values() {
             node.close_inline().await;
         }
     });
@@ -149,6 +68,14 @@ pub fn address(name: &str) -> String {
     format!("{name}.invalid:1")
 }
 
+pub fn client_address(name: &str) -> String {
+    format!("{name}.invalid:2")
+}
+
+pub async fn pause(ms: u64) {
+    sleep(Duration::from_millis(ms)).await;
+}
+
 pub async fn pass(seconds: u64) {
     sleep(Duration::from_secs(seconds)).await;
 }
@@ -165,75 +92,110 @@ pub fn members(node: &Node) -> String {
     Vec::from_iter(all.into_iter().map(|(name, votes)| if votes { name } else { format!("({name})") })).join(" ")
 }
 
-pub async fn until(node: &Node, holds: impl Fn(&Node) -> bool) {
-    let deadline = Instant::now() + TIMEOUT * 2;
-    while !holds(node) {
-        assert!(Instant::now() < deadline, "{}", node.status());
-        sleep(Duration::from_millis(50)).await;
+async fn poll(limit: Duration, mut holds: impl FnMut() -> bool, failure: impl Fn() -> String) {
+    let deadline = Instant::now() + limit;
+    while !holds() {
+        assert!(Instant::now() < deadline, "Timed out after {limit:?} of virtual time: {}", failure());
+        pause(50).await;
     }
 }
 
+/// Waits until `holds`, or panics with the caller's location.
+#[track_caller]
+pub fn until(holds: impl FnMut() -> bool) -> impl Future<Output = ()> {
+    let caller = Location::caller();
+    poll(TIMEOUT * 3, holds, move || caller.to_string())
+}
+
+/// Waits until `holds` for `node`, or panics with its status.
+pub async fn await_node(node: &Node, holds: impl Fn(&Node) -> bool) {
+    poll(TIMEOUT * 2, || holds(node), || node.status()).await;
+}
+
+/// The servers of one cluster. Where a string lists several, each letter is a name.
+pub struct Fleet {
+    /// The running ones.
+    pub nodes: BTreeMap<String, Node>,
+    pub network: Network,
+    /// Has the last word on the configuration.
+    pub tune: fn(&mut NodeConfig),
+    base: Box<dyn Fn(&mut NodeConfig)>,
+    voters: &'static str,
+    root: TempDir,
+}
+
 impl Fleet {
-    /// Lists a, b, c and `name`.
+    /// A cluster that `voters` will bootstrap, with a configuration that `base` adjusts.
+    pub fn new(voters: &'static str, base: impl Fn(&mut NodeConfig) + 'static) -> Fleet {
+        let (root, base) = (tempfile::tempdir().unwrap(), Box::new(base));
+        Fleet { nodes: BTreeMap::new(), network: Network::default(), tune: |_| {}, base, voters, root }
+    }
+
+    /// Lists the first voters and `name`, which joins if it is not one of them.
     pub fn config(&self, name: &str) -> NodeConfig {
-        let mut config = inline::config(self.root.path(), name);
+        let servers = self.voters.chars().map(String::from).map(|voter| (voter.clone(), address(&voter))).collect();
+        let mut config = NodeConfig::new(name, servers, self.dir(name));
         config.join_only = config.servers.insert(name.into(), address(name)).is_none();
+        config.insecure = true;
+        (self.base)(&mut config);
         (self.tune)(&mut config);
         config
     }
 
+    pub fn dir(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
     pub async fn start(&mut self, config: NodeConfig) -> &Node {
-        let (name, address) = (config.name.clone(), config.address().into());
-        let port = Port {
-            address,
-            network: self.network.clone(),
-            deaf: self.deaf.subscribe(),
-            killed: Arc::default(),
-            resets: self.resets.clone(),
-            bulk_delay: self.bulk_delay,
-            latency: self.latency,
-        };
-        let (wire, disk, delays) = (Arc::new(port.clone()), Arc::new(OsDisk), Arc::new(SlowSync));
+        let (name, wire) = (config.name.clone(), self.network.wire(host_of(config.address())));
+        let (disk, delays) = (Arc::new(OsDisk), Arc::new(SlowSync));
         let around = Surroundings { wire, disk, delays, host_bounds: Bounds::default() };
         let node = Node::start_inline(config, Machine::KeyValue, Arc::new(Events::default()), around).await.unwrap();
-        self.nodes.insert(name.clone(), (node, port));
+        self.nodes.insert(name.clone(), node);
         self.node(&name)
     }
 
-    pub async fn start_voters(&mut self) {
-        for name in NAMES {
-            self.start(self.config(name)).await;
+    pub async fn start_each(&mut self, names: &str) {
+        for name in names.chars() {
+            self.start(self.config(&name.to_string())).await;
         }
+    }
+
+    pub async fn start_voters(&mut self) {
+        self.start_each(self.voters).await;
         put(self.node("a")).await;
         pass(2).await;
     }
 
     pub async fn close(&mut self, name: &str) {
-        self.nodes.remove(name).unwrap().0.close_inline().await;
+        self.nodes.remove(name).unwrap().close_inline().await;
+    }
+
+    /// Closes them all at once.
+    pub async fn close_each(&mut self, names: &str) {
+        let nodes = Vec::from_iter(names.chars().map(|name| self.nodes.remove(&name.to_string()).unwrap()));
+        join_all(nodes.iter().map(Node::close_inline)).await;
     }
 
     /// Stops a node without letting it tell anyone.
     pub async fn kill(&mut self, name: &str) {
-        self.nodes[name].1.killed.store(true, Ordering::Relaxed);
+        self.network.crash(name);
         self.close(name).await;
     }
 
     pub fn wipe(&self, name: &str) {
-        std::fs::remove_dir_all(self.config(name).data_dir).unwrap();
-    }
-
-    /// Holds back all traffic to exactly these nodes.
-    pub fn deafen(&self, names: &[&str]) {
-        self.deaf.send_replace(names.iter().map(|name| address(name)).collect());
-    }
-
-    /// Breaks the connections of a node, and discards what was held back for it.
-    pub fn disconnect(&self, name: &str) {
-        self.resets.lock().insert(address(name), Instant::now());
+        std::fs::remove_dir_all(self.dir(name)).unwrap();
     }
 
     pub fn node(&self, name: &str) -> &Node {
-        &self.nodes[name].0
+        &self.nodes[name]
+    }
+
+    /// Of a, b and c: the leader, then the followers.
+    pub fn roles(&self) -> [&'static str; 3] {
+        let (mut names, leader) = (NAMES, self.node("a").leader().unwrap());
+        names.sort_by_key(|name| *name != leader);
+        names
     }
 
     pub async fn lead(&self, name: &str) {
@@ -242,10 +204,10 @@ impl Fleet {
     }
 
     pub async fn await_members(&self, expected: &str) {
-        until(self.node("a"), |node| members(node) == expected).await;
+        await_node(self.node("a"), |node| members(node) == expected).await;
     }
 
     pub async fn await_status(&self, name: &str, text: &str) {
-        until(self.node(name), |node| node.status().contains(text)).await;
+        await_node(self.node(name), |node| node.status().contains(text)).await;
     }
 }

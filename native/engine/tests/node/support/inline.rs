@@ -137,10 +137,12 @@ pub fn config(root: &Path, name: &str) -> NodeConfig {
     let servers = NAMES.map(|name| (name.to_string(), format!("{name}.invalid:1")));
     let mut config = NodeConfig::new(name, servers.into(), root.join(name));
     config.insecure = true;
-    config.log_bytes = 64 << 10;
-    config.log_keep_entries = 8;
-    config.snapshot_commands = 40;
+    small_log(&mut config);
     config
+}
+
+pub fn small_log(config: &mut NodeConfig) {
+    (config.log_bytes, config.log_keep_entries, config.snapshot_commands) = (64 << 10, 8, 40);
 }
 
 /// Has `work` done by three nodes, then drops everything as a crash does.

@@ -6,13 +6,14 @@ pub mod fleet;
 pub mod hooked_disk;
 pub mod host;
 pub mod inline;
+pub mod network;
+pub mod store;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -22,6 +23,8 @@ use quorate_engine::kv::op::{Condition, GetAnswer, Read, Txn, TxnOutcome};
 use quorate_engine::machine::Outcome;
 use quorate_engine::node::{LeaderEvent, Node, Observer};
 use quorate_engine::session::Consistency;
+use quorate_fixtures::await_value;
+pub use quorate_fixtures::{eventually, free_address};
 use tempfile::TempDir;
 
 /// Long enough for anything that works.
@@ -46,34 +49,10 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
 }
 
-/// A port that is free now.
-pub fn free_address() -> String {
-    static GIVEN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    loop {
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        // The system may give a port again that was free a moment ago.
-        if GIVEN.lock().insert(address.clone()) {
-            return address;
-        }
-    }
-}
-
-/// Waits until `holds`, for as long as [`LONG`].
-pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !holds() {
-        assert!(started.elapsed() < LONG, "{what} did not happen in {LONG:?}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
 /// Waits until the status of `node` contains `what`.
+#[track_caller]
 pub fn says(node: &Node, what: &str) {
-    let started = Instant::now();
-    while !node.status().contains(what) {
-        assert!(started.elapsed() < LONG, "{what:?} is not in {}", node.status());
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    await_value(what, || node.status(), |status| status.contains(what));
 }
 
 /// Copies a directory.

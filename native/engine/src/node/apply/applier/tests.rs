@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+
+use quorate_fixtures::eventually;
 
 use bytes::Bytes;
 use openraft::storage::RaftLogStorageExt;
@@ -105,14 +106,6 @@ fn snapshot(directory: &SnapshotDir, last: u64, index: u64) -> OpenSnapshot {
     let mut writer = directory.create(&meta, index, &books.to_notes().unwrap()).unwrap();
     writer.write_all(b"state").unwrap();
     writer.finish().unwrap()
-}
-
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !holds() {
-        assert!(started.elapsed() < Duration::from_secs(10), "{what} did not happen");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 #[test]

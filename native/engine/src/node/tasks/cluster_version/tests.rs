@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::TcpListener;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use quorate_fixtures::{await_value, free_address};
 use tempfile::TempDir;
 
 use crate::base::cluster_version::CLUSTER_VERSION;
@@ -34,12 +34,9 @@ struct Cluster {
 
 impl Cluster {
     fn start(names: &[&str], version: u16) -> Cluster {
-        let ports: Vec<_> = names.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let servers =
-            names.iter().zip(&ports).map(|(name, port)| (name.to_string(), port.local_addr().unwrap().to_string()));
+        let servers = names.iter().map(|name| (name.to_string(), free_address()));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let (root, servers) = (tempfile::tempdir().unwrap(), servers.collect());
-        drop(ports);
         let mut cluster = Cluster { root, servers, nodes: BTreeMap::new(), runtime };
         names.iter().for_each(|name| cluster.run(name, version));
         cluster.eventually("three votes", |nodes| {
@@ -57,12 +54,7 @@ impl Cluster {
     }
 
     fn eventually(&self, what: &str, mut holds: impl FnMut(&BTreeMap<String, Node>) -> bool) {
-        let begun = Instant::now();
-        while !holds(&self.nodes) {
-            let statuses: Vec<String> = self.nodes.values().map(Node::status).collect();
-            assert!(begun.elapsed() < TIMEOUT, "{what} did not happen: {statuses:#?}");
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        await_value(what, || Vec::from_iter(self.nodes.values().map(Node::status)), |_| holds(&self.nodes));
     }
 
     fn add(&self, node: &str, key: &str) {
@@ -132,7 +124,7 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
 fn an_older_release_is_refused_by_name_as_newcomer_and_as_member() {
     let mut cluster = Cluster::start(&["a", "b", "c"], CLUSTER_VERSION);
     cluster.eventually("level 3", |nodes| nodes.values().all(|node| says(node, ":level 3 ")));
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let address = free_address();
     cluster.servers.insert("d".into(), address.clone());
     cluster.run("d", 0);
     let sentence = "Node \\\"d\\\" runs an older release than its cluster: it supports cluster version 0, \

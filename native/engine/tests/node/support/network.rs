@@ -1,0 +1,176 @@
+//! An in-memory network on which traffic can be delayed or held and connections cut.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join};
+use parking_lot::Mutex;
+use quorate_engine::transport::wire::{Duplex, Listener, Wire};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, duplex};
+use tokio::sync::{mpsc, watch};
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::inline::Memory;
+
+/// The host name of all clients.
+pub const APP: &str = "app";
+
+const CHUNK_BYTES: usize = 16 << 10;
+
+/// The host of an address: "a" for `a.invalid:1`.
+pub fn host_of(address: &str) -> &str {
+    address.split_once('.').map_or(address, |(host, _)| host)
+}
+
+#[derive(Default)]
+struct Conditions {
+    held: BTreeSet<(String, String)>,
+    deaf: BTreeSet<String>,
+    crashed: BTreeSet<String>,
+    latency: Option<fn(&str) -> Duration>,
+    server_delay: Duration,
+    bulk_delay: Duration,
+}
+
+struct Connection {
+    caller: String,
+    called: String,
+    relay: AbortHandle,
+}
+
+#[derive(Clone, Default)]
+pub struct Network {
+    memory: Memory,
+    conditions: watch::Sender<Conditions>,
+    connections: Arc<Mutex<Vec<Connection>>>,
+}
+
+impl Network {
+    /// The network as a new process on `host` sees it.
+    pub fn wire(&self, host: &str) -> Arc<dyn Wire> {
+        self.conditions.send_if_modified(|now| now.crashed.remove(host));
+        Arc::new(Host(self.clone(), host.into()))
+    }
+
+    /// Holds back all bytes in one direction until [`Network::heal`].
+    pub fn hold(&self, from: &str, to: &str) {
+        self.conditions.send_modify(|now| now.held.extend([(from.into(), to.into())]));
+    }
+
+    pub fn separate(&self, one: &str, others: &[&str]) {
+        for other in others {
+            self.hold(one, other);
+            self.hold(other, one);
+        }
+    }
+
+    pub fn heal(&self) {
+        self.conditions.send_modify(|now| now.held.clear());
+    }
+
+    /// Holds back all traffic to exactly these hosts.
+    pub fn deafen(&self, hosts: &[&str]) {
+        self.conditions.send_modify(|now| now.deaf = hosts.iter().map(|host| host.to_string()).collect());
+    }
+
+    /// Ends the connections of `host`. Held bytes are lost.
+    pub fn cut(&self, host: &str) {
+        self.end(|one| one.caller == host || one.called == host);
+    }
+
+    /// Keeps the current process on `host` from calling anyone.
+    pub fn crash(&self, host: &str) {
+        self.conditions.send_modify(|now| now.crashed.extend([host.into()]));
+        self.end(|one| one.caller == host);
+    }
+
+    /// Sets the one-way latency to and from each host, for new connections. It does not limit throughput.
+    pub fn set_latency(&self, latency: fn(&str) -> Duration) {
+        self.conditions.send_modify(|now| now.latency = Some(latency));
+    }
+
+    /// Makes each chunk of data between servers take `delay`, one after another.
+    pub fn delay_servers(&self, delay: Duration) {
+        self.conditions.send_modify(|now| now.server_delay = delay);
+    }
+
+    /// Makes each 16 KiB of a large message take `delay`.
+    pub fn delay_bulk(&self, delay: Duration) {
+        self.conditions.send_modify(|now| now.bulk_delay = delay);
+    }
+
+    fn end(&self, these: impl Fn(&Connection) -> bool) {
+        self.connections.lock().extract_if(.., |one| these(one)).for_each(|one| one.relay.abort());
+    }
+
+    async fn relay(self, way: (String, String), mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
+        let (mut buffer, mut conditions) = (vec![0; CHUNK_BYTES], self.conditions.subscribe());
+        while let Ok(length @ 1..) = from.read(&mut buffer).await {
+            let passable = |now: &Conditions| !now.held.contains(&way) && !now.deaf.contains(&way.1);
+            let delay = match &*conditions.wait_for(passable).await.unwrap() {
+                _ if way.0 == APP || way.1 == APP => Duration::ZERO,
+                now if length == CHUNK_BYTES => now.server_delay + now.bulk_delay,
+                now => now.server_delay,
+            };
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
+            if to.write_all(&buffer[..length]).await.is_err() {
+                break;
+            }
+        }
+        drop(to.shutdown().await);
+    }
+}
+
+/// Delays what `from` yields, without limiting its throughput.
+fn delayed(mut from: DuplexStream, latency: Duration) -> DuplexStream {
+    if latency.is_zero() {
+        return from;
+    }
+    let ((mut to, reader), (sent, mut in_flight)) = (duplex(4 * CHUNK_BYTES), mpsc::channel(4_096));
+    tokio::spawn(async move {
+        let mut buffer = vec![0; CHUNK_BYTES];
+        while let Ok(read @ 1..) = from.read(&mut buffer).await
+            && sent.send((Instant::now() + latency, buffer[..read].to_vec())).await.is_ok()
+        {}
+    });
+    tokio::spawn(async move {
+        while let Some((due, bytes)) = in_flight.recv().await {
+            sleep_until(due).await;
+            if to.write_all(&bytes).await.is_err() {
+                break;
+            }
+        }
+    });
+    reader
+}
+
+struct Host(Network, String);
+
+impl Wire for Host {
+    fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
+        let (network, caller, remote) = (self.0.clone(), self.1.clone(), address.to_owned());
+        Box::pin(async move {
+            let (far, called) = (network.memory.connect(&remote).await?, host_of(&remote).to_owned());
+            let conditions = network.conditions.borrow();
+            if conditions.crashed.contains(&caller) {
+                return Err(io::ErrorKind::ConnectionReset.into());
+            }
+            let latency = conditions.latency.map_or(Duration::ZERO, |of| of(&caller).max(of(&called)));
+            let ((writer, outgoing), (incoming, reader)) = (duplex(4 * CHUNK_BYTES), duplex(4 * CHUNK_BYTES));
+            let there = network.clone().relay((caller.clone(), called.clone()), delayed(outgoing, latency), far.writer);
+            let back = network.clone().relay((called.clone(), caller.clone()), far.reader, incoming);
+            let relay = tokio::spawn(join(back, there)).abort_handle();
+            network.connections.lock().push(Connection { caller, called, relay });
+            Ok(Duplex { reader: Box::new(delayed(reader, latency)), writer: Box::new(writer), remote })
+        })
+    }
+
+    fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
+        self.0.memory.listen(address)
+    }
+}
