@@ -6,6 +6,7 @@
 //! - [`powercut`]: power cuts under load; a [`disk`] keeps what a real one might keep
 //! - [`damage`]: damaged files of a stopped node
 //! - [`full`]: a full disk; [`eio`]: I/O errors; [`comeback`]: the part that both share
+//! - [`partitions`]: a large partitioned store while nodes are killed, added and drained
 //! - [`soak`]: memory and disk under a long load
 //! - [`torture`]: kills, pauses, partitions and wiped nodes, with a history that [`linear`] checks
 //!
@@ -22,6 +23,7 @@ mod handle;
 pub mod ledger;
 pub mod load;
 pub mod node;
+pub mod partitions;
 pub mod powercut;
 pub mod process;
 pub mod soak;

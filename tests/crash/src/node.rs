@@ -295,7 +295,7 @@ async fn slow(node: Arc<Handle>, words: Vec<String>) -> Result<String, Failure> 
         ["compact"] => node.member()?.compact(PATIENCE).await.map(|_| String::new()),
         ["remove", name] => node.member()?.remove_member(name, PATIENCE).await.map(|_| String::new()),
         ["transfer", name] => node.member()?.transfer_leader(name, PATIENCE).await.map(|_| String::new()),
-        other => Err(Failure::invalid(format!("Unknown operation {other:?}."))),
+        other => crate::partitions::operations::perform(node.member()?, other).await,
     }
 }
 

@@ -216,14 +216,14 @@ fn sample(begin: &Instant, acknowledged: u64, processes: &[Arc<Process>], dirs: 
 }
 
 /// A field of `/proc/PID/status`, in bytes; `None` if the process has ended.
-fn memory(pid: u32, name: &str) -> Option<u64> {
+pub(crate) fn memory(pid: u32, name: &str) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib * 1024)
 }
 
 /// Size of the files below `dir`. Files that vanish meanwhile count as 0.
-fn size(dir: &Path) -> u64 {
+pub(crate) fn size(dir: &Path) -> u64 {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     entries
         .map(|entry| match entry.metadata() {

@@ -1,12 +1,13 @@
-//! The command line of the crash tests, `crash powercut|damage|full|eio|soak|torture [--NAME VALUE]…`; see `tests/README.md`.
+//! The command line of the crash tests, `crash TEST [--NAME VALUE]…`; see `tests/README.md`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use clap::{Parser, Subcommand};
-use quorate_crash::{damage, disk, eio, full, powercut, soak, torture, workdir};
+use clap::{Parser, Subcommand, value_parser};
+use quorate_crash::{damage, disk, eio, full, partitions, powercut, soak, torture, workdir};
 use quorate_engine::Failure;
+use quorate_engine::limits::PARTITIONS_MAX;
 
 /// Injects faults into real processes and disks, and checks that no acknowledged write is lost.
 #[derive(Parser)]
@@ -80,6 +81,18 @@ enum Test {
         /// The number of trials with three nodes.
         #[arg(long, default_value_t = 50)]
         among_three: u64,
+    },
+    /// Check a partitioned store while nodes are killed, added and drained.
+    Partitions {
+        /// The number of keys to load.
+        #[arg(long, default_value_t = 10_000_000, value_parser = value_parser!(u64).range(1..=1_000_000_000))]
+        keys: u64,
+        /// The number of partitions.
+        #[arg(long, default_value_t = 32, value_parser = value_parser!(u16).range(1..=PARTITIONS_MAX as i64))]
+        partitions: u16,
+        /// The time under load between two events.
+        #[arg(long, default_value_t = 10)]
+        seconds: u64,
     },
 }
 
@@ -165,6 +178,13 @@ fn run(Options { test, dir: base, seed }: Options) -> Result<bool, Failure> {
             let report = damage::run(&plan, &|line| println!("{line}"))?;
             println!("{}\n{report}", report.kinds());
             Ok(report.wrong.is_empty())
+        }
+        Test::Partitions { keys, partitions, seconds } => {
+            let between = Duration::from_secs(seconds);
+            let plan = partitions::Plan { program, base, keys, partitions, between, seed, stop };
+            let wrong = partitions::run(&plan, &|line| println!("{line}"))?;
+            println!("{} checks failed.", wrong.len());
+            Ok(wrong.is_empty())
         }
     }
 }

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, RwLock};
 use quorate_engine::Failure;
 
 use super::history::{Line, Status};
-use crate::process::{self, Answer, Process};
+use crate::process::Process;
 use crate::rng::Rng;
 
 /// How long a set of keys is used: short enough for a fast check, long enough to see several faults.
@@ -78,7 +78,7 @@ impl Clients {
         let process = self.shared.processes[at].read().clone().ok_or_else(Failure::closed)?;
         let client = self.shared.numbers.fetch_add(1, Ordering::Relaxed);
         let reads = keys.iter().map(|key| {
-            let line = self.shared.call(&process, client, Line { op: "get".into(), key: key.clone(), ..empty() });
+            let line = self.shared.call(&process, client, Line { op: "get".into(), key: key.clone(), ..Line::empty() });
             let failed =
                 || Failure::internal(format!("{key} cannot be read on process {at}, although all faults have ended."));
             if line.status == Status::Ok { Ok(line) } else { Err(failed()) }
@@ -100,20 +100,6 @@ impl Clients {
 impl Drop for Clients {
     fn drop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
-    }
-}
-
-fn empty() -> Line {
-    Line {
-        client: 0,
-        op: String::new(),
-        key: String::new(),
-        value: None,
-        expected: None,
-        out: None,
-        call_ns: 0,
-        return_ns: 0,
-        status: Status::Unknown,
     }
 }
 
@@ -151,7 +137,7 @@ impl Shared {
         let set = self.now_ns() / 1_000_000 / KEYS_MS;
         let key = format!("t/{}/{set:05}", rng.below(self.keys));
         let value = Some(format!("{client}.{number}"));
-        let line = Line { key, ..empty() };
+        let line = Line { key, ..Line::empty() };
         match rng.below(100) {
             0..25 => Line { op: "put".into(), value, ..line },
             25..42 => {
@@ -163,23 +149,12 @@ impl Shared {
         }
     }
 
-    fn call(&self, process: &Process, client: u64, mut line: Line) -> Line {
-        let words = [Some(&line.op), Some(&line.key), line.expected.as_ref(), line.value.as_ref()];
-        let words: Vec<&str> = words.into_iter().flatten().map(String::as_str).collect();
-        line.client = client;
-        line.call_ns = self.now_ns();
-        let answer = process.call(&words.join(" "), process::PATIENCE);
-        line.return_ns = self.now_ns();
-        line.status = match &answer {
-            Answer::Ok(_) => Status::Ok,
-            failed if failed.had_no_effect() => Status::Fail,
-            _ => Status::Unknown,
-        };
-        if let Answer::Ok(out) = answer {
-            let now = if line.op == "put" || out == "1" { line.value.as_ref() } else { Some(&out) };
+    fn call(&self, process: &Process, client: u64, line: Line) -> Line {
+        let line = Line { client, ..line }.perform(process, self.begin);
+        if line.status == Status::Ok {
+            let now = line.out.as_ref().filter(|out| *out != "1").or(line.value.as_ref());
             let now = now.map(|now| now.strip_prefix("0 ").unwrap_or(now).to_string());
             self.seen.lock().extend(now.map(|now| (line.key.clone(), now)));
-            line.out = (line.op != "put").then_some(out);
         }
         line
     }

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_engine::Failure;
 use serde::{Deserialize, Serialize};
 
 use super::porcupine;
 use crate::linear::{ABSENT, Act, Operation, Value, Verdict, check, relevant};
+use crate::process::{Answer, PATIENCE, Process};
 pub use crate::serializable::Status;
 
 /// One operation, as a line of a history.
@@ -37,6 +38,38 @@ pub struct Line {
     pub return_ns: u64,
     /// How it ended.
     pub status: Status,
+}
+
+impl Line {
+    /// A line to be filled in.
+    pub fn empty() -> Line {
+        Line {
+            client: 0,
+            op: String::new(),
+            key: String::new(),
+            value: None,
+            expected: None,
+            out: None,
+            call_ns: 0,
+            return_ns: 0,
+            status: Status::Unknown,
+        }
+    }
+
+    /// Sends the operation to `process`. Records its outcome, and its times since `begin`.
+    pub fn perform(mut self, process: &Process, begin: Instant) -> Line {
+        let words = [Some(&self.op), Some(&self.key), self.expected.as_ref(), self.value.as_ref()];
+        let request = Vec::from_iter(words.into_iter().flatten().map(String::as_str)).join(" ");
+        self.call_ns = begin.elapsed().as_nanos() as u64;
+        let answer = process.call(&request, PATIENCE);
+        self.return_ns = begin.elapsed().as_nanos() as u64;
+        (self.status, self.out) = match answer {
+            Answer::Ok(out) => (Status::Ok, (self.op != "put").then_some(out)),
+            failed if failed.had_no_effect() => (Status::Fail, None),
+            _ => (Status::Unknown, None),
+        };
+        self
+    }
 }
 
 /// Writes `lines` to `path`. Fails with `Io`.
