@@ -20,16 +20,16 @@ for package in quorate-bench quorate-bridge; do
     cargo build --locked --release -p "$package" --target "$host" --target-dir target/counted "${alike[@]}" \
         --config "target.$host.rustflags=['''-Cprofile-generate=$counts''']"
 done
-bench=$built/quorate-bench
+export BENCH=$built/quorate-bench OUT=$built/rows
 export QUORATE_LIBRARY=$built/libquorate.so
 [ -f "$QUORATE_LIBRARY" ] || QUORATE_LIBRARY=$built/libquorate.dylib
 [ ! "$profdata" -nt "$QUORATE_LIBRARY" ] || exit 0
 
 rm -rf "$counts"
-"$bench" writers --writers 1,16,64,256,1024 --warm 1 --seconds 4
-"$bench" writers --machine kv --writers 1,64,1024 --warm 1 --seconds 4
-"$bench" part reads --quick --out "$built/rows"
-lein with-profile +bench run -m bench.clojure --quick --rounds 1 --rows bytes,edn,kv --out "$built/rows/clojure.jsonl"
+PARTS=writers dev/bench.sh --writers 1,16,64,256,1024 --warm 1 --seconds 4
+PARTS=writers dev/bench.sh --machine kv --writers 1,64,1024 --warm 1 --seconds 4
+PARTS=reads dev/bench.sh --quick
+PARTS=clojure dev/bench.sh --quick --only bytes,edn,kv
 
 # --sparse leaves out functions that never ran. Otherwise the compiler would optimise them for size.
 LD_LIBRARY_PATH=$debian/x86_64-linux-gnu "$merge" merge --sparse -o "$profdata" "$counts"

@@ -5,7 +5,7 @@
   <artifactId>clients</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
-  <!-- Only resolves the class path for run.sh. -->
+  <!-- Only resolves the class path for ../classpath.sh. -->
   <dependencies>
     <dependency><groupId>io.etcd</groupId><artifactId>jetcd-core</artifactId><version>0.8.5</version></dependency>
     <dependency><groupId>org.apache.zookeeper</groupId><artifactId>zookeeper</artifactId><version>3.9.2</version>

@@ -2,16 +2,11 @@
   "Measures code written for fluree/raft on Quorate: three durable nodes in one JVM, a state machine with its own snapshot functions
   at fluree's default threshold, and the load on the leader. Runs with the native transport and with one of the user.
 
-      make bench-drop-in            5 seconds each
-      lein with-profile +bench run -m drop-in 20
-
   A closed loop: a fixed number of entries is in flight, and each answer sends the next."
-  (:require [clojure.java.io :as io]
+  (:require [bench.harness :as harness]
+            [clojure.java.io :as io]
             [quorate.raft :as raft])
   (:import (java.io File)
-           (java.net InetAddress ServerSocket)
-           (java.nio.file Files)
-           (java.nio.file.attribute FileAttribute)
            (java.util.concurrent Executors ExecutorService Semaphore)
            (java.util.concurrent.atomic AtomicLong)))
 
@@ -19,17 +14,6 @@
 
 (def ^:private servers ["server1" "server2" "server3"])
 (def ^:private warm-up-seconds 2)
-
-(defn- free-address [_]
-  (with-open [socket (ServerSocket. 0 1 (InetAddress/getLoopbackAddress))]
-    (str "127.0.0.1:" (.getLocalPort socket))))
-
-(defn- temporary ^File []
-  (.toFile (Files/createTempDirectory "quorate-drop-in-" (make-array FileAttribute 0))))
-
-(defn- delete-tree [^File file]
-  (run! delete-tree (.listFiles file))
-  (.delete file))
 
 ;; The user's functions, with fluree/raft's conventions.
 
@@ -66,13 +50,6 @@
                               (user-functions (io/file own "snapshots"))
                               more)))))
 
-(defn- leader [nodes]
-  (loop [tries 600]
-    (or (first (filter raft/leader? (vals @nodes)))
-        (do (when (zero? tries) (throw (ex-info "No leader was elected within a minute." {})))
-            (Thread/sleep 100)
-            (recur (dec tries))))))
-
 (defn- run-for!
   "The number of entries answered within `seconds`, with `in-flight` entries at a time."
   [node in-flight seconds]
@@ -92,31 +69,30 @@
       (.release permits)
       (.acquire permits in-flight)
       (when (pos? (.get failed))
-        (println "   " (.get failed) "entries failed"))
+        (throw (ex-info (str (.get failed) " entries failed.") {})))
       n)))
 
 (defn- measured! [transport node seconds]
   (doseq [in-flight [1 64]]
     (run-for! node in-flight warm-up-seconds)
-    (println (format "%-8s %3d in flight  %,9d ops/s" transport in-flight (quot (long (run-for! node in-flight seconds)) (long seconds))))))
+    (harness/row! {:system "quorate clojure", :variant (str transport " transport"), :n in-flight, :seconds seconds
+                   :ops_per_s (/ (run-for! node in-flight seconds) seconds)})))
 
 (defn- bench! [transport more seconds]
-  (let [directory (temporary)
+  (let [directory (harness/temporary-directory)
         nodes     (atom {})
         pool      (Executors/newFixedThreadPool 3)]
     (try
       (run! #(start! directory nodes (more nodes pool) %) servers)
-      (measured! transport (leader nodes) seconds)
+      (measured! transport (harness/wait-for "a leader" #(first (filter raft/leader? (vals @nodes)))) seconds)
       (finally
         (run! raft/close (vals @nodes))
-        (.shutdownNow pool)
-        (delete-tree directory)))))
+        (.shutdownNow pool)))))
 
-(defn -main
-  "Prints ops/s for each transport. Each figure takes `seconds` (5)."
-  [& [seconds]]
-  (let [seconds   (parse-long (or seconds "5"))
-        addresses (zipmap servers (map free-address servers))]
-    (bench! "native" (fn [_ _] {:servers addresses}) seconds)
-    (bench! "user" (fn [nodes pool] {:servers servers, :send-rpc-fn (carrier nodes pool)}) seconds)
-    (shutdown-agents)))
+(def defaults {:seconds 5})
+
+(def quick {:seconds 1})
+
+(defn measure! [{:keys [seconds]}]
+  (bench! "native" (constantly {:servers (harness/free-addresses servers)}) seconds)
+  (bench! "user" (fn [nodes pool] {:servers servers, :send-rpc-fn (carrier nodes pool)}) seconds))

@@ -5,7 +5,7 @@
   <artifactId>coordination</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
-  <!-- Only resolves the class path for run.sh. -->
+  <!-- Only resolves the class path for ../classpath.sh. -->
   <dependencies>
     <dependency><groupId>org.apache.zookeeper</groupId><artifactId>zookeeper</artifactId><version>3.9.2</version>
       <exclusions><exclusion><groupId>ch.qos.logback</groupId><artifactId>*</artifactId></exclusion></exclusions>

@@ -5,7 +5,7 @@
   <artifactId>ycsb</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
-  <!-- Only resolves the class path for run.sh. -->
+  <!-- Only resolves the class path for ../classpath.sh. -->
   <dependencies>
     <dependency><groupId>site.ycsb</groupId><artifactId>core</artifactId><version>0.17.0</version></dependency>
     <dependency><groupId>io.etcd</groupId><artifactId>jetcd-core</artifactId><version>0.8.5</version></dependency>

@@ -1,13 +1,7 @@
 (ns bench.bridge
   "Measures only the boundary between the JVM and the engine: an echo takes the engine's place behind the same submit and poll.
-
-      lein with-profile +bench run -m bench.bridge [--quick] [--rounds 3] [--library FILE]
-
-  Needs a library with the echo engine. `make bench` builds it in the default location:
-
-      cargo build --release -p quorate-bridge --features echo --target-dir target/echo"
-  (:require [bench.harness :as harness]
-            [clojure.java.io :as io])
+  Needs a library with the echo engine; see benches/bridge/prepare.sh."
+  (:require [bench.harness :as harness])
   (:import (java.nio ByteBuffer ByteOrder)
            (java.nio.charset StandardCharsets)
            (java.util.concurrent Semaphore)
@@ -111,23 +105,16 @@
         (Native/close handle)
         (.join ^Thread thread 10000)))))
 
-(defn -main
-  "Measures calls with 100 bytes and 4 KiB and 1 to 1024 in flight. One thread submits."
-  [& args]
-  (let [asked   (harness/options {"--quick" true, "--rounds" harness/number, "--library" identity} args)
-        quick?  (get asked "--quick")
-        seconds (if quick? 1 2)
-        library (get asked "--library" (str "target/echo/release/" (System/mapLibraryName "quorate")))]
-    (System/setProperty "quorate.library" (.getAbsolutePath (io/file library)))
-    (NativeLibrary/load)
-    ;; Warms up the JIT compiler.
-    (run-one! 100 64 2)
-    (harness/begin! "bridge")
-    (doseq [round (range 1 (inc (long (get asked "--rounds" (if quick? 1 3)))))
-            bytes [100 4096], n (if quick? [1 1024] [1 16 64 256 1024])]
-      (let [{:keys [ops_per_s p50_us p99_us more] :as row} (run-one! bytes n seconds)]
-        (harness/row! "bridge" (assoc row :system "bridge", :variant "poll", :n n, :bytes bytes, :round round))
-        (println (format "%5d bytes  N %4d  round %d  %,11.0f calls/s  p50 %,8.1f us  p99 %,8.1f us  %s"
-                         bytes n round (double ops_per_s) (double p50_us) (double p99_us) more))
-        (flush)))
-    (shutdown-agents)))
+(def defaults {:rounds 3, :seconds 2, :n [1 16 64 256 1024]})
+
+(def quick {:rounds 1, :seconds 1, :n [1 1024]})
+
+(defn measure!
+  "Measures calls with 100 bytes and 4 KiB. One thread submits."
+  [{:keys [rounds seconds n]}]
+  (NativeLibrary/load)
+  ;; Warms up the JIT compiler.
+  (run-one! 100 64 2)
+  (doseq [round (range 1 (inc (long rounds))), bytes [100 4096], n n]
+    (harness/row! (assoc (run-one! bytes n seconds)
+                         :system "bridge", :variant "poll", :n n, :bytes bytes, :round round))))

@@ -1,8 +1,6 @@
 (ns bench.codec
   "Compares this library's EDN writer and reader with `pr-str` and `clojure.edn`.
 
-      lein with-profile +bench run -m bench.codec [--quick] [--rounds 5]
-
   `ops_per_s` are values a second; `more` has nanoseconds and allocated bytes a value. Systems: `quorate` and `pr-str, clojure.edn`; variants: what is
   written or read, and which way."
   (:require [bench.harness :as harness]
@@ -53,7 +51,7 @@
             [(/ (- (System/nanoTime) start) (double n))
              (/ (- (.getThreadAllocatedBytes bean me) before) (double n))])))))
 
-(defn- measure! [round ms what value]
+(defn- measure-value! [round ms what value]
   (let [^bytes text (codec/text-bytes value)
         encoded     (codec/encode value)]
     (when-not (= value (codec/decode encoded) (from-clojure text))
@@ -63,21 +61,20 @@
                               ["quorate" "read" codec/decode encoded]
                               ["pr-str, clojure.edn" "read" from-clojure text]]
             :let [[ns allocated] (spent f x ms)]]
-      (harness/row! "codec" {:system system, :variant (str way " " what), :bytes (alength text), :round round
-                             :seconds (/ ms 1000.0), :ops_per_s (harness/rounded (/ 1e9 ns))
-                             :more {:ns_per_op (harness/rounded ns), :allocated_per_op (harness/rounded allocated)}})
-      (println (format "%-19s %-5s %-18s %5d bytes  %,9.0f ns  %,9.0f B" system way what (alength text) ns allocated))
-      (flush))))
+      (harness/row! {:system system, :variant (str way " " what), :bytes (alength text), :round round
+                     :seconds (/ ms 1000.0), :ops_per_s (/ 1e9 ns), :versus [{:system "pr-str, clojure.edn"}]
+                     :more {:ns_per_op ns, :allocated_per_op allocated}}))))
 
-(defn -main
+(def defaults {:rounds 3, :ms 400})
+
+(def quick {:rounds 1, :ms 200})
+
+(defn measure!
   "Measures each value in each round, after one to warm up."
-  [& args]
-  (let [asked  (harness/options {"--quick" true, "--rounds" harness/number} args)
-        quick? (get asked "--quick")
-        ms     (if quick? 200 400)]
-    (doseq [[_ value] values, f [codec/encode by-clojure]] (spent f value ms))
-    (doseq [[_ value] values] (spent codec/decode (codec/encode value) ms) (spent from-clojure (codec/text-bytes value) ms))
-    (harness/begin! "codec")
-    (doseq [round (range 1 (inc (long (get asked "--rounds" (if quick? 1 3))))), [what value] values]
-      (measure! round ms what value))
-    (shutdown-agents)))
+  [{:keys [rounds ms]}]
+  (doseq [[_ value] values, f [codec/encode by-clojure]] (spent f value ms))
+  (doseq [[_ value] values]
+    (spent codec/decode (codec/encode value) ms)
+    (spent from-clojure (codec/text-bytes value) ms))
+  (doseq [round (range 1 (inc rounds)), [what value] values]
+    (measure-value! round ms what value)))

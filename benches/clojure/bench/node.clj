@@ -3,20 +3,18 @@
   answers EDN questions on stdin until that ends.
 
       {:op :start :name :servers {name address} :dir :machine :bytes|:edn|:kv :config {...}}
-      {:op :lead}  {:op :facts}  {:op :threads}
+      {:op :lead}  {:op :facts}
       {:op :load :kind :bytes|:edn|:kv :n :seconds :warm-up :bytes}
       {:op :keys :count :bytes :n}
       {:op :fill :mib}  {:op :collect :seconds :between-ms}  {:op :write :kind :edn|:kv :seconds}  {:op :gaps}"
-  (:require [bench.harness :as harness]
-            [bench.heap :as heap]
+  (:require [bench.heap :as heap]
+            [bench.process :as process]
             [bench.writers :as writers]
             [clojure.java.io :as io]
             [clojure.string :as str]
             [quorate.kv :as kv]
             [quorate.raft :as raft])
-  (:import (java.io File)
-           (java.lang.management GarbageCollectorMXBean ManagementFactory)
-           (java.nio.file Files)))
+  (:import (java.lang.management GarbageCollectorMXBean ManagementFactory)))
 
 (set! *warn-on-reflection* true)
 
@@ -66,38 +64,12 @@
   (let [{:keys [leader term index members fsync]} (raft/status (:node @running))]
     {:leader leader, :term term, :index index, :voters (count (filter :voter members)), :syncs (:count fsync), :collecting_ms (collecting-ms)}))
 
-(defn- thread-time
-  "The name and the processor time, in ns, of the thread whose directory below /proc is `task`; nil if it has ended."
-  [^File task]
-  (let [read (fn [name] (Files/readString (.toPath (io/file task name))))]
-    (try
-      [(str/trim (read "comm")) (parse-long (re-find #"\d+" (read "schedstat")))]
-      (catch java.io.IOException e
-        (when (.exists task) (throw e))))))
-
-(defn- threads
-  "Processor time of this process's threads, in ns, summed by name."
-  []
-  (->> (.listFiles (io/file "/proc/self/task"))
-       (keep thread-time)
-       (reduce (fn [sums [thread ns]] (update sums thread (fnil + 0) ns)) {})))
-
 (defn- load! [{:keys [kind n seconds warm-up bytes]}]
   (let [{:keys [node store]} @running]
     (writers/measured! (writers/submitter kind node store bytes) n warm-up seconds)))
 
-(defn- resident
-  "Resident memory of this process, now and at its peak, in MiB; nil without /proc."
-  []
-  (let [status (io/file "/proc/self/status")
-        mib    (fn [text field] (quot (parse-long (second (re-find (re-pattern (str field ":\\s+(\\d+) kB")) text))) 1024))]
-    (when (.exists status)
-      (let [text (Files/readString (.toPath status))]   ; slurp asks how much there is, which /proc refuses
-        {:memory_mib (mib text "VmRSS"), :most_mib (mib text "VmHWM")}))))
-
 (defn- keys! [{:keys [n bytes], total :count}]
-  (let [seconds (writers/fill! (:store @running) total bytes n)]
-    (assoc (resident) :seconds (harness/rounded seconds))))
+  (writers/fill! (:store @running) total bytes n))
 
 (defonce ^:private kept (atom nil))
 
@@ -131,14 +103,13 @@
     {:max-ms (* 1000.0 (parse-double (second (re-find #"(?m)^quorate_append_gap_max_seconds (\S+)" text))))
      :counts (mapv (fn [[_ le n]] [(when-not (str/starts-with? le "+") (* 1000.0 (parse-double le))) (parse-long n)]) found)}))
 
-(defn answer
+(defn- answer
   "The answer to a question, see above."
   [{:keys [op] :as question}]
   (case op
     :start (start! question)
     :lead  (lead!)
     :facts (facts)
-    :threads (threads)
     :load  (load! question)
     :keys  (keys! question)
     :fill  (do (reset! kept (heap/live (:mib question))) true)
@@ -146,15 +117,9 @@
     :write (write! question)
     :gaps  (gaps)))
 
-(defn exit!
-  "Closes the node and ends the process."
-  []
-  (some-> @running :node raft/close)
-  (shutdown-agents)
-  (System/exit 0))
-
 (defn -main
   "Serves until stdin ends."
   []
-  (harness/answering! answer)
-  (exit!))
+  (process/answering! answer)
+  (some-> @running :node raft/close)
+  (System/exit 0))

@@ -2,8 +2,6 @@
   "Repeated full garbage collections on the leader, each of seconds, with an election timeout of 500 ms. Three JVMs have large live
   heaps and SerialGC; the leader calls `System.gc` in a loop, while another node writes one entry after another.
 
-      lein with-profile +bench run -m bench.pauses [--quick] [--seconds 120] [--mib 1200]
-
   Variants: `state in the JVM` (a reducer), `state in the engine` (the key-value store). `more` has
   - the elections (changes of term),
   - the number of collections and the longest,
@@ -12,8 +10,8 @@
   - the gaps between the leader's appends, measured by its followers: the upper bound of the 99th percentile's bucket, and the
     longest."
   (:require [bench.cluster :as cluster]
-            [bench.harness :as harness])
-  (:import (java.io File)))
+            [bench.harness :as harness]
+            [bench.process :as process]))
 
 (set! *warn-on-reflection* true)
 
@@ -44,16 +42,16 @@
   [times]
   (reduce max 0 (map - (rest times) times)))
 
-(defn- measure! [[a b c :as _members] kind seconds]
-  (let [gaps   (fn [] (mapv #(harness/ask! % {:op :gaps} 30) [b c]))
+(defn- observe! [[a b c :as _members] kind seconds]
+  (let [gaps   (fn [] (mapv #(process/ask! % {:op :gaps}) [b c]))
         before (gaps)
-        facts  (harness/ask! b {:op :facts} 30)
+        facts  (process/ask! b {:op :facts})
         start  (System/currentTimeMillis)]
-    (harness/send! a (pr-str {:op :collect, :seconds seconds, :between-ms between-ms}))
-    (let [times  (harness/ask! b {:op :write, :kind kind, :seconds seconds} (+ 60 seconds))
-          pauses (read-string (harness/line! a (+ 60 seconds)))
+    (process/send! a {:op :collect, :seconds seconds, :between-ms between-ms})
+    (let [times  (process/ask! b {:op :write, :kind kind, :seconds seconds})
+          pauses (process/answer! a)
           after  (gaps)
-          facts' (harness/ask! b {:op :facts} 30)]
+          facts' (process/ask! b {:op :facts})]
       (when (empty? pauses) (throw (ex-info "The leader's JVM made no full collection." {})))
       {:seconds seconds, :ops_per_s (harness/rounded (/ (count times) (double seconds)))
        :more {:elections (- (:term facts') (:term facts)), :same_leader (= (:leader facts) (:leader facts'))
@@ -67,30 +65,20 @@
               :collector "SerialGC, System.gc in a loop on the leader"
               :timeline (timeline start times pauses)}})))
 
-(defn- run-variant! [[variant kind] seconds mib]
-  (let [^File dir (harness/temporary-directory)
-        heap (+ 400 (long (* 1.25 mib)))]
-    (try
-      (harness/with-members [members]
-        (cluster/start! members dir {:kind kind, :followers :jvm, :config config
-                                     :jvm ["-XX:+UseSerialGC" (str "-Xmx" heap "m") (str "-Xms" heap "m")]})
-        (doseq [member @members] (harness/send! member (pr-str {:op :fill, :mib mib})))
-        (doseq [member @members] (harness/line! member 120))
-        (harness/ask! (first @members) {:op :lead} 60)
-        (let [row (measure! @members kind seconds)]
-          (harness/row! "pauses" (assoc row :system "quorate clojure", :variant variant, :n 1, :round 1))
-          (println (format "%-20s %s" variant (pr-str (dissoc (:more row) :timeline))))
-          (flush)))
-      (finally
-        (harness/delete-tree! dir)))))
+(defn- run-variant! [variant seconds mib]
+  (let [heap  (+ 400 (long (* 1.25 mib)))
+        node  (cluster/jvm (variants variant) ["-XX:+UseSerialGC" (str "-Xmx" heap "m") (str "-Xms" heap "m")])
+        nodes (cluster/start! (repeat 3 (assoc node :config config)))]
+    (run! #(process/send! % {:op :fill, :mib mib}) nodes)
+    (run! process/answer! nodes)
+    (harness/row! (assoc (observe! (cluster/lead! nodes) (variants variant) seconds)
+                         :system "quorate clojure", :variant variant, :n 1, :round 1))))
 
-(defn -main
-  "Runs both variants and writes a row for each."
-  [& args]
-  (let [asked  (harness/options {"--quick" true, "--seconds" harness/number, "--mib" harness/number
-                                 "--variant" (fn [text] (if (variants text) text (throw (IllegalArgumentException. ^String text))))} args)
-        quick? (get asked "--quick")]
-    (harness/begin! "pauses")
-    (doseq [variant (if-let [v (get asked "--variant")] [[v (variants v)]] variants)]
-      (run-variant! variant (get asked "--seconds" (if quick? 20 120)) (get asked "--mib" 1200)))
-    (shutdown-agents)))
+(def defaults {:only (keys variants), :seconds 120, :mib 1200})
+
+(def quick {:seconds 20})
+
+(defn measure! [{:keys [only seconds mib]}]
+  (binding [process/*answer-seconds* (+ 180 seconds)]
+    (doseq [variant only]
+      (harness/attempt! variant #(run-variant! variant seconds mib)))))

@@ -1,31 +1,34 @@
 (ns bench.rates
-  "Compares the throughput of two functions. The runs are interleaved, so background load affects both alike."
-  (:import (java.util.concurrent.atomic AtomicBoolean AtomicLong)))
+  "Compares two operations on one server in this JVM. They take turns, so background load affects both alike."
+  (:require [bench.harness :as harness]
+            [bench.loops :as loops]
+            [quorate.kv :as kv]
+            [quorate.raft :as raft]))
 
 (set! *warn-on-reflection* true)
-(set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const warm-up-rounds "Rounds that are not counted." 2)
-
-(defn per-second
-  "The calls of `(f thread)` that `threads` threads complete per second."
-  [threads seconds f]
-  (let [ended?  (AtomicBoolean.)
-        counted (AtomicLong.)
-        started (System/nanoTime)
-        all     (mapv (fn [i] (future (while (not (.get ended?)) (f i) (.incrementAndGet counted)))) (range threads))]
-    (Thread/sleep (* 1000 (long seconds)))
-    (.set ended? true)
-    (run! deref all)
-    (/ (.get counted) (/ (- (System/nanoTime) started) 1e9))))
+(defn open-store
+  "A store with one server and its data in `dir`, open until the current scope ends."
+  [dir]
+  (let [store (kv/open {:this-server "a", :servers ["a"], :log-directory dir, :log-level :error})]
+    (harness/defer! #(kv/close store))
+    (raft/sync store {:timeout-ms 20000})
+    store))
 
 (defn compare!
-  "Prints the rates of `ours` and `theirs`, functions of a thread's number, and their ratio."
-  [{:strs [--threads --seconds --rounds]} our-name ours their-name theirs]
-  (let [round  (fn [_] [(per-second --threads --seconds ours) (per-second --threads --seconds theirs)])
-        found  (vec (drop (long warm-up-rounds) (mapv round (range (+ (long warm-up-rounds) (long --rounds))))))
-        mean   (fn [rates] (/ (double (reduce + rates)) (count rates)))
-        ours   (double (mean (map first found)))
-        theirs (double (mean (map second found)))]
-    (println (format "%-36s %,10.0f/s   %-28s %,10.0f/s   ratio %.2f" our-name ours their-name theirs (/ ours theirs)))
-    (flush)))
+  "Writes rows like `row` for `ours` and `theirs`, each a name and an operation, which `(measure operation)` measures.
+  Two rounds of warm-up come first."
+  [{:keys [rounds quick]} row measure ours theirs]
+  (let [warm-up (if quick 0 2)]
+    (doseq [[round [system operation]] (harness/turns (+ warm-up rounds) [ours theirs])
+            :let  [rate (:ops_per_s (measure operation))]
+            :when (< warm-up round)]
+      (harness/row! (assoc row :system system, :round (- round warm-up), :ops_per_s rate
+                           :versus [{:system (first theirs)}])))))
+
+(defn compare-blocking!
+  "[[compare!]] for blocking functions of a thread's number."
+  [{:keys [threads seconds] :as options} variant ours theirs]
+  (compare! options {:variant variant, :n threads}
+            #(loops/blocking (for [i (range threads)] (partial % i)) (* 1000 seconds))
+            ours theirs))

@@ -2,12 +2,13 @@
   "The closed loop: it keeps a number of entries in flight, and the thread that delivers an answer sends the next entry. The loop
   allocates nothing per entry, so the figures are the library's."
   (:require [bench.harness :as harness]
+            [bench.loops :as loops]
             [quorate.kv :as kv]
             [quorate.raft :as raft])
   (:import (com.sun.management ThreadMXBean)
            (java.lang.management ManagementFactory)
            (java.util Random)
-           (java.util.concurrent CompletableFuture Semaphore)
+           (java.util.concurrent CompletableFuture)
            (java.util.concurrent.atomic AtomicInteger AtomicLong AtomicReference)
            (java.util.function BiConsumer)
            (org.HdrHistogram Histogram)))
@@ -84,22 +85,9 @@
   "Puts `total` keys of 16 bytes with values of `bytes` bytes into `store`, `n` at a time. How many seconds it took. Throws the first
   failure."
   [store total bytes n]
-  (let [room    (Semaphore. n)
-        failure (AtomicReference.)
-        value   (text-of (Random. 1) bytes)
-        within  {:timeout-ms patience-ms}
-        ended   (reify BiConsumer
-                  (accept [_ _ t]
-                    (when t (.compareAndSet failure nil t))
-                    (.release room)))
-        started (System/nanoTime)]
-    (dotimes [i total]
-      (.acquire room)
-      (.whenComplete ^CompletableFuture (kv/put! store (format "key-%012d" i) value within) ended))
-    (.acquire room n)
-    (when-let [t (.get failure)]
-      (throw t))
-    (/ (- (System/nanoTime) started) 1e9)))
+  (let [value  (text-of (Random. 1) bytes)
+        within {:timeout-ms patience-ms}]
+    (loops/fill! total n #(kv/put! store (format "key-%012d" %) value within))))
 
 (deftype Running [submit-one ^AtomicInteger the-phase ^Histogram h ^AtomicInteger in-flight ^AtomicReference failure]
   Loop

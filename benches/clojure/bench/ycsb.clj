@@ -1,64 +1,53 @@
 (ns bench.ycsb
-  "Runs YCSB on one system after another, each with new servers and one client. Started by `benches/ycsb/run.sh`."
-  (:require [bench.clients.servers :as servers]
-            [bench.harness :as harness]
-            [bench.runs :as runs]
-            [bench.ycsb.summary :as summary]))
+  "Runs YCSB on one system after another, each with new servers and one client."
+  (:require [bench.harness :as harness]
+            [bench.process :as process]
+            [bench.servers :as servers]
+            [clojure.string :as str]))
 
 (set! *warn-on-reflection* true)
 
-(def ^:private workloads "E comes last because it adds records." ["A" "B" "C" "E"])
-(def ^:private answer-seconds 7200)
+(def ^:private workloads
+  "E comes last because it adds records."
+  (array-map "load" "inserts", "A" "50% reads, 50% updates", "B" "95% reads, 5% updates", "C" "reads"
+             "E" "95% scans, 5% inserts"))
 
-(def ^:private defaults
-  {"--systems" ["fjall" "sled" "etcd"], "--only" workloads, "--servers" 3, "--threads" 128
-   "--records" 1000000, "--record-bytes" 100, "--seconds" 10, "--warm-up" 5, "--report" false})
+(def defaults
+  {:systems ["fjall" "sled" "etcd"], :only (keys workloads), :servers 3, :threads 128
+   :records 1000000, :record-bytes 100, :seconds 10, :warm-up 5})
 
-(def ^:private quick {"--records" 2000, "--threads" 8, "--seconds" 1, "--warm-up" 1})
+(def quick {:records 2000, :threads 8, :seconds 1, :warm-up 1})
 
-(defn- start! [system dir n]
+(defn- start! [system size]
   (let [[kind environment] (if (= "etcd" system)
-                             ["jetcd" {"ETCD_QUOTA_BACKEND_BYTES" (str (* 8 1024 1024 1024))}]
-                             ["quorate" {"STORAGE" system}])
-        cluster (doto (servers/start! kind dir :size n :environment environment) servers/by-role)]
-    (runs/check-storage! system dir)
+                             [:etcd {"ETCD_QUOTA_BACKEND_BYTES" (* 8 1024 1024 1024)}]
+                             [:quorate {"STORAGE" system}])
+        cluster            (servers/start! kind :size size, :environment environment)]
+    (servers/check-storage! system (:dir (first cluster)))
     cluster))
 
-(defn- phase! [client cluster request]
-  (let [leader  #(:address (first (:leader (servers/by-role cluster))))
-        address (leader)
-        times   (harness/processor-times)]
-    (assoc (harness/ask! client (assoc request :address address) answer-seconds)
-           :stolen (harness/stolen times), :leader-changed? (not= address (leader)))))
+(defn- phase! [client cluster {:keys [system phase records threads record-bytes] :as request}]
+  (let [address (:address (servers/leader cluster))
+        {:keys [rate seconds ok errors first-error latency-us warm-up-rate more]}
+        (harness/with-noise #(process/ask! client (assoc request :address address)))]
+    (harness/row! {:system system, :variant (str phase ": " (workloads phase)), :n threads, :bytes record-bytes
+                   :ops_per_s rate, :seconds seconds, :versus [{:system "etcd"}]
+                   :more (into (assoc more :records records, :servers (count cluster), :errors errors
+                                      :warm_up_rate warm-up-rate
+                                      :etcd (when (= "etcd" system) (servers/etcd-version))
+                                      :leader_changed (not= address (:address (servers/leader cluster))))
+                               (for [[operation both] latency-us, [percentile us] (map vector ["p50" "p99"] both)]
+                                 [(str (str/lower-case operation) "_" percentile "_us") us]))})
+    (when (or (pos? errors) (and (= "load" phase) (not= records ok)))
+      (throw (ex-info (str phase ": " errors " operations failed or returned a wrong record. " first-error) {})))))
 
-(defn- measure! [system dir save! settings {:strs [--only --seconds --warm-up]}]
-  (let [selected (filter (set --only) workloads)
-        _        (run! #(save! % nil) (cons "load" selected))
-        version  (when (= "etcd" system) {:etcd (servers/etcd-version)})
-        command  (harness/java-command (conj servers/heap "-Xlog:disable" "-Xlog:all=warning:stderr")
-                                       "bench.ycsb.client")
-        client   (harness/spawn! system command)
-        cluster  (start! system dir (:servers settings))
-        request  (assoc settings :system system, :seconds --seconds, :warm-up --warm-up)
-        measure  #(doto (merge (phase! client cluster (assoc request :phase %)) version) (->> (save! %)))]
-    (println "Loading" system)
-    (when-not (= (:records settings) (:ok (measure "load")))
-      (throw (ex-info "The load is incomplete; see :first-error above." {})))
-    (when (some (comp pos? :errors) (mapv measure selected))
-      (throw (ex-info "Some operations failed or returned a wrong record; see :errors above." {})))))
+(defn- measure-system! [system {:keys [only servers] :as options}]
+  (let [client  (process/start! system (process/clojure process/heap "bench.ycsb.client"))
+        cluster (start! system servers)]
+    (doseq [phase (filter (conj (set only) "load") (keys workloads))]
+      (phase! client cluster (assoc options :system system, :phase phase)))))
 
-(defn -main [& args]
-  (let [options  (runs/options defaults quick args)
-        settings (into {} (for [k [:servers :threads :records :record-bytes]] [k (options (str "--" (name k)))]))
-        file     (partial runs/file "ycsb" options)
-        report!  #(let [results (runs/saved (file "edn") settings)]
-                    (spit (file "md") (summary/text results settings))
-                    (spit (file "svg") (summary/svg results settings)))
-        save!    (fn [system phase figures]
-                   (runs/save! (file "edn") settings system phase figures)
-                   (report!))
-        passed?  (or (options "--report")
-                     (runs/each-system! (options "--systems") #(measure! %1 %2 (partial save! %1) settings options)))]
-    (report!)
-    (println (str "\n" (slurp (file "md"))))
-    (System/exit (if passed? 0 1))))
+(defn measure! [options]
+  (binding [process/*answer-seconds* 7200]
+    (doseq [system (:systems options)]
+      (harness/attempt! system #(measure-system! system options)))))

@@ -155,12 +155,12 @@ impl Answer {
 }
 
 /// `value` as JSON without a space, so that it is one word.
-pub fn json(value: &impl Serialize) -> String {
+fn json(value: &impl Serialize) -> String {
     serde_json::json!(value).to_string().replace(' ', "\\u0020")
 }
 
 /// Reads JSON. Fails with `Invalid`.
-pub fn from_json<T: DeserializeOwned>(text: &str) -> Result<T, Failure> {
+fn from_json<T: DeserializeOwned>(text: &str) -> Result<T, Failure> {
     serde_json::from_str(text).map_err(|error| Failure::invalid(format!("Cannot read {text:?}: {error}.")))
 }
 
@@ -184,7 +184,7 @@ mod tests {
             Question::Fill(10, 1_000_000, 128, 64),
             Question::Read(lease, 64, 5),
             Question::Outage(3),
-            Question::Partitions(Order::Remove("two words".into())),
+            Question::Partitions(Order::Move(vec![(1, vec!["two words".into()])])),
         ] {
             assert_eq!(Question::read(&question.line()).unwrap(), question);
         }

@@ -2,7 +2,6 @@
 //! cluster is dropped.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -11,6 +10,7 @@ use quorate_engine::{Code, Failure};
 use crate::ask::{Answer, Question};
 use crate::disk;
 use crate::options::{MachineName, Tuning};
+use crate::ports::Port;
 use crate::process::Process;
 use crate::threads::{self, Taken};
 use crate::usage::{self, Usage};
@@ -57,7 +57,7 @@ impl Plan {
 pub struct Cluster {
     plan: Plan,
     dir: PathBuf,
-    addresses: BTreeMap<&'static str, String>,
+    ports: BTreeMap<&'static str, Port>,
     running: Vec<Process>,
 }
 
@@ -65,8 +65,8 @@ impl Cluster {
     /// Starts a process for each of `names`, with its data in a directory of that name in `dir`, and waits until each is a
     /// voter. Fails with `Io`, `Timeout`, or a node's own failure.
     pub fn start(plan: Plan, dir: &Path, names: &[&'static str]) -> Result<Cluster, Failure> {
-        let addresses = free_addresses().map_err(|error| Failure::io("Finding free ports", &error))?;
-        let mut cluster = Cluster { plan, dir: dir.to_path_buf(), addresses, running: Vec::new() };
+        let ports = ALL.into_iter().zip(Port::reserve(ALL.len())?).collect();
+        let mut cluster = Cluster { plan, dir: dir.to_path_buf(), ports, running: Vec::new() };
         for name in names {
             cluster.spawn(name, names)?;
         }
@@ -79,7 +79,7 @@ impl Cluster {
 
     /// Starts the process `name` among the servers `among` (again), and returns at once. Fails with `Io`.
     pub fn spawn(&mut self, name: &'static str, among: &[&'static str]) -> Result<(), Failure> {
-        let servers = among.iter().filter_map(|name| Some(format!("{name}={}", self.addresses.get(name)?)));
+        let servers = among.iter().filter_map(|name| Some(format!("{name}={}", self.ports.get(name)?.address)));
         let servers = servers.collect::<Vec<_>>().join(",");
         self.running.push(Process::spawn(name, &servers, &self.plan, &self.dir)?);
         Ok(())
@@ -186,11 +186,6 @@ impl Cluster {
         self.running.iter().map(Process::resident).collect()
     }
 
-    /// The most resident memory that each process has had, in bytes.
-    pub fn peaks(&self) -> Vec<(&'static str, u64)> {
-        self.running.iter().map(|one| (one.name, one.peak())).collect()
-    }
-
     /// The names of the running processes, in the order of their starts.
     pub fn names(&self) -> Vec<&'static str> {
         self.running.iter().map(|one| one.name).collect()
@@ -239,11 +234,4 @@ impl Drop for Cluster {
 
 fn absent(name: &str) -> Failure {
     Failure::invalid(format!("The process {name} is not running."))
-}
-
-fn free_addresses() -> std::io::Result<BTreeMap<&'static str, String>> {
-    // All are bound at the same time, so that the ports differ.
-    let listeners = ALL.iter().map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
-    let named = ALL.iter().zip(&listeners);
-    named.map(|(name, listener)| Ok((*name, listener.local_addr()?.to_string()))).collect()
 }

@@ -12,7 +12,7 @@ use crate::row::{Row, Sink};
 /// Writes `machine.jsonl` into `out`: one row with the facts of this machine, of the disk below `data`, and of the commit
 /// that is measured. Fails with `Io`.
 pub fn write(out: &Path, data: &Path) -> Result<(), Failure> {
-    let mut sink = Sink::open(out, "machine", false)?;
+    let mut sink = Sink::open(out, "machine")?;
     let commit = told("git", &["describe", "--always", "--dirty", "--abbrev=12", "--exclude=*"]);
     let row = Row::new("machine", "facts")
         .more("cores", std::thread::available_parallelism().map_or(0, usize::from))

@@ -12,28 +12,16 @@ use quorate_engine::Failure;
 use rustix::fs::OFlags;
 
 use crate::ask::Answer;
-use crate::disk;
-use crate::latency::{Json, Latency, histogram};
-use crate::options::Floor;
+use crate::latency::{Latency, histogram};
+use crate::options::Syncs;
 
 /// Size of the file, in bytes. It is written once before, so that the measured writes change no metadata.
 const FILE_BYTES: usize = 32 << 20;
 /// Direct writes need offset, length and memory address at multiples of this.
 const BLOCK: usize = 4 << 10;
 
-/// Measures both, one after another. Fails with `Io`.
-pub fn run(options: &Floor) -> Result<(), Failure> {
-    disk::warn_of_memory(&options.dir);
-    let time = Duration::from_secs(options.seconds);
-    let sync = syncs(&options.dir, options.bytes, time, options.direct)?;
-    let trip = round_trips(options.bytes, time)?;
-    tell("fdatasync", options, &sync);
-    tell("round-trip", options, &trip);
-    Ok(())
-}
-
 /// The task `syncs`: syncs a file and prints the latency as an answer. Fails with `Io`.
-pub fn run_syncs(options: &Floor) -> Result<(), Failure> {
+pub fn run_syncs(options: &Syncs) -> Result<(), Failure> {
     let latency = syncs(&options.dir, options.bytes, Duration::from_secs(options.seconds), options.direct)?;
     println!("{}", Answer::line(&Ok(latency.tell(Answer::default()))));
     Ok(())
@@ -65,12 +53,6 @@ pub fn copies(bytes: usize, time: Duration) -> f64 {
         copied += bytes as u64;
     }
     copied as f64 / started.elapsed().as_secs_f64()
-}
-
-fn tell(what: &str, options: &Floor, latency: &Latency) {
-    let json = Json::default().text("bench", what).raw("bytes", options.bytes);
-    println!("{}", json.text("file_system", &disk::file_system(&options.dir)).latency(latency).end());
-    eprintln!("{what} of {} bytes: {latency}", options.bytes);
 }
 
 /// Calls `once` repeatedly for `time`.

@@ -1,6 +1,4 @@
-//! Latencies, and their output as JSON.
-
-use std::fmt::{Display, Write};
+//! Latencies.
 
 use hdrhistogram::Histogram;
 use quorate_engine::Failure;
@@ -52,45 +50,6 @@ impl Latency {
     }
 }
 
-impl Display for Latency {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "p50 {:.0} µs, p99 {:.0} µs, max {:.0} µs", self.p50_us, self.p99_us, self.max_us)
-    }
-}
-
-/// A builder of a JSON object.
-#[derive(Default)]
-pub struct Json(String);
-
-impl Json {
-    /// Adds a number or finished JSON.
-    pub fn raw(mut self, name: &str, value: impl Display) -> Json {
-        let comma = if self.0.is_empty() { "" } else { ", " };
-        // Writing to a String cannot fail.
-        let _ = write!(self.0, "{comma}\"{name}\": {value}");
-        self
-    }
-
-    /// Adds a string, which must need no escaping.
-    pub fn text(self, name: &str, value: &str) -> Json {
-        self.raw(name, format_args!("\"{value}\""))
-    }
-
-    /// Adds the four figures of a latency.
-    pub fn latency(self, latency: &Latency) -> Json {
-        let Latency { p50_us, p99_us, p999_us, max_us } = latency;
-        self.raw("p50_us", format_args!("{p50_us:.1}"))
-            .raw("p99_us", format_args!("{p99_us:.1}"))
-            .raw("p999_us", format_args!("{p999_us:.1}"))
-            .raw("max_us", format_args!("{max_us:.1}"))
-    }
-
-    /// The object.
-    pub fn end(self) -> String {
-        format!("{{{}}}", self.0)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -109,10 +68,5 @@ mod tests {
             "{latency:?}"
         );
         assert_eq!(Latency::read(&latency.tell(Answer::default())).unwrap(), latency);
-        let json = Json::default()
-            .text("bench", "floor")
-            .latency(&Latency { p50_us: 1.0, p99_us: 2.25, p999_us: 2.5, max_us: 3.0 })
-            .end();
-        assert_eq!(json, r#"{"bench": "floor", "p50_us": 1.0, "p99_us": 2.2, "p999_us": 2.5, "max_us": 3.0}"#);
     }
 }

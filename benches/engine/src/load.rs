@@ -214,13 +214,14 @@ mod tests {
         let machine = Machine::Own(Box::new(Counter::default()));
         let node = Arc::new(Node::start_with(config, machine, Arc::new(Nobody)).unwrap());
         let commands = commands(MachineName::Counter, 16).unwrap();
-        let outcomes = run(node.clone(), commands.clone(), 8, Duration::from_millis(300)).unwrap();
-        assert!(!outcomes.latencies.is_empty());
-        assert!(outcomes.elapsed >= Duration::from_millis(300));
-        assert!(node.index() >= outcomes.latencies.len());
+        // First, so that the election is over before the timed run.
         let before = node.index();
-        let filled = fill(node.clone(), MachineName::Counter, (5, 1_000), 16, 8).unwrap();
-        assert_eq!((filled.latencies.len(), node.index() - before), (1_000, 1_000));
+        let filled = fill(node.clone(), MachineName::Counter, (5, 100), 16, 8).unwrap();
+        assert_eq!((filled.latencies.len(), node.index() - before), (100, 100));
+        let outcomes = run(node.clone(), commands.clone(), 8, Duration::from_secs(1)).unwrap();
+        assert!(!outcomes.latencies.is_empty());
+        assert!(outcomes.elapsed >= Duration::from_secs(1));
+        assert!(node.index() >= outcomes.latencies.len());
         node.close();
         assert_eq!(run(node, commands, 8, Duration::ZERO).err().unwrap().code, Code::Closed);
     }

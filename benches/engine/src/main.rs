@@ -1,9 +1,8 @@
 //! Benchmarks of the engine, with real processes, TCP and fsync, and of the machine's own limits. Also writes the report of all
 //! benchmarks.
 //!
-//! `quorate-bench part NAME` writes rows to `target/bench/NAME.jsonl`, and `quorate-bench report` reads all these files. The
-//! tasks `writers` and `floor` are for experiments: they print figures to stdout, one JSON object a line, and messages to
-//! stderr. See `docs/benchmarks.md` for how to read the figures.
+//! `quorate-bench PART` appends rows to `target/bench/PART.jsonl`, and `quorate-bench report` reads all these files.
+//! `dev/bench.sh` runs both; see `docs/benchmarks.md`.
 
 mod ask;
 mod cluster;
@@ -18,6 +17,7 @@ mod options;
 mod outage;
 mod partitions;
 mod parts;
+mod ports;
 mod process;
 mod reads;
 mod report;
@@ -31,17 +31,22 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use options::Task;
+use parts::run;
 
 fn main() -> ExitCode {
     let done = match Task::parse() {
-        Task::Part(part) => parts::run(&part),
+        Task::Floor(part) => run("floor", &part, |sink| parts::floor::run(&part, sink)),
+        Task::Engine(part) => run("engine", &part, |sink| parts::engine::run(&part, sink)),
+        Task::Durability(part) => run("durability", &part, |sink| parts::durability::run(&part, sink)),
+        Task::Reads(part) => run("reads", &part, |sink| parts::reads::run(&part, sink)),
+        Task::Recovery(part) => run("recovery", &part, |sink| parts::recovery::run(&part, sink)),
+        Task::Growth(part) => run("growth", &part, |sink| parts::growth::run(&part, sink)),
+        Task::Partitions(options) => run("partitions", &options.part, |sink| partitions::costs::run(&options, sink)),
+        Task::Writers(options) => run("writers", &options.part, |sink| writers::run(&options, sink)),
+        Task::Compare(options) => run("compare", &options.part, |sink| parts::compare::run(&options, sink)),
         Task::Facts { out, dir } => facts::write(&out, &dir),
         Task::Report { out, into } => report::run(&out, into.as_ref()),
-        Task::Writers(options) => writers::run(&options),
-        Task::Floor(options) => floor::run(&options),
         Task::Syncs(options) => floor::run_syncs(&options),
-        Task::Partitions(options) => partitions::trial::run(&options),
-        Task::PartitionCosts(options) => partitions::costs::run(&options),
         Task::Node(options) => node::run(options),
     };
     match done {

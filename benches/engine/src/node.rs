@@ -17,7 +17,7 @@ use crate::load::{self, Outcomes};
 use crate::machine::Counter;
 use crate::options::{MachineName, NodeOptions};
 use crate::outage;
-use crate::partitions::orders::Orders;
+use crate::partitions::orders;
 use crate::reads;
 
 /// Time limit for the node to become leader.
@@ -49,9 +49,8 @@ pub fn run(options: NodeOptions) -> Result<(), Failure> {
     };
     let node = Arc::new(Node::start_with(config, machine, Arc::new(Nobody))?);
     say(&Ok(Answer::default().with("pid", std::process::id())))?;
-    let mut orders = Orders::new(options.dir.join(".."));
     for line in questions()? {
-        say(&Question::read(&line).and_then(|question| answer(&node, &name, options.machine, &mut orders, question)))?;
+        say(&Question::read(&line).and_then(|question| answer(&node, &name, options.machine, question)))?;
     }
     node.close();
     Ok(())
@@ -74,16 +73,10 @@ fn questions() -> Result<Receiver<String>, Failure> {
     thread.map(|_| receiver).map_err(|error| Failure::io("Starting a thread", &error))
 }
 
-fn answer(
-    node: &Arc<Node>,
-    name: &str,
-    machine: MachineName,
-    orders: &mut Orders,
-    question: Question,
-) -> Result<Answer, Failure> {
+fn answer(node: &Arc<Node>, name: &str, machine: MachineName, question: Question) -> Result<Answer, Failure> {
     match question {
         Question::Lead => lead(node, name),
-        Question::Partitions(order) => orders.answer(node, order),
+        Question::Partitions(order) => orders::answer(node, order),
         Question::Facts => Ok(facts(node)),
         Question::Ready => ready(node),
         Question::Snapshot => {
@@ -147,22 +140,15 @@ fn lead(node: &Node, name: &str) -> Result<Answer, Failure> {
 }
 
 fn facts(node: &Node) -> Answer {
-    let status = node.status();
+    let status = node.report();
     Answer::default()
         .with("leader", node.leader().as_deref().unwrap_or("-"))
         .with("index", node.index())
-        .with("entries", number_after(&status, ":committed-index "))
-        .with("snapshot", number_after(&status, ":snapshot-index "))
-        .with("voters", status.matches(":voter true").count())
-        .with("term", number_after(&status, ":term "))
-        .with("syncs", number_after(&status, ":fsync {:count "))
-}
-
-/// The number after `mark` in the status; 0 if there is none yet.
-fn number_after(status: &str, mark: &str) -> u64 {
-    let digits = status.split_once(mark).map_or("", |(_, rest)| rest);
-    let end = digits.find(|character: char| !character.is_ascii_digit()).unwrap_or(digits.len());
-    digits[..end].parse().unwrap_or(0)
+        .with("entries", status.log.and_then(|log| log.committed_index).unwrap_or(0))
+        .with("snapshot", status.snapshot_index)
+        .with("voters", status.members.iter().filter(|member| member.voter).count())
+        .with("term", status.term)
+        .with("syncs", status.fsync.map_or(0, |fsync| fsync.syncs))
 }
 
 fn say(answer: &Result<Answer, Failure>) -> Result<(), Failure> {
@@ -176,17 +162,4 @@ struct Nobody;
 impl Observer for Nobody {
     fn completed(&self, _outcomes: Vec<(u64, Outcome)>) {}
     fn leader(&self, _event: &LeaderEvent) {}
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn numbers_are_found_in_a_status() {
-        let status = "{:term 12 :fsync {:count 345 :entries 7}}";
-        assert_eq!(number_after(status, ":term "), 12);
-        assert_eq!(number_after(status, ":fsync {:count "), 345);
-        assert_eq!(number_after(status, ":absent "), 0);
-    }
 }

@@ -9,10 +9,7 @@ use clap::{Args, Parser, ValueEnum, value_parser};
 use quorate_engine::NodeConfig;
 use quorate_engine::limits::{IN_FLIGHT_MAX, PARTITIONS_MAX};
 
-use crate::partitions::{self, costs};
-
-/// The parts.
-pub const PARTS: [&str; 6] = ["floor", "engine", "durability", "reads", "recovery", "growth"];
+use crate::partitions;
 
 /// The default directory for rows and report.
 const OUT: &str = "target/bench";
@@ -23,7 +20,7 @@ const ROUNDS_MAX: u64 = 100;
 const SECONDS_MAX: u64 = 3_600;
 /// Largest command body, in bytes.
 const BYTES_MAX: u64 = 1 << 20;
-/// Largest value in `partition-costs`, which prepares a put for each key.
+/// Largest value in `partitions`, which prepares a put for each key.
 const PUT_BYTES_MAX: u64 = 64 << 10;
 
 /// Which state machine the nodes run.
@@ -54,8 +51,24 @@ impl MachineName {
 #[derive(Debug, PartialEq, Eq, Parser)]
 #[command(name = "quorate-bench")]
 pub enum Task {
-    /// Run one part of the benchmark suite and save its results.
-    Part(Part),
+    /// Measure the limits of this machine: syncs, round trips and copies.
+    Floor(Part),
+    /// Measure writes by size and number in flight.
+    Engine(Part),
+    /// Count the syncs per command with strace.
+    Durability(Part),
+    /// Measure reads by consistency and node.
+    Reads(Part),
+    /// Measure restarts, catching up and failover.
+    Recovery(Part),
+    /// Measure more nodes, more keys, a long log and stalled nodes.
+    Growth(Part),
+    /// Measure the overhead of partitioning.
+    Partitions(CostOptions),
+    /// Run a closed loop of writes against three nodes.
+    Writers(Writers),
+    /// Load this build and another one alternately.
+    Compare(Compare),
     /// Record a description of this machine.
     Facts {
         /// The results directory.
@@ -76,26 +89,15 @@ pub enum Task {
     },
     /// Sync a file, as a child process of the part `floor`.
     #[command(hide = true)]
-    Syncs(Floor),
-    /// Run a closed loop of writes against three nodes.
-    Writers(Writers),
-    /// Measure the latency of a disk sync and of a loopback round trip.
-    Floor(Floor),
-    /// Check a partitioned store while nodes are killed, added and drained.
-    Partitions(TrialOptions),
-    /// Measure the overhead of partitioning.
-    PartitionCosts(CostOptions),
+    Syncs(Syncs),
     /// Run a node, as a child process of a benchmark.
     #[command(hide = true)]
     Node(NodeOptions),
 }
 
-/// Options of `part`.
+/// Options of every part.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct Part {
-    /// The part to run.
-    #[arg(value_parser = PARTS)]
-    pub name: String,
     /// Run one short round, as a smoke test.
     #[arg(long, conflicts_with = "long")]
     pub quick: bool,
@@ -108,9 +110,6 @@ pub struct Part {
     /// Measure only the rows whose name contains this text.
     #[arg(long)]
     pub only: Option<String>,
-    /// Append to the existing results.
-    #[arg(long)]
-    pub keep: bool,
     /// The parent directory for temporary data.
     #[arg(long, default_value_os_t = temp_dir())]
     pub dir: PathBuf,
@@ -199,6 +198,8 @@ impl Tuning {
 /// Options of `writers`.
 #[derive(Debug, PartialEq, Eq, Args)]
 pub struct Writers {
+    #[command(flatten)]
+    pub part: Part,
     /// Commands in flight; a comma-separated list gives one run per number.
     #[arg(long, value_delimiter = ',', default_value = "256", value_parser = one_to::<usize>(IN_FLIGHT_MAX as u64))]
     pub writers: Vec<usize>,
@@ -206,7 +207,8 @@ pub struct Writers {
     #[arg(long, default_value_t = 0, value_parser = value_parser!(u64).range(..=SECONDS_MAX))]
     pub warm: u64,
     /// How long each run is measured, in seconds.
-    #[arg(long, default_value_t = 10, value_parser = one_to::<u64>(SECONDS_MAX))]
+    #[arg(long, default_value_t = 10, default_value_if("quick", "true", "1"))]
+    #[arg(value_parser = one_to::<u64>(SECONDS_MAX))]
     pub seconds: u64,
     /// Bytes of a command (of a value, for `kv`).
     #[arg(long, default_value_t = 128, value_parser = one_to::<usize>(BYTES_MAX))]
@@ -217,59 +219,53 @@ pub struct Writers {
     /// What differs from the defaults of a node.
     #[command(flatten)]
     pub tuning: Tuning,
-    /// The parent directory for temporary data.
-    #[arg(long, default_value_os_t = temp_dir())]
-    pub dir: PathBuf,
-    /// Count the syncs of each process with strace.
-    #[arg(long)]
-    pub strace: bool,
-    /// Print the CPU time of each thread per command.
+    /// Record the CPU time of each thread per command.
     #[arg(long)]
     pub threads: bool,
 }
 
-/// Options of `floor`.
+/// Options of `compare`.
 #[derive(Debug, PartialEq, Eq, Args)]
-pub struct Floor {
-    /// The duration of each measurement.
-    #[arg(long, default_value_t = 3, value_parser = one_to::<u64>(SECONDS_MAX))]
+pub struct Compare {
+    #[command(flatten)]
+    pub part: Part,
+    /// Another build of this program.
+    #[arg(long, value_name = "PROGRAM")]
+    pub against: PathBuf,
+    /// The state machine.
+    #[arg(long, value_enum, default_value_t)]
+    pub machine: MachineName,
+    /// Commands in flight.
+    #[arg(long, value_delimiter = ',', default_value = "1,16,64,256,1024")]
+    #[arg(value_parser = one_to::<usize>(IN_FLIGHT_MAX as u64))]
+    pub writers: Vec<usize>,
+}
+
+/// Options of `syncs`.
+#[derive(Debug, PartialEq, Eq, Args)]
+pub struct Syncs {
+    /// The duration.
+    #[arg(long)]
     pub seconds: u64,
-    /// Size of each write and each message, in bytes.
-    #[arg(long, default_value_t = 128, value_parser = one_to::<usize>(BYTES_MAX))]
+    /// Size of each write.
+    #[arg(long)]
     pub bytes: usize,
-    /// The parent directory for temporary data.
-    #[arg(long, default_value_os_t = temp_dir())]
+    /// The directory for the file.
+    #[arg(long)]
     pub dir: PathBuf,
     /// Bypass the page cache.
     #[arg(long)]
     pub direct: bool,
 }
 
-/// Options of `partitions`.
-#[derive(Debug, PartialEq, Eq, Args)]
-pub struct TrialOptions {
-    /// Keys to load; rounded up to the same number for each partition.
-    #[arg(long, default_value_t = 10_000_000, value_parser = one_to::<u64>(1_000_000_000))]
-    pub keys: u64,
-    /// Partitions of the store.
-    #[arg(long, default_value_t = 32, value_parser = one_to::<u16>(PARTITIONS_MAX as u64))]
-    pub partitions: u16,
-    /// The time under load between two events.
-    #[arg(long, default_value_t = 10, value_parser = value_parser!(u64).range(..=SECONDS_MAX))]
-    pub seconds: u64,
-    /// The parent directory for temporary data.
-    #[arg(long, default_value_os_t = temp_dir())]
-    pub dir: PathBuf,
-}
-
-/// Options of `partition-costs`.
+/// Options of `partitions`. Its `--only` is a list of names.
 #[derive(Debug, PartialEq, Eq, Args)]
 pub struct CostOptions {
-    /// The names of the measurements to take.
-    #[arg(long, value_delimiter = ',', default_values = measurements(), value_parser = measurements())]
-    pub only: Vec<String>,
+    #[command(flatten)]
+    pub part: Part,
     /// The maximum number of partitions.
-    #[arg(long, default_value_t = 64, value_parser = one_to::<u16>(PARTITIONS_MAX as u64))]
+    #[arg(long, default_value_t = 64, default_value_if("quick", "true", "4"))]
+    #[arg(value_parser = one_to::<u16>(PARTITIONS_MAX as u64))]
     pub partitions: u16,
     /// The partition counts of `idle` and `puts`; 0 is an unpartitioned store.
     #[arg(long, value_delimiter = ',', default_value = "0,1,4,16,32,64")]
@@ -281,20 +277,15 @@ pub struct CostOptions {
     #[arg(long, default_value_t = 256, value_parser = one_to::<usize>(IN_FLIGHT_MAX as u64))]
     pub writers: usize,
     /// The keys in the store that `split` splits.
-    #[arg(long, default_value_t = 150_000, value_parser = one_to::<u64>(1_000_000_000))]
+    #[arg(long, default_value_t = 150_000, default_value_if("quick", "true", "3000"))]
+    #[arg(value_parser = one_to::<u64>(1_000_000_000))]
     pub keys: u64,
-    /// The number of rounds.
-    #[arg(long, default_value_t = 3, value_parser = one_to::<usize>(ROUNDS_MAX))]
-    pub rounds: usize,
     /// The duration of each round.
     #[arg(long, default_value_t = 2, value_parser = one_to::<u64>(SECONDS_MAX))]
     pub seconds: u64,
     /// The value size.
     #[arg(long, default_value_t = 128, value_parser = one_to::<usize>(PUT_BYTES_MAX))]
     pub bytes: usize,
-    /// The parent directory for temporary data.
-    #[arg(long, default_value_os_t = temp_dir())]
-    pub dir: PathBuf,
 }
 
 /// Options of `node`.
@@ -322,10 +313,6 @@ fn one_to<T: TryFrom<u64>>(max: u64) -> RangedU64ValueParser<T> {
     RangedU64ValueParser::new().range(1..=max)
 }
 
-fn measurements() -> [&'static str; costs::PARTS.len()] {
-    costs::PARTS.map(|(name, _)| name)
-}
-
 fn servers(list: &str) -> Result<BTreeMap<String, String>, &'static str> {
     let pairs = list.split(',').map(|one| one.split_once('=').map(|(name, address)| (name.into(), address.into())));
     pairs.collect::<Option<_>>().ok_or("expected NAME=ADDRESS,...")
@@ -341,54 +328,29 @@ mod tests {
 
     #[test]
     fn what_is_written_is_what_is_meant() {
-        let Ok(Task::Writers(read)) =
-            read("writers --writers 1,256 --strace --threads --warm 2 --seconds 60 --bytes 9 --machine kv --dir d")
-        else {
-            panic!("it is right");
-        };
-        let writers = vec![1, 256];
-        let meant = Writers {
-            writers,
-            warm: 2,
-            seconds: 60,
-            bytes: 9,
-            machine: MachineName::Kv,
-            tuning: Tuning::NONE,
-            dir: "d".into(),
-            strace: true,
-            threads: true,
-        };
-        assert_eq!(read, meant);
+        let line = "writers --writers 1,256 --threads --warm 2 --seconds 60 --bytes 9 --machine kv --dir d";
+        let Ok(Task::Writers(read)) = read(line) else { panic!("it is right") };
+        assert_eq!((read.writers, read.warm, read.seconds, read.bytes), (vec![1, 256], 2, 60, 9));
+        assert_eq!((read.machine, read.tuning, read.threads), (MachineName::Kv, Tuning::NONE, true));
+        assert_eq!(read.part.dir, PathBuf::from("d"));
     }
 
     #[test]
     fn omitted_options_have_defaults() {
         assert_eq!(read("facts"), Ok(Task::Facts { out: OUT.into(), dir: temp_dir() }));
-        assert_eq!(read("floor"), Ok(Task::Floor(Floor { seconds: 3, bytes: 128, dir: temp_dir(), direct: false })));
-        let trial = TrialOptions { keys: 10_000_000, partitions: 32, seconds: 10, dir: temp_dir() };
-        assert_eq!(read("partitions"), Ok(Task::Partitions(trial)));
-        let only = "idle puts quiet latency failover split transactions servers".split(' ').map(String::from).collect();
-        let costs = CostOptions {
-            only,
-            partitions: 64,
-            counts: vec![0, 1, 4, 16, 32, 64],
-            against: None,
-            writers: 256,
-            keys: 150_000,
-            rounds: 3,
-            seconds: 2,
-            bytes: 128,
-            dir: temp_dir(),
-        };
-        assert_eq!(read("partition-costs"), Ok(Task::PartitionCosts(costs)));
-        let explicit = read("writers --writers 256 --warm 0 --seconds 10 --bytes 128 --machine counter").unwrap();
-        assert_eq!(read("writers"), Ok(explicit));
+        for (line, defaults) in [
+            ("writers", "--writers 256 --warm 0 --seconds 10 --bytes 128 --machine counter"),
+            ("partitions", "--partitions 64 --counts 0,1,4,16,32,64 --writers 256 --keys 150000 --seconds 2"),
+            ("partitions --quick", "--partitions 4 --keys 3000 --bytes 128"),
+        ] {
+            assert_eq!(read(line).unwrap(), read(&format!("{line} {defaults}")).unwrap());
+        }
     }
 
     #[test]
     fn nonsense_is_refused_by_name() {
         assert!(read("").unwrap_err().contains("Usage:"));
-        assert!(read("readers").unwrap_err().contains("readers"));
+        assert!(read("peers").unwrap_err().contains("'peers'"));
         assert!(read("writers --writers 1,x").unwrap_err().contains("'x'"));
         assert!(read("writers --writers 0").unwrap_err().contains("1..=65536"));
         assert!(read("writers --writers").unwrap_err().contains("a value is required"));
@@ -396,23 +358,19 @@ mod tests {
         assert!(read("writers --machine sql").unwrap_err().contains("sql"));
         assert!(read("floor --strace").unwrap_err().contains("--strace"));
         assert!(read("node --name a").unwrap_err().contains("--servers"));
-        assert!(read("part").unwrap_err().contains("<NAME>"));
-        assert!(read("part peers").unwrap_err().contains("'peers'"));
-        assert!(read("part floor --quick --long").unwrap_err().contains("cannot be used with"));
-        assert!(read("part floor --rounds 0").unwrap_err().contains("1..=100"));
+        assert!(read("floor --quick --long").unwrap_err().contains("cannot be used with"));
+        assert!(read("floor --rounds 0").unwrap_err().contains("1..=100"));
     }
 
     #[test]
     fn a_part_knows_how_much_and_what_is_wanted() {
-        let Ok(Task::Part(part)) = read("part recovery --quick --only leader --keep --out o") else {
-            panic!("it is right");
-        };
-        assert_eq!((part.name.as_str(), part.keep, part.out.to_str()), ("recovery", true, Some("o")));
+        let Ok(Task::Recovery(part)) = read("recovery --quick --only leader --out o") else { panic!("it is right") };
+        assert_eq!(part.out.to_str(), Some("o"));
         assert_eq!((part.of(1, 2, 3), part.rounds(5)), (1, 1..=1));
         assert!(part.wants("the leader dies") && !part.wants("restart"));
         let report = Task::Report { out: OUT.into(), into: Some("README.md".into()) };
         assert_eq!(read("report --into README.md"), Ok(report));
-        let Ok(Task::Part(part)) = read("part engine --long --rounds 7") else { panic!("it is right") };
+        let Ok(Task::Engine(part)) = read("engine --long --rounds 7") else { panic!("it is right") };
         assert_eq!((part.of(1, 2, 3), part.rounds(5)), (3, 1..=7));
         assert!(part.wants("anything"));
     }

@@ -98,17 +98,8 @@ impl Process {
 
     /// Resident memory, in bytes; 0 where there is no /proc.
     pub fn resident(&self) -> u64 {
-        self.memory("VmRSS:")
-    }
-
-    /// The most that [`Process::resident`] has been.
-    pub fn peak(&self) -> u64 {
-        self.memory("VmHWM:")
-    }
-
-    fn memory(&self, field: &str) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap_or_default();
-        let line = status.lines().find_map(|line| line.strip_prefix(field));
+        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let kilobytes = line.and_then(|rest| rest.trim().strip_suffix(" kB")?.parse::<u64>().ok());
         kilobytes.unwrap_or(0) << 10
     }

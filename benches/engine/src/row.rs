@@ -47,9 +47,30 @@ pub struct Row {
     /// The longest latency, in microseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_us: Option<f64>,
+    /// A result that is neither a rate nor a time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<f64>,
+    /// The unit of `value`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub unit: String,
+    /// The measurements by which the report divides this one's [`Row::figure`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub versus: Vec<Versus>,
     /// Other figures.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub more: Map<String, Value>,
+}
+
+/// Names another measurement of the same part by what differs.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Versus {
+    /// Its system.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub system: Option<String>,
+    /// Its variant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub variant: Option<String>,
 }
 
 impl Row {
@@ -90,6 +111,28 @@ impl Row {
         Row { p50_us, p99_us, p999_us, max_us, ..self }
     }
 
+    /// With a result in `unit`.
+    pub fn value(self, value: f64, unit: &str) -> Row {
+        Row { value: Some(rounded(value, 1e3)), unit: unit.into(), ..self }
+    }
+
+    /// Compared with the same measurement of `system`.
+    pub fn versus_system(mut self, system: &str) -> Row {
+        self.versus.push(Versus { system: Some(system.into()), variant: None });
+        self
+    }
+
+    /// Compared with `variant` of the same system.
+    pub fn versus_variant(mut self, variant: &str) -> Row {
+        self.versus.push(Versus { system: None, variant: Some(variant.into()) });
+        self
+    }
+
+    /// The main result: the value, or else the rate, the median latency or the time.
+    pub fn figure(&self) -> Option<f64> {
+        self.value.or(self.ops_per_s).or(self.p50_us).or(self.seconds)
+    }
+
     /// Adds a figure to `more`.
     pub fn more(mut self, name: &str, value: impl Into<Value>) -> Row {
         self.more.insert(name.into(), value.into());
@@ -115,12 +158,12 @@ pub struct Sink {
 }
 
 impl Sink {
-    /// Opens the file of `part` in `dir` and creates both if necessary. Removes old rows unless `kept`. Fails with `Io`.
-    pub fn open(dir: &Path, part: &'static str, kept: bool) -> Result<Sink, Failure> {
+    /// Opens the file of `part` in `dir` for appending, and creates both if necessary. Fails with `Io`.
+    pub fn open(dir: &Path, part: &'static str) -> Result<Sink, Failure> {
         let path = dir.join(format!("{part}.jsonl"));
         let open = || {
             std::fs::create_dir_all(dir)?;
-            File::options().create(true).write(true).append(kept).truncate(!kept).open(&path)
+            File::options().create(true).append(true).open(&path)
         };
         let file = open().map_err(|error| Failure::io(path.display(), &error))?;
         Ok(Sink { file, path, part })
@@ -143,9 +186,10 @@ mod tests {
     fn a_row_is_a_line_without_what_it_does_not_have_and_comes_back_as_it_was() {
         let dir = tempfile::tempdir().unwrap();
         let latency = Latency { p50_us: 1.00049, p99_us: 2.0, p999_us: 3.0, max_us: 4.5 };
-        let mut sink = Sink::open(dir.path(), "floor", false).unwrap();
+        let mut sink = Sink::open(dir.path(), "floor").unwrap();
         sink.write(Row::new("machine", "memcpy")).unwrap();
         let row = Row::new("machine", "x").n(1).bytes(2).round(3).rate(30, 4.0).latency(&latency).more("a", 5);
+        let row = row.value(1.5, "MiB").versus_system("other");
         sink.write(row.clone()).unwrap();
         let text = std::fs::read_to_string(dir.path().join("floor.jsonl")).unwrap();
         let lines: Vec<&str> = text.lines().collect();
@@ -153,10 +197,8 @@ mod tests {
         let back: Row = serde_json::from_str(lines[1]).unwrap();
         assert_eq!(back, Row { part: "floor".into(), ..row });
         assert_eq!((back.ops_per_s, back.p50_us, back.extra("a")), (Some(7.5), Some(1.0), Some(5.0)));
-        Sink::open(dir.path(), "floor", true).unwrap().write(Row::new("machine", "memcpy")).unwrap();
+        Sink::open(dir.path(), "floor").unwrap().write(Row::new("machine", "memcpy")).unwrap();
         assert_eq!(std::fs::read_to_string(dir.path().join("floor.jsonl")).unwrap().lines().count(), 3);
-        drop(Sink::open(dir.path(), "floor", false).unwrap());
-        assert_eq!(std::fs::read_to_string(dir.path().join("floor.jsonl")).unwrap(), "");
     }
 
     #[test]

@@ -1,23 +1,28 @@
-//! The task `writers`: three processes, load from the leader's own process, one line of figures for each run.
+//! The part `writers`, for experiments, and the measurement that other parts share: a closed loop in the leader's
+//! process.
 
 use std::time::Duration;
 
 use quorate_engine::{Code, Failure};
+use serde_json::{Map, Value};
 
 use crate::ask::{Answer, Question};
-use crate::cluster::{ALL, Cluster, NAMES, OfProcess, Plan, SLACK};
-use crate::disk;
+use crate::cluster::{ALL, Cluster, NAMES, Plan, SLACK};
 use crate::facts::load_average;
-use crate::latency::{Json, Latency};
+use crate::latency::Latency;
 use crate::load::WARM_UP;
 use crate::options::Writers;
-use crate::{strace, threads};
+use crate::parts::ENGINE;
+use crate::row::{Row, Sink, rounded};
+use crate::{disk, threads};
 
 /// In flight while a new cluster warms up.
 const WARM_IN_FLIGHT: usize = 1024;
 
 /// The figures of one run.
 pub struct Run {
+    writers: usize,
+    bytes: usize,
     /// Commands completed while measuring.
     pub ops: u64,
     /// How long was measured, in seconds.
@@ -30,33 +35,48 @@ pub struct Run {
     pub syncs: Vec<(&'static str, u64)>,
 }
 
+impl Run {
+    /// The syncs of each node's log.
+    pub fn log_syncs(&self) -> Map<String, Value> {
+        self.syncs.iter().map(|(name, syncs)| (name.to_string(), (*syncs).into())).collect()
+    }
+
+    /// As a row.
+    pub fn row(&self, system: &str, variant: &str) -> Row {
+        let syncs: u64 = self.syncs.iter().map(|(_, syncs)| syncs).sum();
+        Row::new(system, variant)
+            .n(self.writers)
+            .bytes(self.bytes)
+            .rate(self.ops, self.seconds)
+            .latency(&self.latency)
+            .more("log_syncs_per_command", rounded(syncs as f64 / self.commands.max(1) as f64, 1e4))
+            .more("load_average", load_average())
+    }
+}
+
 /// Measures each number of writers in turn, on one cluster. Fails when a node or a command fails, when leadership moves
 /// during a run, or when the nodes do not end with the same index.
-pub fn run(options: &Writers) -> Result<(), Failure> {
-    disk::warn_of_memory(&options.dir);
-    let traced = options.strace && strace::is_there();
-    if options.strace && !traced {
-        eprintln!("strace is not installed or not permitted to trace, so system calls are not counted.");
-    }
-    let dir = disk::temporary(&options.dir)?;
-    let plan = Plan { machine: options.machine, strace: traced, tuning: options.tuning, ..Plan::default() };
+pub fn run(options: &Writers, sink: &mut Sink) -> Result<(), Failure> {
+    let (part, dir) = (&options.part, disk::temporary(&options.part.dir)?);
+    let plan = Plan { machine: options.machine, tuning: options.tuning, ..Plan::default() };
     let mut cluster = Cluster::start(plan, dir.path(), &NAMES)?;
     cluster.introduce();
     if options.warm > 0 {
         warm(&mut cluster, options.warm, options.bytes)?;
     }
-    for writers in &options.writers {
-        let before = options.threads.then(|| cluster.threads());
-        let run = measure(&mut cluster, *writers, options.seconds, options.bytes)?;
-        tell(options, traced, *writers, &run);
-        if let Some(before) = before {
-            tell_threads(&before, &cluster.threads(), *writers, run.commands);
+    for (round, writers) in part.rounds(1).flat_map(|round| options.writers.iter().map(move |n| (round, *n))) {
+        let before = if options.threads { cluster.threads() } else { Vec::new() };
+        let run = measure(&mut cluster, writers, options.seconds, options.bytes)?;
+        let row = run.row(ENGINE, options.machine.text()).round(round);
+        sink.write(row.more("commands", run.commands).more("log_syncs", run.log_syncs()))?;
+        for ((node, before), (_, after)) in before.iter().zip(cluster.threads()) {
+            for (thread, ran_us, waited_us) in threads::per_command(before, &after, run.commands) {
+                let row = Row::new(ENGINE, &format!("thread {thread} of {node}")).n(writers).round(round);
+                sink.write(row.value(ran_us, "µs of CPU per command").more("waited_us", rounded(waited_us, 1e3)))?;
+            }
         }
     }
-    for (name, calls) in cluster.end()? {
-        tell_calls(name, &calls);
-    }
-    Ok(())
+    cluster.end().map(drop)
 }
 
 /// Warms up a new cluster for `seconds`. After a few hundred MiB its logs reuse old files, as on a long-running server, which
@@ -81,6 +101,8 @@ pub fn measure(cluster: &mut Cluster, writers: usize, seconds: u64, bytes: usize
     }
     let pairs = ALL.iter().zip(before.iter().zip(&after));
     Ok(Run {
+        writers,
+        bytes,
         ops: result.number("ops")?,
         seconds: result.number("seconds")?,
         latency: Latency::read(&result)?,
@@ -91,52 +113,6 @@ pub fn measure(cluster: &mut Cluster, writers: usize, seconds: u64, bytes: usize
     })
 }
 
-fn tell(options: &Writers, traced: bool, writers: usize, run: &Run) {
-    let (rate, load_average) = (run.ops as f64 / run.seconds, load_average());
-    let syncs = run.syncs.iter().fold(Json::default(), |json, (name, syncs)| json.raw(name, syncs));
-    let json = Json::default()
-        .text("bench", "writers")
-        .text("machine", options.machine.text())
-        .raw("writers", writers)
-        .raw("bytes", options.bytes)
-        .text("file_system", &disk::file_system(&options.dir))
-        .raw("seconds", format_args!("{:.3}", run.seconds))
-        .raw("ops", run.ops)
-        .raw("ops_per_s", format_args!("{rate:.0}"))
-        .latency(&run.latency)
-        .raw("commands", run.commands)
-        .raw("log_syncs", syncs.end())
-        .raw("strace", traced)
-        .raw("load_average", format_args!("{load_average:.2}"));
-    println!("{}", json.end());
-    eprintln!("{writers} in flight, {} bytes: {rate:.0} ops/s, {}", options.bytes, run.latency);
-}
-
-/// One line for each thread that ran: processor time per command, warm-up included.
-fn tell_threads(before: &[OfProcess], after: &[OfProcess], writers: usize, commands: u64) {
-    for ((node, before), (_, after)) in before.iter().zip(after) {
-        for (thread, ran_us, waited_us) in threads::per_command(before, after, commands) {
-            let json = Json::default()
-                .text("bench", "threads")
-                .raw("writers", writers)
-                .text("node", node)
-                .text("thread", &thread)
-                .raw("ran_us", format_args!("{ran_us:.3}"))
-                .raw("waited_us", format_args!("{waited_us:.3}"));
-            println!("{}", json.end());
-        }
-    }
-}
-
 fn grown(what: &str, before: &Answer, after: &Answer) -> Result<u64, Failure> {
     Ok(after.number::<u64>(what)?.saturating_sub(before.number(what)?))
-}
-
-fn tell_calls(name: &str, calls: &[(String, u64)]) {
-    let json = calls
-        .iter()
-        .fold(Json::default().text("bench", "strace").text("node", name), |json, (call, count)| json.raw(call, count));
-    println!("{}", json.end());
-    let counted: Vec<String> = calls.iter().map(|(call, count)| format!("{count} × {call}")).collect();
-    eprintln!("{name}: {} in the whole run, counted by strace.", counted.join(", "));
 }

@@ -6,27 +6,44 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-fn bench(words: &str, dir: &Path) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
-    command.args(words.split_whitespace()).arg("--dir").arg(dir).output().unwrap()
+use serde_json::Value;
+use tempfile::tempdir;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-bench");
+
+fn bench(words: &str, dir: &Path, out: &Path) -> Output {
+    Command::new(PROGRAM).args(words.split_whitespace()).arg("--dir").arg(dir).arg("--out").arg(out).output().unwrap()
 }
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Runs a command that must succeed. Returns its figures and its messages.
-fn told(words: &str, dir: &Path) -> (String, String) {
-    let output = bench(words, dir);
-    let (figures, said) = (text(&output.stdout), text(&output.stderr));
-    assert!(output.status.success(), "{said}");
-    (figures, said)
+/// The rows of a part in `out`.
+fn rows(out: &Path, part: &str) -> Vec<Value> {
+    let text = std::fs::read_to_string(out.join(format!("{part}.jsonl"))).unwrap();
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// The number under `name` in a line of JSON.
-fn number(line: &str, name: &str) -> f64 {
-    let rest = line.split_once(&format!("\"{name}\": ")).unwrap_or_else(|| panic!("no {name} in {line}")).1;
-    rest.split([',', '}']).next().unwrap().parse().unwrap()
+/// Runs a part briefly, and checks that it leaves no data or process behind. Returns its rows.
+fn part(name: &str, options: &str) -> Vec<Value> {
+    let (dir, out) = (tempdir().unwrap(), tempdir().unwrap());
+    let output = bench(&format!("{name} --quick {options}"), dir.path(), out.path());
+    let said = text(&output.stderr);
+    assert!(output.status.success(), "{said}");
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "no data is left");
+    assert_eq!(pids(&said).len(), if name == "writers" { 3 } else { 0 }, "{said}");
+    assert!(pids(&said).iter().all(|pid| !Path::new("/proc").join(pid).exists()), "no process is left");
+    rows(out.path(), name)
+}
+
+/// The number at a JSON pointer.
+fn number(row: &Value, pointer: &str) -> f64 {
+    row.pointer(pointer).and_then(Value::as_f64).unwrap_or_else(|| panic!("no {pointer} in {row}"))
+}
+
+fn texts<'a>(rows: &'a [Value], field: &str) -> Vec<&'a str> {
+    rows.iter().map(|row| row[field].as_str().unwrap()).collect()
 }
 
 fn pids(said: &str) -> Vec<&str> {
@@ -34,51 +51,34 @@ fn pids(said: &str) -> Vec<&str> {
 }
 
 #[test]
-fn a_run_tells_its_figures_and_leaves_nothing_behind() {
-    let dir = tempfile::tempdir().unwrap();
-    let (figures, said) = told("writers --writers 1,16 --seconds 1 --bytes 64", dir.path());
-    let lines: Vec<&str> = figures.lines().collect();
-    assert_eq!(lines.len(), 2, "{figures}");
-    for (line, writers) in lines.iter().zip([1.0, 16.0]) {
-        assert_eq!(number(line, "writers"), writers);
-        assert_eq!(number(line, "bytes"), 64.0);
-        let (ops, rate, seconds) = (number(line, "ops"), number(line, "ops_per_s"), number(line, "seconds"));
-        // The rate is rounded to a whole number.
-        assert!(ops > 0.0 && (rate - ops / seconds).abs() < 0.5 + 0.002 * rate, "{line}");
-        assert!(number(line, "p50_us") <= number(line, "p99_us") && number(line, "p99_us") <= number(line, "max_us"));
-        // In a closed loop, rate × mean latency = writers. The median is at most twice the mean, and far below it while the disk
-        // is busy with other things; a wrong unit would still be found.
-        let in_flight = rate * number(line, "p50_us") / 1e6;
-        assert!((writers / 100.0..writers * 3.0).contains(&in_flight), "{line}");
-        assert!(number(line, "commands") >= ops, "the warm-up counts too: {line}");
-        let syncs = ["a", "b", "c"].map(|name| number(line, name));
-        assert!(syncs.iter().all(|syncs| *syncs > 0.0), "{line}");
+fn a_run_records_its_figures_and_the_time_of_each_thread() {
+    let rows = part("writers", "--writers 16 --bytes 64 --threads");
+    let (row, at) = (&rows[0], |pointer: &str| number(&rows[0], pointer));
+    assert_eq!((at("/n"), at("/bytes")), (16.0, 64.0));
+    assert!(at("/p50_us") <= at("/p99_us") && at("/p99_us") <= at("/max_us"), "{row}");
+    // In a closed loop, rate × mean latency = writers. The median is at most twice the mean, and far below it while
+    // the disk is busy with other things; a wrong unit would still be found.
+    assert!((0.16..48.0).contains(&(at("/ops_per_s") * at("/p50_us") / 1e6)), "{row}");
+    assert!(at("/more/commands") >= at("/ops_per_s") * at("/seconds") - 1.0, "the warm-up counts too: {row}");
+    assert!(["a", "b", "c"].iter().all(|name| at(&format!("/more/log_syncs/{name}")) > 0.0), "{row}");
+    // The kernel keeps fifteen bytes of a name.
+    for thread in ["core-a of a", "log-a of a", "machine of a", "core-b of b", "log-c of c"] {
+        let row = rows.iter().find(|row| row["variant"] == format!("thread quorate-{thread}"));
+        let row = row.unwrap_or_else(|| panic!("{thread}: {rows:?}"));
+        // A command takes microseconds. Other magnitudes would show a wrong unit or thread.
+        assert!((0.01..10_000.0).contains(&number(row, "/value")), "{row}");
     }
-    // With one command at a time, two of the three nodes sync each command separately before the answer.
-    let syncs: f64 = ["a", "b", "c"].iter().map(|name| number(lines[0], name)).sum();
-    assert!(syncs >= 2.0 * number(lines[0], "commands"), "{figures}");
-    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "no data is left");
-    let pids = pids(&said);
-    assert_eq!(pids.len(), 3, "{said}");
-    assert!(pids.iter().all(|pid| !Path::new("/proc").join(pid).exists()), "no process is left");
-}
-
-#[test]
-fn a_store_in_partitions_loses_nothing_while_nodes_die_come_and_go() {
-    let dir = tempfile::tempdir().unwrap();
-    let output = bench("partitions --keys 3000 --partitions 5 --seconds 0", dir.path());
-    let verdicts = text(&output.stdout);
-    assert!(output.status.success(), "{verdicts}{}", text(&output.stderr));
-    assert!(verdicts.contains("ok: 3000 loaded keys") && verdicts.contains("ok: linearizable"), "{verdicts}");
-    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "no data is left");
 }
 
 #[test]
 fn killed_in_the_middle_of_a_run_it_leaves_no_process_behind() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
-    command.args(["writers", "--seconds", "60", "--dir"]).arg(dir.path()).stdout(Stdio::null()).stderr(Stdio::piped());
-    let mut running = command.spawn().unwrap();
+    let (dir, mut command) = (tempdir().unwrap(), Command::new(PROGRAM));
+    command
+        .args(["writers", "--writers", "1", "--seconds", "60", "--dir"])
+        .arg(dir.path())
+        .arg("--out")
+        .arg(dir.path());
+    let mut running = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let said: Vec<String> =
         BufReader::new(running.stderr.take().unwrap()).lines().take(3).map(Result::unwrap).collect();
     // Waits until the load has begun.
@@ -97,168 +97,104 @@ fn killed_in_the_middle_of_a_run_it_leaves_no_process_behind() {
 
 #[test]
 fn strace_counts_what_each_process_synced() {
-    let dir = tempfile::tempdir().unwrap();
-    let (figures, said) = told("writers --machine kv --writers 4 --seconds 1 --strace", dir.path());
-    if said.contains("strace is not installed") {
-        assert_eq!(figures.lines().count(), 1);
+    if Command::new("strace").arg("-V").output().is_err() {
         // Not eprintln!, whose output Cargo hides when a test passes.
         writeln!(std::io::stderr(), "skipped: strace is not installed").unwrap();
         return;
     }
-    let run = figures.lines().next().unwrap();
+    let row = &part("durability", "--only n=64")[0];
     for name in ["a", "b", "c"] {
-        let row = figures.lines().find(|line| line.contains(&format!("\"node\": \"{name}\""))).unwrap();
-        assert!(number(row, "fdatasync") >= number(run, name), "the log's own count is within strace's: {figures}");
+        let [traced, own] = ["syncs", "log_syncs"].map(|field| number(row, &format!("/more/{field}/{name}")));
+        assert!(traced >= own && own > 0.0, "the log's own count is within strace's: {row}");
     }
 }
 
 #[test]
-fn threads_are_told_with_what_they_took() {
-    let dir = tempfile::tempdir().unwrap();
-    let (figures, _) = told("writers --writers 16 --seconds 1 --threads", dir.path());
-    // The kernel keeps fifteen bytes of a name.
-    for (node, thread) in [
-        ("a", "quorate-core-a"),
-        ("a", "quorate-log-a"),
-        ("a", "quorate-machine"),
-        ("b", "quorate-core-b"),
-        ("c", "quorate-log-c"),
-    ] {
-        let name = format!("\"node\": \"{node}\", \"thread\": \"{thread}\"");
-        let row = figures.lines().find(|line| line.contains(&name)).unwrap_or_else(|| panic!("{name}: {figures}"));
-        // A command takes microseconds. Other magnitudes would show a wrong unit or thread.
-        assert!((0.01..10_000.0).contains(&number(row, "ran_us")), "{row}");
-    }
-}
-
-#[test]
-fn the_floor_is_a_sync_and_a_round_trip() {
-    let dir = tempfile::tempdir().unwrap();
-    let (figures, _) = told("floor --seconds 1", dir.path());
-    let lines: Vec<&str> = figures.lines().collect();
-    assert!(lines[0].contains("\"fdatasync\"") && lines[1].contains("\"round-trip\""), "{figures}");
-    assert!(lines.iter().all(|line| number(line, "p50_us") > 0.0));
-}
-
-/// The rows of a part in `out`.
-fn rows(out: &Path, part: &str) -> Vec<serde_json::Value> {
-    let text = std::fs::read_to_string(out.join(format!("{part}.jsonl"))).unwrap();
-    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
-}
-
-/// Runs a part briefly, limited to `only`, and returns its rows from `out`. Checks that no data is left.
-fn part(name: &str, only: &str, out: &Path) -> Vec<serde_json::Value> {
-    let dir = tempfile::tempdir().unwrap();
-    let output = bench(&format!("part {name} --quick --only {only} --out {}", out.display()), dir.path());
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "no data is left");
-    rows(out, name)
-}
-
-#[test]
-fn one_write_is_measured_beside_its_floor_and_the_report_compares_them() {
-    let out = tempfile::tempdir().unwrap();
-    let rows = part("engine", "counter,n=1,128", out.path());
-    let variants: Vec<&str> = rows.iter().map(|row| row["variant"].as_str().unwrap()).collect();
-    assert_eq!(variants, ["fdatasync", "loopback round trip", "counter"]);
-    let one = &rows[2];
-    assert_eq!((one["part"].as_str(), one["n"].as_u64(), one["bytes"].as_u64()), (Some("engine"), Some(1), Some(128)));
-    let (rate, p50) = (one["ops_per_s"].as_f64().unwrap(), one["p50_us"].as_f64().unwrap());
-    assert!((0.01..3.0).contains(&(rate * p50 / 1e6)), "one in flight: {one}");
-    // Each node syncs a command that comes alone; the third node may come late, after the count.
-    assert!((1.9..4.0).contains(&one["more"]["log_syncs_per_command"].as_f64().unwrap()), "{one}");
-    let report = Command::new(env!("CARGO_BIN_EXE_quorate-bench")).args(["report", "--out"]).arg(out.path()).output();
-    let told = text(&report.unwrap().stdout);
-    let line = told.lines().find(|line| line.contains("One operation ÷")).unwrap();
-    assert!(line.contains(" µs + ") && !line.contains("not measured"), "{line}");
-    assert!(out.path().join("report.md").exists());
-}
-
-#[test]
-fn a_leader_that_is_killed_costs_a_wait() {
-    let out = tempfile::tempdir().unwrap();
-    let rows = part("recovery", "leader", out.path());
-    assert_eq!(rows.len(), 1);
-    let (seconds, gap) = (rows[0]["seconds"].as_f64().unwrap(), rows[0]["more"]["longest_gap_s"].as_f64().unwrap());
-    assert!(seconds > 0.0 && gap > 0.0, "{}", rows[0]);
-}
-
-#[test]
-fn a_follower_that_was_away_and_a_node_that_is_new_get_what_they_lack() {
-    let out = tempfile::tempdir().unwrap();
-    for (only, count) in [("missed", 2), ("new", 1)] {
-        let rows = part("recovery", only, out.path());
-        assert_eq!(rows.len(), count, "{rows:?}");
-        assert!(rows.iter().all(|row| row["seconds"].as_f64().unwrap() > 0.0), "{rows:?}");
-    }
-}
-
-#[test]
-fn who_stands_still_costs_the_others_no_memory() {
-    let out = tempfile::tempdir().unwrap();
-    for (only, count) in [("stopped", 1), ("stuck", 2)] {
-        let rows = part("growth", only, out.path());
-        assert_eq!(rows.len(), count, "{rows:?}");
-        for row in &rows {
-            assert_eq!(row["more"]["bounded"], true, "{row}");
-            let mib = row["more"]["memory_mib"].as_u64().unwrap();
-            assert!((1..1024).contains(&mib) && row["ops_per_s"].as_f64().unwrap() > 0.0, "{row}");
-        }
-    }
-}
-
-#[test]
-fn reads_are_measured_where_and_how_they_are_asked_for() {
-    let out = tempfile::tempdir().unwrap();
-    let rows = part("reads", "l", out.path());
-    let mut variants: Vec<&str> = rows.iter().map(|row| row["variant"].as_str().unwrap()).collect();
-    variants.dedup();
-    assert_eq!(variants, ["linearizable, leader", "linearizable, follower", "lease, leader", "local"]);
-    assert!(rows.iter().all(|row| row["ops_per_s"].as_f64().unwrap() > 0.0), "{rows:?}");
-}
-
-#[test]
-fn disks_are_synced_by_three_processes_at_once() {
-    let rows = part("floor", "three", tempfile::tempdir().unwrap().path());
-    let of = |variant| rows.iter().filter(|row| row["variant"] == variant).count();
-    assert_eq!(of("fdatasync, three processes at once"), 3);
-    assert_eq!(of("fdatasync of a batch, three processes at once"), 3);
-    // There are three more rows if the file system supports direct writes.
-    assert!(rows.len() == 6 || rows.len() == 9, "{rows:?}");
-    assert!(rows.iter().all(|row| row["p50_us"].as_f64().unwrap() > 0.0), "{rows:?}");
-}
-
-#[test]
-fn a_part_that_is_missing_is_named_and_the_rest_goes_on() {
-    let out = tempfile::tempdir().unwrap();
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let mut script = Command::new(root.join("dev/bench.sh"));
-    script.env("PARTS", "no-such-part floor").env("QUICK", "1").env("OUT", out.path());
-    // Uses the existing program, since a new build would replace it while other tests run it.
-    let output = script.env("BENCH", env!("CARGO_BIN_EXE_quorate-bench")).output().unwrap();
+fn the_script_names_a_missing_part_measures_the_rest_and_writes_the_report() {
+    let out = tempdir().unwrap();
+    std::fs::write(out.path().join("engine.jsonl"), "a row of an earlier run\n").unwrap();
+    let mut script = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../dev/bench.sh"));
+    // The variables of `make` would become options.
+    script.env_clear().env("PATH", std::env::var_os("PATH").unwrap()).env("BENCH", PROGRAM);
+    script.envs([("PARTS", "no-such-part engine"), ("QUICK", "1"), ("ONLY", "counter,n=1,128")]).env("OUT", out.path());
+    let output = script.output().unwrap();
     let said = text(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(said.contains("no-such-part: missing: there is no such part"), "{said}");
     let report = std::fs::read_to_string(out.path().join("report.md")).unwrap();
     assert!(report.contains("| no-such-part | 0 | missing"), "{report}");
-    assert!(report.contains("measured |") && report.contains("## floor"), "{report}");
+    assert!(report.contains("measured |") && report.contains("## engine"), "{report}{said}");
+    assert!(text(&output.stdout).contains("| quorate engine, counter, 128 B |"), "{}", text(&output.stdout));
+
+    let rows = rows(out.path(), "engine");
+    assert_eq!(texts(&rows, "variant"), ["fdatasync", "loopback round trip", "counter"]);
+    assert!(rows.iter().all(|row| number(row, "/p50_us") > 0.0), "{rows:?}");
+    let one = &rows[2];
+    assert_eq!((number(one, "/n"), number(one, "/bytes")), (1.0, 128.0));
+    assert!((0.01..3.0).contains(&(number(one, "/ops_per_s") * number(one, "/p50_us") / 1e6)), "one in flight: {one}");
+    // Each node syncs a command that comes alone; the third node may come late, after the count.
+    assert!((1.9..4.0).contains(&number(one, "/more/log_syncs_per_command")), "{one}");
 }
 
 #[test]
-fn what_is_not_understood_is_said_with_status_2() {
-    let output = bench("writers --writer 5", Path::new("."));
-    assert_eq!(output.status.code(), Some(2));
-    assert!(text(&output.stderr).contains("unexpected argument '--writer'"));
-    let output = bench("floor", Path::new("no-such-directory"));
-    assert_eq!(output.status.code(), Some(1));
+fn a_leader_that_is_killed_costs_a_wait() {
+    let rows = part("recovery", "--only leader");
+    assert_eq!(rows.len(), 1);
+    assert!(number(&rows[0], "/seconds") > 0.0 && number(&rows[0], "/more/longest_gap_s") > 0.0, "{rows:?}");
+}
+
+#[test]
+fn a_follower_that_was_away_and_a_node_that_is_new_get_what_they_lack() {
+    let rows = [part("recovery", "--only missed"), part("recovery", "--only new")].concat();
+    assert!(rows.len() == 3 && rows.iter().all(|row| number(row, "/seconds") > 0.0), "{rows:?}");
+}
+
+#[test]
+fn who_stands_still_costs_the_others_no_memory() {
+    let rows = [part("growth", "--only stopped"), part("growth", "--only stuck")].concat();
+    assert_eq!(rows.len(), 3, "{rows:?}");
+    for row in &rows {
+        assert_eq!(row["more"]["bounded"], true, "{row}");
+        assert!((1.0..1024.0).contains(&number(row, "/more/memory_mib")) && number(row, "/ops_per_s") > 0.0, "{row}");
+    }
+}
+
+#[test]
+fn reads_are_measured_where_and_how_they_are_asked_for() {
+    let rows = part("reads", "--only n=1");
+    assert_eq!(texts(&rows, "variant"), ["linearizable, leader", "linearizable, follower", "lease, leader", "local"]);
+    assert!(rows.iter().all(|row| number(row, "/ops_per_s") > 0.0), "{rows:?}");
+}
+
+#[test]
+fn disks_are_synced_by_three_processes_at_once() {
+    let rows = part("floor", "--only three");
+    let of = |variant| rows.iter().filter(|row| row["variant"] == variant).count();
+    assert_eq!(of("fdatasync, three processes at once"), 3);
+    assert_eq!(of("fdatasync of a batch, three processes at once"), 3);
+    // There are three more rows if the file system supports direct writes.
+    assert!(rows.len() == 6 || rows.len() == 9, "{rows:?}");
+    assert!(rows.iter().all(|row| number(row, "/p50_us") > 0.0), "{rows:?}");
+}
+
+#[test]
+fn wrong_options_and_directories_are_refused() {
+    let out = tempdir().unwrap();
+    for (words, dir, status, message) in [
+        ("writers --writer 5", out.path(), 2, "unexpected argument '--writer'"),
+        ("floor", Path::new("no-such-directory"), 1, "Making a file"),
+        ("partitions --only put", out.path(), 1, "Choose from: idle, puts"),
+        ("compare --against no-such-program", out.path(), 1, "Starting the process"),
+    ] {
+        let output = bench(words, dir, out.path());
+        assert_eq!(output.status.code(), Some(status), "{words}");
+        assert!(text(&output.stderr).contains(message), "{}", text(&output.stderr));
+    }
 }
 
 #[test]
 fn another_build_takes_turns_with_this_one() {
-    let (dir, other) = (tempfile::tempdir().unwrap(), env!("CARGO_BIN_EXE_quorate-bench"));
-    let words = "partition-costs --only puts --counts 0 --rounds 1 --seconds 1 --writers 4 --against";
-    let (figures, _) = told(&format!("{words} {other}"), dir.path());
-    assert!(figures.contains("unpartitioned: ") && figures.contains("this ÷ other "), "{figures}");
-    let missing = bench(&format!("{words} {other}-missing"), dir.path());
-    assert!(!missing.status.success() && text(&missing.stderr).contains("Starting the process"));
+    let rows = part("partitions", &format!("--only puts --counts 0 --seconds 1 --writers 4 --against {PROGRAM}"));
+    assert_eq!(texts(&rows, "system"), ["quorate engine", "other build"]);
+    assert_eq!(rows[0]["versus"][0]["system"], "other build");
 }

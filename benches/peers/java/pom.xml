@@ -5,7 +5,7 @@
   <artifactId>peers</artifactId>
   <version>1</version>
   <packaging>jar</packaging>
-  <!-- Built by ../run.sh into target/peers/java of the repository: the jar, and what it needs in lib/. -->
+  <!-- Built by bench.peers into target/peers/java of the repository: the jar, and what it needs in lib/. -->
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>

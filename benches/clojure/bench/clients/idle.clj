@@ -1,6 +1,6 @@
 (ns bench.clients.idle
   "A process with many idle Quorate clients, each with its own connection, session, lock and watch."
-  (:require [bench.harness :as harness]
+  (:require [bench.process :as process]
             [quorate.kv :as kv]
             [quorate.locks :as l]))
 
@@ -24,7 +24,7 @@
 
 (defn -main []
   (let [clients (atom nil)]
-    (harness/answering! (fn [{:keys [op servers n]}]
+    (process/answering! (fn [{:keys [op servers n]}]
                           (case op
                             :open   (count (reset! clients (mapv #(open servers %) (range n))))
                             :verify (run! verify! @clients)))))

@@ -30,7 +30,7 @@
 (defn- open-clients
   "Returns the clients, the leader's first."
   [dir]
-  (let [ports   (map #(parse-long (re-find #"\d+$" %)) (harness/free-addresses 9))
+  (let [ports   (repeatedly 9 harness/free-port)
         servers (mapv (partial server dir) [1 2 3] (partition 3 ports))]
     (.start (TestingCluster. ^Collection servers))
     (let [clients (zipmap servers (map connect servers))]

@@ -14,12 +14,12 @@
 (defn- open-stores
   "Returns the stores, the leader first."
   [dir]
-  (let [servers (zipmap ["a" "b" "c"] (harness/free-addresses 3))
+  (let [servers (harness/free-addresses ["a" "b" "c"])
         stores  (mapv #(kv/open {:this-server %, :servers servers, :log-directory (io/file dir %), :log-level :warn
                                  :default-command-timeout 60000})
                       (keys servers))]
-    (while (not-every? #(= 3 (count (filter :voter (:members (raft/status %))))) stores)
-      (Thread/sleep 50))
+    (doseq [store stores]
+      (harness/wait-for "three voters" #(= 3 (count (filter :voter (:members (raft/status store)))))))
     (vec (sort-by #(not= :leader (:role (raft/status %))) stores))))
 
 (defn- workloads [stores]

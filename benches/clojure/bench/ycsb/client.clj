@@ -1,7 +1,7 @@
 (ns bench.ycsb.client
   "The client process. Runs YCSB's workload, threads and measurements, but not its `main`, which exits after one phase:
   a short phase in a new JVM would mostly measure the JIT compiler."
-  (:require [bench.harness :as harness]
+  (:require [bench.process :as process]
             [bench.ycsb.bindings :as bindings]
             [clojure.string :as str])
   (:import (java.util Properties)
@@ -87,5 +87,5 @@
 (defn -main []
   ;; Keeps YCSB's messages apart from the answers; *out* still refers to stdout.
   (System/setOut System/err)
-  (harness/answering! phase!)
+  (process/answering! phase!)
   (System/exit 0))

@@ -3,27 +3,22 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_engine::Failure;
 use quorate_engine::kv::op::{Read, ScanAnswer, Txn};
 use quorate_engine::node::Node;
 use quorate_engine::partitions::Layout;
 use quorate_engine::session::Consistency;
-use quorate_engine::{Code, Failure};
 
 use crate::node::runtime;
 
 /// The replication factor.
 pub const REPLICAS: usize = 3;
 /// Size of a value.
-pub const VALUE_BYTES: usize = 128;
-/// Marks preloaded keys.
-pub const LOADED: &str = "loaded";
-/// Marks keys that clients write once.
-pub const LEDGER: &str = "unique";
+const VALUE_BYTES: usize = 128;
 /// Puts in a transaction of [`fill`].
 const PUTS: u64 = 250;
-/// The request timeout and the retry limit.
-const PATIENCE: Duration = Duration::from_secs(60);
-const REPETITIONS: usize = 3;
+/// The request timeout.
+const PATIENCE: Duration = Duration::from_secs(240);
 
 /// A layout with the given number of partitions.
 pub fn layout(partitions: u64) -> Layout {
@@ -36,9 +31,9 @@ pub fn start(partition: u64) -> Vec<u8> {
     format!("{partition:02}/").into_bytes()
 }
 
-/// A key in `partition`. Keys of one `kind` sort by number.
-pub fn key(partition: u16, kind: &str, number: u64) -> Bytes {
-    format!("{partition:02}/{kind}/{number:010}").into()
+/// A key in `partition`. Keys sort by number.
+pub fn key(partition: u16, number: u64) -> Bytes {
+    format!("{partition:02}/loaded/{number:010}").into()
 }
 
 fn value(key: &[u8]) -> Bytes {
@@ -54,42 +49,27 @@ pub fn put(key: Bytes) -> Txn {
 pub fn fill(node: &Node, partition: u16, from: u64, to: u64) -> Result<(), Failure> {
     let runtime = runtime()?;
     for first in (from..to).step_by(PUTS as usize) {
-        let writes = (first..to.min(first + PUTS)).flat_map(|number| put(key(partition, LOADED, number)).writes);
+        let writes = (first..to.min(first + PUTS)).flat_map(|number| put(key(partition, number)).writes);
         let txn = Txn { guards: Vec::new(), writes: writes.collect(), else_writes: Vec::new() };
-        let command = Bytes::from(txn.encode()?);
-        insist(|| runtime.block_on(node.write(command.clone(), PATIENCE)))?;
+        runtime.block_on(node.write(txn.encode()?.into(), PATIENCE))?;
     }
     Ok(())
 }
 
-/// The numbers of the keys of `kind` that are intact in the local replica of `partition`. Fails like [`Node::read`].
-pub fn intact(node: &Node, partition: u16, kind: &str) -> Result<Vec<u64>, Failure> {
-    let (runtime, prefix) = (runtime()?, Bytes::from(format!("{partition:02}/{kind}/")));
-    let read = |how, read: Read| insist(|| runtime.block_on(node.read(how, read.encode().into(), PATIENCE)));
+/// The number of keys that are intact in the local replica of `partition`. Fails like [`Node::read`].
+pub fn intact(node: &Node, partition: u16) -> Result<usize, Failure> {
+    let (runtime, prefix) = (runtime()?, Bytes::from(format!("{partition:02}/loaded/")));
+    let read = |how, read: Read| runtime.block_on(node.read(how, read.encode().into(), PATIENCE));
     // A read barrier for the local reads below.
     read(Consistency::Linearizable, Read::Get { key: prefix.clone() })?;
-    let (mut numbers, mut after) = (Vec::new(), None);
+    let (mut intact, mut after) = (0, None);
     loop {
         let scan = Read::Scan { prefix: prefix.clone(), after, limit: 0, keys_only: false };
         let page = ScanAnswer::decode(read(Consistency::Local, scan)?)?;
-        let right = page.entries.iter().filter(|one| one.entry.value == value(&one.key));
-        numbers.extend(right.filter_map(|one| str::from_utf8(&one.key[prefix.len()..]).ok()?.parse::<u64>().ok()));
+        intact += page.entries.iter().filter(|one| one.entry.value == value(&one.key)).count();
         if !page.more {
-            return Ok(numbers);
+            return Ok(intact);
         }
         after = page.entries.last().map(|one| one.key.clone());
     }
-}
-
-/// Retries a request that may have failed because of a slow disk, and logs each retry.
-fn insist(request: impl Fn() -> Result<Bytes, Failure>) -> Result<Bytes, Failure> {
-    for _ in 0..REPETITIONS {
-        match request() {
-            Err(failure) if matches!(failure.code, Code::Timeout | Code::Unavailable) => {
-                eprintln!("Retrying a request: {failure}");
-            }
-            outcome => return outcome,
-        }
-    }
-    request()
 }

@@ -1,10 +1,10 @@
-//! The measurements of `partition-costs` for a growing store: splits, transactions across partitions, more servers.
+//! The measurements of `partitions` for a growing store: splits, transactions across partitions, more servers.
 
 use std::time::{Duration, Instant};
 
 use quorate_engine::Failure;
 
-use super::figures::{figure, in_turns, ratio};
+use super::costs::turns;
 use super::orders::Order;
 use super::splitting::{CLIENTS, Observed, RANGES};
 use super::store::{Store, UNPARTITIONED};
@@ -13,16 +13,17 @@ use crate::cluster::{ALL, NAMES};
 use crate::latency::Latency;
 use crate::load::WARM_UP;
 use crate::options::CostOptions;
+use crate::parts::ENGINE;
+use crate::row::{Row, Sink, rounded};
 
 /// Spreads evenly over 3, 6 and 9 servers.
 const PARTITIONS: u16 = 18;
 
 /// Fails if a request fails or a key is lost.
-pub fn split(options: &CostOptions) -> Result<(), Failure> {
+pub fn split(options: &CostOptions, sink: &mut Sink) -> Result<(), Failure> {
     let (keys, seconds) = (options.keys.div_ceil(RANGES.into()), options.seconds);
-    println!("split: {} keys, {CLIENTS} clients put and get through a follower", keys * u64::from(RANGES));
-    for _ in 0..options.rounds {
-        let mut store = Store::for_costs(options, None, &NAMES, UNPARTITIONED)?;
+    for round in options.part.rounds(3) {
+        let mut store = Store::start(options, None, &NAMES, UNPARTITIONED)?;
         store.patience += Duration::from_millis(options.keys);
         store.ask::<()>(NAMES[0], Order::Fill { partitions: (1..=RANGES).collect(), from: 0, to: keys })?;
         for (label, order) in [
@@ -31,11 +32,13 @@ pub fn split(options: &CostOptions) -> Result<(), Failure> {
             ("second split", Order::Split { range: 3, keys }),
         ] {
             let Observed { seconds, requests, failed, first_failure, longest } = store.ask(NAMES[1], order)?;
-            println!("  {label}: {seconds:.1} s, {failed} of {requests} requests failed, longest {longest:.0?}");
+            let row = Row::new(ENGINE, label).n(CLIENTS as usize).round(round).seconds(seconds);
+            let row = row.more("keys", keys * u64::from(RANGES)).more("requests", requests).more("failed", failed);
+            sink.write(row.more("slowest_ms", rounded(longest.as_secs_f64() * 1e3, 10.0)))?;
             first_failure.map_or(Ok(()), |message| Err(Failure::internal(message)))?;
         }
         for range in 1..=RANGES {
-            let (intact, _): (u64, Vec<u64>) = store.ask(NAMES[2], Order::ReadBack(range))?;
+            let intact: u64 = store.ask(NAMES[2], Order::ReadBack(range))?;
             if intact != keys {
                 return Err(Failure::internal(format!("Partition {range} has {intact} of its {keys} keys.")));
             }
@@ -44,40 +47,31 @@ pub fn split(options: &CostOptions) -> Result<(), Failure> {
     Ok(())
 }
 
-pub fn transactions(options: &CostOptions) -> Result<(), Failure> {
-    println!("transactions: two puts each, without conflicts, in one partition and across two");
-    let mut store = Store::for_costs(options, None, &NAMES, 2)?;
+/// Two puts each, without conflicts.
+pub fn transactions(options: &CostOptions, sink: &mut Sink) -> Result<(), Failure> {
+    let ways = [(false, "transaction in one partition"), (true, "transaction across two partitions")];
+    let mut store = Store::start(options, None, &NAMES, 2)?;
     for writers in [1, options.writers] {
-        let mut medians = [Vec::new(), Vec::new()];
-        let rates = in_turns(options, 2, |at| {
-            let order = Order::Pairs { across: at == 1, writers, seconds: options.seconds };
-            let answer = store.answer(NAMES[0], order)?;
-            medians[at].push(Latency::read(&answer)?.p50_us);
-            answer.rate()
-        })?;
-        for ((label, own), medians) in ["one partition", "two partitions"].iter().zip(&rates).zip(medians) {
-            let (rate, ratio, median) = (figure(own.clone(), 0), ratio(own, &rates[0]), figure(medians, 0));
-            println!("  {writers} in flight, {label}: {rate}/s, ratio {ratio}, median {median} µs");
+        for (round, (across, way)) in turns(options, &ways) {
+            let answer = store.answer(NAMES[0], Order::Pairs { across, writers, seconds: options.seconds })?;
+            let row = Row::new(ENGINE, way).n(writers).round(round).versus_variant(ways[0].1);
+            sink.write(row.rate(answer.number("ops")?, answer.number("seconds")?).latency(&Latency::read(&answer)?))?;
         }
     }
     Ok(())
 }
 
-pub fn servers(options: &CostOptions) -> Result<(), Failure> {
-    let (partitions, writers) = (PARTITIONS.min(options.partitions), options.writers);
-    println!("servers: {partitions} partitions, {writers} puts in flight through each server; the busiest, per put");
+/// Puts through every server at once.
+pub fn servers(options: &CostOptions, sink: &mut Sink) -> Result<(), Failure> {
     for count in [3, 6, 9] {
-        let mut store = Store::for_costs(options, None, &ALL[..count], partitions)?;
-        let rounds = (0..options.rounds).map(|_| busiest(options, &mut store)).collect::<Result<Vec<_>, _>>()?;
-        let [cpu, bytes, rate] =
-            [(0, 1), (1, 0), (2, 0)].map(|(at, digits)| figure(rounds.iter().map(|round| round[at]), digits));
-        println!("  {count} servers: {cpu} µs of CPU, {bytes} bytes to sockets and files, at {rate} puts/s in all");
+        let mut store = Store::start(options, None, &ALL[..count], PARTITIONS.min(options.partitions))?;
+        options.part.rounds(3).try_for_each(|round| sink.write(busiest(options, &mut store)?.round(round)))?;
     }
     Ok(())
 }
 
-/// The most microseconds of CPU time and the most bytes that any server spends per put of the cluster, and the rate.
-fn busiest(options: &CostOptions, store: &mut Store) -> Result<[f64; 3], Failure> {
+/// The rate, with the most CPU time and the most bytes that any server spends per put of the cluster.
+fn busiest(options: &CostOptions, store: &mut Store) -> Result<Row, Failure> {
     let (names, &CostOptions { writers, bytes, seconds, .. }) = (store.cluster.names(), options);
     let order = Order::Puts { partitions: store.partitions, writers, bytes, seconds };
     names.iter().try_for_each(|name| store.cluster.begin(name, Question::Partitions(order.clone())))?;
@@ -90,5 +84,7 @@ fn busiest(options: &CostOptions, store: &mut Store) -> Result<[f64; 3], Failure
     let per_put = |most: Option<u64>| most.unwrap_or(0) as f64 / (rate * elapsed.as_secs_f64());
     let cpu = before.iter().zip(&after).map(|(before, after)| after.cpu_us - before.cpu_us).max();
     let written = before.iter().zip(&after).map(|(before, after)| after.written - before.written).max();
-    Ok([per_put(cpu), per_put(written), rate])
+    let row = Row::new(ENGINE, &format!("{} servers, {} partitions", names.len(), store.partitions));
+    let row = Row { ops_per_s: Some(rate.round()), ..row.n(writers).bytes(bytes) };
+    Ok(row.more("cpu_us_per_put", rounded(per_put(cpu), 10.0)).more("bytes_per_put", per_put(written).round()))
 }

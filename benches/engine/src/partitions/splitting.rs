@@ -11,7 +11,7 @@ use quorate_engine::session::Consistency;
 use quorate_linear::rng::Rng;
 use serde::{Deserialize, Serialize};
 
-use super::keys::{self, LOADED};
+use super::keys;
 use crate::node::runtime;
 
 /// The number of key ranges that are loaded.
@@ -67,7 +67,7 @@ fn observe(node: &Node, keys: u64, work: impl FnOnce() -> Result<(), Failure>) -
 fn client(node: &Node, keys: u64, seed: u64, stop: &AtomicBool) -> Result<Observed, Failure> {
     let (runtime, mut rng, mut seen) = (runtime()?, Rng::new(seed), Observed::default());
     while !stop.load(Ordering::Relaxed) {
-        let key = keys::key(1 + rng.below(RANGES.into()) as u16, LOADED, rng.below(keys));
+        let key = keys::key(1 + rng.below(RANGES.into()) as u16, rng.below(keys));
         let began = Instant::now();
         let outcome = runtime.block_on(async {
             if seen.requests.is_multiple_of(2) {

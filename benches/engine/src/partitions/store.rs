@@ -30,34 +30,18 @@ pub struct Store {
 }
 
 impl Store {
-    /// Starts the nodes `names` in a new directory under `parent` and waits until they settle. The first is the leader.
-    pub fn start(parent: &Path, names: &[&'static str], partitions: u16) -> Result<Store, Failure> {
-        Store::start_with(None, parent, names, partitions)
-    }
-
-    /// [`Store::start`] for a measurement, whose nodes may run another `program`.
-    pub fn for_costs(
+    /// Starts the nodes `names`, which may run another `program`, and waits until they settle. The first is the leader.
+    pub fn start(
         options: &CostOptions,
         program: Option<&Path>,
         names: &[&'static str],
         partitions: u16,
     ) -> Result<Store, Failure> {
-        let mut store = Store::start_with(program, &options.dir, names, partitions)?;
-        store.patience += Duration::from_secs(options.seconds);
-        Ok(store)
-    }
-
-    fn start_with(
-        program: Option<&Path>,
-        parent: &Path,
-        names: &[&'static str],
-        partitions: u16,
-    ) -> Result<Store, Failure> {
         let tuning = Tuning { partitions: (partitions != UNPARTITIONED).then_some(partitions.into()), ..Tuning::NONE };
-        let dir = disk::temporary(parent)?;
+        let dir = disk::temporary(&options.part.dir)?;
         let plan = Plan { machine: MachineName::Kv, tuning, program: program.map(Into::into), ..Plan::default() };
         let cluster = Cluster::start(plan, dir.path(), names)?;
-        let mut store = Store { cluster, dir, partitions, patience: Duration::from_secs(180) };
+        let mut store = Store { cluster, dir, partitions, patience: Duration::from_secs(180 + options.seconds) };
         store.rest()?;
         store.cluster.lead()?;
         store.write_to_all(names[0])?;
@@ -74,17 +58,6 @@ impl Store {
         self.answer(name, order)?.value()
     }
 
-    /// Asks the nodes `names` at the same time.
-    pub fn ask_each<T: DeserializeOwned>(
-        &mut self,
-        names: &[impl AsRef<str>],
-        order: impl Fn(&str) -> Order,
-    ) -> Result<Vec<T>, Failure> {
-        let names = || names.iter().map(AsRef::as_ref);
-        names().try_for_each(|name| self.cluster.begin(name, Question::Partitions(order(name))))?;
-        names().map(|name| self.cluster.finish(name, self.patience)?.value()).collect()
-    }
-
     /// Writes one key to each partition through `name`, all at the same time.
     pub fn write_to_all(&mut self, name: &str) -> Result<(), Failure> {
         self.ask(name, Order::Fill { partitions: (1..=self.partitions).collect(), from: 0, to: 1 })
@@ -98,10 +71,7 @@ impl Store {
     }
 
     /// Polls until `missing` returns `None`, periodically printing what it returned.
-    pub fn wait(
-        &mut self,
-        mut missing: impl FnMut(&mut Store) -> Result<Option<String>, Failure>,
-    ) -> Result<(), Failure> {
+    fn wait(&mut self, mut missing: impl FnMut(&mut Store) -> Result<Option<String>, Failure>) -> Result<(), Failure> {
         let (began, mut told) = (Instant::now(), Instant::now());
         while let Some(what) = missing(self)? {
             if began.elapsed() > self.patience {
@@ -121,18 +91,12 @@ impl Store {
 
     /// Waits until all partitions have settled.
     pub fn rest(&mut self) -> Result<Vec<Place>, Failure> {
-        self.rest_with("rest", |_| true)
-    }
-
-    /// Waits until all partitions have settled and `holds` is true. `what` describes that condition.
-    pub fn rest_with(&mut self, what: &str, holds: impl Fn(&[Place]) -> bool) -> Result<Vec<Place>, Failure> {
-        let (names, mut places) = (self.cluster.names(), Vec::<Place>::new());
+        let (first, mut places) = (self.cluster.names()[0], Vec::<Place>::new());
         self.wait(|store| {
-            places = store.ask(names[0], Order::Places)?;
+            places = store.ask(first, Order::Places)?;
             let unsettled = places.iter().find(|place| !place.rests());
-            let done = places.len() == usize::from(store.partitions) && unsettled.is_none() && holds(&places);
-            let example = unsettled.map_or(String::new(), |place| format!("; not settled: {place:?}"));
-            Ok((!done).then(|| format!("{what}: {}{example}", spread(&names, &places))))
+            let done = places.len() == usize::from(store.partitions) && unsettled.is_none();
+            Ok((!done).then(|| format!("{} partitions to settle, such as {unsettled:?}", store.partitions)))
         })?;
         Ok(places)
     }
@@ -152,16 +116,4 @@ impl Store {
     pub fn replica(&self, name: &str, partition: u16) -> PathBuf {
         self.dir.path().join(name).join(format!("group-partition-{partition}"))
     }
-}
-
-/// How many replicas, and how many leaders, each of `names` has.
-pub fn counts(names: &[&str], places: &[Place]) -> [Vec<usize>; 2] {
-    [Place::is_on, Place::is_led_by]
-        .map(|has| names.iter().map(|name| places.iter().filter(|place| has(place, name)).count()).collect())
-}
-
-/// [`counts`] as text.
-pub fn spread(names: &[&str], places: &[Place]) -> String {
-    let [replicas, leaders] = counts(names, places);
-    format!("{} have {replicas:?} replicas and lead {leaders:?}", names.join(", "))
 }

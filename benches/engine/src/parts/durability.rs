@@ -22,7 +22,7 @@ pub fn run(part: &Part, sink: &mut Sink) -> Result<(), Failure> {
             "strace is not installed, or may not trace here: no sync is counted.",
         ));
     }
-    for n in IN_FLIGHT {
+    for n in IN_FLIGHT.into_iter().filter(|n| part.wants(&format!("n={n}"))) {
         count(part, sink, n)?;
     }
     Ok(())
@@ -45,6 +45,7 @@ fn count(part: &Part, sink: &mut Sink, n: usize) -> Result<(), Failure> {
         .bytes(BYTES)
         .seconds(run.seconds)
         .more("commands", run.commands)
+        .more("log_syncs", run.log_syncs())
         .more("syncs", per_node)
         .more("syncs_per_command", rounded(calls as f64 / run.commands.max(1) as f64, 1e4));
     sink.write(row)

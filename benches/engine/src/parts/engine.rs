@@ -7,11 +7,10 @@ use quorate_engine::Failure;
 use super::{ENGINE, KIB, MACHINE, rotated};
 use crate::cluster::{Cluster, NAMES, Plan};
 use crate::disk;
-use crate::facts::load_average;
 use crate::floor::{round_trips, syncs};
 use crate::options::{MachineName, Part};
-use crate::row::{Row, Sink, rounded};
-use crate::writers::{Run, measure, warm};
+use crate::row::{Row, Sink};
+use crate::writers::{measure, warm};
 
 /// Commands in flight.
 const IN_FLIGHT: [usize; 6] = [1, 16, 64, 256, 1024, 4096];
@@ -64,19 +63,7 @@ fn one_round(
     warm(&mut cluster, part.of(1, WARM_S, WARM_S), VALUE_BYTES)?;
     for (n, bytes) in runs {
         let run = measure(&mut cluster, *n, part.of(1, 2, 5), *bytes)?;
-        sink.write(row(&run, machine.text(), *n, *bytes).round(round))?;
+        sink.write(run.row(ENGINE, machine.text()).round(round))?;
     }
     cluster.end().map(drop)
-}
-
-/// The row of a run.
-fn row(run: &Run, variant: &str, n: usize, bytes: usize) -> Row {
-    let syncs: u64 = run.syncs.iter().map(|(_, syncs)| syncs).sum();
-    Row::new(ENGINE, variant)
-        .n(n)
-        .bytes(bytes)
-        .rate(run.ops, run.seconds)
-        .latency(&run.latency)
-        .more("log_syncs_per_command", rounded(syncs as f64 / run.commands.max(1) as f64, 1e4))
-        .more("load_average", load_average())
 }

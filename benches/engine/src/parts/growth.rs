@@ -57,8 +57,7 @@ fn nodes(part: &Part, sink: &mut Sink, round: usize) -> Result<(), Failure> {
         let mut cluster = Cluster::start(Plan::default(), dir.path(), &ALL[..count])?;
         for n in IN_FLIGHT {
             let run = measure(&mut cluster, n, part.of(1, 2, 5), BYTES)?;
-            let row = Row::new(ENGINE, &format!("{count} nodes")).n(n).bytes(BYTES).round(round);
-            sink.write(row.rate(run.ops, run.seconds).latency(&run.latency))?;
+            sink.write(run.row(ENGINE, &format!("{count} nodes")).round(round))?;
         }
         cluster.end()?;
     }

@@ -1,21 +1,24 @@
 //! The parts of the benchmark that need no JVM. Each writes its own file of rows.
 
-mod durability;
-mod engine;
-mod floor;
-mod growth;
-mod reads;
-mod recovery;
+pub mod compare;
+pub mod durability;
+pub mod engine;
+pub mod floor;
+pub mod growth;
+pub mod reads;
+pub mod recovery;
 mod stalled;
 
 use quorate_engine::Failure;
 
 use crate::disk;
-use crate::options::{PARTS, Part};
+use crate::options::Part;
 use crate::row::Sink;
 
 /// The system that most rows are of.
-const ENGINE: &str = "quorate engine";
+pub const ENGINE: &str = "quorate engine";
+/// The system that `--against` names.
+pub const OTHER_BUILD: &str = "other build";
 /// The system of the floor's rows.
 const MACHINE: &str = "machine";
 
@@ -23,23 +26,17 @@ const KIB: usize = 1 << 10;
 const MIB: u64 = 1 << 20;
 
 /// Runs a part. After a failure its file has the rows measured so far. Fails if a node, a command or the benchmark itself fails.
-pub fn run(part: &Part) -> Result<(), Failure> {
+pub fn run(
+    name: &'static str,
+    part: &Part,
+    measure: impl FnOnce(&mut Sink) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     disk::warn_of_memory(&part.dir);
-    let run = match part.name.as_str() {
-        "floor" => floor::run,
-        "engine" => engine::run,
-        "durability" => durability::run,
-        "reads" => reads::run,
-        "recovery" => recovery::run,
-        "growth" => growth::run,
-        other => return Err(Failure::invalid(format!("Unknown part {other:?}."))),
-    };
-    let name = PARTS.iter().find(|name| **name == part.name).unwrap_or(&"");
-    run(part, &mut Sink::open(&part.out, name, part.keep)?)
+    measure(&mut Sink::open(&part.out, name)?)
 }
 
 /// Rotates `list` by the round, so that no item always comes first.
-fn rotated<T: Clone>(list: &[T], round: usize) -> Vec<T> {
+pub fn rotated<T: Clone>(list: &[T], round: usize) -> Vec<T> {
     let mut list = list.to_vec();
     let by = (round - 1) % list.len().max(1);
     list.rotate_left(by);

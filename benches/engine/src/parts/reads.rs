@@ -37,8 +37,8 @@ pub fn run(part: &Part, sink: &mut Sink) -> Result<(), Failure> {
     cluster.settle()?;
     let seconds = part.of(1, 2, 5);
     for round in part.rounds(3) {
-        for (variant, consistency, at) in rotated(&WAYS, round).into_iter().filter(|(name, ..)| part.wants(name)) {
-            for n in IN_FLIGHT {
+        for (variant, consistency, at) in rotated(&WAYS, round) {
+            for n in IN_FLIGHT.into_iter().filter(|n| part.wants(&format!("{variant},n={n}"))) {
                 cluster.lead()?;
                 let question = Question::Read(Freshness(consistency), n, seconds);
                 let answer = cluster.ask(NAMES[at], question, Duration::from_secs(seconds) + WARM_UP + SLACK)?;

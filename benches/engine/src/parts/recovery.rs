@@ -38,7 +38,7 @@ pub fn run(part: &Part, sink: &mut Sink) -> Result<(), Failure> {
     restart(part, sink, "restart, log only", (counter, WHOLE_LOG), entries)?;
     restart(part, sink, "restart, snapshot", (counter, Tuning::NONE), entries)?;
     restart(part, sink, "restart, key-value store", (kv, Tuning::NONE), entries)?;
-    let missed = part.of(20_000, 100_000, 100_000);
+    let missed = part.of(12_000, 100_000, 100_000);
     lagging(part, sink, "follower that missed entries, by log", WHOLE_LOG, missed)?;
     lagging(part, sink, "follower that missed entries, by snapshot", SHORT_LOG, missed)?;
     newcomer(part, sink)?;
@@ -108,7 +108,7 @@ fn newcomer(part: &Part, sink: &mut Sink) -> Result<(), Failure> {
     if !part.wants(variant) {
         return Ok(());
     }
-    let (dir, state) = (disk::temporary(&part.dir)?, part.of(64 * MIB, 1024 * MIB, 1024 * MIB));
+    let (dir, state) = (disk::temporary(&part.dir)?, part.of(8 * MIB, 1024 * MIB, 1024 * MIB));
     let plan = Plan { machine: MachineName::Kv, ..Plan::default() };
     // One node has the state. The others are not needed here.
     let mut cluster = Cluster::start(plan, dir.path(), &NAMES[..1])?;

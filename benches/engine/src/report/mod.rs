@@ -4,7 +4,6 @@ mod plots;
 mod read;
 pub mod stats;
 mod tables;
-mod targets;
 
 #[cfg(test)]
 mod tests;
@@ -32,7 +31,7 @@ pub fn run(directory: &Path, into: Option<&PathBuf>) -> Result<(), Failure> {
     if let Some(document) = into {
         replace(document, &tables::summary(&found.rows))?;
     }
-    println!("{}", tables::targets(&found.rows));
+    println!("{}", tables::latest(&found));
     eprintln!("Wrote {} and {} plots in the same directory.", path.display(), pictures.len());
     match found.malformed.is_empty() {
         true => Ok(()),

@@ -53,6 +53,11 @@ pub fn write(rows: &[Row], directory: &Path) -> Result<Vec<Picture>, Failure> {
             let title = format!("{part}: operations a second by operations in flight");
             add("throughput", title.clone(), WIDE, &|area| by_n(area, &title, "operations/s", &rates, true))?;
         }
+        let bars = Vec::from_iter(groups.iter().filter_map(|one| Some((one.head(), one.spread(|row| row.ops_per_s)?))));
+        if !comparable(&rates) && bars.len() > 1 {
+            let (title, size) = (format!("{part}: operations a second"), (WIDE.0, 60 + 32 * bars.len() as u32));
+            add("throughput", title.clone(), size, &|area| bar_chart(area, &title, &bars))?;
+        }
         let latencies = [lines(&groups, |row| row.p50_us), lines(&groups, |row| row.p99_us)];
         if latencies.iter().all(|lines| comparable(lines)) {
             let title = format!("{part}: latency by operations in flight");
@@ -150,6 +155,29 @@ fn by_n(area: &Canvas, title: &str, unit: &str, lines: &[Line], low: bool) -> Dr
         .background_style(WHITE.mix(0.85))
         .border_style(BLACK.mix(0.3))
         .draw()?;
+    Ok(())
+}
+
+/// A bar for each measurement, grouped by variant and coloured by system.
+fn bar_chart(area: &Canvas, title: &str, bars: &[(&Row, Spread)]) -> Drawn {
+    let first = |same: &dyn Fn(&Row) -> bool| bars.iter().position(|(row, _)| same(row)).unwrap_or(0);
+    let mut sorted = bars.to_vec();
+    sorted.sort_by_key(|(row, _)| first(&|other| other.variant == row.variant));
+    let (_, longest) = bounds(bars.iter().map(|(_, spread)| spread.median));
+    let (font, mut systems) = (TextStyle::from(("sans-serif", 15)), Vec::new());
+    area.draw_text(title, &TextStyle::from(("sans-serif", 20)), (16, 12))?;
+    let mut y = 20;
+    for (at, (row, spread)) in sorted.iter().enumerate() {
+        if !systems.contains(&&row.system) {
+            systems.push(&row.system);
+        }
+        let colour = COLOURS[systems.iter().position(|system| **system == row.system).unwrap_or(0) % COLOURS.len()];
+        y += if at > 0 && sorted[at - 1].0.variant == row.variant { 22 } else { 32 };
+        let end = 420 + (440.0 * spread.median / longest.max(1.0)) as i32;
+        area.draw_text(&label(row), &font, (16, y + 3))?;
+        area.draw(&Rectangle::new([(420, y), (end, y + 18)], colour.filled()))?;
+        area.draw_text(&number(spread.median), &font, (end + 6, y + 3))?;
+    }
     Ok(())
 }
 

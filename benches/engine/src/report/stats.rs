@@ -65,10 +65,8 @@ pub fn groups<'a>(rows: &'a [Row], part: &str) -> Vec<Group<'a>> {
 pub struct Ratio {
     /// The ratio of the medians.
     pub of_medians: f64,
-    /// The minimum ratio of two rows of the same round. If no round has both, the ratio of the medians.
-    pub least: f64,
-    /// The maximum, see `least`.
-    pub most: f64,
+    /// The ratios within each round. If no round has both, the ratio of the medians.
+    pub by_round: Spread,
 }
 
 /// A figure of `above` divided by that of `below`; `None` if one of them is missing.
@@ -78,6 +76,6 @@ pub fn ratio(above: &Group, below: &Group, of: impl Fn(&Row) -> Option<f64>) -> 
         let lower = below.rows.iter().find(|lower| lower.round == upper.round)?;
         Some(of(upper)? / of(lower)?)
     });
-    let spread = Spread::of(rounds).unwrap_or(Spread { median: of_medians, least: of_medians, most: of_medians });
-    of_medians.is_finite().then_some(Ratio { of_medians, least: spread.least, most: spread.most })
+    let by_round = Spread::of(rounds).unwrap_or(Spread { median: of_medians, least: of_medians, most: of_medians });
+    of_medians.is_finite().then_some(Ratio { of_medians, by_round })
 }

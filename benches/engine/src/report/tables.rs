@@ -7,8 +7,7 @@ use serde_json::Value;
 
 use super::read::Found;
 use super::stats::{Group, Spread, groups, ratio};
-use super::targets;
-use crate::row::Row;
+use crate::row::{Row, Versus};
 
 /// A plot.
 pub struct Picture {
@@ -35,7 +34,7 @@ const ORDER: [&str; 12] = [
     "recovery",
     "growth",
 ];
-/// The system that others in the same part are compared with.
+/// The system that the peers are compared with.
 const BASE: &str = "quorate engine";
 /// The same engine, driven from Clojure.
 const CLOJURE: &str = "quorate clojure";
@@ -79,10 +78,7 @@ pub fn report(found: &Found, pictures: &[Picture]) -> String {
         found.malformed.iter().for_each(|sentence| writeln!(out, "- {sentence}").unwrap_or_default());
         out += "\n";
     }
-    out += "Each figure is the median of all rounds, with minimum and maximum in parentheses. A ratio is the ratio of the \
-            medians, with the minimum and maximum ratio of single rounds.\n\n";
-    out += "## Targets\n\n";
-    out += &targets(&found.rows);
+    out += "Each figure is the median of all rounds, with minimum and maximum in parentheses.\n\n";
     for part in parts(&found.rows) {
         out += &section(found, part, pictures);
     }
@@ -92,16 +88,13 @@ pub fn report(found: &Found, pictures: &[Picture]) -> String {
 /// The machine, and engine and Clojure API compared with the peers: the content of `docs/benchmark-results.md`.
 pub fn summary(rows: &[Row]) -> String {
     let peers = groups(rows, "peers");
-    let ratios = over(&peers, "engine ÷ this", BASE) + &over(&peers, "Clojure ÷ this", CLOJURE);
-    [facts(rows, &OF_ONE_RUN), rates(&peers), ratios].concat()
+    [facts(rows, &OF_ONE_RUN), rates(&peers), over_peers(&peers)].concat()
 }
 
-/// The table of targets.
-pub fn targets(rows: &[Row]) -> String {
-    let mut table = Table::new(&["what", "target", "measured", "verdict"]);
-    let line = |one: targets::Target| vec![one.what, one.wanted, one.seen, one.verdict];
-    table.lines = targets::all(rows).into_iter().map(line).collect();
-    table.text()
+/// The tables of the parts that the latest run measured.
+pub fn latest(found: &Found) -> String {
+    let parts = parts(&found.rows).into_iter().filter(|part| !found.earlier.iter().any(|earlier| earlier == part));
+    parts.map(|part| section(found, part, &[])).collect()
 }
 
 /// The parts that have rows, in order.
@@ -139,7 +132,7 @@ fn section(found: &Found, part: &str, pictures: &[Picture]) -> String {
     }
     let groups = groups(&found.rows, part);
     out += &rates(&groups);
-    out += &ratios(&groups, part);
+    out += &if part == "peers" { over_peers(&groups) } else { ratios(&groups) };
     out += &details(&groups);
     for picture in pictures.iter().filter(|picture| picture.part == part) {
         writeln!(out, "![{}]({})\n", picture.title, picture.file).unwrap_or_default();
@@ -204,18 +197,28 @@ fn rates(groups: &[Group]) -> String {
     by_n(groups, "operations a second", labels(groups), |group| Some(spread(&group.spread(|row| row.ops_per_s)?)))
 }
 
-/// Compares each other system with the engine at the same N: its rate as a share of the engine's, or, for peers, the engine's
-/// rate divided by the peer's.
-fn ratios(groups: &[Group], part: &str) -> String {
-    let base = |n: Option<u64>| groups.iter().find(|group| group.head().system == BASE && group.head().n == n);
-    let others = groups.iter().filter(|group| group.head().system != BASE).cloned().collect::<Vec<_>>();
-    let peers = part == "peers";
-    let title = if peers { "engine ÷ this" } else { "this ÷ engine" };
-    by_n(groups, title, labels(&others), |group| {
-        let base = base(group.head().n)?;
-        let (above, below) = if peers { (base, group) } else { (group, base) };
-        Some(targets::times(&ratio(above, below, |row| row.ops_per_s)?))
-    })
+/// The comparisons that the rows ask for with [`Row::versus`].
+fn ratios(groups: &[Group]) -> String {
+    let line = |group: &Group, versus: &Versus| {
+        let head = group.head();
+        let system = versus.system.as_ref().unwrap_or(&head.system);
+        let variant = versus.variant.as_ref().unwrap_or(&head.variant);
+        let named = |row: &Row| (&row.system, &row.variant, row.n, row.bytes) == (system, variant, head.n, head.bytes);
+        let other = groups.iter().find(|other| named(other.head()) && !named(head))?;
+        let ratio = ratio(group, other, Row::figure)?;
+        let n = head.n.map_or_else(String::new, |n| n.to_string());
+        Some(vec![label(head), label(other.head()), n, number(ratio.of_medians), spread(&ratio.by_round)])
+    };
+    let mut table = Table::new(&["this", "÷ that", "N", "ratio of the medians", "ratio per round"]);
+    for group in groups {
+        table.lines.extend(group.head().versus.iter().filter_map(|versus| line(group, versus)));
+    }
+    table.text()
+}
+
+/// The peers have too many ratios for [`ratios`]. These show the ratio of the medians, with the range of the rounds.
+fn over_peers(groups: &[Group]) -> String {
+    over(groups, "engine ÷ this", BASE) + &over(groups, "Clojure ÷ this", CLOJURE)
 }
 
 /// The rate of `ours` divided by that of each peer, with the same entries and at the same N.
@@ -226,12 +229,14 @@ fn over(groups: &[Group], title: &str, ours: &str) -> String {
         let peer = group.head();
         let is_above = |row: &Row| row.system == ours && (row.n, &row.variant) == (peer.n, &peer.variant);
         let above = groups.iter().find(|above| is_above(above.head()))?;
-        Some(targets::times(&ratio(above, group, |row| row.ops_per_s)?))
+        let ratio = ratio(above, group, |row| row.ops_per_s)?;
+        Some(format!("{:.2} × ({:.2}–{:.2})", ratio.of_medians, ratio.by_round.least, ratio.by_round.most))
     })
 }
 
 fn details(groups: &[Group]) -> String {
-    let head = ["what", "N", "rounds", "operations/s", "seconds", "p50 µs", "p99 µs", "p99.9 µs", "max µs", "more"];
+    let head =
+        ["what", "N", "rounds", "value", "operations/s", "seconds", "p50 µs", "p99 µs", "p99.9 µs", "max µs", "more"];
     let mut table = Table::new(&head);
     for group in groups {
         let head = group.head();
@@ -243,6 +248,7 @@ fn details(groups: &[Group]) -> String {
             label(head),
             head.n.map_or_else(String::new, |n| n.to_string()),
             group.rows.len().to_string(),
+            format!("{} {}", figure(|row| row.value), head.unit).trim().into(),
             untabled(figure(|row| row.ops_per_s)),
             untabled(figure(|row| row.seconds)),
             figure(|row| row.p50_us),

@@ -1,14 +1,14 @@
-//! Tests the report with given rows: exact medians, ratios and verdicts, and messages about invalid lines.
+//! Tests the report with given rows: exact medians and ratios, and messages about invalid lines.
 
 use std::path::Path;
 
 use super::stats::{Spread, groups, ratio};
-use super::{read, run, tables, targets};
+use super::{read, run, tables};
 use crate::row::{Row, Sink};
 
 /// Rows of a part in its file in `dir`.
 fn put(dir: &Path, part: &'static str, rows: Vec<Row>) {
-    let mut sink = Sink::open(dir, part, true).unwrap();
+    let mut sink = Sink::open(dir, part).unwrap();
     rows.into_iter().for_each(|row| sink.write(row).unwrap());
 }
 
@@ -19,17 +19,6 @@ fn rates(system: &str, variant: &str, n: usize, rates: &[f64]) -> Vec<Row> {
         ..Row::new(system, variant).n(n).bytes(128).round(at + 1)
     };
     rates.iter().enumerate().map(row).collect()
-}
-
-/// A row with a median latency.
-fn p50(system: &str, variant: &str, n: Option<u64>, us: f64) -> Row {
-    Row { p50_us: Some(us), n, ..Row::new(system, variant).bytes(128).round(1) }
-}
-
-fn verdict(rows: &[Row], what: &str) -> (String, String) {
-    let target = targets::all(rows).into_iter().find(|target| target.what == what);
-    let target = target.unwrap_or_else(|| panic!("there is no target {what}"));
-    (target.seen, target.verdict)
 }
 
 #[test]
@@ -46,7 +35,7 @@ fn a_ratio_is_that_of_the_medians_and_its_spread_that_of_the_rounds() {
     rows.extend(rates("other", "v", 1, &[50.0, 100.0, 200.0]));
     let groups = groups(&rows, "");
     let ratio = ratio(&groups[0], &groups[1], |row| row.ops_per_s).unwrap();
-    assert_eq!((ratio.of_medians, ratio.least, ratio.most), (2.0, 1.0, 3.0));
+    assert_eq!((ratio.of_medians, ratio.by_round.least, ratio.by_round.most), (2.0, 1.0, 3.0));
 }
 
 #[test]
@@ -60,51 +49,34 @@ fn rows_of_different_sizes_or_numbers_are_not_thrown_together() {
 }
 
 #[test]
-fn targets_are_met_or_missed_by_what_the_rows_say() {
+fn a_row_is_compared_with_the_rows_that_it_names() {
     let dir = tempfile::tempdir().unwrap();
-    let mut peers = rates("quorate engine", "counter", 64, &[90.0, 100.0, 110.0]);
-    peers.extend(rates("quorate engine", "counter", 1, &[10.0, 10.0, 10.0]));
-    peers.extend(rates("SOFAJRaft", "bytes", 64, &[40.0, 40.0, 40.0]));
-    peers.extend(rates("SOFAJRaft", "bytes", 1, &[20.0, 20.0, 20.0]));
-    put(dir.path(), "peers", peers);
-    let floor = [p50("machine", "fdatasync", None, 100.0), p50("machine", "loopback round trip", None, 20.0)];
-    put(dir.path(), "engine", [floor.to_vec(), vec![p50("quorate engine", "counter", Some(1), 180.0)]].concat());
-    let mut clojure = rates("quorate clojure", "bytes", 64, &[95.0]);
-    clojure.extend(rates("quorate engine", "counter", 64, &[100.0]));
-    put(dir.path(), "clojure", clojure);
-    let pauses =
-        |gap: f64| Row::new("quorate clojure", "state in the JVM").more("elections", 0).more("gap_p99_ms", gap);
-    put(dir.path(), "pauses", vec![pauses(80.0), pauses(150.0)]);
-    let restart = |seconds| Row::new("quorate engine", "restart").seconds(seconds).more("commands", 1_000_000);
-    put(dir.path(), "recovery", vec![restart(1.0), restart(3.0), restart(1.5)]);
-    let rows = read::all(dir.path()).unwrap().rows;
-    let jraft = verdict(&rows, "Engine ÷ SOFAJRaft, every N");
-    assert_eq!(jraft, ("0.50 × (0.50–0.50) at N = 1".into(), "**missed by 50 %**".into()));
-    let at_64 = verdict(&rows, "Engine ÷ SOFAJRaft, N ≥ 64");
-    assert_eq!(at_64, ("2.50 × (2.25–2.75) at N = 64".into(), "**missed by 17 %**".into()));
-    let one = verdict(&rows, "One operation ÷ (one fdatasync + one round trip), p50");
-    assert_eq!(one, ("1.50 × (180 µs; 100 µs + 20 µs)".into(), "**missed by 20 %**".into()));
-    assert_eq!(verdict(&rows, "Through Clojure ÷ engine alone, byte arrays, every N").1, "met");
-    assert_eq!(verdict(&rows, "Elections during full collections, state in the JVM").1, "met");
-    let gaps = verdict(&rows, "Heartbeat gaps meanwhile, p99, state in the JVM");
-    assert_eq!(gaps, ("150.0 ms".into(), "**missed by 50 %**".into()));
-    assert_eq!(verdict(&rows, "1,000,000 entries: restart"), ("1.50 s (1.00–3.00)".into(), "met".into()));
-    for unmeasured in ["Engine ÷ Aeron Cluster, every N", "Leader killed → next write acknowledged"] {
-        assert_eq!(verdict(&rows, unmeasured), ("–".into(), "not measured".into()));
-    }
+    let ours = rates("one", "put", 1, &[100.0, 300.0, 200.0]).into_iter();
+    let mut rows = Vec::from_iter(ours.map(|row| row.versus_system("other").versus_system("absent")));
+    rows.extend(rates("other", "put", 16, &[1.0, 1.0, 1.0]));
+    rows.extend(rates("other", "put", 1, &[25.0, 100.0, 200.0]));
+    let size = |variant, mib| Row::new("one", variant).seconds(9.0).value(mib, "MiB").versus_variant("before");
+    put(dir.path(), "store", [rows, vec![size("before", 80.0), size("after", 20.0)]].concat());
+    let text = tables::latest(&read::all(dir.path()).unwrap());
+    let ratios = "| one, put, 128 B | other, put, 128 B | 1 | 2 | 3 (1–4) |\n\
+                  | one, after | one, before |  | 0.2500 | 0.2500 |\n\n";
+    assert!(text.contains(&format!("---|\n{ratios}")) && text.contains("| 20 MiB |"), "{text}");
 }
 
 #[test]
-fn one_election_misses_a_target_of_none() {
-    let row = Row { part: "pauses".into(), ..Row::new("quorate clojure", "state in the engine").more("elections", 2) };
-    assert_eq!(verdict(&[row], "Elections during full collections, state in the engine").1, "**missed by 2**");
+fn rates_at_one_concurrency_become_bars() {
+    let dir = tempfile::tempdir().unwrap();
+    put(dir.path(), "ycsb", [rates("sled", "A", 8, &[6_812.0]), rates("etcd", "A", 8, &[1_710.0])].concat());
+    run(dir.path(), None).unwrap();
+    let svg = std::fs::read_to_string(dir.path().join("ycsb-throughput.svg")).unwrap();
+    assert!(["width=\"440\"", "width=\"110\"", "6,812", "etcd, A"].iter().all(|text| svg.contains(text)), "{svg}");
 }
 
 #[test]
 fn the_report_has_every_figure_and_the_plots_are_there() {
     let dir = tempfile::tempdir().unwrap();
-    let mut rows = rates("quorate engine", "counter", 1, &[2_000.0, 2_100.0, 1_950.0]);
-    rows.extend(rates("quorate engine", "counter", 64, &[86_224.0, 90_000.0, 80_000.0]));
+    let mut rows = rates("quorate engine", "bytes", 1, &[2_000.0, 2_100.0, 1_950.0]);
+    rows.extend(rates("quorate engine", "bytes", 64, &[86_224.0, 90_000.0, 80_000.0]));
     rows.extend(rates("Aeron Cluster", "bytes", 64, &[50_000.0, 45_000.0, 40_000.0]));
     rows.iter_mut().for_each(|row| (row.p50_us, row.p99_us) = (Some(10.0), Some(20.0)));
     put(dir.path(), "peers", rows);
@@ -115,9 +87,8 @@ fn the_report_has_every_figure_and_the_plots_are_there() {
     run(dir.path(), None).unwrap();
     let text = std::fs::read_to_string(dir.path().join("report.md")).unwrap();
     for line in [
-        "| quorate engine, counter, 128 B | 2,000 (1,950–2,100) | 86,224 (80,000–90,000) |",
+        "| quorate engine, bytes, 128 B | 2,000 (1,950–2,100) | 86,224 (80,000–90,000) |",
         "| Aeron Cluster, bytes, 128 B | 1.92 × (1.72–2.00) |",
-        "| Engine ÷ Aeron Cluster, every N | ≥ 1 × | 1.92 × (1.72–2.00) at N = 64 | met |",
         "| cores | 2 |",
         "| codec | 3 | missing |",
         "| quorate engine, log | 1 | 1.50 |",
@@ -203,19 +174,4 @@ fn a_document_gets_the_summary_in_its_place_and_keeps_the_rest() {
     }
     std::fs::write(&document, "# Title\n").unwrap();
     assert!(run(dir.path(), Some(&document)).unwrap_err().message.contains("document.md has no lines"));
-}
-
-#[test]
-fn memory_of_a_node_is_held_against_what_it_may_take() {
-    let row = |variant: &str, mib: u64| Row {
-        part: "growth".into(),
-        ..Row::new("quorate engine", variant).round(1).more("memory_mib", mib)
-    };
-    let jvm = Row { part: "clojure".into(), system: "quorate clojure".into(), ..row("1000000 keys", 500) };
-    let rows = [jvm, row("1000000 keys", 400), row("follower stopped", 640)];
-    let verdict = |variant: &str| verdict(&rows, &format!("Memory of a node, {variant}"));
-    assert_eq!(verdict("1000000 keys"), ("400 MiB".into(), "met".into()));
-    assert_eq!(verdict("1000000 keys, heap of its JVM included"), ("500 MiB".into(), "met".into()));
-    assert_eq!(verdict("follower stopped"), ("640 MiB".into(), "**missed by 25 %**".into()));
-    assert_eq!(verdict("host of the leader stuck").1, "not measured");
 }

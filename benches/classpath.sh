@@ -1,0 +1,15 @@
+#!/usr/bin/env bash
+# Prints the class path of the benchmarks in Clojure, with the libraries of these parts: benches/classpath.sh PART...
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+classpath=$PWD/benches/clojure
+for part in "$@"; do
+    pom=benches/$part/pom.xml resolved=$PWD/target/$part.classpath
+    [ -f "$pom" ] || continue
+    [ "$resolved" -nt "$pom" ] ||
+        mvn -q -B -f "$pom" org.apache.maven.plugins:maven-dependency-plugin:3.6.1:build-classpath \
+            -Dmdep.outputFile="$resolved" -Dmdep.regenerateFile=true >&2
+    classpath+=:$(cat "$resolved")
+done
+echo "$classpath"
