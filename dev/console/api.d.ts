@@ -29,8 +29,11 @@ interface ServerEvent { time_ms: number; text: string }
 type Measure = 'applied' | 'reads' | 'writes' | 'read_ms' | 'write_ms' | 'sync_ms' | 'term';
 type Trends = Record<Measure, (number | null)[]> & { time_ms: number[] };
 
-type Grant = 'read' | 'write' | 'read_edn' | 'write_edn' | 'data' | 'locks' | 'queues' | 'logs' | 'groups';
-interface Token extends Partial<Record<Grant, string[]>> { name: string | null; admin: boolean }
+type Grant = `${'read' | 'write'}${'' | '_keys' | '_edn'}` | 'data' | 'locks' | 'lock_prefixes' | 'groups'
+  | `${'' | 'produce_' | 'consume_' | 'administer_'}${'queues' | 'logs'}`;
+interface Token extends Partial<Record<Grant, string[]>> {
+  name: string | null; admin: boolean; allows?: string[]; warnings?: string[];
+}
 interface Identity extends Token { anonymous: boolean; typed: boolean; roots_edn?: string[] }
 
 interface Payload { value?: string; base64?: string; edn?: string; undecodable?: string }

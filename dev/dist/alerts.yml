@@ -1,4 +1,5 @@
 # Prometheus alerts. docs/monitoring.md explains each metric.
+# The alerts on queues and logs need a token from: quorate token prometheus --metrics
 groups:
   - name: quorate
     rules:

@@ -107,10 +107,8 @@
    "unpin"   ["PARTITION" "return a partition to automatic placement" [1 1] servers/unpin]
    "split"   ["KEY|--cancel [--keys text|edn] [--force] [--dry-run] [--replicas N]"
               "start a new partition at KEY, online" [0 1] (late 'quorate.cli.partitions/split)]
-   "tokens"  ["" "list access tokens" [0 0] tokens/list-all]
-   "token"   [(str "NAME [--admin] [--read PREFIX] [--write PREFIX] [--read-edn PREFIX] [--write-edn PREFIX] "
-                   "[--data NAME] [--lock NAME] [--queue NAME] [--log NAME] [--group NAME]")
-              "create a token; grants may be repeated" [1 1] tokens/create]
+   "tokens"  ["" "list access tokens, and what each can do" [0 0] tokens/list-all]
+   "token"   [tokens/usage "create a token; grants may be repeated" [1 1] tokens/create]
    "revoke"  ["NAME [--force]" "revoke a token; the last one needs --force and disables authentication" [1 1]
               tokens/revoke]
    "compact" ["" "reclaim disk space on each server in --server" [0 0] servers/compact]

@@ -1,4 +1,4 @@
-//! The eight natives of `quorate.jni.Native`. Each checks its arguments, works without holding a lock, and turns
+//! The natives of `quorate.jni.Native`. Each checks its arguments, works without holding a lock, and turns
 //! every failure and panic into an exception.
 //!
 //! Natives that are called for each entry use the JVM's function table directly: the frame, the thread-local state
@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jni::objects::{JByteArray, JByteBuffer, JClass, JString};
-use jni::sys::{JNIEnv, jbyteArray, jint, jlong};
+use jni::sys::{JNIEnv, jboolean, jbyteArray, jint, jlong};
 use jni::{Env, EnvUnowned};
 use quorate_engine::session::{Kind, Op, Polled, Queue};
-use quorate_engine::{Code, Failure, limits};
+use quorate_engine::{Code, Failure, access, limits};
 
 use crate::buffer::DirectBuffer;
 use crate::table::Table;
@@ -143,6 +143,39 @@ pub extern "system" fn Java_quorate_jni_Native_close<'local>(
     handle: jlong,
 ) {
     env.with_env(|_| -> Result<(), Fault> { Ok(SESSIONS.close(handle)?) }).resolve::<Throw>()
+}
+
+/// `static native byte[] describeToken(byte[] name, byte[] record)`
+// SAFETY: as for `open`.
+#[unsafe(no_mangle)]
+pub extern "system" fn Java_quorate_jni_Native_describeToken<'local>(
+    mut env: EnvUnowned<'local>,
+    _: JClass<'local>,
+    name: JByteArray<'local>,
+    record: JByteArray<'local>,
+) -> JByteArray<'local> {
+    env.with_env(|env| -> Result<JByteArray<'local>, Fault> {
+        let name = copy(env, &name, "The name", CONTROL_BYTES_MAX)?;
+        let record = copy(env, &record, "The record", CONTROL_BYTES_MAX)?;
+        Ok(env.byte_array_from_slice(access::describe(&name, &record).as_bytes())?)
+    })
+    .resolve::<Throw>()
+}
+
+/// `static native boolean authorize(byte[] record, byte[] question)`
+// SAFETY: as for `open`.
+#[unsafe(no_mangle)]
+pub extern "system" fn Java_quorate_jni_Native_authorize<'local>(
+    mut env: EnvUnowned<'local>,
+    _: JClass<'local>,
+    record: JByteArray<'local>,
+    question: JByteArray<'local>,
+) -> jboolean {
+    env.with_env(|env| -> Result<jboolean, Fault> {
+        let record = copy(env, &record, "The record", CONTROL_BYTES_MAX)?;
+        Ok(access::authorize(&record, &copy(env, &question, "The question", CONTROL_BYTES_MAX)?)?)
+    })
+    .resolve::<Throw>()
 }
 
 /// `static native String version()`

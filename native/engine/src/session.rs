@@ -88,6 +88,9 @@ numbered! {
         /// `mode u8 · force u8 · replicas u8 · key bytes · (everywhere: prefix bytes)*`. Mode 0 is
         /// [`crate::node::Node::split`], 1 [`crate::node::Node::check_split`], 2 [`crate::node::Node::cancel_split`].
         Split = 21,
+        /// Wait until [`Op::Tokens`] has tokens that apply to a request received before this call: empty body.
+        /// Completes with an empty payload. Fails with `Unavailable`.
+        ConfirmTokens = 30,
     }
 }
 
@@ -206,6 +209,13 @@ numbered! {
         TryRead = 27,
         /// See [`crate::node::Node::catch_up`]. Empty body and answer.
         CatchUp = 28,
+        /// The stored tokens while their lease lasts, or with `expired` 1 the last that were confirmed: `expired u8 ·
+        /// known version u64` → nothing, or `version u64` and, unless that is the known one, the EDN of
+        /// [`crate::access::Tokens::describe`]. Has the lease renewed in time.
+        Tokens = 50,
+        /// [`crate::access::Rights::answer`] for one of those tokens: `hash (u32 length, bytes) · question` →
+        /// `allowed u8`. One that has been revoked is allowed nothing.
+        Authorize = 51,
     }
 }
 

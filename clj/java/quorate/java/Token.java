@@ -43,7 +43,8 @@ public final class Token {
     }
 
     /**
-     * Makes later calls take EDN text, as {@link KvStore#edn} does. Raw prefixes and groups are unaffected.
+     * Makes later calls take EDN text, as {@link KvStore#edn} does. Raw prefixes, lock prefixes and groups are
+     * unaffected.
      *
      * @return a new token
      */
@@ -92,6 +93,26 @@ public final class Token {
     }
 
     /**
+     * Like {@link #readRaw}, which over HTTP also reaches queues and logs. This grant never does.
+     *
+     * @param prefixes an empty one matches all keys
+     * @return a new token
+     */
+    public Token readRawKeys(String... prefixes) {
+        return grant("read-keys", prefixes, "prefixes", text -> text);
+    }
+
+    /**
+     * Like {@link #writeRaw}, which over HTTP also reaches queues and logs. This grant never does.
+     *
+     * @param prefixes an empty one matches all keys
+     * @return a new token
+     */
+    public Token writeRawKeys(String... prefixes) {
+        return grant("write-keys", prefixes, "prefixes", text -> text);
+    }
+
+    /**
      * Allows using shared values, counters, maps and sets.
      *
      * @param names their names
@@ -112,6 +133,16 @@ public final class Token {
     }
 
     /**
+     * Allows using the locks and roles whose names are strings with one of these prefixes.
+     *
+     * @param prefixes {@code order-} covers {@code order-17}
+     * @return a new token
+     */
+    public Token lockPrefixes(String... prefixes) {
+        return grant("lock-prefixes", prefixes, "prefixes", text -> text);
+    }
+
+    /**
      * Allows using queues.
      *
      * @param names their names
@@ -122,6 +153,36 @@ public final class Token {
     }
 
     /**
+     * Allows enqueuing jobs, but not reading them.
+     *
+     * @param names their names
+     * @return a new token
+     */
+    public Token produceQueues(String... names) {
+        return grant("produce-queues", names, "names", keys::key);
+    }
+
+    /**
+     * Allows reading, taking and finishing jobs.
+     *
+     * @param names their names
+     * @return a new token
+     */
+    public Token consumeQueues(String... names) {
+        return grant("consume-queues", names, "names", keys::key);
+    }
+
+    /**
+     * Allows everything with queues but taking their jobs.
+     *
+     * @param names their names
+     * @return a new token
+     */
+    public Token administerQueues(String... names) {
+        return grant("administer-queues", names, "names", keys::key);
+    }
+
+    /**
      * Allows using logs.
      *
      * @param names their names
@@ -129,6 +190,45 @@ public final class Token {
      */
     public Token logs(String... names) {
         return grant("logs", names, "names", keys::key);
+    }
+
+    /**
+     * Allows appending to logs, but not reading them.
+     *
+     * @param names their names
+     * @return a new token
+     */
+    public Token produceLogs(String... names) {
+        return grant("produce-logs", names, "names", keys::key);
+    }
+
+    /**
+     * Allows reading logs, with stored positions.
+     *
+     * @param names their names
+     * @return a new token
+     */
+    public Token consumeLogs(String... names) {
+        return grant("consume-logs", names, "names", keys::key);
+    }
+
+    /**
+     * Allows everything with logs but appending to them.
+     *
+     * @param names their names
+     * @return a new token
+     */
+    public Token administerLogs(String... names) {
+        return grant("administer-logs", names, "names", keys::key);
+    }
+
+    /**
+     * Allows seeing the metrics of all queues and logs over HTTP, but none of their contents.
+     *
+     * @return a new token
+     */
+    public Token metrics() {
+        return new Token(Clj.with(fields, "metrics?", true), keys);
     }
 
     /**

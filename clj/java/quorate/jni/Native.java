@@ -115,6 +115,24 @@ public final class Native {
     public static native void close(long handle);
 
     /**
+     * Describes a stored token, even a malformed one. Needs no session.
+     *
+     * @param name the end of its key
+     * @param record its value
+     * @return an EDN map in UTF-8; see {@code native/engine/src/access/description.rs}
+     */
+    public static native byte[] describeToken(byte[] name, byte[] record);
+
+    /**
+     * Decides whether a token may do something over HTTP. Needs no session.
+     *
+     * @param record the token, as it would be stored
+     * @param question see {@code native/engine/src/access/questions.rs}
+     * @return whether it may
+     */
+    public static native boolean authorize(byte[] record, byte[] question);
+
+    /**
      * The version of the native library.
      *
      * @return such as {@code 0.1.0}

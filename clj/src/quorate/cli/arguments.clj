@@ -2,6 +2,7 @@
   "Reads the command line of the program `quorate`."
   (:require [clojure.string :as str]
             [clojure.tools.cli :as cli]
+            [quorate.spi.grants :as grants]
             [quorate.tools.answers :refer [stop]]
             [quorate.tools.servers :as servers]))
 
@@ -11,9 +12,8 @@
 (def ^:private switches
   "Options without a value."
   #{"--json" "--force" "--admin" "--all" "--follow" "--dry-run" "--edn" "--long" "--cancel" "--partial" "--empty"
-    "--lose-moved-keys" "--replace"})
-(def ^:private repeatable
-  #{"--read" "--write" "--read-edn" "--write-edn" "--data" "--lock" "--queue" "--log" "--group"})
+    "--lose-moved-keys" "--replace" "--metrics"})
+(def ^:private repeatable (into #{} (map :option) grants/lists))
 
 (defn- check-decoded
   "The JVM decodes arguments by the locale, and substitutes U+FFFD on failure, which would change a key."

@@ -47,6 +47,9 @@
     (cond (or operations-only? (empty? members))
           (stop 1 "This cluster is embedded in an application; start another instance of it with :join? true.")
 
+          (some-> split-at (str/includes? "%3Chidden%3E"))
+          (stop 1 "A new server needs the split keys, which this token may not read; use an admin token.")
+
           (empty? others) (stop 1 server " is the only server to join; choose another name."))
     (let [{:keys [host port]} (if url (given-place url) (default-place server members))
           flags   (with-files (or join-flags (guessed-flags server (first members))) options)

@@ -5,37 +5,47 @@
             [quorate.cli.tables :as tables]
             [quorate.common.http :as http]
             [quorate.ring.json :as json]
-            [quorate.tools.answers :refer [say]]))
+            [quorate.spi.grants :as grants]
+            [quorate.tools.answers :refer [say warn]]
+            [quorate.tools.terminal :refer [safe-line]]))
 
 (set! *warn-on-reflection* true)
 
-(def ^:private grants
-  "Each option with its field in `/_tokens`."
-  [["--read" :read] ["--write" :write] ["--read-edn" :read-edn] ["--write-edn" :write-edn] ["--data" :data]
-   ["--lock" :locks] ["--queue" :queues] ["--log" :logs] ["--group" :groups]])
+(def usage
+  "The arguments of `quorate token`."
+  (str/join " " (cons "NAME" (for [{:keys [option value]} (concat grants/flags grants/lists)]
+                               (str "[" option (some->> value (str " ")) "]")))))
 
 (defn- cell
   "Typed grants are listed as EDN already."
-  [token field]
-  (str/join " " (map (if (#{:read :write :groups} field) pr-str str) (field token))))
+  [token {:keys [typed?] k :key}]
+  (str/join " " (map (if typed? str pr-str) (k token))))
 
-(defn- table [{:keys [tokens]}]
-  (let [fields (filter #(or (#{:read :write} %) (some % tokens)) (map second grants))]
-    (tables/table (cons (into ["TOKEN" "ADMIN"] (map #(.toUpperCase (name %) java.util.Locale/ROOT)) fields)
+(defn- table [tokens]
+  (let [shown (filter #(or (#{:read :write} (:key %)) (some (:key %) tokens)) grants/lists)]
+    (tables/table (cons (into ["TOKEN" "ADMIN"] (map #(.toUpperCase (name (:key %)) java.util.Locale/ROOT)) shown)
                         (for [token tokens]
-                          (into [(:name token) (if (:admin? token) "yes" "no")] (map #(cell token %)) fields))))))
+                          (into [(:name token) (if (:admin? token) "yes" "no")] (map #(cell token %)) shown))))))
+
+(defn- in-words
+  "Servers before 0.5.0 describe no tokens."
+  [{:keys [name admin? allows warnings]}]
+  (when-let [lines (and (not admin?) (seq (concat allows (map #(str "Warning: " %) warnings))))]
+    (into ["" (safe-line (str name ":"))] (map #(str "  " (safe-line %))) lines)))
 
 (defn list-all [context []]
-  (show context "/_tokens" table))
+  (show context "/_tokens" (fn [{:keys [tokens]}] (concat (table tokens) (mapcat in-words tokens)))))
 
 (defn create
   "Prints the new token, which cannot be retrieved later."
-  [{:keys [options] :as context} [token-name]]
-  ;; Servers of 0.3.0 reject fields that they do not know, even empty ones.
-  (let [content (into {:name token-name, :admin (contains? options "--admin")}
-                      (for [[option field] grants :when (options option)]
+  [{:keys [options json?] :as context} [token-name]]
+  ;; Servers reject fields that they do not know, even empty ones.
+  (let [content (into {"name" token-name, "admin" false}
+                      (for [{:keys [option field]} (concat grants/flags grants/lists) :when (options option)]
                         [field (options option)]))
         made    (data context "POST" "/_tokens" {:body (.getBytes (json/write content) "UTF-8")})]
+    (when-not json?
+      (run! #(warn (str "Warning: " %)) (:warnings made)))
     (say context made (:token made))))
 
 (defn revoke [{:keys [force?] :as context} [token-name]]

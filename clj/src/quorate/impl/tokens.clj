@@ -1,13 +1,13 @@
 (ns quorate.impl.tokens
-  "Compiles a token's grants into the record that servers check; see `native/engine/src/access/record.rs`.
-
-  Typed grants become the byte prefixes `:read-hex` and `:write-hex`. Servers of 0.3.0 ignore those, and can still read
-  and list the record, because it holds only strings and booleans."
+  "Writes a token's record; see `native/engine/src/access/record.rs`. The engine cannot encode keys, so typed grants
+  become prefixes in hex here. A record holds only strings and booleans, so that all releases can read and list it."
   (:require [clojure.string :as str]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
-            [quorate.impl.codec.kv-op :as kv-op])
+            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.queue-keys :as queue-keys]
+            [quorate.impl.tokens.grants :as grants])
   (:import (clojure.lang ExceptionInfo)
            (java.nio.charset StandardCharsets)
            (java.security MessageDigest)
@@ -18,7 +18,7 @@
 
 (def ^:private ^:const token-bytes-max 1024)
 
-(defn hex [^bytes bytes]
+(defn- hex [^bytes bytes]
   (.formatHex (HexFormat/of) bytes))
 
 (defn- utf-8 ^bytes [^String text]
@@ -51,23 +51,30 @@
 (defn- queue-prefixes
   "Includes the default dead-letter queue, that queue's own, and the one that the latter's statistics count."
   [queue-name]
-  (for [queue (take 4 (iterate #(vector % :dead) queue-name))
-        root  [[:quorate.queues/queue] [:quorate.queues/id] [:quorate.queues/schedule]
-               [:quorate.queues/options :queue] [:quorate.queues/worker]]]
-    (under (conj root queue))))
+  (for [queue  (take 4 (iterate #(vector % :dead) queue-name))
+        prefix (queue-keys/of-queue queue)]
+    (under prefix)))
 
 (defn- log-prefixes
   "Includes the locks of its readers."
   [log-name]
-  (concat (for [root [[:quorate.queues/log] [:quorate.queues/reader] [:quorate.queues/readers]
-                      [:quorate.queues/options :log]]]
-            (under (conj root log-name)))
-          (lock-prefixes [:quorate.queues/reader log-name])))
+  (concat (map under (queue-keys/of-log log-name)) (lock-prefixes (queue-keys/reader log-name))))
 
-(def prefixes-of
-  "For each kind of typed grant, a function from a name to its encoded prefixes. The first is that of its entries."
-  {:read-edn key-prefixes, :write-edn key-prefixes, :data data-prefixes
-   :locks lock-prefixes, :queues queue-prefixes, :logs log-prefixes})
+(defn- queue-prefix [queue-name] [(under (queue-keys/job queue-name))])
+(defn- log-prefix [log-name] [(under (queue-keys/log-entry log-name))])
+
+(def ^:private hex-fields
+  "Each field in hex, with the typed grants that it holds and the function from one of their values to prefixes."
+  (let [both [[:data data-prefixes] [:locks lock-prefixes] [:queues queue-prefixes] [:logs log-prefixes]]]
+    {:read-hex       (cons [:read-edn key-prefixes] both)
+     :write-hex      (cons [:write-edn key-prefixes] both)
+     :produce-hex    [[:produce-queues queue-prefix] [:produce-logs log-prefix]]
+     :consume-hex    [[:consume-queues queue-prefix] [:consume-logs log-prefix]]
+     :administer-hex [[:administer-queues queue-prefix] [:administer-logs log-prefix]]}))
+
+(def ^:private prefixes-of (into {} (mapcat val) hex-fields))
+
+(def compiled-keys "The keys of a record that only the engine needs." (keys hex-fields))
 
 (def ^:private tickets
   "Every user of shared data watches these; see `quorate.impl.data.turns`. The engine lets writers add their own."
@@ -75,8 +82,7 @@
 
 ;; --------------------------------------------------------------------------------------------------- validation
 
-(def ^:private text-kinds [:read :write :groups])
-(def ^:private known-keys (into (sorted-set :token :name :admin?) (concat text-kinds (keys prefixes-of))))
+(def ^:private known-keys (into (sorted-set :token :name) (map :key) (concat grants/lists grants/flags)))
 
 (defn- invalid! [k & message]
   (throw (errors/error :raft/invalid (apply str message) {:key k})))
@@ -96,7 +102,7 @@
 
 (defn- check!
   "No message quotes a value, which might be the secret."
-  [{:keys [token admin?] token-name :name :as spec}]
+  [{:keys [token] token-name :name :as spec}]
   (when-let [[k] (seq (remove #(and (keyword? %) (known-keys %)) (keys spec)))]
     (invalid! :tokens "A token has an unknown key" (when (keyword? k) (str ", " k)) ". Use "
               (str/join ", " known-keys) "."))
@@ -104,37 +110,39 @@
     (invalid! :token "A token needs a :token, a secret string of 1 to " token-bytes-max " bytes."))
   (when-not (or (nil? token-name) (and (string? token-name) (re-matches #"[A-Za-z0-9._-]{1,100}" token-name)))
     (invalid! :name "A token's :name must be a string of 1 to 100 letters, digits and . _ -"))
-  (when-not (or (nil? admin?) (boolean? admin?))
-    (invalid! :admin? "A token's :admin? must be true or false."))
-  (doseq [[kind grants] (dissoc spec :token :name :admin?)]
-    (check-grants! kind grants)))
+  (doseq [{k :key} grants/flags :when (not (contains? #{nil true false} (spec k)))]
+    (invalid! k "A token's " k " must be true or false."))
+  (doseq [{kind :key} grants/lists]
+    (check-grants! kind (spec kind))))
 
 ;; ------------------------------------------------------------------------------------------------------ records
 
-(defn- compiled [spec own-kind extra]
-  (into [] (comp cat (map hex) (distinct))
-        (cons extra (for [kind [own-kind :data :locks :queues :logs], x (spec kind)]
-                      ((prefixes-of kind) x)))))
+(defn- compiled [spec [field kinds]]
+  (let [shared (when (and (= :read-hex field) (some (comp seq spec) [:read-edn :data])) [tickets])]
+    [field (into [] (comp cat (map hex) (distinct))
+                 (cons shared (for [[kind prefixes] kinds, x (spec kind)] (prefixes x))))]))
 
-(defn- optional-fields
+(defn- listed
   "Typed grants are also kept as EDN text, for listings."
-  [spec]
-  (into {:name      (:name spec)
-         :groups    (vec (:groups spec))
-         :read-hex  (compiled spec :read-edn (when (some (comp seq spec) [:read-edn :data]) [tickets]))
-         :write-hex (compiled spec :write-edn nil)}
-        (for [kind (keys prefixes-of)]
-          [kind (mapv #(String. (codec/text-bytes %) StandardCharsets/UTF_8) (spec kind))])))
+  [spec {kind :key, :keys [typed?]}]
+  [kind (mapv #(if typed? (String. (codec/text-bytes %) StandardCharsets/UTF_8) %) (spec kind))])
+
+(defn printed
+  "The record with this `hash` and the grants among `fields`, which are in their stored form."
+  ^String [hash fields]
+  (binding [*print-length* nil, *print-level* nil, *print-meta* false, *print-dup* false, *print-readably* true]
+    (pr-str (into (cond-> {:read [], :write [], :admin? (= true (:admin? fields)), :hash hash}
+                    (:metrics? fields) (assoc :metrics? true)
+                    (:name fields)     (assoc :name (:name fields)))
+                  (for [k (concat (map :key grants/lists) compiled-keys) :when (seq (get fields k))]
+                    [k (vec (get fields k))])))))
 
 (defn record
-  "The record of `{:token :name :admin? :read :write :read-edn :write-edn :data :locks :queues :logs :groups}`, as EDN
-  text. Only `:token` is required, and only its hash is kept. Throws ex-info `:raft/invalid`."
+  "The record of `spec`, which has a `:token`, and optionally a `:name` and the keys of [[grants/lists]] and
+  [[grants/flags]], as EDN text. Only the token's hash is kept. Throws ex-info `:raft/invalid`."
   ^String [spec]
   (when-not (map? spec)
     (invalid! :tokens "A token must be a map, such as {:token \"secret\", :admin? true}."))
   (check! spec)
-  (binding [*print-length* nil, *print-level* nil, *print-meta* false, *print-dup* false, *print-readably* true]
-    (pr-str (into {:read (vec (:read spec)), :write (vec (:write spec)), :admin? (= true (:admin? spec))
-                   :hash (hashed (:token spec))}
-                  (filter (comp seq val))
-                  (optional-fields spec)))))
+  (printed (hashed (:token spec))
+           (-> spec (into (map #(listed spec %)) grants/lists) (into (map #(compiled spec %)) hex-fields))))

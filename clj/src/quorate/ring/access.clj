@@ -1,52 +1,42 @@
 (ns quorate.ring.access
   "Authorization. The cluster stores hashed tokens; while there are none, local clients have full access.
 
-  A *grant* is what a token allows: `{:name :read [prefix ..] :write [prefix ..] :admin? bool}`, with the typed
-  grants of `quorate.spi.tokens`; nil stands for everything."
-  (:require [clojure.edn :as edn]
-            [clojure.string :as str]
+  The engine decides what a token allows; see `quorate.spi.tokens` for *grants*. Here, nil stands for everything."
+  (:require [clojure.string :as str]
             [quorate.common.address :as address]
             [quorate.common.header-text :as header-text]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.sites :as sites]
-            [quorate.spi.tokens :as tokens])
-  (:import (java.nio.charset StandardCharsets)))
+            [quorate.spi.tokens :as tokens]))
 
 (set! *warn-on-reflection* true)
 
-(def prefix "The key prefix of stored tokens." "_tokens/")
-
 (def hashed "The hash under which a token is stored." tokens/hashed)
+(def grants "The tokens of the `entries` of a scan, by hash." tokens/grants)
 
-(defn grants
-  "The tokens of the `entries` of a scan, by hash."
-  [entries]
-  (into {} (map (fn [{:keys [value mod-revision] k :key}]
-                  (let [{:keys [hash] :as grant} (edn/read-string (String. ^bytes value StandardCharsets/UTF_8))]
-                    [hash (-> (dissoc grant :hash)
-                              (assoc :name (subs (String. ^bytes k StandardCharsets/UTF_8) (count prefix)))
-                              (with-meta {::revision mod-revision}))])))
-        entries))
+(defn- undecodable? [token]
+  (str/includes? token "\uFFFD"))
 
-(defn revision
-  "The revision at which `grant` was stored; nil for one that only this server knows."
-  [grant]
-  (::revision (meta grant)))
+(defn admin-secret
+  "The secret that both ports accept for the configured admin `token`. If the JVM could not decode that, anyone could
+  guess the result, so it is one that nobody knows."
+  [token]
+  (if (undecodable? token) (str (random-uuid)) token))
 
 (defn administrator
   "The [[grants]] with one for the token that only this server knows, if there is one."
   [token]
-  (if token {(hashed token) {:name "ADMIN_TOKEN", :admin? true}} {}))
+  (if token {(hashed (admin-secret token)) {:name "ADMIN_TOKEN", :admin? true}} {}))
 
 (defn token-warning
   "A warning if some clients cannot send the admin `token`, otherwise nil. It never quotes the token."
   [token]
   (cond (nil? token) nil
 
-        (str/includes? token "\uFFFD")
+        (undecodable? token)
         (str "The admin token has bytes that are invalid in the charset of its file or of this process's locale, so "
-             "HTTP clients cannot use it; choose an ASCII token, or use UTF-8 and set LC_ALL=C.UTF-8.")
+             "clients cannot use it; choose an ASCII token, or use UTF-8 and set LC_ALL=C.UTF-8.")
 
         (re-find #"[^!-~]" token)
         (str "The admin token has characters other than printable ASCII, which some HTTP clients and proxies cannot "
@@ -56,37 +46,48 @@
   (or (nil? grant) (boolean (:admin? grant))))
 
 (defn may?
-  "Whether `grant` allows to `:read` or `:write` the raw key `k`, or all keys with that prefix. `_queues/NAME` and
-  `_logs/NAME` stand for a queue and a log."
-  [grant right k]
-  (or (unrestricted? grant)
-      (boolean (some #(str/starts-with? k %) (get grant right)))
-      (let [[_ kind object-name] (re-matches #"(?s)_(queues|logs)/(.*)" k)]
-        (and (some? kind) (tokens/allows-object? grant right (keyword kind) object-name)))))
+  "Whether `grant` allows to `:read` or `:write` the raw key `k`, a string, or all keys with that prefix."
+  [grant right ^String k]
+  (or (unrestricted? grant) (tokens/allows-raw-key? grant right (.getBytes k "UTF-8"))))
 
 (defn may-typed?
-  "Like [[may?]] for a typed key or prefix, given as its `stored` bytes. Raw grants never apply."
+  "Like [[may?]] for the `stored` bytes of a key or prefix, which begin with its keyspace."
   [grant right stored]
   (or (unrestricted? grant) (tokens/allows-key? grant right stored)))
 
 (defn may-use?
-  "Like [[may?]] for one of the `kind` :locks, :queues or :logs. Raw grants reach only queues and logs whose names are
-  strings."
-  [grant right kind object-name]
-  (if (and (string? object-name) (not= :locks kind))
-    (may? grant right (str "_" (name kind) "/" object-name))
-    (or (unrestricted? grant) (tokens/allows-object? grant right kind object-name))))
+  "Whether `grant` allows `action` on one of the `kind` :locks, :queues or :logs; see [[tokens/allows-object?]]."
+  [grant action kind object-name]
+  (or (unrestricted? grant) (tokens/allows-object? grant action kind object-name)))
+
+(defn refuse
+  "Rejects a request for `action` on what the words in `subject` name."
+  [grant action & subject]
+  (apply request/refuse 403 "The token " (:name grant) " is not allowed to "
+         (if (#{:read :inspect} action) "read " "write ") subject))
+
+(defn missing-role
+  "The option of `quorate token` that allows `action` on a queue or log, if `grant` has other roles in that `kind`."
+  [grant action kind]
+  (when (some #(seq (get grant (keyword (str % "-" (name kind))))) ["produce" "consume" "administer"])
+    (str "--" (case action, (:read :inspect) "consume", :write "administer", (name action))
+         (case kind :queues "-queue", :logs "-log"))))
 
 (defn check
-  "Rejects a request that `grant` does not allow."
-  [grant right k]
-  (when-not (may? grant right k)
-    (request/refuse 403 "The token " (:name grant) " is not allowed to " (name right) " \"" k "\".")))
+  "Rejects a request that `grant` does not allow. `subject` is a raw key or prefix, or `[kind name]` of a queue or log."
+  [grant action subject]
+  (if (string? subject)
+    (when-not (may? grant action subject)
+      (refuse grant action "\"" subject "\"."))
+    (let [[kind object-name] subject]
+      (when-not (may-use? grant action kind object-name)
+        (refuse grant action "\"_" (name kind) "/" object-name "\""
+                (some->> (missing-role grant action kind) (str "; it needs ")) ".")))))
 
 (defn right
-  "The right that `request` needs to its key, lock, queue or log: `:read` or `:write`."
+  "The action that `request` takes on its key, lock, queue or log."
   [request]
-  (if (= :read (:right (:route request))) :read :write))
+  (:right (:route request)))
 
 (defn- bearer [headers]
   (second (re-matches #"(?i)bearer +(\S+) *" (get headers "authorization" ""))))

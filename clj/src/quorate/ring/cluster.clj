@@ -6,7 +6,8 @@
             [quorate.impl.futures :refer [then then-compose]]
             [quorate.ring.peers :as peers]
             [quorate.ring.split-keys :as split-keys]
-            [quorate.spi :as spi])
+            [quorate.spi :as spi]
+            [quorate.spi.inspection :as inspection])
   (:import (java.util UUID)
            (java.util.concurrent CompletableFuture)))
 
@@ -135,6 +136,11 @@
        vals
        vec))
 
+(defn- configured
+  "The split keys that may come from `layout`."
+  [{:keys [raw-split-at]}]
+  (cond-> (set raw-split-at) (seq raw-split-at) (conj inspection/hidden-key)))
+
 (defn- placement
   "What `/_cluster` says about partitions, if there are any."
   [{:keys [layout]} {:keys [partitions] :as status}]
@@ -142,7 +148,7 @@
     ;; The settings that a new server needs. Splits do not change them.
     (and partitions layout)
     (assoc :replicas (:replicas layout)
-           :split-at (split-keys/text (distinct (filter (set (:raw-split-at layout)) (keep :from partitions)))))))
+           :split-at (split-keys/text (distinct (filter (configured layout) (keep :from partitions)))))))
 
 (defn- overview [config status others reports]
   (let [own     (own-report config status)

@@ -40,8 +40,7 @@
         stop   (delay (try (deliver ended true)
                            ((:drain api))
                            (on-detach)
-                           (finally ((:stop api))
-                                    (kv-store/detach store))))]
+                           (finally ((:stop api)))))]
     (try
       (let [deregister (spi/register! node (:url config) #(force stop))]
         {:handler (mount/wrap (until-stopped (:handler api) ended) config)

@@ -7,8 +7,8 @@
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
             [quorate.ring.expiry :as expiry]
+            [quorate.ring.known-tokens :as known-tokens]
             [quorate.ring.store :as store]
-            [quorate.ring.token-cache :as token-cache]
             [quorate.spi :as spi])
   (:import (java.nio.charset StandardCharsets)
            (java.util.concurrent CompletableFuture)))
@@ -34,14 +34,14 @@
 (def ^:private reports-ms "Longer than the engine waits for a member's report." 2000)
 (def ^:private backup-ms "How long the snapshot of a backup may take." 600000)
 
-(defrecord KvStore [kv timeout-ms token-cache]
+(defrecord KvStore [kv timeout-ms known-tokens]
   store/Store
   (fetch [_ k consistency]
     (then (kv/raw-get kv k {:consistency consistency, :timeout-ms timeout-ms}) found))
   (transact [_ txn]
     (then (kv/raw-txn! kv txn {:timeout-ms timeout-ms}) outcome))
   (confirm [_ timeout-ms]
-    (if (or (nil? token-cache) (spi/partitioned? kv))
+    (if (or (nil? known-tokens) (spi/partitioned? kv))
       (spi/barrier! kv timeout-ms)
       ;; Any linearizable read needs exactly this confirmation.
       (kv/raw-get kv no-key {:consistency :linearizable, :timeout-ms timeout-ms})))
@@ -83,13 +83,8 @@
   "The store on `kv`, an open store of `quorate.kv`; with `:operations-only?`, any node. It also reports on the
   `:certificate` of `quorate.ring.server/start`."
   [kv {:keys [command-timeout-ms operations-only?] :as config}]
-  (assoc (->KvStore kv command-timeout-ms (when-not operations-only? (token-cache/open kv config)))
+  (assoc (->KvStore kv command-timeout-ms (when-not operations-only? (known-tokens/open kv config)))
          :certificate (:certificate config)))
-
-(defn detach
-  "Undoes [[attach]] and leaves the node running."
-  [store]
-  (some-> (:token-cache store) token-cache/close))
 
 (defn member-reports
   "See `quorate.spi/member-reports!`. Empty if the engine fails: the status matters most at such times."
@@ -101,7 +96,7 @@
 
 (defn- client-port [{:keys [client-address admin-token]}]
   {:listen client-address
-   :tokens (if admin-token [{:token admin-token, :name "ADMIN_TOKEN", :admin? true}] [])})
+   :tokens (if admin-token [{:token (access/admin-secret admin-token), :name "ADMIN_TOKEN", :admin? true}] [])})
 
 (defn open
   "Opens the node of the configuration; `:servers` maps names to raft addresses. Throws an ex-info with `:error` and a message of
@@ -122,21 +117,21 @@
 (defn tokens
   "The tokens for clients, see `quorate.ring.access/grants`; `:unknown` unless a quorum has just confirmed them."
   [store]
-  (token-cache/current (:token-cache store)))
+  (known-tokens/current (:known-tokens store)))
 
 (defn tokens-known
   "A CompletableFuture of the tokens, once a quorum has confirmed them."
   ^CompletableFuture [store]
-  (token-cache/confirmed (:token-cache store)))
+  (known-tokens/confirmed (:known-tokens store)))
 
 (defn access-options
   "The options of `quorate.ring.handler/handler` that concern tokens, for the store that `(store-now)` returns."
   [store-now {:keys [admin-token assume-no-tokens? operations-only?]}]
   {:tokens         (if operations-only? (constantly (access/administrator admin-token)) #(tokens (store-now)))
    :tokens-known   (if assume-no-tokens?
-                     #(token-cache/best-effort (:token-cache (store-now)) nil)
+                     #(known-tokens/best-effort (:known-tokens (store-now)) nil)
                      #(tokens-known (store-now)))
-   :tokens-offline #(token-cache/best-effort (:token-cache (store-now)) %)
+   :tokens-offline #(known-tokens/best-effort (:known-tokens (store-now)) %)
    :own-tokens     (access/administrator admin-token)})
 
 (defn close

@@ -14,8 +14,8 @@
   [grant right kind x]
   (when-not (access/may-use? grant right kind x)
     (let [what (case kind :queues "queue", :logs "log", :locks "lock")]
-      (request/refuse 403 "The token " (:name grant) " is not allowed to " (name right) " the " what " " (pr-str x)
-                      "; it needs --" what "."))))
+      (access/refuse grant right "the " what " " (pr-str x)
+                     "; it needs " (or (access/missing-role grant right kind) (str "--" what)) "."))))
 
 (defn check
   "Returns the name `x` if it is valid and the client has the `right` to it."

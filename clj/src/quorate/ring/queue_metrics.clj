@@ -1,5 +1,5 @@
 (ns quorate.ring.queue-metrics
-  "Metrics of the queues and logs that a token may read. They come from the local replica, so they need no quorum."
+  "Metrics of the queues and logs that a token may monitor. They come from the local replica, so they need no quorum."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [all complete-after done otherwise then]]
@@ -42,10 +42,10 @@
   "Adds summaries to the atom `found`, by label, while `(in-time?)`. Returns true if none was left out. Blocks."
   [found kv grant kind in-time?]
   (reduce (fn [_ x]
-            (cond (not (in-time?))                           (reduced false)
-                  (dead-letter-queue? kind x)                true
-                  (not (access/may-use? grant :read kind x)) true
-                  (<= (long names-max) (count @found))       (reduced false)
+            (cond (not (in-time?))                              (reduced false)
+                  (dead-letter-queue? kind x)                   true
+                  (not (access/may-use? grant :monitor kind x)) true
+                  (<= (long names-max) (count @found))          (reduced false)
                   :else (do (swap! found assoc (label kv kind x) (inspection/summary kv kind x))
                             true)))
           true

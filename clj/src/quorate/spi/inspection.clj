@@ -1,6 +1,7 @@
 (ns quorate.spi.inspection
   "What a front end needs to list queues, logs and locks. A `kind` is `:queues`, `:logs` or `:locks`. Reads block."
-  (:require [quorate.impl.locks.inspection :as locks]
+  (:require [quorate.impl.codec.split-keys :as split-keys]
+            [quorate.impl.locks.inspection :as locks]
             [quorate.impl.logs.overview :as log-overview]
             [quorate.impl.logs.usage :as log-usage]
             [quorate.impl.node :as node]
@@ -39,6 +40,19 @@
   [visible? f]
   (binding [log-usage/*visible?* visible?]
     (f)))
+
+(def hidden-key "What stands for a key that is not visible." split-keys/hidden)
+
+(defn with-visible-keys
+  "Calls `f`. In it, a node's status decodes only the split keys whose stored bytes satisfy `visible?`."
+  [visible? f]
+  (binding [split-keys/*visible?* visible?]
+    (f)))
+
+(defn mask-keys
+  "Like [[with-visible-keys]] for a `message` that names keys in hex."
+  [message visible?]
+  (split-keys/masked message visible?))
 
 (defn contenders
   "`quorate.locks/info` with each contender's `:since-ms`. Only `{:capped? true}` if there are more than `:limit`."

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::key_set::{ESCAPE, Range, TYPED};
 use super::rights::{QUEUES, Right, Rights};
+use super::roles::{Channel, Role};
 use crate::base::codec::Reader;
 use crate::base::error::Failure;
 use crate::kv::dead_letter_queue;
@@ -33,6 +34,56 @@ impl Rights {
         guards.iter().try_for_each(|guard| self.check_guard(guard))?;
         let mut writes = writes.iter().chain(else_writes).filter(|write| !self.takes_turn(write));
         writes.try_for_each(|write| self.check_write(write))
+    }
+
+    /// Checks that `txn` changes no options of a queue whose dead letters go to another that the client may not use.
+    /// `stored` reads a value. Clients guard such a change with the revision that they have read here.
+    pub fn check_replaced_options(
+        &self,
+        txn: &Txn,
+        stored: impl Fn(&Bytes) -> Result<Option<Bytes>, Failure>,
+    ) -> Result<(), Failure> {
+        for write in txn.writes.iter().chain(&txn.else_writes) {
+            if let Write::Put { key, .. }
+            | Write::PutFor { key, .. }
+            | Write::PutKeeping { key, .. }
+            | Write::PutAside { key, .. }
+            | Write::Delete { key } = write
+                && key.starts_with(QUEUE_OPTIONS)
+                && !self.may_write_all_queues()
+            {
+                let action = "Changing the options of a queue with its own dead-letter queue";
+                self.check_dead_letter_queue(action, &stored(key)?.unwrap_or_default())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Commands carry their handle's options, in case they create the queue or log. This removes those that a mere
+    /// producer or consumer may not set, and returns whether there were any.
+    pub fn remove_options(&self, txn: &mut Txn) -> bool {
+        let mut removed = false;
+        for write in txn.writes.iter_mut().chain(&mut txn.else_writes) {
+            let (channel, options) = match write {
+                Write::Queue { name, op: QueueOp::Enqueue(job) } => (Channel::Queue(Queue(name)), &mut job.options),
+                Write::Log { name, op: LogOp::Append { options, .. } | LogOp::Refresh { options, .. } } => {
+                    (Channel::Log(Log(name)), options)
+                }
+                _ => continue,
+            };
+            if self.check_creation(channel, options).is_err() {
+                (*options, removed) = (Bytes::new(), true);
+            }
+        }
+        removed
+    }
+
+    fn check_creation(&self, channel: Channel, options: &[u8]) -> Result<(), Failure> {
+        if options.is_empty() { Ok(()) } else { self.check_role(Role::Administer, channel) }
+    }
+
+    fn may_write_all_queues(&self) -> bool {
+        self.write.covers(&Range::under(QUEUES))
     }
 
     /// Whether the holder may also write the keys that `txn` guards or gets.
@@ -86,12 +137,13 @@ impl Rights {
             Write::Add { key, number: _ } | Write::AddFor { key, number: _, keep: _, life: _ } => {
                 self.check_key(Right::Write, key).and_then(|()| self.check_key(Right::Read, key))
             }
-            Write::DeleteRange { from, to, limit: _ } => self.check_range(Right::Write, &Range::between(from, to)),
-            // A transaction that reads a whole map declares it, in order to guard against changes.
-            Write::Declare { prefix } if self.read.covers(&Range::under(prefix)) && !self.write.is_empty() => Ok(()),
-            Write::Declare { prefix } | Write::Undeclare { prefix } => {
-                self.check_range(Right::Write, &Range::under(prefix))
+            Write::DeleteRange { from, to, limit: _ } => {
+                let keys = Range::between(from, to);
+                self.check_range(Right::Write, &keys)?;
+                if keys.overlaps(&Range::prefix(QUEUE_OPTIONS)) { self.check_inert(&keys) } else { Ok(()) }
             }
+            Write::Declare { prefix } => self.check_declaration(prefix),
+            Write::Undeclare { prefix } => self.check_range(Right::Write, &Range::under(prefix)),
             Write::Append(Append { prefix, aside, end: _, value: _, weight: _ }) => {
                 self.check_destination(&Range::under(prefix))?;
                 aside.iter().try_for_each(|(aside, _)| self.check_destination(&Range::under(aside)))
@@ -101,9 +153,18 @@ impl Rights {
                 [prefix, aside].into_iter().try_for_each(|keys| self.check_destination(&Range::prefix(keys)))
             }
             Write::Queue { name, op } => self.check_queue(Queue(name), op),
-            Write::Log { name, op: LogOp::Append { .. } | LogOp::Refresh { .. } | LogOp::Delete } => {
-                self.check_range(Right::Write, &Range::under(&Log(name).prefix()))
-            }
+            Write::Log { name, op } => self.check_log(Channel::Log(Log(name)), op),
+        }
+    }
+
+    /// Declaring the prefix of a queue or log creates it. A transaction that reads a whole map declares that too, in
+    /// order to guard against changes.
+    fn check_declaration(&self, prefix: &[u8]) -> Result<(), Failure> {
+        let keys = Range::under(prefix);
+        match Channel::of(prefix) {
+            Some(channel) => self.check_role(Role::Administer, channel),
+            None if !prefix.starts_with(QUEUES) && self.read.covers(&keys) && !self.write.is_empty() => Ok(()),
+            None => self.check_range(Right::Write, &keys),
         }
     }
 
@@ -122,26 +183,50 @@ impl Rights {
     /// Checks that arbitrary values in `keys` cannot redirect jobs to a queue that the client may not write.
     fn check_inert(&self, keys: &Range) -> Result<(), Failure> {
         let redirects = [JOBS, QUEUE_OPTIONS, SCHEDULES].iter().any(|prefix| Range::prefix(prefix).overlaps(keys));
-        if redirects && !self.write.covers(&Range::under(QUEUES)) {
+        if redirects && !self.may_write_all_queues() {
             return Err(self.denied("write a queue's jobs, options or schedules as plain keys. Use the queue API"));
         }
         Ok(())
     }
 
-    /// The right to a queue's jobs stands for its ids, options, schedules and current dead-letter queue.
     fn check_queue(&self, queue: Queue, op: &QueueOp) -> Result<(), Failure> {
-        let jobs = Range::under(&queue.prefix());
-        self.check_range(Right::Write, &jobs)?;
+        let (channel, jobs) = (Channel::Queue(queue), Range::under(&queue.prefix()));
         match op {
             QueueOp::Enqueue(Enqueue { options, id, replace: _, due: _, value })
             | QueueOp::Schedule(Schedule { options, id, recurrence: _, value }) => {
+                // A schedule outlives its token, and replaces any other with the same id.
+                self.check_role(
+                    if matches!(op, QueueOp::Enqueue(_)) { Role::Produce } else { Role::Administer },
+                    channel,
+                )?;
                 self.check_id(id)?;
+                self.check_creation(channel, options)?;
                 self.check_options(&jobs.from, options)?;
                 self.check_letters(value.clone())
             }
-            QueueOp::Claim(_) | QueueOp::Settle { .. } => self.check_range(Right::Read, &jobs),
-            QueueOp::Cancel(job) | QueueOp::Reschedule(job, _) => self.check_id(&job.id),
-            QueueOp::ReleaseExcept(_) | QueueOp::Delete | QueueOp::Purge => Ok(()),
+            QueueOp::Claim(_) | QueueOp::Settle { .. } => {
+                self.check_role(Role::Consume, channel).and_then(|()| self.check_range(Right::Read, &jobs))
+            }
+            QueueOp::ReleaseExcept(_) => self.check_role(Role::Consume, channel),
+            // Generated ids are easy to guess, so these could empty the queue.
+            QueueOp::Cancel(job) | QueueOp::Reschedule(job, _) => {
+                self.check_role(Role::Administer, channel).and_then(|()| self.check_id(&job.id))
+            }
+            QueueOp::Delete | QueueOp::Purge => self.check_role(Role::Administer, channel),
+        }
+    }
+
+    fn check_log(&self, log: Channel, op: &LogOp) -> Result<(), Failure> {
+        match op {
+            LogOp::Append { options, weight: _, value: _ } => {
+                self.check_role(Role::Produce, log).and_then(|()| self.check_creation(log, options))
+            }
+            // Opening a log refreshes it, and so does every commit of a reader.
+            LogOp::Refresh { create: _, options } => {
+                self.check_role(Role::Produce, log).or_else(|_| self.check_role(Role::Consume, log))?;
+                self.check_creation(log, options)
+            }
+            LogOp::Delete => self.check_role(Role::Administer, log),
         }
     }
 
@@ -152,25 +237,30 @@ impl Rights {
 
     /// Retrying a dead letter moves its job, which may be a letter too, to the queue that it names.
     fn check_letters(&self, mut job: Bytes) -> Result<(), Failure> {
-        if self.write.covers(&Range::under(QUEUES)) {
+        if self.may_write_all_queues() {
             return Ok(());
         }
         let malformed = || self.denied("enqueue a value that is neither a job nor a dead letter");
         while job.starts_with(&[LETTER]) {
             let source;
             (source, job) = open_letter(job).map_err(|_| malformed())?;
-            self.check_range(Right::Write, &Range::under(&Queue(&source).prefix()))?;
+            self.check_role(Role::Produce, Channel::Queue(Queue(&source)))?;
         }
         if job.first().is_some_and(|format| WRAPPERS.contains(format)) { Err(malformed()) } else { Ok(()) }
     }
 
     /// Choosing the dead-letter queue amounts to reading the queue of the key `source`, and writing the other.
     fn check_options(&self, source: &[u8], options: &[u8]) -> Result<(), Failure> {
+        if dead_letter_queue(options).is_some() {
+            self.check_key(Right::Read, source)?;
+        }
+        self.check_dead_letter_queue("Setting a dead-letter queue", options)
+    }
+
+    fn check_dead_letter_queue(&self, action: &str, options: &[u8]) -> Result<(), Failure> {
         let Some(dead) = dead_letter_queue(options) else { return Ok(()) };
-        self.check_key(Right::Read, source)?;
-        self.check_range(Right::Write, &Range::under(&Queue(&dead).prefix())).map_err(|failure| {
-            Failure::new(failure.code, format!("Setting a dead-letter queue requires access to it. {failure}"))
-        })
+        let checked = self.check_role(Role::Produce, Channel::Queue(Queue(&dead)));
+        checked.map_err(|failure| Failure::new(failure.code, format!("{action} requires access to it. {failure}")))
     }
 }
 

@@ -8,6 +8,8 @@ use crate::partitions::end_of;
 pub const TYPED: u8 = 1;
 /// The first byte of a raw key.
 pub const RAW: u8 = 2;
+/// The tag of a string in a typed key.
+pub const STRING: u8 = 0x20;
 /// Follows a zero byte inside a text of a typed key. No key element starts with it.
 pub const ESCAPE: u8 = 0xff;
 
@@ -87,6 +89,10 @@ impl KeySet {
             [Some(Range::between(&range.from, &hole.from)), hole.to.clone().map(|from| Range { from, to: range.to })]
         };
         self.0.into_iter().flat_map(cut).flatten().collect()
+    }
+
+    pub fn with(self, more: impl IntoIterator<Item = Range>) -> KeySet {
+        self.0.into_iter().chain(more).collect()
     }
 
     /// The range that contains `key`, or else the next one.

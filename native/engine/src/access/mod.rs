@@ -1,17 +1,24 @@
-//! Authentication and authorization of clients.
+//! Authentication and authorization, for the client port and for the host's HTTP server.
 //!
-//! [`Tokens`] turns a token into [`Rights`], which check each request. `quorate.impl.tokens` compiles grants to locks,
-//! queues and typed keys into byte prefixes when a token is created, so this module need not encode keys.
+//! A token's `record` compiles to [`Rights`]. They check the client port's `commands` and `reads`, and answer the HTTP
+//! server's `questions`. A server relies on its [`Tokens`] only under a [`Lease`].
 
 mod commands;
+mod description;
 mod key_set;
+mod lease;
+mod questions;
 mod reads;
 mod record;
 mod rights;
+mod roles;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
 mod tokens;
 
+pub use description::describe;
+pub(crate) use lease::{Confirmation, Lease, RENEWAL};
+pub use questions::{Action, Resource, authorize};
 pub use rights::Rights;
 pub use tokens::{TOKENS_PREFIX, Tokens, client_id};

@@ -8,13 +8,31 @@ use bytes::Bytes;
 
 use super::key_set::{ESCAPE, RAW, Range, TYPED};
 use super::rights::{RESERVED, Right, Rights};
+use super::roles::Role;
 use crate::base::error::Failure;
-use crate::kv::op::{CountAnswer, Read, ScanAnswer, WalkAnswer};
+use crate::kv::op::{CountAnswer, Event, Read, ScanAnswer, WalkAnswer};
 
 impl Rights {
-    /// Checks a watch on one key (`exact`) or a prefix. Its events must still be filtered with [`Rights::may_read`].
+    /// Checks a watch on one key (`exact`) or a prefix. Its events must still pass [`Rights::filter_event`].
     pub fn check_watch(&self, exact: bool, key: &[u8]) -> Result<(), Failure> {
-        if exact { self.check_key(Right::Read, key) } else { self.check_listing(&Range::prefix(key)) }
+        match exact {
+            true => self.check_key(Right::Read, key),
+            false if self.local.signals.iter().any(|prefix| prefix == key) => Ok(()),
+            false => self.check_listing(&Range::prefix(key)),
+        }
+    }
+
+    /// What the client may see of `event`, whose bytes are `encoded`. A producer learns that a job has left its queue,
+    /// but not which.
+    pub fn filter_event(&self, event: &Event, encoded: Bytes) -> Option<Bytes> {
+        match event {
+            Event::Put { key, .. } if !self.may_read(key) => None,
+            Event::Delete { key, revision } if !self.may_read(key) => {
+                let prefix = self.local.signals.iter().find(|prefix| key.starts_with(prefix))?;
+                Some(Event::delete_bytes(*revision, prefix).into())
+            }
+            _ => Some(encoded),
+        }
     }
 
     /// Checks `read`, which must then be answered through [`Rights::read`]. The caller binds walks and sessions to
@@ -24,6 +42,8 @@ impl Rights {
             Read::Get { key } | Read::Expiry { key } => self.check_key(Right::Read, key),
             Read::Scan { prefix, .. } | Read::Declared { prefix, .. } => self.check_listing(&Range::prefix(prefix)),
             Read::Walk { from, to, .. } => self.check_listing(&Range::between(from, to)),
+            // Opening a log reads its totals.
+            Read::Total { prefix } if self.has_role(Role::Produce, prefix) => Ok(()),
             Read::Total { prefix } => self.check_range(Right::Read, &Range::under(prefix)),
             Read::Count { prefix } => match &prefix[..] {
                 [] | [RAW] => self.check_listing(&Range::prefix(prefix)),

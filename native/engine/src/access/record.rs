@@ -1,43 +1,89 @@
 //! Parses a token record: a flat EDN map, as Clojure's `pr-str` prints it.
 //!
 //! ```text
-//! {:hash "SHA-256 in hex", :admin? false, :read ["raw prefix" ..], :write [..]      since 0.3.0
-//!  :read-hex ["typed prefix" ..], :write-hex [..], :groups ["name" ..], :name "configured tokens only"}
+//! {:hash "SHA-256 in hex", :admin? false, :read ["raw prefix" ..], :write [..]                   since 0.3.0
+//!  :read-hex ["typed prefix" ..], :write-hex [..], :groups ["name" ..], :name "if configured"    since 0.4.0
+//!  :read-keys ["raw prefix" ..], :write-keys [..], :lock-prefixes ["text" ..], :metrics? true    since 0.5.0
+//!  :produce-hex ["prefix of a queue or log" ..], :consume-hex [..], :administer-hex [..]}
 //! ```
 //!
-//! Other keys are ignored, so a new key may only ever add rights. edn-rs cannot be used: it rejects the escapes `\b`
-//! and `\f`, which `pr-str` writes, and its recursion is unbounded.
+//! Only the JVM can encode typed keys and names, so `quorate.impl.tokens` writes them in hex, and once more as EDN for
+//! listings. Other keys are ignored, so a new key may only ever add rights, and its value must have one of these forms.
+//! edn-rs cannot be used: it rejects the escapes `\b` and `\f`, which `pr-str` writes, and its recursion is unbounded.
 
 use std::collections::BTreeMap;
 
-use super::key_set::{RAW, TYPED};
+use super::key_set::TYPED;
+use super::roles::Channel;
 
 /// Never quotes the record.
 type Parsed<T> = Result<T, &'static str>;
+
+/// The fields that grant something as text, as typed prefixes, and as queues or logs.
+const TEXTS: [&str; 6] = [":read", ":write", ":read-keys", ":write-keys", ":lock-prefixes", ":groups"];
+const PREFIXES: [&str; 2] = [":read-hex", ":write-hex"];
+const CHANNELS: [&str; 3] = [":produce-hex", ":consume-hex", ":administer-hex"];
+/// The fields that only say what the ones in hex mean, and so cannot make a record malformed.
+const LABELS: [&str; 12] = [
+    ":read-edn",
+    ":write-edn",
+    ":data",
+    ":locks",
+    ":queues",
+    ":produce-queues",
+    ":consume-queues",
+    ":administer-queues",
+    ":logs",
+    ":produce-logs",
+    ":consume-logs",
+    ":administer-logs",
+];
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Record {
     pub hash: Vec<u8>,
     pub name: Option<String>,
     pub admin: bool,
-    /// Prefixes of stored keys.
-    pub read: Vec<Vec<u8>>,
-    pub write: Vec<Vec<u8>>,
-    pub groups: Vec<String>,
+    pub metrics: bool,
+    /// The known fields that hold a vector.
+    pub lists: BTreeMap<&'static str, Vec<String>>,
 }
 
 impl Record {
     pub fn parse(record: &[u8]) -> Parsed<Record> {
         let mut fields = Input(std::str::from_utf8(record).map_err(|_| "it is not UTF-8")?).fields()?;
         let hash = fields.text(":hash")?.as_deref().and_then(unhex).filter(|hash| hash.len() == 32);
-        Ok(Record {
+        let mut record = Record {
             hash: hash.ok_or(":hash must be a SHA-256 in hex")?,
             name: fields.text(":name")?,
             admin: fields.flag(":admin?")?,
-            read: fields.prefixes(":read", ":read-hex")?,
-            write: fields.prefixes(":write", ":write-hex")?,
-            groups: fields.texts(":groups")?,
-        })
+            metrics: fields.flag(":metrics?")?,
+            lists: BTreeMap::new(),
+        };
+        for key in TEXTS.into_iter().chain(PREFIXES).chain(CHANNELS) {
+            record.lists.extend(fields.texts(key)?.map(|texts| (key, texts)));
+        }
+        record.lists.extend(LABELS.into_iter().filter_map(|key| Some((key, fields.texts(key).ok()??))));
+        let all = |keys: &[&str], valid: fn(Vec<u8>) -> bool| {
+            keys.iter().flat_map(|key| record.texts(key)).all(|hex| unhex(hex).is_some_and(valid))
+        };
+        if !all(&PREFIXES, |prefix| prefix.starts_with(&[TYPED])) {
+            return Err("expected a typed prefix in hex");
+        }
+        if !all(&CHANNELS, |prefix| Channel::of(&prefix).is_some()) {
+            return Err("expected the prefix of a queue or log in hex");
+        }
+        Ok(record)
+    }
+
+    /// The elements of the field `key`.
+    pub fn texts(&self, key: &str) -> &[String] {
+        self.lists.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// The elements of a field in hex.
+    pub fn decoded(&self, key: &str) -> Vec<Vec<u8>> {
+        self.texts(key).iter().filter_map(|hex| unhex(hex)).collect()
     }
 }
 
@@ -71,18 +117,12 @@ impl Fields<'_> {
         }
     }
 
-    fn texts(&mut self, key: &str) -> Parsed<Vec<String>> {
+    fn texts(&mut self, key: &str) -> Parsed<Option<Vec<String>>> {
         match self.0.remove(key) {
-            None => Ok(Vec::new()),
-            Some(Value::Texts(texts)) => Ok(texts),
+            None => Ok(None),
+            Some(Value::Texts(texts)) => Ok(Some(texts)),
             Some(_) => Err("expected a vector of strings"),
         }
-    }
-
-    fn prefixes(&mut self, raw: &str, typed: &str) -> Parsed<Vec<Vec<u8>>> {
-        let raw = self.texts(raw)?.into_iter().map(|text| Some([&[RAW], text.as_bytes()].concat()));
-        let typed = self.texts(typed)?.into_iter().map(|hex| unhex(&hex).filter(|key| key.starts_with(&[TYPED])));
-        raw.chain(typed).collect::<Option<_>>().ok_or("expected a typed prefix in hex")
     }
 }
 

@@ -1,9 +1,12 @@
 //! What a token allows, and the errors for what it does not.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-use super::key_set::{KeySet, RAW, Range};
+use super::key_set::{ESCAPE, KeySet, RAW, Range, STRING};
 use super::record::Record;
+use super::roles::{Channel, Implied, Role};
 use crate::base::error::{Code, Failure};
 use crate::partitions::{GROUP_PREFIX, hex};
 
@@ -11,18 +14,34 @@ use crate::partitions::{GROUP_PREFIX, hex};
 pub(super) const RESERVED: &[u8] = b"\x02_";
 /// The prefix of all keys of queues and logs.
 pub(super) const QUEUES: &[u8] = b"\x01\x30\x21\x02quorate.queues\0";
-const LOCKS: &[u8] = b"\x01\x30\x21\x02quorate.locks\0";
+pub(super) const LOCKS: &[u8] = b"\x01\x30\x21\x02quorate.locks\0";
+/// The start of the keys of a lock's holders and waiters; the lock's name follows.
+pub(super) const LOCK_QUEUES: &[u8] = b"\x01\x30\x21\x02quorate.locks\0line\0";
 
-/// What a client may do. Every check fails with `Denied`.
+/// What a client may do. Every check fails with `Denied`. Its serialized form is part of the client protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rights {
     name: String,
-    admin: bool,
+    pub(super) admin: bool,
     groups: Vec<String>,
     pub(super) read: KeySet,
     pub(super) write: KeySet,
     /// What a scan or watch may span. Keys outside `read` are left out of its results.
     pub(super) listable: KeySet,
+    #[serde(skip)]
+    pub(super) local: Local,
+}
+
+/// The rights that only a server needs to know.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Local {
+    pub metrics: bool,
+    /// See [`Implied::signals`].
+    pub signals: Vec<Vec<u8>>,
+    roles: BTreeSet<(Role, Vec<u8>)>,
+    /// The prefixes of `:read` and `:write`, including reserved ones.
+    read_paths: KeySet,
+    write_paths: KeySet,
 }
 
 #[derive(Clone, Copy)]
@@ -42,14 +61,40 @@ impl Rights {
     }
 
     pub(super) fn of(name: String, record: &Record) -> Rights {
-        let all = vec![Vec::new()];
-        let (read, write) = if record.admin { (&all, &all) } else { (&record.read, &record.write) };
-        let keys = |prefixes: &[Vec<u8>]| {
-            prefixes.iter().map(|prefix| Range::under(prefix)).collect::<KeySet>().without(&Range::prefix(RESERVED))
+        let mut implied = Implied::default();
+        for role in Role::ALL {
+            let prefixes = record.decoded(&format!(":{}-hex", role.word()));
+            prefixes.iter().filter_map(|prefix| Channel::of(prefix)).for_each(|channel| implied.add(role, channel));
+        }
+        let prefixes = |right: &str| -> Vec<Vec<u8>> {
+            let locks = record.texts(":lock-prefixes").iter().map(|text| lock_prefix(text));
+            let raw = [right, &format!("{right}-keys")].map(|key| raw_prefixes(record, key)).concat();
+            let all = record.admin.then(Vec::new);
+            record.decoded(&format!("{right}-hex")).into_iter().chain(raw).chain(locks).chain(all).collect()
         };
-        let listable = read.iter().map(Vec::as_slice).chain([RESERVED, QUEUES, LOCKS]).map(Range::prefix).collect();
-        let groups = record.groups.clone();
-        Rights { name, admin: record.admin, groups, read: keys(read), write: keys(write), listable }
+        let ranges = |prefixes: &[Vec<u8>]| prefixes.iter().map(|prefix| Range::under(prefix)).collect::<KeySet>();
+        let (read, reserved) = (prefixes(":read"), Range::prefix(RESERVED));
+        Rights {
+            name,
+            admin: record.admin,
+            groups: record.texts(":groups").to_vec(),
+            read: ranges(&read).with(implied.read).without(&reserved),
+            write: ranges(&prefixes(":write")).with(implied.write).without(&reserved),
+            listable: read.iter().map(Vec::as_slice).chain([RESERVED, QUEUES, LOCKS]).map(Range::prefix).collect(),
+            local: Local {
+                metrics: record.metrics,
+                signals: implied.signals,
+                roles: implied.roles.into_iter().collect(),
+                read_paths: ranges(&raw_prefixes(record, ":read")),
+                write_paths: ranges(&raw_prefixes(record, ":write")),
+            },
+        }
+    }
+
+    /// The copy with which a client refuses watches by itself. It must allow a producer's.
+    pub fn for_client(&self) -> Rights {
+        let read = self.read.clone().with(self.local.signals.iter().map(|prefix| Range::prefix(prefix)));
+        Rights { read, local: Local::default(), ..self.clone() }
     }
 
     /// The rights in `group`, or in the root group for `None`, whose machine is `hosted` or a store. Key grants apply
@@ -68,16 +113,42 @@ impl Rights {
         }
     }
 
-    /// Whether the client may see `key`. A watch must drop the events of all other keys.
-    pub fn may_read(&self, key: &[u8]) -> bool {
+    pub(super) fn may_read(&self, key: &[u8]) -> bool {
         self.read.contains(key)
     }
 
-    fn keys(&self, right: Right) -> &KeySet {
+    pub(super) fn keys(&self, right: Right) -> &KeySet {
         match right {
             Right::Read => &self.read,
             Right::Write => &self.write,
         }
+    }
+
+    pub(super) fn paths(&self, right: Right) -> &KeySet {
+        match right {
+            Right::Read => &self.local.read_paths,
+            Right::Write => &self.local.write_paths,
+        }
+    }
+
+    /// Whether the token has `role` for the queue or log with this `prefix`.
+    pub(super) fn has_role(&self, role: Role, prefix: &[u8]) -> bool {
+        self.local.roles.contains(&(role, prefix.to_vec()))
+    }
+
+    /// The right to write the jobs or entries of `channel` stands for every role.
+    pub(super) fn check_role(&self, role: Role, channel: Channel) -> Result<(), Failure> {
+        let prefix = channel.prefix();
+        if self.has_role(role, &prefix) {
+            return Ok(());
+        }
+        self.check_range(Right::Write, &Range::under(&prefix)).map_err(|failure| {
+            if self.local.roles.is_empty() {
+                return failure;
+            }
+            let (role, noun, prefix) = (role.word(), channel.noun(), hex(&prefix));
+            self.denied(&format!("use the {noun} #x{prefix} in this way. Use a token with --{role}-{noun}"))
+        })
     }
 
     pub(super) fn check_key(&self, right: Right, key: &[u8]) -> Result<(), Failure> {
@@ -116,6 +187,16 @@ impl Rights {
     pub(super) fn denied(&self, action: &str) -> Failure {
         Failure::new(Code::Denied, format!("The token {} is not allowed to {action}.", self.name))
     }
+}
+
+fn raw_prefixes(record: &Record, key: &str) -> Vec<Vec<u8>> {
+    record.texts(key).iter().map(|text| [&[RAW], text.as_bytes()].concat()).collect()
+}
+
+/// The prefix of the keys of all locks whose names are strings that start with `text`.
+fn lock_prefix(text: &str) -> Vec<u8> {
+    let escaped = text.bytes().flat_map(|byte| [Some(byte), (byte == 0).then_some(ESCAPE)]).flatten();
+    LOCK_QUEUES.iter().copied().chain([STRING]).chain(escaped).collect()
 }
 
 fn reserved(what: &str, key: &[u8]) -> Failure {

@@ -2,10 +2,12 @@
 
 use quorate_fuzz::{Allowance, Rng, fuzz};
 
-use super::key_set::{KeySet, RAW, Range, TYPED};
+use super::key_set::{KeySet, Range, TYPED};
 use super::record::Record;
-use super::{Tokens, client_id};
-use crate::base::error::Code;
+use super::{Tokens, client_id, describe};
+use crate::base::error::{Code, Failure};
+use crate::kv::layout::{Queue, State};
+use crate::kv::op::Event;
 use crate::partitions::hex;
 
 /// The SHA-256 of "abc", from FIPS 180-2.
@@ -32,21 +34,19 @@ fn printed(key: &str, texts: &[String]) -> String {
 }
 
 fn random_record(rng: &mut Rng) -> (String, Record) {
-    let [read, write, typed, groups, unknown] = [(); 5].map(|()| random_texts(rng));
-    let keys = |space, texts: &[String]| texts.iter().map(|text| [&[space], text.as_bytes()].concat()).collect();
-    let (typed, admin): (Vec<Vec<u8>>, _) = (keys(TYPED, &typed), rng.below(2) == 0);
-    let mut fields = [
-        printed(":read", &read),
-        printed(":write", &write),
-        printed(":read-hex", &typed.iter().map(|key| hex(key)).collect::<Vec<_>>()),
-        printed(":groups", &groups),
-        printed(":locks", &unknown),
-        format!(":admin? {admin}"),
-        format!(":hash \"{}\"", hex(&[7; 32])),
-    ];
+    let [read, write, typed, groups, label, unknown] = [(); 6].map(|()| random_texts(rng));
+    let typed = typed.iter().map(|text| hex(&[&[TYPED], text.as_bytes()].concat())).collect();
+    let lists = [(":read", read), (":write", write), (":read-hex", typed), (":groups", groups), (":locks", label)];
+    let admin = rng.below(2) == 0;
+    let mut fields: Vec<String> = lists.iter().map(|(key, texts)| printed(key, texts)).collect();
+    fields.extend([printed(":later", &unknown), format!(":admin? {admin}"), format!(":hash \"{}\"", hex(&[7; 32]))]);
     fields.sort_by_cached_key(|_| rng.below(100));
-    let (read, write) = ([keys(RAW, &read), typed].concat(), keys(RAW, &write));
-    (format!("{{{}}}", fields.join(", ")), Record { hash: vec![7; 32], name: None, admin, read, write, groups })
+    let record = Record { hash: vec![7; 32], admin, lists: lists.into(), ..Record::default() };
+    (format!("{{{}}}", fields.join(", ")), record)
+}
+
+fn configured(records: &[String]) -> Result<Tokens, Failure> {
+    Tokens::new(0, Vec::new(), records)
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn records_round_trip_and_truncated_ones_are_rejected() {
 
 #[test]
 fn a_malformed_configured_record_is_invalid() {
-    let load = |fields: &str| Tokens::load(None, &[format!("{{:hash \"{HASH}\", {fields}}}")]);
+    let load = |fields: &str| configured(&[format!("{{:hash \"{HASH}\", {fields}}}")]);
     assert!(load(":admin? true").is_ok());
     for fields in [
         ":admin? \"true\"",
@@ -76,6 +76,9 @@ fn a_malformed_configured_record_is_invalid() {
         ":read-hex [\"025f\"]",
         ":read-hex [\"010\"]",
         ":read-hex [\"+1\"]",
+        ":metrics? \"true\"",
+        ":lock-prefixes \"order-\"",
+        ":produce-hex [\"0120\"]",
         "} {",
     ] {
         assert_eq!(load(fields).unwrap_err().code, Code::Invalid, "{fields}");
@@ -89,8 +92,8 @@ fn fuzz_token_records() {
     let samples = [(); 8].map(|()| random_record(&mut rng).0.into_bytes());
     let words = ["\"", "\"\"", "\\", "[", "]", "{", "}", ":name", ":write-hex [\"01ff\"]", "true", "é"];
     fuzz("token records", &samples, &words, Allowance { fixed: 16 << 10, per_byte: 256 }, |input| {
-        drop(Record::parse(&input));
-        drop(Tokens::load(None, &[String::from_utf8_lossy(&input).into_owned()]));
+        drop(describe(&input, &input));
+        drop(configured(&[String::from_utf8_lossy(&input).into_owned()]));
     });
 }
 
@@ -99,9 +102,9 @@ fn anonymous_access_needs_loopback_and_no_tokens() {
     let admitted = |tokens: &Tokens, loopback| {
         [None, Some("abc"), Some(HASH), Some("")].map(|token| tokens.authenticate(token, loopback).is_ok())
     };
-    let none = Tokens::load(None, &[]).unwrap();
+    let none = configured(&[]).unwrap();
     assert_eq!([admitted(&none, true), admitted(&none, false)], [[true; 4], [false; 4]]);
-    let one = Tokens::load(None, &[format!("{{:hash \"{HASH}\"}}")]).unwrap();
+    let one = configured(&[format!("{{:hash \"{HASH}\"}}")]).unwrap();
     assert_eq!([admitted(&one, true), admitted(&one, false)], [[false, true, false, false]; 2]);
     assert!(one.authenticate(Some("abc\n"), true).unwrap_err().message.contains("whitespace"));
 }
@@ -109,13 +112,31 @@ fn anonymous_access_needs_loopback_and_no_tokens() {
 #[test]
 fn groups_need_their_own_grant_and_partitions_are_no_groups() {
     let allowed = |fields: &str| {
-        let tokens = Tokens::load(None, &[format!("{{:hash \"{HASH}\", {fields}}}")]).unwrap();
+        let tokens = configured(&[format!("{{:hash \"{HASH}\", {fields}}}")]).unwrap();
         let rights = tokens.authenticate(Some("abc"), false).unwrap();
         [None, Some("orders"), Some("orders2"), Some("partition-1")].map(|group| rights.for_target(group, true).is_ok())
     };
     assert_eq!(allowed(":admin? true"), [true, true, true, false]);
     assert_eq!(allowed(":groups [\"orders\" \"partition-1\" \"\"]"), [false, true, false, false]);
     assert_eq!(allowed(":write [\"\"], :write-hex [\"01\"]"), [false; 4]);
+}
+
+#[test]
+fn a_producer_hears_that_a_job_has_left_but_sees_neither_it_nor_its_id() {
+    let (mail, other) = (Queue(b"\x20mail\0"), Queue(b"\x20other\0"));
+    let record = format!("{{:hash \"{HASH}\", :produce-hex [\"{}\"]}}", hex(&mail.prefix()));
+    let rights = configured(&[record]).unwrap().authenticate(Some("abc"), false).unwrap();
+    for rights in [&rights.for_client(), &*rights] {
+        let watches = [mail.jobs(State::Held), mail.jobs(State::Ready), other.jobs(State::Held)];
+        assert_eq!(watches.map(|prefix| rights.check_watch(false, &prefix).is_ok()), [true, false, false]);
+    }
+    let seen =
+        |event: Event| rights.filter_event(&event, event.encode().into()).map(Event::decode).transpose().unwrap();
+    let deletion = |key: Vec<u8>| Event::Delete { revision: 7, key: key.into() };
+    let job = mail.job(State::Held, b"secret id");
+    assert_eq!(seen(Event::Put { revision: 7, key: job.clone().into(), create: 7, value: "secret".into() }), None);
+    assert_eq!(seen(deletion(job)), Some(deletion(mail.jobs(State::Held))));
+    assert_eq!(seen(deletion(other.job(State::Held, b""))), None);
 }
 
 #[test]

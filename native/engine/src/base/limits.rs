@@ -234,3 +234,6 @@ pub const LOCK_WAITERS_MAX: usize = 64;
 pub const FENCES_MAX: usize = REGISTRATIONS_MAX + MEMBERS_MAX;
 /// Deletions that a split logs while it copies; then it fails. Members must agree on it.
 pub const SPLIT_DELETIONS_MAX: u64 = 1 << 24;
+
+/// How long a server may rely on tokens that a quorum has confirmed, in ms. All releases must agree on it.
+pub const TOKEN_LEASE_MS: u64 = 1_000;

@@ -48,6 +48,7 @@ use crate::node::tasks::reads;
 use crate::node::tasks::removal_check;
 use crate::node::tasks::resources;
 use crate::node::tasks::single_voter;
+use crate::node::tasks::tokens;
 use crate::raft_types::{LogId, Member, MemberKind, Membership};
 use crate::runtime::aligned;
 use crate::runtime::durable::blocking;
@@ -95,6 +96,7 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
             resources::watch(&core).boxed(),
             watch_deadlines(core.clone()).boxed(),
             reads::run(core.clone()).boxed(),
+            tokens::run(&core).boxed(),
             carry(&core).boxed(),
         ]);
         tokio::select! {

@@ -27,6 +27,7 @@ use crate::node::state::messages::Change;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Fate, Reply};
 use crate::node::state::requests::Effect;
+use crate::node::tasks::tokens;
 use crate::partitions::recovery::Order;
 use crate::session::{Consistency, Kind, Op, Polled, Queue, Session};
 
@@ -76,6 +77,11 @@ impl Session for NodeSession {
                 Ok(ticket)
             }
             Kind::Split => self.split(body, timeout),
+            Kind::ConfirmTokens => {
+                let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Report)?;
+                tokens::confirm(self.node.core(), ticket);
+                Ok(ticket)
+            }
             Kind::Compact => {
                 let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Possible)?;
                 self.node.begin_compaction(ticket);
@@ -118,6 +124,8 @@ impl Session for NodeSession {
                 self.node.catch_up();
                 Ok(Vec::new())
             }
+            Op::Tokens => tokens::list(self.node.core(), body),
+            Op::Authorize => tokens::authorize(self.node.core(), body),
             Op::Identity => self.identity(),
             Op::Answered => self.answered(body),
             Op::Deliver => self.node.deliver(body).map(|()| Vec::new()),

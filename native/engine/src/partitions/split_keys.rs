@@ -18,6 +18,18 @@ pub fn permitted<'a>(routes: &Routes, key: &'a [u8]) -> &'a [u8] {
     ends.get(depth - 1).map_or(key, |end| &key[..*end])
 }
 
+/// The lengths at which a raw key or a string can be cut so that the rest is still one, and so can be shown and typed.
+/// Empty for any other key.
+pub fn character_ends(key: &[u8]) -> Vec<usize> {
+    let start = match key {
+        [0x02, ..] => 1,
+        [0x01, 0x20, ..] => 2,
+        _ => return Vec::new(),
+    };
+    // Neither inside a character of UTF-8, nor between a zero and its escape.
+    (start + 1..key.len()).filter(|end| !matches!(key[*end], 0x80..=0xbf | 0xff)).collect()
+}
+
 /// Where the complete elements of a vector end; empty for any other key.
 fn element_ends(key: &[u8]) -> Vec<usize> {
     let rests = std::iter::successors(key.strip_prefix(VECTOR), |rest| skip_element(rest, 0));
@@ -89,6 +101,13 @@ mod tests {
         b"\x28\x01\x10\x80\0",
         b"\x30\x30\0\x20\0\0",
     ];
+
+    #[test]
+    fn keys_are_cut_only_between_characters() {
+        assert_eq!(character_ends("\x02aéb".as_bytes()), [2, 4]);
+        assert_eq!(character_ends(b"\x01\x20a\0\xffb\0"), [3, 5, 6]);
+        assert!(character_ends(b"\x01\x21\x01word\0").is_empty());
+    }
 
     #[test]
     fn elements_are_found_and_damaged_keys_are_survived() {

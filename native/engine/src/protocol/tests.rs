@@ -85,7 +85,7 @@ fn welcome() -> Welcome {
         server: "a".into(),
         cluster: [7; 16],
         routes: Routes::of(&Layout { replicas: 3, borders: vec![b"m".into()], everywhere: vec![b"_".into()] }),
-        rights: Rights::clone(&Tokens::load(None, &[]).unwrap().authenticate(None, true).unwrap()),
+        rights: Tokens::new(0, Vec::new(), &[]).unwrap().authenticate(None, true).unwrap().for_client(),
         machine: None,
         registration_ttl_ms: 600_000,
         revisions: vec![1, 2, 3],

@@ -23,7 +23,8 @@
           ring.pages        ring.api.pages
           ring.queues       ring.api.queues
           ring.text         common.text
-          ring.tickets      ring.api.tickets}))
+          ring.tickets      ring.api.tickets
+          ring.token-cache  ring.known-tokens}))
 
 (def moved?
   "True for the current name, a string, of one of the [[namespaces]]."

@@ -4,8 +4,8 @@
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
+            [quorate.ring.known-tokens :as known-tokens]
             [quorate.ring.servers :refer [answer ask send! server status]]
-            [quorate.ring.token-cache :as token-cache]
             [quorate.spi :as spi]
             [quorate.test :as qt])
   (:import (java.util.function Consumer Function)
@@ -48,7 +48,7 @@
       ;; Only a member that still believes in a leader waits at all.
       (with-redefs [spi/status #(assoc (node-status %) :leader "a")]
         (is (= 200 (read!)))
-        (with-redefs [token-cache/patience-ms 600000]
+        (with-redefs [known-tokens/patience-ms 600000]
           (is (= 200 (read!))))))))
 
 (deftest an-event-stream-survives-a-starting-server

@@ -178,7 +178,8 @@
           lenient (server (qt/node cluster holder) :assume-no-tokens? true)]
       (is (= 201 (status lenient :put "/key" :body "v")))
       (qt/partition! cluster holder)
-      (is (re-find #"ASSUME_NO_TOKENS" (:text (ask (server (qt/node cluster holder)) :get "/key"))))
+      (let [strict (server (qt/node cluster holder))]
+        (is (eventually 60 #(re-find #"ASSUME_NO_TOKENS" (:text (ask strict :get "/key")))) "once the lease is over"))
       (is (= [201 200] [(status lenient :put "/key" :body "w") (status lenient :get "/key?consistency=local")]))
       (qt/heal! cluster)
       (is (eventually #(= 200 (status lenient :get "/_health"))))

@@ -39,11 +39,14 @@
     {:queues ["a"]}          :queues ["a" ["a" :dead]]         ["ab" :a ["a"]]
     {:queues ["a"]}          :logs   []                        ["a"]
     {:write ["" "_locks/"]}  :locks  []                        ["a"]
-    {:write ["_queues/"]}    :queues ["a"]                     [:a]))
+    {:write ["_queues/"]}    :queues ["a"]                     [:a]
+    {:write ["_logs/a\u0000b"]} :logs ["a\u0000b" "a\u0000bc"] ["a" "a\u0000"]
+    {:lock-prefixes ["a\u0000"]} :locks ["a\u0000" "a\u0000b"] ["a" "ab" ["a\u0000"]]))
 
 (deftest release-0-3-0-reads-typed-grants-as-no-rights
   ;; It reads a record without tag readers, and looks only at these three keys.
-  (let [spec   (zipmap [:read-edn :write-edn :data :locks :queues :logs] (repeat ["" :a [1] (LocalDate/of 2026 1 1)]))
+  (let [spec   (zipmap [:read-edn :write-edn :data :locks :queues :logs :produce-queues :administer-logs]
+                       (repeat ["" :a [1] (LocalDate/of 2026 1 1)]))
         record (binding [*print-length* 1] (grant (assoc spec :groups [""])))]
     (is (= {:read [], :write [], :admin? false} (select-keys record [:read :write :admin?])))
     (is (every? string? (flatten (vals (dissoc record :admin?))))))
@@ -52,6 +55,7 @@
 (deftest invalid-tokens-are-rejected-without-revealing-the-secret
   (doseq [spec (concat ["hunter2" {} {"hunter2" :admin} {:token ""} {:token (.repeat "hunter2" 200)}]
                        (for [more [{:admin true} {:admin? "false"} {:name "a\nb"} {:read "a"} {:read [:a]} {:locks :a}
+                                   {:metrics? 1} {:produce [:a]} {:lock-prefixes [:a]} {:consume-logs [{}]}
                                    {:queues [{}]} {:data [[]]} {:groups [1]} {:write ["\ud800"]}]]
                          (assoc more :token "hunter2")))
           :let [thrown (try (tokens/record spec) (catch ExceptionInfo e e))]]
@@ -80,8 +84,11 @@
         (is (= {"name" "app", "admin" false, "read" [], "write" [], "read_edn" ["[:prices]"], "groups" ["g"]
                 "write_edn" ["\"orders/\""], "data" [":config"], "locks" ["\"x\"" "\":x\""], "queues" ["\"mail\""]
                 "logs" ["\"events\""]}
-               (last (get (json/read (quorate url "tokens" "--json")) "tokens"))))
+               (dissoc (last (get (json/read (quorate url "tokens" "--json")) "tokens")) "allows" "warnings")))
         (is (re-find #"(?s)READ-EDN .* GROUPS.*app +no +\[:prices\] +\"orders/\" +:config" (quorate url "tokens")))
+        (quorate url "token" "web" "--produce-queue" ":mail" "--lock-prefix" "order-" "--read" "" "--metrics")
+        (is (re-find #"(?s)\nweb:\n  Read all raw.*queue :mail.*with \"order-\".*including those of all.*Warning: "
+                     (quorate url "tokens")))
         (are [status method path] (= status (client/status method (str url path) :token token))
           201 "POST" "/_queues/mail"
           200 "GET"  "/_queues/mail/dead"

@@ -41,7 +41,7 @@
           :public #{"anonymous" "nothing" "reader" "writer" "locker"}
           :token  #{"nothing" "reader" "writer" "locker"}
           :admin  #{}
-          #{(cond (= "locks" tag) "locker", (= :read right) "reader", :else "writer")})
+          #{(cond (= "locks" tag) "locker", (#{:read :inspect} right) "reader", :else "writer")})
         "admin"))
 
 (deftest every-route-enforces-its-right

@@ -10,8 +10,8 @@
             [quorate.ring :as ring]
             [quorate.ring.api :as api]
             [quorate.ring.api.unconfigured-logs :as unconfigured-logs]
+            [quorate.ring.known-tokens :as known-tokens]
             [quorate.ring.queue-metrics :as queue-metrics]
-            [quorate.ring.token-cache :as token-cache]
             [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)
@@ -77,7 +77,7 @@
         (is (answers #"^503 .*ALLOWED_HOSTS" open "quorate.svc" "/_health" "check_host=true"))
         (is (= 1 (count (filter #(re-find #"quorate.svc.*ALLOWED_HOSTS" %) @logged)))))
       (testing "on an idle server, whose copy of the tokens has expired"
-        (with-redefs [token-cache/current (constantly :unknown)]
+        (with-redefs [known-tokens/current (constantly :unknown)]
           (is (answers #"^200 ok\nwarning: " open "quorate.svc" "/_health" nil))))
       (is (answers #"^400 check_host" open "kv.example" "/_health" "check_host=yes"))
       (testing "but not a host that is served"
@@ -86,5 +86,5 @@
       (testing "nor any host once the cluster has a token"
         (api/with-token (api/serve (qt/node cluster "a")) {:admin true})
         (is (answers #"^200 ok\n\z" open "quorate.svc" "/_health" "check_host=true"))
-        (with-redefs [token-cache/current (constantly :unknown)]
+        (with-redefs [known-tokens/current (constantly :unknown)]
           (is (answers #"^200 ok\n\z" open "quorate.svc" "/_health" "check_host=true")))))))

@@ -19,7 +19,8 @@ function typedPrefix(text) {
 /** A restricted token cannot list the top, so its prefixes stand in. @param {Space} keys @param {string} search */
 function root(keys, search) {
   const top = { ...folder(keys, keys === 'raw' ? search : typedPrefix(search)), opened: 1 };
-  const raw = state.me?.read?.filter(prefix => !prefix.startsWith('_')); // those grant queues and logs
+  const raw = [...state.me?.read ?? [], ...state.me?.read_keys ?? []]
+    .filter(prefix => !prefix.startsWith('_')); // those grant queues and logs
   const granted = state.me?.admin ? [''] : [...new Set(keys === 'raw' ? raw : state.me?.roots_edn)];
   const blocked = (keys === 'edn' && needTyped()) || (!granted.length && 'Your token cannot read these keys.');
   if (blocked) return { ...top, fixed: true, error: new Error(blocked) };

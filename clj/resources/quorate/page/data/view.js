@@ -59,7 +59,7 @@ export function dataView(signal, initial) {
   signal.addEventListener('abort', () => lifetime.abort());
   update(initial);
   const { me } = state;
-  const writable = !!me?.admin || [me?.write, me?.write_edn, me?.data].some(grants => grants?.length);
+  const writable = !!me?.admin || [me?.write, me?.write_keys, me?.write_edn, me?.data].some(grants => grants?.length);
   const create = fromCluster(signal, () =>
     toolbar(button('New key', () => go({ new: true, prefix: search.value }), { blocked: needWrite({ writable }) })));
   return {

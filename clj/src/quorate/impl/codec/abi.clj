@@ -17,6 +17,7 @@
 (def ^:const kind-compact 20)
 (def ^:const kind-recover-partition 22)
 (def ^:const kind-split 21)
+(def ^:const kind-confirm-tokens 30)
 
 ;; Op in session.rs
 (def ^:const op-status 1)
@@ -49,6 +50,8 @@
 (def ^:const op-results 26)
 (def ^:const op-try-read 27)
 (def ^:const op-catch-up 28)
+(def ^:const op-tokens 50)
+(def ^:const op-authorize 51)
 
 ;; Consistency in session.rs
 (def ^:const consistency-linearizable 0)
@@ -76,6 +79,21 @@
 (def ^:const apply-closed 4)
 (def ^:const apply-digest 5)
 
+;; Action in access/questions.rs
+(def ^:const action-read 1)
+(def ^:const action-write 2)
+(def ^:const action-produce 3)
+(def ^:const action-consume 4)
+(def ^:const action-administer 5)
+(def ^:const action-inspect 6)
+(def ^:const action-monitor 7)
+
+;; Resource in access/questions.rs
+(def ^:const resource-key 1)
+(def ^:const resource-queue 2)
+(def ^:const resource-log 3)
+(def ^:const resource-lock 4)
+
 ;; base/limits.rs
 (def ^:const asks-max 64)
 (def ^:const ask-answer-bytes-max 67107840)
@@ -90,6 +108,7 @@
 (def ^:const poll-buffer-bytes-min 16384)
 (def ^:const scan-entries-max 4096)
 (def ^:const session-ms 10000)
+(def ^:const token-lease-ms 1000)
 (def ^:const watches-max 16384)
 (def ^:const timeout-ms-max 86400000)
 

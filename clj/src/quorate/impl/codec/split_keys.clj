@@ -57,15 +57,26 @@
   (let [text (String. k StandardCharsets/UTF_8)]
     (if (Arrays/equals k (wire/utf-8 text)) text k)))
 
-(defn readable
-  "Decodes a hex key or prefix, or returns nil if it is neither. A raw key becomes a string if it is valid UTF-8."
-  [text]
+(defn- decoded [text]
   (if (str/starts-with? text "02")
     (raw-key (stored (subs text 2)))
     (try
       ;; A prefix lacks the terminating zero; after a complete key, the extra zero is ignored.
       (keys/decode (stored (str text "00")))
       (catch clojure.lang.ExceptionInfo _ nil))))
+
+(def hidden "Stands for a key that the reader may not see. nil would mean that a range is unbounded." "<hidden>")
+(def ^:dynamic *visible?* "Whether the current reader may see a stored key." any?)
+
+(defn readable
+  "Decodes a hex key or prefix, or returns nil if it is neither. A raw key becomes a string if it is valid UTF-8."
+  [text]
+  (if (*visible?* (stored text)) (decoded text) hidden))
+
+(defn masked
+  "An engine `message` with [[hidden]] for the keys that are not `visible?`."
+  [message visible?]
+  (str/replace message #"#x((?:[0-9a-f]{2})+)" (fn [[literal text]] (if (visible? (stored text)) literal hidden))))
 
 (defn- display [text]
   ;; The prefix of a lock's or queue's keys ends with the tag of the next element.

@@ -64,6 +64,20 @@
   [handle]
   (translated (Native/close (long handle))))
 
+(defn describe-token
+  "The engine's description of the token `record` that is stored under `token-name`, as EDN."
+  ^bytes [^bytes token-name ^bytes record]
+  (translated
+    (NativeLibrary/load)
+    (Native/describeToken token-name record)))
+
+(defn authorize
+  "Whether the token with this `record` may do what `question` asks."
+  [^bytes record ^bytes question]
+  (translated
+    (NativeLibrary/load)
+    (Native/authorize record question)))
+
 (defn version
   "The native library's version, such as \"0.1.0\"."
   []

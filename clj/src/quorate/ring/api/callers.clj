@@ -6,11 +6,10 @@
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
             [quorate.ring.view-store :as view-store]
-            [quorate.spi :as spi]))
+            [quorate.spi :as spi]
+            [quorate.spi.grants :as grants]))
 
 (set! *warn-on-reflection* true)
-
-(def ^:private grant-kinds [:read :write :read-edn :write-edn :data :locks :queues :logs :groups])
 
 (defn- typed-roots
   "The EDN prefixes that `grant` may list. An atom named by a string has none: that prefix covers longer strings."
@@ -33,9 +32,11 @@
   (response/json 200 (merge {:name      (:name grant)
                              :anonymous (nil? grant)
                              :admin     (or (nil? grant) (true? (:admin? grant)))
+                             :metrics   (true? (:metrics? grant))
                              :typed     (boolean (keyspaces/typed-allowed? context request))
                              :roots-edn (typed-roots grant)}
-                            (zipmap grant-kinds (map #(get grant % []) grant-kinds))
+                            (into {} (for [{k :key} grants/lists] [k (get grant k [])]))
+                            (select-keys grant [:allows :warnings])
                             (some->> k (rights-to context)))))
 
 (defn clients

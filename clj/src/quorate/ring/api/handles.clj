@@ -58,7 +58,7 @@
   (when (some? queue-name)
     (when-not (and (string? queue-name) (re-find #"\S" queue-name))
       (request/refuse 400 "dead must be a queue's name, or null for the default, not " (json/shown queue-name) "."))
-    (access/check grant :write (str "_queues/" queue-name))
+    (access/check grant :produce [:queues queue-name])
     queue-name))
 
 (defn- option [grant [field value]]

@@ -88,9 +88,10 @@
 
 (defn cluster
   "A future of the response with every member's status."
-  [{:keys [members] :as context} _]
+  [{:keys [members grant] :as context} _]
   (let [logs (unconfigured-logs/report context)]
-    (then-compose (members) (fn [overview] (then logs #(response/json 200 (merge overview %)))))))
+    (then-compose (inspection/with-visible-keys #(access/may-typed? grant :read %) members)
+                  (fn [overview] (then logs #(response/json 200 (merge (redaction/for-token overview grant) %)))))))
 
 (defn own-report
   "The response with what this server tells other servers about itself."
@@ -103,7 +104,8 @@
   "A future of the response with the metrics that the client may see."
   [{:keys [store registry grant] :as context} _]
   (let [page (str (metrics/exposition registry)
-                  (inspection/with-visible-logs #(access/may-use? grant :read :logs %) #(some-> store store/metrics)))]
+                  (inspection/with-visible-logs #(access/may-use? grant :monitor :logs %)
+                                                #(some-> store store/metrics)))]
     (then (queue-metrics/exposition context)
           #(response/answer 200 metrics/content-type (.getBytes (str page %) StandardCharsets/UTF_8)))))
 
@@ -117,8 +119,8 @@
 
 (defn explain
   "The response with this node's recent events."
-  [{:keys [store]} _]
-  (response/json 200 {:events (store/events store)}))
+  [{:keys [store grant]} _]
+  (response/json 200 {:events (redaction/for-token (store/events store) grant)}))
 
 (defn trends
   "The response with this server's recent rates and latencies."

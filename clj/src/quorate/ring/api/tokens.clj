@@ -11,6 +11,7 @@
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
             [quorate.ring.values :as values]
+            [quorate.spi.grants :as grants]
             [quorate.spi.tokens :as tokens])
   (:import (java.security SecureRandom)
            (java.util Arrays Base64)
@@ -18,7 +19,6 @@
 
 (set! *warn-on-reflection* true)
 
-(def lease-ms "How long a server may rely on tokens that it has read, see `quorate.ring.token-cache`." 1000)
 (def ^:private drift-ms "Allows for clocks that run at different speeds." 50)
 (def ^:private token-bytes 32)
 (def ^:private tokens-max 1000)
@@ -42,39 +42,39 @@
       (then-compose (fn [_] (scan-all scan {})))
       (then (fn [{:keys [revision entries]}]
               (let [version (first (filter #(Arrays/equals ^bytes version-key ^bytes (:key %)) entries))
-                    token?  #(str/starts-with? (String. ^bytes (:key %) "UTF-8") access/prefix)]
+                    token?  #(str/starts-with? (String. ^bytes (:key %) "UTF-8") tokens/prefix)]
                 {:revision  revision
-                 :grants    (access/grants (filter token? entries))
+                 :grants    (tokens/grants (filter token? entries))
                  :unchanged (if version [:mod-revision version-key (:mod-revision version)] [:absent version-key])})))))
 
 (defn- token-key ^bytes [token-name]
-  (request/key-bytes (str access/prefix token-name)))
+  (request/key-bytes (str tokens/prefix token-name)))
 
 (defn- typed
   "A typed name or prefix is a string unless it looks like EDN."
   [text]
   (if (re-find #"^(?:[:\[\"#]|nil\z)" text) (payloads/read-edn "grant" text) text))
 
-(def ^:private grant-fields
-  "Each JSON field with its kind of grant, and the parser of its elements."
-  {"read"     [:read identity], "write" [:write identity], "groups" [:groups identity]
-   "read_edn" [:read-edn typed], "write_edn" [:write-edn typed]
-   "data"     [:data typed], "locks" [:locks typed], "queues" [:queues typed], "logs" [:logs typed]})
-
-(defn- grants-in [content [field [kind parse]]]
+(defn- list-in [content {:keys [field typed?] kind :key}]
   (let [found (get content field [])]
     (when-not (and (vector? found) (every? string? found))
       (request/refuse 400 "\"" field "\" must be an array of key prefixes or names, as strings."))
-    [kind (mapv parse found)]))
+    [kind (cond->> found typed? (mapv typed))]))
+
+(defn- flag-in [content {:keys [field] kind :key}]
+  (when-not (boolean? (get content field false))
+    (request/refuse 400 "\"" field "\" must be true or false, without quotes."))
+  [kind (true? (get content field))])
 
 (defn- wanted [octets]
-  (let [content    (json/read-object (values/body-text octets) (into #{"name" "admin"} (keys grant-fields)))
+  (let [fields     (into #{"name"} (map :field) (concat grants/flags grants/lists))
+        content    (json/read-object (values/body-text octets) fields)
         token-name (get content "name")]
     (when-not (and (string? token-name) (re-matches #"[A-Za-z0-9._-]{1,100}" token-name))
       (request/refuse 400 "A token needs a \"name\" of 1 to 100 letters, digits and . _ -"))
-    (when-not (boolean? (get content "admin" false))
-      (request/refuse 400 "\"admin\" must be true or false, without quotes."))
-    (into {:name token-name, :admin? (true? (get content "admin"))} (map #(grants-in content %)) grant-fields)))
+    (-> {:name token-name}
+        (into (map #(flag-in content %)) grants/flags)
+        (into (map #(list-in content %)) grants/lists))))
 
 (defn- record ^String [grant token]
   (try
@@ -90,13 +90,13 @@
 (defn- after-leases
   "A future of `answer` once no server can rely on the previous tokens."
   [answer]
-  (complete-after (CompletableFuture.) answer (+ (long lease-ms) (long drift-ms))))
+  (complete-after (CompletableFuture.) answer (+ (long tokens/lease-ms) (long drift-ms))))
 
 (defn- named [grants token-name]
   (first (filter #(= token-name (:name %)) (vals grants))))
 
 (defn- still-there [grant]
-  [:mod-revision (token-key (:name grant)) (access/revision grant)])
+  [:mod-revision (tokens/stored-key grant) (tokens/revision grant)])
 
 (defn- change!
   "A future of the response to a change. `(plan stored)` refuses it, or returns its `:guards`, its `:write`, and
@@ -105,11 +105,12 @@
   (then-compose
    (stored (partial store/scan store))
    (fn [{:keys [grants unchanged] :as found}]
-     (let [revision (access/revision caller)]
+     (let [revision (tokens/revision caller)
+           own      (named grants (:name caller))]
        (cond (and (nil? caller) (seq grants))
              (done access/token-missing)
 
-             (and revision (not= revision (access/revision (named grants (:name caller)))))
+             (and revision (not= revision (tokens/revision own)))
              (done access/token-unknown)
 
              (zero? (long attempts))
@@ -119,7 +120,7 @@
              (let [{:keys [guards write finish]} (plan found)]
                (then-compose (store/transact store {:if   (cond-> guards
                                                             (nil? caller) (conj unchanged)
-                                                            revision      (conj (still-there caller)))
+                                                            revision      (conj (still-there own)))
                                                     :then [write [:put version-key (byte-array 0)]]
                                                     :else []})
                              #(if (:succeeded? %) (finish) (change! context plan (dec (long attempts)))))))))))
@@ -134,20 +135,21 @@
         (<= (long tokens-max) (count grants))
         (request/refuse 409 "The limit of " tokens-max " tokens is reached; revoke some."))
   (let [token  (fresh-token)
-        value  (record grant token)
-        answer (response/json 201 {:name token-name, :token token})]
+        value  (.getBytes (record grant token) "UTF-8")
+        [made] (vals (tokens/grants [{:key (token-key token-name), :value value}]))
+        answer (response/json 201 (assoc (select-keys made [:allows :warnings]) :name token-name, :token token))]
     {:guards [[:absent (token-key token-name)]]
-     :write  [:put (token-key token-name) (.getBytes value "UTF-8")]
+     :write  [:put (token-key token-name) value]
      :finish #(after-leases answer)}))
 
 (defn- revocation [{:keys [tokens] caller :grant} token-name force? {:keys [grants unchanged]}]
   (let [target (or (named grants token-name) (request/refuse 404 "There is no token " token-name "."))
         others (remove #{target} (vals grants))
-        admin  (first (filter :admin? (concat others (remove access/revision (vals tokens)))))
+        admin  (first (filter :admin? (concat others (remove tokens/revision (vals tokens)))))
         ;; Guarded too, because servers of 0.3.0 do not write the version key.
-        heir   (if (access/revision admin) admin (first others))
+        heir   (if (tokens/revision admin) admin (first others))
         ;; The caller's own token is guarded, so an admin remains whatever else changes.
-        safe?  (and (access/revision caller) (not= token-name (:name caller)))]
+        safe?  (and (tokens/revision caller) (not= token-name (:name caller)))]
     (cond (and (empty? others) (not force?))
           (request/refuse 409 "This is the last token, and without one the cluster serves anonymous clients; "
                           "create another one first, or add ?force=true.")
@@ -157,7 +159,7 @@
     {:guards (cond-> [(still-there target)]
                (not safe?)            (conj unchanged)
                (and heir (not safe?)) (conj (still-there heir)))
-     :write  [:delete (token-key token-name)]
+     :write  [:delete (tokens/stored-key target)]
      :finish (fn []
                (if (empty? others)
                  (log/warn (str "The last token, " token-name ", was revoked by force: servers without ADMIN_TOKEN now "
@@ -170,8 +172,8 @@
   [{:keys [store tokens]} _]
   (then (stored (partial store/scan store))
         (fn [{:keys [grants]}]
-          (response/json 200 {:tokens (->> (concat (vals grants) (remove access/revision (vals tokens)))
-                                           (map #(dissoc % :read-hex :write-hex))
+          (response/json 200 {:tokens (->> (concat (vals grants) (remove tokens/revision (vals tokens)))
+                                           (map tokens/public)
                                            (sort-by :name))}))))
 
 (defn create!

@@ -15,14 +15,14 @@
   (when-let [names (not-empty (inspection/unconfigured-logs kv))]
     {:unconfigured-logs
      {:count (count names)
-      :logs  (into [] (comp (filter #(access/may-use? grant :read :logs %))
+      :logs  (into [] (comp (filter #(access/may-use? grant :monitor :logs %))
                             (take names-max)
                             (map #(cond-> {:edn (spi/write-edn kv %)} (string? %) (assoc :name %))))
                    names)}}))
 
 (defn report
-  "A future of their number and of the names that the client may read, or of nil if there are none. It never fails: the
-  rest of the status matters most when the store is unreadable."
+  "A future of their number and of the names that the client may monitor, or of nil if there are none. It never fails:
+  the rest of the status matters most when the store is unreadable."
   [{{:keys [kv]} :store, :keys [grant operations-only?]}]
   (if (and kv (not operations-only?))
     (-> (spi/run-blocking! kv #(describe kv grant))

@@ -1,7 +1,8 @@
 (ns quorate.ring.openapi.schemas
   "The JSON bodies of requests and responses."
   (:require [quorate.ring.openapi.types :refer [array base64-of choice closed doc flag integer matching named natural
-                                                nullable object partial-object positive string timestamp]]))
+                                                nullable object partial-object positive string timestamp]]
+            [quorate.spi.grants :as grants]))
 
 (set! *warn-on-reflection* true)
 
@@ -139,14 +140,20 @@
      :Readers    (object {:readers (arrays-of :Reader)})}))
 
 (defn- access []
-  (let [grants (zipmap [:read :write :read_edn :write_edn :data :locks :queues :logs :groups] (repeat strings))]
-    {:TokenRequest (closed {:name (matching "[A-Za-z0-9._-]{1,100}")} {:admin flag} grants)
-     :NewToken     (object {:name string, :token (doc string "The secret, which is shown only once.")})
-     :Token        (object {:name string, :admin flag} grants)
+  (let [grants    (zipmap (map (comp keyword :field) grants/lists) (repeat strings))
+        flags     (zipmap (map (comp keyword :field) grants/flags) (repeat flag))
+        in-0-4-0  [:read :write :read_edn :write_edn :data :locks :queues :logs :groups]
+        described {:allows   (doc strings "What the token can do, in words.")
+                   :warnings (doc strings "What may be unintended about it.")}]
+    {:TokenRequest (closed {:name (matching "[A-Za-z0-9._-]{1,100}")} flags grants)
+     :NewToken     (object {:name string, :token (doc string "The secret, which is shown only once.")} described)
+     :Token        (object {:name string, :admin flag} (dissoc flags :admin) grants described
+                           {:malformed (doc flag "The stored record is invalid, so nobody can use the token.")})
      :Tokens       (object {:tokens (arrays-of :Token)})
-     :Caller       (object (assoc grants :name (nullable string), :admin flag, :anonymous flag
+     :Caller       (object (assoc (select-keys grants in-0-4-0) :name (nullable string), :admin flag, :anonymous flag
                                   :typed     (doc flag "Whether typed keys and locks are reachable at all.")
                                   :roots_edn (doc strings "The prefixes that the token may list with keys=edn."))
+                           (apply dissoc grants in-0-4-0) (dissoc flags :admin) described
                            {:may_read flag, :may_write flag})
      :Connection   (object {:server string, :id string, :address string, :since_ms natural}
                            (zipmap [:name :token :group] (repeat (nullable string))))

@@ -19,15 +19,15 @@
 (def ^:private job-listing [:state :limit :cursor])
 
 (defn- raw-name
-  "What stands for the request's queue or log in raw grants, such as `_queues/mail`."
+  "The name in a path such as `/_queues/mail/jobs`, before the path is known to exist."
   [{:keys [uri]}]
-  (str/join "/" (take 2 (request/segments uri))))
+  (str/replace-first (str/join "/" (take 2 (request/segments uri))) #"^[^/]*/?" ""))
 
 (defn- named
   "The details of all routes for one of the `kind`."
   [kind open]
-  {:subject raw-name, :where {:name (complement str/blank?), :schedule seq}, :check (partial names/enter kind)
-   :open    open})
+  {:subject #(vector kind (raw-name %)), :where {:name (complement str/blank?), :schedule seq}
+   :check   (partial names/enter kind), :open open})
 
 (defn- worker-routes [id what content take!]
   (with {:errors [410]}
@@ -56,8 +56,7 @@
   (below "/dead"
          (with {:open (dead-letters/opener queues/open)}
                (letter-routes "DeadLetter" "dead letters")
-               (for [route (worker-routes "DeadLetter" "dead letter" :Letter dead-letters/take!)]
-                 (assoc route :right :administer)))
+               (worker-routes "DeadLetter" "dead letter" :Letter dead-letters/take!))
          ;; Letters that fail in turn cannot be taken again: deleting the queue would not reach a third level.
          (with {:open (dead-letters/opener (dead-letters/opener queues/open))}
                (below "/dead" (letter-routes "FailedLetter" "dead letters that failed in turn")))))
@@ -69,7 +68,8 @@
    [:delete "" :administer queues/delete! "deleteQueue" "Delete a queue"]
    [:get "/stats" :read queues/stats "getQueueSummary" "Read a queue's backlog and workers"
     {:returns (ok :QueueSummary)}]
-   [:get "/options" :read handles/options "getQueueOptions" "Read a queue's options" {:returns (ok :QueueOptions)}]
+   [:get "/options" :inspect handles/options "getQueueOptions" "Read a queue's options"
+    {:returns (ok :QueueOptions)}]
    [:patch "/options" :administer queues/configure! "setQueueOptions" "Change a queue's options" {:body :QueueOptions}]
    [:get "/jobs" :read jobs/listing "listJobs" "List jobs" {:takes job-listing, :returns (ok :JobPage)}]
    [:get "/job" :read jobs/one "getJob" "Read a job" {:takes [:id :ref], :returns (ok :Job)}]
@@ -100,10 +100,11 @@
    [:post "" :produce logs/append! "appendEntry" "Append an entry" {:body :value, :returns {201 ["The offset" :text]}}]
    [:delete "" :administer logs/delete! "deleteLog" "Remove old entries, or the whole log" {:takes [:upto :log/all]}]
    [:get "/stats" :read logs/stats "getLogCounts" "Count entries" {:returns (ok :LogCounts)}]
-   [:get "/options" :read handles/options "getLogOptions" "Read a log's options" {:returns (ok :LogOptions)}]
+   [:get "/options" :inspect handles/options "getLogOptions" "Read a log's options" {:returns (ok :LogOptions)}]
    [:patch "/options" :administer logs/configure! "setLogOptions" "Change a log's options" {:body :LogOptions}]
-   [:get "/readers" :read logs/readers "listReaders" "List durable readers with their lag" {:returns (ok :Readers)}]
-   [:delete "/readers/{reader}" :administer logs/forget! "deleteReader" "Delete a durable reader" {:takes [:edn]}]])
+   [:get "/readers" :inspect logs/readers "listReaders" "List durable readers with their lag"
+    {:returns (ok :Readers)}]
+   [:delete "/readers/{reader}" :consume logs/forget! "deleteReader" "Delete a durable reader" {:takes [:edn]}]])
 
 (defn log-routes
   "The rows for `/_logs`."

@@ -7,8 +7,8 @@
   and the body's `:octets`. The right is one of [[rights]]. The details are optional:
 
   Access
-    :subject      `(subject request)` is the raw key or prefix to which the token needs the right. Otherwise, and for
-                  typed keys, `:check` or the handler must check that
+    :subject      `(subject request)` is the raw key, prefix or `[kind name]` to which the token needs the right.
+                  Otherwise, and for typed keys, `:check` or the handler must check that
     :offline      why it works without a quorum: `:diagnosis`, or `:local-read` if the query asks for one
     :views        what `?keys=` selects, see `quorate.ring.views`
     :any-node?    a node with its own state machine has it too
@@ -50,8 +50,8 @@
     :admin
     :per-key ; the rights to each key in the body
     :read :write
-    ;; Changes to a queue or log.
-    :produce :consume :administer})
+    ;; For queues and logs; see `Action` in the engine.
+    :inspect :produce :consume :administer})
 
 (def ^:private choices
   "The details, with their values if those are few."

@@ -144,4 +144,12 @@ impl TwoPhase {
             _ => None,
         }
     }
+
+    /// [`TwoPhase::part`], for changing it.
+    pub fn part_mut(&mut self) -> Option<&mut Txn> {
+        match self {
+            TwoPhase::Prepare(Prepare { part, .. }) | TwoPhase::Decide(Decide { part, .. }) => Some(part),
+            _ => None,
+        }
+    }
 }

@@ -11,7 +11,6 @@ use futures_util::{FutureExt, StreamExt};
 
 use super::context::{Caller, Gateway};
 use super::handshake::Credentials;
-use super::lease::Lease;
 use super::outbox::Outbox;
 use super::reads::Reads;
 use super::watches::Watches;
@@ -44,7 +43,6 @@ struct Connection<'a> {
 /// Runs until the connection has to end, and fails with the reason.
 pub async fn serve(
     gateway: &Gateway,
-    lease: &Lease,
     caller: &Caller,
     mut credentials: Credentials,
     inbound: &mut Inbound,
@@ -73,7 +71,7 @@ pub async fn serve(
         // Takes what has already arrived, so that the reads share a barrier. This also keeps a stream of watch events
         // from starving the requests.
         inbound.drain(&mut requests)?;
-        credentials.confirm(lease, &caller.rights).await?;
+        credentials.confirm(&gateway.core, &caller.rights).await?;
         requests.into_iter().try_for_each(|request| connection.handle(request))?;
         while let Some(Some(())) = connection.work.next().now_or_never() {}
         if !outbound.unflushed() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::context::{Caller, Gateway};
-use super::lease::{self, Lease};
+use super::lease;
 use crate::access::{Rights, Tokens, client_id};
 use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
@@ -27,8 +27,8 @@ impl Credentials {
     }
 
     /// Fails unless the client still has exactly these `rights`.
-    pub async fn confirm(&mut self, lease: &Lease, rights: &Rights) -> Result<(), Failure> {
-        let tokens = lease.current().await?;
+    pub async fn confirm(&mut self, core: &Core, rights: &Rights) -> Result<(), Failure> {
+        let tokens = lease::current(core).await?;
         if !Arc::ptr_eq(&tokens, &self.tokens) {
             self.tokens = tokens;
             if self.rights()? != *rights {
@@ -40,13 +40,8 @@ impl Credentials {
 }
 
 /// Authenticates the client at `remote`. The barrier also ensures that this server has all that the client has seen.
-pub async fn admit(
-    gateway: &Gateway,
-    lease: &Lease,
-    hello: Hello,
-    remote: &str,
-) -> Result<(Caller, Credentials, Welcome), Failure> {
-    let tokens = lease.fresh().await?;
+pub async fn admit(gateway: &Gateway, hello: Hello, remote: &str) -> Result<(Caller, Credentials, Welcome), Failure> {
+    let tokens = lease::fresh(&gateway.core).await?;
     let loopback = remote.parse::<SocketAddr>().is_ok_and(|remote| remote.ip().to_canonical().is_loopback());
     let credentials = Credentials { hello, loopback, tokens };
     let (rights, hello) = (credentials.rights()?, &credentials.hello);
@@ -62,7 +57,7 @@ pub async fn admit(
         server: target.config.name.clone(),
         cluster,
         routes,
-        rights: Rights::clone(&caller.rights),
+        rights: caller.rights.for_client(),
         machine: target.config.machine_name.clone(),
         registration_ttl_ms: target.config.client_ttl_ms,
         revisions,

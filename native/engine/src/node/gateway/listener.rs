@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use super::budget::Budget;
 use super::context::{Caller, Gateway};
-use super::lease::Lease;
 use super::{connection, handshake};
+use crate::access::Tokens;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{
     CLIENT_HANDSHAKES_MAX, CLIENT_REQUEST_BYTES_MAX, GATEWAY_CURSORS_MAX, GATEWAY_RESPONSE_BYTES_MAX,
@@ -81,7 +81,8 @@ async fn bind(core: &Arc<Core>, port: &ClientPort, handle: &Handle) -> Result<Bo
         cursors: Arc::new(Semaphore::new(GATEWAY_CURSORS_MAX)),
         warnings: Warnings::new(),
     });
-    let lease = Arc::new(Lease::new(gateway.clone())?);
+    // Refuses malformed tokens now, not in every round of the lease.
+    Tokens::new(0, Vec::new(), &port.tokens)?;
     let wire = wire(core)?;
     let wire = core.clients.wire.get_or_init(|| wire);
     let listener = wire.listen(&port.listen).await.map_err(|error| cannot_listen(&port.listen, &error))?;
@@ -92,9 +93,8 @@ async fn bind(core: &Arc<Core>, port: &ClientPort, handle: &Handle) -> Result<Bo
         tokio::select! {
             biased;
             () = stop.wait_for(|stop| *stop).map(drop) => {}
-            () = lease.run() => {}
             () = beat(&gateway) => {}
-            () = accept(listener, &gateway, &lease) => {}
+            () = accept(listener, &gateway) => {}
         }
     };
     Ok(serving.boxed())
@@ -107,7 +107,7 @@ async fn beat(gateway: &Gateway) {
     }
 }
 
-async fn accept(mut listener: Box<dyn Listener>, gateway: &Arc<Gateway>, lease: &Arc<Lease>) {
+async fn accept(mut listener: Box<dyn Listener>, gateway: &Arc<Gateway>) {
     let mut connections = JoinSet::new();
     // Dropping a sender evicts its connection, so silent ones cannot keep clients out.
     let mut handshakes: VecDeque<oneshot::Sender<()>> = VecDeque::new();
@@ -127,7 +127,7 @@ async fn accept(mut listener: Box<dyn Listener>, gateway: &Arc<Gateway>, lease: 
                     }
                     let (evict, evicted) = oneshot::channel();
                     handshakes.push_front(evict);
-                    connections.spawn(serve(connection, gateway.clone(), lease.clone(), evicted).boxed());
+                    connections.spawn(serve(connection, gateway.clone(), evicted).boxed());
                 }
                 Err(error) => {
                     gateway.warnings.warn(format_args!("Cannot accept clients: {error}."));
@@ -138,7 +138,7 @@ async fn accept(mut listener: Box<dyn Listener>, gateway: &Arc<Gateway>, lease: 
     }
 }
 
-async fn serve(connection: Duplex, gateway: Arc<Gateway>, lease: Arc<Lease>, evicted: oneshot::Receiver<()>) {
+async fn serve(connection: Duplex, gateway: Arc<Gateway>, evicted: oneshot::Receiver<()>) {
     let remote = connection.remote.clone();
     let (mut inbound, mut outbound) = protocol::open(connection, HANDSHAKE_FRAME_BYTES_MAX);
     let served = async {
@@ -147,7 +147,7 @@ async fn serve(connection: Duplex, gateway: Arc<Gateway>, lease: Arc<Lease>, evi
             let hello: Hello = timeout(HELLO_TIMEOUT, inbound.next()).await.map_err(|_| slow())??;
             tracing::debug!("The client {:?} connects from {remote}.", hello.name);
             let name: String = hello.name.chars().take(NAME_CHARS_MAX).collect();
-            handshake::admit(&gateway, &lease, hello, &remote).await.map(|admitted| (name, admitted))
+            handshake::admit(&gateway, hello, &remote).await.map(|admitted| (name, admitted))
         };
         let (name, (caller, credentials, welcome)) = tokio::select! {
             biased;
@@ -157,7 +157,7 @@ async fn serve(connection: Duplex, gateway: Arc<Gateway>, lease: Arc<Lease>, evi
         let _slot = Slot::take(&gateway, &caller, name, &remote)?;
         inbound.allow(CLIENT_REQUEST_BYTES_MAX);
         outbound.push(&welcome)?;
-        connection::serve(&gateway, &lease, &caller, credentials, &mut inbound, &mut outbound).await
+        connection::serve(&gateway, &caller, credentials, &mut inbound, &mut outbound).await
     };
     let Err(reason) = served.await;
     match reason.code {

@@ -35,8 +35,11 @@ impl WatchSink for Sink {
     fn event(&self, event: Vec<u8>) -> bool {
         let encoded = Bytes::from(event);
         match Event::decode(encoded.clone()) {
-            Ok(Event::Put { key, .. } | Event::Delete { key, .. }) if !self.rights.may_read(&key) => {}
-            Ok(event) => self.outbox.event(self.partition, self.id, encoded, event.next_revision()),
+            Ok(event) => {
+                if let Some(visible) = self.rights.filter_event(&event, encoded) {
+                    self.outbox.event(self.partition, self.id, visible, event.next_revision());
+                }
+            }
             Err(failure) => tracing::error!("The store produced a malformed event: {failure}"),
         }
         true

@@ -11,7 +11,7 @@ use super::context::{Caller, Gateway};
 use super::outbox::Outbox;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_COMMANDS_MAX, CLIENT_SESSION_MS_MAX};
-use crate::kv::op::{Decide, KeyRange, Prepare, TwoPhase, Txn, TxnId, Upkeep};
+use crate::kv::op::{Decide, GetAnswer, KeyRange, Prepare, Read, TwoPhase, Txn, TxnId, Upkeep};
 use crate::node::core::Core;
 use crate::node::partitions::{calls, watching};
 use crate::node::state::messages::decode;
@@ -87,7 +87,10 @@ fn admit(caller: &Caller, partition: u16, body: &mut Bytes) -> Result<(), Failur
         Some(Upkeep::Tick { .. }) => return Err(Failure::new(Code::Denied, "Only the leader advances the clock.")),
         None => {}
     }
-    if let Some(step) = TwoPhase::decode(body) {
+    if let Some(mut step) = TwoPhase::decode(body) {
+        if step.part_mut().is_some_and(|part| caller.rights.remove_options(part)) {
+            *body = step.encode()?;
+        }
         check_step(caller, partition, &step)?;
         // The right to read a key must not keep its writers waiting beyond the usual grace period.
         if let TwoPhase::Prepare(prepare) = step
@@ -98,11 +101,23 @@ fn admit(caller: &Caller, partition: u16, body: &mut Bytes) -> Result<(), Failur
         }
         return Ok(());
     }
-    check_txn(caller, partition, &Txn::decode(body.clone())?)
+    let mut txn = Txn::decode(body.clone())?;
+    if caller.rights.remove_options(&mut txn) {
+        *body = txn.encode()?.into();
+    }
+    check_txn(caller, partition, &txn)
+}
+
+/// The value of an unpartitioned key on this server.
+fn stored(core: &Core, key: &Bytes) -> Result<Option<Bytes>, Failure> {
+    let Some(reader) = &core.reader else { return Ok(None) };
+    let answer = GetAnswer::decode(reader.read(&Read::Get { key: key.clone() }.encode())?.into())?;
+    Ok(answer.found.map(|entry| entry.value))
 }
 
 fn check_txn(caller: &Caller, partition: u16, txn: &Txn) -> Result<(), Failure> {
     caller.rights.check_command(txn)?;
+    caller.rights.check_replaced_options(txn, |key| stored(&caller.target, key))?;
     caller.target.require(txn.level(), "This operation")?;
     match caller.target.links() {
         Some(links) if !ever_belonged(&links.routes(), partition, txn) => {

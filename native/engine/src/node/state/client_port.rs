@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
+use crate::access::Lease;
 use crate::node::state::forwarded::ForwardQueue;
 use crate::runtime::watch;
 use crate::runtime::worker::Worker;
@@ -33,6 +34,8 @@ pub struct ClientPortState {
     pub address: OnceLock<String>,
     /// Authenticated connections, oldest first.
     pub connections: Mutex<BTreeMap<u64, ClientConnection>>,
+    /// The lease on the tokens, which the host's HTTP server uses too.
+    pub(crate) lease: Arc<Lease>,
     /// The transport of the port.
     pub wire: OnceLock<Arc<dyn Wire>>,
     /// Clients' commands that wait for the proposer.
@@ -52,7 +55,7 @@ impl ClientPortState {
 
 impl Default for ClientPortState {
     fn default() -> ClientPortState {
-        let (address, connections, wire, relayed, worker) = Default::default();
-        ClientPortState { address, connections, wire, relayed, stop: watch::channel(false).0, worker }
+        let (address, connections, lease, wire, relayed, worker) = Default::default();
+        ClientPortState { address, connections, lease, wire, relayed, stop: watch::channel(false).0, worker }
     }
 }

@@ -40,3 +40,4 @@ pub mod snapshot_export;
 pub mod split_service;
 pub mod staging;
 pub mod survivor;
+pub mod tokens;

@@ -5,6 +5,7 @@
 //! [::queue name state r p id?]   a job that is :ready, :later or :held, enqueued at revision r by write p
 //! [::id name id]                 [r p] of the job with this id (0.3.0 stored true)
 //! [::schedule name id]           a recurring job
+//! [::worker name uuid]           a process that works on the queue, for listings
 //! [::isolated node]              the job that this node runs, or is about to run, in isolation
 //! [::log name r p]               a log entry
 //! [::reader name reader]         a reader's position
@@ -87,7 +88,8 @@ impl Queue<'_> {
         key("schedule", &[self.0, id, &[END]])
     }
 
-    pub(super) fn schedules(self) -> Vec<u8> {
+    /// The prefix of its schedules.
+    pub fn schedules(self) -> Vec<u8> {
         key("schedule", &[self.0])
     }
 
@@ -95,8 +97,14 @@ impl Queue<'_> {
         key("id", &[self.0, id, &[END]])
     }
 
-    pub(super) fn ids(self) -> Vec<u8> {
+    /// The prefix of its jobs' ids.
+    pub fn ids(self) -> Vec<u8> {
         key("id", &[self.0])
+    }
+
+    /// The prefix under which its workers register.
+    pub fn workers(self) -> Vec<u8> {
+        key("worker", &[self.0])
     }
 }
 
@@ -120,7 +128,8 @@ impl Log<'_> {
         key("reader", &[self.0, reader, &[END]])
     }
 
-    pub(super) fn readers(self) -> Vec<u8> {
+    /// The prefix of its readers' positions.
+    pub fn readers(self) -> Vec<u8> {
         key("reader", &[self.0])
     }
 

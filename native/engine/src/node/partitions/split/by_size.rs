@@ -14,7 +14,7 @@ use crate::node::core::Core;
 use crate::node::state::event_log::Kind;
 use crate::node::tasks::{partition_service, split_service};
 use crate::partitions::splits::REQUIRED_VERSION;
-use crate::partitions::{Routes, end_of, hex};
+use crate::partitions::{Routes, end_of, hex, split_keys};
 
 /// Looking for a split key reads the whole partition, so it is repeated this seldom unless something has changed.
 const RETRY_AFTER: Duration = Duration::from_secs(600);
@@ -100,13 +100,32 @@ async fn choose(parent: Group<'_>, routes: &Routes, size: SpanSize) -> Result<Ve
         best = best.max((smaller_side(parent, routes, &next, size.bytes).await?, next));
     }
     if best.0 * PARTS >= size.bytes {
-        return Ok(best.1);
+        return shortest_separator(parent, routes, &best.1).await;
     }
     Err(Failure::invalid(format!(
         "Most of its data starts with #x{}. Unless that is a distributed map or set, a declared prefix or a single \
          key, split inside it once with :force? true (--force); otherwise raise :split-bytes.",
         hex(&prefix)
     )))
+}
+
+/// The shortest prefix of `key` that divides the stored keys in the same place. Every client learns the split keys, so
+/// they should give away as little of a stored key as possible.
+async fn shortest_separator(parent: Group<'_>, routes: &Routes, key: &[u8]) -> Result<Vec<u8>, Failure> {
+    let ends = split_keys::character_ends(key);
+    // A longer prefix divides them there if a shorter one does.
+    let (mut low, mut high) = (0, ends.len());
+    while low < high {
+        let middle = low.midpoint(high);
+        let prefix = &key[..ends[middle]];
+        let inside = routes.owner(prefix) == parent.number;
+        if inside && first(parent, routes, prefix, None).await?.is_none_or(|first| first.as_slice() >= key) {
+            high = middle;
+        } else {
+            low = middle + 1;
+        }
+    }
+    Ok(ends.get(low).map_or(key, |end| &key[..*end]).to_vec())
 }
 
 /// The size of the smaller partition after a split at `key`; 0 if that is not inside the parent.
@@ -125,7 +144,17 @@ async fn size_from(parent: Group<'_>, routes: &Routes, key: &[u8]) -> Result<Spa
 /// The partition's first key after those with `prefix`.
 async fn first_after(parent: Group<'_>, routes: &Routes, prefix: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
     let Some(end) = end_of(prefix) else { return Ok(None) };
-    let scan = Read::Scan { prefix: Default::default(), after: Some(end.into()), limit: 1, keys_only: true };
+    first(parent, routes, &[], Some(end)).await
+}
+
+/// The partition's first key with `prefix` that is greater than `after`.
+async fn first(
+    parent: Group<'_>,
+    routes: &Routes,
+    prefix: &[u8],
+    after: Option<Vec<u8>>,
+) -> Result<Option<Vec<u8>>, Failure> {
+    let scan = Read::Scan { prefix: prefix.to_vec().into(), after: after.map(Into::into), limit: 1, keys_only: true };
     let scan = with_splits(routes.splits_of(parent.number), scan.encode());
     let page = ScanAnswer::decode(parent.read(scan.into(), parent.core.call_timeout()).await?)?;
     Ok(page.entries.first().map(|first| first.key.to_vec()))
