@@ -1,6 +1,7 @@
 (ns quorate.ring.openapi.schemas
   "The JSON bodies of requests and responses."
-  (:require [quorate.ring.openapi.types :refer [array base64-of choice closed doc flag integer matching named natural
+  (:require [quorate.ring.openapi.parameters :as parameters]
+            [quorate.ring.openapi.types :refer [array base64-of choice closed doc flag integer matching named natural
                                                 nullable object partial-object positive string timestamp]]
             [quorate.spi.grants :as grants]))
 
@@ -21,12 +22,7 @@
 
 (def ^:private payload (assoc value :undecodable (doc string "Why this server cannot decode the value.")))
 
-(def ^:private expiry
-  (update-vals {:ttl        (doc (integer 1 9999999999) "Seconds. Excludes ttl_ms and expires_at.")
-                :ttl_ms     positive
-                :expires_at timestamp
-                :keep_ttl   (doc flag "An existing key keeps its expiry.")}
-               nullable))
+(def ^:private expiry (update-vals parameters/expiry (fn [[schema text]] (nullable (doc schema text)))))
 
 (defn- arrays-of [schema-name] (array (named schema-name)))
 (defn- one-of [& schema-names] {:oneOf (map named schema-names)})
