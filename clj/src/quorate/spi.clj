@@ -146,10 +146,7 @@
 (defn backup-layout
   "The `:replicas`, `:split-at` and `:raw-split-at` of the store in a backup file; nil if it is not partitioned."
   [file]
-  (when-let [[_ replicas listed] (some #(re-find #"replicas (\d+), split at \[(.*)\]" (:found %))
-                                       (archive/verify file nil))]
-    (let [of-kind (fn [pattern] (mapv (comp split-keys/readable second) (re-seq pattern listed)))]
-      {:replicas (parse-long replicas), :split-at (of-kind #"#x(01\w*)"), :raw-split-at (of-kind #"#x(02\w*)")})))
+  (archive/layout file))
 
 ;; --- key-value stores
 

@@ -6,6 +6,7 @@ use jni::errors::{Error, ErrorPolicy};
 use jni::objects::{JString, JThrowable};
 use jni::strings::JNIString;
 use jni::{Env, JValue, jni_sig, jni_str};
+use quorate_engine::error::details::Details;
 use quorate_engine::panics::Panic;
 use quorate_engine::{Code, Failure};
 
@@ -73,9 +74,13 @@ fn throw_ours(env: &mut Env<'_>, failure: &Failure) -> Result<(), Error> {
     // Looked up each time: a cached reference would keep the class loader from being collected.
     let class = env.find_class(jni_str!("quorate/jni/QuorateException"))?;
     let message = JString::from_str(env, &failure.message)?;
+    let details = match Details::of(failure) {
+        Some(details) => JString::from_str(env, details.to_edn())?,
+        None => JString::null(),
+    };
     let code = i32::from(failure.code as u8);
-    let arguments = [JValue::Int(code), JValue::Object(&message)];
-    let exception = env.new_object(class, jni_sig!("(ILjava/lang/String;)V"), &arguments)?;
+    let arguments = [JValue::Int(code), JValue::Object(&message), JValue::Object(&details)];
+    let exception = env.new_object(class, jni_sig!("(ILjava/lang/String;Ljava/lang/String;)V"), &arguments)?;
     let exception = env.cast_local::<JThrowable>(exception)?;
     match env.throw(exception) {
         // `throw` reports the exception that it made pending.

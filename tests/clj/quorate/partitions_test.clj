@@ -104,7 +104,10 @@
 (deftest an-error-names-the-split-key
   (let [store (on "d")]
     (is (crossing? #"\[:wide 50\]" (failure (kv/watch! store [:wide] {:prefix? true, :from-revision 1} identity))))
-    (is (crossing? #"\[:wide\] spans the split key \[:wide 50\]" (failure (d/map store :wide))))))
+    (is (crossing? #"\[:wide\] spans the split key \[:wide 50\]" (failure (d/map store :wide))))
+    (doseq [error [(failure (kv/watch! store [:wide] {:prefix? true, :from-revision 1} identity))
+                   (failure (d/map store :wide))]]
+      (is (= {:keys [[:wide]], :border [:wide 50]} (select-keys error [:keys :border]))))))
 
 ;; -------------------------------------------------------------------------------------------------- structures
 

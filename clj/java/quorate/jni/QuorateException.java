@@ -1,8 +1,7 @@
 package quorate.jni;
 
 /**
- * The exception of all native methods: a code for programs and a message for users. The native library creates it with the
- * constructor that takes a number and a message.
+ * The exception of all native methods: a code and details for programs, and a message for users.
  */
 public final class QuorateException extends RuntimeException {
     private static final long serialVersionUID = 1L;
@@ -10,15 +9,24 @@ public final class QuorateException extends RuntimeException {
     /** The number of the code. */
     private final int code;
 
+    /** An EDN map, or null. */
+    private final String details;
+
     /**
-     * Used by the native library.
+     * An exception without details.
      *
      * @param code the number of a {@link Code}
      * @param message what happened and, if possible, what to do
      */
     public QuorateException(int code, String message) {
+        this(code, message, null);
+    }
+
+    /** Called by the native library. */
+    private QuorateException(int code, String message, String details) {
         super(message);
         this.code = code;
+        this.details = details;
     }
 
     /**
@@ -31,6 +39,16 @@ public final class QuorateException extends RuntimeException {
     public QuorateException(Code code, String message, Throwable cause) {
         super(message, cause);
         this.code = code.number();
+        this.details = null;
+    }
+
+    /**
+     * What the failure is about, so that nobody has to parse the message.
+     *
+     * @return an EDN map, see {@code native/engine/src/base/error/details.rs}; null if there are no details
+     */
+    public String details() {
+        return details;
     }
 
     /**

@@ -61,11 +61,6 @@
     (doto (kv-store/open (assoc config :servers (cluster/servers config)))
       (-> :kv (spi/register! (:url config) (fn []))))))
 
-(defn- owner-named-in
-  "The name of the server that owns a data directory, parsed from the engine's error message (`DataDir::open_on`); nil for other errors."
-  [message]
-  (second (re-find #"belongs to the node \"(.+?)\", not to" (str message))))
-
 (defn- open-store [client config waiting]
   (when (and (:join? config) (not (has-data? config)))
     (await-peer client config waiting))
@@ -73,7 +68,7 @@
     (try
       (open-named config (:name config))
       (catch ExceptionInfo thrown
-        (let [owner (owner-named-in (ex-message thrown))]
+        (let [owner (:owner (ex-data thrown))]
           (cond (nil? owner)                     (throw thrown)
                 (= owner (:former-name config))  (open-named config owner)
                 :else (refuse :ring/config "The data in " (:data-dir config) " belongs to the server " owner ", but this server is " (:name config)

@@ -57,8 +57,13 @@
   (let [text (String. k StandardCharsets/UTF_8)]
     (if (Arrays/equals k (wire/utf-8 text)) text k)))
 
+(defn raw?
+  "True if the hex key `text` is a raw one."
+  [text]
+  (str/starts-with? text "02"))
+
 (defn- decoded [text]
-  (if (str/starts-with? text "02")
+  (if (raw? text)
     (raw-key (stored (subs text 2)))
     (try
       ;; A prefix lacks the terminating zero; after a complete key, the extra zero is ignored.
@@ -78,19 +83,19 @@
   [message visible?]
   (str/replace message #"#x((?:[0-9a-f]{2})+)" (fn [[literal text]] (if (visible? (stored text)) literal hidden))))
 
-(defn- display [text]
+(defn display
+  "The hex key or prefix `text` as a message shows it."
+  [text]
   ;; The prefix of a lock's or queue's keys ends with the tag of the next element.
   (let [k (if-some [k (readable text)] k (readable (str/replace text #"(?:21|24)$" "")))]
     (if (bytes? k)
       (str "0x" (hex k))
       (pr-str k))))
 
-(def ^:private key-in-message #"(split key )?#x((?:[0-9a-f]{2})*)")
-
 (defn in-words
-  "Replaces the hex keys in an engine `message` with readable ones."
+  "Fills in the keys of an engine `message`. The engine cannot decode keys, so it writes each as `#x` and its hex."
   [message]
-  (str/replace message key-in-message (fn [[_ before text]] (str before (display text)))))
+  (str/replace message #"#x((?:[0-9a-f]{2})*)" (comp display second)))
 
 (defn- internal-boundary? [split-key]
   (some #(or (= split-key %) (= split-key (hex (kv-op/after-prefix (stored %))))) everywhere))
@@ -111,13 +116,10 @@
                   {:keys (mapv readable (sort [internal other]))})))
 
 (defn crossing
-  "Builds a `:raft/cross-partition` error from an engine-style `message`, parsing `:keys` and `:border` (the split key)
-  from its `#x` hex literals."
-  [message]
-  (let [found     (re-seq key-in-message message)
-        named     (map peek (remove second found))
-        split-key (some-> (first (filter second found)) peek)
-        data      {:keys (mapv readable named)}
+  "The `:raft/cross-partition` error for the keys or prefixes `named`, which `split-key` separates or cuts; all are in
+  hex. It has the `message`, unless the split key is an internal one, which users do not know."
+  [message named split-key]
+  (let [data {:keys (mapv readable named)}
         {[internal] true, [other] false} (group-by everywhere? named)]
     (cond
       (and internal other)
@@ -131,4 +133,4 @@
                     data)
 
       :else
-      (errors/error :raft/cross-partition (in-words message) (assoc data :border (some-> split-key readable))))))
+      (errors/error :raft/cross-partition message (assoc data :border (readable split-key))))))

@@ -2,7 +2,9 @@
   "Offline operations on a stopped node's data directory: verify, inspect, recover and restore. The engine implements
   them; see `native/engine/src/session.rs` for the wire formats."
   (:require [clojure.java.io :as io]
+            [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine.progress :as progress]
             [quorate.impl.machine.session :as session])
@@ -40,6 +42,15 @@
                          (fn [] {:ok? (= 1 (.get in)), :part (wire/take-string in), :found (wire/take-string in)}))))
       (finally
         (delete-tree! scratch)))))
+
+(defn layout
+  "The `:replicas`, `:split-at` and `:raw-split-at` that the store in the file `backup` was created with, or nil."
+  [backup]
+  (let [answer                        (using backup #(session/control % abi/op-parameters (byte-array 0)))
+        {:keys [replicas split-keys]} (codec/read-text answer)
+        {raw true, typed false}       (group-by split-keys/raw? split-keys)]
+    (when replicas
+      {:replicas replicas, :split-at (mapv split-keys/readable typed), :raw-split-at (mapv split-keys/readable raw)})))
 
 (defn log-text!
   "Calls `(f text)` for each page of log entries from `from` to `to` inclusive, formatted as lines."

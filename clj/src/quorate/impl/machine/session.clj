@@ -3,7 +3,8 @@
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.split-keys :as split-keys])
+            [quorate.impl.codec.split-keys :as split-keys]
+            [quorate.impl.codec.wire :as wire])
   (:import (java.nio ByteBuffer)
            (quorate.jni Native NativeLibrary QuorateException)))
 
@@ -14,16 +15,19 @@
   [code message]
   (cond-> message (= abi/code-denied code) split-keys/in-words))
 
-(defn- refusal [code message]
-  (if (= abi/code-cross-partition code)
-    (split-keys/crossing message)
-    (errors/from-code code (readable code message))))
+(defn- refusal [^QuorateException e]
+  (let [code    (.code e)
+        message (.getMessage e)
+        details (some-> (.details e) wire/utf-8 codec/read-text)]
+    (if (:split-key details)
+      (split-keys/crossing (split-keys/in-words message) (:keys details) (:split-key details))
+      (errors/from-code code (readable code message) details))))
 
 (defmacro ^:private translated [& body]
   `(try
      ~@body
      (catch QuorateException e#
-       (throw (refusal (.code e#) (.getMessage e#))))))
+       (throw (refusal e#)))))
 
 (defn open
   "Loads the native library if necessary, and opens the engine with `config`, a map; returns its handle. Throws ex-info."

@@ -73,9 +73,11 @@
   "Throws ex-info `:raft/cross-partition` if the structure at the encoded `prefix` spans partitions."
   [rt prefix]
   (when-let [split-key (split-key-within rt prefix)]
-    (throw (split-keys/crossing (str "The structure #x" (split-keys/hex prefix) " spans the split key #x" split-key
-                                  " between two partitions: "
-                                  "use one structure on each side of it, or quorate.kv.")))))
+    (let [structure (split-keys/hex prefix)]
+      (throw (split-keys/crossing (str "The structure " (split-keys/display structure) " spans the split key "
+                                       (split-keys/display split-key) " between two partitions: "
+                                       "use one structure on each side of it, or quorate.kv.")
+                                  [structure] split-key)))))
 
 ;; ------------------------------------------------------------------------------------------------------ status
 
