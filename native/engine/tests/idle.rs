@@ -7,6 +7,7 @@ mod support;
 
 use std::time::Duration;
 
+use support::status::mentions;
 use support::{Cluster, eventually};
 
 /// Seconds of processor time that this process has used.
@@ -24,7 +25,7 @@ fn a_member_that_listens_but_cannot_run_keeps_nobody_busy() {
     cluster.stop(&lost);
     std::fs::remove_dir_all(cluster.data_dir(&lost).join("group-0/log")).unwrap();
     cluster.start(&lost);
-    eventually("the refusal", || cluster.node(&lost).status().contains("The log of this node is gone"));
+    eventually("the refusal", || mentions(&cluster.node(&lost).report(), "The log of this node is gone"));
     cluster.put(&cluster.leader_of_the_others(&lost), "k", "more").unwrap();
     let (before, span) = (used(), Duration::from_secs(4));
     std::thread::sleep(span);

@@ -144,8 +144,7 @@ fn carry(parcels: &Receiver<(String, String, Bytes)>, sides: &Sides, hand: impl 
 }
 
 fn problem(node: &Node) -> String {
-    let status = node.status();
-    status.split(":problem ").nth(1).unwrap().split(" :last-problems").next().unwrap().to_string()
+    node.report().problem.unwrap_or_default()
 }
 
 fn metric(node: &Node, name: &str) -> String {
@@ -165,9 +164,9 @@ fn a_leader_that_is_cut_off_leads_no_more_and_says_who_is_missing() {
     let told = network.events[&former].lock().len();
     network.part(&[&former]);
     eventually("the end of its office", || node.leader().is_none());
-    let status = node.status();
-    assert!(status.contains(":role :follower") && status.contains(":leader nil"), "{status}");
-    eventually("the problem", || problem(node) != "nil");
+    let status = node.report();
+    assert_eq!((status.role, status.leader), (Role::Follower, None));
+    eventually("the problem", || !problem(node).is_empty());
     let problem_now = problem(node);
     assert!(
         problem_now.contains("No majority answers: ") && problem_now.contains("until one of them is back"),
@@ -184,7 +183,7 @@ fn a_leader_that_is_cut_off_leads_no_more_and_says_who_is_missing() {
     assert_ne!(next, former);
     network.heal();
     assert_eq!(network.leader(&names), network.leader(&others));
-    eventually("all being well", || problem(node) == "nil");
+    eventually("all being well", || problem(node).is_empty());
     network.write(&former, LONG).unwrap();
     // On a busy machine it may have happened more than once, but it is never said more often than it happened.
     let losses = network.events[&former].lock().iter().filter(|event| event.new_leader.is_none()).count();
@@ -210,7 +209,7 @@ fn the_last_of_three_names_no_dead_leader() {
     }
     cluster.start(&third);
     cluster.put(&last, "k", "v").unwrap();
-    eventually("all being well", || problem(cluster.node(&last)) == "nil");
+    eventually("all being well", || problem(cluster.node(&last)).is_empty());
 }
 
 #[test]
@@ -265,7 +264,7 @@ fn who_leads_alone_needs_nobody() {
     cluster.put("alone-a", "k", "v").unwrap();
     std::thread::sleep(Duration::from_millis(3 * cluster.config("alone-a").election_timeout_ms));
     let node = cluster.node("alone-a");
-    assert_eq!((node.leader().as_deref(), problem(node).as_str()), (Some("alone-a"), "nil"));
+    assert_eq!((node.leader().as_deref(), problem(node).as_str()), (Some("alone-a"), ""));
     cluster.stop("alone-a");
     cluster.start("alone-a");
     assert_eq!(cluster.get("alone-a", "k").unwrap().as_deref(), Some("v"));

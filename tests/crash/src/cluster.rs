@@ -255,40 +255,12 @@ pub fn wait_for_writes(process: &Process, patience: Duration) -> Result<(), Fail
 pub fn wait_for_vote(process: &Process, patience: Duration) -> Result<(), Failure> {
     let mut status = Answer::Unknown;
     let votes = eventually(patience, || {
-        status = process.call("status", process::PATIENCE);
-        matches!(&status, Answer::Ok(status) if is_voter(status))
+        status = process.call("voter", process::PATIENCE);
+        matches!(status, Answer::Ok(_))
     });
     if votes {
         Ok(())
     } else {
         Err(Failure::internal(format!("A node is still not a voter after {patience:?}: {status:?}")))
-    }
-}
-
-fn is_voter(status: &str) -> bool {
-    let id = status.split_once(":id \"").and_then(|(_, rest)| rest.split('"').next()).unwrap_or_default();
-    let members = status.split_once(":members [").map_or("", |(_, rest)| rest);
-    let members: Vec<&str> = members.split(']').next().unwrap_or_default().split('}').collect();
-    let Some(mine) = members.iter().find(|member| member.contains(&format!(":id \"{id}\""))) else { return false };
-    let name = mine.split(" :id").next().unwrap_or_default().trim();
-    // While the old member of this name exists, the change is unfinished, and both memberships need a quorum.
-    let namesakes = members.iter().filter(|member| member.trim().starts_with(name)).count();
-    mine.contains(":voter true") && namesakes == 1
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_vote_counts_once_the_former_member_is_gone() {
-        let status =
-            |members: &str| format!("{{:name \"b\" :id \"2\" :role :follower :members [{members}] :problem nil}}");
-        let member = |id: u32, voter: bool| format!("{{:name \"b\" :id \"{id}\" :address \"x\" :voter {voter}}}");
-        assert!(is_voter(&status(&member(2, true))));
-        assert!(!is_voter(&status(&member(2, false))));
-        assert!(!is_voter(&status(&member(1, true))));
-        assert!(!is_voter(&status(&format!("{} {}", member(2, true), member(1, true)))));
-        assert!(!is_voter("{:id \"2\" :members []}"));
     }
 }

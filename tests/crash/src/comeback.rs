@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::cluster::{Cluster, eventually, wait_for_writes};
 use crate::ledger::{Ledger, PREFIX};
-use crate::process::{self, Answer, Process, problem};
+use crate::process::{self, Answer, Process};
 use crate::rng::Rng;
 use crate::tally::Tally;
 use crate::workdir::WorkDir;
@@ -95,13 +95,13 @@ pub fn run<T: Trial>(
     Ok(report)
 }
 
-/// Waits until the status of `process` has a problem that contains `what`, and returns it. Fails after [`NOTICE`].
+/// Waits until `process` reports a problem that contains `what`, and returns it. Fails after [`NOTICE`].
 pub fn says(process: &Process, what: &str) -> Result<String, Failure> {
     let (mut last, mut found) = (Answer::Unknown, None);
     eventually(NOTICE, || {
-        last = process.call("status", process::PATIENCE);
-        if let Answer::Ok(status) = &last {
-            found = problem(status).filter(|said| said.contains(what)).map(str::to_string);
+        last = process.call("problem", process::PATIENCE);
+        if let Answer::Ok(problem) = &last {
+            found = (!problem.is_empty() && problem.contains(what)).then(|| problem.clone());
         }
         found.is_some()
     });
@@ -116,8 +116,8 @@ pub fn whole_again(cluster: &Cluster, ledger: &Ledger, at: usize) -> Result<(Dur
     wait_for_writes(&process, BACK)?;
     let mut status = Answer::Unknown;
     let well = eventually(BACK, || {
-        status = process.call("status", process::PATIENCE);
-        matches!(&status, Answer::Ok(status) if problem(status).is_none())
+        status = process.call("problem", process::PATIENCE);
+        matches!(&status, Answer::Ok(problem) if problem.is_empty())
     });
     if !well {
         return Err(Failure::internal(format!(

@@ -16,6 +16,8 @@
 //! | `unlock key owner` | `1`, or `0` if it is not `owner`'s |
 //! | `txn step*`: atomically; `key` reads, `key=number` adds | the value after each step, or `-` |
 //! | `split key`; `settled`: fails while a partition is splitting, moving or unhealthy | nothing |
+//! | `voter`: fails unless the node votes, and the member that it replaces is gone | nothing |
+//! | `problem` | the current problem, or nothing |
 //! | `get key`, `lease key`, `local key` | `value`, or `-` |
 //! | `scan prefix after` (after `-`: from the start), linearizable; `peek prefix after`: this node's own state | `1` when there is more, else `0`; then `key=value` words |
 //! | `status`, `snapshot`, `compact`, `transfer name`, `remove name` | the status map; nothing |
@@ -40,7 +42,7 @@ use quorate_engine::config::{ClientConfig, ClientPort};
 use quorate_engine::kv::op::{self, Condition, GetAnswer, Guard, Life, Read, ScanAnswer, Txn, TxnOutcome, Written};
 use quorate_engine::kv::{KvMachine, StoreOptions};
 use quorate_engine::machine::{Applied, Committed, Frozen, Note, Notes, Outcome, StateMachine};
-use quorate_engine::node::{LeaderEvent, Machine, Node, Observer, Reply};
+use quorate_engine::node::{LeaderEvent, Machine, Node, Observer, Reply, Status};
 use quorate_engine::partitions::{Layout, SplitOptions};
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure, NodeConfig, Storage};
@@ -242,6 +244,8 @@ fn begin(node: &Arc<Handle>, runtime: &tokio::runtime::Handle, id: String, words
             Err(failure) => answer(&say, &id, Err(failure)),
         },
         ["status"] => answer(&say, &id, Ok(node.status())),
+        ["problem"] => answer(&say, &id, node.member().map(|node| one_line(&problem(node.report())))),
+        ["voter"] => answer(&say, &id, node.member().and_then(voter)),
         _ => {
             let work = slow(node.clone(), words.iter().map(|word| word.to_string()).collect());
             runtime.spawn(async move { answer(&say, &id, work.await) });
@@ -303,6 +307,27 @@ async fn split(node: &Node, key: &str) -> Result<String, Failure> {
     // As in the JVM, locks stay in the root group of a store that began undivided.
     let options = SplitOptions { force: true, everywhere: vec![LOCK.into()], ..SplitOptions::default() };
     node.split(key.into(), options, PATIENCE).await.map(|_| String::new())
+}
+
+/// The first problem of a split, a partition or the node; empty if there is none.
+fn problem(status: Status) -> String {
+    let partitions = status.placement.into_iter().flat_map(|placement| placement.partitions);
+    let mut problems = partitions.flat_map(|partition| partition.status.problems).map(|(_, problem)| problem);
+    status.split.and_then(|split| split.problem).or(problems.next()).or(status.problem).unwrap_or_default()
+}
+
+fn voter(node: &Node) -> Result<String, Failure> {
+    let status = node.report();
+    let namesakes = status.members.iter().filter(|member| member.name == status.name);
+    if is_voter(status.id, namesakes.map(|member| (member.id, member.voter))) {
+        return Ok(String::new());
+    }
+    Err(Failure::new(Code::Unavailable, status.to_string()))
+}
+
+/// While the old member of its name exists, the change is unfinished, and both memberships need a quorum.
+fn is_voter(id: u64, namesakes: impl IntoIterator<Item = (u64, bool)>) -> bool {
+    namesakes.into_iter().eq([(id, true)])
 }
 
 fn settled(node: &Node) -> Result<String, Failure> {
@@ -413,5 +438,18 @@ impl Observer for Printer {
     fn leader(&self, event: &LeaderEvent) {
         let name = event.new_leader.as_deref().unwrap_or("-");
         tell(&self.0, format!("0 leader {} {name}", event.term));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vote_counts_once_the_former_member_is_gone() {
+        assert!(is_voter(2, [(2, true)]));
+        for namesakes in [vec![(2, false)], vec![(1, true)], vec![(2, true), (1, true)], vec![]] {
+            assert!(!is_voter(2, namesakes));
+        }
     }
 }

@@ -32,12 +32,6 @@ pub enum Answer {
     Unknown,
 }
 
-/// The current problem in a node's status. Earlier problems are in the status, too, but in braces.
-pub fn problem(status: &str) -> Option<&str> {
-    let (_, rest) = status.split_once(" :problem \"")?;
-    Some(rest.split("\" :").next().unwrap_or(rest))
-}
-
 impl Answer {
     /// The result, or the failure as a sentence.
     pub fn result(self) -> Result<String, Failure> {

@@ -43,10 +43,10 @@ fn a_panic_of_the_core_is_reported_closes_what_was_under_way_and_the_core_is_sta
     let codes: Vec<Code> = outcomes.into_iter().filter_map(Result::err).map(|failure| failure.code).collect();
     assert!(codes.contains(&Code::Timeout), "nothing was answered as unknown: {codes:?}");
     assert!(codes.iter().all(|code| matches!(code, Code::Timeout | Code::Unavailable)), "{codes:?}");
-    assert!(node.status().contains("panicked"), "{}", node.status());
+    assert!(node.report().problem.is_some_and(|problem| problem.contains("panicked")), "{}", node.status());
     let after = put(&node, "after").recv_timeout(PATIENCE).unwrap();
     assert!(after.is_ok(), "{after:?}");
-    eventually("the problem's end", || node.status().contains(":problem nil"));
+    eventually("the problem's end", || node.report().problem.is_none());
     assert!(lost.iter().all(|hear| hear.try_recv().is_err()), "an id was answered twice");
     node.close();
 }

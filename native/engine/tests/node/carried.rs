@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use crate::support::status::purged_index;
 use crate::support::{LONG, block_on, eventually};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
@@ -141,7 +142,7 @@ impl Cluster {
         NAMES.iter().for_each(|name| cluster.open(name));
         eventually("five voters", || {
             let leader = NAMES.iter().find_map(|name| self::leader(&cluster, name));
-            leader.is_some_and(|leader| cluster.node(&leader).status().matches(":voter true").count() == 5)
+            leader.is_some_and(|leader| cluster.node(&leader).report().voters == 5)
         });
         cluster
     }
@@ -236,14 +237,13 @@ fn a_node_that_was_cut_off_catches_up_by_a_snapshot_of_many_datagrams() {
         cluster.put(&leader, &format!("key{number}"), &value);
     }
     let behind = cluster.node(away).index();
-    eventually("the purge", || !cluster.node(&leader).status().contains(":purged-log-index nil"));
+    eventually("the purge", || purged_index(&cluster.node(&leader)).is_some());
     cluster.pump.cut.lock().clear();
     eventually("the same index", || cluster.node(away).index() >= 300);
     assert!(behind < 300);
     assert_eq!(cluster.get(away, "key299").as_deref(), Some(value.as_str()));
-    let status = cluster.node(away).status();
-    let first = status.split(":log-first-index ").nth(1).unwrap().split([' ', '}']).next().unwrap().to_string();
-    assert!(first.parse::<u64>().unwrap() > 100, "no snapshot came: {status}");
+    let status = cluster.node(away).report();
+    assert!(status.log.unwrap().first_index > Some(100), "no snapshot came: {status}");
 }
 
 #[test]

@@ -9,10 +9,6 @@ use quorate_engine::session::Consistency;
 use crate::support::fleet::{self, await_node, pass};
 use crate::support::inline::TIMEOUT;
 
-fn latest_index(node: &Node) -> u64 {
-    node.status().split(":latest-index ").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap()
-}
-
 async fn read_error(node: &Node) -> String {
     node.barrier(Consistency::Linearizable, Duration::from_millis(300)).await.unwrap_err().message
 }
@@ -29,21 +25,21 @@ fn a_follower_knows_that_it_lacks_entries_that_it_has_not_received() {
             fleet.node("a").write(Txn::put("key", vec![0; 100_000]).encode().unwrap().into(), TIMEOUT).await.unwrap();
         }
         let last = fleet.node("a").index();
-        assert_eq!(latest_index(fleet.node("a")), last);
+        assert_eq!(fleet.node("a").report().latest_index, last);
 
         let follower = fleet.start(fleet.config("c")).await;
         await_node(follower, |node| node.leader().is_some()).await;
         let error = read_error(follower).await;
         assert!(error.starts_with("This server is still applying committed entries"), "{error}");
         await_node(follower, |node| {
-            assert!(node.index() == last || latest_index(node) > node.index(), "{}", node.status());
-            latest_index(node) == last && node.index() == last
+            assert!(node.index() == last || node.report().latest_index > node.index(), "{}", node.status());
+            node.report().latest_index == last && node.index() == last
         })
         .await;
 
         fleet.network.deafen(&["c"]);
         pass(2).await;
-        assert_eq!(latest_index(fleet.node("c")), last);
+        assert_eq!(fleet.node("c").report().latest_index, last);
         let error = read_error(fleet.node("c")).await;
         assert!(error.starts_with("No quorum answered in time"), "{error}");
         fleet.network.deafen(&[]);

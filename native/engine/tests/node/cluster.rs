@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::support::status::{mentions, purged_index};
 use crate::support::{Cluster, Events, LONG, block_on, code, eventually, id};
 use quorate_engine::error::Code;
 use quorate_engine::node::Node;
@@ -40,8 +41,8 @@ fn a_minority_alone_founds_nothing_and_says_for_whom_it_waits() {
     let mut cluster = Cluster::new(&NAMES);
     cluster.start("b");
     assert_eq!(code(cluster.put_within("b", "k", "v", Duration::from_millis(1500))), Code::Unavailable);
-    let status = cluster.node("b").status();
-    assert!(status.contains("no answer from a, c"), "{status}");
+    let status = cluster.node("b").report();
+    assert!(mentions(&status, "no answer from a, c"), "{status}");
     cluster.start("c");
     cluster.put("b", "k", "v").unwrap();
     cluster.start("a");
@@ -91,9 +92,9 @@ fn a_wiped_node_comes_back_under_a_new_id_and_replaces_its_former_self() {
     let present = id(cluster.node(&lost));
     assert_ne!(former, present);
     eventually("the replacement in the membership", || {
-        let status = cluster.node(&cluster.leader()).status();
-        let members = status.split(":members [").nth(1).unwrap().split(']').next().unwrap();
-        members.matches(":voter true").count() == 3 && members.contains(&present) && !members.contains(&former)
+        let members = cluster.node(&cluster.leader()).report().members;
+        let has = |id| members.iter().any(|member| member.id == id);
+        members.iter().filter(|member| member.voter).count() == 3 && has(present) && !has(former)
     });
 }
 
@@ -150,7 +151,7 @@ fn a_leader_that_is_asked_to_take_the_lead_keeps_it() {
     NAMES.iter().for_each(|name| cluster.start(name));
     cluster.settle();
     let leader = cluster.leader();
-    let term = || cluster.node(&leader).status().split_once(":term ").map(|(_, rest)| rest[..2].to_string());
+    let term = || cluster.node(&leader).report().term;
     let before = term();
     block_on(cluster.node(&leader).transfer_leader(&leader, LONG)).unwrap();
     std::thread::sleep(Duration::from_millis(3 * cluster.config(&leader).election_timeout_ms));
@@ -173,10 +174,7 @@ fn a_follower_that_missed_what_was_purged_gets_a_snapshot() {
     for number in 0..1000 {
         cluster.put(&leader, &format!("key{number}"), "x").unwrap();
     }
-    eventually("the purge", || {
-        let status = cluster.node(&leader).status();
-        !status.contains(":purged-log-index nil")
-    });
+    eventually("the purge", || purged_index(cluster.node(&leader)).is_some());
     cluster.start(&away);
     assert_eq!(cluster.get(&away, "key999").unwrap().as_deref(), Some("x"));
     assert_eq!(cluster.get(&away, "first").unwrap().as_deref(), Some("1"));
@@ -254,10 +252,10 @@ fn the_status_tells_votes_terms_and_where_the_log_begins() {
     cluster.put("a", "k", "v").unwrap();
     let leader = cluster.leader();
     for name in NAMES {
-        let status = cluster.node(name).status();
-        assert!(status.contains(&format!(":voted-for \"{leader}\"")), "{status}");
-        assert!(status.contains(":log-first-index 0") && status.contains(":snapshot-term nil"), "{status}");
-        let numbered = status.matches(":next-index nil").count();
+        let status = cluster.node(name).report();
+        assert_eq!(status.voted_for.as_ref(), Some(&leader));
+        assert_eq!((status.log.unwrap().first_index, status.snapshot_term), (Some(0), None));
+        let numbered = status.members.iter().filter(|member| member.next_index.is_none()).count();
         assert_eq!(numbered, if name == leader { 0 } else { 3 }, "{status}");
     }
 }

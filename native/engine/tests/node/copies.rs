@@ -5,9 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::status::{has_problem, mentions, shows};
 use crate::support::{Cluster, Events, LONG, block_on, copy, eventually, free_address, id, says};
 use quorate_engine::error::Code;
-use quorate_engine::node::Node;
+use quorate_engine::node::{Node, Role};
 use quorate_engine::session::Consistency;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -32,7 +33,7 @@ fn stop_all(cluster: &mut Cluster) {
 fn members_that_were_closed_and_moved_go_on_as_who_they_were() {
     let mut cluster = Cluster::start_all(&NAMES);
     cluster.put("a", "k", "v").unwrap();
-    let before: Vec<String> = NAMES.iter().map(|name| id(cluster.node(name))).collect();
+    let before: Vec<u64> = NAMES.iter().map(|name| id(cluster.node(name))).collect();
     let moved = tempfile::tempdir().unwrap();
     // One while the others run, then all of them.
     for names in [&NAMES[..1], &NAMES[..]] {
@@ -126,7 +127,7 @@ fn a_copy_beside_its_original_names_it_and_changes_nothing() {
     config.data_dir = second.path().into();
     config.servers.insert("b".into(), free_address());
     let twin = Node::start(config, Arc::new(Events::default())).unwrap();
-    says(&twin, "is a copy of that of the server \\\"b\\\", which runs at");
+    says(&twin, "is a copy of that of the server \"b\", which runs at");
     cluster.put("b", "k", "x").unwrap();
     assert_eq!(cluster.get("c", "k").unwrap().as_deref(), Some("x"));
     twin.close();
@@ -156,7 +157,7 @@ fn two_runs_of_one_identity_are_refused_and_named_on_both_sides() {
     let twin = Node::start(config, Arc::new(Events::default())).unwrap();
     says(&twin, "appears twice");
     eventually("a report on the others", || {
-        ["a", "c"].iter().any(|name| cluster.node(name).status().contains("appears twice"))
+        ["a", "c"].iter().any(|name| mentions(&cluster.node(name).report(), "appears twice"))
     });
     cluster.put("b", "k", "x").unwrap();
     twin.close();
@@ -169,8 +170,8 @@ fn a_server_that_was_taken_out_says_so_and_refuses_at_once_until_it_is_let_in_ag
     let gone = cluster.follower();
     block_on(cluster.node(&cluster.leader()).remove_member(&gone, LONG)).unwrap();
     for _ in 0..2 {
-        says(cluster.node(&gone), ":problem \"This server was removed from the cluster");
-        says(cluster.node(&gone), ":role :waiting");
+        shows(cluster.node(&gone), |status| has_problem(status, "This server was removed from the cluster"));
+        shows(cluster.node(&gone), |status| status.role == Role::Waiting);
         assert_eq!(cluster.node(&gone).leader(), None);
         let refused = cluster.put(&gone, "k", "w").unwrap_err();
         assert!(refused.message.contains("was removed"), "{refused}");

@@ -69,30 +69,20 @@ fn write(cluster: &Cluster, count: usize) {
     (0..count).for_each(|_| drop(block_on(node.write(Bytes::from_static(b"12"), LONG)).unwrap()));
 }
 
-/// The value of `key` in the status, up to the next key.
-fn shown(node: &Node, key: &str) -> String {
-    let status = node.status();
-    let rest = status.split(&format!(":{key} ")).nth(1).unwrap_or_else(|| panic!("no {key} in {status}"));
-    rest.split(" :").next().unwrap().trim_end_matches('}').to_string()
-}
-
-fn diverged(node: &Node) -> String {
-    let status = node.status();
-    status.split(":diverged [").nth(1).unwrap().split(']').next().unwrap().to_string()
+fn diverged(node: &Node) -> Vec<String> {
+    node.report().diverged.into_iter().map(|member| member.server).collect()
 }
 
 /// The range in which `server` began to differ, when it is the only one that is named. Digests are also taken where a
 /// period of the leader's time ends, so it may be narrower than the writes.
 fn range(node: &Node, server: &str) -> Option<(u64, u64)> {
-    let named = diverged(node);
-    let rest = named.strip_prefix(&format!("{{:server \"{server}\" :from "))?.strip_suffix('}')?;
-    let (from, to) = rest.split_once(" :to ")?;
-    Some((from.parse().ok()?, to.parse().ok()?))
+    let [only] = &node.report().diverged[..] else { return None };
+    (only.server == server).then_some((only.from, only.to))
 }
 
 fn all_agree(cluster: &Cluster, index: u64) {
     eventually(&format!("agreement at {index}"), || {
-        cluster.nodes.values().all(|node| shown(node, "agreed-index") == index.to_string())
+        cluster.nodes.values().all(|node| node.report().agreed_index == index)
     });
 }
 
@@ -107,14 +97,14 @@ fn a_member_with_another_reducer_is_named_on_every_node_with_where_it_began() {
     write(&cluster, 5);
     let named = |node| range(node, "c").is_some_and(|(from, to)| (5..7).contains(&from) && (7..=10).contains(&to));
     eventually("c being named", || cluster.nodes.values().all(named));
-    let problem = shown(cluster.node("c"), "problem");
+    let problem = cluster.node("c").report().problem.unwrap();
     assert!(problem.contains("it matched at index"), "{problem}");
-    assert_eq!(shown(cluster.node("a"), "problem"), "nil");
+    assert_eq!(cluster.node("a").report().problem, None);
     // It comes back with the right one and applies its log again.
     cluster.stop("c");
     start(&mut cluster, "c", None);
     eventually("c being right again", || cluster.nodes.values().all(|node| diverged(node).is_empty()));
-    assert_eq!(shown(cluster.node("c"), "problem"), "nil");
+    assert_eq!(cluster.node("c").report().problem, None);
 }
 
 #[test]
@@ -125,7 +115,7 @@ fn a_leader_whose_state_is_wrong_takes_another_members_and_keeps_it() {
     write(&cluster, 10);
     // A snapshot of the wrong state, as new as the right one will be.
     block_on(cluster.node("c").snapshot(LONG)).unwrap();
-    eventually("c being named", || cluster.nodes.values().all(|node| diverged(node).contains(r#":server "c""#)));
+    eventually("c being named", || cluster.nodes.values().all(|node| diverged(node).contains(&"c".into())));
     block_on(cluster.node("a").transfer_leader("c", LONG)).unwrap();
     let whole = block_on(cluster.node("c").rebuild(LONG)).unwrap();
     assert_eq!(whole[..], 10u64.to_le_bytes());
@@ -138,7 +128,7 @@ fn a_leader_whose_state_is_wrong_takes_another_members_and_keeps_it() {
     start(&mut cluster, "c", Some(7));
     write(&cluster, 1);
     all_agree(&cluster, 16);
-    assert_eq!(shown(cluster.node("c"), "snapshot-index"), "10");
+    assert_eq!(cluster.node("c").report().snapshot_index, 10);
 }
 
 /// It used to stay, and to send its state to every server that joined.

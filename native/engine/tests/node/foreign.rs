@@ -6,6 +6,7 @@ use quorate_engine::node::Node;
 use quorate_engine::partitions::Layout;
 use quorate_engine::{Code, NodeConfig};
 
+use crate::support::status::{has_problem, shows};
 use crate::support::{Cluster, Events, says};
 
 /// Leaves `name` with the data of a cluster of its own.
@@ -34,7 +35,9 @@ fn lone_servers_refuse_writes_until_one_cluster_is_left(tune: fn(&mut NodeConfig
         refuses_writes(&cluster, name);
     }
     says(cluster.node("a"), &format!("and c at {} belongs to another cluster", cluster.servers["c"]));
-    says(cluster.node("a"), ":writes-refused \"This server belongs");
+    shows(cluster.node("a"), |status| {
+        status.writes_refused.as_ref().is_some_and(|why| why.starts_with("This server belongs"))
+    });
     assert!(cluster.node("a").metrics().contains("\nquorate_foreign_peers 2\n"));
     ["b", "c"].iter().for_each(|name| cluster.stop(name));
     refuses_writes(&cluster, "a");
@@ -42,7 +45,7 @@ fn lone_servers_refuse_writes_until_one_cluster_is_left(tune: fn(&mut NodeConfig
         cluster.wipe(name);
         cluster.start(name);
     }
-    says(cluster.node("a"), ":foreign-peers [] :writes-refused nil");
+    shows(cluster.node("a"), |status| status.foreign_peers.is_empty() && status.writes_refused.is_none());
     cluster.settle();
     cluster.put("b", "after", "v").unwrap();
     assert_eq!(cluster.get("c", "k").unwrap().as_deref(), Some("a"));
@@ -72,8 +75,8 @@ fn a_majority_reports_a_stray_server_and_keeps_writing() {
     cluster.start("c");
     refuses_writes(&cluster, "c");
     for name in ["a", "b"] {
-        says(cluster.node(name), ":foreign-peers [{:name \"c\"");
-        says(cluster.node(name), ":problem \"This server belongs to cluster");
+        shows(cluster.node(name), |status| status.foreign_peers.first().is_some_and(|peer| peer.name == "c"));
+        shows(cluster.node(name), |status| has_problem(status, "This server belongs to cluster"));
         cluster.put(name, "k", "v").unwrap();
     }
 }

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::support::status::mentions;
 use crate::support::{Cluster, Events, LONG, block_on, code, eventually};
 use bytes::Bytes;
 use quorate_engine::config::MachineKind;
 use quorate_engine::error::{Code, Failure};
 use quorate_engine::kv::op::{GetAnswer, Read, Txn, TxnOutcome};
-use quorate_engine::node::{Node, Reply};
+use quorate_engine::node::{Node, Reply, Role};
 use quorate_engine::offline::Offline;
 use quorate_engine::session::Consistency;
 use quorate_engine::{NodeConfig, limits};
@@ -54,8 +55,8 @@ fn each_group_has_its_own_keys_and_index_on_all_servers_and_keeps_them_over_a_re
         assert_eq!(cluster.get(name, "k").unwrap().as_deref(), Some("the node's"));
         assert_eq!(get(&stock[name], "k").as_deref(), Some("the stock's"));
         assert_eq!((get(&orders[name], "k"), get(&orders[name], "c").as_deref()), (None, Some("an order")));
-        assert!(cluster.node(name).status().contains(":groups [\"orders\" \"stock\"]"));
-        assert!(orders[name].status().contains(":group \"orders\""));
+        assert_eq!(cluster.node(name).report().groups, ["orders", "stock"]);
+        assert_eq!(orders[name].report().group.as_deref(), Some("orders"));
     }
     let metrics = cluster.node("a").metrics();
     assert!(metrics.contains("quorate_applied_index{group=\"orders\"} 3\n"), "{metrics}");
@@ -74,17 +75,17 @@ fn a_server_that_lacks_a_group_is_asked_again_until_it_has_it_and_gets_everythin
     let cluster = Cluster::start_all(&NAMES);
     let first = start(cluster.node("a"), "orders").unwrap();
     eventually("a sentence that says who lacks the group", || {
-        let status = first.status();
-        status.contains(":role :waiting") && status.contains("no answer from b, c")
+        let status = first.report();
+        status.role == Role::Waiting && mentions(&status, "no answer from b, c")
     });
-    let error = first.status().split(":last-error \"").nth(1).unwrap().to_string();
-    assert!(error.contains("does not run the group \\\"orders\\\". Start it there, too."), "{error}");
+    let error: String = first.report().peers.into_iter().filter_map(|peer| peer.last_error).collect();
+    assert!(error.contains("does not run the group \"orders\". Start it there, too."), "{error}");
     let second = start(cluster.node("b"), "orders").unwrap();
     put(&second, "k", "two are a majority").unwrap();
     cluster.put("c", "k", "c works").unwrap();
     let third = start(cluster.node("c"), "orders").unwrap();
     assert_eq!(get(&third, "k").as_deref(), Some("two are a majority"));
-    eventually("three votes", || first.status().matches(":voter true").count() == 3);
+    eventually("three votes", || first.report().voters == 3);
 }
 
 #[test]
@@ -95,7 +96,7 @@ fn a_group_closes_and_starts_again_while_its_node_and_the_others_go_on() {
     put(&orders, "k", "1").unwrap();
     assert_eq!(code(start(node, "orders").map(drop)), Code::Locked);
     orders.close();
-    assert!(node.status().contains(":groups [\"stock\"]"));
+    assert_eq!(node.report().groups, ["stock"]);
     put(&stock, "k", "2").unwrap();
     cluster.put("a", "k", "3").unwrap();
     assert_eq!(get(&start(node, "orders").unwrap(), "k").as_deref(), Some("1"));
@@ -116,8 +117,7 @@ fn a_group_that_is_stuck_or_lost_its_log_stops_no_other() {
         let reply = Reply::Call(Box::new(move |outcome| drop(told.send(outcome))));
         stuck.submit(Bytes::from_static(b"x"), LONG, reply).unwrap();
     }
-    let lag =
-        || stuck.status().split(":apply-lag ").nth(1).unwrap().split(' ').next().unwrap().parse::<usize>().unwrap();
+    let lag = || stuck.report().apply_lag as usize;
     eventually("a full window", || lag() >= limits::APPLY_WINDOW_COMMANDS);
     put(&orders, "k", "while the other is stuck").unwrap();
     cluster.put("a", "k", "here, too").unwrap();
@@ -126,9 +126,9 @@ fn a_group_that_is_stuck_or_lost_its_log_stops_no_other() {
     std::fs::remove_dir_all(cluster.data_dir("a").join("group-orders/group-0/log")).unwrap();
     cluster.start("a");
     let orders = start(cluster.node("a"), "orders").unwrap();
-    eventually("the problem", || orders.status().contains("The log of this node is gone"));
+    eventually("the problem", || mentions(&orders.report(), "The log of this node is gone"));
     assert_eq!(cluster.get("a", "k").unwrap().as_deref(), Some("here, too"));
-    assert!(cluster.node("a").status().contains(":problem nil"));
+    assert!(cluster.node("a").report().problem.is_none());
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn the_leaders_of_groups_are_chosen_apart_and_a_dead_server_s_groups_go_on() {
     let mut cluster = Cluster::start_all(&NAMES);
     let orders = everywhere(&cluster, "orders");
     put(&orders["a"], "k", "v").unwrap();
-    eventually("three votes", || orders["a"].status().matches(":voter true").count() == 3);
+    eventually("three votes", || orders["a"].report().voters == 3);
     let leader = cluster.leader();
     let other = NAMES.iter().find(|name| **name != leader).unwrap();
     block_on(orders[*other].transfer_leader(other, LONG)).unwrap();
@@ -189,7 +189,7 @@ fn the_leaders_of_groups_are_chosen_apart_and_a_dead_server_s_groups_go_on() {
 }
 
 fn voters(node: &Node) -> usize {
-    node.status().matches(":voter true").count()
+    node.report().voters
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::support::hooked_disk::{HookedDisk, Hooks};
 use crate::support::inline::{Dice, Lines, Memory, SlowSync, TIMEOUT, Trace, config, live, live_on};
+use crate::support::status::mentions;
 use bytes::Bytes;
 use quorate_engine::disk::{Disk, DiskFile, OsDisk};
 use quorate_engine::error::Code;
@@ -88,7 +89,7 @@ fn a_consensus_core_whose_disk_failed_once_is_started_again_in_place() {
         write(&nodes[1], trace, "meanwhile").await;
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert!(!failing.0.load(Ordering::Relaxed), "it did fail");
-        assert!(nodes[0].status().contains("on fire"), "{}", nodes[0].status());
+        assert!(mentions(&nodes[0].report(), "on fire"), "{}", nodes[0].status());
         write(&nodes[0], trace, "after").await;
         nodes[0].barrier(Consistency::Linearizable, TIMEOUT).await.unwrap();
         assert_eq!(nodes[0].index(), 3);

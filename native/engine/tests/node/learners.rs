@@ -9,11 +9,8 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// The names of the voters, as `node` knows them.
 fn voters(cluster: &Cluster, node: &str) -> Vec<String> {
-    let status = cluster.node(node).status();
-    let members = status.split(":members [").nth(1).unwrap().split(']').next().unwrap().to_string();
-    let voters = members.split('}').filter(|member| member.contains(":voter true"));
-    let name = |member: &str| member.split(":name \"").nth(1).unwrap().split('"').next().unwrap().to_string();
-    let mut names: Vec<String> = voters.map(name).collect();
+    let voters = cluster.node(node).report().members.into_iter().filter(|member| member.voter);
+    let mut names: Vec<String> = voters.map(|member| member.name).collect();
     names.sort();
     names
 }

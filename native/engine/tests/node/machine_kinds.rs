@@ -5,6 +5,7 @@ use quorate_engine::error::Code;
 
 use crate::support::fleet::{Fleet, address, logged, members, pass, put, run};
 use crate::support::inline::{NAMES, TIMEOUT};
+use crate::support::status::has_problem;
 
 async fn start(fleet: &mut Fleet, name: &str, format: Option<&str>) {
     let mut config = fleet.config(name);
@@ -31,12 +32,12 @@ fn member_ids(fleet: &Fleet) -> Vec<u64> {
 }
 
 fn reports_refusal(fleet: &Fleet, name: &str) -> bool {
-    fleet.node(name).status().split(":last-problems").next().unwrap().contains(":problem \"The server")
+    has_problem(&fleet.node(name).report(), "The server")
 }
 
 fn assert_refused(fleet: &Fleet, name: &str) {
-    let status = fleet.node(name).status();
-    assert!(status.contains(":cluster-id nil") && reports_refusal(fleet, name), "{status}");
+    let status = fleet.node(name).report();
+    assert!(status.cluster_id.is_none() && reports_refusal(fleet, name), "{status}");
 }
 
 #[test]

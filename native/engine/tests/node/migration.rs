@@ -4,9 +4,11 @@ use std::fs;
 use std::time::Duration;
 
 use quorate_engine::datadir::confirm_copy;
+use quorate_engine::node::{MemberStatus, Role};
 use quorate_engine::partitions::Layout;
 use quorate_engine::{Code, NodeConfig};
 
+use crate::support::status::{has_problem, shows};
 use crate::support::{Cluster, LONG, block_on, code, copy, eventually, free_address, id, says};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -19,7 +21,7 @@ fn replace_with_copy(cluster: &Cluster, name: &str) {
 }
 
 /// Stops and copies all three. Returns their raft ids.
-fn stop_and_copy(cluster: &mut Cluster) -> [String; 3] {
+fn stop_and_copy(cluster: &mut Cluster) -> [u64; 3] {
     let ids = NAMES.map(|name| id(cluster.node(name)));
     for name in NAMES {
         cluster.get(name, "k").unwrap();
@@ -29,13 +31,13 @@ fn stop_and_copy(cluster: &mut Cluster) -> [String; 3] {
     ids
 }
 
-fn resumes(cluster: &Cluster, ids: &[String; 3]) {
+fn resumes(cluster: &Cluster, ids: &[u64; 3]) {
     for (name, former) in NAMES.iter().zip(ids) {
         assert_eq!(cluster.get(name, "k").unwrap().as_deref(), Some("v"), "{name}");
         cluster.put(name, "after", name).unwrap();
         assert_eq!(&id(cluster.node(name)), former);
         assert!(cluster.node(name).metrics().contains("\nquorate_voters 3\n"), "{}", cluster.node(name).status());
-        says(cluster.node(name), ":problem nil");
+        shows(cluster.node(name), |status| status.problem.is_none());
     }
 }
 
@@ -90,7 +92,8 @@ fn all_servers_move_to_new_addresses_or_to_each_others() {
         NAMES.iter().for_each(|name| cluster.start(name));
         resumes(&cluster, &ids);
         for (name, id) in NAMES.iter().zip(&ids) {
-            says(cluster.node("a"), &format!(":id {id:?} :address {:?}", cluster.servers[*name]));
+            let is_moved = |member: &MemberStatus| member.id == *id && member.address == cluster.servers[*name];
+            shows(cluster.node("a"), |status| status.members.iter().any(is_moved));
         }
     }
 }
@@ -116,7 +119,7 @@ fn the_only_replica_of_a_partition_resumes_after_a_move_but_not_from_an_old_copy
             replace_with_copy(&cluster, "b");
         }
         cluster.start("b");
-        says(cluster.node("b"), ":role :follower");
+        shows(cluster.node("b"), |status| status.role == Role::Follower);
         says(cluster.node("b"), "There is no other replica to compare it with");
         assert!(cluster.put_within("a", "other", "refused", Duration::from_secs(1)).is_err());
         cluster.stop("b");
@@ -191,7 +194,7 @@ fn with_one_voter(tune: fn(&mut quorate_engine::NodeConfig)) -> Cluster {
     for name in ["b", "c"] {
         block_on(cluster.node("a").add_member(name, &cluster.servers[name], false, LONG)).unwrap();
     }
-    says(cluster.node("a"), ":problem \"a is the only voter");
+    shows(cluster.node("a"), |status| has_problem(status, "a is the only voter"));
     cluster
 }
 
@@ -202,7 +205,7 @@ fn a_cluster_whose_voters_were_demoted_is_told_to_promote_them() {
     for name in ["b", "c"] {
         block_on(cluster.node("a").add_member(name, &cluster.servers[name], true, LONG)).unwrap();
     }
-    says(cluster.node("a"), ":problem nil");
+    shows(cluster.node("a"), |status| status.problem.is_none());
 }
 
 #[test]
@@ -217,7 +220,7 @@ fn a_cluster_with_one_voter_is_reported_and_the_advice_restores_the_votes() {
         cluster.sees(name, "k", "v");
     }
     eventually("three voters", || cluster.node("a").metrics().contains("\nquorate_voters 3\n"));
-    says(cluster.node("a"), ":problem nil");
+    shows(cluster.node("a"), |status| status.problem.is_none());
 }
 
 #[test]

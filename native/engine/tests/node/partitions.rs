@@ -14,6 +14,7 @@ use quorate_engine::partitions::{Layout, PartitionStatus};
 use quorate_engine::session::{Consistency, Op};
 use quorate_engine::{Code, NodeConfig, archive};
 
+use crate::support::status::mentions;
 use crate::support::{Cluster, Events, LONG, block_on, code, eventually, free_address};
 
 /// Partitions from "", "g" and "n" on; every server has the keys below "i/".
@@ -219,7 +220,7 @@ fn servers_that_lost_a_partition_do_not_begin_it_empty_and_the_others_go_on() {
         Code::Unavailable
     );
     assert_eq!(code(cluster.put_within("a", "g", "", Duration::from_millis(100))), Code::Unavailable);
-    eventually("the problem", || cluster.node("a").status().contains("their servers runs: 2."));
+    eventually("the problem", || mentions(&cluster.node("a").report(), "their servers runs: 2."));
 
     let refused = block_on(cluster.node("a").backup(LONG)).unwrap_err();
     assert!(refused.code == Code::Unavailable && refused.message.contains("Partition 2 has no leader"), "{refused}");
@@ -233,7 +234,7 @@ fn a_server_with_other_borders_or_none_neither_reads_nor_writes() {
     let start = |cluster: &mut Cluster, name: &str, partitions| {
         let config = NodeConfig { partitions, ..cluster.config(name) };
         cluster.nodes.insert(name.into(), Node::start(config, Arc::new(Events::default())).unwrap());
-        eventually("the problem", || cluster.node(name).status().contains("partition layout differs"));
+        eventually("the problem", || mentions(&cluster.node(name).report(), "partition layout differs"));
     };
     let mut cluster = partitioned(&["a"]);
     cluster.put("a", "h", "right").unwrap();
@@ -321,7 +322,7 @@ fn a_restore_that_was_cut_short_or_is_divided_otherwise_serves_nothing() {
         std::fs::remove_dir_all(other.data_dir("x").join(late)).unwrap();
     }
     other.start("x");
-    eventually("the problem", || other.node("x").status().contains("no snapshot to recover from"));
+    eventually("the problem", || mentions(&other.node("x").report(), "no snapshot to recover from"));
     assert!(other.get_within("x", "z", Consistency::Local, Duration::from_millis(300)).is_err());
     other.stop("x");
 

@@ -45,8 +45,8 @@ fn a_replica_leaves_on_close_and_returns_with_its_directory_a_copy_or_none() {
                 join(fleet, "r").await;
                 pass(3).await;
                 assert_eq!(members(fleet.node("a")), "a b c (r)");
-                fleet.await_status("r", ":problem nil").await;
-                fleet.await_status("r", ":waiting-for nil").await;
+                await_node(fleet.node("r"), |node| node.report().problem.is_none()).await;
+                await_node(fleet.node("r"), |node| node.report().waiting_for.is_none()).await;
             }
         }
     });

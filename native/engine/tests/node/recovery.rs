@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::support::status::{mentions, purged_index, shows};
 use crate::support::{Cluster, block_on, eventually, id};
 use bytes::Bytes;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -24,7 +25,7 @@ fn a_node_whose_log_is_gone_does_not_vote_under_its_old_name() {
     cluster.stop(&lost);
     std::fs::remove_dir_all(cluster.data_dir(&lost).join("group-0/log")).unwrap();
     cluster.start(&lost);
-    eventually("the refusal", || cluster.node(&lost).status().contains("The log of this node is gone"));
+    eventually("the refusal", || mentions(&cluster.node(&lost).report(), "The log of this node is gone"));
     let leader = cluster.leader_of_the_others(&lost);
     cluster.stop(&leader);
     // Two are there, but only one of them has a vote.
@@ -50,7 +51,7 @@ fn fill(cluster: &Cluster, node: &str) {
     for number in 0..400 {
         cluster.put(node, &format!("key{number}"), "x").unwrap();
     }
-    eventually("the purge", || !cluster.node(node).status().contains(":purged-log-index nil"));
+    eventually("the purge", || purged_index(cluster.node(node)).is_some());
 }
 
 #[test]
@@ -62,11 +63,8 @@ fn behind_a_small_snapshot_little_log_is_kept_and_behind_a_large_one_more() {
         cluster.start("a");
         cluster
     });
-    let purged = |cluster: &Cluster| {
-        let status = cluster.node("a").status();
-        status.split_once(":purged-log-index ").unwrap().1.split(' ').next().unwrap().to_owned()
-    };
-    let (mut number, mut seen) = (0, BTreeSet::from(["nil".to_owned()]));
+    let purged = |cluster: &Cluster| purged_index(cluster.node("a"));
+    let (mut number, mut seen) = (0, BTreeSet::from([None]));
     // As much is logged by both, and the first has it all in its state.
     eventually("the third purge", || {
         number += 1;
@@ -75,7 +73,7 @@ fn behind_a_small_snapshot_little_log_is_kept_and_behind_a_large_one_more() {
         seen.insert(purged(&small));
         seen.len() > 3
     });
-    assert_eq!(purged(&large), "nil", "after {number} writes");
+    assert_eq!(purged(&large), None, "after {number} writes");
 }
 
 #[test]
@@ -120,7 +118,7 @@ fn a_node_that_moved_is_found_again_at_its_new_address() {
     cluster.put("a", "k", "v2").unwrap();
     assert_eq!(cluster.get(&moved, "k").unwrap().as_deref(), Some("v2"));
     let address = cluster.servers[&moved].clone();
-    eventually("the new address in the membership", || cluster.node("a").status().contains(&address));
+    shows(cluster.node("a"), |status| status.members.iter().any(|member| member.address == address));
 }
 
 #[test]
@@ -184,7 +182,7 @@ fn a_log_that_holds_something_else_as_committed_is_refused() {
     let (mut cluster, node) = follower_of_some_entries();
     block_on(rewrite_end(&cluster, &node, true, 0, 0));
     cluster.start(&node);
-    eventually("the refusal", || cluster.node(&node).status().contains("they come from different nodes"));
+    eventually("the refusal", || mentions(&cluster.node(&node).report(), "they come from different nodes"));
 }
 
 /// A cluster, and one of its followers, stopped.
@@ -227,7 +225,5 @@ async fn rewrite_end(cluster: &Cluster, node: &str, older: bool, last: i64, comm
 }
 
 fn term(cluster: &Cluster, name: &str) -> u64 {
-    let status = cluster.node(name).status();
-    let after = status.split_once(":term ").unwrap().1;
-    after.split(' ').next().unwrap().parse().unwrap()
+    cluster.node(name).report().term
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use crate::support::status::shows;
 use crate::support::{Cluster, Events, LONG, block_on};
 use quorate_engine::error::{Code, Failure};
 use quorate_engine::node::Node;
@@ -48,7 +49,7 @@ fn one_survivor_founds_a_new_cluster_which_the_others_join_empty() {
     cluster.put("b", "alone", "v").unwrap();
     // One comes back with its old data: both report that they belong to different clusters.
     cluster.start("c");
-    ["b", "c"].iter().for_each(|name| crate::support::says(cluster.node(name), ":foreign-peers [{"));
+    ["b", "c"].iter().for_each(|name| shows(cluster.node(name), |status| !status.foreign_peers.is_empty()));
     cluster.stop("c");
     for name in ["a", "c"] {
         cluster.wipe(name);

@@ -13,6 +13,7 @@ use quorate_engine::recovery::restore;
 use quorate_engine::session::Consistency;
 
 use crate::restore::{backup_of, recover};
+use crate::support::status::mentions;
 use crate::support::{Cluster, LONG, block_on, code, eventually};
 
 #[derive(Default)]
@@ -101,7 +102,7 @@ fn a_clock_behind_the_data_is_refused_until_the_operator_chooses_a_revision() {
     cluster.stop("a");
     datadir::order_recovery(&dir, [1; 16], None).unwrap();
     cluster.start("a");
-    eventually("the refusal", || cluster.node("a").status().contains("--revision"));
+    eventually("the refusal", || mentions(&cluster.node("a").report(), "--revision"));
     cluster.stop("a");
     datadir::order_recovery(&dir, [2; 16], Some(AHEAD + 100)).unwrap();
     cluster.start("a");
@@ -153,7 +154,7 @@ fn a_restore_that_is_interrupted_after_its_jump_is_completed_by_the_next_start()
     let obstacle = cluster.data_dir("a").join("node.tmp");
     fs::create_dir(&obstacle).unwrap();
     cluster.start("a");
-    eventually("the failure", || cluster.node("a").status().contains("Is a directory"));
+    eventually("the failure", || mentions(&cluster.node("a").report(), "Is a directory"));
     assert_eq!(cluster.node("a").index(), 500);
     cluster.stop("a");
     fs::remove_dir(obstacle).unwrap();

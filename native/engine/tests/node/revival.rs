@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::status::has_problem;
 use crate::support::{Cluster, LONG, eventually};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -142,12 +143,12 @@ fn fails_and_comes_back(snapshot: bool) {
         (medium.broken, medium.openings_to_fail) = (true, 2);
     }
     let waiting: Vec<_> = (31..=40).map(|number| submit(&node, number.to_string())).collect();
-    eventually("the report", || node.status().contains(":problem \"the medium is gone\""));
+    eventually("the report", || node.report().problem.as_deref() == Some("the medium is gone"));
     for (number, answer) in (31..=40).zip(&waiting) {
         assert_eq!(answer.recv_timeout(LONG).unwrap().unwrap(), number.to_string());
     }
     assert_eq!(write(41).unwrap(), "41");
-    assert!(node.status().contains(":problem nil"), "{}", node.status());
+    assert!(node.report().problem.is_none(), "{}", node.status());
     assert_eq!(medium.lock().present.applied, (1..=41).collect::<Vec<u64>>(), "each once and in order");
     assert_eq!(medium.lock().opened, 1);
     std::thread::sleep(Duration::from_millis(50));
@@ -182,9 +183,9 @@ fn a_key_value_store_whose_writing_fails_behind_the_answers_comes_back_by_itself
         hear.recv_timeout(LONG).unwrap().unwrap();
     };
     put("k");
-    eventually("the report", || node.status().contains(":problem \"Writing a layer's journal"));
+    eventually("the report", || has_problem(&node.report(), "Writing a layer's journal"));
     journals.iter().for_each(|path| std::fs::remove_file(path).unwrap());
-    eventually("the end of it", || node.status().contains(":problem nil"));
+    eventually("the end of it", || node.report().problem.is_none());
     let read = Read::Get { key: "k".into() }.encode();
     let answer = crate::support::block_on(node.read(Consistency::Linearizable, read.into(), LONG)).unwrap();
     assert_eq!(GetAnswer::decode(answer).unwrap().found.unwrap().value, "v");
@@ -210,8 +211,8 @@ fn a_key_value_store_that_sled_cannot_close_any_more_is_built_anew() {
     crate::support::block_on(node.snapshot(LONG)).unwrap();
     std::fs::remove_dir_all(group.join("state/blobs")).unwrap();
     put("large", 900_000);
-    eventually("the report", || !node.status().contains(":problem nil"));
-    eventually("the end of it", || node.status().contains(":problem nil"));
+    eventually("the report", || node.report().problem.is_some());
+    eventually("the end of it", || node.report().problem.is_none());
     put("more", 900_000);
     for (key, bytes) in [("small", 1), ("large", 900_000), ("more", 900_000)] {
         let read = Read::Get { key: key.into() }.encode();

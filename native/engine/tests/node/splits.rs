@@ -125,7 +125,9 @@ fn an_undivided_store_is_split_under_load_and_needs_no_new_configuration() {
         await_keys(c, &[10, 12, 23]).await;
         assert_eq!(Vec::from_iter(c.partitions().iter().map(|one| one.number)), [1, 3, 2]);
         assert_eq!(split(c, "m").await.unwrap(), [2, 0][..]);
-        assert!(c.metrics().contains("quorate_splits_total 2") && c.status().contains(r#":partition 3 :from "67""#));
+        assert!(c.metrics().contains("quorate_splits_total 2"));
+        let placed = c.report().placement.unwrap().partitions;
+        assert!(placed.iter().any(|one| one.status.number == 3 && one.from == Some("g".into())));
         write(b, Txn::delete("session")).await;
         for name in NAMES {
             fleet.kill(name).await;
@@ -219,7 +221,7 @@ fn split_keys_that_would_break_something_are_refused_or_need_confirmation() {
         let check = |key: String| a.check_split(key.into(), SplitOptions::default(), LONG);
         fails(unforced("m".into()).await, Code::Invalid, "History, replay");
         assert!(check("m".into()).await.unwrap().starts_with(b"A split cannot be undone.\n"));
-        assert!(!a.status().contains(":partitions"));
+        assert!(a.report().placement.is_none());
         write(a, txn([Write::Declare { prefix: "d/".into() }])).await;
         let _map = b.watch(0, false, b"map/", Arc::new(OpenMap)).unwrap();
         for key in ["d/", "map/"] {
@@ -294,7 +296,7 @@ fn partitions_are_split_by_size_but_never_inside_what_may_be_a_map() {
         for (prefix, keys) in [(vector(&["big"]), 60), (vector(&["small"]), 20), ("z".into(), 60)] {
             fill(a, &prefix, keys).await;
         }
-        fleet.await_status("b", ":unsplittable [{:partition 0").await;
+        await_node(fleet.node("b"), |node| node.report().unsplittable.contains_key(&0)).await;
         split(a, "m").await.unwrap();
         fleet.await_status("b", "Most of its data starts with #x01302062696700").await;
         await_node(a, |node| node.partitions().len() == 4 && node.split_status().is_none()).await;
@@ -302,7 +304,7 @@ fn partitions_are_split_by_size_but_never_inside_what_may_be_a_map() {
         let keys = Vec::from_iter(a.partitions().iter().map(|one| one.keys));
         assert!(matches!(keys[..], [60, 21, 25..=35, 25..=35]), "{keys:?}");
         split(a, &vector(&["big", "001"])).await.unwrap();
-        await_node(a, |node| node.partitions().len() == 6 && !node.status().contains(":unsplittable")).await;
+        await_node(a, |node| node.partitions().len() == 6 && node.report().unsplittable.is_empty()).await;
         assert_eq!(count(a).await, 141);
     });
 }
@@ -353,7 +355,10 @@ fn splits_stop_at_64_partitions() {
         fails(a.check_split("m".into(), forced(), LONG).await, Code::Invalid, "which is the limit");
         assert_eq!(split(a, key).await.unwrap(), [64, 0][..]);
         fill(a, "z", 60).await;
-        await_node(a, |node| node.status().contains(":partition 64 :reason \"The store has 64 partitions")).await;
+        await_node(a, |node| {
+            node.report().unsplittable.get(&64).is_some_and(|why| why.starts_with("The store has 64 partitions"))
+        })
+        .await;
         assert_eq!((a.partitions().len(), count(a).await), (64, 60));
     });
 }

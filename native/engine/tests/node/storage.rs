@@ -12,6 +12,7 @@ use quorate_engine::{Code, NodeConfig, Storage, kv, recovery};
 
 use crate::partitions::{configure_partitions, rest, write};
 use crate::restore::{backup_of, recover};
+use crate::support::status::mentions;
 use crate::support::{Cluster, Events, LONG, block_on, code};
 
 const KEYS: u64 = 100;
@@ -71,7 +72,7 @@ fn stop_and_verify(cluster: &mut Cluster, name: &str) {
 }
 
 fn agreed_index(node: &Node) -> u64 {
-    node.status().split(":agreed-index ").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap()
+    node.report().agreed_index
 }
 
 #[test]
@@ -198,7 +199,7 @@ fn the_log_is_reused_and_reopened_after_compaction_deleted_its_files() {
         // An entry after the snapshot may keep a second file.
         eventually("the release", || log_files(&cluster.data_dir("a")) <= 2);
     }
-    assert!(!cluster.node("a").status().contains("os error"));
+    assert!(!mentions(&cluster.node("a").report(), "os error"));
     fill(&cluster, "a", 4_000);
     stop_and_verify(&mut cluster, "a");
     cluster.start("a");

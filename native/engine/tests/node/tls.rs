@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::support::certificates::Authority;
+use crate::support::status::has_problem;
 use crate::support::{Cluster, Events, LONG, block_on, code, eventually};
 use quorate_engine::Code;
 use quorate_engine::node::Node;
@@ -29,12 +30,7 @@ fn a_cluster_on_tls_changes_its_certificates_under_way_and_says_what_is_wrong_wi
     let cert = directory.path().join("b/cert.pem");
     fs::write(&cert, "rubbish").unwrap();
     let complains = |complaining: bool| {
-        eventually("a word about the file", || {
-            let status = cluster.node("b").status();
-            // Past problems are told of behind the present one.
-            let present = status.split(":last-problems").next().unwrap_or_default();
-            present.contains(":problem \"The file") == complaining
-        });
+        eventually("a word about the file", || has_problem(&cluster.node("b").report(), "The file") == complaining);
     };
     complains(true);
     cluster.put("b", "k", "2").unwrap();

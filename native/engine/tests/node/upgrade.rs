@@ -11,7 +11,8 @@ use quorate_engine::node::Node;
 use quorate_engine::{Code, NodeConfig};
 
 use crate::partitions::{configure_partitions, read, rest, write};
-use crate::support::{Cluster, Events, LONG, block_on, eventually, says};
+use crate::support::status::shows;
+use crate::support::{Cluster, Events, LONG, block_on, eventually};
 
 const YEAR_2100: u64 = 4_102_444_800_000;
 /// With partitions: a key in each of them, and one in the root group.
@@ -39,7 +40,7 @@ fn upgrade_the_last_server(tune: fn(&mut NodeConfig)) {
     cluster.leader();
     cluster.start("b");
     cluster.settle();
-    says(cluster.node("a"), ":level 1 ");
+    shows(cluster.node("a"), |status| status.level == 1);
     rest(&cluster, |all| all.iter().map(|one| &one.servers).collect::<BTreeSet<_>>().len() == all.len());
 
     for key in KEYS {

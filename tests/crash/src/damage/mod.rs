@@ -20,7 +20,7 @@ use quorate_engine::offline::Offline;
 
 use crate::cluster::{Cluster, REJOIN, Tuning, engine, eventually, scan, wait_for_vote, wait_for_writes};
 use crate::ledger::{value, whole};
-use crate::process::{Answer, Process, problem};
+use crate::process::{Answer, Process};
 use crate::rng::Rng;
 use crate::workdir::WorkDir;
 use wound::{Wound, copy, hurt};
@@ -299,11 +299,9 @@ fn start(cluster: &mut Cluster, at: usize) -> Result<Fate, Failure> {
 }
 
 fn serves_or_says_why(process: &Process) -> Option<Fate> {
-    let problem = match process.call("status", BOUND) {
-        Answer::Ok(status) => problem(&status).map(str::to_string),
-        _ => None,
-    };
-    if let Some(problem) = problem {
+    if let Answer::Ok(problem) = process.call("problem", BOUND)
+        && !problem.is_empty()
+    {
         return Some(Fate::Refused(problem));
     }
     scan(process, "scan", PREFIX).ok().map(Fate::Serves)

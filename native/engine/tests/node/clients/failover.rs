@@ -89,7 +89,7 @@ fn an_idle_client_writes_again_without_an_error() {
             pause(45_000).await;
             fleet.await_registrations(0).await;
             assert_eq!(number(increment(&client).await), 2);
-            assert!(client.status().contains(":reconnects 0"), "{}", client.status());
+            assert!(client.report().reconnects == 0, "{}", client.status());
         },
     );
 }
@@ -149,7 +149,7 @@ fn a_slow_cluster_keeps_its_clients_and_their_locks() {
         join_all(clients.iter().map(work)).await;
         fleet.network.delay_servers(Duration::ZERO);
         assert_eq!(fleet.count_at("a", "lock").await, 12);
-        assert!(clients.iter().all(|client| client.status().contains(":reconnects 0 ")));
+        assert!(clients.iter().all(|client| client.report().reconnects == 0));
     });
 }
 

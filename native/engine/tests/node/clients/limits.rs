@@ -19,7 +19,7 @@ fn a_thousand_lock_holders_reconnect_together() {
         let before = fleet.nodes["a"].inspect().term;
         fleet.network.cut(APP);
         pause(13_000).await;
-        assert!(clients.iter().all(|client| client.status().contains(":reconnects 1 ")));
+        assert!(clients.iter().all(|client| client.report().reconnects == 1));
         assert_eq!((fleet.count_at("a", "lock").await, fleet.nodes["a"].inspect().term), (1_000, before));
     });
 }
@@ -55,7 +55,7 @@ fn short_lived_clients_leave_no_registrations() {
             assert_eq!(join_all((0..500).map(|_| visit())).await.into_iter().max(), Some(done + 500));
         }
         fleet.await_registrations(0).await;
-        until(|| fleet.nodes.values().all(|node| node.status().contains(":connected 0 "))).await;
+        until(|| fleet.nodes.values().all(|node| node.report().clients.unwrap().connected == 0)).await;
     });
 }
 

@@ -9,6 +9,7 @@ use quorate_engine::node::Node;
 use super::support::{LAYOUTS, run};
 use crate::support::certificates::Authority;
 use crate::support::fleet::{pause, until};
+use crate::support::status::shows;
 use crate::support::{Cluster, Events, eventually, says};
 
 fn metric(node: &Node, series: &str) -> Option<f64> {
@@ -20,8 +21,8 @@ fn a_dead_voter_lowers_the_failure_tolerance_and_has_no_round_trip() {
     run(LAYOUTS[0], async |fleet| {
         let [leader, dead, other] = fleet.roles().map(|name| &fleet.nodes[name]);
         let round_trip = format!("quorate_peer_round_trip_seconds{{server=\"{}\"}}", fleet.roles()[1]);
-        assert!(leader.status().contains(":voters 3 :failure-tolerance 1"));
-        assert!(other.status().contains(":voters 3 :failure-tolerance nil"));
+        assert_eq!((leader.report().voters, leader.report().failure_tolerance), (3, Some(1)));
+        assert_eq!((other.report().voters, other.report().failure_tolerance), (3, None));
         assert!(metric(leader, &round_trip).is_some());
         dead.close_inline().await;
         pause(2_000).await;
@@ -34,13 +35,14 @@ fn a_dead_voter_lowers_the_failure_tolerance_and_has_no_round_trip() {
 fn clients_are_listed_while_they_are_connected() {
     run(LAYOUTS[0], async |fleet| {
         let client = fleet.connect(&["a"]).await;
-        let status = fleet.nodes["a"].status();
-        assert!(status.contains(&format!(":connections [{{:id \"{:x}\" :name \"app\" :address", client.id())));
-        let since = status.split_once(":token \"number 1 under :clients\" :group nil :since-ms ").unwrap().1;
-        let since: u64 = since.split_once("}] :connected 1").unwrap().0.parse().unwrap();
+        let port = || fleet.nodes["a"].report().clients.unwrap();
+        let [connection] = &port().connections[..] else { panic!("{:?}", port()) };
+        assert_eq!((port().connected, connection.id, &*connection.name), (1, client.id(), "app"));
+        assert_eq!((&*connection.token, &connection.group), ("number 1 under :clients", &None));
+        let since = connection.since_ms;
         assert!((1_700_000_003_000..1_700_000_010_000).contains(&since), "the fleet's clock after its start: {since}");
         client.close_inline().await;
-        until(|| fleet.nodes["a"].status().contains(":connections [] :connected 0")).await;
+        until(|| port().connections.is_empty() && port().connected == 0).await;
     });
 }
 
@@ -82,10 +84,11 @@ fn an_expired_certificate_is_reported_from_the_start_until_it_is_replaced() {
         }
         let node = Node::start(config, Arc::new(Events::default())).unwrap();
         says(&node, "cert.pem expired on 2001-01-01 00:00:00 UTC.");
-        says(&node, ":expires-ms 978307200000 :expiring true} {:kind :ca");
+        let [leaf, ca] = &node.report().certificates[..] else { panic!("{}", node.status()) };
+        assert_eq!((leaf.expires_ms, leaf.expiring, ca.kind), (978_307_200_000, true, "ca"));
         assert_eq!(metric(&node, "quorate_certificate_expiry_timestamp_seconds{kind=\"leaf\"}"), Some(978_307_200.0));
         authority.issue(&directory, &["127.0.0.1"]);
-        says(&node, ":problem nil");
+        shows(&node, |status| status.problem.is_none());
         assert_eq!(metric(&node, "quorate_certificate_expiring{kind=\"leaf\"}"), Some(0.0));
         eventually("a disk sample", || metric(&node, "quorate_disk_free_bytes") > Some(0.0));
     }

@@ -73,8 +73,8 @@ impl Fleet {
     }
 
     pub async fn await_registrations(&self, count: usize) {
-        let expected = format!(":registered {count}}}");
-        until(|| self.nodes.values().all(|node| node.status().contains(&expected))).await;
+        until(|| self.nodes.values().all(|node| node.report().clients.is_some_and(|port| port.registered == count)))
+            .await;
     }
 }
 

@@ -382,11 +382,11 @@ fn only_the_right_to_write_a_key_extends_a_lock_on_it() {
 fn a_member_counts_the_writes_in_flight_to_all_partitions() {
     run(LAYOUTS[1], async |fleet| {
         let member = &fleet.nodes["b"];
-        until(|| member.status().contains(":in-flight 0")).await;
+        until(|| member.report().in_flight == 0).await;
         let txns = [Txn::put("lock", ""), Txn::put("b", ""), Txn::put("y", ""), transfer()];
         let pending = txns.map(|txn| Sender::Member(member).write(&txn));
-        assert!(member.status().contains(":in-flight 4"), "{}", member.status());
+        assert!(member.report().in_flight == 4, "{}", member.status());
         assert!(join_all(pending).await.iter().all(Result::is_ok));
-        until(|| member.status().contains(":in-flight 0")).await;
+        until(|| member.report().in_flight == 0).await;
     });
 }

@@ -100,7 +100,7 @@ fn a_cluster_with_an_older_server_still_takes_backups() {
         };
         fleet.start_each("abc").await;
         assert_eq!(fleet.total().await, 0);
-        assert!(fleet.a().status().contains(":level 1"));
+        assert!(fleet.a().report().level == 1);
         let file = fleet.backup().await;
         fleet.close_each("abc").await;
         assert_eq!(fleet.restored(&file).await.count().await, ACCOUNTS.len() as u64);

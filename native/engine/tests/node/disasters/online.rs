@@ -12,6 +12,7 @@ use quorate_engine::{Code, Failure};
 use super::support::{LONG, assert_refused, forced, layout, running};
 use crate::clients::support::increment;
 use crate::support::fleet::{Fleet, pause, simulate, until};
+use crate::support::status::mentions;
 use crate::support::store::{command, number};
 
 /// One partition, which loses its quorum with d and e while the cluster keeps its own.
@@ -209,7 +210,7 @@ fn a_quorum_of_the_old_group_stops_serving_when_it_reaches_the_cluster() {
             fleet.network.heal();
             fleet.network.separate(follower, &["a", "b", "c"]);
             if removed {
-                until(|| fleet.node(leader).status().contains("was removed")).await;
+                until(|| mentions(&fleet.node(leader).report(), "was removed")).await;
                 let get = Read::Get { key: "k".into() }.encode().into();
                 assert_refused(fleet.node(leader).read(Consistency::Linearizable, get, LONG).await, "was removed");
                 assert_refused(put(leader, "refused").await, "was removed");

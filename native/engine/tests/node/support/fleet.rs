@@ -208,6 +208,6 @@ impl Fleet {
     }
 
     pub async fn await_status(&self, name: &str, text: &str) {
-        await_node(self.node(name), |node| node.status().contains(text)).await;
+        await_node(self.node(name), |node| super::status::mentions(&node.report(), text)).await;
     }
 }

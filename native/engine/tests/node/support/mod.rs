@@ -7,6 +7,7 @@ pub mod hooked_disk;
 pub mod host;
 pub mod inline;
 pub mod network;
+pub mod status;
 pub mod store;
 
 use std::collections::BTreeMap;
@@ -49,10 +50,10 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
 }
 
-/// Waits until the status of `node` contains `what`.
+/// Waits until a problem in the status of `node` contains `what`.
 #[track_caller]
 pub fn says(node: &Node, what: &str) {
-    await_value(what, || node.status(), |status| status.contains(what));
+    await_value(what, || node.report(), |found| status::mentions(found, what));
 }
 
 /// Copies a directory.
@@ -103,14 +104,9 @@ impl Cluster {
 
     /// Waits until every running node is a voter.
     pub fn settle(&self) {
-        let mut ids: Vec<String> = Vec::new();
         eventually("every node voting", || {
-            ids = self.nodes.values().map(id).collect();
-            let status = self.node(&self.leader()).status();
-            let members = status.split(":members [").nth(1).unwrap_or("").split(']').next().unwrap_or("").to_string();
-            let voters = members.split('}').filter(|member| member.contains(":voter true"));
-            let voters: Vec<&str> = voters.collect();
-            ids.iter().all(|id| voters.iter().any(|voter| voter.contains(id)))
+            let members = self.node(&self.leader()).report().members;
+            self.nodes.values().map(id).all(|id| members.iter().any(|member| member.id == id && member.voter))
         });
         // Seen as voters they may be in a change that is half-way, which needs the former majority, too. The next change waits for it.
         let leader = self.leader();
@@ -216,8 +212,8 @@ impl Cluster {
 }
 
 /// The raft id of a node.
-pub fn id(node: &Node) -> String {
-    node.status().split(":id \"").nth(1).unwrap().split('"').next().unwrap().to_string()
+pub fn id(node: &Node) -> u64 {
+    node.report().id
 }
 
 /// What a failure's code is, for assertions.

@@ -39,9 +39,7 @@ impl Cluster {
         let (root, servers) = (tempfile::tempdir().unwrap(), servers.collect());
         let mut cluster = Cluster { root, servers, nodes: BTreeMap::new(), runtime };
         names.iter().for_each(|name| cluster.run(name, version));
-        cluster.eventually("three votes", |nodes| {
-            nodes.values().all(|node| node.status().matches(":voter true").count() == 3)
-        });
+        cluster.eventually("three votes", |nodes| nodes.values().all(|node| node.report().voters == 3));
         cluster
     }
 
@@ -74,8 +72,17 @@ impl Cluster {
     }
 }
 
+/// Whether `node` uses the cluster version `level`, and the members `behind` hold back the next.
+fn is_at(node: &Node, level: u16, behind: &str) -> bool {
+    let status = node.report();
+    status.level == level && status.level_behind.join(", ") == behind
+}
+
 fn says(node: &Node, what: &str) -> bool {
-    node.status().contains(what)
+    let status = node.report();
+    let errors = status.peers.into_iter().map(|peer| peer.last_error);
+    let past = status.last_problems.into_iter().map(|(problem, _)| problem);
+    errors.chain([status.problem, status.waiting_for]).flatten().chain(past).any(|text| text.contains(what))
 }
 
 #[test]
@@ -83,8 +90,7 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
     let mut cluster = Cluster::start(&["a", "b", "c"], 0);
     for (name, behind) in [("a", "b, c"), ("b", "c")] {
         cluster.run(name, CLUSTER_VERSION);
-        let listed = format!(":level 0 :level-behind [\"{}\"]", behind.replace(", ", "\" \""));
-        cluster.eventually(&listed, |nodes| says(&nodes[name], &listed));
+        cluster.eventually(behind, |nodes| is_at(&nodes[name], 0, behind));
         let refused = cluster.nodes[name].core().require(CLUSTER_VERSION, "Counting backwards").unwrap_err();
         assert_eq!(refused.code, Code::Unavailable);
         assert!(refused.message.starts_with("Counting backwards needs cluster version 3"), "{refused}");
@@ -97,9 +103,7 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
         cluster.add(name, name);
     }
     cluster.run("c", CLUSTER_VERSION);
-    cluster.eventually("level 3", |nodes| {
-        nodes.values().all(|node| says(node, ":level 3 ") && !says(node, ":level-behind"))
-    });
+    cluster.eventually("level 3", |nodes| nodes.values().all(|node| is_at(node, 3, "")));
     assert_eq!(cluster.nodes["c"].core().require(CLUSTER_VERSION, "Counting backwards"), Ok(()));
     assert!(cluster.has("c", "a") && cluster.has("c", "b") && !cluster.has("c", "n"));
     cluster.count_up("c", TIMEOUT).unwrap();
@@ -115,7 +119,7 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
     for lost in ["nothing", "group-0/state"] {
         let _absent = fs::remove_dir_all(cluster.root.path().join("a").join(lost));
         cluster.run("a", CLUSTER_VERSION);
-        cluster.eventually("level 3 of a node that is alone", |nodes| says(&nodes["a"], ":level 3 "));
+        cluster.eventually("level 3 of a node that is alone", |nodes| nodes["a"].report().level == 3);
         cluster.nodes.clear();
     }
 }
@@ -123,11 +127,11 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
 #[test]
 fn an_older_release_is_refused_by_name_as_newcomer_and_as_member() {
     let mut cluster = Cluster::start(&["a", "b", "c"], CLUSTER_VERSION);
-    cluster.eventually("level 3", |nodes| nodes.values().all(|node| says(node, ":level 3 ")));
+    cluster.eventually("level 3", |nodes| nodes.values().all(|node| node.report().level == 3));
     let address = free_address();
     cluster.servers.insert("d".into(), address.clone());
     cluster.run("d", 0);
-    let sentence = "Node \\\"d\\\" runs an older release than its cluster: it supports cluster version 0, \
+    let sentence = "Node \"d\" runs an older release than its cluster: it supports cluster version 0, \
          and the cluster uses version 3.";
     cluster.eventually("the refusal of d", |nodes| says(&nodes["d"], sentence));
     let added = cluster.runtime.block_on(cluster.nodes["a"].add_member("d", &address, true, TIMEOUT)).unwrap_err();
@@ -136,7 +140,7 @@ fn an_older_release_is_refused_by_name_as_newcomer_and_as_member() {
     drop(cluster.nodes.remove("c"));
     fs::remove_dir_all(cluster.root.path().join("c")).unwrap();
     cluster.run("c", 1);
-    cluster.eventually("the refusal of c", |nodes| says(&nodes["c"], "Node \\\"c\\\" runs an older release"));
+    cluster.eventually("the refusal of c", |nodes| says(&nodes["c"], "Node \"c\" runs an older release"));
     cluster.run("c", CLUSTER_VERSION);
     cluster.run("d", CLUSTER_VERSION);
     cluster.add("c", "k");
@@ -148,17 +152,15 @@ fn an_older_release_is_refused_by_name_as_newcomer_and_as_member() {
 #[test]
 fn only_members_that_lack_the_needed_version_are_named() {
     let mut cluster = Cluster::start(&["a", "b", "c"], 1);
-    cluster.eventually("level 1", |nodes| nodes.values().all(|node| says(node, ":level 1 ")));
+    cluster.eventually("level 1", |nodes| nodes.values().all(|node| node.report().level == 1));
     cluster.run("b", 2);
     cluster.run("a", CLUSTER_VERSION);
     let names = |node: &Node, version, who| node.core().require(version, "This").unwrap_err().message.contains(who);
     cluster.eventually("only c to hold back version 2", |nodes| {
         let node = &nodes["a"];
-        says(node, ":level 1 :level-behind [\"c\"]")
-            && names(node, 2, "(not yet c)")
-            && names(node, 3, "(not yet b, c)")
+        is_at(node, 1, "c") && names(node, 2, "(not yet c)") && names(node, 3, "(not yet b, c)")
     });
     cluster.run("c", 2);
-    cluster.eventually("level 2", |nodes| says(&nodes["a"], ":level 2 :level-behind [\"b\" \"c\"]"));
+    cluster.eventually("level 2", |nodes| is_at(&nodes["a"], 2, "b, c"));
     assert_eq!(cluster.nodes["a"].core().require(2, "This"), Ok(()));
 }
