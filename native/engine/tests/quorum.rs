@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_engine::NodeConfig;
 use quorate_engine::config::TransportKind;
 use quorate_engine::error::Code;
 use quorate_engine::machine::Outcome;
@@ -75,11 +76,17 @@ struct Network {
     _directories: Cluster,
 }
 
+/// These tests wait for many election timeouts.
+fn quick_elections(config: &mut NodeConfig) {
+    config.election_timeout_ms = 300;
+}
+
 impl Network {
     fn start(names: &[&str]) -> Network {
         keep_log();
         let mut directories = Cluster::new(names);
         directories.tune = |config| {
+            quick_elections(config);
             config.transport = TransportKind::Host;
             config.servers.values_mut().for_each(String::clear);
         };
@@ -195,7 +202,7 @@ fn a_leader_that_is_cut_off_leads_no_more_and_says_who_is_missing() {
 
 #[test]
 fn the_last_of_three_names_no_dead_leader() {
-    let mut cluster = Cluster::start_all(&["last-a", "last-b", "last-c"]);
+    let mut cluster = Cluster::start_tuned(&["last-a", "last-b", "last-c"], quick_elections);
     let leader = cluster.leader();
     let last = cluster.follower();
     let third = cluster.nodes.keys().find(|name| **name != leader && **name != last).unwrap().clone();
@@ -244,7 +251,7 @@ fn a_follower_does_not_name_a_leader_that_has_no_majority() {
 
 #[test]
 fn metrics_tell_members_connections_and_who_lags() {
-    let mut cluster = Cluster::start_all(&["m-a", "m-b", "m-c"]);
+    let mut cluster = Cluster::start_tuned(&["m-a", "m-b", "m-c"], quick_elections);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let of = |name: &str| format!("{name}{{server=\"{follower}\"}}");
     let node = cluster.node(&leader);
@@ -260,7 +267,7 @@ fn metrics_tell_members_connections_and_who_lags() {
 
 #[test]
 fn who_leads_alone_needs_nobody() {
-    let mut cluster = Cluster::start_all(&["alone-a"]);
+    let mut cluster = Cluster::start_tuned(&["alone-a"], quick_elections);
     cluster.put("alone-a", "k", "v").unwrap();
     std::thread::sleep(Duration::from_millis(3 * cluster.config("alone-a").election_timeout_ms));
     let node = cluster.node("alone-a");
@@ -273,7 +280,7 @@ fn who_leads_alone_needs_nobody() {
 #[test]
 fn without_a_majority_no_member_is_taken_out_or_let_in_and_the_refusal_says_what_is_missing() {
     keep_log();
-    let mut cluster = Cluster::start_all(&["two-a", "two-b"]);
+    let mut cluster = Cluster::start_tuned(&["two-a", "two-b"], quick_elections);
     let (leader, gone) = (cluster.leader(), cluster.follower());
     let warnings = || lines("two-").into_iter().filter(|line| line.contains(" WARN quorate")).collect::<Vec<_>>();
     cluster.stop(&gone);
@@ -301,7 +308,7 @@ fn without_a_majority_no_member_is_taken_out_or_let_in_and_the_refusal_says_what
 #[test]
 fn the_log_says_once_why_a_running_server_is_missing_for_a_majority() {
     keep_log();
-    let mut cluster = Cluster::start_all(&["own-a", "own-b"]);
+    let mut cluster = Cluster::start_tuned(&["own-a", "own-b"], quick_elections);
     cluster.stop("own-a");
     cluster.stop("own-b");
     let mut other = Cluster::new(&["own-b"]);

@@ -96,7 +96,12 @@ impl Cluster {
 
     /// `names`, all of them running.
     pub fn start_all(names: &[&str]) -> Cluster {
-        let mut cluster = Cluster::new(names);
+        Cluster::start_tuned(names, |_| {})
+    }
+
+    /// `names`, all of them running with a configuration that `tune` has adjusted.
+    pub fn start_tuned(names: &[&str], tune: fn(&mut NodeConfig)) -> Cluster {
+        let mut cluster = Cluster { tune, ..Cluster::new(names) };
         names.iter().for_each(|name| cluster.start(name));
         cluster.settle();
         cluster
@@ -118,7 +123,8 @@ impl Cluster {
     pub fn config(&self, name: &str) -> NodeConfig {
         let mut config = NodeConfig::new(name, self.servers.clone(), self.data_dir(name));
         config.heartbeat_ms = 50;
-        config.election_timeout_ms = 300;
+        // Outlasts the stalls of a busy machine. Bootstrapping and failover each take up to twice as long.
+        config.election_timeout_ms = 1_000;
         // With the default, each node begins by writing 48 MiB of zeros.
         config.log_bytes = 8 << 20;
         (self.tune)(&mut config);
