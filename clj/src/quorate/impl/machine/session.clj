@@ -81,10 +81,3 @@
   (translated
     (NativeLibrary/load)
     (Native/authorize record question)))
-
-(defn version
-  "The native library's version, such as \"0.1.0\"."
-  []
-  (translated
-    (NativeLibrary/load)
-    (Native/version)))
