@@ -1,6 +1,6 @@
-;; Compiles every Clojure file under the given folders, once, and fails on warnings: about reflection in all files, about boxed
-;; arithmetic only under clj/, whose folders must come first. Warnings from libraries are ignored.
-;; Also reports unused aliases and private vars, except in the files of dev/legacy-files.txt.
+;; Compiles every Clojure file under the given folders, once, and fails on warnings: about reflection in all files,
+;; about boxed arithmetic only under clj/, whose folders must come first. Warnings from libraries are ignored. Also
+;; reports unused aliases and private vars, except in the files of dev/legacy-files.txt.
 (require '[clojure.java.io :as io] '[clojure.string :as str])
 (import '(java.io File PrintWriter StringWriter))
 
@@ -23,8 +23,8 @@
     (and (contains? (loaded-libs) lib) (not (contains? loaded-before lib)))))
 
 (defn- about?
-  "Whether a line of the compiler is a warning about one of `files`. It names a required file by its path on the class path, and a
-  replaced name by its namespace."
+  "Whether a line of the compiler is a warning about one of `files`. It names a required file by its path on the class
+  path, and a replaced name by its namespace."
   [files line]
   (if-let [path (second (re-find #"^(?:Reflection|Boxed math) warning, (.*?):\d" line))]
     (some #(str/ends-with? (.getAbsolutePath ^File %) path) files)

@@ -22,8 +22,8 @@
 (set! *warn-on-reflection* true)
 
 (defn- from-sources
-  "clojure.core's `load`, but for our namespaces it ignores compiled classes, from which `lein repl` starts. Clojure would load each class only
-  once, and those of unchanged namespaces do not fit a type that has changed."
+  "clojure.core's `load`, but for our namespaces it ignores compiled classes, from which `lein repl` starts. Clojure
+  would load each class only once, and those of unchanged namespaces do not fit a type that has changed."
   [load]
   (fn [& paths]
     (doseq [^String path paths]

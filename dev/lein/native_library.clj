@@ -1,8 +1,8 @@
 (ns leiningen.native-library
   "The Leiningen task `native-library`: builds the shared library that the JVM loads, if its sources are newer.
 
-  It runs before every task that starts a JVM of the project (`:prep-tasks` in project.clj), so it must be fast when there
-  is nothing to build: it compares the newest source with a stamp file of the last build."
+  It runs before every task that starts a JVM of the project (`:prep-tasks` in project.clj), so it must be fast when
+  there is nothing to build: it compares the newest source with a stamp file of the last build."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [leiningen.core.main :as main])
@@ -19,8 +19,8 @@
           :else                               (io/file root named))))
 
 (defn- profile
-  "Cargo's profile: `QUORATE_PROFILE`, or else the one that the tests use, which builds in half the time. `release` is fully
-  optimised; `make jar` and the benchmarks use it."
+  "Cargo's profile: `QUORATE_PROFILE`, or else the one that the tests use, which builds in half the time. `release` is
+  fully optimised; `make jar` and the benchmarks use it."
   []
   (let [named (System/getenv "QUORATE_PROFILE")]
     (if (str/blank? named) "checks" named)))
@@ -32,13 +32,14 @@
     (when-not (str/blank? named) (io/file named))))
 
 (defn library-path
-  "The absolute path of the library for the project in the folder `root`: `QUORATE_LIBRARY`, or the one that Cargo builds."
+  "The absolute path of the library for the project in the folder `root`: `QUORATE_LIBRARY`, or the one that Cargo
+  builds."
   [root]
   (.getAbsolutePath ^File (or (given) (io/file (cargo-target root) (profile) (System/mapLibraryName "quorate")))))
 
 (defn jvm-options
-  "The options for JVMs of the project in the folder `root`: the library's path, permission to load it on JDKs that ask for
-  that, and one log line per event on stderr."
+  "The options for JVMs of the project in the folder `root`: the library's path, permission to load it on JDKs that ask
+  for that, and one log line per event on stderr."
   [root]
   (cond-> [(str "-Dquorate.library=" (library-path root))
            (str "-Djava.util.logging.config.file=" (.getAbsolutePath (io/file root "clj/resources/quorate/logging.properties")))

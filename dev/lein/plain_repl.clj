@@ -1,7 +1,7 @@
 (ns leiningen.plain-repl
   "The Leiningen task behind `lein repl` in this project. Leiningen's own client, reply, is neither in Debian nor in Maven
-  Central. If it cannot be fetched, `lein repl` starts Clojure's plain REPL. All other uses, such as `lein repl :headless`
-  for an editor, go to Leiningen's own task."
+  Central. If it cannot be fetched, `lein repl` starts Clojure's plain REPL. All other uses, such as
+  `lein repl :headless` for an editor, go to Leiningen's own task."
   (:require [cemerick.pomegranate :as pomegranate]
             [leiningen.core.classpath :as classpath]
             [leiningen.core.eval :as eval]

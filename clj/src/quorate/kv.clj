@@ -1,35 +1,40 @@
 (ns quorate.kv
-  "A replicated key-value store: a write is acknowledged once it is on the disks of a majority, and every node has the same data.
+  "A replicated key-value store: a write is acknowledged once it is on the disks of a majority, and every node has the
+  same data.
 
-  - A **store** is the value of `open`: this server's node with the engine's built-in state machine; or of `connect`, a client. The functions of
-    `quorate.raft` that query a node or change its cluster accept a store, too.
-  - **Keys** are strings, keywords, numbers, any other EDN scalar, java.time values, URIs, byte arrays, and vectors of these. Equal keys are the
-    same key: `1` and `1N`, `1.0M` and `1.00M`, `[1 2]` and `'(1 2)`. They sort by type, then by value, vectors by element.
-  - **Values** are byte arrays or any EDN value, including java.time values, URIs, records and the types that `:readers` and `:writers` of the configuration
-    add. A record is read back as a record if its class exists here, otherwise as a `tagged-literal`.
+  - A **store** is the value of `open`: this server's node with the engine's built-in state machine; or of `connect`, a
+    client. The functions of `quorate.raft` that query a node or change its cluster accept a store, too.
+  - **Keys** are strings, keywords, numbers, any other EDN scalar, java.time values, URIs, byte arrays, and vectors of
+    these. Equal keys are the same key: `1` and `1N`, `1.0M` and `1.00M`, `[1 2]` and `'(1 2)`. They sort by type, then
+    by value, vectors by element.
+  - **Values** are byte arrays or any EDN value, including java.time values, URIs, records and the types that `:readers`
+    and `:writers` of the configuration add. A record is read back as a record if its class exists here, otherwise as a
+    `tagged-literal`.
   - A **revision** is the index of the entry that made a change: it grows, has gaps, and is the same on every node. Each
     key has the revision of its creation and of its last change.
-  - **Consistency** of reads, `:consistency` in the options: `:linearizable` (default; sees every write that was acknowledged
-    before, on any node; costs a message to the leader), `:lease` (asks only the leader; relies on clocks that do not drift
-    apart by more than the lease's margin), `:local` (the data that this node has applied, which may be stale).
-  - **Partitions**: after [[split!]], or with `:replicas` or `:split-at` in the configuration, each range of keys has its
-    own log and its own revisions, on some of the servers. Transactions may span partitions. See `docs/partitions.md`.
+  - **Consistency** of reads, `:consistency` in the options: `:linearizable` (default; sees every write that was
+    acknowledged before, on any node; costs a message to the leader), `:lease` (asks only the leader; relies on clocks
+    that do not drift apart by more than the lease's margin), `:local` (the data that this node has applied, which may
+    be stale).
+  - **Partitions**: after [[split!]], or with `:replicas` or `:split-at` in the configuration, each range of keys has
+    its own log and its own revisions, on some of the servers. Transactions may span partitions. See
+    `docs/partitions.md`.
 
-  Functions that need the cluster exist in two forms: `put!` returns a CompletableFuture at once (`@`, `deref` with a timeout and
-  `.thenApply` work; `@` throws the failure itself); `put!!`, with one more `!`, waits and returns the value or throws. `get` and
-  `get!!` and the others work in the same way.
+  Functions that need the cluster exist in two forms: `put!` returns a CompletableFuture at once (`@`, `deref` with a
+  timeout and `.thenApply` work; `@` throws the failure itself); `put!!`, with one more `!`, waits and returns the value
+  or throws. `get` and `get!!` and the others work in the same way.
 
-  The last argument is a map of options; all functions take `:timeout-ms` (default: the node's :default-command-timeout). An unknown
-  option is refused with `:raft/invalid`; a nil value counts as absent. Java programs may pass their own maps and lists, with strings in place of
-  keywords.
+  The last argument is a map of options; all functions take `:timeout-ms` (default: the node's
+  :default-command-timeout). An unknown option is refused with `:raft/invalid`; a nil value counts as absent. Java
+  programs may pass their own maps and lists, with strings in place of keywords.
 
   Failures are ex-infos with `:error`, see `quorate.raft`: `:raft/command-timeout` (a write may still take effect),
-  `:raft/unavailable` (no quorum: nothing was done), `:raft/shutdown`, `:raft/overloaded`. A call that is refused throws at once:
-  `:raft/unreadable` (a key or value that EDN cannot represent), `:raft/too-large`, `:raft/invalid`. Reading a value that
-  `:readers` reject fails with `:raft/undecodable`, its `:key` and its `:tag`.
+  `:raft/unavailable` (no quorum: nothing was done), `:raft/shutdown`, `:raft/overloaded`. A call that is refused throws
+  at once: `:raft/unreadable` (a key or value that EDN cannot represent), `:raft/too-large`, `:raft/invalid`. Reading a
+  value that `:readers` reject fails with `:raft/undecodable`, its `:key` and its `:tag`.
 
-  The `raw-` functions are for servers that store bytes for their clients: keys and values are plain byte arrays. Raw and typed
-  keys never collide, because the first byte of each stored key says which kind it is."
+  The `raw-` functions are for servers that store bytes for their clients: keys and values are plain byte arrays. Raw
+  and typed keys never collide, because the first byte of each stored key says which kind it is."
   (:refer-clojure :exclude [get])
   (:require [clojure.pprint :as pprint]
             [quorate.impl.codec.errors :as errors]
@@ -74,8 +79,8 @@
 ;; ------------------------------------------------------------------------------------------------- open, close
 
 (defn attach
-  "A store on `node`, which was started by `quorate.raft/start` with `:machine :kv`. `close` does not close that node. Throws ex-info
-  `:raft/invalid` for a node with another state machine."
+  "A store on `node`, which was started by `quorate.raft/start` with `:machine :kv`. `close` does not close that node.
+  Throws ex-info `:raft/invalid` for a node with another state machine."
   [node]
   (let [rt (:quorate.raft/runtime node)]
     (when-not (= :kv (get-in rt [:config :machine]))
@@ -85,15 +90,16 @@
            ::coder (kv-op/typed-with (:types rt)))))
 
 (defn open
-  "Starts this server's node and returns the store. `config` is that of `quorate.raft/start`, without a state machine. Throws like
-  `quorate.raft/start`."
+  "Starts this server's node and returns the store. `config` is that of `quorate.raft/start`, without a state machine.
+  Throws like `quorate.raft/start`."
   ^java.io.Closeable [config]
   (assoc (attach (raft/start (assoc (config/from-java config) :machine :kv)))
          :own? true))
 
 (defn connect
-  "Connects to a cluster as a client, which needs no disk, port or vote, and returns a store like that of [[open]]. Blocks
-  until it is connected; from then on it reconnects by itself. Each write is applied once, even across a failover.
+  "Connects to a cluster as a client, which needs no disk, port or vote, and returns a store like that of [[open]].
+  Blocks until it is connected; from then on it reconnects by itself. Each write is applied once, even across a
+  failover.
 
       :servers              the client ports of one or more servers, [\"host:port\" ...] (required)
       :token                required if the cluster has tokens
@@ -115,8 +121,8 @@
          :own? true))
 
 (defn raw
-  "A view of the raw keys of `store`, which HTTP and the CLI use by default, for the functions of this namespace. Keys are
-  strings (byte arrays if they are not UTF-8), and values are byte arrays. `:while` takes grants of `store`; `add!`,
+  "A view of the raw keys of `store`, which HTTP and the CLI use by default, for the functions of this namespace. Keys
+  are strings (byte arrays if they are not UTF-8), and values are byte arrays. `:while` takes grants of `store`; `add!`,
   `:append`, shared data, locks and queues refuse the view. Closing it closes `store`.
 
   Keys that begin with `_` belong to the server, and include its tokens. Clients cannot access them."
@@ -157,12 +163,12 @@
 ;; ------------------------------------------------------------------------------------------------------ writes
 
 (defn put!
-  "Sets `key` to `value`. Returns a CompletableFuture of `{:succeeded? true :revision n :existed? bool}`; `:existed?` is true if
-  the key existed before.
+  "Sets `key` to `value`. Returns a CompletableFuture of `{:succeeded? true :revision n :existed? bool}`; `:existed?` is
+  true if the key existed before.
 
-  `opts`: `:if-revision n` (only if the last change was at n), `:if-absent? true`, `:if-exists? true`. If the condition does not
-  hold, nothing is written: `{:succeeded? false :revision n :current {:value :create-revision :mod-revision}}`, with `:current`
-  nil if the key does not exist.
+  `opts`: `:if-revision n` (only if the last change was at n), `:if-absent? true`, `:if-exists? true`. If the condition
+  does not hold, nothing is written: `{:succeeded? false :revision n :current {:value :create-revision :mod-revision}}`,
+  with `:current` nil if the key does not exist.
 
   Each write replaces the key's expiry, and by default makes the key permanent. Pass at most one of:
 
@@ -184,20 +190,20 @@
      (writes/write-one! store (coder-of store) :put key [:put key value (write-options/expiry opts)] opts))))
 
 (defn delete!
-  "Removes `key`. Returns a CompletableFuture of `{:succeeded? true :revision n :existed? bool}`. `opts`: the conditions of
-  [[put!]], and `:while`."
+  "Removes `key`. Returns a CompletableFuture of `{:succeeded? true :revision n :existed? bool}`. `opts`: the conditions
+  of [[put!]], and `:while`."
   ([store key] (delete! store key nil))
   ([store key opts]
    (writes/write-one! store (coder-of store) :delete key [:delete key]
                       (check-without-expiry! `delete! delete-options deleted-keys opts))))
 
 (defn add!
-  "Adds the whole number `n` to the number of `key`; a key that does not exist counts as 0. Returns a CompletableFuture of `{:succeeded? true
-  :revision n :value number}` with the new number. Never conflicts with other writes. `opts` as for [[put!]]:
-  `{:ttl-ms 60000, :keep-ttl? true}` counts within a fixed window of one minute.
+  "Adds the whole number `n` to the number of `key`; a key that does not exist counts as 0. Returns a CompletableFuture
+  of `{:succeeded? true :revision n :value number}` with the new number. Never conflicts with other writes. `opts` as
+  for [[put!]]: `{:ttl-ms 60000, :keep-ttl? true}` counts within a fixed window of one minute.
 
-  Fails with ex-info `:data/no-number` if the value is no whole number of 64 bits, or the sum is none; then nothing is changed. Also fails with
-  `:raft/unavailable` while a member runs release 0.2.0, which cannot add."
+  Fails with ex-info `:data/no-number` if the value is no whole number of 64 bits, or the sum is none; then nothing is
+  changed. Also fails with `:raft/unavailable` while a member runs release 0.2.0, which cannot add."
   ([store key n] (add! store key n nil))
   ([store key n opts]
    (let [opts (options/check! `add! put-options opts)]
@@ -206,43 +212,49 @@
 (defn txn!
   "Runs an atomic transaction. `txn` is a map of vectors:
 
-      :if    guards: [:exists k] [:absent k] [:value k v] [:mod-revision k n] [:create-revision k n] [:unchanged prefix n]
-             [:at-most prefix :count n] [:at-most prefix :bytes n]
-      :then  writes if all guards hold: [:put k v] [:delete k] [:add k n] [:get k] [:declare prefix] [:undeclare prefix];
-             [:put k v opts] and [:add k n opts] take the expiry options of [[put!]];
+      :if    guards: [:exists k] [:absent k] [:value k v] [:mod-revision k n] [:create-revision k n]
+             [:unchanged prefix n] [:at-most prefix :count n] [:at-most prefix :bytes n]
+      :then  writes if all guards hold: [:put k v] [:delete k] [:add k n] [:get k] [:declare prefix]
+             [:undeclare prefix]; [:put k v opts] and [:add k n opts] take the expiry options of [[put!]];
              [:append prefix v] writes a new key, the elements of the
-             vector `prefix` and then those of its revision and place in the transaction, so after all that were appended before
+             vector `prefix` and then those of its revision and place in the transaction, so after all that were
+             appended before
       :else  writes if a guard fails; not with `:while` in `opts`
 
-  Returns a CompletableFuture of `{:succeeded? bool :revision n :results [{:existed? bool} ...]}`, with one result for each executed
-  write; that of an :add is `{:value number}`, see [[add!]], that of a :get the entry as it is then, or nil. If a guard failed, the map also has `:failed-guard`, its position, and `:current`, the key's current entry.
+  Returns a CompletableFuture of `{:succeeded? bool :revision n :results [{:existed? bool} ...]}`, with one result for
+  each executed write; that of an :add is `{:value number}`, see [[add!]], that of a :get the entry as it is then, or
+  nil. If a guard failed, the map also has `:failed-guard`, its position, and `:current`, the key's current entry.
 
-  `:value` compares encoded bytes, so equal maps and sets may differ in their order. For those use the revision, or [[cas!]], which
-  compares values.
+  `:value` compares encoded bytes, so equal maps and sets may differ in their order. For those use the revision, or
+  [[cas!]], which compares values.
 
-  `:unchanged` holds if no key that begins with `prefix`, see [[scan]], was written or removed after revision n. For that the prefix must be
-  declared, once: from then on the store counts its keys and notes their last change. If the guard fails, `:current` has the revisions of the
-  declaration and of the last change; it is nil for a prefix that is not declared. `:declare` reads all keys of the prefix while other writes
-  wait, so declare before there are millions. `:at-most` also needs a declared prefix, and tests its size before the writes.
-  There can be 4,096 declarations at a time, including queues and logs; see [[declared]]."
+  `:unchanged` holds if no key that begins with `prefix`, see [[scan]], was written or removed after revision n. For
+  that the prefix must be declared, once: from then on the store counts its keys and notes their last change. If the
+  guard fails, `:current` has the revisions of the declaration and of the last change; it is nil for a prefix that is
+  not declared. `:declare` reads all keys of the prefix while other writes wait, so declare before there are millions.
+  `:at-most` also needs a declared prefix, and tests its size before the writes. There can be 4,096 declarations at a
+  time, including queues and logs; see [[declared]]."
   ([store txn] (txn! store txn nil))
   ([store txn opts]
-   (writes/transact! store (coder-of store) :txn (writes/clojure-txn txn) (check-without-expiry! `txn! txn-options per-write opts))))
+   (writes/transact! store (coder-of store) :txn (writes/clojure-txn txn)
+                     (check-without-expiry! `txn! txn-options per-write opts))))
 
 (defn cas!
-  "Sets `key` to `new` if its value equals `expected` (`=`; byte arrays by content), or, with [[absent]], if the key does not exist.
-  Returns a CompletableFuture of `{:succeeded? true :revision n}`, or `{:succeeded? false :revision n :current {:value
-  :create-revision :mod-revision}}`, with `:current` nil if the key does not exist. To compare revisions, use [[put!]] with
-  `:if-revision`. `opts`: the expiry options of [[put!]], and `:while`."
+  "Sets `key` to `new` if its value equals `expected` (`=`; byte arrays by content), or, with [[absent]], if the key
+  does not exist. Returns a CompletableFuture of `{:succeeded? true :revision n}`, or `{:succeeded? false :revision n
+  :current {:value :create-revision :mod-revision}}`, with `:current` nil if the key does not exist. To compare
+  revisions, use [[put!]] with `:if-revision`. `opts`: the expiry options of [[put!]], and `:while`."
   ([store key expected new] (cas! store key expected new nil))
   ([store key expected new opts]
    (writes/cas! store key expected new (options/check! `cas! cas-options opts))))
 
 (defn delete-range!
-  "Removes all keys that begin with `prefix`, see [[scan]]. Returns a CompletableFuture of `{:succeeded? true :revision n :count n}`. More than
-  4,096 keys, or those of several partitions, are removed in several steps, which others may see; if a later one fails, the earlier ones have taken effect.
+  "Removes all keys that begin with `prefix`, see [[scan]]. Returns a CompletableFuture of
+  `{:succeeded? true :revision n :count n}`. More than 4,096 keys, or those of several partitions, are removed in
+  several steps, which others may see; if a later one fails, the earlier ones have taken effect.
 
-  `opts`: `:from k` (only from this key on), `:to k` (only keys before it), `:timeout-ms` (for all steps), `:while grant`."
+  `opts`: `:from k` (only from this key on), `:to k` (only keys before it), `:timeout-ms` (for all steps),
+  `:while grant`."
   ([store prefix] (delete-range! store prefix nil))
   ([store prefix opts]
    (writes/delete-range! store prefix (check-without-expiry! `delete-range! range-options deleted-keys opts))))
@@ -250,8 +262,9 @@
 ;; ------------------------------------------------------------------------------------------------------- reads
 
 (defn get
-  "Reads `key`. Returns a CompletableFuture of `{:value v :revision n :create-revision n :mod-revision n}`, or of nil if the key does
-  not exist. `:revision` is the store's revision at the time of the read. `opts`: `:consistency :timeout-ms`."
+  "Reads `key`. Returns a CompletableFuture of `{:value v :revision n :create-revision n :mod-revision n}`, or of nil if
+  the key does not exist. `:revision` is the store's revision at the time of the read. `opts`:
+  `:consistency :timeout-ms`."
   ([store key] (get store key nil))
   ([store key opts] (reads/get-with store (coder-of store) key (options/check! `get read-options opts))))
 
@@ -263,52 +276,55 @@
 
 (defn declared
   "Returns a CompletableFuture of the declared prefixes (see [[txn!]]) in order, including those of queues, logs and
-  shared maps: `[{:prefix p :count keys :bytes n} ...]`. Raw prefixes have `:raw? true`. `opts`: `:consistency :timeout-ms`."
+  shared maps: `[{:prefix p :count keys :bytes n} ...]`. Raw prefixes have `:raw? true`. `opts`:
+  `:consistency :timeout-ms`."
   ([store] (declared store nil))
   ([store opts]
    (reads/declared store (options/check! `declared read-options opts))))
 
 (defn update!
-  "Sets `key` to `(f value)`, where `value` is the present one, nil if the key does not exist. If another write comes in between, `f` is called
-  again with the new value; so it must have no effects. No attempt begins after `:timeout-ms`. Returns a CompletableFuture of `{:succeeded? true
-  :revision n :value v}` with the new value.
+  "Sets `key` to `(f value)`, where `value` is the present one, nil if the key does not exist. If another write comes in
+  between, `f` is called again with the new value; so it must have no effects. No attempt begins after `:timeout-ms`.
+  Returns a CompletableFuture of `{:succeeded? true :revision n :value v}` with the new value.
 
   `opts`, the last argument as everywhere, so `f` takes the value only: the expiry options of [[put!]], `:while`,
   `:timeout-ms`, and `:consistency` of the first read (a stale one costs
-  another attempt). Fails with what `f` throws, and with `:data/contended` if others were always faster; then nothing is written. `f` runs on
-  the callbacks thread of the node."
+  another attempt). Fails with what `f` throws, and with `:data/contended` if others were always faster; then nothing is
+  written. `f` runs on the callbacks thread of the node."
   ([store key f] (update! store key f nil))
   ([store key f opts]
    (in-transaction/check-outside "kv/update!")
    (writes/update! store key f (options/check! `update! cas-options opts))))
 
 (defn scan
-  "Returns a CompletableFuture of the keys that begin with `prefix`, in order: for a string, strings that begin with it; for a vector,
-  vectors that begin with its elements; for nil, all keys.
+  "Returns a CompletableFuture of the keys that begin with `prefix`, in order: for a string, strings that begin with it;
+  for a vector, vectors that begin with its elements; for nil, all keys.
 
       {:revision n, :entries [{:key k :value v :create-revision n :mod-revision n} ...], :more? bool, :next k}
 
-  `opts`: `:limit` (1000; a result may be shorter and still have `:more?`), `:after k` (only keys after k; pass the `:next` of the
-  previous result), `:keys-only? true` (without `:value`), `:consistency`, `:timeout-ms`. Each result is a consistent snapshot; two
-  results may come from different revisions."
+  `opts`: `:limit` (1000; a result may be shorter and still have `:more?`), `:after k` (only keys after k; pass the
+  `:next` of the previous result), `:keys-only? true` (without `:value`), `:consistency`, `:timeout-ms`. Each result is
+  a consistent snapshot; two results may come from different revisions."
   ([store prefix] (scan store prefix nil))
   ([store prefix opts] (reads/scan-with store (coder-of store) prefix (options/check! `scan scan-options opts))))
 
 (defn entries
-  "The entries of all keys that begin with `prefix`, see [[scan]], in order, as maps `{:key k :value v :create-revision n :mod-revision n}`. Reads
-  part by part, so there may be more than fit into memory, but all from one state, whatever is written meanwhile. With partitions, that is
-  one state of each.
+  "The entries of all keys that begin with `prefix`, see [[scan]], in order, as maps
+  `{:key k :value v :create-revision n :mod-revision n}`. Reads part by part, so there may be more than fit into memory,
+  but all from one state, whatever is written meanwhile. With partitions, that is one state of each.
 
-  The result works with `reduce`, `into`, `transduce`, `run!`, `seq`, and in Java as an Iterable. It reads nothing before, and each use reads
-  the state of its own beginning. A `reduce` always cleans up. An unfinished `seq` or iterator ends when it is garbage
-  collected, or evicted because the node has more than 32 of them. To end it at once, `close` the result:
+  The result works with `reduce`, `into`, `transduce`, `run!`, `seq`, and in Java as an Iterable. It reads nothing
+  before, and each use reads the state of its own beginning. A `reduce` always cleans up. An unfinished `seq` or
+  iterator ends when it is garbage collected, or evicted because the node has more than 32 of them. To end it at once,
+  `close` the result:
 
       (with-open [users (entries store [:user])]
         (first (filter admin? (seq users))))
 
-  `opts`: `:from k` (only from this key on), `:to k` (only keys before it), `:reverse? true` (the last key first), `:consistency`, `:timeout-ms`
-  (for each part). Throws like `@` of a [[scan]], ex-info `:raft/compacted` if the scan was ended, and
-  `:raft/overloaded` if 256 scans are unfinished or more than 256 MiB were overwritten since the beginning."
+  `opts`: `:from k` (only from this key on), `:to k` (only keys before it), `:reverse? true` (the last key first),
+  `:consistency`, `:timeout-ms` (for each part). Throws like `@` of a [[scan]], ex-info `:raft/compacted` if the scan
+  was ended, and `:raft/overloaded` if 256 scans are unfinished or more than 256 MiB were overwritten since the
+  beginning."
   (^java.io.Closeable [store prefix] (entries store prefix nil))
   (^java.io.Closeable [store prefix opts]
    (let [opts  (options/check! `entries entries-options opts)
@@ -317,7 +333,8 @@
      (kv-entries/entries (runtime store) coder prefix begin (node/timeout-of (runtime store) opts)))))
 
 (defn scans
-  "This node's unfinished traversals of [[entries]], oldest first: `[{:scan number :prefix p :read entries :idle-ms n} ...]`."
+  "This node's unfinished traversals of [[entries]], oldest first:
+  `[{:scan number :prefix p :read entries :idle-ms n} ...]`."
   [store]
   (kv-scans/listed (runtime store)))
 
@@ -328,7 +345,8 @@
   (kv-scans/end! (runtime store) scan :closed))
 
 (defn count-keys
-  "Returns a CompletableFuture of the number of keys that begin with `prefix`, see [[scan]]. `opts`: `:consistency :timeout-ms`."
+  "Returns a CompletableFuture of the number of keys that begin with `prefix`, see [[scan]]. `opts`:
+  `:consistency :timeout-ms`."
   ([store prefix] (count-keys store prefix nil))
   ([store prefix opts]
    (reads/count-keys store prefix (options/check! `count-keys read-options opts))))
@@ -404,32 +422,35 @@
   (atom {}))
 
 (defn watch!
-  "Calls `f` with each change of `key`, in order, on the node's watches thread. Returns the watch's number, for [[unwatch!]]. `f` gets
-  maps:
+  "Calls `f` with each change of `key`, in order, on the node's watches thread. Returns the watch's number, for
+  [[unwatch!]]. `f` gets maps:
 
       {:type :put, :key k, :value v, :revision n, :create-revision n}
       {:type :delete, :key k, :revision n}
       {:type :compacted, :oldest n}   changes before n are lost (too old, or `f` was too slow): read the keys again
       {:type :progress, :revision n}  every change up to n has been delivered
 
-  `opts`: `:prefix? true` (`key` is a prefix, as for [[scan]]), `:from-revision n` (changes from n on, including past ones; 0, the
-  default: from now on). Exceptions of `f` go to the log and to `:error-fn`. Throws ex-info `:raft/invalid`, `:raft/overloaded` (too many watches),
-  `:raft/shutdown`.
+  `opts`: `:prefix? true` (`key` is a prefix, as for [[scan]]), `:from-revision n` (changes from n on, including past
+  ones; 0, the default: from now on). Exceptions of `f` go to the log and to `:error-fn`. Throws ex-info
+  `:raft/invalid`, `:raft/overloaded` (too many watches), `:raft/shutdown`.
 
-  Without `:from-revision`, `f` gets every write that begins after this call returns, and none that was acknowledged, to any process,
-  before the call. That costs one linearizable read, for which the call blocks. It needs no quorum, though: without a leader, or
-  after two seconds without an answer, the watch starts from the last revision that this process knows, and may get earlier writes.
+  Without `:from-revision`, `f` gets every write that begins after this call returns, and none that was acknowledged, to
+  any process, before the call. That costs one linearizable read, for which the call blocks. It needs no quorum, though:
+  without a leader, or after two seconds without an answer, the watch starts from the last revision that this process
+  knows, and may get earlier writes.
 
   If this server is cut off or removed, the log and `:error-fn` get one report per outage, with `:where :watch-outage`,
   the numbers of the `:watches`, and an `:error` of `:raft/unavailable`. The watch stays, and resumes where it stopped.
 
-  The changes of a prefix over several partitions are in order within each. Then `:oldest` is 0, and `:from-revision` throws `:raft/cross-partition`."
+  The changes of a prefix over several partitions are in order within each. Then `:oldest` is 0, and `:from-revision`
+  throws `:raft/cross-partition`."
   [store key opts f]
   (let [{:keys [prefix? from-revision] :or {from-revision 0}} (options/check! `watch! watch-options opts)]
     (when-not (ifn? f)
       (throw (errors/error :raft/invalid (str "A watch must be a function, not " (pr-str f) "."))))
     (when (zero? (long from-revision))
-      (kv-watch-start/catch-up! (runtime store) ((if prefix? kv-op/prefix-bytes kv-op/key-bytes) (coder-of store) key) prefix?))
+      (kv-watch-start/catch-up! (runtime store) ((if prefix? kv-op/prefix-bytes kv-op/key-bytes) (coder-of store) key)
+                                prefix?))
     (let [watch (kv-watches/watch! (runtime store) (coder-of store) key prefix? from-revision f)]
       (kv-probes/add! (runtime store) watch (coder-of store) key prefix?)
       (swap! (user-watches (runtime store)) assoc watch {:watch watch, :key key, :prefix? (boolean prefix?)})
@@ -442,8 +463,8 @@
     (if (node/closed? rt) [] (vec (sort-by :watch (vals @(user-watches rt)))))))
 
 (defn unwatch!
-  "Ends the watch with the number returned by [[watch!]]. Returns true, or false if there is none. A running call of its function
-  is not interrupted; changes that wait for it are dropped."
+  "Ends the watch with the number returned by [[watch!]]. Returns true, or false if there is none. A running call of its
+  function is not interrupted; changes that wait for it are dropped."
   [store watch]
   (swap! (user-watches (runtime store)) dissoc watch)
   (kv-probes/remove! (runtime store) watch)
@@ -452,10 +473,12 @@
 ;; -------------------------------------------------------------------------------------------------- partitions
 
 (defn partitions
-  "The partitions of `store` in the order of their keys, as this node last heard of them; empty for a store without any. Each is a map:
+  "The partitions of `store` in the order of their keys, as this node last heard of them; empty for a store without any.
+  Each is a map:
 
       :partition          its number, from 1 in order of creation
-      :from :to           it has the keys from `:from` on and before `:to`; nil at either end. A raw split key is a string if it is UTF-8
+      :from :to           it has the keys from `:from` on and before `:to`; nil at either end. A raw split key is a
+                          string if it is UTF-8
       :servers :leader    the servers that have it, and the one that leads it, or nil
       :joining :leaving   servers, while it moves
       :pinned?            true after a [[move!]] to certain servers
@@ -468,8 +491,9 @@
   (:partitions (node/status (runtime store)) []))
 
 (defn move!
-  "Moves the partition with the number `partition` to `servers`, a vector of names of which the first is to lead, and keeps it there. With nil for
-  `servers` the cluster places it again. Reads and writes go on meanwhile. Returns a CompletableFuture of true.
+  "Moves the partition with the number `partition` to `servers`, a vector of names of which the first is to lead, and
+  keeps it there. With nil for `servers` the cluster places it again. Reads and writes go on meanwhile. Returns a
+  CompletableFuture of true.
 
   `opts`: `:timeout-ms` (ten minutes); after `:raft/command-timeout` the move goes on, see [[partitions]]."
   ([store partition servers] (move! store partition servers nil))
@@ -486,7 +510,8 @@
 
 (defn- split-key [raw? key]
   (cond
-    (nil? key) (throw (errors/error :raft/invalid "A split key cannot be nil; pass the first key of the new partition."))
+    (nil? key) (throw (errors/error :raft/invalid
+                                    "A split key cannot be nil; pass the first key of the new partition."))
     raw?       (split-keys/hex (kv-op/key-bytes kv-raw/coder key))
     :else      (split-keys/typed key)))
 
@@ -518,8 +543,8 @@
    (splits/split! (runtime store) (split-key true key) (options/check! `raw-split! split-options opts))))
 
 (defn check-split
-  "A dry run of [[split!]]. Returns a CompletableFuture of `{:differences [sentence ...]}`, the changes in behaviour that
-  `:force?` would have to confirm. Fails with `:raft/invalid` if even a forced split would be refused."
+  "A dry run of [[split!]]. Returns a CompletableFuture of `{:differences [sentence ...]}`, the changes in behaviour
+  that `:force?` would have to confirm. Fails with `:raft/invalid` if even a forced split would be refused."
   ([store key] (check-split store key nil))
   ([store key opts]
    (splits/check! (runtime store) (split-key (::raw? store) key) (options/check! `check-split split-options opts))))
@@ -598,12 +623,14 @@
 (defn raw-txn!
   "[[txn!]] where all keys and values are byte arrays. `:value` guards compare the bytes."
   ([store txn] (raw-txn! store txn nil))
-  ([store txn opts] (writes/transact! store kv-op/raw :txn txn (check-without-expiry! `raw-txn! txn-options per-write opts))))
+  ([store txn opts]
+   (writes/transact! store kv-op/raw :txn txn (check-without-expiry! `raw-txn! txn-options per-write opts))))
 
 (defn raw-scan
   "[[scan]] for a prefix that is a byte array, or nil; keys and values are byte arrays."
   ([store prefix-bytes] (raw-scan store prefix-bytes nil))
-  ([store prefix-bytes opts] (reads/scan-with store kv-op/raw prefix-bytes (options/check! `raw-scan scan-options opts))))
+  ([store prefix-bytes opts]
+   (reads/scan-with store kv-op/raw prefix-bytes (options/check! `raw-scan scan-options opts))))
 
 ;; ----------------------------------------------------------------------------------------------------- printing
 

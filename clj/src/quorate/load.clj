@@ -1,5 +1,6 @@
 (ns quorate.load
-  "`quorate-load`: writes lines `key value` into ring servers, or generates load; reports rate, latencies and errors. See `--help`."
+  "`quorate-load`: writes lines `key value` into ring servers, or generates load; reports rate, latencies and errors.
+  See `--help`."
   (:require [clojure.string :as str]
             [quorate.common.files :as files]
             [quorate.common.text :as text]
@@ -33,15 +34,16 @@
                  (catch IOException _ 0))]))
 
 (defn- on-invalid
-  "A function of the number of an invalid line and the reason, nil if that was reported before. With `--strict` it stops reading; the lines
-  before are still written."
+  "A function of the number of an invalid line and the reason, nil if that was reported before. With `--strict` it stops
+  reading; the lines before are still written."
   [{:keys [strict]} screen tally ^AtomicBoolean closed]
   (let [told (AtomicInteger.)]
     (fn [number reason]
       (tally/invalid! tally)
       (when reason
         (let [nth (.incrementAndGet told)]
-          (cond (<= nth (long lines-told-max))       (report/say! screen (str "Line " number " " (str/replace reason #"\.$" "") "."))
+          (cond (<= nth (long lines-told-max))       (report/say! screen (str "Line " number " "
+                                                                              (str/replace reason #"\.$" "") "."))
                 (= nth (inc (long lines-told-max)))  (report/say! screen "Further invalid lines are only counted."))))
       (when strict
         (.set closed true)))))
@@ -62,8 +64,8 @@
       (max (double (or by-count 0.0)) (double (or by-time 0.0))))))
 
 (defn begin
-  "Starts a run with the options of `options/parse` and returns at once. `:input`, `[stream bytes]`, replaces the standard input;
-  `:screen`, of `report/screen`, shows messages."
+  "Starts a run with the options of `options/parse` and returns at once. `:input`, `[stream bytes]`, replaces the
+  standard input; `:screen`, of `report/screen`, shows messages."
   [{:keys [rate duration screen] :as options}]
   (let [tally   (tally/start)
         closed  (AtomicBoolean.)
@@ -84,7 +86,8 @@
                                              :behind-ns     (pace/behind-ns pace)})))
 
 (defn await-end
-  "Waits for the end of the run and shows progress. After a stop, operations in flight may still finish within their timeout."
+  "Waits for the end of the run and shows progress. After a stop, operations in flight may still finish within their
+  timeout."
   [{:keys [options run tally screen] :as running}]
   (let [looks-a-line (if (:terminal? screen) 1 (long looks-a-line))]
     (loop [looks 1, waiting nil, after-stop-ms 0]

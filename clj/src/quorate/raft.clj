@@ -8,17 +8,17 @@
   - An **entry** is any EDN value, or a byte array. `(new-entry node entry callback)` sends it to the log, from any node.
     Once it is on the disks of a majority it is **committed**, and every node applies it to its **state machine**, in the
     same order.
-  - You provide the state machine: a pure **reducer** `(fn [state entry ctx] [state' result])`, whose state the node keeps
-    and writes to snapshots, or fluree's `(fn [entry raft-state] result)`, which keeps its own state.
+  - You provide the state machine: a pure **reducer** `(fn [state entry ctx] [state' result])`, whose state the node
+    keeps and writes to snapshots, or fluree's `(fn [entry raft-state] result)`, which keeps its own state.
   - The **callback** gets the result from the state machine of the node that you called, after it applied the entry.
   - The **index** counts entries from 1 and is the same on every node. The **term** counts elections.
   - One node **leads** at a time; a **leader watch** reports changes.
 
-  This namespace is also a drop-in replacement for `fluree.raft`: its functions, its configuration and both conventions of its
-  callbacks work unchanged; see the table in `docs/from-fluree-raft.md`.
+  This namespace is also a drop-in replacement for `fluree.raft`: its functions, its configuration and both conventions
+  of its callbacks work unchanged; see the table in `docs/from-fluree-raft.md`.
 
-  Errors are ex-infos with `:error` in their data. A call that is refused *throws*, and nothing has happened. A later failure is
-  *passed* to the callback, or fails the returned CompletableFuture:
+  Errors are ex-infos with `:error` in their data. A call that is refused *throws*, and nothing has happened. A later
+  failure is *passed* to the callback, or fails the returned CompletableFuture:
 
       :raft/config           start: wrong configuration; see `:key`
       :raft/invalid          wrong argument
@@ -40,10 +40,11 @@
       :raft/locked :raft/address-in-use :raft/io :raft/corrupt :raft/refused   start: the message says what to do
       :raft/internal         a bug in Quorate
 
-  Functions that send a request to the cluster (`submit`, `add-server!`, `remove-server!`, `transfer-leader!`, `snapshot!`) return
-  a CompletableFuture: `@` waits and throws the failure itself. The callbacks and futures of a node run in order on its callbacks
-  thread. A callback may block, even on another callback or future of the node: after some 50 ms the following ones continue, in
-  order, on another thread. Up to 256 callbacks can block at a time; the log has a warning when that limit is reached.
+  Functions that send a request to the cluster (`submit`, `add-server!`, `remove-server!`, `transfer-leader!`,
+  `snapshot!`) return a CompletableFuture: `@` waits and throws the failure itself. The callbacks and futures of a node
+  run in order on its callbacks thread. A callback may block, even on another callback or future of the node: after some
+  50 ms the following ones continue, in order, on another thread. Up to 256 callbacks can block at a time; the log has a
+  warning when that limit is reached.
 
   A node keeps running when these namespaces are reloaded, as at a REPL; `(running)` finds it.
 
@@ -118,10 +119,10 @@
       node)))
 
 (defn start
-  "Starts this server's node and returns it: a map-like value with fluree's keys `:id :config :this-server :other-servers
-  :watch-fns :msg-queue :log-file`, and with the state read from the disk: `:status :leader :term :index :commit :latest-index
-  :snapshot-index :snapshot-term :snapshot-pending :voted-for :servers`; `:index` is how far the log has been replayed. The
-  node then connects to the other servers by itself.
+  "Starts this server's node and returns it: a map-like value with fluree's keys
+  `:id :config :this-server :other-servers :watch-fns :msg-queue :log-file`, and with the state read from the disk:
+  `:status :leader :term :index :commit :latest-index :snapshot-index :snapshot-term :snapshot-pending :voted-for
+  :servers`; `:index` is how far the log has been replayed. The node then connects to the other servers by itself.
 
   `config` is a map. The most common keys; `(doc quorate.raft.configuration)` lists all:
 
@@ -131,20 +132,21 @@
       :reducer         (fn [state entry ctx] [state' result]), pure. `ctx`: `:index :term :time-ms` (the leader's clock)
                        `:seed` (a random long, the same on every node) `:id` (a string, see `outcome`)
       :initial-state   the reducer's first state (nil)
-      :state-machine   instead of a reducer: fluree's (fn [entry raft-state] result), which keeps its own state, with fluree's
-                       :snapshot-write :snapshot-reify :snapshot-install :snapshot-xfer :snapshot-list-indexes
-      :state-hash      for a :state-machine: (fn [] value), called between two entries. The value must depend on the whole state;
-                       the nodes compare it to detect a state that differs. A :reducer needs none
+      :state-machine   instead of a reducer: fluree's (fn [entry raft-state] result), which keeps its own state, with
+                       fluree's :snapshot-write :snapshot-reify :snapshot-install :snapshot-xfer :snapshot-list-indexes
+      :state-hash      for a :state-machine: (fn [] value), called between two entries. The value must depend on the
+                       whole state; the nodes compare it to detect a state that differs. A :reducer needs none
       :send-rpc-fn     fluree's; carries the messages between servers
       :timeout-ms :heartbeat-ms :default-command-timeout   500, 100, 4000
       :leader-change-fn :close-fn :error-fn :validate      your functions
       :compat          :strict for fluree's own behaviour in four places: a follower's `new-entry` never calls its callback
                        (and :forward? is false); a leader watch gets the two states swapped for :become-leader and the
-                       cause :request-votes; unknown keys cause no warning; calls after `close` do nothing and report nothing
+                       cause :request-votes; unknown keys cause no warning; calls after `close` do nothing and report
+                       nothing
 
-  A state machine must give the same result on every node: it may only use its arguments, not a clock, a random number or a
-  file. A reducer must not depend on the order of unsorted maps and sets, nor on metadata. An exception becomes the result
-  of its entry.
+  A state machine must give the same result on every node: it may only use its arguments, not a clock, a random number
+  or a file. A reducer must not depend on the order of unsorted maps and sets, nor on metadata. An exception becomes the
+  result of its entry.
 
   Throws ex-info `:raft/config`, or an error of the engine: `:raft/locked`, `:raft/address-in-use`, `:raft/corrupt`,
   `:raft/refused`, `:raft/io`, `:raft/invalid`."
@@ -160,22 +162,24 @@
   `:validate` does not see a client's entries; pass one here. An entry with a record fails unless the members have
   its class name in `:readers`.
 
-  Results are encoded like entries, and exceptions arrive as ex-infos. If a result cannot be encoded or decoded, the call
-  fails with `:raft/no-result` although the entry was applied. Every member encodes every result, so keep them small."
+  Results are encoded like entries, and exceptions arrive as ex-infos. If a result cannot be encoded or decoded, the
+  call fails with `:raft/no-result` although the entry was applied. Every member encodes every result, so keep them
+  small."
   ^java.io.Closeable [config]
   (node-of (opening/connect (client-config/checked config))))
 
 (defn start-group
-  "Starts the group `group` beside `node`, and returns it: a node like that of [[start]], which all functions here take. A group is a state machine with a
-  log, a leader and an index of its own, on the same servers. It uses the node's port, and a directory in its `:log-directory`. Start it on every
-  server; it works as soon as a majority has done so.
+  "Starts the group `group` beside `node`, and returns it: a node like that of [[start]], which all functions here take.
+  A group is a state machine with a log, a leader and an index of its own, on the same servers. It uses the node's port,
+  and a directory in its `:log-directory`. Start it on every server; it works as soon as a majority has done so.
 
-  `group` is a string or a keyword: a letter, then up to 63 of a-z, 0-9, - and _. `config` has a state machine, as for [[start]], and what else
-  concerns it: snapshots, log, functions, `:readers` and `:writers`. Addresses, times and `:tls` are the node's. With
-  `:servers`, some of the node's, it runs on those only. With `:machine :kv`,
+  `group` is a string or a keyword: a letter, then up to 63 of a-z, 0-9, - and _. `config` has a state machine, as for
+  [[start]], and what else concerns it: snapshots, log, functions, `:readers` and `:writers`. Addresses, times and
+  `:tls` are the node's. With `:servers`, some of the node's, it runs on those only. With `:machine :kv`,
   `quorate.kv/attach` makes a store of it.
 
-  [[close]] closes the group only; closing the node closes its groups. Throws ex-info like [[start]], and `:raft/locked` when the group runs."
+  [[close]] closes the group only; closing the node closes its groups. Throws ex-info like [[start]], and `:raft/locked`
+  when the group runs."
   ^java.io.Closeable [node group config]
   (let [rt    (node/member (runtime node) "start a group" "Start it on the members, and connect with :group.")
         inner (started (config/for-group (:config rt) (:handle rt) group config))
@@ -194,38 +198,41 @@
   @(:groups (runtime node)))
 
 (defn close
-  "Closes `node`, and its groups before it: pending requests fail with `:raft/shutdown`, the threads end, the directory is unlocked, the channels are closed, and
-  `:close-fn` is called. Returns the result of `:close-fn`, or `:closed`; a second call does nothing and returns the same. `with-open`
-  closes a node, too. An interrupt does not end it, and is kept for the caller.
+  "Closes `node`, and its groups before it: pending requests fail with `:raft/shutdown`, the threads end, the directory
+  is unlocked, the channels are closed, and `:close-fn` is called. Returns the result of `:close-fn`, or `:closed`; a
+  second call does nothing and returns the same. `with-open` closes a node, too. An interrupt does not end it, and is
+  kept for the caller.
 
-  First, if entries were applied since the last snapshot, the state of a `:reducer` is written to a new one. A node that is started
-  again with a new reducer then applies only new entries with it. When the snapshot fails, or takes longer than `:snapshot-timeout-ms`
-  (60000), the node logs a warning and closes without it. Everything else takes seconds at most. Before the node stops serving,
-  `lead!` functions are interrupted, and queue workers get two seconds to finish their jobs. The snapshot functions of a
-  `:state-machine` are not called: call [[snapshot!]] before, while their resources are still open.
+  First, if entries were applied since the last snapshot, the state of a `:reducer` is written to a new one. A node that
+  is started again with a new reducer then applies only new entries with it. When the snapshot fails, or takes longer
+  than `:snapshot-timeout-ms` (60000), the node logs a warning and closes without it. Everything else takes seconds at
+  most. Before the node stops serving, `lead!` functions are interrupted, and queue workers get two seconds to finish
+  their jobs. The snapshot functions of a `:state-machine` are not called: call [[snapshot!]] before, while their
+  resources are still open.
 
-  After `close` returns, no call of the state machine, the reducer, a snapshot function or `:state-hash` begins; entries that are left
-  are applied at the next start. It waits five seconds for a call that is running, then logs a warning and returns.
+  After `close` returns, no call of the state machine, the reducer, a snapshot function or `:state-hash` begins; entries
+  that are left are applied at the next start. It waits five seconds for a call that is running, then logs a warning and
+  returns.
 
   A leader transfers its leadership if a quorum remains, and requests in flight get up to a second to complete."
   [node]
   (closing/close! (runtime node)))
 
 (defn running
-  "The open nodes of this JVM, in the order of their start, including those of key-value stores. `(run! close (running))` closes nodes
-  whose reference was lost."
+  "The open nodes of this JVM, in the order of their start, including those of key-value stores.
+  `(run! close (running))` closes nodes whose reference was lost."
   []
   (vec (Running/nodes)))
 
 ;; ------------------------------------------------------------------------------------------------------ entries
 
 (defn new-command
-  "Sends a [[RaftCommand]], `{:entry :id :timeout :callback}`, to the log, like [[new-entry]]. Its `:id`, any EDN value or nil, is
-  stored in the log, see [[register-callback]]. Its `:timeout` is in ms (nil: 5000). Returns true at once.
+  "Sends a [[RaftCommand]], `{:entry :id :timeout :callback}`, to the log, like [[new-entry]]. Its `:id`, any EDN value
+  or nil, is stored in the log, see [[register-callback]]. Its `:timeout` is in ms (nil: 5000). Returns true at once.
 
-  `persist-callback` (may be nil) is called once, just before the command's callback: with true if the entry is committed, which means
-  on the disks of a majority (in fluree, on the leader's disk alone); otherwise with the ex-info that the callback gets, such as
-  `:raft/not-leader` with `{:operation :new-command}`.
+  `persist-callback` (may be nil) is called once, just before the command's callback: with true if the entry is
+  committed, which means on the disks of a majority (in fluree, on the leader's disk alone); otherwise with the ex-info
+  that the callback gets, such as `:raft/not-leader` with `{:operation :new-command}`.
 
   Throws like [[new-entry]], and ex-info `:raft/invalid` if `command` is not a RaftCommand."
   ([node command] (new-command node command nil))
@@ -237,22 +244,23 @@
      (commands/put! node command persist-callback))))
 
 (defn new-entry
-  "Sends `entry`, any EDN value or a byte array, to the log. Returns true at once. What callbacks send goes together, so a slow
-  callback can delay it, and the start of its timeout, by about 25 ms.
+  "Sends `entry`, any EDN value or a byte array, to the log. Returns true at once. What callbacks send goes together, so
+  a slow callback can delay it, and the start of its timeout, by about 25 ms.
 
-  `callback` (may be nil) is called once, with one argument: the result of this node's state machine for the entry, which may
-  be nil or false; if a `:state-machine` threw, `{:error \"State machine error: <message>\"}`; otherwise an ex-info:
+  `callback` (may be nil) is called once, with one argument: the result of this node's state machine for the entry,
+  which may be nil or false; if a `:state-machine` threw, `{:error \"State machine error: <message>\"}`; otherwise an
+  ex-info:
 
-      :raft/command-timeout  \"Command timed out. It may still take effect ...\", `{:operation :new-command :id id}`: no outcome
-                             within `timeout-ms` (default :default-command-timeout); ask `(outcome node id)`
+      :raft/command-timeout  \"Command timed out. It may still take effect ...\", `{:operation :new-command :id id}`: no
+                             outcome within `timeout-ms` (default :default-command-timeout); ask `(outcome node id)`
       :raft/state-machine :raft/not-leader :raft/unavailable :raft/shutdown
 
-  `node` may also be a map with only a command channel, `{:config {:command-chan ch}}`: then the command is put there. If 512
-  commands are waiting already, the call blocks for up to `timeout-ms`, then throws `:raft/overloaded`.
+  `node` may also be a map with only a command channel, `{:config {:command-chan ch}}`: then the command is put there.
+  If 512 commands are waiting already, the call blocks for up to `timeout-ms`, then throws `:raft/overloaded`.
 
   Throws ex-info, and then the entry was not sent: `:raft/unreadable`, `:raft/too-large`, `:raft/overloaded`,
-  `:raft/shutdown`, `:raft/invalid` (refused by :validate, a timeout that is not a positive whole number, a callback that is
-  not a function)."
+  `:raft/shutdown`, `:raft/invalid` (refused by :validate, a timeout that is not a positive whole number, a callback
+  that is not a function)."
   ([node entry callback]
    (new-entry node entry callback (commands/default-timeout node)))
   ([node entry callback timeout-ms]
@@ -261,11 +269,13 @@
      (commands/put! node (->RaftCommand entry (str (random-uuid)) timeout-ms callback) nil))))
 
 (defn submit
-  "Sends `entry`, any EDN value or a byte array, to the log. Returns a CompletableFuture of the result of this node's state machine,
-  which may be nil or false: `@` waits, and throws the failure itself. The future fails with any ex-info that [[new-entry]] would pass
-  to its callback, also when a reducer threw; the `{:error ..}` of a `:state-machine` that threw is a value.
+  "Sends `entry`, any EDN value or a byte array, to the log. Returns a CompletableFuture of the result of this node's
+  state machine, which may be nil or false: `@` waits, and throws the failure itself. The future fails with any ex-info
+  that [[new-entry]] would pass to its callback, also when a reducer threw; the `{:error ..}` of a `:state-machine` that
+  threw is a value.
 
-  `opts`: `:timeout-ms` (default :default-command-timeout); `:id`, any EDN value, stored in the log, see [[register-callback]].
+  `opts`: `:timeout-ms` (default :default-command-timeout); `:id`, any EDN value, stored in the log, see
+  [[register-callback]].
 
   Throws ex-info like [[new-entry]], and then the entry was not sent."
   (^java.util.concurrent.CompletableFuture [node entry] (submit node entry nil))
@@ -280,10 +290,11 @@
   ([node entry opts] @(submit node entry opts)))
 
 (defn register-callback
-  "Calls `callback` once, when this node applies the command with `id`, sent from any node, with the result of this node's state
-  machine; or with ex-info `:raft/command-timeout` after `timeout-ms` (nil: 5000), `:raft/shutdown`, or `:raft/overloaded` (65,536
-  callbacks are waiting). Register before the command is sent: commands that were already applied are not found. Several callbacks
-  can wait for one id. Returns true. Throws ex-info `:raft/invalid` for a nil id or a timeout that is not a positive whole number."
+  "Calls `callback` once, when this node applies the command with `id`, sent from any node, with the result of this
+  node's state machine; or with ex-info `:raft/command-timeout` after `timeout-ms` (nil: 5000), `:raft/shutdown`, or
+  `:raft/overloaded` (65,536 callbacks are waiting). Register before the command is sent: commands that were already
+  applied are not found. Several callbacks can wait for one id. Returns true. Throws ex-info `:raft/invalid` for a nil
+  id or a timeout that is not a positive whole number."
   [node id timeout-ms callback]
   (if-let [rt (commands/runtime node)]
     (rpc/register! rt id timeout-ms callback)
@@ -304,24 +315,30 @@
 ;; -------------------------------------------------------------------------------------------------- what it knows
 
 (defn status
-  "The current state of `node` and its view of the cluster, read from memory. A map that keeps its keys in this order until one is added:
+  "The current state of `node` and its view of the cluster, read from memory. A map that keeps its keys in this order
+  until one is added:
 
       :name :id :incarnation :cluster-id    identity; `:incarnation` counts the starts of the node
-      :groups                               the names of its groups, if there are any; a group has its own name under `:group`
+      :groups                               the names of its groups, if there are any; a group has its own name under
+                                            `:group`
       :role                                 :leader :follower :candidate :learner :waiting :closed
       :waiting-for :problem                 a sentence when something prevents the node from working, else nil
       :term :leader :leader-address         the current leader; nil when none is known
       :members                              [{:name :id :address :voter :matched-log-index} ...]
       :peers                                [{:address :connected :round-trip-us :last-error} ...]
-      :level :level-behind                  cluster version that all members support, and the names of members that prevent a higher one
-      :split :unsplittable                  see `quorate.kv/split-progress`; [{:partition :reason} ...] that :split-bytes cannot split
-      :partitions :draining                 with partitions: see `quorate.kv/partitions`, and the servers that give theirs up to be removed
+      :level :level-behind                  cluster version that all members support, and the names of members that
+                                            prevent a higher one
+      :split :unsplittable                  see `quorate.kv/split-progress`; [{:partition :reason} ...] that
+                                            :split-bytes cannot split
+      :partitions :draining                 with partitions: see `quorate.kv/partitions`, and the servers that give
+                                            theirs up to be removed
       :index                                index of the last entry applied here
       :latest-index                         greater than :index while this node is catching up
       :snapshot-index                       index of the last snapshot
       :last-log-index :committed-index :applied-log-index :purged-log-index   positions in the log, which batches entries
-      :diverged                             members whose state differs from the majority's, [{:server :from :to} ...]: it was the same at
-                                            index `:from` (0 when unknown) and different at `:to`; see `rebuild!`
+      :diverged                             members whose state differs from the majority's, [{:server :from :to} ...]:
+                                            it was the same at index `:from` (0 when unknown) and different at `:to`;
+                                            see `rebuild!`
       :agreed-index                         last index at which this node's state was known to match the majority's
       :quorum-ack-ms                        on the leader: ms since a majority last answered it
       :apply-lag :in-flight :in-flight-bytes :requests :callbacks-waiting   load
@@ -333,11 +350,13 @@
       :certificates                         with TLS: [{:kind :file :expires-ms :expiring} ...]
       :last-problems                        recent values of :problem, [{:problem :ms-ago} ...]
       :last-error                           {:where :message :at} of the last error in one of your functions, if any
-      :warning                              present once a :state-machine without :state-hash has thrown: replicas may differ
+      :warning                              present once a :state-machine without :state-hash has thrown: replicas may
+                                            differ
       :messages-dropped                     with your own transport: messages dropped because :send-rpc-fn was too slow
 
-  More keys may follow. A member with a client port has `:clients`, `{:listen :connected :registered :connections}`. A client has `:role :client`,
-  `:connected`, `:gateway` (the server it uses), `:reconnects`, and `:failed` (the `:error` of a permanent failure, or nil).
+  More keys may follow. A member with a client port has `:clients`, `{:listen :connected :registered :connections}`. A
+  client has `:role :client`, `:connected`, `:gateway` (the server it uses), `:reconnects`, and `:failed` (the `:error`
+  of a permanent failure, or nil).
 
   After `close` it returns the last status, with `:role :closed`."
   [node]
@@ -363,15 +382,16 @@
     (= :leader (:status node))))
 
 (defn raft-state
-  "The current state of `node` as fluree's raft state: a map with `:id :watch-fns :config :this-server :other-servers :status :leader
-  :log-file :term :index :snapshot-index :snapshot-term :snapshot-pending :commit :latest-index :voted-for :servers :msg-queue :timeout
-  :timeout-ms :timeout-at`, and, if present, `:command-callbacks` `{id n}`, `:pending-server`, `:monitor-fn`.
+  "The current state of `node` as fluree's raft state: a map with `:id :watch-fns :config :this-server :other-servers
+  :status :leader :log-file :term :index :snapshot-index :snapshot-term :snapshot-pending :commit :latest-index
+  :voted-for :servers :msg-queue :timeout :timeout-ms :timeout-at`, and, if present, `:command-callbacks` `{id n}`,
+  `:pending-server`, `:monitor-fn`.
 
-  `:status` is the `:role` of [[status]]. `:index`, `:commit` and `:latest-index` count entries; the last is greater while
-  the node is catching up. `:servers` is `{name {:vote
-  :next-index :match-index :snapshot-index :stats {:avg-response ms ...}}}`; its indexes are positions in the log, known only to the
-  leader, and `:vote` is known only for this server. `:timeout` is nil; `:timeout-at` is when an election timer set now would
-  expire. The raft state can be used in place of the node."
+  `:status` is the `:role` of [[status]]. `:index`, `:commit` and `:latest-index` count entries; the last is greater
+  while the node is catching up. `:servers` is `{name {:vote :next-index :match-index :snapshot-index :stats
+  {:avg-response ms ...}}}`; its indexes are positions in the log, known only to the leader, and `:vote` is known only
+  for this server. `:timeout` is nil; `:timeout-at` is when an election timer set now would expire. The raft state can
+  be used in place of the node."
   [node]
   (let [rt (runtime node)]
     (watches/shown! rt (node/raft-state rt))))
@@ -397,8 +417,8 @@
   (raft-state/log-file (:config (node/member (runtime node) "read the log"))))
 
 (defn latest-stored-snapshot
-  "The index of the last snapshot listed by `:snapshot-list-indexes` of `config`, in either convention; nil without that function or
-  without snapshots. Exceptions of the function pass through."
+  "The index of the last snapshot listed by `:snapshot-list-indexes` of `config`, in either convention; nil without that
+  function or without snapshots. Exceptions of the function pass through."
   [{:keys [snapshot-list-indexes] :as config}]
   (when snapshot-list-indexes
     (last (if (= :readme (conventions/convention config :snapshot-list-indexes))
@@ -414,8 +434,8 @@
   "Waits until this node has applied everything that was committed anywhere in the cluster before the call (ReadIndex), so
   that later reads here are not stale. Returns the index of the last entry applied.
 
-  `opts`: `:timeout-ms`; `:consistency`, `:linearizable` (default) or `:lease`, which needs no answer from a majority but relies on
-  clocks that do not drift apart by more than the lease's margin.
+  `opts`: `:timeout-ms`; `:consistency`, `:linearizable` (default) or `:lease`, which needs no answer from a majority
+  but relies on clocks that do not drift apart by more than the lease's margin.
 
   Throws ex-info `:raft/unavailable`, `:raft/command-timeout`, `:raft/shutdown`."
   ([node] (sync node nil))
@@ -423,8 +443,9 @@
    @(node/barrier! (runtime node) (options/check! `sync #{:timeout-ms :consistency} opts))))
 
 (defn state
-  "The reducer's state on this node: with `:consistency :local` (the default) the current one; with `:linearizable` or `:lease`
-  the one after a [[sync]] with the same `opts`. Throws ex-info `:raft/invalid` for a node without a reducer, and like `sync`."
+  "The reducer's state on this node: with `:consistency :local` (the default) the current one; with `:linearizable` or
+  `:lease` the one after a [[sync]] with the same `opts`. Throws ex-info `:raft/invalid` for a node without a reducer,
+  and like `sync`."
   ([node] (state node nil))
   ([node opts]
    (let [{:keys [machine]} (node/member (runtime node) "read the state directly" "Submit a query as an entry.")
@@ -438,15 +459,17 @@
 ;; ------------------------------------------------------------------------------------------------------- history
 
 (defn history
-  "The entries that took effect, in order, as far back as this server's log reaches; `:keep-history` in its configuration keeps more. A reducible of
+  "The entries that took effect, in order, as far back as this server's log reaches; `:keep-history` in its
+  configuration keeps more. A reducible of
 
       :index :term   of the entry
       :time-ms       the leader's clock when it sent the entry, in ms since 1970
       :id            of its submission, see `outcome`
       :entry         the value; for the store of `quorate.kv` a byte array, the encoded transaction
 
-  `node` may also be the path of a stopped node's data directory, or of a copy of it. `opts`: `:from` and `:to`, the first and the last index. Each
-  reduction reads the log anew, and blocks its thread. It throws ex-info `:raft/compacted` when the log does not reach back to `:from`."
+  `node` may also be the path of a stopped node's data directory, or of a copy of it. `opts`: `:from` and `:to`, the
+  first and the last index. Each reduction reads the log anew, and blocks its thread. It throws ex-info
+  `:raft/compacted` when the log does not reach back to `:from`."
   ([node] (history node nil))
   ([node opts]
    (node/member (::runtime node) "read the log")
@@ -457,16 +480,19 @@
      (eduction (map (partial history/shown types (= :kv (:machine config)))) (history/entries source from to)))))
 
 (defn state-at
-  "The state of the reducer after the entry `index`, 0 for the initial one. It applies the entries since the last snapshot before it once more, on this
-  thread. `node` may also be the path of a stopped node's data directory, or of a copy of it; then `opts` needs the `:reducer`, and its `:initial-state`
-  and `:readers`, if it had any. Throws ex-info `:raft/compacted` when the log does not reach back that far, see `:keep-history`, and `:raft/invalid`
-  when there is no such entry yet, or no reducer."
+  "The state of the reducer after the entry `index`, 0 for the initial one. It applies the entries since the last
+  snapshot before it once more, on this thread. `node` may also be the path of a stopped node's data directory, or of a
+  copy of it; then `opts` needs the `:reducer`, and its `:initial-state` and `:readers`, if it had any. Throws ex-info
+  `:raft/compacted` when the log does not reach back that far, see `:keep-history`, and `:raft/invalid` when there is no
+  such entry yet, or no reducer."
   ([node index] (state-at node index nil))
   ([node index opts]
    (node/member (::runtime node) "read the log")
    (when-not (nat-int? index)
      (throw (errors/error :raft/invalid (str "The index must be a non-negative integer, not " (pr-str index) "."))))
-   (machine/current (history/machine-at (history/source node (options/check! `state-at #{:reducer :initial-state :readers} opts)) index))))
+   (machine/current (history/machine-at (history/source node
+                                                        (options/check! `state-at #{:reducer :initial-state :readers}
+                                                                        opts)) index))))
 
 (defn explain
   "What happened on this server lately, in words: a vector of its last 256 events, oldest first, each with
@@ -481,8 +507,8 @@
 ;; ------------------------------------------------------------------------------------------------ leader watches
 
 (defn add-leader-watch
-  "Calls `f`, on the watches' thread, whenever the leader changes, or only when this server's `event-type` is `:become-leader` or
-  `:become-follower`. A second watch under `key` replaces the first. Returns true.
+  "Calls `f`, on the watches' thread, whenever the leader changes, or only when this server's `event-type` is
+  `:become-leader` or `:become-follower`. A second watch under `key` replaces the first. Returns true.
 
   `f` gets a map:
 
@@ -494,13 +520,15 @@
       :server          this server
       :old-raft-state :new-raft-state   see `raft-state`
 
-  A watch that is added within one election timeout of [[start]] first gets the event that brought the current leader, if there is
-  one, unless you may know of it already: you have sent a request, such as an entry or a [[sync]], or read a status or raft state that
-  names a leader. With `{:current? true}` in `opts` any new watch gets that event, and with false none does.
+  A watch that is added within one election timeout of [[start]] first gets the event that brought the current leader,
+  if there is one, unless you may know of it already: you have sent a request, such as an entry or a [[sync]], or read a
+  status or raft state that names a leader. With `{:current? true}` in `opts` any new watch gets that event, and with
+  false none does.
 
-  Each watch gets the events after it was added, once and in order. A slow watch does not delay others; it misses events, with a
-  warning in the log, only when 1,024 are waiting for it. Exceptions of `f` are logged and reported. Throws ex-info `:raft/invalid`
-  for another event type or an `f` that is not a function, `:raft/overloaded` beyond 1,024 watches."
+  Each watch gets the events after it was added, once and in order. A slow watch does not delay others; it misses
+  events, with a warning in the log, only when 1,024 are waiting for it. Exceptions of `f` are logged and reported.
+  Throws ex-info `:raft/invalid` for another event type or an `f` that is not a function, `:raft/overloaded` beyond
+  1,024 watches."
   ([node key f] (add-leader-watch node key f nil))
   ([node key f event-type] (add-leader-watch node key f event-type nil))
   ([node key f event-type opts]
@@ -512,12 +540,13 @@
   (watches/remove! (runtime node) key))
 
 (defn monitor-raft
-  "Calls `f` with each of the events of `node` listed here, in order, on its own thread. Replaces an earlier monitor; nil removes it.
-  Returns true. For debugging: with a monitor, each event costs building two raft states; without one it costs nothing. When 4,096
-  events are waiting for `f`, further ones are dropped and counted as `:monitor-dropped` in [[status]].
+  "Calls `f` with each of the events of `node` listed here, in order, on its own thread. Replaces an earlier monitor;
+  nil removes it. Returns true. For debugging: with a monitor, each event costs building two raft states; without one it
+  costs nothing. When 4,096 events are waiting for `f`, further ones are dropped and counted as `:monitor-dropped` in
+  [[status]].
 
-  `f` gets `{:time \"0.090ms\" :instant ms :event [op data] :before state :after state}`; the states are without `:config`, as of the
-  call of `f`. `op` and `data`:
+  `f` gets `{:time \"0.090ms\" :instant ms :event [op data] :before state :after state}`; the states are without
+  `:config`, as of the call of `f`. `op` and `data`:
 
       :new-command                a RaftCommand that was sent from this node
       :append-entries             entries were applied on this follower: `{:term :leader-id :prev-log-index (last one
@@ -535,8 +564,8 @@
 ;; -------------------------------------------------------------------------------------------------------- events
 
 (defn invoke-rpc
-  "Carries out the operation `op` on `node`, like fluree's event loop. Returns true at once and never throws: errors are passed to
-  `callback` (may be nil) as an ex-info. `op`, `data` and the argument of `callback`:
+  "Carries out the operation `op` on `node`, like fluree's event loop. Returns true at once and never throws: errors are
+  passed to `callback` (may be nil) as an ex-info. `op`, `data` and the argument of `callback`:
 
       :new-command        a RaftCommand, or a map with its keys; true, like a persist callback, see [[new-command]]
       :register-callback  [id timeout-ms]; see [[register-callback]]
@@ -544,8 +573,8 @@
       :monitor            a function or nil; nothing
       :add-server         \"server4\", or [command-id \"server4\"], or [command-id \"server4\" \"host:port\"], or
                           {:server :command-id :address}; at once `{:op :add :server :command-id :message}`, or ex-info
-                          :raft/not-leader :raft/cannot-add-server. The change continues in the background, see :pending-server
-                          in the [[raft-state]]; a failure is reported to the log and to :error-fn
+                          :raft/not-leader :raft/cannot-add-server. The change continues in the background, see
+                          :pending-server in the [[raft-state]]; a failure is reported to the log and to :error-fn
       :remove-server      the same, without an address; :raft/cannot-remove-server
       :snapshot           anything; the index of the snapshot that this takes
       :close              anything; :raft-closed when the node is closed
@@ -558,28 +587,29 @@
     (rpc/put! node op data callback)))
 
 (defn invoke-rpc*
-  "[[invoke-rpc]] for callers that only have the event channel. Returns true; throws ex-info `:raft/shutdown` when it is closed,
-  `:raft/overloaded` when 512 events are waiting and none is taken for 5000 ms."
+  "[[invoke-rpc]] for callers that only have the event channel. Returns true; throws ex-info `:raft/shutdown` when it is
+  closed, `:raft/overloaded` when 512 events are waiting and none is taken for 5000 ms."
   [event-chan op data callback]
   (rpc/put! {:config {:event-chan event-chan}} op data callback))
 
 ;; --------------------------------------------------------------------------------------------------- membership
 
 (defn- administered [node]
-  (node/member (runtime node) "change the membership or the leader" "Do this on a member, or with the `quorate` command."))
+  (node/member (runtime node) "change the membership or the leader"
+               "Do this on a member, or with the `quorate` command."))
 
 (defn- change-members! [node operation server address opts]
   (let [rt (administered node)]
     (members/change! rt operation server address (node/timeout-of rt opts))))
 
 (defn add-server!
-  "Adds `server` at `address`, \"host:port\", to the cluster. It first copies the log and votes once it has caught up; with
-  `:learner? true` in `opts` it never votes. `address` may be nil if the name of the server is its address, the configuration has
-  its address, or the messages go through `:send-rpc-fn`. Returns a CompletableFuture of true, which completes with the change. Set
-  a long `:timeout-ms` if there is much data to copy.
+  "Adds `server` at `address`, \"host:port\", to the cluster. It first copies the log and votes once it has caught up;
+  with `:learner? true` in `opts` it never votes. `address` may be nil if the name of the server is its address, the
+  configuration has its address, or the messages go through `:send-rpc-fn`. Returns a CompletableFuture of true, which
+  completes with the change. Set a long `:timeout-ms` if there is much data to copy.
 
-  Fails with ex-info `:raft/membership` (the message says why), `:raft/unavailable` (also when `server` does not answer),
-  `:raft/command-timeout`, `:raft/shutdown`; throws `:raft/config` for an invalid address."
+  Fails with ex-info `:raft/membership` (the message says why), `:raft/unavailable` (also when `server` does not
+  answer), `:raft/command-timeout`, `:raft/shutdown`; throws `:raft/config` for an invalid address."
   ([node server] (add-server! node server nil nil))
   ([node server address] (add-server! node server address nil))
   ([node server address opts]
@@ -588,11 +618,11 @@
                       (members/address-of (administered node) server address) opts))))
 
 (defn remove-server!
-  "Removes `server`, which may be this one, from the cluster and from the groups that run on `node`. Returns a CompletableFuture of true;
-  fails like [[add-server!]].
+  "Removes `server`, which may be this one, from the cluster and from the groups that run on `node`. Returns a
+  CompletableFuture of true; fails like [[add-server!]].
 
-  In a store with partitions other servers first get those of `server`, so `:timeout-ms` is ten minutes by default. After
-  `:raft/command-timeout` that goes on and ends with the removal, unless [[add-server!]] calls it off."
+  In a store with partitions other servers first get those of `server`, so `:timeout-ms` is ten minutes by default.
+  After `:raft/command-timeout` that goes on and ends with the removal, unless [[add-server!]] calls it off."
   ([node server] (remove-server! node server nil))
   ([node server opts]
    (change-members! node :remove server ""
@@ -600,30 +630,33 @@
                            (options/check! `remove-server! #{:timeout-ms} opts)))))
 
 (defn transfer-leader!
-  "Makes `server` the leader. Returns a CompletableFuture of true; fails like [[add-server!]]. The leader of a partition is chosen by
-  `quorate.kv/move!`."
+  "Makes `server` the leader. Returns a CompletableFuture of true; fails like [[add-server!]]. The leader of a partition
+  is chosen by `quorate.kv/move!`."
   ([node server] (transfer-leader! node server nil))
   ([node server opts]
    (change-members! node :transfer server "" (options/check! `transfer-leader! #{:timeout-ms} opts))))
 
 (defn snapshot!
-  "Takes a snapshot on this node now. Returns a CompletableFuture of its index, which completes when it is on the disk. Fails with
-  ex-info if it cannot be written, e.g. because the state holds a function, or a `:state-machine` has no `:snapshot-write`. Throws
-  `:raft/invalid` for a store with partitions."
+  "Takes a snapshot on this node now. Returns a CompletableFuture of its index, which completes when it is on the disk.
+  Fails with ex-info if it cannot be written, e.g. because the state holds a function, or a `:state-machine` has no
+  `:snapshot-write`. Throws `:raft/invalid` for a store with partitions."
   ([node] (snapshot! node nil))
   ([node opts]
    (let [rt (node/member (runtime node) "take a snapshot")]
      (when (partitions/partitioned? rt)
-       (throw (errors/error :raft/invalid "A partitioned store has no single snapshot; each partition takes its own (see :snapshot-threshold).")))
+       (throw (errors/error :raft/invalid
+                            (str "A partitioned store has no single snapshot; each partition takes its own (see "
+                                 ":snapshot-threshold)."))))
      (node/snapshot! rt (node/timeout-of rt (options/check! `snapshot! #{:timeout-ms} opts))))))
 
 (def ^:private ^:const rebuild-timeout-ms "Long enough to transfer a large state." 600000)
 
 (defn rebuild!
-  "Replaces this node's state, which the status lists as `:diverged`, with the state of a member that agrees with the majority. Returns a
-  CompletableFuture of the index from which on the states agree. A leader first transfers its leadership; this node applies nothing
-  meanwhile. `opts` may have `:timeout-ms` (600000). Fails with ex-info if no member could send a state; then
-  this node's state is unchanged. Not for a `:state-machine`: close its node, move its directory and its state aside, and start it again."
+  "Replaces this node's state, which the status lists as `:diverged`, with the state of a member that agrees with the
+  majority. Returns a CompletableFuture of the index from which on the states agree. A leader first transfers its
+  leadership; this node applies nothing meanwhile. `opts` may have `:timeout-ms` (600000). Fails with ex-info if no
+  member could send a state; then this node's state is unchanged. Not for a `:state-machine`: close its node, move its
+  directory and its state aside, and start it again."
   ([node] (rebuild! node nil))
   ([node opts]
    (let [rt (runtime node)]

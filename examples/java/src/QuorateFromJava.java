@@ -17,7 +17,8 @@ public final class QuorateFromJava {
 
     private static CompletableFuture<Long> visits(KvStore store) {
         return store.get("visits")
-                .thenApply(found -> found.map(entry -> Long.valueOf(new String(entry.value(), StandardCharsets.UTF_8))).orElse(0L));
+                .thenApply(found -> found.map(entry -> Long.valueOf(new String(entry.value(), StandardCharsets.UTF_8)))
+                        .orElse(0L));
     }
 
     /** Opens, counts, closes. */
@@ -29,7 +30,8 @@ public final class QuorateFromJava {
         try (KvStore store = Quorate.kv("solo").directory(Path.of(arguments[0])).open()) {
             // Every call returns a future at once. The futures are chained, and only the last is waited for.
             CompletableFuture<Long> counted = visits(store)
-                    .thenCompose(before -> store.put("visits", Long.toString(before + 1).getBytes(StandardCharsets.UTF_8)))
+                    .thenCompose(before ->
+                            store.put("visits", Long.toString(before + 1).getBytes(StandardCharsets.UTF_8)))
                     .thenCompose(written -> visits(store));
             System.out.println("visits: " + counted.get(PATIENCE_SECONDS, TimeUnit.SECONDS));
         }

@@ -171,8 +171,8 @@
    (qt/cluster n (fn [server] (merge {:timeout-ms election-ms} (if (fn? config) (config server) config))))))
 
 (defn formed?
-  "Whether each of `nodes` knows a leader and has exactly all of them as voters. Before that a node may still be joining, and the
-  cluster cannot lose another one."
+  "Whether each of `nodes` knows a leader and has exactly all of them as voters. Before that a node may still be
+  joining, and the cluster cannot lose another one."
   [nodes]
   (every? (fn [node]
             (let [{:keys [members leader role]} (raft/status node)]

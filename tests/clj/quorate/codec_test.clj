@@ -68,7 +68,8 @@
    any-key))
 
 (deftest the-numbers-of-the-store-come-before-an-appended-value
-  (let [bytes (byte-array (concat [4, 2 0 0 0, 7 0 0 0 0 0 0 0, 0 1 0 0 0 0 0 0, 5 0 0 0 0 0 0 0] (codec/encode {:a 1})))]
+  (let [bytes (byte-array (concat [4, 2 0 0 0, 7 0 0 0 0 0 0 0, 0 1 0 0 0 0 0 0, 5 0 0 0 0 0 0 0]
+                                  (codec/encode {:a 1})))]
     (is (= {:a 1} (codec/decode bytes)))
     (is (= [2 7 256 5] (codec/numbers bytes)))
     (is (= [2 7 256 5] (codec/numbers (doto bytes (aset 4 (unchecked-byte 0xc0))))) "without the engine's flags")
@@ -161,8 +162,10 @@
       (is (re-find #"^#no.such.Cart\{:items" (pr-str cart)))
       (is (str/includes? (with-out-str (pprint/pprint value)) (pr-str cart)))
       (is (and (map? cart) (record? cart)))
-      (doseq [look [:items #(get % :items 0) #(assoc % :items 1) #(dissoc % :items) #(conj % [:a 1]) seq count keys vals #(into {} %)
-                    #(merge {} %) #(reduce-kv (fn [n _ _] n) 0 %) #(contains? % :items) #(find % :items) #(update % :items inc) #(let [{:keys [items]} %] items)]]
+      (doseq [look [:items #(get % :items 0) #(assoc % :items 1) #(dissoc % :items) #(conj % [:a 1]) seq count keys vals
+                    #(into {} %)
+                    #(merge {} %) #(reduce-kv (fn [n _ _] n) 0 %) #(contains? % :items) #(find % :items)
+                    #(update % :items inc) #(let [{:keys [items]} %] items)]]
         (is (thrown-with-msg? NoClassDefFoundError #"no.such.Cart" (look cart)))))
     (let [file (File/createTempFile "quorate" ".snapshot")]
       (try
@@ -179,11 +182,14 @@
                                        Thread               (fn [_] 5)
                                        Opaque               (fn [o] ['my/date o])}})
         back   (fn [value] (codec/decode types (codec/encode types value)))
-        said   (fn [value] (try (codec/encode types value) (catch ExceptionInfo e [(:error (ex-data e)) (:path (ex-data e)) (ex-message e)])))
+        said   (fn [value] (try
+                             (codec/encode types value)
+                             (catch ExceptionInfo e [(:error (ex-data e)) (:path (ex-data e)) (ex-message e)])))
         date   (LocalDate/of 2024 2 29)]
     (is (= {date [date]} (back {date [date]})))
     (is (= [1 2] (back (java.util.ArrayList. [1 2]))) "a class stands for those that extend it")
-    (is (= (->Point 1 2) (codec/decode types (text-bytes "#gone.Rec{:x 1, :y 2}"))) "a record of a class that has another name")
+    (is (= (->Point 1 2) (codec/decode types (text-bytes "#gone.Rec{:x 1, :y 2}")))
+        "a record of a class that has another name")
     (is (tagged-literal? (codec/decode (codec/encode types date))) "other nodes do not know it")
     (doseq [[value message] [[(StringBuilder.) #"#my/nothing, which no function in :readers reads"]
                              [(Thread/currentThread) #"must return \[tag form\]"]
@@ -191,8 +197,10 @@
             :let [[error path sentence] (said [value])]]
       (is (= [:raft/unreadable 0] [error (first path)]))
       (is (re-find message sentence)))
-    (let [types (codec/types {:readers {'my/date #(LocalDate/parse %)}, :writers {LocalDate (fn [_] ['my/date "soon"])}})]
-      (is (thrown-with-msg? ExceptionInfo #"cannot be read back" (codec/encode types date)) "the reader does not take what the writer gives"))))
+    (let [types (codec/types {:readers {'my/date #(LocalDate/parse %)}
+                              :writers {LocalDate (fn [_] ['my/date "soon"])}})]
+      (is (thrown-with-msg? ExceptionInfo #"cannot be read back" (codec/encode types date))
+          "the reader does not take what the writer gives"))))
 
 (deftest a-record-whose-class-is-unknown-stays-a-tagged-literal
   (let [foreign (codec/decode (.getBytes (str (char codec/format-edn) "#no.such.Rec {:a 1}") "UTF-8"))]

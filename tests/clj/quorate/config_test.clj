@@ -50,9 +50,11 @@
     (is (= (config/for-engine (config/checked single))
            (config/for-engine (config/checked (java-map (assoc single :servers (LinkedList. ["a"])))))))
     (let [state (java-map {})]
-      (is (identical? state (:initial-state (config/checked {:this-server "a", :servers ["a"], :reducer (fn [_ _ _]), :initial-state state})))
+      (is (identical? state (:initial-state (config/checked {:this-server "a", :servers ["a"], :reducer (fn [_ _ _])
+                                                             :initial-state state})))
           "the state is the user's"))
-    (is (= [:this-server "The configuration needs :this-server, the name of this server. Use the keyword :this-server, not the string \"this-server\"."]
+    (is (= [:this-server (str "The configuration needs :this-server, the name of this server. "
+                 "Use the keyword :this-server, not the string \"this-server\".")]
            (refusal {"this-server" "a"})))
     (testing "and their strings are keywords, where only those are possible"
       (is (= (config/for-engine (config/checked (assoc single :log-level :debug)))
@@ -60,7 +62,8 @@
     (is (= [nil "The configuration must be a map, not [1]."] (refusal [1])))))
 
 (deftest readers-and-writers-that-would-not-be-called-are-refused
-  (is (nil? (refusal (assoc single :readers {'my/t vec, 'old.Rec identity}, :writers {Thread vec, java.nio.file.Path vec}))))
+  (is (nil? (refusal (assoc single :readers {'my/t vec, 'old.Rec identity}
+                            :writers {Thread vec, java.nio.file.Path vec}))))
   (doseq [[k v said] [[:readers {'inst vec} "The tag inst in :readers is not allowed"]
                       [:readers {'quorate/bytes vec} "is not allowed"]
                       [:readers {'point vec} "use a namespace of your own, such as my/point"]
@@ -77,7 +80,8 @@
   (let [config (config/checked single)]
     (is (= [500 100 4000 "raftlog/" true]
            ((juxt :timeout-ms :heartbeat-ms :default-command-timeout :log-directory :forward?) config)))
-    (is (= {:heartbeat-ms 100, :election-timeout-ms 500, :forward true, :machine :hosted, :machine-name "reducer", :engine :node, :name "a"}
+    (is (= {:heartbeat-ms 100, :election-timeout-ms 500, :forward true, :machine :hosted, :machine-name "reducer"
+            :engine :node, :name "a"}
            (dissoc (config/for-engine (config/checked (-> single (dissoc :state-machine) (assoc :reducer (fn [_ _ _])))))
                    :servers :data-dir))))
   (is (= 500 (:timeout-ms (config/checked (assoc single :timeout-ms nil)))) "nil counts as not given"))

@@ -1,6 +1,6 @@
 (ns quorate.echo-test
-  "The Clojure side of the bridge, with the echo engine, which answers every submission with its own bytes. Every caller gets one
-  answer, in order and at the latest at close, whatever callbacks do."
+  "The Clojure side of the bridge, with the echo engine, which answers every submission with its own bytes. Every caller
+  gets one answer, in order and at the latest at close, whatever callbacks do."
   (:require [clojure.test :refer [deftest is testing]]
             [clojure.tools.logging :as log]
             [quorate.clusters :refer [error-of eventually]]
@@ -88,7 +88,8 @@
     (let [answer (promise)
           ticket (submit! node "!echo delay 600000" #(deliver answer %) 50)
           e      (deref answer 60000 nil)]
-      (is (= (str "Command timed out. It may still take effect; (quorate.raft/outcome node \"1.1." ticket "\") returns its outcome.") (ex-message e)))
+      (is (= (str "Command timed out. It may still take effect; (quorate.raft/outcome node \"1.1." ticket
+                  "\") returns its outcome.") (ex-message e)))
       (is (= {:operation :new-command, :error :raft/command-timeout, :id (str "1.1." ticket)}
              (dissoc (ex-data e) :reason))))))
 

@@ -67,7 +67,8 @@
   [^File classes ^File directory]
   (let [class-path (str classes File/pathSeparator (System/getProperty "java.class.path"))
         output  (io/file directory "output")
-        command (clusters/java-command "-Xcheck:jni" "-cp" class-path "QuorateFromJava" (str (io/file directory "data")))
+        command (clusters/java-command "-Xcheck:jni" "-cp" class-path "QuorateFromJava"
+                                       (str (io/file directory "data")))
         process (-> (ProcessBuilder. ^List command)
                     (.redirectErrorStream true)
                     (.redirectOutput output)

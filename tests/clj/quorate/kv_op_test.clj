@@ -42,7 +42,8 @@
 (deftest declared-prefixes-in-bytes
   (is (= [1, 1 0, 2 0 0 0 2 65, 6, 1 2 0 0 0 0 0 0, 1 0, 7, 2 0 0 0 2 65, 0 0]
          (numbers (txn/command kv-op/raw {:if [[:unchanged (b 65) 513]], :then [[:declare (b 65)]]}))))
-  (is (= {:succeeded? false, :revision 8, :failed-guard 0, :results [], :current {:create-revision 2, :mod-revision 3, :value nil}}
+  (is (= {:succeeded? false, :revision 8, :failed-guard 0, :results []
+          :current {:create-revision 2, :mod-revision 3, :value nil}}
          (txn/outcome kv-op/typed (b 0 8 0 0 0 0 0 0 0 0 0, 1 2 0 0 0 0 0 0 0 3 0 0 0 0 0 0 0, 0 0 0 0, 0 0)))))
 
 (deftest appends-and-takes-in-bytes
@@ -52,7 +53,8 @@
         bytes  #(numbers (txn/command kv-op/typed {:then [%]}))]
     (is (= (concat [1, 0 0, 1 0, 4] (blob prefix) (blob [0]) (blob [1 53]) [0 0 0 0 0 0 0 0, 0, 0 0])
            (bytes [:append [:q] 5])))
-    (is (= (concat [1, 0 0, 1 0, 4] (blob prefix) (blob [7 0]) (blob [1 53]) [3 0 0 0 0 0 0 0, 1] (blob other) [9 0 0 0 0 0 0 0, 0 0])
+    (is (= (concat [1, 0 0, 1 0, 4] (blob prefix) (blob [7 0]) (blob [1 53]) [3 0 0 0 0 0 0 0, 1] (blob other)
+                   [9 0 0 0 0 0 0 0, 0 0])
            (bytes [:append [:q] 5 {:weight 3, :end (b 7 0), :ttl-ms 9, :aside [:h]}])))
     (is (= (concat [1, 0 0, 1 0, 6] (blob prefix) (blob other) [2 0 0 0, 0 0])
            (bytes [:take [:q] [:h] 2])))
@@ -64,8 +66,9 @@
     (is (= [{:key [:q 1]} {:entries [{:key [:q 1], :value 5}]}]
            (:results (txn/outcome kv-op/typed
                                     (let [k (numbers (kv-op/key-bytes kv-op/typed [:q 1]))]
-                                      (apply b (concat [1 7 0 0 0 0 0 0 0 0xff 0xff 2 0, 5] (blob k) [6 1 0 0 0] (blob k)
-                                                       (blob (concat [4] (repeat 28 0) [1 53])))))))))))
+                                      (apply b
+                                             (concat [1 7 0 0 0 0 0 0 0 0xff 0xff 2 0, 5] (blob k) [6 1 0 0 0] (blob k)
+                                                     (blob (concat [4] (repeat 28 0) [1 53])))))))))))
 
 (deftest ranges-in-bytes
   (let [bounds #(mapv numbers (kv-op/key-range kv-op/raw %1 %2))]
@@ -83,20 +86,31 @@
 (deftest a-transaction-of-java-s-collections
   (is (= (numbers (txn/command kv-op/typed {:if [[:absent "k"]], :then [[:put "k" [1 {:a 2}]]]}))
          (numbers (txn/command kv-op/typed (java-map {:if   (List/of (LinkedList. [:absent "k"]))
-                                                        :then (LinkedList. [(List/of :put "k" (List/of 1 (java-map {:a 2})))])}))))))
+                                                        :then (LinkedList.
+                                                               [(List/of :put "k"
+                                                                         (List/of 1 (java-map {:a 2})))])}))))))
 
 (deftest a-transaction-that-is-none-is-refused
   (doseq [txn [{:if [[:exist "k"]]} {:if [[:exists]]} {:if [[:exists "k" 1]]} {:if [[:mod-revision "k" -1]]} {:if [[:mod-revision "k" "1"]]}
-               {:then [[:put "k"]]} {:then [[:delete "k" 1]]} {:then [:put "k" 1]} {:then "x"} {:when []} {:then [[:incr "k"]]}
+               {:then [[:put "k"]]} {:then [[:delete "k" 1]]} {:then [:put "k" 1]} {:then "x"} {:when []}
+               {:then [[:incr "k"]]}
                {:then [[:add "k"]]} {:then [[:add "k" 1.0]]} {:then [[:add "k" 1N]]}
-               {:then [[:append "text" 1]]} {:then [[:append [:q]]]} {:then [[:take [:q] [:h] -1]]} {:then [[:take [:q] [:h]]]}
+               {:then [[:append "text" 1]]} {:then [[:append [:q]]]} {:then [[:take [:q] [:h] -1]]}
+               {:then [[:take [:q] [:h]]]}
                {:if [[:at-most [:q] :size 1]]} {:if [[:at-most [:q] :count -1]]} {:then [[:put "k" 1 {:home "h"}]]}
                {:then [[:declare]]} {:if [[:unchanged "k"]]} {:if [[:unchanged "k" -1]]}
                5 [[:put "k" 1]] '(1 2 3) {:if {:exists "k"}} (java-map {"if" []})]]
-    (is (= :raft/invalid (try (txn/command kv-op/typed txn) nil (catch ExceptionInfo e (:error (ex-data e))))) (pr-str txn)))
-  (is (= :raft/unreadable (try (txn/command kv-op/typed {:then [[:put "k" inc]]}) (catch ExceptionInfo e (:error (ex-data e))))))
-  (is (= :raft/invalid (try (txn/command kv-op/raw {:then [[:add (b 1) 1]]}) (catch ExceptionInfo e (:error (ex-data e))))))
-  (is (= :raft/invalid (try (txn/command kv-op/raw {:then [[:put "k" (b 1)]]}) (catch ExceptionInfo e (:error (ex-data e)))))))
+    (is (= :raft/invalid (try (txn/command kv-op/typed txn) nil (catch ExceptionInfo e (:error (ex-data e)))))
+        (pr-str txn)))
+  (is (= :raft/unreadable (try
+                            (txn/command kv-op/typed {:then [[:put "k" inc]]})
+                            (catch ExceptionInfo e (:error (ex-data e))))))
+  (is (= :raft/invalid (try
+                         (txn/command kv-op/raw {:then [[:add (b 1) 1]]})
+                         (catch ExceptionInfo e (:error (ex-data e))))))
+  (is (= :raft/invalid (try
+                         (txn/command kv-op/raw {:then [[:put "k" (b 1)]]})
+                         (catch ExceptionInfo e (:error (ex-data e)))))))
 
 (deftest outcomes-in-bytes
   (is (= {:succeeded? true, :revision 7, :results [{:existed? false} {:existed? true}]}
@@ -105,8 +119,9 @@
          (txn/outcome kv-op/raw (b 0 8 0 0 0 0 0 0 0 1 0 0 0 0))))
   (is (= {:succeeded? false, :revision 8, :failed-guard 0, :results [],
           :current {:create-revision 2, :mod-revision 3, :value "v"}}
-         (txn/outcome kv-op/typed (byte-array (concat (b 0 8 0 0 0 0 0 0 0 0 0, 1 2 0 0 0 0 0 0 0 3 0 0 0 0 0 0 0, 4 0 0 0)
-                                                        (b 1) (.getBytes "\"v\"") (b 0 0)))))))
+         (txn/outcome kv-op/typed
+                      (byte-array (concat (b 0 8 0 0 0 0 0 0 0 0 0, 1 2 0 0 0 0 0 0 0 3 0 0 0 0 0 0 0, 4 0 0 0)
+                                            (b 1) (.getBytes "\"v\"") (b 0 0)))))))
 
 (deftest reads-in-bytes
   (is (= [2 1, 2 0 0 0 2 65] (numbers (read/get-request kv-op/raw 2 (b 65)))))

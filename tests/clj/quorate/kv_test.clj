@@ -127,14 +127,18 @@
       (run! deref (doall (repeatedly 100 #(kv/add! store :n 1))))
       (is (= 105 (:value (kv/get!! store :n))))
       (is (:succeeded? (kv/txn!! store {:if [[:value :n 105]], :then [[:put :n 7N]]})) "the bytes are those of put!")
-      (is (= {:succeeded? false, :current 7N} (-> (kv/add!! store :n 1 {:if-absent? true}) (update :current :value) (dissoc :revision))))
+      (is (= {:succeeded? false, :current 7N}
+             (-> (kv/add!! store :n 1 {:if-absent? true}) (update :current :value) (dissoc :revision))))
       (is (= [{:existed? true} {:value 3} {:value -1}]
              (:results (kv/txn!! store {:then [[:put :n 1] [:add :n 2] [:add :m -1]]}))))
       (testing "a refused one changes nothing"
         (kv/put!! store :text "5")
-        (let [refused (try (kv/txn!! store {:then [[:put :n 100] [:delete :m] [:add :text 1]]}) (catch ExceptionInfo e e))]
+        (let [refused (try
+                        (kv/txn!! store {:then [[:put :n 100] [:delete :m] [:add :text 1]]})
+                        (catch ExceptionInfo e e))]
           (is (= [:data/no-number :txn :applied]
-                 [(:error (ex-data refused)) (:operation (ex-data refused)) (:outcome (raft/outcome store (:id (ex-data refused))))])
+                 [(:error (ex-data refused)) (:operation (ex-data refused))
+                  (:outcome (raft/outcome store (:id (ex-data refused))))])
               "it is in the log, without an effect"))
         (is (= [3 -1 "5"] (map #(:value (kv/get!! store %)) [:n :m :text])))
         (is (= :data/no-number (error-of (kv/add!! store :n Long/MAX_VALUE))))
@@ -163,8 +167,10 @@
       (is (= {:succeeded? true, :value 1} (dissoc (kv/update!! store :n (fnil inc 0)) :revision)))
       (run! deref (doall (repeatedly 50 #(kv/update! store :n inc {:timeout-ms 30000}))))
       (is (= 51 (:value (kv/get!! store :n))) "of many at once, each counts")
-      (is (thrown-with-msg? IllegalStateException #"no" (kv/update!! store :n (fn [_] (throw (IllegalStateException. "no"))))))
-      (let [contended (try (kv/update!! store :n (fn [n] (kv/put!! store :n (inc n)) (Thread/sleep 50) n) {:timeout-ms 4000})
+      (is (thrown-with-msg? IllegalStateException #"no"
+                            (kv/update!! store :n (fn [_] (throw (IllegalStateException. "no"))))))
+      (let [contended (try (kv/update!! store :n (fn [n] (kv/put!! store :n (inc n)) (Thread/sleep 50) n)
+                                        {:timeout-ms 4000})
                            (catch ExceptionInfo e (ex-data e)))]
         (is (= [:data/contended :update] ((juxt :error :operation) contended)))
         (is (pos? (:attempts contended))))
@@ -177,7 +183,8 @@
         (doseq [writes (partition-all 2500 (for [i (range 5000)] [:put [:r i] i]))]
           (kv/txn!! store {:then writes}))
         (run! #(kv/put!! store % 1) [[:r] [:s 1] "ra" "rb" "s"])
-        (is (= {:succeeded? true, :count 2} (dissoc (kv/delete-range!! store [:r] {:from [:r 10], :to [:r 12]}) :revision)))
+        (is (= {:succeeded? true, :count 2}
+               (dissoc (kv/delete-range!! store [:r] {:from [:r 10], :to [:r 12]}) :revision)))
         (is (= 4999 (:count (kv/delete-range!! store [:r]))) "in more than one step")
         (is (= [[] [[:s 1]]] [(keys-of [:r]) (keys-of [:s])]))
         (is (= 0 (:count (kv/delete-range!! store [:r] {:from [:s], :to [:t]}))) "never beyond the prefix")
@@ -189,7 +196,8 @@
     (fn [store]
       (let [{:keys [revision]} (kv/put!! store :a 1)]
         (is (= [{:value 1, :create-revision revision, :mod-revision revision} {:existed? true} nil]
-               (:results (kv/txn!! store {:then [[:get :a] [:put :a 2] [:get :b]]}))) "the former entry in one round")))))
+               (:results (kv/txn!! store {:then [[:get :a] [:put :a 2] [:get :b]]})))
+            "the former entry in one round")))))
 
 (deftest scans-by-prefix-in-pages
   (with-store
@@ -329,7 +337,8 @@
           (is (= ours (of (:entries (kv/scan!! store [a])))))
           (is (false? (:more? (kv/scan!! store [a]))))
           (is (= ours (mapcat #(of (:entries %))
-                              (iteration #(kv/scan!! store [a] (merge {:limit 2} (when % {:after %}))) :kf :next :initk nil))))
+                              (iteration #(kv/scan!! store [a] (merge {:limit 2} (when % {:after %})))
+                                         :kf :next :initk nil))))
           (is (= ours (of (kv/entries store [a])) (reverse (of (kv/entries store [a] {:reverse? true})))))
           (is (= (count ours) (kv/count-keys!! store [a])))
           (kv/txn!! store {:then [[:declare [a]]]})
@@ -391,7 +400,8 @@
       (is (= "ann" (:value (:current (kv/put!! store "lock" "bob" {:if-absent? (seq [1])})))) "any truth guards")
       (is (= :raft/invalid (error-of (kv/put! store "lock" "bob" {:if-revision 1.5}))))
       (is (= "ann" (:value (kv/get!! store "lock" {:consistency nil}))) "nothing was written")
-      (is (= "ann" (:value (:current (kv/put!! store "lock" "bob" (java-map {:if-absent? true}))))) "options of Java's"))))
+      (is (= "ann" (:value (:current (kv/put!! store "lock" "bob" (java-map {:if-absent? true})))))
+          "options of Java's"))))
 
 (deftest what-is-no-key-or-value-is-refused-at-the-call
   (with-store
@@ -405,7 +415,8 @@
           "before its 60 GB are put together")
       (is (= :raft/invalid (error-of (kv/put! store "k" 1 {:timeout-ms 0}))))
       (is (= :raft/invalid (error-of (kv/watch! store "k" {:from-revision -1} println))))
-      (doseq [call [#(kv/put! {} "k" 1) #(kv/get {} "k") #(kv/scan {} nil) #(kv/count-keys {} nil) #(kv/cas! {} "k" 1 2) #(kv/watch! {} "k" {} println)]]
+      (doseq [call [#(kv/put! {} "k" 1) #(kv/get {} "k") #(kv/scan {} nil) #(kv/count-keys {} nil) #(kv/cas! {} "k" 1 2)
+                    #(kv/watch! {} "k" {} println)]]
         (is (= :raft/invalid (error-of (call))))))))
 
 (deftest ^{:members-only "starts a node"} attaching-leaves-the-node-to-its-owner

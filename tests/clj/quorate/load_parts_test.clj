@@ -41,7 +41,9 @@
   "What the lines of the stream are: `[target value line]` each, and of what is wrong `[line reason]`, or a sentence."
   [^InputStream from & [separator]]
   (let [wrong  (atom [])
-        source (lines/source from 0 (AtomicBoolean.) (if separator {:separator (separator/of-text separator), :format "lines"} {:separator separator/default})
+        source (lines/source from 0 (AtomicBoolean.) (if separator
+                                                       {:separator (separator/of-text separator), :format "lines"}
+                                                       {:separator separator/default})
                              {:invalid #(swap! wrong conj [%1 %2]), :notice #(swap! wrong conj %), :waited (fn [_ _])})]
     [(loop [found []]
        (if-let [^Operation op (operation/take-next source)]
@@ -98,9 +100,12 @@
     (doseq [mark ["" "\ufeff"], charset ["UTF-8" "UTF-16LE" "UTF-16BE"]]
       (is (= found (read-all (saved mark charset))) (str (count mark) " " charset))
       (is (= found (read-all (in-pieces (saved mark charset) chance)))))
-    (is (= [[["/%EF%BBk" "v" 1]] []] (read-all (java.io.ByteArrayInputStream. (byte-array (map unchecked-byte [0xEF 0xBB 107 32 118])))))
+    (is (= [[["/%EF%BBk" "v" 1]] []]
+           (read-all (java.io.ByteArrayInputStream. (byte-array (map unchecked-byte [0xEF 0xBB 107 32 118])))))
         "what only begins like a mark is kept")
-    (is (thrown? java.io.IOException (read-all (java.io.ByteArrayInputStream. (byte-array (map unchecked-byte [0xFF 0xFE 107 0 32 0 0 0xD8 107 0])))))
+    (is (thrown? java.io.IOException
+                 (read-all (java.io.ByteArrayInputStream. (byte-array (map unchecked-byte
+                                                                           [0xFF 0xFE 107 0 32 0 0 0xD8 107 0])))))
         "half a character")
     (doseq [short ["" "k" "\ufeff"]]
       (is (= [] (first (read-all (stub/text-stream short))))))))

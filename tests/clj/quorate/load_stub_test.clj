@@ -65,9 +65,11 @@
       (let [{:keys [invalid-lines said]} (stub/run-load (str (apply str (repeat 500 "alone\n")) "k v\n") node)
             about (filter #(re-find #"Line|lines are" %) said)]
         (is (= 500 invalid-lines))
-        (is (= (conj (mapv #(str "Line " % " has no space.") (range 1 11)) "Further invalid lines are only counted.") about)))
+        (is (= (conj (mapv #(str "Line " % " has no space.") (range 1 11)) "Further invalid lines are only counted.")
+               about)))
       (let [{:keys [operations invalid-lines said]} (stub/run-load (apply str (repeat 500 "k,v\n")) node)]
-        (is (= [0 500 ["Line 1 looks like CSV: give --separator comma."]] [operations invalid-lines (filter #(re-find #"Line|lines are" %) said)])))
+        (is (= [0 500 ["Line 1 looks like CSV: give --separator comma."]]
+               [operations invalid-lines (filter #(re-find #"Line|lines are" %) said)])))
       (is (= 500 (:operations (stub/run-load (apply str (repeat 500 "k,v\n")) "--separator" "comma" node)))))))
 
 (deftest a-write-whose-outcome-is-unknown-is-sent-again-and-counted-once
@@ -76,7 +78,8 @@
         number  (AtomicInteger.)]
     (with-server (fn [{:keys [method] :as request}]
                    (if (= "PUT" method)
-                     ;; Two requests in a row lose their connections, the second one a new connection. One of them took effect.
+                     ;; Two requests in a row lose their connections, the second one a new connection. One of them took
+                     ;; effect.
                      (case (rem (.incrementAndGet number) 7)
                        0 {:break? true}
                        1 (do (store request) {:break? true})
@@ -182,7 +185,8 @@
                          (int n)))))))
         bytes-of (fn [size concurrency node]
                    (.set taken 0)
-                   (let [running (load/begin (stub/options (atom []) (input size) "-c" (str concurrency) "--retry-ms" "0" "--timeout-ms" "60000" node))]
+                   (let [running (load/begin (stub/options (atom []) (input size) "-c" (str concurrency) "--retry-ms"
+                                                           "0" "--timeout-ms" "60000" node))]
                      ;; Until no more is read.
                      (loop [before -1, looks 60]
                        (Thread/sleep 1000)

@@ -99,7 +99,9 @@
     (is (= [false true] [(machine/step! keeps (cart 1)) (machine/step! keeps (cart 2))]))
     (machine/step! looks (entry 1 :a))
     (doseq [m [looks (machine/function-machine (fn [e _] (look [] e nil)) (fn [_] {}))
-               (machine/reducer-machine "n" (fn [s e _] (try (look s e nil) (catch Error e (throw (ex-info "wrapped" {} e))))) [])]
+               (machine/reducer-machine "n"
+                                        (fn [s e _]
+                                          (try (look s e nil) (catch Error e (throw (ex-info "wrapped" {} e))))) [])]
             :let [[error message] (ended m (cart 2))]]
       (is (= :raft/class-missing error))
       (is (re-find #"stopped at entry 2: this node does not have the class no.such.Cart" message)))

@@ -1,5 +1,6 @@
 (ns quorate.pauses-test
-  "A garbage collection longer than the election timeout causes no election: full collections in a JVM with three nodes."
+  "A garbage collection longer than the election timeout causes no election: full collections in a JVM with three
+  nodes."
   (:require [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters]
             [quorate.raft :as raft]))
@@ -7,7 +8,9 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private timeout-ms 300)
-(def ^:private long-ms "A collection is long if an election would have begun meanwhile: after 1.8 timeouts at the latest." (* 2 timeout-ms))
+(def ^:private long-ms
+  "A collection is long if an election would have begun meanwhile: after 1.8 timeouts at the latest."
+  (* 2 timeout-ms))
 (def ^:private wanted "Long collections." 4)
 (def ^:private objects-step "The nth step adds n times as many, so that their links soon outgrow any cache." 1000000)
 (def ^:private steps-max "Bounds the heap." 6)

@@ -1,5 +1,6 @@
 (ns quorate.pending-test
-  "The registry of callers that wait for tickets: each is found exactly once, whether the answer or the registration comes first."
+  "The registry of callers that wait for tickets: each is found exactly once, whether the answer or the registration
+  comes first."
   (:require [clojure.test :refer [deftest is]]
             [quorate.impl.threads.pending :as pending])
   (:import (java.util.concurrent LinkedBlockingQueue TimeUnit)

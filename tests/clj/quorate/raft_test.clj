@@ -141,7 +141,8 @@
      (with-single [node directory {:reducer (fn [s _ ctx] [s (:id ctx)])}]
        (let [id (entry! node 1)]
          (is (string? id))
-         (is (= {:outcome :applied, :index 1} (eventually #(let [o (raft/outcome node id)] (when (not= :pending (:outcome o)) o)))))
+         (is (= {:outcome :applied, :index 1}
+                (eventually #(let [o (raft/outcome node id)] (when (not= :pending (:outcome o)) o)))))
          (is (= :unknown (:outcome (raft/outcome node "ffff.1.1"))))
          (doseq [bad ["x" nil 7 "1.2" "zz.1.1" "1.1.99999999999999999999999"]]
            (is (= :raft/invalid (error-of (raft/outcome node bad))) (pr-str bad))))))))
@@ -189,8 +190,10 @@
   (clusters/with-directory
    (fn [directory]
      (with-single [node directory {}]
-       (doseq [f [#(raft/submit node 1 %) #(raft/submit!! node 1 %) #(raft/sync node %) #(raft/state node %) #(raft/snapshot! node %)
-                  #(raft/add-server! node "x" "127.0.0.1:1" %) #(raft/remove-server! node "x" %) #(raft/transfer-leader! node "x" %)]
+       (doseq [f [#(raft/submit node 1 %) #(raft/submit!! node 1 %) #(raft/sync node %) #(raft/state node %)
+                  #(raft/snapshot! node %)
+                  #(raft/add-server! node "x" "127.0.0.1:1" %) #(raft/remove-server! node "x" %)
+                  #(raft/transfer-leader! node "x" %)]
                opts [{:timeout 5} {:timeout-ms 0} [:timeout-ms 5]]]
          (is (= :raft/invalid (error-of (f opts))) (pr-str opts)))
        (is (= [] (raft/state node (java.util.HashMap. {:timeout-ms 5000, :consistency :linearizable}))))))))
@@ -218,7 +221,8 @@
        (is (re-matches #"#<quorate.raft/Node s leader, .*>\n" (printed node)))
        (is (= 1 (count (re-seq #"\n" (printed {:raft node})))))
        (is (< (count (re-seq #"\n" (printed (raft/raft-state node)))) 70) (printed (raft/raft-state node)))
-       (is (= [:name :id :incarnation :cluster-id :role :waiting-for :problem :term :leader] (take 9 (keys (raft/status node)))))
+       (is (= [:name :id :incarnation :cluster-id :role :waiting-for :problem :term :leader]
+              (take 9 (keys (raft/status node)))))
        (is (= (keys (raft/status node)) (keys (assoc (raft/status node) :role :mine)))))
      (with-open [store (kv/open (dissoc (single-config (io/file directory "kv") {}) :reducer :initial-state))]
        (is (re-matches #"#<quorate.kv/Store s .*>\n" (printed store)))
@@ -359,7 +363,9 @@
        (let [gate  (promise)
              hangs (promise)
              node  (ready! (raft/start (single-config directory {:reducer (fn [s e _]
-                                                                            (when (= :hang e) (deliver hangs true) @gate)
+                                                                            (when (= :hang e)
+                                                                              (deliver hangs true)
+                                                                              @gate)
                                                                             [s :ok])})))
              _     (is (= :ok (entry! node 1)))
              _     (raft/new-entry node :hang nil)

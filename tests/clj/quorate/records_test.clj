@@ -71,7 +71,8 @@
                         (record 3 (u64 10) (u64 1) (text "in"))
                         (record 5 (u64 11)))]
     (is (false? (records/dispatch-applies! (Records.) buf n sink)))
-    (is (= [[1 2 3 -4 true 5 6 7 [42]] [2 2 3 4 false 5 6 8 []] [:snapshot 9 2 "/tmp/é"] [:install 10 1 "in"] [:digest 11]] @seen))
+    (is (= [[1 2 3 -4 true 5 6 7 [42]] [2 2 3 4 false 5 6 8 []] [:snapshot 9 2 "/tmp/é"] [:install 10 1 "in"]
+            [:digest 11]] @seen))
     (let [[buf n] (direct (record 4))]
       (is (true? (records/dispatch-applies! (Records.) buf n sink))))))
 
@@ -79,7 +80,8 @@
   (let [random (java.util.Random. 1)
         in     (Records.)]
     (doseq [[n largest] [[0 1] [20000 3] [300 200] [30 9000] [3 70000] [1 1]]
-            :let [texts      (vec (for [i (range n)] (.repeat (str (char (+ 97 (rem i 26)))) (.nextInt random (int largest)))))
+            :let [texts
+                  (vec (for [i (range n)] (.repeat (str (char (+ 97 (rem i 26)))) (.nextInt random (int largest)))))
                   [buf size] (apply direct (map #(record 1 (text %)) texts))]]
       (.take in buf size)
       (is (true? (= texts (into [] (take-while some?) (repeatedly #(when (.next in) (.text in 0))))))

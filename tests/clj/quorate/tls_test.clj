@@ -51,8 +51,8 @@
     (deref got 15000 ::never)))
 
 (defn- with-cluster
-  "Starts a node for each server in `tls`, a map from names to certificates. Waits until those in `expected` form a cluster, and calls
-  `(f nodes)`."
+  "Starts a node for each server in `tls`, a map from names to certificates. Waits until those in `expected` form a
+  cluster, and calls `(f nodes)`."
   [directory tls expected f]
   (let [servers (zipmap (keys tls) (clusters/free-addresses (count tls)))
         nodes   (atom {})]

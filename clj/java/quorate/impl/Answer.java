@@ -12,8 +12,9 @@ import java.util.concurrent.TimeoutException;
 /**
  * The answer to one request: a {@link CompletableFuture} that works well with Clojure.
  *
- * <p>{@code @answer} throws the failure itself, with the waiting thread's stack, instead of an ExecutionException. The same holds for futures
- * derived by {@code thenApply} and similar methods. A callback may wait for it; the callbacks after it continue meanwhile.
+ * <p>{@code @answer} throws the failure itself, with the waiting thread's stack, instead of an ExecutionException. The
+ * same holds for futures derived by {@code thenApply} and similar methods. A callback may wait for it; the callbacks
+ * after it continue meanwhile.
  */
 public class Answer extends CompletableFuture<Object> implements IDeref, IBlockingDeref, IPending {
     private final boolean claim;
@@ -28,8 +29,9 @@ public class Answer extends CompletableFuture<Object> implements IDeref, IBlocki
     }
 
     /**
-     * An answer that brings something which its receiver must give back, such as a lock. An interrupt of a thread that waits for it cancels it, since
-     * nobody would give that back. If the value came first, the thread gets it, and stays interrupted.
+     * An answer that brings something which its receiver must give back, such as a lock. An interrupt of a thread that
+     * waits for it cancels it, since nobody would give that back. If the value came first, the thread gets it, and
+     * stays interrupted.
      */
     public static Answer claim() {
         return new Answer(true);

@@ -5,8 +5,8 @@ import java.time.YearMonth;
 import java.util.Date;
 
 /**
- * Reads and writes times of {@code #inst}, such as {@code 2024-02-29T12:00:00.001Z}, in the years from 1583 to 9999, for which Java's
- * calendars agree.
+ * Reads and writes times of {@code #inst}, such as {@code 2024-02-29T12:00:00.001Z}, in the years from 1583 to 9999,
+ * for which Java's calendars agree.
  */
 public final class Dates {
     private static final String FORM = "0000-00-00T00:00:00.000";

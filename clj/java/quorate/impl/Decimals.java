@@ -25,8 +25,9 @@ final class Decimals {
     }
 
     /**
-     * The magnitude of {@code d} in millionths, if {@link Double#toString} writes it without an exponent and with at most six digits after the
-     * point, else 0. At most one decimal of up to 15 digits equals a double, so the result is the shortest one.
+     * The magnitude of {@code d} in millionths, if {@link Double#toString} writes it without an exponent and with at
+     * most six digits after the point, else 0. At most one decimal of up to 15 digits equals a double, so the result is
+     * the shortest one.
      */
     static long millionths(double d) {
         double size = Math.abs(d);

@@ -10,10 +10,11 @@ import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 
 /**
- * Reads the common parts of EDN directly from bytes in UTF-8, with the same result as {@code clojure.edn}: nil, booleans,
- * whole numbers that fit a long, floating-point numbers, strings, ordinary keywords and symbols, single letters and digits as
- * chars, lists, vectors, maps, sets and tagged values. For everything else, including errors, {@link #read} returns
- * {@link #NOT_HERE}, and the caller must read the same bytes with {@code clojure.edn}. So only that reader reports errors.
+ * Reads the common parts of EDN directly from bytes in UTF-8, with the same result as {@code clojure.edn}: nil,
+ * booleans, whole numbers that fit a long, floating-point numbers, strings, ordinary keywords and symbols, single
+ * letters and digits as chars, lists, vectors, maps, sets and tagged values. For everything else, including errors,
+ * {@link #read} returns {@link #NOT_HERE}, and the caller must read the same bytes with {@code clojure.edn}. So only
+ * that reader reports errors.
  */
 public final class EdnBytes {
     /** The result of {@link #read} if {@code clojure.edn} must read the bytes. */
@@ -59,8 +60,8 @@ public final class EdnBytes {
     }
 
     /**
-     * The only value in {@code bytes} between {@code from} and {@code to}, or {@link #NOT_HERE}. {@code tagged} is called with a tag, a
-     * symbol, and its form, and returns the value.
+     * The only value in {@code bytes} between {@code from} and {@code to}, or {@link #NOT_HERE}. {@code tagged} is
+     * called with a tag, a symbol, and its form, and returns the value.
      */
     public static Object read(byte[] bytes, int from, int to, IFn tagged) {
         try {

@@ -14,8 +14,8 @@ import java.util.Iterator;
 import java.util.Map;
 
 /**
- * Writes a value as EDN text. This class writes the common types and leaves all others, and all refusals, to {@link Others}, which calls it
- * again for the parts. An instance writes one value.
+ * Writes a value as EDN text. This class writes the common types and leaves all others, and all refusals, to
+ * {@link Others}, which calls it again for the parts. An instance writes one value.
  */
 public final class EdnWriter extends TextSink {
     /** Collections nested deeper than this are refused, because readers are recursive and their stack is limited. */

@@ -11,8 +11,8 @@ import clojure.lang.ISeq;
 import java.util.Iterator;
 
 /**
- * A map that is built on first access. State machines get one with each entry, but rarely use it. Building it must have no side effects and
- * always return the same map, because two threads may do it at the same time.
+ * A map that is built on first access. State machines get one with each entry, but rarely use it. Building it must have
+ * no side effects and always return the same map, because two threads may do it at the same time.
  */
 @SuppressWarnings({"rawtypes", "serial"})
 public final class LazyMap extends APersistentMap implements IObj, IKVReduce {

@@ -7,14 +7,17 @@ import java.nio.ByteOrder;
 import java.nio.charset.StandardCharsets;
 
 /**
- * Reads the records of one poll, each {@code length u32 · type u8 · fields}, in order. They are copied out of the direct buffer in pieces, so
- * that single records need no allocation or copy.
+ * Reads the records of one poll, each {@code length u32 · type u8 · fields}, in order. They are copied out of the
+ * direct buffer in pieces, so that single records need no allocation or copy.
  */
 public final class Records {
     private static final VarHandle LONG = MethodHandles.byteArrayViewVarHandle(long[].class, ByteOrder.LITTLE_ENDIAN);
     private static final VarHandle INT = MethodHandles.byteArrayViewVarHandle(int[].class, ByteOrder.LITTLE_ENDIAN);
     private static final int LENGTH_BYTES = 4;
-    /** Stays in the first cache: a follower applies an entry in 0.31 us, and in 0.37 us if a whole poll is copied at once. */
+    /**
+     * Stays in the first cache: a follower applies an entry in 0.31 us, and in 0.37 us if a whole poll is copied at
+     * once.
+     */
     private static final int PIECE_BYTES = 4 << 10;
 
     private byte[] bytes = new byte[0];
@@ -28,7 +31,10 @@ public final class Records {
     /** The records; its position is the end of what was copied. */
     private ByteBuffer direct;
 
-    /** Begins with the first {@code n} bytes of {@code records}, replacing earlier ones; {@link #next} then moves to the first record. */
+    /**
+     * Begins with the first {@code n} bytes of {@code records}, replacing earlier ones; {@link #next} then moves to the
+     * first record.
+     */
     public void take(ByteBuffer records, int n) {
         direct = records.order(ByteOrder.LITTLE_ENDIAN).position(0).limit(n);
         end = 0;

@@ -1,8 +1,8 @@
 package quorate.impl;
 
 /**
- * A range of bytes in an array. The span of an entry that is being applied points into the bytes of a whole poll and is reused for the next
- * entry, so it must only be read during the call.
+ * A range of bytes in an array. The span of an entry that is being applied points into the bytes of a whole poll and is
+ * reused for the next entry, so it must only be read during the call.
  */
 public final class Span {
     private byte[] bytes;

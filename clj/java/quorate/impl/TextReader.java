@@ -4,7 +4,8 @@ import java.io.PushbackReader;
 import java.io.Reader;
 
 /**
- * A reader of a text for {@code clojure.edn}, for use by one thread. The JDK's own readers take a lock for each character.
+ * A reader of a text for {@code clojure.edn}, for use by one thread. The JDK's own readers take a lock for each
+ * character.
  */
 public final class TextReader extends PushbackReader {
     private final String text;

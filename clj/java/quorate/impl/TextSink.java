@@ -7,7 +7,8 @@ import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 
 /**
- * A buffer for EDN text in UTF-8: an array that grows, or, if there is a stream, one that is flushed to it. For use by one thread.
+ * A buffer for EDN text in UTF-8: an array that grows, or, if there is a stream, one that is flushed to it. For use by
+ * one thread.
  */
 public class TextSink {
     /** How many keywords are cached with their text. */
@@ -173,7 +174,8 @@ public class TextSink {
     }
 
     /**
-     * Appends a text in quotes. Only quotes, backslashes and lone surrogates, which UTF-8 cannot represent, need escaping.
+     * Appends a text in quotes. Only quotes, backslashes and lone surrogates, which UTF-8 cannot represent, need
+     * escaping.
      */
     public TextSink quoted(String text) {
         int n = text.length();

@@ -65,8 +65,8 @@ final class Tokens {
     }
 
     /**
-     * Marks the bytes of {@code word} that may end a token: those up to the comma, brackets, and non-ASCII bytes. Some of them, such as
-     * {@code +} and {@code !}, do not end one.
+     * Marks the bytes of {@code word} that may end a token: those up to the comma, brackets, and non-ASCII bytes. Some
+     * of them, such as {@code +} and {@code !}, do not end one.
      */
     static long ends(long word) {
         long low = ~((word | Words.HIGH) - Words.all('-'));
@@ -86,14 +86,17 @@ final class Tokens {
         return is(c, SPACE | CLOSING | OPENING);
     }
 
-    /** Adds the next word of a text to its hash. The hash is unique among texts of the same length of up to one word. */
+    /**
+     * Adds the next word of a text to its hash. The hash is unique among texts of the same length of up to one word.
+     */
     static long hash(long hash, long word) {
         return (hash + word) * 0x9e3779b97f4a7c15L;
     }
 
     /**
-     * The token in {@code bytes} between {@code from} and {@code to}, which must be its whole text. {@code hash} is the {@link #hash} of all its
-     * words; the last one has zero to seven bytes and is padded with zeros. Throws {@link EdnBytes.Elsewhere}.
+     * The token in {@code bytes} between {@code from} and {@code to}, which must be its whole text. {@code hash} is the
+     * {@link #hash} of all its words; the last one has zero to seven bytes and is padded with zeros. Throws
+     * {@link EdnBytes.Elsewhere}.
      */
     static Object find(byte[] bytes, int from, int to, long hash) {
         int length = to - from;

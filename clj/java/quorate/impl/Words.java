@@ -5,8 +5,8 @@ import java.lang.invoke.VarHandle;
 import java.nio.ByteOrder;
 
 /**
- * Processes eight bytes of text at a time, as one long; the first byte is the lowest. Searches mark the matching bytes by their highest bit.
- * The lowest mark is always correct; marks directly after it may be wrong.
+ * Processes eight bytes of text at a time, as one long; the first byte is the lowest. Searches mark the matching bytes
+ * by their highest bit. The lowest mark is always correct; marks directly after it may be wrong.
  */
 final class Words {
     /** Bytes in a word. */

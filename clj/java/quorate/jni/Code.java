@@ -1,8 +1,8 @@
 package quorate.jni;
 
 /**
- * The error codes, with the same stable numbers as in the Rust engine. The status of a completion record is 0 or one of these numbers;
- * a {@link QuorateException} has one.
+ * The error codes, with the same stable numbers as in the Rust engine. The status of a completion record is 0 or one of
+ * these numbers; a {@link QuorateException} has one.
  */
 public enum Code {
     /** The node was closed, or is closing. */

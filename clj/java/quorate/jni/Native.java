@@ -6,13 +6,14 @@ import java.nio.ByteBuffer;
  * The native methods, the only interface to the Rust engine. Call {@link NativeLibrary#load()} first.
  *
  * <p>A session is identified by its handle, a number that is never reused. The engine never calls Java, and none of its
- * threads attaches to the JVM: Java submits requests, and polls two queues of records, {@link #EVENTS} and {@link #APPLY}, each
- * from one thread at a time. {@code docs/formats.md} lists the records, and the bodies of requests, by their kinds.
+ * threads attaches to the JVM: Java submits requests, and polls two queues of records, {@link #EVENTS} and
+ * {@link #APPLY}, each from one thread at a time. {@code docs/formats.md} lists the records, and the bodies of
+ * requests, by their kinds.
  *
- * <p>Every native method throws {@link QuorateException}, with {@link Code#INVALID} for null or impossible arguments and for an
- * unknown handle, {@link Code#CLOSED} for a closed one, {@link Code#INTERNAL} if the native code panicked. {@link #close} may be
- * called at any time, from any thread, more than once; after it {@link #poll} returns the remaining records, CLOSED last, and
- * then always -1.
+ * <p>Every native method throws {@link QuorateException}, with {@link Code#INVALID} for null or impossible arguments
+ * and for an unknown handle, {@link Code#CLOSED} for a closed one, {@link Code#INTERNAL} if the native code panicked.
+ * {@link #close} may be called at any time, from any thread, more than once; after it {@link #poll} returns the
+ * remaining records, CLOSED last, and then always -1.
  *
  * <p>From JDK 24 on the JVM warns when native code is loaded, unless it is started with
  * {@code --enable-native-access=ALL-UNNAMED} or from a jar with {@code Enable-Native-Access: ALL-UNNAMED} in its manifest.
@@ -40,9 +41,10 @@ public final class Native {
     public static native long open(byte[] configEdn);
 
     /**
-     * Sets the buffer that polls of a queue write to. The engine keeps its address and protects it from garbage collection until
-     * another buffer is attached or the queue has ended. Call this before the first submission: a queue without a buffer counts as
-     * unused. It is still possible after {@link #close}, until the queue has ended, to make room for a large record.
+     * Sets the buffer that polls of a queue write to. The engine keeps its address and protects it from garbage
+     * collection until another buffer is attached or the queue has ended. Call this before the first submission: a
+     * queue without a buffer counts as unused. It is still possible after {@link #close}, until the queue has ended, to
+     * make room for a large record.
      *
      * @param handle a session
      * @param queue {@link #EVENTS} or {@link #APPLY}
@@ -68,7 +70,8 @@ public final class Native {
     public static native long submit(long handle, int kind, byte[] body, long timeoutMs);
 
     /**
-     * Like {@link #submit}, for a body that consists of the byte {@code first} and the array {@code rest}, which saves the caller a copy.
+     * Like {@link #submit}, for a body that consists of the byte {@code first} and the array {@code rest}, which saves
+     * the caller a copy.
      *
      * @param handle a session
      * @param kind as for {@link #submit}
@@ -81,15 +84,15 @@ public final class Native {
     public static native long submitPrefixed(long handle, int kind, int first, byte[] rest, long timeoutMs);
 
     /**
-     * Writes the next records of a queue to the attached buffer, from its start, as many whole ones as fit. Blocks only the
-     * calling thread. Each queue may be polled by one thread at a time.
+     * Writes the next records of a queue to the attached buffer, from its start, as many whole ones as fit. Blocks only
+     * the calling thread. Each queue may be polled by one thread at a time.
      *
      * @param handle a session
      * @param queue {@link #EVENTS} or {@link #APPLY}
      * @param acknowledged for {@link #APPLY}, the index up to which the state machine has applied; else 0
      * @param waitMs how many milliseconds to wait for the first record; 0 or more
-     * @return the number of bytes; 0 if there was no record in time; -1 if the queue has ended; -n (n &gt; 1) if the next
-     *     record alone needs n bytes: attach a larger buffer and poll again
+     * @return the number of bytes; 0 if there was no record in time; -1 if the queue has ended; -n (n &gt; 1) if the
+     *     next record alone needs n bytes: attach a larger buffer and poll again
      * @throws QuorateException {@link Code#INVALID} when no buffer is attached or another thread polls this queue
      */
     public static native int poll(long handle, int queue, long acknowledged, long waitMs);

@@ -15,8 +15,8 @@ import java.util.stream.Collectors;
  * {@code java.library.path}, else the copy inside the jar, under {@code native/OS-ARCH/} (such as
  * {@code native/linux-x86_64/libquorate.so}), which is first copied to a temporary file.
  *
- * <p>The JVM allows only one class loader to load a given library file; a second one gets an error that says so. If the library
- * comes from the jar, any number of class loaders can use it, and they share one instance.
+ * <p>The JVM allows only one class loader to load a given library file; a second one gets an error that says so. If the
+ * library comes from the jar, any number of class loaders can use it, and they share one instance.
  *
  * <p>From JDK 24 on the JVM warns when a library is loaded, unless it is started with
  * {@code --enable-native-access=ALL-UNNAMED} or from a jar with {@code Enable-Native-Access: ALL-UNNAMED} in its manifest.
@@ -40,12 +40,12 @@ public final class NativeLibrary {
     }
 
     /**
-     * Loads the native library, unless it is loaded already. May be called from any thread, repeatedly; after a failure it tries
-     * again.
+     * Loads the native library, unless it is loaded already. May be called from any thread, repeatedly; after a failure
+     * it tries again.
      *
      * @return where the library was loaded from
-     * @throws QuorateException {@link Code#INVALID} if no library is found or it cannot be loaded, with the places that were
-     *     tried; {@link Code#REFUSED} if its version differs from that of these classes
+     * @throws QuorateException {@link Code#INVALID} if no library is found or it cannot be loaded, with the places that
+     *     were tried; {@link Code#REFUSED} if its version differs from that of these classes
      */
     public static synchronized String load() {
         if (loadedFrom == null) {
@@ -116,14 +116,16 @@ public final class NativeLibrary {
             return loadCopy(in, resource);
         } catch (IOException e) {
             throw invalid("The native library cannot be copied out of the jar to " + temporary()
-                + ": " + (new File(temporary()).isDirectory() ? e.getMessage() : "there is no such directory") + "; " + WAY_OUT, e);
+                + ": " + (new File(temporary()).isDirectory() ? e.getMessage() : "there is no such directory")
+                + "; " + WAY_OUT, e);
         }
     }
 
     /** Says what to do on this system, and for which others the class path has a library. */
     private static QuorateException missing(String resource, List<String> tried) {
         if (os().equals("windows")) {
-            return invalid("Quorate has no native library for Windows: run the program in WSL, the Windows Subsystem for Linux.", null);
+            return invalid("Quorate has no native library for Windows: run the program in WSL, "
+                + "the Windows Subsystem for Linux.", null);
         }
         ClassLoader loader = NativeLibrary.class.getClassLoader();
         String others = FILES.stream().filter(file -> loader.getResource("native/" + file) != null)
@@ -134,7 +136,8 @@ public final class NativeLibrary {
                 + "; tried " + String.join(", ", tried) + " and the class path.", null);
         }
         return invalid("Quorate's jar has native libraries for " + others + ", but this is " + platform()
-            + ": run the program on one of those, use a jar that holds " + resource + ", or build the library from Quorate's sources"
+            + ": run the program on one of those, use a jar that holds " + resource
+            + ", or build the library from Quorate's sources"
             + " (cargo build --release -p quorate-bridge) and name its file with -D" + PROPERTY + "=PATH.", null);
     }
 

@@ -19,8 +19,8 @@
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.writer :as writer])
-  (:import (java.io BufferedInputStream BufferedOutputStream ByteArrayInputStream ByteArrayOutputStream File FileInputStream
-                    FileOutputStream InputStream InputStreamReader OutputStream)
+  (:import (java.io BufferedInputStream BufferedOutputStream ByteArrayInputStream ByteArrayOutputStream File
+                    FileInputStream FileOutputStream InputStream InputStreamReader OutputStream)
            (java.nio ByteBuffer ByteOrder)
            (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
@@ -74,7 +74,8 @@
   k)
 
 (defn machine-types
-  "[[types]] for the values that a state machine gets. A record whose class is missing becomes an UnknownRecord, not a tagged literal."
+  "[[types]] for the values that a state machine gets. A record whose class is missing becomes an UnknownRecord, not a
+  tagged literal."
   [{:keys [readers writers]}]
   (if (or readers writers)
     (writer/types readers writers true)
@@ -102,15 +103,17 @@
   (writer/text writer/plain value abi/entry-bytes-max nil))
 
 (defn check-bytes
-  "Returns the byte array `value` if it fits into an entry, in which [[format-bytes]] comes first. Throws ex-info `:raft/too-large`."
+  "Returns the byte array `value` if it fits into an entry, in which [[format-bytes]] comes first. Throws ex-info
+  `:raft/too-large`."
   ^bytes [^bytes value]
   (when (>= (alength value) abi/entry-bytes-max)
     (throw (too-large (inc (alength value)))))
   value)
 
 (defn encode
-  "`value` as bytes: a byte array unchanged, anything else as EDN. Throws ex-info `:raft/unreadable` with the `:path` and
-  `:class` of a part that could not be read back (a function, an object, a regular expression), or `:raft/too-large`."
+  "`value` as bytes: a byte array unchanged, anything else as EDN. Throws ex-info `:raft/unreadable` with the `:path`
+  and `:class` of a part that could not be read back (a function, an object, a regular expression), or
+  `:raft/too-large`."
   (^bytes [value] (encode writer/plain value))
   (^bytes [types value]
    (if (bytes? value)
@@ -158,8 +161,8 @@
   (reader/from-bytes (.bytes body) (+ (.from body) (long command-header)) (id-end (.bytes body) (.from body) (.to body))))
 
 (defn numbers
-  "What the key-value store has put before the appended value in `bytes`: `[taken count bytes weight]`, see `native/engine/src/kv/op.rs`. Nil for
-  other values."
+  "What the key-value store has put before the appended value in `bytes`: `[taken count bytes weight]`, see
+  `native/engine/src/kv/op.rs`. Nil for other values."
   [^bytes bytes]
   (when (and (>= (alength bytes) (long numbers-bytes)) (= (long format-numbered) (long (aget bytes 0))))
     (let [in (.order (ByteBuffer/wrap bytes) ByteOrder/LITTLE_ENDIAN)]
@@ -173,7 +176,8 @@
     0))
 
 (defn decode
-  "The value in `bytes` between `from` and `to`, without a user's id. Throws ex-info `:raft/corrupt` if [[encode]] did not write them."
+  "The value in `bytes` between `from` and `to`, without a user's id. Throws ex-info `:raft/corrupt` if [[encode]] did
+  not write them."
   ([bytes] (decode writer/plain bytes))
   ([types ^bytes bytes] (decode types bytes 0 (alength bytes)))
   ([types ^bytes bytes ^long from ^long to]
@@ -187,7 +191,8 @@
        (= format (long format-command)) (decode types bytes (id-end bytes from to) to)
        (= format (long format-numbered)) (decode types bytes (+ from (long numbers-bytes)) to)
        (= format (long format-dead-letter)) (dead-letter/decode #(decode types %) bytes from to)
-       :else (throw (errors/error :raft/corrupt (str "The entry has format " format ", which this version of Quorate cannot read; use a newer one.")))))))
+       :else (throw (errors/error :raft/corrupt (str "The entry has format " format ", which this version of Quorate "
+                                                     "cannot read; use a newer one.")))))))
 
 (defn decode-span
   "The value in `body`, see [[decode]]."
@@ -206,7 +211,8 @@
   (let [format (.read in)]
     (if (= format (int format-edn))
       (reader/from-reader (:tags types) (InputStreamReader. in StandardCharsets/UTF_8) open)
-      (throw (errors/error :raft/corrupt (str "The snapshot has format " format ", which this version of Quorate cannot read; use a newer one."))))))
+      (throw (errors/error :raft/corrupt (str "The snapshot has format " format
+                                              ", which this version of Quorate cannot read; use a newer one."))))))
 
 (defn read-file
   "The value that [[write-file!]] wrote to `file`. Throws ex-info `:raft/corrupt`, or IOException."
@@ -235,7 +241,8 @@
         (reader/check-readable #(read-file types file))))))
 
 (defn write-file!
-  "Streams `value`, of any size, to `file` and forces it to the disk. Throws ex-info `:raft/unreadable`, or IOException."
+  "Streams `value`, of any size, to `file` and forces it to the disk. Throws ex-info `:raft/unreadable`, or
+  IOException."
   ([value file] (write-file! writer/plain value file))
   ([types value file] ((begin-file! types value file))))
 
@@ -247,12 +254,13 @@
       ([b] (.write buffer (int b)))
       ([^bytes b off len]
        (when (> (+ (.size buffer) (long len)) limit)
-         (throw (errors/error :raft/too-large (str "The value takes more than " limit " bytes as EDN.") {:limit limit})))
+         (throw (errors/error :raft/too-large (str "The value takes more than " limit " bytes as EDN.")
+                              {:limit limit})))
        (.write buffer b (int off) (int len))))))
 
 (defn through-snapshot
-  "`value` as [[read-file]] returns it after [[write-file!]], but in memory. Throws like these, and ex-info `:raft/too-large` beyond `limit`
-  bytes."
+  "`value` as [[read-file]] returns it after [[write-file!]], but in memory. Throws like these, and ex-info
+  `:raft/too-large` beyond `limit` bytes."
   [types value ^long limit]
   (let [buffer    (ByteArrayOutputStream.)
         doubtful? (write-value! types value (memory buffer limit))

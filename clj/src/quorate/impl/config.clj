@@ -83,8 +83,8 @@
   [{:keys [readers writers]}]
   (doseq [tag (keys readers)]
     (when-not (reader/free-tag? tag)
-      (refuse! :readers (str "The tag " (pr-str tag) " in :readers is not allowed; use a namespace of your own, such as my/"
-                             (name tag) "."))))
+      (refuse! :readers (str "The tag " (pr-str tag)
+                             " in :readers is not allowed; use a namespace of your own, such as my/" (name tag) "."))))
   (doseq [^Class c (keys writers)]
     (when-let [^Class own (writer/form-of-its-own c)]
       (refuse! :writers (str "The class " (.getName c) " in :writers covers " (.getName own)
@@ -109,8 +109,8 @@
     port))
 
 (defn address
-  "`text` as `host:port`, converted from a multi-address like those of fluree/server if necessary; nil if it is neither. Throws
-  ex-info `:raft/config` for key `k` if the port is invalid."
+  "`text` as `host:port`, converted from a multi-address like those of fluree/server if necessary; nil if it is neither.
+  Throws ex-info `:raft/config` for key `k` if the port is invalid."
   [k text]
   (let [text (server-text text)]
     (if-let [[_ kind host port] (re-matches multiaddress text)]
@@ -180,8 +180,8 @@
   1000)
 
 (defn- fluree-snapshots
-  "Adds fluree's defaults for a :state-machine with snapshots: one every 100 entries, and the log of the last 10 snapshots for servers
-  that lag, at least [[log-keep-least]] entries."
+  "Adds fluree's defaults for a :state-machine with snapshots: one every 100 entries, and the log of the last 10
+  snapshots for servers that lag, at least [[log-keep-least]] entries."
   [{:keys [state-machine snapshot-write] :as config}]
   (if (and state-machine snapshot-write)
     (let [{:keys [snapshot-threshold log-history] :as config}
@@ -192,11 +192,13 @@
 (defn- undecided?
   "True for a single server with a `:send-rpc-fn` and nothing that only the native transport has."
   [{:keys [send-rpc-fn tls listen this-server] :as config} names]
-  (and send-rpc-fn (= 1 (count names)) (not (or tls listen (stated-address config this-server) (address :servers this-server)))))
+  (and send-rpc-fn (= 1 (count names))
+       (not (or tls listen (stated-address config this-server) (address :servers this-server)))))
 
 (defn- with-transport
-  "Sets `:transport`. The default is :user, which sends all messages by `:send-rpc-fn`, if that is given and there are several
-  servers, otherwise :native. An [[undecided?]] server may grow over either, since programs pass a function that does nothing too."
+  "Sets `:transport`. The default is :user, which sends all messages by `:send-rpc-fn`, if that is given and there are
+  several servers, otherwise :native. An [[undecided?]] server may grow over either, since programs pass a function that
+  does nothing too."
   [{:keys [send-rpc-fn tls] :as config} names]
   (let [transport (when-not (::either? config) (:transport config))
         decided   (or transport
@@ -228,14 +230,15 @@
 (defn- check-times [{:keys [timeout-ms heartbeat-ms]}]
   (let [least (* 2 (long heartbeat-ms))]
     (when (> least (long timeout-ms))
-      (refuse! :timeout-ms (str "The election timeout, :timeout-ms " timeout-ms ", must be at least " least ", twice :heartbeat-ms "
+      (refuse! :timeout-ms (str "The election timeout, :timeout-ms " timeout-ms ", must be at least " least
+                                ", twice :heartbeat-ms "
                                 heartbeat-ms "; otherwise one lost heartbeat triggers an election.")))))
 
 (def ^:private known-anywhere (merge (rules/by-key (settings/rows :client)) known))
 
 (defn from-java
-  "`config` as a Clojure map. Converts a java.util.Map, whose keys may be strings, and Java maps and lists that are its values, except `:initial-state`,
-  which belongs to the user. Throws ex-info `:raft/config` if it is not a map."
+  "`config` as a Clojure map. Converts a java.util.Map, whose keys may be strings, and Java maps and lists that are its
+  values, except `:initial-state`, which belongs to the user. Throws ex-info `:raft/config` if it is not a map."
   [config]
   (when-not (instance? Map config)
     (refuse! nil (str "The configuration must be a map, not " (pr-str config) ".")))
@@ -260,8 +263,8 @@
                                  " Use the keyword :this-server, not the string \"this-server\".")))))
 
 (defn checked
-  "`config` with the defaults, after all checks that need neither disk nor network. Unknown keys cause a warning that names the nearest
-  known key, or with `:strict-config` an error. Throws ex-info `:raft/config` with the `:key`."
+  "`config` with the defaults, after all checks that need neither disk nor network. Unknown keys cause a warning that
+  names the nearest known key, or with `:strict-config` an error. Throws ex-info `:raft/config` with the `:key`."
   [config]
   (let [config (doto (from-java config) check-named check-keys (->> (check-values known)) check-types)
         given  (into {} (remove (fn [[k v]] (and (nil? v) (not= :initial-state k)))) config)
@@ -287,12 +290,13 @@
   [servers]
   (when (some? servers)
     (when-not (and (instance? java.util.Collection servers) (seq servers) (every? server-name? servers))
-      (refuse! :servers (str ":servers of a group must be the names of some of the node's servers, not " (pr-str servers) ".")))
+      (refuse! :servers (str ":servers of a group must be the names of some of the node's servers, not "
+                             (pr-str servers) ".")))
     (zipmap (map server-text servers) (repeat nil))))
 
 (defn for-group
-  "The [[checked]] configuration of the group `group`, a string or a keyword, beside a node with the configuration `node` and the engine's
-  `handle`. `config` has the group's own keys. Throws ex-info `:raft/config`."
+  "The [[checked]] configuration of the group `group`, a string or a keyword, beside a node with the configuration
+  `node` and the engine's `handle`. `config` has the group's own keys. Throws ex-info `:raft/config`."
   [node handle group config]
   (when-not (server-name? group)
     (refuse! nil (str "The name of a group must be a string or a keyword, not " (pr-str group) ".")))
@@ -339,7 +343,8 @@
                 (some config [:snapshot-write :snapshot-reify :snapshot-install :snapshot-xfer]))))
 
 (def ^:private ^:const log-keep-bytes-of-users
-  "`:log-keep-bytes` with a user's snapshots. Only the user knows the cost of sending one, so just the engine's own limit applies."
+  "`:log-keep-bytes` with a user's snapshots. Only the user knows the cost of sending one, so just the engine's own
+  limit applies."
   Long/MAX_VALUE)
 
 (defn- snapshot-format
@@ -378,8 +383,8 @@
     clients             (assoc :clients (client-port/for-engine clients))))
 
 (defn for-engine
-  "The engine's configuration for a [[checked]] one. The echo engine, `:engine :echo`, only takes a name: it answers every submission
-  with the same bytes, for tests of the JVM side."
+  "The engine's configuration for a [[checked]] one. The echo engine, `:engine :echo`, only takes a name: it answers
+  every submission with the same bytes, for tests of the JVM side."
   [config]
   (case (:engine config)
     :node (if-let [group (::group config)]

@@ -1,16 +1,17 @@
 (ns quorate.impl.machine
   "The two kinds of state machines of a node.
 
-  A *reducer* `(fn [state entry ctx] [state' result])` is pure: the node keeps its state, an immutable value, and can write it to a snapshot
-  while it applies the next entries (`quorate.impl.machine.capture` handles states that are mutable nevertheless).
-  fluree's kind, `(fn [entry raft-state] result)`, keeps its own state; its snapshots are made by the
-  user's functions, see `quorate.impl.machine.user-snapshots`.
+  A *reducer* `(fn [state entry ctx] [state' result])` is pure: the node keeps its state, an immutable value, and can
+  write it to a snapshot while it applies the next entries (`quorate.impl.machine.capture` handles states that are
+  mutable nevertheless). fluree's kind, `(fn [entry raft-state] result)`, keeps its own state; its snapshots are made by
+  the user's functions, see `quorate.impl.machine.user-snapshots`.
 
-  Errors do not stop the node: an exception, or a reducer's result that is not a pair, becomes the result of its entry, the same on every
-  replica, and a reducer's state stays unchanged. Each node reports the error, also for entries from other nodes.
+  Errors do not stop the node: an exception, or a reducer's result that is not a pair, becomes the result of its entry,
+  the same on every replica, and a reducer's state stays unchanged. Each node reports the error, also for entries from
+  other nodes.
 
-  The exception is an entry that fails on this node only, because the class of a record is missing. This node's state would then differ
-  from the others', so it stops applying entries."
+  The exception is an entry that fails on this node only, because the class of a record is missing. This node's state
+  would then differ from the others', so it stops applying entries."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
@@ -30,10 +31,11 @@
 (defprotocol-once Machine
   "Called from the apply thread only, except [[current]], [[pending-index]] and [[digest-failed!]]."
   (step! [_ entry]
-    "Applies `entry`; returns its result, or [[result-unknown]]. Only throws ex-info `:raft/class-missing`, if this node cannot apply the
-    entry like the others; then no later entry may be applied.")
+    "Applies `entry`; returns its result, or [[result-unknown]]. Only throws ex-info `:raft/class-missing`, if this node
+    cannot apply the entry like the others; then no later entry may be applied.")
   (begin-snapshot! [_ path finish!]
-    "Starts to write the current state to `path`, on another thread. Calls `finish!` once, with nil or with the exception. Never throws.")
+    "Starts to write the current state to `path`, on another thread. Calls `finish!` once, with nil or with the
+    exception. Never throws.")
   (replace! [_ path] "Replaces the state by that in the file `path`. Throws on failure; then it is called again.")
   (current [_] "The state after the last applied entry; throws ex-info if the node does not keep it.")
   (digest-failed! [_ t] "Reports that hashing the state threw `t`, which may have damaged a lazy sequence in it.")
@@ -171,9 +173,9 @@
   (pending-index [_] nil))
 
 (defn reducer-machine
-  "A machine of the node `node-name` that starts with `initial-state` and applies the pure `reducer`, `(fn [state entry ctx]
-  [state' result])`. `types` are those of its entries and its state, [[codec/machine-types]]; `(report! throwable {:index n :id s})` is
-  called for each entry that fails, and must neither throw nor block."
+  "A machine of the node `node-name` that starts with `initial-state` and applies the pure `reducer`,
+  `(fn [state entry ctx] [state' result])`. `types` are those of its entries and its state, [[codec/machine-types]];
+  `(report! throwable {:index n :id s})` is called for each entry that fails, and must neither throw nor block."
   ([node-name reducer initial-state]
    (reducer-machine node-name reducer initial-state (codec/machine-types nil) (fn [_ _])))
   ([node-name reducer initial-state types report!]
@@ -183,7 +185,8 @@
 
 (defn- no-snapshots []
   (errors/error :raft/no-snapshots
-                "This :state-machine has no snapshot functions, so this node cannot write or install its snapshots. Add them, or use a :reducer."))
+                (str "This :state-machine has no snapshot functions, so this node cannot write or install its "
+                     "snapshots. Add them, or use a :reducer.")))
 
 (deftype-once FunctionMachine [types report! f raft-state-at]
   Machine
@@ -198,12 +201,14 @@
   (replace! [_ _] (throw (no-snapshots)))
   (digest-failed! [_ _] nil)
   (current [_]
-    (throw (errors/error :raft/invalid "This node has a :state-machine, which keeps its own state; only the state of a :reducer can be read.")))
+    (throw (errors/error :raft/invalid
+                         (str "This node has a :state-machine, which keeps its own state; only the state of a :reducer "
+                              "can be read."))))
   (pending-index [_] nil))
 
 (defn function-machine
-  "fluree's kind of machine: `f` is `(fn [entry raft-state] result)`; `raft-state-at` makes the raft state for an entry. `types` and
-  `report!` as for [[reducer-machine]]."
+  "fluree's kind of machine: `f` is `(fn [entry raft-state] result)`; `raft-state-at` makes the raft state for an entry.
+  `types` and `report!` as for [[reducer-machine]]."
   ([f raft-state-at] (function-machine f raft-state-at (codec/machine-types nil) (fn [_ _])))
   ([f raft-state-at types report!]
    (FunctionMachine. types report! f raft-state-at)))

@@ -1,20 +1,21 @@
 (ns quorate.impl.node
-  "A running node: its runtime, its status and its submissions. `quorate.impl.node.opening` starts it, `quorate.impl.node.closing`
-  ends it.
+  "A running node: its runtime, its status and its submissions. `quorate.impl.node.opening` starts it,
+  `quorate.impl.node.closing` ends it.
 
   Threads, all daemons:
 
       quorate-events-NAME quorate-apply-NAME   poll the engine
       quorate-callbacks-NAME    runs callbacks and completes futures, in order
       quorate-watches-NAME      passes leader changes to the leader watches, runs the watches of keys, writes log lines
-      ...-2 and so on           continue for one of these two when a function of the user blocks it; `quorate-lookout` detects that
+      ...-2 and so on           continue for one of these two when a function of the user blocks it; `quorate-lookout`
+                                detects that
       quorate-lane-NAME-n       run leader watches and `:error-fn`, each in its own lane
       quorate-monitor-NAME quorate-timers-NAME quorate-snapshot-NAME   exist while they are needed
       quorate-transfer-NAME     sends users' snapshots to other nodes
       quorate-send-NAME-SERVER  calls a user's `:send-rpc-fn`
 
-  The runtime is an immutable map with atoms and counters for mutable state. It is a record, so that the fields needed by each
-  submission and answer are fast; `opening` adds further keys, and features keep their state in it with
+  The runtime is an immutable map with atoms and counters for mutable state. It is a record, so that the fields needed
+  by each submission and answer are fast; `opening` adds further keys, and features keep their state in it with
   `quorate.impl.per-node`."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
@@ -42,7 +43,9 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const asides-max "Calls that wait for the callbacks thread, not counting answers to submissions." 65536)
+(def ^:private ^:const asides-max
+  "Calls that wait for the callbacks thread, not counting answers to submissions."
+  65536)
 
 ;; ----------------------------------------------------------------------------------------------------- runtime
 
@@ -113,8 +116,8 @@
    rt))
 
 (defn server
-  "The server's name as the user wrote it, for the engine's name; nil for nil. The name of a server that joined later is a keyword if
-  all configured ones are."
+  "The server's name as the user wrote it, for the engine's name; nil for nil. The name of a server that joined later is
+  a keyword if all configured ones are."
   [{:keys [servers] :as rt} text]
   (or (get servers text)
       (if (and text (every? keyword? (vals servers)))
@@ -150,7 +153,8 @@
   (codec/read-text (session/control (:handle rt) abi/op-status (byte-array 0))))
 
 (defn- applied-index
-  "The index of the last applied entry. For a state machine in the JVM, our counter is ahead of the engine's, which the next poll updates."
+  "The index of the last applied entry. For a state machine in the JVM, our counter is ahead of the engine's, which the
+  next poll updates."
   [{:keys [machine]} {:keys [index]} applied]
   (if (and machine index)
     (max (long index) (long applied))
@@ -256,14 +260,15 @@
   (AtomicLong.))
 
 (defn pass!
-  "Calls `callback`, which may be nil, with `x` on the callbacks thread, or on this one if that has ended. Throws ex-info
-  `:raft/overloaded` if too many such calls are waiting."
+  "Calls `callback`, which may be nil, with `x` on the callbacks thread, or on this one if that has ended. Throws
+  ex-info `:raft/overloaded` if too many such calls are waiting."
   [{:keys [callbacks] :as rt} callback x]
   (when callback
     (when (> (.incrementAndGet (asides rt)) asides-max)
       (.decrementAndGet (asides rt))
       (throw (errors/error :raft/overloaded
-                           (str "Too many calls are waiting for the callbacks thread (" asides-max "). Wait for some to finish, then retry.")
+                           (str "Too many calls are waiting for the callbacks thread (" asides-max
+                                "). Wait for some to finish, then retry.")
                            {:limit asides-max})))
     (let [run! (fn []
                  (.decrementAndGet (asides rt))
@@ -278,7 +283,8 @@
   (.-strict? rt))
 
 (defn- write-failure
-  "The ex-info for the submission `ticket`, which may have reached the log. With `:compat :strict` its message is exactly fluree's."
+  "The ex-info for the submission `ticket`, which may have reached the log. With `:compat :strict` its message is
+  exactly fluree's."
   [rt ticket code message data]
   (let [entry-id (entry-id rt ticket)
         failure  (cond-> (worded rt (errors/from-code code message (merge {:id entry-id} data)))
@@ -321,16 +327,17 @@
           (call! rt callback failure))))))
 
 (defn submit-entry!
-  "Submits `body` as a command. `callback` gets the result or an ex-info, once; before that, `persist` gets true or the same ex-info.
-  Both may be nil. The ex-info has the `id`, unless that is nil. Returns the ticket. Throws like [[session/submit!]], and then nothing was
-  registered."
+  "Submits `body` as a command. `callback` gets the result or an ex-info, once; before that, `persist` gets true or the
+  same ex-info. Both may be nil. The ex-info has the `id`, unless that is nil. Returns the ticket. Throws like
+  [[session/submit!]], and then nothing was registered."
   ([rt body callback timeout-ms] (submit-entry! rt body callback nil nil timeout-ms))
   ([rt ^bytes body callback persist id timeout-ms]
    (register! rt abi/kind-command body timeout-ms (EntryWaiter. rt callback persist id))))
 
 (defn send-entry!
-  "Like [[submit-entry!]], for a caller that needs no ticket, so that the entry may wait in the Outbox; but not without a `callback`, which
-  would hear of a bundle's failure. With `raw?`, `body` is the user's byte array, checked by [[codec/check-bytes]]."
+  "Like [[submit-entry!]], for a caller that needs no ticket, so that the entry may wait in the Outbox; but not without
+  a `callback`, which would hear of a bundle's failure. With `raw?`, `body` is the user's byte array, checked by
+  [[codec/check-bytes]]."
   [^Inside rt raw? ^bytes body callback persist id timeout-ms]
   (check-open rt)
   (let [^Pending p (.-pending rt)
@@ -368,8 +375,8 @@
     :else         (runner/cancel-with! out (background/later! rt 60000 #(fail-on-close! rt out)))))
 
 (defn request!
-  "Submits `body` as `kind`. Returns a CompletableFuture of `(decode payload)`. Failures have `:operation`, and those of a command also
-  `:id`, for [[quorate.raft/outcome]]. Throws if the engine refuses the submission."
+  "Submits `body` as `kind`. Returns a CompletableFuture of `(decode payload)`. Failures have `:operation`, and those of
+  a command also `:id`, for [[quorate.raft/outcome]]. Throws if the engine refuses the submission."
   ^Answer [rt kind operation ^bytes body timeout-ms decode]
   (let [answer (answer rt)]
     (register! rt kind body timeout-ms (RequestWaiter. rt kind operation answer decode))
@@ -393,8 +400,9 @@
                 stored-key (wire/raw! stored-key))))
 
 (defn barrier!
-  "A CompletableFuture that completes once this node has applied everything committed before the call; its value is the last applied index.
-  With `stored-key`, a byte array, it waits only for that key's partition, and its value is that partition's revision."
+  "A CompletableFuture that completes once this node has applied everything committed before the call; its value is the
+  last applied index. With `stored-key`, a byte array, it waits only for that key's partition, and its value is that
+  partition's revision."
   (^Answer [rt opts] (barrier! rt opts nil))
   (^Answer [rt opts stored-key]
    (request! rt abi/kind-barrier :sync (barrier-request opts stored-key) (timeout-of rt opts)
@@ -408,8 +416,8 @@
     (failed! [_ ticket code message] (pending/failed! waiter ticket code message))))
 
 (defn immediate-read!
-  "Submits `body` as a read or barrier `kind`. Returns a CompletableFuture of the revision in its answer. That is completed on the events
-  thread, so what depends on it must not block or call the user's code."
+  "Submits `body` as a read or barrier `kind`. Returns a CompletableFuture of the revision in its answer. That is
+  completed on the events thread, so what depends on it must not block or call the user's code."
   ^CompletableFuture [rt kind body timeout-ms]
   (let [done (CompletableFuture.)]
     (register! rt kind body timeout-ms (immediate (RequestWaiter. rt kind :sync done #(.getLong (wire/buffer %)))))
@@ -458,7 +466,8 @@
   (apply str (String. (control rt abi/op-metrics (byte-array 0)) StandardCharsets/UTF_8)
          (when (= :kv (:machine (:config rt)))
            (let [metric "quorate_unconfirmed_transactions_total"]
-             (str "# HELP " metric " Transactions that wrote nothing and were answered from the cache, because no leader answered.\n"
+             (str "# HELP " metric
+                  " Transactions that wrote nothing and were answered from the cache, because no leader answered.\n"
                   "# TYPE " metric " counter\n" metric " " (unconfirmed rt) "\n")))
          (for [[[metric help] sample] (sort-by key @(:gauges rt))
                :let [samples (sample)]

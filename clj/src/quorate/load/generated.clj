@@ -13,7 +13,8 @@
 (def zipf-exponent "As in YCSB: the most popular of 10,000 keys gets one operation in ten." 0.99)
 
 (def ^:private spare-bytes
-  "Values are random windows into one text that is this much longer, so that they differ without being generated each time."
+  "Values are random windows into one text that is this much longer, so that they differ without being generated each
+  time."
   4096)
 
 (defn- letters
@@ -33,8 +34,8 @@
     (nextDouble [_] (.nextDouble (ThreadLocalRandom/current)))))
 
 (defn chooser
-  "A function from the number of an operation, from 0, to the number of its key, from 0 to `n` - 1, by `distribution`: `\"uniform\"`,
-  `\"zipf\"` or `\"sequential\"`. Thread-safe."
+  "A function from the number of an operation, from 0, to the number of its key, from 0 to `n` - 1, by `distribution`:
+  `\"uniform\"`, `\"zipf\"` or `\"sequential\"`. Thread-safe."
   [distribution ^long n]
   (case distribution
     "uniform"    (fn [_] (.nextLong (ThreadLocalRandom/current) n))

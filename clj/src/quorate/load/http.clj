@@ -1,7 +1,8 @@
 (ns quorate.load.http
-  "Keep-alive connections over HTTP/1.1 (Apache HttpCore 5, blocking), which need no thread switch per request. A loader shares its
-  machine with the servers that it measures, so processor time matters. Against a trivial server, with 64 connections on two cores,
-  java.net.http's client took 101 µs for each request (41 µs in a single thread), HttpCore 9 µs, plain sockets 6 µs."
+  "Keep-alive connections over HTTP/1.1 (Apache HttpCore 5, blocking), which need no thread switch per request. A loader
+  shares its machine with the servers that it measures, so processor time matters. Against a trivial server, with 64
+  connections on two cores, java.net.http's client took 101 µs for each request (41 µs in a single thread), HttpCore
+  9 µs, plain sockets 6 µs."
   (:require [clojure.string :as str]
             [quorate.common.connection :as connection])
   (:import (java.io Closeable IOException)
@@ -25,7 +26,9 @@
 
 (def ^:private slowest-bytes-per-ms "By default a server waits 30 s for 8 MiB." 250)
 
-(def ^:private buffer-bytes "Buffer of each connection. A request that fits is sent in one piece, so the server wakes up once for it." 16384)
+(def ^:private buffer-bytes
+  "Buffer of each connection. A request that fits is sent in one piece, so the server wakes up once for it."
+  16384)
 
 (def ^:private config
   (-> (Http1Config/custom)
@@ -37,18 +40,21 @@
 (def ^:private ^DefaultConnectionReuseStrategy reuse DefaultConnectionReuseStrategy/INSTANCE)
 
 ;; `texts` holds the text of the last error response. For use by one thread.
-(deftype Connection [^DefaultBHttpClientConnection wire ^String authority ^String prefix authorization socket ^objects texts]
+(deftype Connection [^DefaultBHttpClientConnection wire ^String authority ^String prefix authorization
+                     socket ^objects texts]
   Closeable
   (close [_]
     (.close wire CloseMode/IMMEDIATE)))
 
 (defn connect
-  "Opens a connection to a node, see `quorate.load.options/node`. Throws IOException if that fails or takes longer than `timeout-ms`."
+  "Opens a connection to a node, see `quorate.load.options/node`. Throws IOException if that fails or takes longer than
+  `timeout-ms`."
   ^Connection [{:keys [host port authority prefix credentials] :as node} timeout-ms]
   (let [socket (Socket.)]
     (try
       (Connection. (connection/open (connection/connect! socket node credentials timeout-ms timeout-ms) config)
-                   (or authority (str host ":" port)) (not-empty prefix) (:authorization credentials) socket (object-array 1))
+                   (or authority (str host ":" port)) (not-empty prefix) (:authorization credentials) socket
+                   (object-array 1))
       (catch Throwable thrown
         (.close socket)
         (throw thrown)))))
@@ -102,8 +108,8 @@
          (finally (.complete timer nil)))))
 
 (defn exchange
-  "Sends the operation and reads the response; returns its status. Throws SocketTimeoutException after `timeout-ms` without data, or another
-  IOException if the connection broke; then the connection must not be used again."
+  "Sends the operation and reads the response; returns its status. Throws SocketTimeoutException after `timeout-ms`
+  without data, or another IOException if the connection broke; then the connection must not be used again."
   ^long [^Connection connection ^Operation op ^long timeout-ms]
   (if (.-write? op)
     (let [request (BasicClassicHttpRequest. "PUT" ^String (.-target op))]

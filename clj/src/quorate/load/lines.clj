@@ -1,9 +1,9 @@
 (ns quorate.load.lines
-  "Operations from lines `key value`, split at the first space or another separator. Bytes are not converted; lines end with LF or CRLF, and
-  empty ones are skipped. JSON Lines and CSV come from `quorate.tools.formats`.
+  "Operations from lines `key value`, split at the first space or another separator. Bytes are not converted; lines end
+  with LF or CRLF, and empty ones are skipped. JSON Lines and CSV come from `quorate.tools.formats`.
 
-  Lines are read on demand, so the process that writes them is slowed down to the speed of the servers. The bytes of operations in flight are
-  limited. A line waits for earlier lines with the same key."
+  Lines are read on demand, so the process that writes them is slowed down to the speed of the servers. The bytes of
+  operations in flight are limited. A line waits for earlier lines with the same key."
   (:require [quorate.load.operation :as operation :refer [->Operation]]
             [quorate.tools.entries :as entries]
             [quorate.tools.formats :as formats]
@@ -28,7 +28,8 @@
   1000000)
 
 (defn- ordered
-  "The operation that writes `body` from `start`. It waits for the previous operation on the same key, which `id` stands for."
+  "The operation that writes `body` from `start`. It waits for the previous operation on the same key, which `id` stands
+  for."
   [{:keys [^ConcurrentHashMap latest ^Semaphore room]} number id {:keys [target type ^bytes body start] :or {start 0}}]
   (let [start (long start)
         latch (CountDownLatch. 1)
@@ -54,7 +55,8 @@
        (when (= "tab" separator) ", or --separator space if keys have tabs")))
 
 (defn- wrong
-  "The problem of a line that is split at `at`: `[reason]`, or `[nil]` if the reason was reported before; nil if the line is valid."
+  "The problem of a line that is split at `at`: `[reason]`, or `[nil]` if the reason was reported before; nil if the
+  line is valid."
   [{:keys [given? text] :as separator} said ^bytes line ^long at]
   (let [other (when-not given? (separator/looks-like line at))]
     (cond (and other (or (neg? at) (= "tab" other)))         [(once said (give other))]
@@ -111,7 +113,8 @@
         (entry "ephemeral")  (do (some-> (once said "Ephemeral keys are skipped.") notice) nil)
         (entry "key_base64") (do (invalid number "has a binary key; use quorate import") nil)
         :else                (let [{keyspace "keys", k "key"} entry]
-                               (ordered state number [(some? keyspace) (if (= "text" keyspace) (pr-str k) k)] (entries/put-request entry)))))
+                               (ordered state number [(some? keyspace) (if (= "text" keyspace) (pr-str k) k)]
+                                        (entries/put-request entry)))))
 
 (defn- parser
   "Detects the format. Returns a function that reads the next item, and one that makes its operation."
@@ -150,11 +153,15 @@
       (min 1.0 (/ (double ((:bytes-read state))) (double total-bytes))))))
 
 (defn source
-  "The lines of a stream as an `operation/Source`, with the `options` of `formats/open`. `total-bytes` is the length of the
-  stream, 0 if unknown. Calls `(invalid number reason)` for an invalid line, with nil for a reason that was reported before; `(notice
-  sentence)` for warnings; `(waited from to)`, in nanoseconds, if the input was idle. Stops reading when `closed`, an AtomicBoolean, is true."
-  [from total-bytes ^AtomicBoolean closed {:keys [separator format] :as options} {:keys [_invalid _notice _waited] :as reports}]
+  "The lines of a stream as an `operation/Source`, with the `options` of `formats/open`. `total-bytes` is the length of
+  the stream, 0 if unknown. Calls `(invalid number reason)` for an invalid line, with nil for a reason that was reported
+  before; `(notice sentence)` for warnings; `(waited from to)`, in nanoseconds, if the input was idle. Stops reading
+  when `closed`, an AtomicBoolean, is true."
+  [from total-bytes ^AtomicBoolean closed {:keys [separator format] :as options}
+   {:keys [_invalid _notice _waited] :as reports}]
   (let [[from bytes-read] (input/counting from)
-        state             {:bytes-read bytes-read, :latest (ConcurrentHashMap.), :room (Semaphore. (int bytes-under-way-max))
-                           :separator separator, :format format, :said (volatile! #{}), :reports reports, :closed closed}]
+        state             {:bytes-read bytes-read, :latest (ConcurrentHashMap.)
+                           :room (Semaphore. (int bytes-under-way-max))
+                           :separator separator, :format format, :said (volatile! #{}), :reports reports
+                           :closed closed}]
     (Lines. (ReentrantLock.) (assoc state :parser (delay (parser state from options))) total-bytes)))

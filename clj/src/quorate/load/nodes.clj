@@ -47,8 +47,8 @@
   (.set usable false))
 
 (defn choose
-  "The number of the node for the `attempt`th attempt, from 0, of worker number `worker`: the worker's own node, or the next usable one. If no
-  node is usable, the attempts go through all in turn, so that there is a reason to report."
+  "The number of the node for the `attempt`th attempt, from 0, of worker number `worker`: the worker's own node, or the
+  next usable one. If no node is usable, the attempts go through all in turn, so that there is a reason to report."
   ^long [nodes ^long worker ^long attempt]
   (let [n    (count nodes)
         own  (rem worker n)
@@ -84,7 +84,8 @@
                                                   (recur)))))))
 
 (defn wrong-prefix
-  "The name of a node whose path prefix leads to no API, or nil. The server would take that prefix for a part of each key."
+  "The name of a node whose path prefix leads to no API, or nil. The server would take that prefix for a part of each
+  key."
   [nodes ms]
   (some (fn [{:keys [name prefix] :as node}]
           (when (seq prefix)

@@ -5,9 +5,10 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-;; `write?` is true for PUT and false for GET; `target` is the request target; the body is `length` bytes of `octets` from `offset`;
-;; `line` is the number of its input line, 0 if it was generated; `after`, a latch or nil, must open before it is sent; `done`, a function
-;; or nil, is called when it has ended, with or without success; `type` is the content type, or nil for bytes.
+;; `write?` is true for PUT and false for GET; `target` is the request target; the body is `length` bytes of `octets`
+;; from `offset`; `line` is the number of its input line, 0 if it was generated; `after`, a latch or nil, must open
+;; before it is sent; `done`, a function or nil, is called when it has ended, with or without success; `type` is the
+;; content type, or nil for bytes.
 (deftype Operation [^boolean write? ^String target ^bytes octets ^long offset ^long length ^long line after done type])
 
 (defprotocol Source
@@ -17,7 +18,8 @@
     "The share of all operations that has been taken, 0 to 1; nil if unknown."))
 
 (defn- plain?
-  "True if a byte of a key needs no escape in a path. A slash needs one only as the first byte, because `//` would start a host."
+  "True if a byte of a key needs no escape in a path. A slash needs one only as the first byte, because `//` would start
+  a host."
   [^long octet ^long at]
   (or (<= 97 octet 122) (<= 65 octet 90) (<= 48 octet 57)
       (= octet 45) (= octet 46) (= octet 95) (= octet 126)

@@ -42,8 +42,10 @@
   [:parse-fn parse :validate (between low high)])
 
 (def ^:private specification
-  [(into ["-c" "--concurrency N" "Connections, each with one operation in flight" :default 32] (number-option whole 1 4096))
-   (into ["-r" "--rate N" "Operations per second, sent on time even if earlier ones are unanswered"] (number-option decimal 0.01 10000000))
+  [(into ["-c" "--concurrency N" "Connections, each with one operation in flight" :default 32]
+         (number-option whole 1 4096))
+   (into ["-r" "--rate N" "Operations per second, sent on time even if earlier ones are unanswered"]
+         (number-option decimal 0.01 10000000))
    (into ["-d" "--duration S" "Generate load for this many seconds"] (number-option decimal 0.1 100000000))
    (into ["-n" "--count N" "Generate this many operations"] (number-option whole 1 999999999999))
    ["-m" "--mix R:W" "Reads to writes of generated load" :default 0.0 :default-desc "0:1"
@@ -55,11 +57,14 @@
    (into [nil "--read HOW" "Consistency of reads: linearizable, lease or local" :default "linearizable"]
          (one-of "linearizable" "lease" "local"))
    (into [nil "--timeout-ms N" "How long a node may take to answer" :default 5000] (number-option whole 1 600000))
-   (into [nil "--retry-ms N" "How long an operation is retried, on all nodes, before it counts as an error" :default 30000]
+   (into [nil "--retry-ms N" "How long an operation is retried, on all nodes, before it counts as an error"
+          :default 30000]
          (number-option whole 0 3600000))
-   ["-s" "--separator TEXT" "What ends the key in a line: space, tab, comma, semicolon, or any other text" :default separator/default
+   ["-s" "--separator TEXT" "What ends the key in a line: space, tab, comma, semicolon, or any other text"
+    :default separator/default
     :default-desc "space" :parse-fn separator/of-text :validate [some? "it must not be empty"]]
-   (into [nil "--format F" "The input's format: lines, jsonl or csv; detected by default"] (one-of "lines" "jsonl" "csv"))
+   (into [nil "--format F" "The input's format: lines, jsonl or csv; detected by default"]
+         (one-of "lines" "jsonl" "csv"))
    [nil "--key-column NAME" "The CSV column with the keys"]
    [nil "--value-column NAME" "The CSV column with the values; only keys and values are then loaded"]
    (into [nil "--skip LINES" "Ignore this many lines at the start"] (number-option whole 0 999999999999))
@@ -82,11 +87,13 @@
   (str "Usage: quorate-load [OPTIONS] [NODE...] < lines
        quorate-load --duration S [OPTIONS] [NODE...]
 
-Writes data into ring servers, or generates load. A NODE is a URL or HOST:PORT (default QUORATE_SERVER, then localhost:3000).
+Writes data into ring servers, or generates load. A NODE is a URL or HOST:PORT (default QUORATE_SERVER, then
+localhost:3000).
 
-Without --duration and --count it reads lines `key value` from the standard input and writes each. The key ends at the first space
-(or --separator); everything behind it is the value, including quotation marks and further separators. Lines with the same key take
-effect in their order. Lines end with LF or CRLF; empty lines are skipped. UTF-8 and UTF-16 are detected.
+Without --duration and --count it reads lines `key value` from the standard input and writes each. The key ends at the
+first space (or --separator); everything behind it is the value, including quotation marks and further separators. Lines
+with the same key take effect in their order. Lines end with LF or CRLF; empty lines are skipped. UTF-8 and UTF-16 are
+detected.
 
 JSON Lines, as written by quorate export, and CSV whose header names a key and a value column are detected too.
 
@@ -94,12 +101,13 @@ JSON Lines, as written by quorate export, and CSV whose header names a key and a
 
 Progress (rate and p99 latency of the last moment) goes to the standard error, the summary to the standard output.
 
-A node that does not answer gets no load until it does; its operations are retried on other nodes. A write with an unknown outcome is
-also sent again. Repeating a PUT has no further effect, unless other clients write the same keys: then it can undo their change. Each
-operation counts once.
+A node that does not answer gets no load until it does; its operations are retried on other nodes. A write with an
+unknown outcome is also sent again. Repeating a PUT has no further effect, unless other clients write the same keys:
+then it can undo their change. Each operation counts once.
 
-With --rate, latency counts from the time at which an operation was due, so stalls of the servers show in full. Operations that are
-10 s late are dropped and counted. Without --rate, each connection sends its next operation when the last one was answered.
+With --rate, latency counts from the time at which an operation was due, so stalls of the servers show in full.
+Operations that are 10 s late are dropped and counted. Without --rate, each connection sends its next operation when the
+last one was answered.
 
 Exit status: 0 success, 1 errors or invalid lines, 2 wrong usage, 130 after Ctrl-C (which prints the summary so far)."))
 
@@ -108,7 +116,8 @@ Exit status: 0 success, 1 errors or invalid lines, 2 wrong usage, 130 after Ctrl
 (defn node
   "A node from its URL or `HOST:PORT`: a `connection/endpoint` with a `:name`; nil if the text is invalid."
   [text]
-  (when-let [{:keys [url tls? host port prefix] :as endpoint} (when (re-find #"://|:\d+(/|$)" text) (connection/endpoint text))]
+  (when-let [{:keys [url tls? host port prefix] :as endpoint} (when (re-find #"://|:\d+(/|$)" text)
+                                                                (connection/endpoint text))]
     (assoc endpoint :name (if tls? url (str (address/host-port host port) prefix)))))
 
 (defn- nodes
@@ -146,7 +155,8 @@ Exit status: 0 success, 1 errors or invalid lines, 2 wrong usage, 130 after Ctrl
         (and (#{"lines" "jsonl"} (:format given)) (some given [:key-column :value-column]))
         "--key-column and --value-column apply to CSV only."
         (and generated? (some given shapes-lines))
-        (str "--" (name (first (filter given shapes-lines))) " applies to lines only, which --duration and --count do not read.")))
+        (str "--" (name (first (filter given shapes-lines)))
+             " applies to lines only, which --duration and --count do not read.")))
 
 (defn parse
   "Parses the arguments. Returns `{:help text}`, `{:error sentence}`, or the options with

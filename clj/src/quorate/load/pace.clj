@@ -1,8 +1,10 @@
 (ns quorate.load.pace
-  "Decides when operations are due: at a fixed rate, regardless of earlier ones (an open loop), or immediately (a closed loop).
+  "Decides when operations are due: at a fixed rate, regardless of earlier ones (an open loop), or immediately (a closed
+  loop).
 
-  With a rate, an operation's latency counts from the time at which it was due, so it includes the wait for earlier operations. In a
-  closed loop, a server that stalls for a second delays only one operation per connection, instead of all that were due meanwhile.")
+  With a rate, an operation's latency counts from the time at which it was due, so it includes the wait for earlier
+  operations. In a closed loop, a server that stalls for a second delays only one operation per connection, instead of
+  all that were due meanwhile.")
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -66,7 +68,8 @@
       (max 0 (- (System/nanoTime) (place (aget state 0) period-ns (aget state 1)))))))
 
 (defn start
-  "The pace of a run that begins now: `rate` operations per second, nil for as many as possible; for `seconds`, nil for no limit."
+  "The pace of a run that begins now: `rate` operations per second, nil for as many as possible; for `seconds`, nil for
+  no limit."
   [rate seconds]
   (let [now (System/nanoTime)
         end (if seconds (+ now (long (* 1e9 (double seconds)))) Long/MAX_VALUE)]

@@ -1,5 +1,6 @@
 (ns quorate.load.plot
-  "Draws the rate and the latencies of a run over time, as SVG. This is simple enough without a chart library, which would need AWT."
+  "Draws the rate and the latencies of a run over time, as SVG. This is simple enough without a chart library, which
+  would need AWT."
   (:require [clojure.string :as str])
   (:import (java.util Locale)))
 

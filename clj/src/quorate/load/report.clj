@@ -14,7 +14,8 @@
 ;; ---------------------------------------------------------------------------------------------------------- progress
 
 (defn screen
-  "The standard error, for progress and messages. `:say` prints a line; `:drawn` is the length of the current progress line."
+  "The standard error, for progress and messages. `:say` prints a line; `:drawn` is the length of the current progress
+  line."
   []
   {:terminal? (terminal/terminal? 2), :drawn (atom 0), :say #(.println System/err (str %))})
 
@@ -53,8 +54,8 @@
     (str "[" (str/join (repeat full "#")) (str/join (repeat (- (long bar-length) full) ".")) "] " (fmt "%3.0f%%" (* 100.0 (double share))) "  ")))
 
 (defn progress-line
-  "The progress line for a `point` of `tally/look!` and the run so far: operations, completed share or nil, errors, invalid lines, and how
-  late the next operation is."
+  "The progress line for a `point` of `tally/look!` and the run so far: operations, completed share or nil, errors,
+  invalid lines, and how late the next operation is."
   [{:keys [at operations seconds p99-ms]} {:keys [total share errors invalid-lines behind-ns]}]
   (str (when share (bar share))
        (fmt "%.0f s  %,d operations  %,.0f/s  p99 %.2f ms" at total (/ (double operations) (max 1e-9 (double seconds))) p99-ms)
@@ -93,7 +94,8 @@
        (error-lines summary)
        (when (pos? (long invalid-lines)) (fmt "Invalid lines: %,d.\n" invalid-lines))
        (when (pos? (long given-up))
-         (fmt "The rate could not be kept: %,d operations were due but never sent; the latencies do not include them.\n" given-up))
+         (fmt "The rate could not be kept: %,d operations were due but never sent; the latencies do not include them.\n"
+              given-up))
        (when (pos? (long under-way)) (fmt "Not answered yet: %,d.\n" under-way))
        (when why (str why "\n"))))
 

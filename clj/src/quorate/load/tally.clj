@@ -8,11 +8,14 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const longest-ns "The largest latency that is recorded, an hour; longer ones count as this." 3600000000000)
+(def ^:private ^:const longest-ns
+  "The largest latency that is recorded, an hour; longer ones count as this."
+  3600000000000)
 (def ^:private digits 3)
 
 (def points-max
-  "Points in time that are kept. Beyond it, neighbours are merged, so that memory does not grow with the duration of the run."
+  "Points in time that are kept. Beyond it, neighbours are merged, so that memory does not grow with the duration of the
+  run."
   600)
 
 (defn- histogram ^Histogram []
@@ -115,8 +118,8 @@
     latest))
 
 (defn look!
-  "The point for the time since the last call: `:at` (seconds since the start), `:seconds`, `:operations`, `:p50-ms`, `:p99-ms`, `:max-ms`.
-  Adds it to the totals and the series."
+  "The point for the time since the last call: `:at` (seconds since the start), `:seconds`, `:operations`, `:p50-ms`,
+  `:p99-ms`, `:max-ms`. Adds it to the totals and the series."
   [{:keys [began looked series] :as tally}]
   (locking looked
     (let [now     (System/nanoTime)

@@ -1,8 +1,8 @@
 (ns quorate.load.workers
   "Threads that send operations, one at a time, each over its own connections.
 
-  Operations with a temporary failure are retried: at once on another node, or with growing pauses if no node is left. This includes writes
-  with an unknown outcome, because repeating a PUT has no further effect."
+  Operations with a temporary failure are retried: at once on another node, or with growing pauses if no node is left.
+  This includes writes with an unknown outcome, because repeating a PUT has no further effect."
   (:require [quorate.load.http :as http]
             [quorate.load.nodes :as nodes]
             [quorate.load.operation :as operation]
@@ -20,7 +20,9 @@
 
 (def ^:private ^:const first-pause-ms "The first pause when no node is left to try." 10)
 (def ^:private ^:const longest-pause-ms 1000)
-(def ^:private ^:const nap-ns "How often a thread that waits for its next operation checks for the end of the run." 100000000)
+(def ^:private ^:const nap-ns
+  "How often a thread that waits for its next operation checks for the end of the run."
+  100000000)
 
 (defn stopped?
   "True after [[stop!]]."
@@ -55,8 +57,8 @@
     connection))
 
 (defn- exchange!
-  "Sends the operation to node number `at`; returns the status. If the server closed an idle connection, that is not an error: the operation
-  is sent over a new one."
+  "Sends the operation to node number `at`; returns the status. If the server closed an idle connection, that is not an
+  error: the operation is sent over a new one."
   ^long [{:keys [timeout-ms] :as run} ^objects connections ^long at ^Operation op]
   (let [kept (aget connections at)]
     (if-let [status (when kept
@@ -105,7 +107,8 @@
 
 (defn- give-up!
   "Counts the operation as failed; too many failures in a row end the run."
-  [{:keys [tally invalid ^AtomicLong failed-in-row ^long failed-in-row-max] :as run} ^Operation op {:keys [kind reason refused? denied?]}]
+  [{:keys [tally invalid ^AtomicLong failed-in-row ^long failed-in-row-max] :as run} ^Operation op
+   {:keys [kind reason refused? denied?]}]
   (when denied?
     (stop! run "Stopped: the servers require a valid token; set QUORATE_TOKEN or give --token-file."))
   (if (and refused? (not denied?) (pos? (.-line op)))

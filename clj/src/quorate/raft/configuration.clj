@@ -24,8 +24,8 @@
              (str/join (described (settings/rows :client))))
 
 (defn checked
-  "`config` as `quorate.raft/start` would use it, with defaults and derived keys such as `:transport`, without starting anything.
-  Throws ex-info `:raft/config`, with the `:key` and a message."
+  "`config` as `quorate.raft/start` would use it, with defaults and derived keys such as `:transport`, without starting
+  anything. Throws ex-info `:raft/config`, with the `:key` and a message."
   [config]
   (let [found (config/checked config)]
     (user-snapshots/check! found)

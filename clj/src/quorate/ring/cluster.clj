@@ -1,7 +1,8 @@
 (ns quorate.ring.cluster
   "Queries the other servers over HTTP: their raft ports, whether there is one to join, and their status.
 
-  Each server reports on itself at `/_node`, in EDN: `{:name :url :raft-port :process :version :status}`, and `:layout` if it has partitions."
+  Each server reports on itself at `/_node`, in EDN: `{:name :url :raft-port :process :version :status}`, and `:layout`
+  if it has partitions."
   (:require [quorate.common.address :as address]
             [quorate.impl.futures :refer [then then-compose]]
             [quorate.ring.peers :as peers]
@@ -45,8 +46,10 @@
   "Throws if another running server has this server's name: the two would keep replacing each other in the cluster."
   [client {:keys [name] :as config} reports]
   (let [reports (merge (answers client (distinct (elsewhere config (vals reports))) learn-timeout-ms) reports)]
-    (when-let [[url] (first (filter (fn [[_ report]] (and (= name (:name report)) (not= this-process (:process report)))) reports))]
-      (throw (ex-info (str "The server at " url " is also named " name "; stop it, or start this one with another NAME.") {:error :ring/config})))))
+    (when-let [[url] (first (filter (fn [[_ report]]
+                                      (and (= name (:name report)) (not= this-process (:process report)))) reports))]
+      (throw (ex-info (str "The server at " url " is also named " name
+                           "; stop it, or start this one with another NAME.") {:error :ring/config})))))
 
 (defn- layout-hash
   "A number that servers with the same partitions have in common, in every release; nil without partitions."
@@ -58,12 +61,14 @@
   "Throws if all running peers have other partitions. The engine would only wait, and say so in its status."
   [config reports]
   (when (and (seq reports) (not-any? #(= (layout-hash config) (:layout %)) (vals reports)))
-    (throw (ex-info (str "The server at " (ffirst reports) " differs in REPLICAS or SPLIT_AT; all servers need the same values, which quorate add NAME prints.")
+    (throw (ex-info (str "The server at " (ffirst reports) " differs in REPLICAS or SPLIT_AT; all servers need the "
+                         "same values, which quorate add NAME prints.")
                     {:error :ring/config}))))
 
 (defn learn
-  "The configuration with the names and raft ports that running peers report; the other peers keep the values derived from CLUSTER. Throws
-  an ex-info with a message of one sentence if another running server has this one's name, or all have other partitions."
+  "The configuration with the names and raft ports that running peers report; the other peers keep the values derived
+  from CLUSTER. Throws an ex-info with a message of one sentence if another running server has this one's name, or all
+  have other partitions."
   [client {:keys [peers] :as config}]
   (let [reports (answers client (map :url peers) learn-timeout-ms)]
     (check-alone client config reports)
@@ -85,7 +90,8 @@
     (:certificates status) (update :certificates (partial mapv #(dissoc % :file)))))
 
 (defn own-report
-  "This server's report for the others. `status` is nil while it starts. It needs no token, so it lacks the partitions, whose split keys are user data."
+  "This server's report for the others. `status` is nil while it starts. It needs no token, so it lacks the partitions,
+  whose split keys are user data."
   [{:keys [name url raft-port layout] :as config} status]
   (cond-> {:name (:name status name), :url url, :raft-port raft-port, :process this-process
            :version spi/version, :status (public status)}
@@ -116,8 +122,8 @@
           :else     {:name server, :url (first urls), :reachable false})))
 
 (defn- strangers
-  "The peers that are not members, `{:name :urls}` each, with the name that they report. Those that do not answer were taken out, unless this server has yet to
-  join them."
+  "The peers that are not members, `{:name :urls}` each, with the name that they report. Those that do not answer were
+  taken out, unless this server has yet to join them."
   [{:keys [peers]} reports known joined?]
   (for [{:keys [name url]} peers
         :let  [server (:name (reports url) name)]

@@ -37,7 +37,9 @@
   (try (URI. text)
        (catch URISyntaxException _ (bad-url text "which is not a URL"))))
 
-(def ^:private server-name "Valid names. They appear in CLUSTER, in paths and in the log." #"[A-Za-z0-9._:\[\]-]{1,200}")
+(def ^:private server-name
+  "Valid names. They appear in CLUSTER, in paths and in the log."
+  #"[A-Za-z0-9._:\[\]-]{1,200}")
 
 (defn- wsl-machine?
   "True if NAME was set by the Windows Subsystem for Linux, which sets it to the name of the machine."
@@ -52,14 +54,17 @@
   (when given
     (cond (wsl-machine? env given)          nil
           (re-matches server-name given)    given
-          :else                             (refuse-value "NAME" " is \"" given "\"; it must have 1 to 200 characters: letters A to Z, digits and . _ - : [ ]."))))
+          :else                             (refuse-value "NAME" " is \"" given
+                                                          (str "\"; it must have 1 to 200 characters: letters A to Z, "
+                                                               "digits and . _ - : [ ].")))))
 
 (defn- peer
   "One entry of CLUSTER: a URL, or NAME=URL."
   [scheme entry]
   (let [[_ stated text] (re-matches #"(?:([^=/]*)=)?(.*)" entry)
         _    (when (and stated (not (re-matches server-name stated)))
-               (refuse "CLUSTER has the entry \"" entry "\", whose name is not valid; write it like b=http://localhost:4000."))
+               (refuse "CLUSTER has the entry \"" entry
+                       "\", whose name is not valid; write it like b=http://localhost:4000."))
         uri  (parse-url text)
         [host port] (address/host-and-port uri)
         port (or port (address/default-port scheme))]
@@ -121,14 +126,16 @@
 
 (defn- check-host [host]
   (when (contains? #{"0.0.0.0" "::" "*"} (address/without-brackets host))
-    (refuse "HOST is " host ", which other servers cannot connect to; set it to the address that they list in CLUSTER, and LISTEN to " host "."))
+    (refuse "HOST is " host ", which other servers cannot connect to; set it to the address that they list in CLUSTER, "
+            "and LISTEN to " host "."))
   (settings/check-address "HOST" host))
 
 (defn- check-trust
   "Refuses other machines unless their requests are encrypted, or INSECURE is set."
   [trusted? hosts]
   (when-let [[far] (and (not trusted?) (seq (remove address/loopback? hosts)))]
-    (refuse far " is not on this machine, and HTTP is unencrypted and has no passwords (TLS_CERT, TLS_KEY and TLS_CA encrypt raft only); set HTTPS=true, or INSECURE=true if you trust the network.")))
+    (refuse far " is not on this machine, and HTTP is unencrypted and has no passwords (TLS_CERT, TLS_KEY and TLS_CA "
+            "encrypt raft only); set HTTPS=true, or INSECURE=true if you trust the network.")))
 
 (defn- tls
   "The files of TLS_CERT, TLS_KEY and TLS_CA, as `quorate.raft/start` takes them; nil when none is given."
@@ -137,7 +144,8 @@
         files     (into {} (filter val) {:cert tls-cert, :key tls-key, :ca tls-ca})]
     (when (seq files)
       (doseq [[k variable] variables]
-        (cond (nil? (files k))                    (refuse variable " is not set; set TLS_CERT, TLS_KEY and TLS_CA together.")
+        (cond (nil? (files k))                    (refuse variable
+                                                          " is not set; set TLS_CERT, TLS_KEY and TLS_CA together.")
               (not (.isFile (io/file (files k)))) (refuse variable " is \"" (files k) "\", which is not a file.")))
       files)))
 
@@ -166,7 +174,8 @@
           (when given (refuse-value "CLIENT_LISTEN" " has no effect without CLIENT_PORT; set that too, or remove it."))
 
           (taken port)
-          (refuse-value "CLIENT_PORT" " is " port ", which is this server's " (taken port) " port; choose a separate port.")
+          (refuse-value "CLIENT_PORT" " is " port ", which is this server's " (taken port)
+                        " port; choose a separate port.")
 
           (not (or remote-allowed? (address/loopback? host)))
           (refuse "CLIENT_LISTEN is " host ", but unencrypted clients are restricted to loopback; set TLS_CERT, "
@@ -187,8 +196,8 @@
                       {:error :ring/config, :variable (when-not (:timeout-ms values) "HEARTBEAT_MS")})))))
 
 (defn- former-name
-  "The name under which older releases stored the data of this address: they treated all loopback addresses as localhost. nil if it is
-  the same name."
+  "The name under which older releases stored the data of this address: they treated all loopback addresses as
+  localhost. nil if it is the same name."
   [host port]
   (when (and (address/loopback? host) (not= (address/node-name host port) (address/node-name "localhost" port)))
     (address/node-name "localhost" port)))

@@ -1,8 +1,8 @@
 (ns quorate.ring.handler
   "The ring handler: routes requests to any `quorate.ring.store/Store`.
 
-  It is asynchronous: a request that waits for the cluster uses no thread, so health and status still respond while a missing
-  quorum makes all other requests wait for their timeout."
+  It is asynchronous: a request that waits for the cluster uses no thread, so health and status still respond while a
+  missing quorum makes all other requests wait for their timeout."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [then-compose]]
             [quorate.impl.lambdas :as lambdas]
@@ -27,7 +27,8 @@
   (limits/body-budget (.maxMemory (Runtime/getRuntime))))
 
 ;; The options of [[handler]] and what one request adds. A record, since each request reads these.
-(defrecord ^:private Context [store tokens grant store-now registry executor anybody? command-timeout-ms body-budget body-bytes-max body-ms])
+(defrecord ^:private Context [store tokens grant store-now registry executor anybody? command-timeout-ms
+                              body-budget body-bytes-max body-ms])
 
 (defn load-late
   "Does nothing. Kept because release 0.3.0 exported it."
@@ -89,7 +90,8 @@
   (response/as-asked (keep-streaming answer request) (:headers request)))
 
 (defn- answer-later
-  "Calls `finish` with the answer: on the thread that completes `future`, or, if `finish` may block, on a thread of `executor`."
+  "Calls `finish` with the answer: on the thread that completes `future`, or, if `finish` may block, on a thread of
+  `executor`."
   [^CompletableFuture future ^Executor executor blocks? finish]
   (let [both (lambdas/bi-consumer (fn [answer thrown] (finish (if thrown (response/failure thrown) answer))))]
     (if blocks?
@@ -124,14 +126,16 @@
   "The asynchronous ring handler. Takes a map of
 
     :store-now           a function without arguments: the store, or nil while it is not open yet
-    :tokens              a function: the tokens of clients, `quorate.ring.access/grants`, or `:unknown`. Without it, nobody needs one
+    :tokens              a function: the tokens of clients, `quorate.ring.access/grants`, or `:unknown`. Without it,
+                         nobody needs one
     :tokens-known        a function: a CompletableFuture of them
     :tokens-offline      optional: the same for the `:offline` of a route
     :own-tokens          optional: grants that are valid on this server whatever the cluster's tokens are
     :sites               optional: `quorate.ring.sites/allowed`. Without it, any `Host` is served
     :waiting-for         optional, a function: why the store is not open yet, or nil
     :anybody?            whether clients on other machines need no token while there are none
-    :anonymous-typed     optional: which admitted clients reach typed keys and locks without a token, `:all` or `:loopback`
+    :anonymous-typed     optional: which admitted clients reach typed keys and locks without a token, `:all` or
+                         `:loopback`
     :operations-only?    optional: the node has no key-value store
     :members             a function: a CompletableFuture of the content of `/_cluster`
     :report              a function: the content of `/_node` for other servers, EDN
@@ -141,8 +145,8 @@
     :command-timeout-ms  how long a request may wait for the store
     :body-bytes-max      largest body of a PUT, in bytes
     :body-ms             how long a client may take to send it
-    :executor            with `quorate.ring.server`, whose threads must not block, it handles all requests but those for a key; with other
-                         adapters, it writes the responses to requests that waited"
+    :executor            with `quorate.ring.server`, whose threads must not block, it handles all requests but those for
+                         a key; with other adapters, it writes the responses to requests that waited"
   [{:keys [^Executor executor] :as options}]
   (let [options (map->Context (assoc options
                                      :body-budget (Semaphore. (int body-budget-bytes))

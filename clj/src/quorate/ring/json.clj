@@ -1,6 +1,6 @@
 (ns quorate.ring.json
-  "Reads and writes JSON. Writing knows maps, sequences, strings, numbers, booleans, nil. Keywords lose their colon; in keys `-` becomes `_`
-  and question marks are removed."
+  "Reads and writes JSON. Writing knows maps, sequences, strings, numbers, booleans, nil. Keywords lose their colon; in
+  keys `-` becomes `_` and question marks are removed."
   (:refer-clojure :exclude [read])
   (:require [clojure.string :as str]
             [quorate.common.text :refer [fmt]]
@@ -69,7 +69,8 @@
   "RFC 8259 leaves open which of two equal names counts, so they are refused: one of them may be a condition."
   (delay (.build (doto (JsonFactoryBuilder.)
                    (.enable StreamReadFeature/STRICT_DUPLICATE_DETECTION)
-                   (.streamReadConstraints (-> (StreamReadConstraints/builder) (.maxNestingDepth (int depth-max)) (.build)))))))
+                   (.streamReadConstraints (-> (StreamReadConstraints/builder) (.maxNestingDepth (int depth-max))
+                                               (.build)))))))
 
 (defn shown
   "`x` as JSON for a refusal: its beginning, if it is long."
@@ -115,13 +116,14 @@
 (defn- reason
   "Jackson's words without what it adds for its own programmers."
   [^JsonProcessingException e]
-  (str (str/replace (.getOriginalMessage e) #"(?s) \((start marker|for \w+ starting|not recognized|\d+, from).*|: enable `.*" "")
+  (str (str/replace (.getOriginalMessage e)
+                    #"(?s) \((start marker|for \w+ starting|not recognized|\d+, from).*|: enable `.*" "")
        (when-let [at (.getLocation e)]
          (str ", near character " (.getCharOffset at)))))
 
 (defn read
-  "The value in the JSON `text`; objects are maps with strings as keys. Throws an ex-info for a bad request, with a message of one sentence, if it is no JSON,
-  or more than one value."
+  "The value in the JSON `text`; objects are maps with strings as keys. Throws an ex-info for a bad request, with a
+  message of one sentence, if it is no JSON, or more than one value."
   [^String text]
   (try
     (with-open [in (.createParser ^JsonFactory @parsers text)]
@@ -139,7 +141,8 @@
   (when-not (map? item)
     (request/refuse 400 "Expected an object, but got " (shown item) "."))
   (when-let [other (first (remove known (keys item)))]
-    (request/refuse 400 "Unknown field " (shown other) " in " (shown item) "; expected " (str/join ", " (sort known)) "."))
+    (request/refuse 400 "Unknown field " (shown other) " in " (shown item) "; expected "
+                    (str/join ", " (sort known)) "."))
   item)
 
 (defn read-object

@@ -59,7 +59,8 @@
     (spi/check-prefix kv prefix)
     (if after
       (spi/changes! kv prefix after wait-ms timeout-ms)
-      (then (kv/raw-scan kv prefix {:limit 1, :keys-only? true, :timeout-ms timeout-ms}) (fn [{:keys [revision]}] {:changes [], :next revision}))))
+      (then (kv/raw-scan kv prefix {:limit 1, :keys-only? true, :timeout-ms timeout-ms})
+            (fn [{:keys [revision]}] {:changes [], :next revision}))))
   (queue [_ queue-name]
     (spi/run-blocking! kv #(spi/open-queue kv queue-name timeout-ms)))
   (log [_ log-name]
@@ -99,8 +100,8 @@
    :tokens (if admin-token [{:token (access/admin-secret admin-token), :name "ADMIN_TOKEN", :admin? true}] [])})
 
 (defn open
-  "Opens the node of the configuration; `:servers` maps names to raft addresses. Throws an ex-info with `:error` and a message of
-  one sentence if the directory is locked, the raft port is in use, or the configuration is wrong."
+  "Opens the node of the configuration; `:servers` maps names to raft addresses. Throws an ex-info with `:error` and a
+  message of one sentence if the directory is locked, the raft port is in use, or the configuration is wrong."
   [{:keys [name servers data-dir join? insecure? tls host listen raft-port layout] :as config}]
   (attach (kv/open (cond-> {:this-server   name
                             :servers       servers

@@ -71,7 +71,8 @@
         (let [owner (:owner (ex-data thrown))]
           (cond (nil? owner)                     (throw thrown)
                 (= owner (:former-name config))  (open-named config owner)
-                :else (refuse :ring/config "The data in " (:data-dir config) " belongs to the server " owner ", but this server is " (:name config)
+                :else (refuse :ring/config "The data in " (:data-dir config) " belongs to the server " owner
+                              ", but this server is " (:name config)
                               "; if you moved or upgraded the server, start it with NAME=" owner ". Under systemd, set "
                               "that in /etc/quorate/quorate.env.")))))))
 
@@ -85,10 +86,10 @@
       (handler request respond raise))))
 
 (defn start
-  "Starts a server with the configuration of `quorate.ring.config/from-env`: first HTTP, so that a port in use is detected
-  before any data is touched, then the node. Returns `{:http :store}` for `stop`. On failure it stops everything and throws an
-  ex-info with a message of one sentence. With JOIN and an empty directory, a listed server must answer within ten
-  seconds, unless `:keep-trying?` is set."
+  "Starts a server with the configuration of `quorate.ring.config/from-env`: first HTTP, so that a port in use is
+  detected before any data is touched, then the node. Returns `{:http :store}` for `stop`. On failure it stops
+  everything and throws an ex-info with a message of one sentence. With JOIN and an empty directory, a listed server
+  must answer within ten seconds, unless `:keep-trying?` is set."
   [config]
   (let [client   (cluster/client config)
         opened   (atom nil)
@@ -144,7 +145,8 @@
 
 (defn- check-arguments [arguments]
   (when-not (or (empty? arguments) (= ["server"] arguments) (= ["server-headless"] arguments))
-    (refuse :ring/usage "The server takes no argument except \"server\"; set PORT, CLUSTER, JOIN and all other options as environment variables.")))
+    (refuse :ring/usage "The server takes no argument except \"server\"; set PORT, CLUSTER, JOIN and all other options "
+            "as environment variables.")))
 
 (defn- shorten-dns-cache!
   "Containers get their names late and change their addresses. The JDK would cache either for 10 to 30 s."
@@ -205,6 +207,7 @@
          {})))
 
 (defn serve
-  "Like [[-main]], with flags that replace variables: `--data-dir` stands for DATA_DIR. `--config` names an EDN file with them."
+  "Like [[-main]], with flags that replace variables: `--data-dir` stands for DATA_DIR. `--config` names an EDN file
+  with them."
   [arguments]
   (run #(flags/variables arguments)))

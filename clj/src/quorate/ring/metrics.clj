@@ -70,8 +70,10 @@
 (defn work
   "The `:reads` and `:writes` of keys so far, and their `:read-nanos` and `:write-nanos`."
   [registry]
-  (let [{reads true, writes false} (group-by #(contains? #{"GET" "HEAD"} (:label %)) (filter :data? (counted registry)))]
-    {:reads (total :n reads), :read-nanos (total :nanos reads), :writes (total :n writes), :write-nanos (total :nanos writes)}))
+  (let [{reads true, writes false} (group-by #(contains? #{"GET" "HEAD"} (:label %))
+                                             (filter :data? (counted registry)))]
+    {:reads (total :n reads), :read-nanos (total :nanos reads), :writes (total :n writes)
+     :write-nanos (total :nanos writes)}))
 
 (defn family
   "One metric: its help, its type, its samples as `[suffix labels value]`."

@@ -22,7 +22,8 @@
 ;; --- the key
 
 (defn- hex-digit
-  "The value of the hexadecimal digit at `at`, or -1. Only ASCII counts, although Character accepts digits of other scripts."
+  "The value of the hexadecimal digit at `at`, or -1. Only ASCII counts, although Character accepts digits of other
+  scripts."
   ^long [^String text ^long at]
   (if (and (< at (.length text)) (< (int (.charAt text at)) 128))
     (long (Character/digit (.charAt text at) 16))
@@ -122,8 +123,8 @@
   {"linearizable" :linearizable, "lease" :lease, "local" :local})
 
 (defn consistency
-  "The consistency in the query string of a read; `:linearizable` by default. Rejects unknown parameters, which may be a part of the key
-  that should have been escaped."
+  "The consistency in the query string of a read; `:linearizable` by default. Rejects unknown parameters, which may be a
+  part of the key that should have been escaped."
   [query]
   (reduce (fn [_ pair]
             (let [[parameter value] (str/split pair #"=" 2)]
@@ -143,13 +144,14 @@
     (refuse 400 "This request accepts only the parameter force=true.")))
 
 (defn parameters
-  "The parameters in `query`, as a map from names to decoded texts; a plus is a space, as forms and most clients write it. Rejects those that are not in
-  `known`, and repeated ones. `hint` ends the message for an unknown one."
+  "The parameters in `query`, as a map from names to decoded texts; a plus is a space, as forms and most clients write
+  it. Rejects those that are not in `known`, and repeated ones. `hint` ends the message for an unknown one."
   [query known & [hint]]
   (reduce (fn [found pair]
             (let [[parameter value] (str/split pair #"=" 2)]
               (cond (not-any? #{parameter} known)
-                    (refuse 400 "Unknown parameter \"" parameter "\"; this request takes " (if (seq known) (str/join ", " known) "none") hint ".")
+                    (refuse 400 "Unknown parameter \"" parameter "\"; this request takes "
+                            (if (seq known) (str/join ", " known) "none") hint ".")
 
                     (contains? found parameter)
                     (refuse 400 "The parameter " parameter " may be given only once.")
@@ -213,7 +215,8 @@
       (refuse 413 "The value has " length " bytes; at most " most " are allowed."))))
 
 (defn expects-continue?
-  "True if the client waits for `100 Continue` before it sends the body (RFC 9110, 10.1.1). The server rejects any other expectation."
+  "True if the client waits for `100 Continue` before it sends the body (RFC 9110, 10.1.1). The server rejects any other
+  expectation."
   [headers]
   (contains? headers "expect"))
 
@@ -282,8 +285,8 @@
     (broken-off)))
 
 (defn body
-  "A future of the whole body, a byte array of at most `most` bytes. `(taken? n)` decides whether there is room for n more bytes; reading
-  stops when it returns false. The future fails if the body is not complete after `body-ms`."
+  "A future of the whole body, a byte array of at most `most` bytes. `(taken? n)` decides whether there is room for n
+  more bytes; reading stops when it returns false. The future fails if the body is not complete after `body-ms`."
   ^CompletableFuture [{:keys [read-body] :as request} most body-ms taken?]
   (let [room    (AtomicLong. (long most))
         within? (fn [n] (and (not (neg? (.addAndGet room (- (long n)))))

@@ -45,7 +45,8 @@
   (assoc (answer status "application/json" (.getBytes (str (json/write x) "\n") StandardCharsets/UTF_8)) :data x))
 
 (defn as-asked
-  "`response` in the form that the client with these request `headers` asks for: data as EDN instead of JSON, and sentences as JSON instead of text."
+  "`response` in the form that the client with these request `headers` asks for: data as EDN instead of JSON, and
+  sentences as JSON instead of text."
   [{:keys [status sentence data] :as response} headers]
   (if (or sentence data)
     (let [other  (cond (and data (request/accepts? headers "application/edn"))
@@ -80,7 +81,8 @@
 (defn not-allowed
   "405, with the methods that are allowed."
   [methods]
-  (header (sentence 405 (str "Only " (str/join ", " methods) (if (next methods) " are" " is") " allowed here.")) "Allow" (str/join ", " methods)))
+  (header (sentence 405 (str "Only " (str/join ", " methods) (if (next methods) " are" " is") " allowed here.")) "Allow"
+          (str/join ", " methods)))
 
 (defn- cause-of
   "The original exception, without the wrappers of futures."
@@ -130,7 +132,8 @@
     (update (sentence status (str so-far " " (:sentence failed))) :headers #(merge headers %))))
 
 (defn of-change
-  "A future of the response to `change`, a future: 204 when it is done; 202 if the time is over and `(going-on)` returns a sentence."
+  "A future of the response to `change`, a future: 204 when it is done; 202 if the time is over and `(going-on)` returns
+  a sentence."
   [change going-on]
   (-> (then change (constantly (empty-body 204)))
       (otherwise (fn [thrown]

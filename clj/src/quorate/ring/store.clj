@@ -9,29 +9,32 @@
     "A CompletableFuture of `{:value bytes :revision n}`, or of nil when the key is absent. `consistency` is
     `:linearizable`, `:lease` or `:local`.")
   (transact [store txn]
-    "Applies `{:if [...] :then [...] :else [...]}` atomically: `:then` if every guard holds, else `:else`. Returns a CompletableFuture of
-    `{:succeeded? bool :revision n :current {:revision n}}`; `:current` is the revision of the key whose guard failed, nil if the key is
-    absent. Guards are `[:mod-revision k n]`, `[:absent k]`, `[:exists k]`, `[:value k v]`; writes are `[:put k v life]`, where life is
-    nil or the expiry options of `quorate.kv/put!`, `[:delete k]` and `[:get k]`.
-    There may be `:results`, see `quorate.kv/txn!`.")
+    "Applies `{:if [...] :then [...] :else [...]}` atomically: `:then` if every guard holds, else `:else`. Returns a
+    CompletableFuture of `{:succeeded? bool :revision n :current {:revision n}}`; `:current` is the revision of the key
+    whose guard failed, nil if the key is absent. Guards are `[:mod-revision k n]`, `[:absent k]`, `[:exists k]`,
+    `[:value k v]`; writes are `[:put k v life]`, where life is nil or the expiry options of `quorate.kv/put!`,
+    `[:delete k]` and `[:get k]`. There may be `:results`, see `quorate.kv/txn!`.")
   (confirm [store timeout-ms]
-    "A CompletableFuture that completes once a majority has confirmed a leader and this node has caught up with it; it fails after
-    `timeout-ms`.")
+    "A CompletableFuture that completes once a majority has confirmed a leader and this node has caught up with it; it
+    fails after `timeout-ms`.")
   (remove-member [store server]
     "Removes the member named `server` from the cluster; a CompletableFuture that completes with the removal.")
   (transfer-lead [store server]
     "Makes the member named `server` the leader; a CompletableFuture.")
   (backup [store]
-    "A CompletableFuture of `{:index n :channel c}`: the state of the whole cluster, an open FileChannel that the caller closes.")
+    "A CompletableFuture of `{:index n :channel c}`: the state of the whole cluster, an open FileChannel that the caller
+    closes.")
   (events [store]
     "The last events of this node in words, see `quorate.raft/explain`.")
   (scan [store prefix opts]
-    "A CompletableFuture of the keys that begin with the bytes `prefix`, in order: `{:revision n :entries [{:key :value :mod-revision} ..] :next key}`, with `:next`
-    if there are more. `opts`: `:after`, a key; `:limit`; `:keys-only?`; `:consistency`.")
+    "A CompletableFuture of the keys that begin with the bytes `prefix`, in order:
+    `{:revision n :entries [{:key :value :mod-revision} ..] :next key}`, with `:next` if there are more. `opts`:
+    `:after`, a key; `:limit`; `:keys-only?`; `:consistency`.")
   (changes [store prefix after wait-ms]
-    "A CompletableFuture of the changes of keys that begin with the bytes `prefix` since the revision `after`: `{:changes [{:type :key :value :revision} ..] :next n}`, where
-    `:next` is the revision for the next call. Waits up to `wait-ms` for the first. `:compacted?` is true if older changes are no longer known: then read
-    the keys again. With nil as `after` there are no changes, only `:next`, the present revision.")
+    "A CompletableFuture of the changes of keys that begin with the bytes `prefix` since the revision `after`:
+    `{:changes [{:type :key :value :revision} ..] :next n}`, where `:next` is the revision for the next call. Waits up
+    to `wait-ms` for the first. `:compacted?` is true if older changes are no longer known: then read the keys again.
+    With nil as `after` there are no changes, only `:next`, the present revision.")
   (queue [store queue-name]
     "A CompletableFuture of the queue of `quorate.queues` with this name.")
   (log [store log-name]

@@ -99,8 +99,9 @@
                                                    (separator/of-text (or (re-find #"[,;\t]" (str line)) ",")))))))
 
 (defn open
-  "Begins to read a UTF-8 `stream`. Returns `{:next-record f}`, where `(f)` is the next record of `quorate.tools.entries`
-  or nil; or `{:lines stream}`, perhaps with a `:notice`. Refused input has a single record, with the problem.
+  "Begins to read a UTF-8 `stream`. Returns `{:next-record f}`, where `(f)` is the next record of
+  `quorate.tools.entries` or nil; or `{:lines stream}`, perhaps with a `:notice`. Refused input has a single record,
+  with the problem.
 
   `options`: `:format`, `:separator`, `:key-column`, `:value-column`, lines to `:skip`, the default `:keyspace`, and
   `:structured?` to rule out plain lines."

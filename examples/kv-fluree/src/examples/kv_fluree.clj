@@ -2,9 +2,9 @@
   "A replicated key-value store with fluree/raft's conventions: a state machine that keeps its own state in an atom, and
   five functions that write, load, list, send and receive its snapshots.
 
-  `lein run -m examples.kv-fluree` runs it on three nodes in this JVM, in temporary directories: it writes past the snapshot
-  threshold, restarts one node, and adds a fourth with an empty disk. `examples/kv-reducer` is the same store as a pure
-  function, which needs none of the five functions."
+  `lein run -m examples.kv-fluree` runs it on three nodes in this JVM, in temporary directories: it writes past the
+  snapshot threshold, restarts one node, and adds a fourth with an empty disk. `examples/kv-reducer` is the same store
+  as a pure function, which needs none of the five functions."
   (:require [clojure.edn :as edn]
             [clojure.java.io :as io]
             [quorate.raft :as raft])
@@ -101,8 +101,8 @@
          vec)))
 
 (defn open
-  "Starts a node with such a store under `directory`. `config` is that of [[raft/start]], without the state machine. Returns
-  `{:node :state}`."
+  "Starts a node with such a store under `directory`. `config` is that of [[raft/start]], without the state machine.
+  Returns `{:node :state}`."
   [directory config]
   (let [state     (atom {})
         snapshots (io/file directory "snapshots")]
@@ -133,7 +133,8 @@
       (finally (run! (fn [^ServerSocket socket] (.close socket)) sockets)))))
 
 (defn- settled
-  "The states of `stores`, as soon as they are equal or after ten seconds. The fourth node may still be loading its snapshot."
+  "The states of `stores`, as soon as they are equal or after ten seconds. The fourth node may still be loading its
+  snapshot."
   [stores]
   (loop [tries 200]
     (let [states (mapv (comp deref :state) stores)]
@@ -143,8 +144,8 @@
             (recur (dec tries)))))))
 
 (defn story
-  "Runs three nodes under `directory`, writes past the snapshot threshold of 100, restarts the third, and adds a fourth with
-  an empty disk. Returns the states of all four: equal maps."
+  "Runs three nodes under `directory`, writes past the snapshot threshold of 100, restarts the third, and adds a fourth
+  with an empty disk. Returns the states of all four: equal maps."
   [directory]
   (let [[d & three] (free-addresses 4)
         servers (zipmap ["a" "b" "c"] three)

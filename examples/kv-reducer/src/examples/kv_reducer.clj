@@ -1,8 +1,8 @@
 (ns examples.kv-reducer
   "A replicated key-value store as a pure function.
 
-  `lein run -m examples.kv-reducer` runs it on one node, then on three in this JVM, in temporary directories. `apply-entry` is
-  the whole state machine: the node keeps the state, writes the log and takes snapshots."
+  `lein run -m examples.kv-reducer` runs it on one node, then on three in this JVM, in temporary directories.
+  `apply-entry` is the whole state machine: the node keeps the state, writes the log and takes snapshots."
   (:require [clojure.java.io :as io]
             [quorate.raft :as raft])
   (:import (java.io File)

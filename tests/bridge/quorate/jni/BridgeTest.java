@@ -13,7 +13,9 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicInteger;
 
-/** Tests the boundary under stress, with the echo engine. Prints a line for each case; the exit code is 1 if one failed. */
+/**
+ * Tests the boundary under stress, with the echo engine. Prints a line for each case; the exit code is 1 if one failed.
+ */
 public final class BridgeTest {
     private static final String ECHO = "{:engine :echo :in-flight 1024}";
     private static final byte[] EMPTY = new byte[0];

@@ -20,7 +20,10 @@ final class Check {
         that(expected.equals(found), what + ": expected " + expected + ", found " + found);
     }
 
-    /** Runs {@code action}, which must throw a QuorateException with this code and a message that contains {@code words}. */
+    /**
+     * Runs {@code action}, which must throw a QuorateException with this code and a message that contains
+     * {@code words}.
+     */
     static void refused(Code code, String words, Action action) throws Exception {
         try {
             action.run();

@@ -1,6 +1,9 @@
 package quorate.jni;
 
-/** Tests the exception that Java gets if the native library cannot create its own. The script runs it without that class. */
+/**
+ * Tests the exception that Java gets if the native library cannot create its own. The script runs it without that
+ * class.
+ */
 public final class FallbackTest {
     private FallbackTest() {
     }

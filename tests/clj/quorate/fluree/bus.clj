@@ -1,6 +1,6 @@
 (ns quorate.fluree.bus
-  "A network between nodes of one JVM, as a user of fluree/raft would write it: it passes messages from `:send-rpc-fn` to
-  `invoke-rpc` on the other node. It can have faults, which are drawn from a seed."
+  "A network between nodes of one JVM, as a user of fluree/raft would write it: it passes messages from `:send-rpc-fn`
+  to `invoke-rpc` on the other node. It can have faults, which are drawn from a seed."
   (:require [quorate.raft :as raft])
   (:import (java.nio ByteBuffer)
            (java.util Random)
@@ -9,8 +9,8 @@
 (set! *warn-on-reflection* true)
 
 (def no-faults
-  "Probabilities, from 0 to 1, that a message is lost, comes twice, makes the sender's function throw; its greatest delay, which
-  also lets messages overtake each other."
+  "Probabilities, from 0 to 1, that a message is lost, comes twice, makes the sender's function throw; its greatest
+  delay, which also lets messages overtake each other."
   {:lost 0.0, :doubled 0.0, :throws 0.0, :delay-ms 0})
 
 (defn- daemon-threads []

@@ -1,6 +1,6 @@
 (ns quorate.fluree.file-snapshots
-  "A state machine as users of fluree/raft write them: a map in an atom, with snapshots in files named by index, sent in parts. It
-  records all calls, and tests can replace each function."
+  "A state machine as users of fluree/raft write them: a map in an atom, with snapshots in files named by index, sent in
+  parts. It records all calls, and tests can replace each function."
   (:require [clojure.edn :as edn]
             [clojure.java.io :as io]
             [clojure.test :refer [is]]

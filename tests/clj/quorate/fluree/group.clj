@@ -1,6 +1,7 @@
 (ns quorate.fluree.group
-  "A program that uses fluree/raft's API like fluree/server and fluree/ledger: it carries the messages itself, finds the leader by
-  polling, and forwards entries with `register-callback` and a `:new-command` message. Only the required namespace differs."
+  "A program that uses fluree/raft's API like fluree/server and fluree/ledger: it carries the messages itself, finds the
+  leader by polling, and forwards entries with `register-callback` and a `:new-command` message. Only the required
+  namespace differs."
   (:require [clojure.core.async :as async]
             [clojure.edn :as edn]
             [clojure.java.io :as io]
@@ -156,7 +157,8 @@
             (recur (dec left)))))))
 
 (defn- at-leader
-  "Calls `(here)` if this group leads. Otherwise registers `callback` under a new id and calls `(there leader id)` to forward."
+  "Calls `(here)` if this group leads. Otherwise registers `callback` under a new id and calls `(there leader id)` to
+  forward."
   [{:keys [raft this-server] :as group} timeout-ms callback here there]
   (let [found (leader group 20000)]
     (if (= this-server found)

@@ -118,7 +118,8 @@
             answer    (raft/add-server! a-leader "d" nobody {:timeout-ms 1500})
             found     (try @answer (catch ExceptionInfo e e))]
         (is (contains? #{:raft/unavailable :raft/command-timeout} (:error (ex-data found))))
-        (is (re-find #"does not answer|may still take effect" (str (ex-message found) (:reason (ex-data found)))) "it says why")
+        (is (re-find #"does not answer|may still take effect" (str (ex-message found) (:reason (ex-data found))))
+            "it says why")
         (is (= #{"a" "b" "c"} (member-names a-leader)))
         (is (true? (entry! a-leader [:write "k" 1])))))))
 

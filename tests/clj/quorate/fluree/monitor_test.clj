@@ -122,8 +122,10 @@
   (let [pool (task-queues/pool "test-lane"), a-lane (task-queues/lane pool), gate (promise), seen (atom [])]
     (is (= :taken (task-queues/offer! a-lane #(deref gate))))
     (is (eventually #(= :taken (task-queues/offer! a-lane (fn [] (swap! seen conj :first))))))
-    (is (= :full (last (take-while some? (map (fn [i] (task-queues/offer! a-lane #(swap! seen conj i))) (range (* 2 task-queues/lane-max)))))))
-    (is (= :taken (task-queues/offer! (task-queues/lane pool) #(deliver gate true))) "another lane goes on, and lets this one go")
+    (is (= :full (last (take-while some? (map (fn [i] (task-queues/offer! a-lane #(swap! seen conj i)))
+                                              (range (* 2 task-queues/lane-max)))))))
+    (is (= :taken (task-queues/offer! (task-queues/lane pool) #(deliver gate true)))
+        "another lane goes on, and lets this one go")
     (is (true? (task-queues/stop! pool 5000)))
     (is (= :first (first @seen)))
     (is (apply < (rest @seen)))

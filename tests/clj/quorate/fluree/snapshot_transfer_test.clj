@@ -1,5 +1,6 @@
 (ns quorate.fluree.snapshot-transfer-test
-  "Transfers of users' snapshots over the native transport: three nodes, one of which lags or starts with an empty disk."
+  "Transfers of users' snapshots over the native transport: three nodes, one of which lags or starts with an empty
+  disk."
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
@@ -124,9 +125,12 @@
 (deftest a-part-that-fails-is-reported-and-the-transfer-begins-again
   (doseq [[what bad said] [["throws" (fn [_] (fn [_ _] (throw (Exception. "no such file")))) #"no such file"]
                            ["returns nil" (fn [_] (fn [_ _] nil)) #"must return \{:parts n :data bytes\}"]
-                           ["returns another number of parts" (fn [xfer] (fn [i p] (assoc (xfer i p) :parts 9))) #"changed from 3 to 9"]
+                           ["returns another number of parts" (fn [xfer] (fn [i p] (assoc (xfer i p) :parts 9)))
+                            #"changed from 3 to 9"]
                            ["returns what cannot be written" (fn [xfer] (fn [i p] (assoc (xfer i p) :data inc))) #"cannot be read back"]
-                           ["returns too much" (fn [xfer] (fn [i p] (assoc (xfer i p) :data (byte-array (* 65 1024 1024))))) #"Return more, smaller parts"]]]
+                           ["returns too much"
+                            (fn [xfer] (fn [i p] (assoc (xfer i p) :data (byte-array (* 65 1024 1024)))))
+                            #"Return more, smaller parts"]]]
     (testing (str ":snapshot-xfer " what)
       (clusters/with-directory
        (fn [directory]
@@ -198,7 +202,8 @@
    (fn [directory]
      (let [users   (into {} (map (fn [s] [s (user-of directory s nil)])) names)
            lagging (promise)
-           ;; The first request for a part takes so long that the sending node writes newer snapshots and deletes this one.
+           ;; The first request for a part takes so long that the sending node writes newer snapshots and deletes this
+           ;; one.
            slow    (fn [nodes server written]
                      (fn [index]
                        (files/sets! (leading nodes) written (+ 60 (long written)))

@@ -81,7 +81,8 @@
                away   (other leader)]
            (reset! (:cut bus) #{away})
            (sets! (node leader) 30 250)
-           ;; Every other node has purged what this one lacks. So it needs a snapshot, whichever node leads when it returns.
+           ;; Every other node has purged what this one lacks. So it needs a snapshot, whichever node leads when it
+           ;; returns.
            (let [has     (:last-log-index (raft/status (node away)))
                  beyond? (fn [server]
                            (some-> (:purged-log-index (raft/status (node server))) (> (+ 10 (long has)))))]
@@ -145,7 +146,8 @@
 ;; ---------------------------------------------------------------------------------------------- the courier alone
 
 (defn- courier [config]
-  (user-transport/courier {:config (merge {:transport :user} config), :name "me", :servers {"a" :a}} (constantly {:this-server "me"})))
+  (user-transport/courier {:config (merge {:transport :user} config), :name "me", :servers {"a" :a}}
+                          (constantly {:this-server "me"})))
 
 (deftest a-server-whose-call-blocks-holds-up-nobody-else
   (let [release (CountDownLatch. 1)
@@ -158,7 +160,8 @@
         (user-transport/send! c "slow" (byte-array [1])))
       (is (<= 9 (user-transport/dropped c) 10) "beyond the bound they are dropped, and counted")
       (user-transport/send! c "a" (byte-array [2]))
-      (is (eventually #(= [["me" :a :quorate/message [2] nil nil nil nil]] @arrived)) "the user's own name for the server; cb takes anything")
+      (is (eventually #(= [["me" :a :quorate/message [2] nil nil nil nil]] @arrived))
+          "the user's own name for the server; cb takes anything")
       (let [before (user-transport/dropped c)]
         (user-transport/send! c "a" (byte-array (inc (long user-transport/bytes-max))))
         (is (= (inc before) (user-transport/dropped c)) "and so by their size"))

@@ -210,7 +210,8 @@
           [what bad said] [["throws" (fn [_ _] (throw (Exception. "disk on fire"))) #"disk on fire"]
                            ["throws an Error" (fn [_ _] (throw (StackOverflowError.))) #"StackOverflowError"]
                            ["is never done" (fn [_ _] nil) #"did not finish the snapshot"]
-                           ["is done too late" (fn [_ done] (future (eventually #(seq @errors)) (done))) #"did not finish the snapshot"]]]
+                           ["is done too late" (fn [_ done] (future (eventually #(seq @errors)) (done)))
+                            #"did not finish the snapshot"]]]
     (reset! errors [])
     (testing what
       (clusters/with-directory

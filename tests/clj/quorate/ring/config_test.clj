@@ -15,7 +15,8 @@
          (ex-message e))))
 
 (deftest the-defaults-are-a-single-node-on-loopback
-  (is (= {:name "localhost:3000" :former-name nil :url "http://localhost:3000" :scheme "http" :host "127.0.0.1" :listen "127.0.0.1" :port 3000 :raft-port 13000 :data-dir "data/3000"
+  (is (= {:name "localhost:3000" :former-name nil :url "http://localhost:3000" :scheme "http" :host "127.0.0.1"
+          :listen "127.0.0.1" :port 3000 :raft-port 13000 :data-dir "data/3000"
           :join? false :insecure? false :admin-token nil :allowed-hosts []
           :client-address nil :read-replica? false :read-replica-ttl-ms nil :shutdown-delay-ms 0 :tuning {}
           :assume-no-tokens? false :layout nil :tls nil :http server/defaults :command-timeout-ms 4000 :peers []}
@@ -65,7 +66,8 @@
 
 (deftest nonsense-is-refused-with-a-sentence
   (are [env pattern] (re-find pattern (str (refusal env)))
-    {"PORT" "seventy"}                                    #"PORT is \"seventy\"; it must be an integer from 1 to 65535\."
+    {"PORT" "seventy"}
+    #"PORT is \"seventy\"; it must be an integer from 1 to 65535\."
     {"REPLICAS" "0"}                                      #"REPLICAS"
     {"SPLIT_BYTES" "1023"}                                #"SPLIT_BYTES.*1024"
     {"SPLIT_AT" "a,"}                                     #"empty entry"
@@ -115,7 +117,8 @@
     {"HOST" "0.0.0.0"}                                    #"other servers cannot connect"
     {"HOST" "10.0.0.1"}                                   #"INSECURE=true"
     {"CLUSTER" "http://10.0.0.2:3000"}                    #"INSECURE=true"
-    {"TLS_CERT" "project.clj"}                            #"TLS_KEY is not set; set TLS_CERT, TLS_KEY and TLS_CA together"
+    {"TLS_CERT" "project.clj"}
+    #"TLS_KEY is not set; set TLS_CERT, TLS_KEY and TLS_CA together"
     {"TLS_CERT" "project.clj" "TLS_KEY" "nowhere" "TLS_CA" "project.clj"} #"TLS_KEY is \"nowhere\", which is not a file"
     {"HOST" "10.0.0.1" "TLS_CERT" "project.clj" "TLS_KEY" "project.clj" "TLS_CA" "project.clj"} #"HTTP is unencrypted"
     {"HTTP_CONNECTIONS" "0"}                              #"HTTP_CONNECTIONS is \"0\"; it must be an integer from 8"
@@ -130,7 +133,8 @@
 
 (deftest each-address-of-loopback-is-itself
   (let [seen (fn [host & others]
-               (cluster/servers (config/from-env {"HOST" host, "CLUSTER" (str/join "," (map #(str "http://" % ":3000") others))})))]
+               (cluster/servers (config/from-env {"HOST" host
+                                                  "CLUSTER" (str/join "," (map #(str "http://" % ":3000") others))})))]
     (is (= {"localhost:3000" "127.0.0.1:13000", "127.0.0.2:3000" "127.0.0.2:13000", "[::1]:3000" "[::1]:13000"}
            (seen "127.0.0.1" "127.0.0.2" "[::1]")
            (seen "127.0.0.2" "localhost" "[::1]")
@@ -138,10 +142,12 @@
   (is (= ["http://[::1]:3000" "::1"] ((juxt :url :host) (config/from-env {"HOST" "[::1]"})))))
 
 (deftest a-name-is-apart-from-the-address
-  (let [config (config/from-env {"NAME" "c", "PORT" "5000", "CLUSTER" "a=http://localhost:3000, http://localhost:4000"})]
+  (let [config (config/from-env {"NAME" "c", "PORT" "5000"
+                                 "CLUSTER" "a=http://localhost:3000, http://localhost:4000"})]
     (is (= {"c" "127.0.0.1:15000", "a" "127.0.0.1:13000", "localhost:4000" "127.0.0.1:14000"} (cluster/servers config)))
     (is (= "http://localhost:5000" (:url config))))
-  (is (= "localhost:3000" (:name (config/from-env {"NAME" (str/trim (slurp "/proc/sys/kernel/hostname")), "WSL_DISTRO_NAME" "Debian"})))
+  (is (= "localhost:3000"
+         (:name (config/from-env {"NAME" (str/trim (slurp "/proc/sys/kernel/hostname")), "WSL_DISTRO_NAME" "Debian"})))
       "Windows' Linux sets NAME to that of the machine"))
 
 (deftest blank-variables-are-as-good-as-none

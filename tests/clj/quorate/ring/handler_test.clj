@@ -175,16 +175,20 @@
       (is (= 412 (status :put "if-match" "\"998\",\"999\"")))
       (is (= 412 (status :put "if-none-match" (str "\"999\"," (tag)))))
       (is (= 201 (status :put "if-none-match" "\"998\",\"999\""))))
-    (doseq [nonsense ["" "," " , " "a" "\"a" "\"a\" \"b\"" "w/\"1\"" "*, \"1\"" "\"1\" *"], header ["if-match" "if-none-match"]]
+    (doseq [nonsense ["" "," " , " "a" "\"a" "\"a\" \"b\"" "w/\"1\"" "*, \"1\"" "\"1\" *"]
+            header ["if-match" "if-none-match"]]
       (is (= 400 (status :put header nonsense)) (pr-str header nonsense)))))
 
 (deftest a-condition-holds-at-the-write-itself
   (let [server    (server)
         others    (atom 0)
         overwrite (fn [] (swap! (get-in server [:store :state])
-                                #(-> % (update :revision inc) (assoc-in [:entries "k"] {:value (.getBytes "other"), :revision (inc (:revision %))}))))
+                                #(-> % (update :revision inc)
+                                     (assoc-in [:entries "k"]
+                                               {:value (.getBytes "other"), :revision (inc (:revision %))}))))
         ;; Another client writes before each transaction.
-        race      (fn [times] (fn [what _] (when (and (= :transact what) (<= (swap! others inc) times)) (overwrite) nil)))
+        race      (fn [times]
+                    (fn [what _] (when (and (= :transact what) (<= (swap! others inc) times)) (overwrite) nil)))
         status    (fn [& {:as headers}] (:status (ask server :put "/k" :body "mine" :headers headers)))
         tag       (etag (ask server :put "/k" :body "v"))]
     (reset! (get-in server [:store :fault]) (race 1))
@@ -210,7 +214,9 @@
         put    (fn [headers]
                  (reset! opened 0)
                  [(:status (ask {:request-method :put, :uri "/k", :headers (assoc headers "expect" "100-continue")
-                                 :read-body (fn [_] (swap! opened inc) (CompletableFuture/completedFuture (.getBytes "w")))}))
+                                 :read-body (fn [_]
+                                              (swap! opened inc)
+                                              (CompletableFuture/completedFuture (.getBytes "w")))}))
                   @opened])]
     (is (= [413 0] (put {"content-length" (str (inc (long body-bytes-max)))})))
     (is (= [400 0] (put {"content-range" "bytes 0-0/1"})))
@@ -271,7 +277,8 @@
         health (fn [method] (ask server method "/_health"))]
     (is (= 200 (:status (health :get)) (:status (health :head))))
     (reset! fault (fn [_ consistency] (when-not (= :local consistency) (CompletableFuture.))))
-    (doseq [answer [(ask server :put "/k" :body "v") (ask server :get "/k") (ask server :delete "/k") (health :get) (health :head)]]
+    (doseq [answer [(ask server :put "/k" :body "v") (ask server :get "/k") (ask server :delete "/k") (health :get)
+                    (health :head)]]
       (is (= 503 (:status answer)))
       (is (= "1" (get-in answer [:headers "Retry-After"])))
       (is (str/ends-with? (body-text answer) ".\n")))
@@ -290,7 +297,8 @@
         server (server :executor (reify Executor (execute [_ task] (swap! handed inc) (.run ^Runnable task))))
         handed (fn [request]
                  (reset! handed 0)
-                 (is (contains? #{200 404} (:status ((:ask server) (merge {:request-method :get, :headers {}} request)))))
+                 (is (contains? #{200 404}
+                                (:status ((:ask server) (merge {:request-method :get, :headers {}} request)))))
                  @handed)
         own    {:read-body (constantly (CompletableFuture/completedFuture (byte-array 0)))}]
     (is (= 0 (handed (assoc own :uri "/k"))))
@@ -330,14 +338,17 @@
 
 (deftest a-member-is-taken-out-unless-too-few-are-left
   (let [seen   (atom #{"a" "b" "c"})
-        server (server :members #(CompletableFuture/completedFuture {:members (for [m ["a" "b" "c" "d"]] {:name m, :reachable (contains? @seen m)})}))
+        server (server :members #(CompletableFuture/completedFuture {:members (for [m ["a" "b" "c" "d"]]
+                                                                                {:name m
+                                                                                 :reachable (contains? @seen m)})}))
         out    #(ask server :delete (str "/_members/" %))
         left   #(map :name (:members @(get-in server [:store :state])))]
     (is (= [405 "DELETE"] ((juxt :status #(get-in % [:headers "Allow"])) (ask server :get "/_members/a"))))
     (is (= [404 "There is no member \"x\"; the members are a, b, c, d.\n"] ((juxt :status body-text) (out "x"))))
     (is (= 400 (:status (out "c?force=perhaps"))))
     (reset! seen #{"a" "c"})
-    (is (= [409 "Without c only 1 of 2 servers would be reachable (no answer from b). That is not a quorum, so writes would stop; add ?force=true to remove it anyway.\n"]
+    (is (= [409 (str "Without c only 1 of 2 servers would be reachable (no answer from b). That is not a quorum, "
+                 "so writes would stop; add ?force=true to remove it anyway.\n")]
            ((juxt :status body-text) (out "c"))))
     (is (= ["a" "b" "c" "d"] (left)))
     (is (= 204 (:status (out "d"))) "who does not vote is no loss")
@@ -345,11 +356,13 @@
     (is (= ["a" "c"] (left)))
     (reset! seen #{"a"})
     (is (= 204 (:status (out "c"))))
-    (reset! (get-in server [:store :fault]) (fn [_ _] (throw (ex-info "It is the only voter." {:error :raft/membership}))))
+    (reset! (get-in server [:store :fault])
+            (fn [_ _] (throw (ex-info "It is the only voter." {:error :raft/membership}))))
     (is (= [409 "It is the only voter.\n"] ((juxt :status body-text) (out "a?force=true"))))))
 
 (deftest a-removal-that-is-under-way-is-not-refused
-  (let [{{:keys [state fault]} :store :as server} (server :members #(CompletableFuture/completedFuture {:members [{:name "a", :reachable true}]}))
+  (let [{{:keys [state fault]} :store
+         :as server} (server :members #(CompletableFuture/completedFuture {:members [{:name "a", :reachable true}]}))
         out   #(:status (ask server :delete "/_members/c"))
         fails #(CompletableFuture/failedFuture (ex-info "No." {:error %}))]
     (is (= 409 (out)))
@@ -372,10 +385,14 @@
 (deftest an-old-member-replaces-nobody-and-the-graver-reason-is-told-first
   (let [seen    (atom #{"a" "b" "c"})
         five    ["a" "b" "c" "d" "e"]
-        server  (server :members #(CompletableFuture/completedFuture {:members (for [m five] {:name m, :reachable (contains? @seen m)})}))
+        server  (server :members #(CompletableFuture/completedFuture {:members (for [m five]
+                                                                                 {:name m
+                                                                                  :reachable (contains? @seen m)})}))
         replace #((juxt :status body-text) (ask server :post (str "/_members/e/replace?by=a" %)))]
     (swap! (get-in server [:store :state]) assoc :members (for [m five] {:name m, :voter true}))
-    (is (= [409 "Only 4 of 5 servers would remain, tolerating one failure fewer: name a new server that has joined, or add ?force=true if a is one.\n"]
+    (is (= [409
+            (str "Only 4 of 5 servers would remain, tolerating one failure fewer: name a new server that has joined, "
+             "or add ?force=true if a is one.\n")]
            (replace "")))
     (reset! seen #{"a" "b" "e"})
     (is (re-find #"not a quorum" (second (replace ""))))

@@ -50,10 +50,13 @@
   (changes [_ _ _ _] (CompletableFuture/failedFuture (UnsupportedOperationException. "changes")))
   (queue [_ _] (CompletableFuture/failedFuture (UnsupportedOperationException. "queues")))
   (log [_ _] (CompletableFuture/failedFuture (UnsupportedOperationException. "logs")))
-  (status [_] {:leader "localhost:3000", :problem (when @fault "Nobody answers."), :members (:members @state), :draining (:draining @state)})
+  (status [_] {:leader "localhost:3000", :problem (when @fault "Nobody answers."), :members (:members @state)
+               :draining (:draining @state)})
   (metrics [_] "quorate_test 1\n"))
 
 (defn memory-store
   "An empty store. `fault` is an atom with nil, or with a function that may return a future instead of the store's own."
   []
-  (->MemoryStore (atom {:revision 0, :entries {}, :members [{:name "a", :voter true} {:name "b", :voter true} {:name "c", :voter true} {:name "d", :voter false}]}) (atom nil)))
+  (->MemoryStore (atom {:revision 0, :entries {}
+                        :members [{:name "a", :voter true} {:name "b", :voter true} {:name "c", :voter true}
+                                  {:name "d", :voter false}]}) (atom nil)))

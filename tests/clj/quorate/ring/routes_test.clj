@@ -31,7 +31,8 @@
                    (str/replace "{*file}" "page.js")
                    (str/replace #"\{.*?\}" "k")
                    (str (when (some #{"prefix"} query-names) "?prefix=k")))
-        body   (case body :lines "{\"key\":\"k\",\"value\":\"\"}", :Transaction "{\"then\":[{\"delete\":\"k\"}]}", "{}")]
+        body   (case body :lines "{\"key\":\"k\",\"value\":\"\"}"
+                 :Transaction "{\"then\":[{\"delete\":\"k\"}]}", "{}")]
     (set (for [[role token] callers
                :when (not (#{401 403} (status handler method target :token token, :body body)))]
            role))))

@@ -11,7 +11,8 @@
 (set! *warn-on-reflection* true)
 
 (defn- refusal
-  "The single line that a server with this environment prints when it refuses to start; nil if it starts or prints something else."
+  "The single line that a server with this environment prints when it refuses to start; nil if it starts or prints
+  something else."
   [variables]
   (let [server (process/launch variables)
         status (process/wait-exit server 60)

@@ -62,7 +62,8 @@
       (finally (run! (fn [^Socket socket] (.close socket)) sockets)))))
 
 (defn- put
-  "Sends a PUT, and again if the server has closed the connection that the client kept from before; the JDK's client repeats a GET itself."
+  "Sends a PUT, and again if the server has closed the connection that the client kept from before; the JDK's client
+  repeats a GET itself."
   [path text]
   (let [answer (http/put *server* path text)]
     (if (:status answer) answer (http/put *server* path text))))
@@ -112,7 +113,8 @@
   ;; Several requests on each connection, since the sockets' buffers could hold one response.
   (with-sockets 40 (str/join (repeat 8 "GET /large HTTP/1.1\r\nHost: localhost\r\n\r\n"))
     (fn [sockets]
-      ;; If a thread waited for each slow client, these requests would be served only after the first are cut off: too late for a client.
+      ;; If a thread waited for each slow client, these requests would be served only after the first are cut off: too
+      ;; late for a client.
       (others-are-served)
       (Thread/sleep 14000)
       (let [came (mapv #(let [answer (rest-of %)] (if (string? answer) (count answer) answer)) sockets)]
@@ -133,7 +135,9 @@
                (finally (deliver stop :stop) @drip)))))))
 
 (deftest more-than-fits
-  (is (re-find #"^HTTP/1.1 431" (http/raw *server* (.getBytes (str "GET /k HTTP/1.1\r\nHost: localhost\r\nX-Large: " (str/join (repeat 20000 "x")) "\r\n\r\n")))))
-  (is (re-find #"^HTTP/1.1 413" (http/raw *server* (.getBytes "PUT /k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4000001\r\n\r\n"))))
+  (is (re-find #"^HTTP/1.1 431" (http/raw *server* (.getBytes (str "GET /k HTTP/1.1\r\nHost: localhost\r\nX-Large: "
+                                                                   (str/join (repeat 20000 "x")) "\r\n\r\n")))))
+  (is (re-find #"^HTTP/1.1 413"
+               (http/raw *server* (.getBytes "PUT /k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4000001\r\n\r\n"))))
   (is (= 201 (:status (http/put *server* "/k" (byte-array 4000000)))))
   (is (contains? #{413 nil} (:status (http/put *server* "/k" (byte-array 4000001) :chunked? true)))))

@@ -71,10 +71,12 @@
     (is (= 201 (:status (http/put *server* "/large" large))))
     (is (Arrays/equals large ^bytes (:bytes (http/fetch *server* "/large")))))
   (doseq [chunked? [false true]]
-    ;; The server closes the connection instead of reading the rest. A client may notice this before it gets the response.
+    ;; The server closes the connection instead of reading the rest. A client may notice this before it gets the
+    ;; response.
     (is (contains? #{413 nil} (:status (http/put *server* "/larger" (byte-array (inc (* 8 1024 1024))) :chunked? chunked?)))))
-  (is (re-find #"^HTTP/1.1 413 " (http/raw *server* (.getBytes (str "PUT /larger HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n"
-                                                                    "Content-Length: 99999999999\r\n\r\n")))))
+  (is (re-find #"^HTTP/1.1 413 "
+               (http/raw *server* (.getBytes (str "PUT /larger HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n"
+                                                  "Content-Length: 99999999999\r\n\r\n")))))
   (is (= 404 (:status (http/fetch *server* "/larger")))))
 
 (deftest bad-requests-are-refused
@@ -103,7 +105,9 @@
   (is (http/ready? *server*) "and it serves on"))
 
 (deftest a-path-that-names-no-key-is-told-why
-  (are [sentence target] (str/includes? (http/raw *server* (.getBytes (str "PUT " target " HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
+  (are [sentence target] (str/includes? (http/raw *server* (.getBytes (str "PUT " target " HTTP/1.1\r\nHost: "
+                                                                           "localhost\r\nConnection: "
+                                                                           "close\r\nContent-Length: 0\r\n\r\n")
                                                                       "ISO-8859-1"))
                                         sentence)
     "with a .. segment"      "/../x"

@@ -63,14 +63,16 @@
   "Adds to the ex-info `e` of the entry `id`, if it is a timeout, that the entry may still take effect."
   [e id]
   (if (and id (= :raft/command-timeout (:error (ex-data e))))
-    (ex-info (str (ex-message e) " It may still take effect; (quorate.raft/outcome node " (pr-str id) ") returns its outcome.") (ex-data e))
+    (ex-info (str (ex-message e) " It may still take effect; (quorate.raft/outcome node " (pr-str id)
+                  ") returns its outcome.") (ex-data e))
     e))
 
 (defn may-take-effect-in
   "[[may-take-effect]] for a write to the partition `number`, whose outcome cannot be asked for."
   [e number]
   (if (= :raft/command-timeout (:error (ex-data e)))
-    (ex-info (str (ex-message e) " It may still take effect in partition " number "; retry it only with a condition, such as :if-revision.")
+    (ex-info (str (ex-message e) " It may still take effect in partition " number
+                  "; retry it only with a condition, such as :if-revision.")
              (assoc (ex-data e) :partition number))
     e))
 
@@ -78,12 +80,13 @@
   "[[may-take-effect]] for a write whose outcome cannot be asked for, such as a client's."
   [e]
   (if (= :raft/command-timeout (:error (ex-data e)))
-    (ex-info (str (ex-message e) " It may still take effect; retry it only if it is idempotent or conditional.") (ex-data e))
+    (ex-info (str (ex-message e) " It may still take effect; retry it only if it is idempotent or conditional.")
+             (ex-data e))
     e))
 
 (defn from-code
-  "The ex-info for an engine `code` (a number) with the engine's `message`. An unknown code becomes `:raft/internal`. If fluree/raft has its
-  own message for the same error, that one is used, and the engine's is under `:reason`."
+  "The ex-info for an engine `code` (a number) with the engine's `message`. An unknown code becomes `:raft/internal`. If
+  fluree/raft has its own message for the same error, that one is used, and the engine's is under `:reason`."
   ([code message] (from-code code message nil))
   ([code message data]
    (let [kind     (get abi/error-keywords (long code) :raft/internal)

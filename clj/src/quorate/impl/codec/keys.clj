@@ -1,8 +1,8 @@
 (ns quorate.impl.codec.keys
   "Encodes keys as bytes: equal keys have the same bytes, and bytes sort like keys.
 
-  Similar to FoundationDB's tuple layer. Each element begins with a tag; texts and vectors end with a zero byte (a zero inside a text is
-  `00 ff`). So the encoding of a prefix of a text or vector is a prefix of its bytes.
+  Similar to FoundationDB's tuple layer. Each element begins with a tag; texts and vectors end with a zero byte (a zero
+  inside a text is `00 ff`). So the encoding of a prefix of a text or vector is a prefix of its bytes.
 
       02                                   nil
       03 · 04                              false · true
@@ -66,7 +66,8 @@
       :else                         (recur from (inc i)))))
 
 (defn- utf-8
-  "The bytes of `text`. Refuses lone surrogates, which UTF-8 cannot represent and `getBytes` would turn into question marks."
+  "The bytes of `text`. Refuses lone surrogates, which UTF-8 cannot represent and `getBytes` would turn into question
+  marks."
   ^bytes [^String text]
   (let [bytes (.getBytes text StandardCharsets/UTF_8)]
     (when-not (.equals text (String. bytes StandardCharsets/UTF_8))
@@ -90,8 +91,8 @@
       bytes)))
 
 (defn- integer!
-  "Writes length and sign in one byte, 0x80 for zero; a length of 100 bytes or more follows in four bytes. The magnitude of a negative
-  number is complemented, so that it sorts in reverse."
+  "Writes length and sign in one byte, 0x80 for zero; a length of 100 bytes or more follows in four bytes. The magnitude
+  of a negative number is complemented, so that it sorts in reverse."
   [out ^BigInteger n]
   (let [sign  (.signum n)
         bytes (if (zero? sign) (byte-array 0) (magnitude n))
@@ -202,8 +203,9 @@
     (vector-like? x)         (do (u8! out 0x30) (elements! out x depth) (u8! out 0))
     (jdk-types/type-of x)    (jdk-type! out (jdk-types/type-of x) x)
 
-    :else (refuse! x (str "keys are strings, keywords and other EDN scalars, java.time values, URIs, and vectors of them"
-                          " (:writers apply only to values)")))
+    :else (refuse! x
+                   (str "keys are strings, keywords and other EDN scalars, java.time values, URIs, and vectors of them"
+                        " (:writers apply only to values)")))
   nil)
 
 (defn- finished ^bytes [^ByteArrayOutputStream out x]
@@ -220,8 +222,8 @@
     (finished out x)))
 
 (defn encode-prefix
-  "The common prefix of the bytes of all keys that begin with `x`: for a string, strings that begin with it; for a vector, vectors that begin
-  with its elements; for nil, all keys. Throws ex-info `:raft/unreadable` for anything else."
+  "The common prefix of the bytes of all keys that begin with `x`: for a string, strings that begin with it; for a
+  vector, vectors that begin with its elements; for nil, all keys. Throws ex-info `:raft/unreadable` for anything else."
   ^bytes [^long space x]
   (let [out (ByteArrayOutputStream. 32)]
     (u8! out space)
@@ -241,9 +243,9 @@
     (jdk-types/type-of x)                     x))
 
 (defn others
-  "The bytes of some keys begin like those of `x`, see [[encode-prefix]], although they do not begin with it: a text that ends `x` goes on in
-  them, after a zero. So [\"a\\u0000b\"] has the bytes of the prefix [\"a\"]. Returns what the bytes of exactly those keys begin with, given
-  the `prefix` of `x`; nil if there can be none."
+  "The bytes of some keys begin like those of `x`, see [[encode-prefix]], although they do not begin with it: a text
+  that ends `x` goes on in them, after a zero. So [\"a\\u0000b\"] has the bytes of the prefix [\"a\"]. Returns what the
+  bytes of exactly those keys begin with, given the `prefix` of `x`; nil if there can be none."
   ^bytes [^bytes prefix]
   (let [n (alength prefix)]
     ;; In a prefix that is a string, ff follows each zero.
@@ -370,7 +372,8 @@
     (try
       (apply build parts)
       (catch java.time.zone.ZoneRulesException e
-        (throw (errors/error :raft/undecodable (str "A key cannot be decoded: " (ex-message e) ". Update this JVM.") {:tag tag} e)))
+        (throw (errors/error :raft/undecodable (str "A key cannot be decoded: " (ex-message e) ". Update this JVM.")
+                             {:tag tag} e)))
       (catch Exception e
         (throw (errors/error :raft/corrupt "These bytes are not a valid quorate.kv key." nil e))))))
 
@@ -396,7 +399,8 @@
     (throw (errors/error :raft/corrupt "These bytes are not a valid quorate.kv key."))))
 
 (defn- decoded
-  "The result of `(f in)`, where `in` reads `bytes` from `from` on. Throws ex-info `:raft/corrupt` if the bytes are not a key."
+  "The result of `(f in)`, where `in` reads `bytes` from `from` on. Throws ex-info `:raft/corrupt` if the bytes are not
+  a key."
   [^bytes bytes ^long from f]
   (let [in (ByteBuffer/wrap bytes from (- (alength bytes) from))]
     (try
@@ -407,14 +411,14 @@
         (throw (errors/error :raft/corrupt "These bytes are not a valid quorate.kv key." nil e))))))
 
 (defn decode
-  "The key in `bytes`, without its space. It equals the encoded key, but integers are longs if they fit, and sequences are vectors.
-  Throws ex-info `:raft/corrupt` if the bytes are not a key."
+  "The key in `bytes`, without its space. It equals the encoded key, but integers are longs if they fit, and sequences
+  are vectors. Throws ex-info `:raft/corrupt` if the bytes are not a key."
   [bytes]
   (decoded bytes 1 next-element))
 
 (defn decode-last
-  "The last element of the key in `bytes`, a vector of one element more than a prefix, whose encoding has the length `from`. `none` if the vector
-  has none or more. Throws like [[decode]]."
+  "The last element of the key in `bytes`, a vector of one element more than a prefix, whose encoding has the length
+  `from`. `none` if the vector has none or more. Throws like [[decode]]."
   [bytes from none]
   (decoded bytes from
            (fn [^ByteBuffer in]

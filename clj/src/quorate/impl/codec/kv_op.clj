@@ -23,8 +23,8 @@
   (value-of [_ bytes]))
 
 (defn typed-with
-  "The coder for typed keys (strings, keywords, other EDN scalars, vectors of them) and values: any EDN value of the `types`,
-  [[codec/types]], or byte arrays."
+  "The coder for typed keys (strings, keywords, other EDN scalars, vectors of them) and values: any EDN value of the
+  `types`, [[codec/types]], or byte arrays."
   [types]
   (reify Coder
     (key-bytes [_ k] (let [bytes (keys/encode typed-space k)] (codec/gate-key types k) bytes))
@@ -102,8 +102,8 @@
     out))
 
 (defn others
-  "The engine compares bytes, so what it finds below `prefix` includes keys that do not begin with it. Returns what exactly those begin with, see
-  [[keys/others]]; nil if there can be none. They are the last in the order of the keys."
+  "The engine compares bytes, so what it finds below `prefix` includes keys that do not begin with it. Returns what
+  exactly those begin with, see [[keys/others]]; nil if there can be none. They are the last in the order of the keys."
   ^bytes [coder prefix]
   (let [^bytes encoded (prefix-bytes coder prefix)]
     (when (= typed-space (aget encoded 0))
@@ -117,7 +117,8 @@
          (Arrays/equals k 0 n beginning 0 n))))
 
 (defn key-range
-  "The range of the keys that begin with `prefix`, from the key `:from` on and before the key `:to`, if they are given: two byte arrays."
+  "The range of the keys that begin with `prefix`, from the key `:from` on and before the key `:to`, if they are given:
+  two byte arrays."
   [coder prefix {:keys [from to] :as opts}]
   (let [^bytes start (prefix-bytes coder prefix)
         ^bytes end   (or (others coder prefix) (after-prefix start))

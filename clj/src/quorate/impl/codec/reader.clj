@@ -1,9 +1,10 @@
 (ns quorate.impl.codec.reader
   "Reads the text of `quorate.impl.codec.writer`: EDN with a few tags of our own. Nothing is ever evaluated.
 
-  A record's tag is its class name. If the class exists, in any class loader, it is read as the record. Otherwise, and for every unknown tag,
-  it is read as a `tagged-literal`, which is written back unchanged. A state machine could look into a tagged literal, and a replica without
-  the class would compute a different state. So a state machine gets an UnknownRecord instead, which it can keep but not look into.
+  A record's tag is its class name. If the class exists, in any class loader, it is read as the record. Otherwise, and
+  for every unknown tag, it is read as a `tagged-literal`, which is written back unchanged. A state machine could look
+  into a tagged literal, and a replica without the class would compute a different state. So a state machine gets an
+  UnknownRecord instead, which it can keep but not look into.
 
   `quorate.impl.EdnBytes`, which is faster, reads the common cases, `clojure.edn` all others; the values are the same."
   (:require [clojure.edn :as edn]
@@ -46,7 +47,8 @@
        (str/includes? (name tag) ".")))
 
 (defn free-tag?
-  "True if users can define `tag`, a symbol: it is readable, not reserved, and has a namespace, as EDN requires, or is a class name."
+  "True if users can define `tag`, a symbol: it is readable, not reserved, and has a namespace, as EDN requires, or is a
+  class name."
   [tag]
   (and (tokens/readable-tag? tag)
        (not (reserved-tag? tag))
@@ -62,7 +64,8 @@
           (catch NoSuchMethodException _ nil))))))
 
 (defn- class-by
-  "The class `class-name` in `loader`, or nil. It is not initialised, so that an entry cannot run any code except a record's constructor."
+  "The class `class-name` in `loader`, or nil. It is not initialised, so that an entry cannot run any code except a
+  record's constructor."
   ^Class [^String class-name ^ClassLoader loader]
   (try
     (RT/classForName class-name false loader)
@@ -70,9 +73,9 @@
     (catch LinkageError _ nil)))
 
 (defn- class-named
-  "The class `class-name`, or nil. `RT/classForName` first looks for the latest class evaluated in this JVM, which class path loaders do not
-  know; but not if the loader is a DynamicClassLoader, whose first result the JVM also caches. So this tries Clojure's loader first, then the
-  thread's, which may know more jars."
+  "The class `class-name`, or nil. `RT/classForName` first looks for the latest class evaluated in this JVM, which class
+  path loaders do not know; but not if the loader is a DynamicClassLoader, whose first result the JVM also caches. So
+  this tries Clojure's loader first, then the thread's, which may know more jars."
   ^Class [class-name]
   (let [clojure-s (.getClassLoader Compiler)
         thread-s  (.getContextClassLoader (Thread/currentThread))]
@@ -153,8 +156,8 @@
          readers))
 
 (defn tags
-  "The readers of tags: the functions of `more`, by symbol, then the built-in ones. With `strict?`, for a state machine, a record without its
-  class is read as an UnknownRecord."
+  "The readers of tags: the functions of `more`, by symbol, then the built-in ones. With `strict?`, for a state machine,
+  a record without its class is read as an UnknownRecord."
   [more strict?]
   (let [more   (into {} (for [[tag f] (merge jdk-types/readers more)] [tag (partial read-tag tag f)]))
         by-tag (merge all-readers more)]
@@ -165,7 +168,8 @@
                   (read-it form)
                   (or (record tag form)
                       (if (and strict? (map? form) (record-tag? tag))
-                        (throw (ClassNotFoundException. (str tag)))  ; Then clojure.edn reads it, with options that know the whole text.
+                        ;; Then clojure.edn reads it, with options that know the whole text.
+                        (throw (ClassNotFoundException. (str tag)))
                         (tagged-literal tag form)))))
      :options {:readers (merge readers more), :default unknown-tag, :eof ::end}
      :strict? strict?}))
@@ -231,8 +235,9 @@
     (catch AssertionError e (throw (unreadable e)))))
 
 (defn from-reader
-  "The only value in the text of `in`. `open` is a function that returns a new stream of the same text in UTF-8. Throws ex-info
-  `:raft/corrupt` if there is no value, more than one, or invalid EDN, and `:raft/undecodable` if a tag's reader fails."
+  "The only value in the text of `in`. `open` is a function that returns a new stream of the same text in UTF-8. Throws
+  ex-info `:raft/corrupt` if there is no value, more than one, or invalid EDN, and `:raft/undecodable` if a tag's reader
+  fails."
   [tags ^Reader in open]
   (read-one (options-for tags open) (PushbackReader. in)))
 
@@ -247,8 +252,8 @@
        value))))
 
 (defn check-readable
-  "Calls `read-it`, which reads a value that was just written. Throws ex-info `:raft/unreadable` if that fails, e.g. because a set would
-  have equal elements."
+  "Calls `read-it`, which reads a value that was just written. Throws ex-info `:raft/unreadable` if that fails, e.g.
+  because a set would have equal elements."
   [read-it]
   (try
     (read-it)

@@ -1,8 +1,8 @@
 (ns quorate.impl.codec.tokens
   "Checks whether keywords and symbols can be read back.
 
-  Clojure makes a keyword or symbol of any string, such as `(keyword \"a b\")`, but prints it without quotes, so it may read as something
-  else or not at all. Ordinary tokens are checked by their characters, others by reading them."
+  Clojure makes a keyword or symbol of any string, such as `(keyword \"a b\")`, but prints it without quotes, so it may
+  read as something else or not at all. Ordinary tokens are checked by their characters, others by reading them."
   (:require [clojure.edn :as edn])
   (:import (java.nio.charset StandardCharsets)))
 
@@ -62,7 +62,8 @@
         (reads-back? s (str s)))))
 
 (defn readable-tag?
-  "True when `#tag nil` reads back as a tagged literal with the symbol `tag`: a readable symbol that begins with a letter."
+  "True when `#tag nil` reads back as a tagged literal with the symbol `tag`: a readable symbol that begins with a
+  letter."
   [^clojure.lang.Symbol tag]
   (and (readable-symbol? tag)
        (Character/isLetter (.charAt (str tag) 0))))

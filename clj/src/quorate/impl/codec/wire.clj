@@ -49,7 +49,8 @@
 ;; ---------------------------------------------------------------------------------------------------- building
 
 (defn sink
-  "An empty buffer for building a request. The functions that append to it return it. One of exactly the `expected` bytes is built faster."
+  "An empty buffer for building a request. The functions that append to it return it. One of exactly the `expected`
+  bytes is built faster."
   (^WireSink [] (WireSink.))
   (^WireSink [^long expected] (WireSink. (int expected))))
 

@@ -1,9 +1,9 @@
 (ns quorate.impl.codec.writer
   "Writes values as EDN text that can always be read back.
 
-  This does not use `pr`, whose output depends on a dozen dynamic variables (`*print-length*` would truncate an entry) and on print methods,
-  and is not readable for many objects. This writer knows the types that EDN can represent, refuses all others with class and path, and
-  stops at a limit, so an infinite sequence is an error and does not hang.
+  This does not use `pr`, whose output depends on a dozen dynamic variables (`*print-length*` would truncate an entry)
+  and on print methods, and is not readable for many objects. This writer knows the types that EDN can represent,
+  refuses all others with class and path, and stops at a limit, so an infinite sequence is an error and does not hang.
 
   In addition to plain EDN it uses these tags (see `quorate.impl.codec.reader`):
 
@@ -24,8 +24,8 @@
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.tokens :as tokens])
   (:import (clojure.lang BigInt IPersistentCollection IPersistentMap IPersistentSet IPersistentVector IRecord Keyword
-                         Numbers PersistentArrayMap PersistentHashMap PersistentQueue PersistentTreeMap PersistentTreeSet
-                         PersistentVector Ratio RT Sequential Symbol TaggedLiteral)
+                         Numbers PersistentArrayMap PersistentHashMap PersistentQueue PersistentTreeMap
+                         PersistentTreeSet PersistentVector Ratio RT Sequential Symbol TaggedLiteral)
            (java.io OutputStream)
            (java.math BigDecimal BigInteger)
            (java.time Instant)
@@ -41,8 +41,10 @@
     (instance? java.util.regex.Pattern x)   (str "a regular expression (" x ")")
     (instance? clojure.lang.IAtom x)        "an atom"
     (instance? Class x)                     (str "a class (" (.getName ^Class x) ")")
-    (keyword? x)                            (str "the keyword with namespace " (pr-str (namespace x)) " and name " (pr-str (name x)))
-    (symbol? x)                             (str "the symbol with namespace " (pr-str (namespace x)) " and name " (pr-str (name x)))
+    (keyword? x)                            (str "the keyword with namespace " (pr-str (namespace x)) " and name "
+                                                 (pr-str (name x)))
+    (symbol? x)                             (str "the symbol with namespace " (pr-str (namespace x)) " and name "
+                                                 (pr-str (name x)))
     :else                                   (str "an object of " (.getName (class x)))))
 
 (defn- refuse!
@@ -117,9 +119,9 @@
   (identical? RT/DEFAULT_COMPARATOR (.comparator coll)))
 
 (defn- sorted-tag
-  "The tag of a sorted collection, nil for other collections. A collection with a custom comparator is written as an equal, unsorted one; in a
-  snapshot it is refused, because the state machine may depend on the order. A sorted collection that is a key is marked as suspect: the
-  reader compares keys, and its elements may not be comparable."
+  "The tag of a sorted collection, nil for other collections. A collection with a custom comparator is written as an
+  equal, unsorted one; in a snapshot it is refused, because the state machine may depend on the order. A sorted
+  collection that is a key is marked as suspect: the reader compares keys, and its elements may not be comparable."
   [^EdnWriter out coll ^Class sorted-class tag]
   (when (sorted? coll)
     (when (.inKey out) (.suspect out))
@@ -129,7 +131,8 @@
       :else          (do (.suspect out) nil))))
 
 (defn- own-kind?
-  "True for a map or set of a class that keeps its own order, or belongs to a library: it would be read back as a different kind."
+  "True for a map or set of a class that keeps its own order, or belongs to a library: it would be read back as a
+  different kind."
   [x]
   (if (or (instance? IPersistentMap x) (instance? IPersistentSet x))
     (not (or (str/starts-with? (.getName (class x)) "clojure.lang.")
@@ -137,7 +140,8 @@
     (or (instance? SortedMap x) (instance? SortedSet x) (instance? LinkedHashMap x) (instance? LinkedHashSet x))))
 
 (defn- check-kind
-  "In a snapshot, refuses the map or set `x` if it would be read back as another kind. In an entry, every node gets the same ordinary one."
+  "In a snapshot, refuses the map or set `x` if it would be read back as another kind. In an entry, every node gets the
+  same ordinary one."
   [^EdnWriter out x]
   (when (and (.streams out) (own-kind? x))
     (refuse! x "it would lose its order when read back; add its type to :writers and :readers")))
@@ -167,7 +171,8 @@
   (.append out (str s)))
 
 (def ^:private ^java.lang.ClassValue record-tags
-  "For each record class, an array with one element: the text before its fields, once the class is known to be readable."
+  "For each record class, an array with one element: the text before its fields, once the class is known to be
+  readable."
   (proxy [java.lang.ClassValue] []
     (computeValue [_] (object-array 1))))
 
@@ -183,7 +188,8 @@
           (cond
             (reader/record-factory tag) (aset known 0 text)
             (reader/knows? tags tag)    text
-            :else                       (refuse! r (str "this JVM finds no record class of that name; add a function for " tag
+            :else                       (refuse! r (str "this JVM finds no record class of that name; add a "
+                                                        "function for " tag
                                                         " to :readers")))))))
 
 (defn- write-record [^EdnWriter out tags ^Iterable r]
@@ -222,7 +228,10 @@
     (and (instance? Sequential x)
          (instance? IPersistentCollection x)) (write-items out "(" (clojure.lang.SeqIterator. x) ")")
     (instance? TaggedLiteral x)      (write-tagged out x)
-    (instance? Map x)                (do (check-kind out x) (.suspect out) (.entries out (.iterator (.entrySet ^Map x))))
+    (instance? Map x)                (do
+                                       (check-kind out x)
+                                       (.suspect out)
+                                       (.entries out (.iterator (.entrySet ^Map x))))
     (instance? Set x)                (do (.suspect out) (write-set out x))
     (and (instance? List x)
          (not (instance? clojure.core.Eduction x))) (write-items out "[" (.iterator ^List x) "]")
@@ -255,14 +264,15 @@
 ;; ------------------------------------------------------------------------------------------------- users' types
 
 (defn form-of-its-own
-  "A subclass of `c`, or `c`, that EdnWriter writes itself, so that a user's function for `c` would not be called for it; nil if there is
-  none."
+  "A subclass of `c`, or `c`, that EdnWriter writes itself, so that a user's function for `c` would not be called for
+  it; nil if there is none."
   [^Class c]
   (some (fn [^Class own] (when (.isAssignableFrom c own) own))
         [String Keyword Long Double Boolean PersistentArrayMap PersistentHashMap PersistentVector]))
 
 (defn- writer-for
-  "The function for the class `c` in `writers`, by class: its own, or that of the nearest superclass or interface; nil if there is none."
+  "The function for the class `c` in `writers`, by class: its own, or that of the nearest superclass or interface; nil
+  if there is none."
   [writers ^Class c]
   (or (get writers c)
       (val (reduce (fn [found [^Class other _ :as entry]]
@@ -278,7 +288,8 @@
   [tags f x]
   (let [made       (try (f x)
                         (catch Exception e
-                          (refuse! x (str "its function in :writers threw: " (or (ex-message e) (.getName (class e)))))))
+                          (refuse! x
+                                   (str "its function in :writers threw: " (or (ex-message e) (.getName (class e)))))))
         [tag form] (when (and (vector? made) (= 2 (count made))) made)]
     (when-not (and (symbol? tag) (tokens/readable-tag? tag))
       (refuse! x "its function in :writers must return [tag form], the tag a symbol"))
@@ -306,9 +317,9 @@
       (errors/error :raft/too-large (str "The value takes more than " limit " bytes as EDN.") {:limit limit}))))
 
 (defn types
-  "The types that can be written and read: the built-in ones, and those of `readers`, functions by tag, and `writers`, functions by class that
-  return `[tag form]`; both may be nil. `strict?` as for [[reader/tags]]. `gate`, unless nil, is called with each value of
-  `quorate.impl.codec.jdk-types` before it is written, and may throw."
+  "The types that can be written and read: the built-in ones, and those of `readers`, functions by tag, and `writers`,
+  functions by class that return `[tag form]`; both may be nil. `strict?` as for [[reader/tags]]. `gate`, unless nil, is
+  called with each value of `quorate.impl.codec.jdk-types` before it is written, and may throw."
   ([readers writers strict?] (types readers writers strict? nil))
   ([readers writers strict? gate]
    (let [tags (reader/tags readers strict?)]
@@ -329,8 +340,9 @@
     (catch Refusal refusal (throw (refused refusal)))))
 
 (defn text
-  "`x` as EDN text in UTF-8, at most `limit` bytes, after the byte `format`, unless that is nil. Throws ex-info `:raft/unreadable` with
-  the `:path` and `:class` of a part that cannot be read back, or `:raft/too-large` with the `:limit`."
+  "`x` as EDN text in UTF-8, at most `limit` bytes, after the byte `format`, unless that is nil. Throws ex-info
+  `:raft/unreadable` with the `:path` and `:class` of a part that cannot be read back, or `:raft/too-large` with the
+  `:limit`."
   ^bytes [types x ^long limit format]
   (let [out (EdnWriter/holding limit (:others types))]
     (when format
@@ -342,9 +354,10 @@
       bytes)))
 
 (defn stream!
-  "Writes `x` as EDN text of any length in UTF-8 to `stream`, a java.io.OutputStream. Stricter than [[text]]: it refuses sorted collections
-  with a custom comparator, and other maps and sets that would be read back as another kind. Returns true if only reading the text can show
-  whether it is readable; then the caller must do that. Throws ex-info `:raft/unreadable`, and exceptions of the stream."
+  "Writes `x` as EDN text of any length in UTF-8 to `stream`, a java.io.OutputStream. Stricter than [[text]]: it refuses
+  sorted collections with a custom comparator, and other maps and sets that would be read back as another kind. Returns
+  true if only reading the text can show whether it is readable; then the caller must do that. Throws ex-info
+  `:raft/unreadable`, and exceptions of the stream."
   [types x ^OutputStream stream]
   (let [out (EdnWriter/streaming stream (:others types))]
     (write! out x)

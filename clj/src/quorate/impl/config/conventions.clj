@@ -1,8 +1,8 @@
 (ns quorate.impl.config.conventions
   "Detects which of fluree/raft's two conventions a user's function follows: that of its README, or that of its source.
 
-  Most functions take a different number of arguments in each, so the arity usually decides. A function that fits both follows the other
-  functions of the configuration; if those disagree, `:callbacks` decides."
+  Most functions take a different number of arguments in each, so the arity usually decides. A function that fits both
+  follows the other functions of the configuration; if those disagree, `:callbacks` decides."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors])
@@ -34,8 +34,8 @@
        (mapcat (fn [^Class k] (.getDeclaredMethods k)))))
 
 (defn arities
-  "How many arguments `f` takes: `{:fixed #{n ...} :variadic n-or-nil}`; `:variadic` is the minimum for its `& rest` form. A var stands
-  for its value. nil if unknown, as for a multimethod, a keyword, a map, or another object."
+  "How many arguments `f` takes: `{:fixed #{n ...} :variadic n-or-nil}`; `:variadic` is the minimum for its `& rest`
+  form. A var stands for its value. nil if unknown, as for a multimethod, a keyword, a map, or another object."
   [f]
   (let [f (if (instance? Var f) @f f)]
     (when (instance? AFunction f)
@@ -88,7 +88,8 @@
   (let [deciding (fn [convention]
                    (filter #(= #{convention} (possible config %)) (given config snapshot-keys)))]
     (refuse! :callbacks
-             (str k " fits two conventions, " (shown k :readme) " and " (shown k :source) ", and the other functions disagree: "
+             (str k " fits two conventions, " (shown k :readme) " and " (shown k :source)
+                  ", and the other functions disagree: "
                   (str/join ", " (deciding :readme)) " follow fluree/raft's README, " (str/join ", " (deciding :source))
                   " its source. Set :callbacks to :readme or :source."))))
 
@@ -115,18 +116,19 @@
                                    [:source :nothing]))))
 
 (defn convention
-  "The convention, `:readme` or `:source`, for calling the function under `k`, one of [[forms]]; `config` need not have that function.
-  `:callbacks` in `config` decides for each function that fits it. Otherwise a function that fits only one convention uses that one; any
-  other follows the unambiguous snapshot functions, then `:send-rpc-fn`, then fluree's source. Throws ex-info `:raft/config` for a function
-  that fits neither, or if the others disagree."
+  "The convention, `:readme` or `:source`, for calling the function under `k`, one of [[forms]]; `config` need not have
+  that function. `:callbacks` in `config` decides for each function that fits it. Otherwise a function that fits only
+  one convention uses that one; any other follows the unambiguous snapshot functions, then `:send-rpc-fn`, then fluree's
+  source. Throws ex-info `:raft/config` for a function that fits neither, or if the others disagree."
   [config k]
   (first (decided config k)))
 
 (defn check!
-  "Checks the conventions of all functions in `config`, and logs (info) those that remain ambiguous. Returns nil. Throws like
-  [[convention]]."
+  "Checks the conventions of all functions in `config`, and logs (info) those that remain ambiguous. Returns nil. Throws
+  like [[convention]]."
   [config]
   (let [open (filterv #(= :nothing (second (decided config %))) (given config (keys forms)))]
     (when (seq open)
       (log/info (str "It is ambiguous which of fluree/raft's conventions " (str/join ", " (sort open))
-                     " follow; they are called as in its source. Set :callbacks :readme to call them as in its README.")))))
+                     " follow; they are called as in its source. Set :callbacks :readme to call them as in "
+                     "its README.")))))

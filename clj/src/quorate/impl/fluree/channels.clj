@@ -72,7 +72,8 @@
           fresh))))
 
 (defn- full [timeout-ms]
-  (errors/error :raft/overloaded (str "The channel accepted no event for " timeout-ms " ms: " puts-max " are waiting to be taken.")
+  (errors/error :raft/overloaded (str "The channel accepted no event for " timeout-ms " ms: " puts-max
+                                      " are waiting to be taken.")
                 {:limit puts-max}))
 
 (defn- refuse-all! [callbacks event]
@@ -82,9 +83,10 @@
   false)
 
 (defn put!
-  "Puts `event` on `ch` and returns true. If [[puts-max]] events are waiting already, blocks for up to `timeout-ms`, then throws ex-info
-  `:raft/overloaded`. If the channel is closed, calls each of `callbacks`, functions or nil, with ex-info `:raft/shutdown` on this thread
-  and returns false; it does not throw, because the caller may be in a go block."
+  "Puts `event` on `ch` and returns true. If [[puts-max]] events are waiting already, blocks for up to `timeout-ms`,
+  then throws ex-info `:raft/overloaded`. If the channel is closed, calls each of `callbacks`, functions or nil, with
+  ex-info `:raft/shutdown` on this thread and returns false; it does not throw, because the caller may be in a go
+  block."
   [ch event timeout-ms callbacks]
   (when (nil? ch)
     (throw (errors/error :raft/invalid "Expected a node or an event channel, but got neither.")))
@@ -97,13 +99,16 @@
 ;; ------------------------------------------------------------------------------------------------------ consuming
 
 (defn with-channels
-  "`config` with `:command-chan` and `:event-chan`, which are created if absent; without core.async, `config` itself. Throws ex-info
-  `:raft/config` if `config` has a channel but core.async is missing."
+  "`config` with `:command-chan` and `:event-chan`, which are created if absent; without core.async, `config` itself.
+  Throws ex-info `:raft/config` if `config` has a channel but core.async is missing."
   [config]
   (cond
-    (available?)                                    (merge {:command-chan (call :chan), :event-chan (call :chan)} config)
+    (available?)                                    (merge {:command-chan (call :chan), :event-chan (call :chan)}
+                                                           config)
     (or (:command-chan config) (:event-chan config)) (throw (errors/error :raft/config
-                                                                          ":command-chan and :event-chan need org.clojure/core.async on the class path."
+                                                                          (str ":command-chan and :event-chan need "
+                                                                               "org.clojure/core.async on the "
+                                                                               "class path.")
                                                                           {:key :command-chan}))
     :else                                           config))
 
@@ -114,7 +119,8 @@
       (recur))))
 
 (defn start!
-  "Starts a daemon thread for each channel of `config`, which passes each event to `handle!` until the channel is closed."
+  "Starts a daemon thread for each channel of `config`, which passes each event to `handle!` until the channel is
+  closed."
   [server {:keys [command-chan event-chan]} handle!]
   (doseq [[ch what] [[command-chan "commands"] [event-chan "event-chan"]]
           :when ch]

@@ -1,8 +1,8 @@
 (ns quorate.impl.fluree.monitor
   "Implements `monitor-raft`: reports the events of one node, each with the raft state before and after it.
 
-  Events go to a bounded queue; its thread builds the states and calls the user's function. Without a monitor an event costs one
-  volatile read."
+  Events go to a bounded queue; its thread builds the states and calls the user's function. Without a monitor an event
+  costs one volatile read."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.report :as report]
@@ -55,18 +55,19 @@
   (format "%.3fms" (/ (double (- (System/nanoTime) started-ns)) 1e6)))
 
 (defn event!
-  "Reports the event `[op data]`, which began at `started-ns` (System/nanoTime) and has ended, to the monitor, if there is one.
-  `state-now` makes a raft state. Never blocks."
+  "Reports the event `[op data]`, which began at `started-ns` (System/nanoTime) and has ended, to the monitor, if there
+  is one. `state-now` makes a raft state. Never blocks."
   [^Slot slot rt state-now op data started-ns]
   (when-let [m (monitor slot)]
     (let [event {:time (took started-ns), :instant (System/currentTimeMillis), :event [op data]}]
       (when-not (runner/offer! (.-runner ^Monitor m) (fn [] (tell! rt m state-now event)))
         (when (= 1 (.incrementAndGet ^AtomicLong (.-dropped ^Monitor m)))
-          (log/warn "The monitor function is too slow and misses events; :monitor-dropped in the status counts them."))))))
+          (log/warn (str "The monitor function is too slow and misses events; :monitor-dropped in the status "
+                         "counts them.")))))))
 
 (defn progress!
-  "Reports that a batch of entries up to `applied` was applied, as an event :append-entries on a follower and :append-entries-response on the
-  leader, which is how fluree's users see progress."
+  "Reports that a batch of entries up to `applied` was applied, as an event :append-entries on a follower and
+  :append-entries-response on the leader, which is how fluree's users see progress."
   [^Slot slot rt state-now leadership applied]
   (when (on? slot)
     (let [applied (long applied)
@@ -75,7 +76,8 @@
         (let [{:keys [status term leader]} leadership]
           (event! slot rt state-now
                   (if (= :leader status) :append-entries-response :append-entries)
-                  {:term term, :leader-id leader, :prev-log-index before, :leader-commit applied, :count (- applied before)}
+                  {:term term, :leader-id leader, :prev-log-index before, :leader-commit applied
+                   :count (- applied before)}
                   (System/nanoTime)))))))
 
 (defn set!

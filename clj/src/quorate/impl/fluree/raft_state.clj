@@ -13,8 +13,8 @@
   (.getAbsoluteFile (io/file (:log-directory config) "group-0" "log")))
 
 (defn- stats-of
-  "Statistics of the connection to a member, with fluree's keys. The engine does not count single messages, so `:sent` and `:received` are
-  nil."
+  "Statistics of the connection to a member, with fluree's keys. The engine does not count single messages, so `:sent`
+  and `:received` are nil."
   [{:keys [round-trip-us]}]
   {:sent             nil
    :received         nil
@@ -48,8 +48,8 @@
     (concat configured (remove (set configured) (keys members)))))
 
 (defn- shown-config
-  "The configuration in fluree's raft state: with fluree's defaults for keys that the engine does not need, and with the current `members` as
-  its servers."
+  "The configuration in fluree's raft state: with fluree's defaults for keys that the engine does not need, and with the
+  current `members` as its servers."
   [{:keys [config] :as rt} {:keys [members]}]
   (let [addresses (into {} (map (juxt :name :address)) members)
         given     (:servers config)
@@ -63,7 +63,8 @@
         (vary-meta assoc :quorate.raft/runtime rt))))
 
 (defn- timing
-  "Fluree's timer keys. The engine has its own timer, so these show its setting, and when it would expire if it started now."
+  "Fluree's timer keys. The engine has its own timer, so these show its setting, and when it would expire if it started
+  now."
   [{:keys [timeout-ms heartbeat-ms]} {:keys [role]}]
   (let [ms (if (= :leader role) heartbeat-ms timeout-ms)]
     {:timeout nil, :timeout-ms ms, :timeout-at (+ (System/currentTimeMillis) (long ms))}))
@@ -94,8 +95,8 @@
    :voted-for      voted-for})
 
 (defn raft-state
-  "fluree's raft state for `status`, a node's status with the user's server names. Its metadata has the runtime, so it can be used in place
-  of the node."
+  "fluree's raft state for `status`, a node's status with the user's server names. Its metadata has the runtime, so it
+  can be used in place of the node."
   [rt status]
   (let [members (servers rt status)]
     (with-meta

@@ -1,5 +1,6 @@
 (ns quorate.impl.fluree.registered
-  "Implements `register-callback`: callbacks that wait until this node applies the entry with a user's id, sent from any node.
+  "Implements `register-callback`: callbacks that wait until this node applies the entry with a user's id, sent from any
+  node.
 
   They are kept by id until the entry is applied, their timeout is over, or the node is closed. Each is called once."
   (:require [quorate.impl.codec.errors :as errors]
@@ -57,7 +58,8 @@
   (errors/error :raft/command-timeout "Command timed out." {:operation :new-command, :id id}))
 
 (defn- too-many [id]
-  (errors/error :raft/overloaded (str "Too many registered callbacks are waiting (" waiting-max "). Wait for some to finish, then retry.")
+  (errors/error :raft/overloaded (str "Too many registered callbacks are waiting (" waiting-max
+                                      "). Wait for some to finish, then retry.")
                 {:operation :register-callback, :id id, :limit waiting-max}))
 
 (defn- ended [id]
@@ -69,7 +71,8 @@
                 (answer! waiter pass! (outcome id)))
         ^ScheduledThreadPoolExecutor timers @(.-timers r)]
     (try
-      (reset! (.-timer waiter) (.schedule timers ^Runnable (fn [] (over! timed-out)) (long timeout-ms) TimeUnit/MILLISECONDS))
+      (reset! (.-timer waiter)
+              (.schedule timers ^Runnable (fn [] (over! timed-out)) (long timeout-ms) TimeUnit/MILLISECONDS))
       (catch RejectedExecutionException _
         (over! ended)))))
 
@@ -81,9 +84,9 @@
         (update-in [:by-id id] (fnil conj []) waiter))))
 
 (defn register!
-  "Calls `(pass! callback answer)` once: with the result of the entry with `id` when this node applies it, or with an ex-info:
-  `:raft/command-timeout` after `timeout-ms`, `:raft/shutdown` when the node is closed, `:raft/overloaded` at once if too many
-  callbacks are waiting."
+  "Calls `(pass! callback answer)` once: with the result of the entry with `id` when this node applies it, or with an
+  ex-info: `:raft/command-timeout` after `timeout-ms`, `:raft/shutdown` when the node is closed, `:raft/overloaded` at
+  once if too many callbacks are waiting."
   [^Registered r id timeout-ms callback pass!]
   (let [waiter (Waiter. callback (AtomicBoolean.) (atom nil))
         before (swap-vals! (.-waiting r) add id waiter)]

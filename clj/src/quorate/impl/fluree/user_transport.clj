@@ -1,9 +1,9 @@
 (ns quorate.impl.fluree.user-transport
   "The user's own transport: the engine's messages, opaque bytes, go out by `:send-rpc-fn` and come in by `invoke-rpc`.
 
-  Each target server has its own thread, `quorate-send-NAME-SERVER`, and a bounded queue, so a blocking call only delays messages to that
-  server. If the queue is full, messages are dropped and counted; the engine resends them. Answers to a message are ignored, so they may be
-  nil, late, duplicate or missing."
+  Each target server has its own thread, `quorate-send-NAME-SERVER`, and a bounded queue, so a blocking call only delays
+  messages to that server. If the queue is full, messages are dropped and counted; the engine resends them. Answers to a
+  message are ignored, so they may be nil, late, duplicate or missing."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
@@ -28,7 +28,8 @@
 (def ^:const bytes-max "Bytes of messages in all queues together." (* 64 1024 1024))
 (def ^:private ^:const report-every-ns "Minimum time between two reports of exceptions of `:send-rpc-fn`." 1000000000)
 
-(deftype-once Courier [send! state-of runtime ^ConcurrentHashMap lanes ^AtomicLong waiting ^AtomicLong dropped ^AtomicLong reported
+(deftype-once Courier [send! state-of runtime ^ConcurrentHashMap lanes ^AtomicLong waiting ^AtomicLong dropped
+                       ^AtomicLong reported
                   ^AtomicBoolean stopped])
 
 (defn- ignored
@@ -44,8 +45,9 @@
     :readme (fn [_ server data] (send-rpc-fn server [operation data] ignored))))
 
 (defn courier
-  "The courier of the runtime `rt`, which has `:config :name :servers` and the keys for [[report/report!]]. `(state-of)` makes the raft state
-  for each call of `:send-rpc-fn`. nil if the transport is not the user's, and for a group, whose messages its node sends."
+  "The courier of the runtime `rt`, which has `:config :name :servers` and the keys for [[report/report!]]. `(state-of)`
+  makes the raft state for each call of `:send-rpc-fn`. nil if the transport is not the user's, and for a group, whose
+  messages its node sends."
   [{:keys [config] :as rt} state-of]
   (when (and (config/sends-rpc? config) (nil? (config/group config)))
     (Courier. (sender config) state-of rt (ConcurrentHashMap.) (AtomicLong.) (AtomicLong.)
@@ -124,7 +126,8 @@
 (defn- byte-of [x]
   (if (and (int? x) (<= -128 (long x) 255))
     (unchecked-byte (long x))
-    (throw (errors/error :raft/invalid (str "A message's bytes must be whole numbers from -128 to 255, not " (pr-str x) ".")))))
+    (throw (errors/error :raft/invalid (str "A message's bytes must be whole numbers from -128 to 255, not " (pr-str x)
+                                            ".")))))
 
 (defn- as-bytes
   "`data` as a byte array; the codec of a user's transport may have changed its type."
@@ -138,9 +141,10 @@
     :else                           (throw (rubbish data))))
 
 (defn deliver!
-  "Receives a message that another server sent by its `:send-rpc-fn`: `data` is a byte array, a ByteBuffer, or a sequence of whole
-  numbers from -128 to 255. Returns true, or an ex-info: `:raft/invalid` for other data, for bytes that are not a message, and for a node
-  whose transport is not the user's; `:raft/shutdown`. Never throws, and never blocks."
+  "Receives a message that another server sent by its `:send-rpc-fn`: `data` is a byte array, a ByteBuffer, or a
+  sequence of whole numbers from -128 to 255. Returns true, or an ex-info: `:raft/invalid` for other data, for bytes
+  that are not a message, and for a node whose transport is not the user's; `:raft/shutdown`. Never throws, and never
+  blocks."
   [{:keys [handle]} data]
   (try
     (session/control handle abi/op-deliver (as-bytes data))

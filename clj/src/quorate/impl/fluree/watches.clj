@@ -23,7 +23,8 @@
   :fluree.raft/default)
 
 (defn event-type
-  "fluree's event type for an event of the engine: this server became the leader, or it is a follower (of a new leader, or of none)."
+  "fluree's event type for an event of the engine: this server became the leader, or it is a follower (of a new leader,
+  or of none)."
   [engine-event]
   (if (= :become-leader engine-event) :become-leader :become-follower))
 
@@ -34,8 +35,8 @@
     :else                    (str "No leader is known in term " term ".")))
 
 (defn leader-event
-  "The argument of a watch, without its `:key`. `change` is the engine's map with the user's server names; the raft states are those before
-  and after it."
+  "The argument of a watch, without its `:key`. `change` is the engine's map with the user's server names; the raft
+  states are those before and after it."
   [change old-raft-state new-raft-state]
   {:event          (event-type (:event change))
    :cause          (:cause change)
@@ -50,12 +51,14 @@
 
 (defn- checked [k f event-type n]
   (when-not (or (nil? event-type) (event-types event-type))
-    (throw (errors/error :raft/invalid (str "The event type of a leader watch must be :become-leader or :become-follower, not "
+    (throw (errors/error :raft/invalid (str "The event type of a leader watch must be :become-leader or "
+                                            ":become-follower, not "
                                             (pr-str event-type) "."))))
   (when-not (ifn? f)
     (throw (errors/error :raft/invalid (str "A leader watch must be a function, not " (pr-str f) "."))))
   (when (>= (long n) watches-max)
-    (throw (errors/error :raft/overloaded (str "This node has " watches-max " leader watches, the maximum; remove one before adding " (pr-str k) ".")
+    (throw (errors/error :raft/overloaded (str "This node has " watches-max
+                                               " leader watches, the maximum; remove one before adding " (pr-str k) ".")
                          {:limit watches-max}))))
 
 (defstate news

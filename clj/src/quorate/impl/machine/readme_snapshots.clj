@@ -1,9 +1,10 @@
 (ns quorate.impl.machine.readme-snapshots
-  "Users' snapshots in the convention of fluree/raft's README: `:snapshot-reify ()` returns the state as a value, `:snapshot-write (file
-  state)` writes it, `:snapshot-install (state index)` installs one.
+  "Users' snapshots in the convention of fluree/raft's README: `:snapshot-reify ()` returns the state as a value,
+  `:snapshot-write (file state)` writes it, `:snapshot-install (state index)` installs one.
 
-  The engine's snapshot contains the value, so restarts and lagging nodes do not need the user's file. `:snapshot-xfer (state server)` is
-  therefore only a notice that `server` has installed that state. The newest few files are kept for the user."
+  The engine's snapshot contains the value, so restarts and lagging nodes do not need the user's file.
+  `:snapshot-xfer (state server)` is therefore only a notice that `server` has installed that state. The newest few
+  files are kept for the user."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.capture :as capture]
@@ -19,8 +20,8 @@
 (def ^:private ^:const notice-ms "Timeout of a notice about an installation." 5000)
 
 (def ^:private ^:const write-wait-ms
-  "How long applying waits for a :snapshot-write that reads the live state. Only the user's own file depends on it, and a
-  longer pause would let entries time out."
+  "How long applying waits for a :snapshot-write that reads the live state. Only the user's own file depends on it, and
+  a longer pause would let entries time out."
   2000)
 
 (defn- write-file! [{:keys [directory] :as context} index value]
@@ -85,12 +86,14 @@
     (reset! (:overflowed context) nil)
     (when-not (or at-start? (= server (:server marker)))
       (keep-value! context index state)
-      (when-let [t (machine/failure-of #(transfer/ask! @runtime (:server marker) {:ask :installed, :index index} notice-ms))]
+      (when-let [t (machine/failure-of #(transfer/ask! @runtime (:server marker) {:ask :installed, :index index}
+                                                       notice-ms))]
         ;; It is only a notice, so its failure does not matter.
         (log/debug t "Failed to announce an installed snapshot.")))))
 
 (defn answer
-  "Notifies the user's function that `from` installed the state of `index`, a snapshot of this node. Returns the empty answer."
+  "Notifies the user's function that `from` installed the state of `index`, a snapshot of this node. Returns the empty
+  answer."
   ^bytes [{:keys [given runtime] :as context} from {:keys [index]}]
   (let [{:keys [value] :as kept} @given]
     (if (and (:snapshot-xfer context) (= index (:index kept)))

@@ -30,7 +30,8 @@
        (throw (refusal e#)))))
 
 (defn open
-  "Loads the native library if necessary, and opens the engine with `config`, a map; returns its handle. Throws ex-info."
+  "Loads the native library if necessary, and opens the engine with `config`, a map; returns its handle. Throws
+  ex-info."
   ^long [config]
   (translated
     (NativeLibrary/load)
@@ -53,8 +54,8 @@
   (translated (Native/submitPrefixed handle (int abi/kind-command) (int codec/format-bytes) entry timeout-ms)))
 
 (defn poll!
-  "Polls `queue`. Returns the number of bytes of records in its buffer; 0 after `wait-ms` without a record; -1 if the queue is closed; -n if
-  the next record needs a buffer of n bytes."
+  "Polls `queue`. Returns the number of bytes of records in its buffer; 0 after `wait-ms` without a record; -1 if the
+  queue is closed; -n if the next record needs a buffer of n bytes."
   [handle queue acknowledged wait-ms]
   (translated (Native/poll (long handle) (int queue) (long acknowledged) (long wait-ms))))
 

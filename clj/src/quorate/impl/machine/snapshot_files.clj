@@ -1,11 +1,12 @@
 (ns quorate.impl.machine.snapshot-files
   "Our own files for users' snapshots, in addition to those that the user's functions write.
 
-  A *marker* is the engine's snapshot of a `:state-machine`, which it also sends to other nodes. It has the index and term, the convention,
-  and the server that wrote it; in the README's convention also the state.
+  A *marker* is the engine's snapshot of a `:state-machine`, which it also sends to other nodes. It has the index and
+  term, the convention, and the server that wrote it; in the README's convention also the state.
 
-  The *record*, a file `complete` in LOG-DIRECTORY/user-snapshots, lists the indexes of the snapshots that are complete on this disk, whether
-  written or received. It is needed because `:snapshot-list-indexes` also finds the files of an interrupted transfer."
+  The *record*, a file `complete` in LOG-DIRECTORY/user-snapshots, lists the indexes of the snapshots that are complete
+  on this disk, whether written or received. It is needed because `:snapshot-list-indexes` also finds the files of an
+  interrupted transfer."
   (:require [clojure.java.io :as io]
             [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
@@ -91,8 +92,8 @@
   (io/file directory "complete"))
 
 (defn complete
-  "The snapshots that are complete on this disk, `[{:index :term} ...]`, ascending. An unreadable record causes a warning and counts as
-  empty: the snapshots are then fetched again."
+  "The snapshots that are complete on this disk, `[{:index :term} ...]`, ascending. An unreadable record causes a
+  warning and counts as empty: the snapshots are then fetched again."
   [directory]
   (let [file (record-file directory)]
     (if (.exists file)
@@ -116,7 +117,8 @@
   "Records that the snapshot of `index` is complete on this disk. Throws IOException."
   [directory index term]
   (let [others (remove #(= index (:index %)) (complete directory))]
-    (replace-record! directory (vec (take-last recorded-max (sort-by :index (conj others {:index index, :term term})))))))
+    (replace-record! directory
+                     (vec (take-last recorded-max (sort-by :index (conj others {:index index, :term term})))))))
 
 (defn forget-complete!
   "Removes the snapshot of `index` from the record, before it is overwritten. Throws IOException."

@@ -1,12 +1,12 @@
 (ns quorate.impl.machine.snapshot-tasks
-  "Shared by both conventions of users' snapshots: the machine's position, guarded calls of the user's functions, reports of failures, and
-  snapshots with a timeout.
+  "Shared by both conventions of users' snapshots: the machine's position, guarded calls of the user's functions,
+  reports of failures, and snapshots with a timeout.
 
-  A *context* is a map: the user's functions by their keys, `:server` (this node's name as the engine has it), `:directory`,
-  `:timeout-ms`, `:runtime` (an atom: a configuration, later the node's runtime), `:position` (a long array, written by the
-  apply thread only: index and term of the last entry, index up to which entries are in the state already), `:pending` (an
-  atom: the index that is being written), `:restored` (a promise), `:reported` (an atom), `:types` (the node's),
-  `:overflowed` (see `quorate.impl.machine.capture`)."
+  A *context* is a map: the user's functions by their keys, `:server` (this node's name as the engine has it),
+  `:directory`, `:timeout-ms`, `:runtime` (an atom: a configuration, later the node's runtime), `:position` (a long
+  array, written by the apply thread only: index and term of the last entry, index up to which entries are in the state
+  already), `:pending` (an atom: the index that is being written), `:restored` (a promise), `:reported` (an atom),
+  `:types` (the node's), `:overflowed` (see `quorate.impl.machine.capture`)."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.futures :as futures]
@@ -20,7 +20,8 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const repeated-ns "Minimum time between two reports of the same failure; retries may be half a second apart."
+(def ^:private ^:const repeated-ns
+  "Minimum time between two reports of the same failure; retries may be half a second apart."
   10000000000)
 (def ^:private ^:const messages-max "How many different messages are remembered." 32)
 
@@ -28,7 +29,9 @@
 
 (defn index-of "Index of the last entry in the state." ^long [{:keys [^longs position]}] (aget position 0))
 (defn term-of "Term of the last entry in the state." ^long [{:keys [^longs position]}] (aget position 1))
-(defn restored-to "Index up to which the state comes from a snapshot." ^long [{:keys [^longs position]}] (aget position 2))
+(defn restored-to
+  "Index up to which the state comes from a snapshot."
+  ^long [{:keys [^longs position]}] (aget position 2))
 
 (defn stepped!
   "Records that the state includes the entry of `index` and `term`."
@@ -105,9 +108,9 @@
     (finish! failure)))
 
 (defn begin!
-  "Takes a snapshot of the current state. Calls `(start! outcome)` on this thread, which must complete `outcome`, a CompletableFuture, when
-  the user's part is durable; then calls `(conclude!)` on another thread, and finally `finish!`, with nil or with the exception, also after a
-  timeout or if `start!` throws."
+  "Takes a snapshot of the current state. Calls `(start! outcome)` on this thread, which must complete `outcome`, a
+  CompletableFuture, when the user's part is durable; then calls `(conclude!)` on another thread, and finally `finish!`,
+  with nil or with the exception, also after a timeout or if `start!` throws."
   [{:keys [pending server timeout-ms] :as context} start! conclude! finish!]
   (if-let [index @pending]
     (finish! (failure :snapshot-write (str "The snapshot of index " index " is still being written.")))

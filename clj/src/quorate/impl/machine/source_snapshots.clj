@@ -1,10 +1,11 @@
 (ns quorate.impl.machine.source-snapshots
-  "Users' snapshots in the convention of fluree/raft's source: `:snapshot-write (index done)`, `:snapshot-reify (index)`,
-  `:snapshot-xfer (index part)` and `:snapshot-install (part-map)`. The user's functions keep the data; the engine only keeps and sends a
-  marker.
+  "Users' snapshots in the convention of fluree/raft's source: `:snapshot-write (index done)`,
+  `:snapshot-reify (index)`, `:snapshot-xfer (index part)` and `:snapshot-install (part-map)`. The user's functions keep
+  the data; the engine only keeps and sends a marker.
 
-  If a node gets the marker of a snapshot that is not complete on its own disk, it fetches the parts, first from the leader, then from others.
-  If no node has that snapshot any more, it takes a newer one and skips the entries up to its index."
+  If a node gets the marker of a snapshot that is not complete on its own disk, it fetches the parts, first from the
+  leader, then from others. If no node has that snapshot any more, it takes a newer one and skips the entries up to its
+  index."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.config :as config]
             [quorate.impl.machine :as machine]
@@ -24,8 +25,8 @@
   (some #(= index (:index %)) (files/complete directory)))
 
 (defn begin!
-  "Calls the user's function to write a snapshot of the current state, then writes the marker to `path`; `finish!` as in [[tasks/begin!]].
-  Does not write a complete snapshot again."
+  "Calls the user's function to write a snapshot of the current state, then writes the marker to `path`; `finish!` as in
+  [[tasks/begin!]]. Does not write a complete snapshot again."
   [{:keys [directory server] :as context} path finish!]
   (let [index (tasks/index-of context)
         term  (tasks/term-of context)]
@@ -76,8 +77,8 @@
        (remove #{server})))
 
 (defn- receiver
-  "The handlers for the parts that `from` sends for `marker`. `:begin!` removes the local candidates from the record: they could not be read,
-  and after an interrupted transfer the next start would try them first."
+  "The handlers for the parts that `from` sends for `marker`. `:begin!` removes the local candidates from the record:
+  they could not be read, and after an interrupted transfer the next start would try them first."
   [{:keys [directory runtime] :as context} {:keys [term role]} marker from]
   {:types  (:types context)
    :begin! (fn [index]
@@ -92,8 +93,8 @@
                                 :pending?  (= :learner role))))})
 
 (defn- fetched-from!
-  "Fetches the snapshot from `from`. If the other node or the transfer fails, reports that and returns nil. Throws if the user's function
-  here throws."
+  "Fetches the snapshot from `from`. If the other node or the transfer fails, reports that and returns nil. Throws if
+  the user's function here throws."
   [{:keys [runtime timeout-ms] :as context} status marker from]
   (try
     (transfer/receive! @runtime from marker (min (long timeout-ms) (long part-wait-ms-max))
@@ -106,16 +107,19 @@
         (tasks/report! context (tasks/failure :snapshot-xfer said) {:index (:index marker), :server from})))))
 
 (defn- fetch!
-  "Fetches the snapshot of `marker`, or a newer one, from another node and calls the user's function to read it. Throws if no node sends it,
-  or a user's function throws."
+  "Fetches the snapshot of `marker`, or a newer one, from another node and calls the user's function to read it. Throws
+  if no node sends it, or a user's function throws."
   [{:keys [directory runtime] :as context} marker]
   (let [status  ((:status-of @runtime))
         servers (servers-to-ask context status marker)
-        {:keys [index term] :as found} (some #(when-not (tasks/closed? context) (fetched-from! context status marker %)) servers)]
+        {:keys [index term] :as found} (some #(when-not (tasks/closed? context) (fetched-from! context status marker %))
+                                             servers)]
     (when-not found
       (throw (tasks/failure :snapshot-xfer
                             (str "The snapshot of index " (:index marker) " could not be read here, and "
-                                 (if (seq servers) "no other server sent it" "there is no other server to fetch it from")
+                                 (if (seq servers)
+                                   "no other server sent it"
+                                   "there is no other server to fetch it from")
                                  ". Retrying."))))
     (reify! context index)
     (files/note-complete! directory index term)
@@ -124,8 +128,8 @@
 ;; ----------------------------------------------------------------------------------------------------- together
 
 (defn restore!
-  "Restores the state from the snapshot of `marker`. Reports failures of the user's functions. Throws if there is no usable snapshot; then it
-  is called again."
+  "Restores the state from the snapshot of `marker`. Reports failures of the user's functions. Throws if there is no
+  usable snapshot; then it is called again."
   [{:keys [restored directory] :as context} marker]
   (let [own (restore-own! context (own-candidates context marker))]
     (if own
@@ -150,8 +154,8 @@
       (throw e))))
 
 (defn answer
-  "The answer, bytes, to the request of `from` for a `part` of the snapshot of `index`. Throws if the user's function throws, or if this node
-  does not have the snapshot."
+  "The answer, bytes, to the request of `from` for a `part` of the snapshot of `index`. Throws if the user's function
+  throws, or if this node does not have the snapshot."
   [{:keys [directory pending] :as context} from {:keys [index part]}]
   (let [whole (files/complete directory)
         newer (when (= 1 part)

@@ -1,14 +1,15 @@
 (ns quorate.impl.machine.transfer
-  "Transfers users' snapshots between nodes: a node that needs a snapshot requests its parts, and a node that has it calls the user's
-  `:snapshot-xfer`.
+  "Transfers users' snapshots between nodes: a node that needs a snapshot requests its parts, and a node that has it
+  calls the user's `:snapshot-xfer`.
 
   A request is an EDN map, encoded like an entry:
 
       {:ask :part, :index i, :part p}   part p (from 1) of the snapshot of index i
-      {:ask :installed, :index i}       notice that the sender installed this node's snapshot; README's convention, the answer is empty
+      {:ask :installed, :index i}       notice that the sender installed this node's snapshot; README's convention, the
+                                        answer is empty
 
-  The answer to `:part` is `kind u8 · parts u32 · index u64 · term u64 · instant u64 · data`. Kind 1 is EDN, 2 a byte array. 3 means that the
-  node only has the newer snapshot of `index`, which can be requested instead."
+  The answer to `:part` is `kind u8 · parts u32 · index u64 · term u64 · instant u64 · data`. Kind 1 is EDN, 2 a byte
+  array. 3 means that the node only has the newer snapshot of `index`, which can be requested instead."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
@@ -49,9 +50,10 @@
     (deliver answer (errors/from-code code message {:operation :ask}))))
 
 (defn ask!
-  "Sends the request `question`, a map, to the host of `server`. Returns a promise of the answer, bytes, or of an ex-info:
-  `:raft/unavailable`, `:raft/command-timeout`, `:raft/state-machine` (refused there, with the reason), `:raft/shutdown`. It is delivered
-  within `timeout-ms`, even if the user's callbacks block. Throws ex-info if the node is closed or overloaded."
+  "Sends the request `question`, a map, to the host of `server`. Returns a promise of the answer, bytes, or of an
+  ex-info: `:raft/unavailable`, `:raft/command-timeout`, `:raft/state-machine` (refused there, with the reason),
+  `:raft/shutdown`. It is delivered within `timeout-ms`, even if the user's callbacks block. Throws ex-info if the node
+  is closed or overloaded."
   [{:keys [handle] :as rt} server question timeout-ms]
   (let [answer (promise)
         body   (wire/ask-body server (codec/encode question))]
@@ -82,7 +84,8 @@
       (throw (failure (str "The response has kind " kind ", which this version of Quorate does not know."))))))
 
 (defn part!
-  "Requests a part from `server`. Returns `{:parts :index :term :instant :data}`, or with `:newer? true` instead of `:data`. Throws ex-info."
+  "Requests a part from `server`. Returns `{:parts :index :term :instant :data}`, or with `:newer? true` instead of
+  `:data`. Throws ex-info."
   [rt types server index part timeout-ms]
   (parsed types (awaited (ask! rt server {:ask :part, :index index, :part part} timeout-ms) timeout-ms)))
 
@@ -90,14 +93,15 @@
   (when-not (<= 1 (long parts) (long parts-max))
     (throw (failure (str "The snapshot has " parts " parts; from 1 to " parts-max " are allowed."))))
   (when (and expected (not= expected parts))
-    (throw (failure (str "The number of parts of the snapshot changed from " expected " to " parts " during the transfer."))))
+    (throw (failure (str "The number of parts of the snapshot changed from " expected " to " parts
+                         " during the transfer."))))
   answer)
 
 (defn receive!
-  "Fetches the snapshot of `index` and `term` from `server`, or a newer one if the server only has that. Calls `(begin! index)`, then
-  `(take! part-map)` for each part, in order, with fluree's keys `:snapshot-index :snapshot-term :snapshot-part :snapshot-parts :snapshot-data
-  :instant`. Returns `{:index :term}` of the received snapshot. Throws on failure; then the transfer must start again with part 1.
-  Data other than bytes is decoded with `types`."
+  "Fetches the snapshot of `index` and `term` from `server`, or a newer one if the server only has that. Calls
+  `(begin! index)`, then `(take! part-map)` for each part, in order, with fluree's keys `:snapshot-index :snapshot-term
+  :snapshot-part :snapshot-parts :snapshot-data :instant`. Returns `{:index :term}` of the received snapshot. Throws on
+  failure; then the transfer must start again with part 1. Data other than bytes is decoded with `types`."
   [rt server {:keys [index term]} timeout-ms {:keys [types begin! take!]}]
   (let [{:keys [newer?] :as first-answer} (part! rt types server index 1 timeout-ms)
         index  (if newer? (:index first-answer) index)
@@ -108,8 +112,8 @@
     (begin! index)
     (loop [part 1, answer (checked-part answer nil)]
       (let [{:keys [parts data instant]} answer]
-        (take! {:snapshot-index index, :snapshot-term term, :snapshot-part part, :snapshot-parts parts, :snapshot-data data
-                :instant instant})
+        (take! {:snapshot-index index, :snapshot-term term, :snapshot-part part, :snapshot-parts parts
+                :snapshot-data data, :instant instant})
         (when (< part (long parts))
           (recur (inc part) (checked-part (part! rt types server index (inc part) timeout-ms) parts)))))
     {:index index, :term term}))
@@ -154,7 +158,8 @@
   (let [{:keys [parts data]} (when (map? returned) returned)]
     (when-not (and (pos-int? parts) (<= (long parts) (long parts-max)))
       (throw (failure (str ":snapshot-xfer must return {:parts n :data bytes}, but returned "
-                           (if (map? returned) (str "a map with :parts " (pr-str parts)) (pr-str (class returned))) "."))))
+                           (if (map? returned) (str "a map with :parts " (pr-str parts)) (pr-str (class returned)))
+                           "."))))
     (if (bytes? data)
       (built kind-bytes parts index 0 data)
       (built kind-edn parts index 0 (encoded encode data)))))
@@ -188,8 +193,9 @@
     (runner/stop! @(transfers rt) ms)))
 
 (defn asked!
-  "Answers the request `ticket` of `from` with `(answer-to from question)`, bytes or an exception, on the transfer thread of `rt`. Refuses at
-  once if too many requests are waiting, or if `answer-to` is nil. Never blocks and never throws."
+  "Answers the request `ticket` of `from` with `(answer-to from question)`, bytes or an exception, on the transfer
+  thread of `rt`. Refuses at once if too many requests are waiting, or if `answer-to` is nil. Never blocks and never
+  throws."
   [rt answer-to ticket from question]
   (cond
     (nil? answer-to)

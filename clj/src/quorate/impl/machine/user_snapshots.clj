@@ -1,11 +1,11 @@
 (ns quorate.impl.machine.user-snapshots
   "A `:state-machine` with the user's own snapshot functions, in either of fluree's conventions.
 
-  *Source*: the user's functions write, keep, read and split the data; the engine's snapshot is only a marker with the index. *README*: the
-  user's functions return and accept the state as a value, which the engine's snapshot contains.
+  *Source*: the user's functions write, keep, read and split the data; the engine's snapshot is only a marker with the
+  index. *README*: the user's functions return and accept the state as a value, which the engine's snapshot contains.
 
-  If a function throws, hangs or returns an invalid value, that is reported and the engine retries. The failure prevents a snapshot, or
-  delays applying while there is no state yet, but never stops the node."
+  If a function throws, hangs or returns an invalid value, that is reported and the engine retries. The failure prevents
+  a snapshot, or delays applying while there is no state yet, but never stops the node."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
@@ -40,8 +40,8 @@
   (if (= :readme kind) "fluree/raft's README" "fluree/raft's source"))
 
 (defn kind
-  "The convention, `:source` or `:readme`, of the snapshot functions of `config`. Throws ex-info `:raft/config` if they follow different
-  ones."
+  "The convention, `:source` or `:readme`, of the snapshot functions of `config`. Throws ex-info `:raft/config` if they
+  follow different ones."
   [config]
   (let [found (into {} (map (fn [k] [k (conventions/convention config k)]))
                     (filter config [:snapshot-write :snapshot-reify :snapshot-install]))
@@ -60,28 +60,30 @@
     :else                               [:snapshot-write :snapshot-reify]))
 
 (defn check!
-  "Throws ex-info `:raft/config` if `config` has some of the snapshot functions that it needs, but not all: a single server writes and reads
-  snapshots, several servers also transfer them. Logs (info) if there are none."
+  "Throws ex-info `:raft/config` if `config` has some of the snapshot functions that it needs, but not all: a single
+  server writes and reads snapshots, several servers also transfer them. Logs (info) if there are none."
   [config]
   (cond
     (present? config)
     (doseq [k (needed config)
             :when (nil? (get config k))]
       (throw (errors/error :raft/config
-                           (str "The configuration has snapshot functions but lacks " k ": " (if (< 1 (count (config/names config))) "each of several servers" "a single server") " needs "
-                                (str/join ", " (needed config)) ".")
+                           (str "The configuration has snapshot functions but lacks " k ": "
+                                (if (< 1 (count (config/names config))) "each of several servers" "a single server")
+                                " needs " (str/join ", " (needed config)) ".")
                            {:key k})))
 
     (:state-machine config)
-    (log/info "The :state-machine has no snapshot functions, so its log is never trimmed and is replayed at each start.")))
+    (log/info (str "The :state-machine has no snapshot functions, so its log is never trimmed and is replayed at "
+                   "each start."))))
 
 ;; ------------------------------------------------------------------------------------------------------ machine
 
 (defn- restore-marker! [context kind {:keys [index] :as marker}]
   (when-not (= kind (:kind marker))
     (throw (tasks/failure :snapshot-install
-                          (str "The snapshot follows " (shown (:kind marker)) ", but this node's functions follow " (shown kind)
-                               ". All nodes need the same convention."))))
+                          (str "The snapshot follows " (shown (:kind marker)) ", but this node's functions follow "
+                               (shown kind) ". All nodes need the same convention."))))
   ;; The state may already come from a newer snapshot than the one that the engine asks for.
   (when-not (and (pos? (tasks/index-of context))
                  (<= (long index) (tasks/index-of context)))
@@ -116,8 +118,8 @@
     @(:pending context)))
 
 (defn user-machine
-  "A machine that applies entries with the machine `step`, and makes snapshots with the functions of `config`. Call [[attach!]] before using
-  it."
+  "A machine that applies entries with the machine `step`, and makes snapshots with the functions of `config`. Call
+  [[attach!]] before using it."
   [step config]
   (UserMachine. step (kind config)
                 (merge (select-keys config deciding)
@@ -139,14 +141,16 @@
     (.-context ^UserMachine m)))
 
 (defn attach!
-  "Gives the machine `m`, if it is a UserMachine, the runtime `rt`, of which it uses `:handle :pending :servers :config :closed?` and
-  `:status-of`, a function that returns the status, and `:with-snapshot-types`."
+  "Gives the machine `m`, if it is a UserMachine, the runtime `rt`, of which it uses
+  `:handle :pending :servers :config :closed?` and `:status-of`, a function that returns the status, and
+  `:with-snapshot-types`."
   [m rt]
   (when-let [{:keys [runtime]} (context-of m)]
     (reset! runtime rt)))
 
 (defn tried!
-  "Records that the machine `m` has tried to read the node's newest snapshot, successfully or not, or that there is none."
+  "Records that the machine `m` has tried to read the node's newest snapshot, successfully or not, or that there is
+  none."
   [m]
   (when-let [{:keys [restored]} (context-of m)]
     (deliver restored true)))
@@ -159,8 +163,8 @@
       (log/warn "The newest snapshot is still loading; the node is starting without waiting for it."))))
 
 (defn answer-to
-  "The function `(fn [from question] bytes)` that answers other nodes' requests for snapshots of `m`; nil if `m` has none. It calls the user's
-  functions; the message of an exception is sent to the other node."
+  "The function `(fn [from question] bytes)` that answers other nodes' requests for snapshots of `m`; nil if `m` has
+  none. It calls the user's functions; the message of an exception is sent to the other node."
   [m]
   (when-let [context (context-of m)]
     (let [kind (.-kind ^UserMachine m)]
@@ -168,5 +172,6 @@
         (case [kind ask]
           [:source :part]      (source/answer context from question)
           [:readme :installed] (readme/answer context from question)
-          (throw (tasks/failure :snapshot-xfer (str "This node's snapshot functions follow " (shown kind) ", so it cannot answer the request "
+          (throw (tasks/failure :snapshot-xfer (str "This node's snapshot functions follow " (shown kind)
+                                                    ", so it cannot answer the request "
                                                     (pr-str ask) ". All nodes need the same convention."))))))))

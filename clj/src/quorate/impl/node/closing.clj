@@ -50,7 +50,8 @@
                          (fn [items]
                            (runner/each-item [i items]
                              (let [[ticket waiter] (nth rest i)]
-                               (runner/guarded "A callback threw." (pending/failed! waiter ticket 1 "The node was closed."))
+                               (runner/guarded "A callback threw."
+                                 (pending/failed! waiter ticket 1 "The node was closed."))
                                (pending/settled! pending 1)))))))
 
 (defn- hand-over!
@@ -101,8 +102,8 @@
   (:snapshot-timeout-ms config config/snapshot-timeout-ms-default))
 
 (defn- await-snapshot!
-  "Takes a snapshot and waits for it. Returns its index, or nil on a timeout, or if the reducer has spent [[join-ms]] on a single entry,
-  or has closed the node. Throws if the snapshot fails."
+  "Takes a snapshot and waits for it. Returns its index, or nil on a timeout, or if the reducer has spent [[join-ms]] on
+  a single entry, or has closed the node. Throws if the snapshot fails."
   [{:keys [gate ^AtomicLong applied ^AtomicLong snapshots-begun] :as rt}]
   (let [timeout-ms (snapshot-timeout-ms rt)
         begun      (.get snapshots-begun)
@@ -120,12 +121,12 @@
           :else                                (recur at since))))))
 
 (defn- without-snapshot! [{:keys [name]} why]
-  (log/warn (str "The node " name " is closed without a snapshot: " why " At its next start, its reducer replays the entries since the "
-                 "last snapshot.")))
+  (log/warn (str "The node " name " is closed without a snapshot: " why
+                 " At its next start, its reducer replays the entries since the last snapshot.")))
 
 (defn- leave-snapshot!
-  "Writes a snapshot if a reducer has applied entries since the last one, so that the next start, maybe with another reducer, applies only
-  new entries. Errors do not prevent the close."
+  "Writes a snapshot if a reducer has applied entries since the last one, so that the next start, maybe with another
+  reducer, applies only new entries. Errors do not prevent the close."
   [{:keys [gate] :as rt}]
   (when (news? rt)
     (try
@@ -140,7 +141,8 @@
   (max (long join-ms) (min 30000 (long (node/timeout-of rt nil)))))
 
 (defn- drain-queues!
-  "Hands back the jobs that this node holds. Gives up without a leader or progress; they then return when the session ends."
+  "Hands back the jobs that this node holds. Gives up without a leader or progress; they then return when the session
+  ends."
   [rt]
   (runner/guarded "Releasing the node's jobs failed."
     (loop [before nil, end 0]
@@ -239,9 +241,10 @@
     (mapv await-close rts)))
 
 (defn close!
-  "Closes the groups of the node. Writes a reducer's state, closes the engine, fails pending requests, ends the threads, calls `:close-fn`. Returns the result of
-  `:close-fn`, or `:closed`; a second call returns the same. Takes seconds at most, plus the time for a snapshot; an interrupt does not end it.
-  With `abruptly?`, for tests and after a failed start, it neither writes the state nor calls `:close-fn`, as when the process dies.
-  A client that has failed is closed abruptly too, but with `:close-fn`."
+  "Closes the groups of the node. Writes a reducer's state, closes the engine, fails pending requests, ends the threads,
+  calls `:close-fn`. Returns the result of `:close-fn`, or `:closed`; a second call returns the same. Takes seconds at
+  most, plus the time for a snapshot; an interrupt does not end it. With `abruptly?`, for tests and after a failed
+  start, it neither writes the state nor calls `:close-fn`, as when the process dies. A client that has failed is closed
+  abruptly too, but with `:close-fn`."
   ([rt] (close! rt false))
   ([rt abruptly?] (first (close-all! [rt] abruptly?))))

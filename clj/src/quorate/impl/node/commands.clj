@@ -13,7 +13,9 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const stub-timeout-ms "Default for a map with a channel but no :default-command-timeout (as in fluree)." 5000)
+(def ^:private ^:const stub-timeout-ms
+  "Default for a map with a channel but no :default-command-timeout (as in fluree)."
+  5000)
 (def ^:private ^:const retry-ns "Pause before an entry from a channel is retried while too many are in flight." 1000000)
 
 (defn runtime
@@ -58,7 +60,8 @@
   "Submits `entry`."
   [rt entry id callback persist timeout-ms]
   (let [raw? (and (nil? id) (bytes? entry))]
-    (node/send-entry! rt raw? (if raw? (codec/check-bytes entry) (encoded rt entry id)) callback persist id timeout-ms)))
+    (node/send-entry! rt raw? (if raw? (codec/check-bytes entry) (encoded rt entry id)) callback persist id
+                      timeout-ms)))
 
 (defn- monitored!
   "Like [[pass-on!]], and reports to the monitor. Without a user's id this costs another call of the engine."
@@ -70,9 +73,9 @@
                      started)))
 
 (defn submit!
-  "Submits `entry`, with the user's `id` unless that is nil. `persist`, which may be nil, gets true when the entry is on the disks of
-  a majority, before `callback` gets the result. `(command-of entry id timeout-ms callback)` makes the command that a monitor sees.
-  Returns true at once. Throws ex-info, and then the entry was not sent."
+  "Submits `entry`, with the user's `id` unless that is nil. `persist`, which may be nil, gets true when the entry is on
+  the disks of a majority, before `callback` gets the result. `(command-of entry id timeout-ms callback)` makes the
+  command that a monitor sees. Returns true at once. Throws ex-info, and then the entry was not sent."
   [^Inside rt entry id callback persist timeout-ms command-of]
   (node/check-timeout timeout-ms)
   (check-callback callback)
@@ -93,8 +96,8 @@
            (fn [_ id timeout-ms _] (assoc command :id id, :timeout timeout-ms))))
 
 (defn put!
-  "Puts `command` on the command channel of `stub`, a map with `:config`, as fluree does. Returns and throws like [[channels/put!]];
-  also throws ex-info `:raft/invalid`."
+  "Puts `command` on the command channel of `stub`, a map with `:config`, as fluree does. Returns and throws like
+  [[channels/put!]]; also throws ex-info `:raft/invalid`."
   [stub {:keys [timeout callback] :as command} persist]
   (let [ch         (get-in stub [:config :command-chan])
         timeout-ms (if (nil? timeout) stub-timeout-ms timeout)]
@@ -120,8 +123,8 @@
           result)))))
 
 (defn take!
-  "Submits `command`, a map with `:entry` from an event. Passes exceptions to `persist` and the callback. With `wait?` it waits up to the
-  command's timeout when too many entries are in flight."
+  "Submits `command`, a map with `:entry` from an event. Passes exceptions to `persist` and the callback. With `wait?`
+  it waits up to the command's timeout when too many entries are in flight."
   [rt command persist wait?]
   (let [command (if (and (instance? Map command) (not (map? command))) (into {} command) command)
         timeout (:timeout command)]

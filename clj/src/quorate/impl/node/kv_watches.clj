@@ -1,9 +1,10 @@
 (ns quorate.impl.node.kv-watches
   "Watches of the key-value store on the JVM side: each has a bounded queue, which the watches thread empties.
 
-  The engine limits the events that wait for a poll, but the polling thread never stops polling; so the limit for a watch with a slow
-  function is here. When the queue is full, events are dropped and the watch gets `{:type :compacted :oldest n}`, the same event as for a
-  start revision that is too old. After that it continues with the changes from `n`."
+  The engine limits the events that wait for a poll, but the polling thread never stops polling; so the limit for a
+  watch with a slow function is here. When the queue is full, events are dropped and the watch gets
+  `{:type :compacted :oldest n}`, the same event as for a start revision that is too old. After that it continues with
+  the changes from `n`."
   (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-watch :as watch]
@@ -24,7 +25,8 @@
 
 (defprotocol-once Inbox
   (put! [_ event] "Queues `event`, or records its loss. Returns true if the caller must start emptying the queue.")
-  (take! [_] "The next event, or a map for lost ones. nil if the queue is empty; then the caller must stop emptying it."))
+  (take! [_]
+    "The next event, or a map for lost ones. nil if the queue is empty; then the caller must stop emptying it."))
 
 (deftype-once Queue [^ArrayDeque events
                 ^:unsynchronized-mutable ^long size
@@ -68,7 +70,8 @@
       (recur))))
 
 (defn- deliverer
-  "The function that takes the events of one watch, on the events thread. `others` are those of its prefix, see [[kv-op/others]]."
+  "The function that takes the events of one watch, on the events thread. `others` are those of its prefix, see
+  [[kv-op/others]]."
   [rt watch coder others f]
   (let [q (queue)]
     (fn [event]
@@ -92,8 +95,8 @@
                       watch))))
 
 (defn watch!
-  "Starts a watch; returns its number. With `progress?`, `f` also gets `{:type :progress :revision n}` after the changes of one or more
-  whole transactions: what one transaction changed can then be shown at once. Throws ex-info."
+  "Starts a watch; returns its number. With `progress?`, `f` also gets `{:type :progress :revision n}` after the changes
+  of one or more whole transactions: what one transaction changed can then be shown at once. Throws ex-info."
   ([rt coder k prefix? from-revision f] (watch! rt coder k prefix? from-revision false f))
   ([rt coder k prefix? from-revision progress? f]
    (let [request (watch/watch-request coder from-revision prefix? progress? k)

@@ -32,8 +32,8 @@
     " To reach it through :send-rpc-fn, restart this server with :transport :user."))
 
 (defn address-of
-  "The address of `server`: `given`, or the one in the configuration, or its name if that is an address or the messages go through
-  `:send-rpc-fn`. Throws ex-info `:raft/config` if there is none."
+  "The address of `server`: `given`, or the one in the configuration, or its name if that is an address or the messages
+  go through `:send-rpc-fn`. Throws ex-info `:raft/config` if there is none."
   [{:keys [config]} server given]
   (if (= :user (:transport config))
     (config/server-text server)
@@ -128,8 +128,9 @@
 ;; ----------------------------------------------------------------------------------------------- fluree's operations
 
 (defn asked
-  "Parses the data of an operation to `{:server :command-id :address}`. The data is a server's name (as in fluree's README), `[command-id
-  server]` (as in its source), `[command-id server address]`, or such a map. nil for anything else."
+  "Parses the data of an operation to `{:server :command-id :address}`. The data is a server's name (as in fluree's
+  README), `[command-id server]` (as in its source), `[command-id server address]`, or such a map. nil for anything
+  else."
   [data]
   (let [found (cond
                 (server-name? data)                                {:server data}
@@ -163,7 +164,8 @@
         kind    (refusal-of op)]
     (cond
       (nil? asked)
-      (refused kind (str "The data must be a server's name, [command-id server], [command-id server address] or {:server ...}."))
+      (refused kind (str "The data must be a server's name, [command-id server], [command-id server address] or "
+                         "{:server ...}."))
 
       (and (not= :leader role) (not (:forward? (:config rt))))
       (refused :raft/not-leader "Server is not currently leader.")

@@ -19,8 +19,8 @@
         (throw (errors/error :raft/invalid (str (pr-str id) " is not the id of an entry.") {:id id}))))))
 
 (defn outcome
-  "`{:outcome :applied|:pending|:never|:unknown}`; `:applied` also has `:index`. Throws ex-info `:raft/invalid` for a malformed id,
-  `:raft/shutdown`."
+  "`{:outcome :applied|:pending|:never|:unknown}`; `:applied` also has `:index`. Throws ex-info `:raft/invalid` for a
+  malformed id, `:raft/shutdown`."
   [rt id]
   (let [in (wire/buffer (node/control rt abi/op-outcome (id-bytes id)))]
     (case (long (.get in))

@@ -23,8 +23,8 @@
 (def engine-operations
   "fluree's messages between servers. Quorate does not use them; its engine's messages are inside `:quorate/message`."
   #{:append-entries :append-entries-response :request-vote :request-vote-response :install-snapshot
-    :install-snapshot-response :config-change :config-change-response :config-change-commit :config-change-commit-response
-    :initialize-config :new-command-timeout :timeout})
+    :install-snapshot-response :config-change :config-change-response
+    :config-change-commit :config-change-commit-response :initialize-config :new-command-timeout :timeout})
 
 (def ^:private ^:const put-ms "How long an event waits for room on a channel." 5000)
 
@@ -78,8 +78,10 @@
   (node/member rt "rebuild a replica")
   (when (:state-machine config)
     (throw (errors/error :raft/invalid
-                         (str "The state of a :state-machine cannot be replaced while the node runs. Close the node, move its "
-                              "directory and its state aside, then start it: it rejoins and gets the state from the other servers."))))
+                         (str "The state of a :state-machine cannot be replaced while the node runs. Close the "
+                              "node, move its "
+                              "directory and its state aside, then start it: it rejoins and gets the state from the "
+                              "other servers."))))
   (node/request! rt abi/kind-rebuild :rebuild (byte-array 0) timeout-ms
                  (fn [payload] (.getLong (wire/buffer payload)))))
 
@@ -99,7 +101,8 @@
 (defn- no-such [op]
   (errors/error :raft/invalid
                 (if (contains? engine-operations op)
-                  (str "The operation " op " is a message between fluree/raft servers; Quorate's messages use :quorate/message.")
+                  (str "The operation " op
+                       " is a message between fluree/raft servers; Quorate's messages use :quorate/message.")
                   (str "Unknown operation " (pr-str op) "."))
                 {:operation op}))
 
@@ -125,8 +128,8 @@
     (log/warn "The operation" op "failed:" (ex-message failure))))
 
 (defn dispatch!
-  "Carries out an event. Never throws: errors are passed to `callback`, or logged if that is nil. Never blocks, except with `wait?` when too
-  many entries are in flight for a `:new-command`. Returns true."
+  "Carries out an event. Never throws: errors are passed to `callback`, or logged if that is nil. Never blocks, except
+  with `wait?` when too many entries are in flight for a `:new-command`. Returns true."
   [rt op data callback wait?]
   (cond
     (and (node/closed? rt) (node/strict? rt)) nil
@@ -145,4 +148,5 @@
   (if (sequential? event)
     (let [[op data callback] event]
       (dispatch! rt op data callback true))
-    (log/warn "An event must be [operation data callback], not" (binding [*print-length* 8, *print-level* 3] (pr-str event)))))
+    (log/warn "An event must be [operation data callback], not"
+              (binding [*print-length* 8, *print-level* 3] (pr-str event)))))

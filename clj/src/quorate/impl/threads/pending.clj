@@ -1,12 +1,13 @@
 (ns quorate.impl.threads.pending
   "The waiters for answers, by ticket, and their limit.
 
-  The engine may answer a ticket before `submit` has returned it. So submitters register under a shared lock. If the thread with an answer
-  finds no waiter, it takes the lock exclusively, which waits for all registrations in progress; if there is still no waiter, the ticket was
-  answered before. Removing the waiter ensures that it is answered only once.
+  The engine may answer a ticket before `submit` has returned it. So submitters register under a shared lock. If the
+  thread with an answer finds no waiter, it takes the lock exclusively, which waits for all registrations in progress;
+  if there is still no waiter, the ticket was answered before. Removing the waiter ensures that it is answered only
+  once.
 
-  Tickets of entries are consecutive, so waiters are kept in a ring, at the place of their ticket. If that place is still taken by a very old
-  waiter, the new one goes into a map."
+  Tickets of entries are consecutive, so waiters are kept in a ring, at the place of their ticket. If that place is
+  still taken by a very old waiter, the new one goes into a map."
   (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.reloadable :refer [definterface-once defprotocol-once deftype-once]])
@@ -41,8 +42,8 @@
   "An empty set of waiters. `ring-places` is a power of two."
   ([] (pending 8192))
   ([ring-places]
-   (Pending. (AtomicReferenceArray. (int ring-places)) (AtomicLongArray. (int ring-places)) (ConcurrentHashMap.) (StampedLock.)
-             (AtomicLong.) (Outbox.) (AtomicBoolean.))))
+   (Pending. (AtomicReferenceArray. (int ring-places)) (AtomicLongArray. (int ring-places)) (ConcurrentHashMap.)
+             (StampedLock.) (AtomicLong.) (Outbox.) (AtomicBoolean.))))
 
 (defn used?
   "True once the application has submitted anything."
@@ -70,7 +71,8 @@
   (when (> (.incrementAndGet ^AtomicLong (.-waiting p)) waiting-max)
     (settled! p 1)
     (throw (errors/error :raft/overloaded
-                         (str "Too many requests in flight: " waiting-max " are waiting for their callbacks. Wait for some to finish, then retry.")
+                         (str "Too many requests in flight: " waiting-max
+                              " are waiting for their callbacks. Wait for some to finish, then retry.")
                          {:limit waiting-max}))))
 
 (defmacro sharing
@@ -98,7 +100,9 @@
   [ticket]
   (== 0x7f (partition-of ticket)))
 
-(def ^:private ^:const partition-stride "Each partition counts its own tickets; the golden ratio of the ring keeps them apart." 5063)
+(def ^:private ^:const partition-stride
+  "Each partition counts its own tickets; the golden ratio of the ring keeps them apart."
+  5063)
 
 (defn- place ^long [^AtomicReferenceArray ring ^long ticket]
   (bit-and (+ ticket (* partition-stride (partition-of ticket))) (dec (.length ring))))
@@ -116,8 +120,9 @@
       (.put ^ConcurrentHashMap (.-others p) ticket waiter))))
 
 (defmacro registering
-  "Evaluates `submit`, an expression that returns a ticket, and adds `waiter` for its answer. Returns the ticket. If `submit` throws, or there
-  are too many waiters (ex-info `:raft/overloaded`), nothing is registered. A macro for speed, because it runs for each entry."
+  "Evaluates `submit`, an expression that returns a ticket, and adds `waiter` for its answer. Returns the ticket. If
+  `submit` throws, or there are too many waiters (ex-info `:raft/overloaded`), nothing is registered. A macro for speed,
+  because it runs for each entry."
   [p submit waiter]
   `(let [^Pending p# ~p]
      (.end ^Outbox (.-outbox p#))
@@ -137,8 +142,8 @@
   (registering p (submit) waiter))
 
 (defn register-all!
-  "Calls `submit`, which returns the first of consecutive tickets, and adds `waiters` for their answers. They count as waiting even if it
-  throws, and even beyond the limit: their entries were accepted before."
+  "Calls `submit`, which returns the first of consecutive tickets, and adds `waiters` for their answers. They count as
+  waiting even if it throws, and even beyond the limit: their entries were accepted before."
   [^Pending p submit ^objects waiters]
   (.addAndGet ^AtomicLong (.-waiting p) (alength waiters))
   (sharing p
@@ -153,8 +158,8 @@
     (.unlockWrite lock (.writeLock lock))))
 
 (defn- in-ring!
-  "Removes the waiter for `ticket` from the ring; nil if it is not there. The ticket of a place is written before its waiter, so if the waiter
-  is the same before and after reading the ticket, the ticket is the waiter's."
+  "Removes the waiter for `ticket` from the ring; nil if it is not there. The ticket of a place is written before its
+  waiter, so if the waiter is the same before and after reading the ticket, the ticket is the waiter's."
   [^Pending p ^long ticket]
   (let [^AtomicReferenceArray ring (.-ring p)
         at     (unchecked-int (place ring ticket))
@@ -166,8 +171,8 @@
       waiter)))
 
 (defn take!
-  "Removes and returns the waiter for `ticket`; nil if the ticket was answered before. The caller must answer the waiter and then call
-  [[settled!]]."
+  "Removes and returns the waiter for `ticket`; nil if the ticket was answered before. The caller must answer the waiter
+  and then call [[settled!]]."
   [^Pending p ^long ticket]
   (or (in-ring! p ticket)
       (.remove ^ConcurrentHashMap (.-others p) ticket)
@@ -176,7 +181,8 @@
               (.remove ^ConcurrentHashMap (.-others p) ticket)))))
 
 (defn take-all!
-  "Removes and returns all waiters, as `[ticket waiter]` in the order of their tickets. For close, when no submissions are accepted any more."
+  "Removes and returns all waiters, as `[ticket waiter]` in the order of their tickets. For close, when no submissions
+  are accepted any more."
   [^Pending p]
   (quiesce! p)
   (let [^AtomicReferenceArray ring (.-ring p)

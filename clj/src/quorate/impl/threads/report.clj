@@ -59,14 +59,15 @@
   [rt where error data message more full!]
   (let [report (assoc data :where where, :error error, :message message, :instant (System/currentTimeMillis))]
     (when-let [last-error (:last-error rt)]
-      (reset! last-error (merge {:where where, :message message, :at (str (Instant/ofEpochMilli (:instant report)))} more)))
+      (reset! last-error
+              (merge {:where where, :message message, :at (str (Instant/ofEpochMilli (:instant report)))} more)))
     (when-let [error-fn (:error-fn (:config rt rt))]
       (pass-on! rt error-fn report full!))
     nil))
 
 (defn report!
-  "Reports that a user's function failed: logs it, keeps it for `:last-error` of the status, and calls the configuration's `:error-fn`, on a
-  separate thread, with a map
+  "Reports that a user's function failed: logs it, keeps it for `:last-error` of the status, and calls the
+  configuration's `:error-fn`, on a separate thread, with a map
 
       :where    the configuration's key of the function, such as :snapshot-write, or :callback, :watch, :monitor
       :error    `error`
@@ -74,8 +75,8 @@
       :instant  when, in ms since 1970
       and whatever is in `data`
 
-  `rt` is a runtime, or a configuration if there is no runtime yet; `where` a keyword; `error` a Throwable; `data` a map or
-  nil, whose `:key` appears in the message. Returns nil; never throws and never blocks."
+  `rt` is a runtime, or a configuration if there is no runtime yet; `where` a keyword; `error` a Throwable; `data` a map
+  or nil, whose `:key` appears in the message. Returns nil; never throws and never blocks."
   ([rt where error] (report! rt where error nil))
   ([rt where ^Throwable error data]
    (when-not (gate/refusal? error)
@@ -90,8 +91,9 @@
   (tell-all! rt where error data (ex-message error) nil warn!))
 
 (defn often
-  "A function `(fn [where error data])` like [[report!]], for failures that may happen with each entry: it logs one line every ten seconds,
-  with the number of omitted ones, and `:last-error` has their `:count`. `data` has `:index` and `:id`."
+  "A function `(fn [where error data])` like [[report!]], for failures that may happen with each entry: it logs one line
+  every ten seconds, with the number of omitted ones, and `:last-error` has their `:count`. `data` has `:index` and
+  `:id`."
   ([rt] (often rt (fn [] (System/nanoTime))))
   ([rt clock]
    (let [failures (counter clock)
@@ -105,7 +107,8 @@
                     (fn [message] (some-> (line message (counted! unheard)) warn!))))))))
 
 (defmacro reported
-  "Evaluates `body` and returns its value. If it throws, calls [[report!]] with `rt`, `where` and `data`, and returns nil."
+  "Evaluates `body` and returns its value. If it throws, calls [[report!]] with `rt`, `where` and `data`, and returns
+  nil."
   [[rt where data] & body]
   `(try
      ~@body

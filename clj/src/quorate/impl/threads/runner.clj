@@ -1,7 +1,8 @@
 (ns quorate.impl.threads.runner
   "Daemon threads that run tasks in order. User code runs here, not on the polling threads.
 
-  Exceptions of a task are logged. The queue for callbacks is limited by `quorate.impl.threads.pending`, all others by their capacity."
+  Exceptions of a task are logged. The queue for callbacks is limited by `quorate.impl.threads.pending`, all others by
+  their capacity."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.futures :as futures]
@@ -62,8 +63,8 @@
         (log/error t "A timer's task threw.")))))
 
 (defn later!
-  "Calls `f` after `ms` on another thread, and logs what it throws. Returns a CompletableFuture of nil, which completes when the time has come; cancelling it
-  before then leaves `f` out."
+  "Calls `f` after `ms` on another thread, and logs what it throws. Returns a CompletableFuture of nil, which completes
+  when the time has come; cancelling it before then leaves `f` out."
   ^CompletableFuture [ms f]
   (let [due (CompletableFuture.)]
     (.thenRunAsync due ^Runnable (fn [] (run-due! f)) timers)
@@ -89,19 +90,22 @@
   (started thread-name capacity nil))
 
 (defn relay
-  "A [[runner]] whose tasks may wait for each other: if a task blocks for more than a moment, another thread continues with the next ones, in
-  order. `(meanwhile)`, which must not block, is called every 25 ms while there is work, and when a task says that it will wait."
+  "A [[runner]] whose tasks may wait for each other: if a task blocks for more than a moment, another thread continues
+  with the next ones, in order. `(meanwhile)`, which must not block, is called every 25 ms while there is work, and when
+  a task says that it will wait."
   ([thread-name capacity] (relay thread-name capacity (fn [])))
   ([thread-name capacity meanwhile] (started thread-name capacity meanwhile)))
 
 (defn offer!
-  "Queues `task`, a function without arguments. Returns false if the queue is full or the runner is stopping; never blocks."
+  "Queues `task`, a function without arguments. Returns false if the queue is full or the runner is stopping; never
+  blocks."
   [^Runner r task]
   (.offer r (Items/one task)))
 
 (defn offer-items!
-  "Queues a task of `n` items, or runs it on this thread if the runner has stopped. `work`, a function of an [[Items]], claims items one by
-  one, by number, until none is left. Another thread may take over the remaining ones by calling the same function."
+  "Queues a task of `n` items, or runs it on this thread if the runner has stopped. `work`, a function of an [[Items]],
+  claims items one by one, by number, until none is left. Another thread may take over the remaining ones by calling the
+  same function."
   [^Runner r ^long n work]
   (let [items (Items/of n work)]
     (when-not (.offer r items)
@@ -118,7 +122,8 @@
            (recur))))))
 
 (defn offer-each!
-  "Calls `(f x)` for each x of the vector `xs`, each as an item of its own, see [[offer-items!]]. For completing futures, on which users' functions may wait."
+  "Calls `(f x)` for each x of the vector `xs`, each as an item of its own, see [[offer-items!]]. For completing
+  futures, on which users' functions may wait."
   [r f xs]
   (when (seq xs)
     (offer-items! r (count xs) (fn [items] (each-item [i items] (guarded "A callback threw." (f (nth xs i))))))))
@@ -139,7 +144,7 @@
   (.isMine r))
 
 (defn stop!
-  "Accepts no more tasks, and waits up to `wait-ms` until the queued ones have run. Returns true if the threads have ended; on one of them it
-  returns false at once."
+  "Accepts no more tasks, and waits up to `wait-ms` until the queued ones have run. Returns true if the threads have
+  ended; on one of them it returns false at once."
   [^Runner r ^long wait-ms]
   (interrupts/uninterrupted (fn [] (.stop r wait-ms))))

@@ -1,6 +1,6 @@
 (ns quorate.impl.threads.task-queues
-  "Lanes: bounded queues of tasks. The tasks of a lane run in order, different lanes in parallel. A slow task only delays its own lane, and an
-  idle lane uses no thread."
+  "Lanes: bounded queues of tasks. The tasks of a lane run in order, different lanes in parallel. A slow task only
+  delays its own lane, and an idle lane uses no thread."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.lambdas :as lambdas]
             [quorate.impl.reloadable :refer [deftype-once]]
@@ -33,7 +33,8 @@
   (some? (.get ^ThreadLocal (.-mine pool))))
 
 (defn stop!
-  "Accepts no more tasks, and waits up to `wait-ms` until the queued ones have run; on a thread of the pool itself it does not wait."
+  "Accepts no more tasks, and waits up to `wait-ms` until the queued ones have run; on a thread of the pool itself it
+  does not wait."
   [^Pool pool ^long wait-ms]
   (let [^ExecutorService executor (.-executor pool)]
     (.shutdown executor)
@@ -73,7 +74,8 @@
       false)))
 
 (defn offer!
-  "Queues `task`, a function without arguments. Returns `:taken`, `:full`, or `:ended` if the pool is shut down; never blocks."
+  "Queues `task`, a function without arguments. Returns `:taken`, `:full`, or `:ended` if the pool is shut down; never
+  blocks."
   [^Lane lane task]
   (cond
     (.isShutdown ^ExecutorService (.-executor ^Pool (.-pool lane))) :ended
