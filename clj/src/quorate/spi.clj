@@ -25,7 +25,6 @@
             [quorate.impl.node.backups :as backups]
             [quorate.impl.node.compaction :as compaction]
             [quorate.impl.node.kv-changes :as changes]
-            [quorate.impl.node.kv-watches :as watches]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.leases :as leases]
@@ -192,14 +191,6 @@
   future ends the wait."
   ^CompletableFuture [node prefix after wait-ms timeout-ms]
   (changes/since! (runtime node) (coder node) prefix after wait-ms timeout-ms))
-
-(defn watch-prefix!
-  "Calls `f` with each change under `prefix`. Returns a function that ends the watch."
-  [node prefix f]
-  (let [rt    (runtime node)
-        watch (watches/watch! rt kv-op/raw prefix true 0 f)]
-    #(when-not (node/closed? rt)
-       (watches/unwatch! rt watch))))
 
 ;; --- queues and logs
 
