@@ -1,6 +1,7 @@
 (ns drop-in
-  "Measures code written for fluree/raft on Quorate: three durable nodes in one JVM, a state machine with its own snapshot functions
-  at fluree's default threshold, and the load on the leader. Runs with the native transport and with one of the user.
+  "Measures code written for fluree/raft on Quorate: three durable nodes in one JVM, a state machine with its own
+  snapshot functions at fluree's default threshold, and the load on the leader. Runs with the native transport and with
+  one of the user.
 
   A closed loop: a fixed number of entries is in flight, and each answer sends the next."
   (:require [bench.harness :as harness]

@@ -1,6 +1,6 @@
 (ns bench.bridge
-  "Measures only the boundary between the JVM and the engine: an echo takes the engine's place behind the same submit and poll.
-  Needs a library with the echo engine; see benches/bridge/prepare.sh."
+  "Measures only the boundary between the JVM and the engine: an echo takes the engine's place behind the same submit
+  and poll. Needs a library with the echo engine; see benches/bridge/prepare.sh."
   (:require [bench.harness :as harness])
   (:import (java.nio ByteBuffer ByteOrder)
            (java.nio.charset StandardCharsets)
@@ -34,7 +34,8 @@
     (.release ^Semaphore (.-permits m))))
 
 (defn- take-completions!
-  "Reads the records of a poll, each payload into an array as `quorate.impl.codec.records` does. True after the last record."
+  "Reads the records of a poll, each payload into an array as `quorate.impl.codec.records` does. True after the last
+  record."
   [^ByteBuffer in ^long n m]
   (.limit in (int n))
   (.position in 0)

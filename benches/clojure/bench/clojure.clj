@@ -1,6 +1,7 @@
 (ns bench.clojure
-  "Measures the Clojure API on three processes with fsync. The leader's JVM drives a closed loop through `quorate.raft/new-entry` and
-  `quorate.kv`. Each round also measures the engine alone, in Rust, so that their ratio comes from one run.
+  "Measures the Clojure API on three processes with fsync. The leader's JVM drives a closed loop through
+  `quorate.raft/new-entry` and `quorate.kv`. Each round also measures the engine alone, in Rust, so that their ratio
+  comes from one run.
 
   Rows:
   - `bytes`: byte arrays, with a reducer that counts; three JVMs
@@ -8,7 +9,8 @@
   - `kv`: puts; three JVMs
   - `bytes-engine-followers`: like `bytes`, but with followers in Rust, which shows the cost of the leader's JVM alone
   - `engine` and `engine-kv`: three processes in Rust
-  - `memory`: total memory of a JVM with a million keys (`bench.memory`); in the first round only, and not with `--quick`
+  - `memory`: total memory of a JVM with a million keys (`bench.memory`); in the first round only, and not with
+    `--quick`
 
   `--threads` adds the processor time of each thread, in microseconds per entry."
   (:require [bench.cluster :as cluster]

@@ -1,9 +1,10 @@
 (ns bench.http
-  "Measures three durable ring servers, as processes on loopback. This process sends requests to the leader with the client of
-  `quorate.load`, and with wrk if it is installed. A closed loop: each connection sends its next request after the last answer.
+  "Measures three durable ring servers, as processes on loopback. This process sends requests to the leader with the
+  client of `quorate.load`, and with wrk if it is installed. A closed loop: each connection sends its next request after
+  the last answer.
 
-  With etcd installed, the same writes go to three of its servers, too: through its JSON gateway by wrk, and, if go is there to build it, by
-  etcd's own client (`benches/clojure/go`).
+  With etcd installed, the same writes go to three of its servers, too: through its JSON gateway by wrk, and, if go is
+  there to build it, by etcd's own client (`benches/clojure/go`).
 
   `more` has the processor time per request: of this process (client_us; not with wrk) and of
   the three servers together (servers_us), both from the kernel."
@@ -18,8 +19,12 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private warm-up-requests "Until the JVM's compiler has finished, it takes a third of the leader's processor time." 400000)
-(def ^:private warm-up-bytes "A log reuses its files once it has 256 MiB; before that, its syncs take longer." (* 400 1024 1024))
+(def ^:private warm-up-requests
+  "Until the JVM's compiler has finished, it takes a third of the leader's processor time."
+  400000)
+(def ^:private warm-up-bytes
+  "A log reuses its files once it has 256 MiB; before that, its syncs take longer."
+  (* 400 1024 1024))
 (def ^:private warm-up-turns "The most turns of five seconds for each part of the warm-up." 20)
 (def ^:private keys-count 10000)
 (def ^:private variants ["PUT" "GET linearizable" "GET local"])
@@ -49,7 +54,8 @@
 (defn- wrk-request
   "The request for the key `k`, in Lua; `value` is a variable there."
   [{:keys [variant system]} k]
-  (cond (= :etcd system)  (str "wrk.format('POST', '/v3/kv/put', nil, '{\"key\":\"" (base-64 k) "\",\"value\":\"' .. value .. '\"}')")
+  (cond (= :etcd system)  (str "wrk.format('POST', '/v3/kv/put', nil, '{\"key\":\"" (base-64 k)
+                               "\",\"value\":\"' .. value .. '\"}')")
         (= "PUT" variant) (str "wrk.format('PUT', '/" k "', nil, value)")
         :else             (str "wrk.format('GET', '/" k (when (= "GET local" variant) "?consistency=local") "')")))
 
@@ -118,7 +124,8 @@
       (recur (- left (long (:operations (client (assoc what :n 64, :seconds 5))))) (dec turns)))))
 
 (defn- warm-up!
-  "Brings Quorate's servers into the state in which they spend their lives. Writes come first, so that reads find the keys."
+  "Brings Quorate's servers into the state in which they spend their lives. Writes come first, so that reads find the
+  keys."
   [clients {:keys [bytes quick variants]} port]
   (let [fastest (second (peek clients))]
     (doseq [variant (distinct (cons "PUT" variants))]

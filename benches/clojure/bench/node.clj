@@ -1,6 +1,6 @@
 (ns bench.node
-  "A process of a benchmark: a node of a cluster in a JVM, which on request leads and drives the load. The benchmarks start it. It
-  answers EDN questions on stdin until that ends.
+  "A process of a benchmark: a node of a cluster in a JVM, which on request leads and drives the load. The benchmarks
+  start it. It answers EDN questions on stdin until that ends.
 
       {:op :start :name :servers {name address} :dir :machine :bytes|:edn|:kv :config {...}}
       {:op :lead}  {:op :facts}
@@ -96,7 +96,8 @@
         (persistent! at)))))
 
 (defn- gaps
-  "Gaps between the leader's appends: `{:max-ms m :counts [[up-to-ms n] ...]}`. The counts are cumulative; the last one is the total."
+  "Gaps between the leader's appends: `{:max-ms m :counts [[up-to-ms n] ...]}`. The counts are cumulative; the last one
+  is the total."
   []
   (let [text  (raft/metrics (:node @running))
         found (re-seq #"quorate_append_gap_seconds_bucket\{le=\"([^\"]+)\"\} (\d+)" text)]

@@ -1,14 +1,15 @@
 (ns bench.pauses
-  "Repeated full garbage collections on the leader, each of seconds, with an election timeout of 500 ms. Three JVMs have large live
-  heaps and SerialGC; the leader calls `System.gc` in a loop, while another node writes one entry after another.
+  "Repeated full garbage collections on the leader, each of seconds, with an election timeout of 500 ms. Three JVMs have
+  large live heaps and SerialGC; the leader calls `System.gc` in a loop, while another node writes one entry after
+  another.
 
   Variants: `state in the JVM` (a reducer), `state in the engine` (the key-value store). `more` has
   - the elections (changes of term),
   - the number of collections and the longest,
   - the writes acknowledged during collections on the leader, and the longest time without one,
   - the pauses of the writer's own JVM, which writes nothing then,
-  - the gaps between the leader's appends, measured by its followers: the upper bound of the 99th percentile's bucket, and the
-    longest."
+  - the gaps between the leader's appends, measured by its followers: the upper bound of the 99th percentile's bucket,
+    and the longest."
   (:require [bench.cluster :as cluster]
             [bench.harness :as harness]
             [bench.process :as process]))
@@ -25,7 +26,8 @@
   (count (filter (fn [t] (some (fn [[from to]] (< from t to)) pauses)) times)))
 
 (defn- gap-p99
-  "The 99th percentile between the cumulative counts `before` and `after`, as the upper bound of its bucket; nil beyond the last one."
+  "The 99th percentile between the cumulative counts `before` and `after`, as the upper bound of its bucket; nil beyond
+  the last one."
   [before after]
   (let [grown (map (fn [[bound n] [_ n0]] [bound (- n n0)]) after before)
         total (second (last grown))]

@@ -1,6 +1,6 @@
 (ns bench.writers
-  "The closed loop: it keeps a number of entries in flight, and the thread that delivers an answer sends the next entry. The loop
-  allocates nothing per entry, so the figures are the library's."
+  "The closed loop: it keeps a number of entries in flight, and the thread that delivers an answer sends the next entry.
+  The loop allocates nothing per entry, so the figures are the library's."
   (:require [bench.harness :as harness]
             [bench.loops :as loops]
             [quorate.kv :as kv]
@@ -121,8 +121,8 @@
       (Thread/sleep 2))))
 
 (defn measured!
-  "Keeps `n` submissions of `submit-one` in flight for `seconds`, after `warm-up` seconds. Returns a row's figures, with the bytes
-  that this JVM allocated per entry. Throws the first failure."
+  "Keeps `n` submissions of `submit-one` in flight for `seconds`, after `warm-up` seconds. Returns a row's figures, with
+  the bytes that this JVM allocated per entry. Throws the first failure."
   [submit-one n warm-up seconds]
   (let [phase     (AtomicInteger.)
         h         (harness/histogram)
