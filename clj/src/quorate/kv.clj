@@ -47,9 +47,9 @@
             [quorate.impl.config.options :as options]
             [quorate.impl.node :as node]
             [quorate.impl.node.compaction :as compaction]
+            [quorate.impl.node.coordination :as coordination]
             [quorate.impl.node.kv-calls :refer [coder-of runtime]]
             [quorate.impl.node.kv-entries :as kv-entries]
-            [quorate.impl.node.kv-probes :as kv-probes]
             [quorate.impl.node.kv-raw :as kv-raw]
             [quorate.impl.node.kv-reads :as reads]
             [quorate.impl.node.kv-scans :as kv-scans]
@@ -445,14 +445,14 @@
   The changes of a prefix over several partitions are in order within each. Then `:oldest` is 0, and `:from-revision`
   throws `:raft/cross-partition`."
   [store key opts f]
-  (let [{:keys [prefix? from-revision] :or {from-revision 0}} (options/check! `watch! watch-options opts)]
+  (let [{:keys [prefix? from-revision] :or {from-revision 0}} (options/check! `watch! watch-options opts)
+        stored ((if prefix? kv-op/prefix-bytes kv-op/key-bytes) (coder-of store) key)]
     (when-not (ifn? f)
       (throw (errors/error :raft/invalid (str "A watch must be a function, not " (pr-str f) "."))))
     (when (zero? (long from-revision))
-      (kv-watch-start/catch-up! (runtime store) ((if prefix? kv-op/prefix-bytes kv-op/key-bytes) (coder-of store) key)
-                                prefix?))
+      (kv-watch-start/catch-up! (runtime store) stored prefix?))
     (let [watch (kv-watches/watch! (runtime store) (coder-of store) key prefix? from-revision f)]
-      (kv-probes/add! (runtime store) watch (coder-of store) key prefix?)
+      (coordination/probe! (runtime store) watch stored prefix?)
       (swap! (user-watches (runtime store)) assoc watch {:watch watch, :key key, :prefix? (boolean prefix?)})
       watch)))
 
@@ -467,7 +467,6 @@
   function is not interrupted; changes that wait for it are dropped."
   [store watch]
   (swap! (user-watches (runtime store)) dissoc watch)
-  (kv-probes/remove! (runtime store) watch)
   (kv-watches/unwatch! (runtime store) watch))
 
 ;; -------------------------------------------------------------------------------------------------- partitions

@@ -46,6 +46,8 @@ pub mod access;
 #[doc(hidden)]
 pub mod consensus;
 #[doc(hidden)]
+pub mod coordination;
+#[doc(hidden)]
 pub mod datadir;
 #[doc(hidden)]
 pub mod hosted;

@@ -32,6 +32,8 @@ numbered! {
         Ask = 7,
         /// A new routing table.
         Routes = 8,
+        /// A notice about a lock, ephemeral keys or watches.
+        Notice = 9,
     }
 }
 
@@ -86,6 +88,11 @@ pub fn leader(out: &mut Vec<u8>, edn: &str) {
 /// Appends a ROUTES event; `edn` is an EDN map.
 pub fn routes(out: &mut Vec<u8>, edn: &str) {
     record(out, EventRecord::Routes as u8, |out| out.put_slice(edn.as_bytes()));
+}
+
+/// Appends a NOTICE, whose bytes `encode` appends.
+pub fn notice(out: &mut Vec<u8>, encode: impl FnOnce(&mut Vec<u8>)) {
+    record(out, EventRecord::Notice as u8, encode);
 }
 
 /// Appends a LOG line of `level` (1 error … 5 trace). A target too long for a `u16` length is cut at a character

@@ -19,6 +19,7 @@
 //!   ASK        7 := ticket u64 · from (u16 length, UTF-8) · question: the host of the server `from` asks this one;
 //!                   answer with Op::Answered
 //!   ROUTES     8 := EDN map in UTF-8, with the routing keys of Op::Parameters: the store was split
+//!   NOTICE     9 := see coordination/notice.rs
 //!
 //! Queue::Apply
 //!   ENTRY      1 := index u64 · term u64 · time_ms u64 · seed u64 · local u8 · node u64 · incarnation u64 · sequence u64 · body
@@ -156,9 +157,6 @@ numbered! {
         /// The host computed the digest requested by a DIGEST record: `index u64 · digest u64 · processor time in µs
         /// u64`. Empty answer. `Invalid` when it is no longer wanted: harmless.
         Digested = 12,
-        /// How long this node's session in the key-value store certainly lasts, 0 when it may be over, and the revision
-        /// at which it began: `ms u64 · began u64`. Empty body.
-        SessionLeft = 13,
         /// A page of the commands that took effect, see [`crate::node::apply::history`]. Blocks while it reads the log.
         History = 14,
         /// Writes the newest state that a snapshot has up to an index to a file: `index u64 · path in UTF-8` → the
@@ -216,6 +214,26 @@ numbered! {
         /// [`crate::access::Rights::answer`] for one of those tokens: `hash (u32 length, bytes) · question` →
         /// `allowed u8`. One that has been revoked is allowed nothing.
         Authorize = 51,
+        /// `Coordinator::track`: `id u64 · key (u32 length, bytes)`. Empty answer.
+        TrackLock = 60,
+        /// `Coordinator::claim`: `id u64 · token u64 · permits u64 · now u8`. Empty answer.
+        ClaimLock = 61,
+        /// `Coordinator::observe`: `id u64 · key (u32 length, bytes)` → `loaded u8`.
+        ObserveLock = 62,
+        /// `Coordinator::forget`: `id u64`. Empty answer.
+        ForgetLock = 63,
+        /// `Coordinator::is_alive`: `revision u64 · age_ns u64` → `alive u8`.
+        SessionAlive = 64,
+        /// `Coordinator::written`: `command · outcome`, each with a `u32` length. Empty answer.
+        Written = 65,
+        /// `Coordinator::probe`, until [`Op::Unwatch`]: `watch u64 · exact u8 · key (u32 length, bytes) · timeout_ms
+        /// u64`. Empty answer.
+        Probe = 66,
+        /// `Coordinator::contact`: `partition u16 · waited_ns u64` → `contact u8 · text`. The text is empty without a
+        /// leader, and differs each time that contact is regained.
+        Contact = 67,
+        /// `Coordinator::usage` as an EDN map. Empty body.
+        CoordinationUsage = 68,
     }
 }
 

@@ -5,6 +5,7 @@
             [quorate.data :as d]
             [quorate.impl.data.handle :as handle]
             [quorate.impl.node :as node]
+            [quorate.impl.node.coordination :as coordination]
             [quorate.kv :as kv]
             [quorate.test :as qt]))
 
@@ -48,13 +49,13 @@
   (let [reports (atom [])]
     (with-open [cluster (clusters/start 2 (assoc config :error-fn #(swap! reports conj (:where %))))]
       (let [[a b]   (map #(qt/node cluster %) ["a" "b"])
-            tracked (:kv-ephemerals (node/store-runtime a))
+            tracked #(:ephemeral-keys (coordination/usage (node/store-runtime a)))
             write!  (fn [k n] (kv/txn!! a {:then (for [i (range n)] [:put [k i] 1 {:while-alive? true}])}))]
         (write! :own 1100)
         (kv/delete-range!! a [:own])
-        (is (eventually #(empty? @tracked)))
+        (is (eventually #(= 0 (tracked))))
         (write! :others 1000)
         (kv/delete-range!! b [:others])
         (write! :kept 100)
-        (is (eventually #(= 100 (count (get-in @tracked [0 :listed])))))
+        (is (eventually #(= 100 (tracked))))
         (is (not-any? #{:ephemeral-keys-lost} @reports))))))

@@ -5,7 +5,8 @@
             [quorate.data :as d]
             [quorate.impl.locks.java-lock :as java-lock]
             [quorate.impl.locks.outage :as outage]
-            [quorate.impl.locks.tracker :as tracker]
+            [quorate.impl.node.coordination :as coordination]
+            [quorate.impl.node.notices :as notices]
             [quorate.impl.threads.pending :as pending]
             [quorate.kv :as kv]
             [quorate.locks :as l]
@@ -124,8 +125,8 @@
   (each-store "unannounced"
               (fn [store _ id]
                 (let [lock (doto (l/fenced-lock store id) .lock)]
-                  (with-redefs [tracker/event!  (fn [_ _])
-                                outage/brief-ms patience-ms]
+                  (with-redefs [notices/dispatch! (fn [_ _])
+                                outage/brief-ms   patience-ms]
                     (revoke! id)
                     (is (= :locks/lost (error-of (.unlock lock)))))
                   (is (eventually #(= 1 (count (losses id)))))))))
@@ -157,7 +158,7 @@
     (let [lock (doto (l/fenced-lock client "silent") .lock)]
       (qt/partition! qt/*cluster* client)
       (try
-        (with-redefs [outage/leader? (constantly true)]
+        (with-redefs [coordination/leader (constantly true)]
           (.interrupt (Thread/currentThread))
           (let [ms (ms-of #(.unlock lock)), interrupted? (Thread/interrupted)]
             (is (< 900 ms 20000))

@@ -6,6 +6,7 @@
             [quorate.impl.codec.wire :refer [utf-8]]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.node.coordination :as coordination]
             [quorate.impl.node.kv-scans :as kv-scans]
             [quorate.kv :as kv]
             [quorate.test :as qt])
@@ -20,7 +21,8 @@
   (get (:quorate.raft/runtime store) k))
 
 (defn- idle? [store]
-  (empty? (:timers (inside store :background))))
+  (and (empty? (:timers (inside store :background)))
+       (every? zero? (vals (coordination/usage (:quorate.raft/runtime store))))))
 
 (defn- started ^Iterator [store]
   (doto (.iterator ^Iterable (kv/entries store [:e])) .next))
@@ -57,7 +59,7 @@
     (dotimes [_ (if @(inside store :routes) 10 (inc abi/watches-max))]
       (kv/unwatch! store (kv/watch! store :k nil identity)))
     (is (= [] (kv/watches store)))
-    (is (eventually #(and (idle? store) (= {} @(inside store :kv-watches) @(inside store :kv-probes)))))))
+    (is (eventually #(and (idle? store) (= {} @(inside store :kv-watches)))))))
 
 (deftest ended-watches-and-abandoned-scans-cost-nothing
   (doseq [more [nil {:replicas 1, :split-at [[:e 1500]]}]]
@@ -122,7 +124,7 @@
     (is (= [(count named) []] [(count (lost)) (remove named (lost))]))
     (is (= 3 (count (losses))))
     (is (= #{:kv/session-expired} (set (map (comp :error ex-data :error) (losses)))))
-    (is (eventually #(and (idle? a) (empty? @(inside a :kv-ephemerals)))))))
+    (is (eventually #(idle? a)))))
 
 (defn- check-close [cluster]
   (let [store   (qt/node cluster "a")

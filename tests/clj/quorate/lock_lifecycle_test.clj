@@ -3,17 +3,16 @@
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.impl.codec.abi :as abi]
-            [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.grant :as grant]
-            [quorate.impl.locks.tracker :as tracker]
-            [quorate.impl.locks.wait-queue :as wait-queue]
+            [quorate.impl.locks.ticker :as ticker]
             [quorate.impl.machine.session :as session]
+            [quorate.impl.node.coordination :as coordination]
+            [quorate.impl.node.notices :as notices]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.raft :as raft]
             [quorate.test :as qt])
-  (:import (java.util.concurrent CompletableFuture TimeUnit)
-           (quorate.impl.locks.wait_queue Queues)))
+  (:import (java.util.concurrent CompletableFuture TimeUnit)))
 
 (set! *warn-on-reflection* true)
 
@@ -43,8 +42,8 @@
 (defn- release-all! [grants]
   (run! deref (mapv l/release! grants)))
 
-(defn- trackers-of [store]
-  (filter :polled (vals @(:wait-queues (runtime store)))))
+(defn- checks-of [store]
+  (:checks (ticker/ticker (runtime store))))
 
 (deftest a-lock-is-reentrant-by-store-and-name
   (doseq [[one same] [[:account :account] [[1 2] '(1N 2)] [(byte-array 1) (byte-array 1)] [nil nil]]]
@@ -57,7 +56,7 @@
     (.unlock (l/lock *a* same))
     (is (thrown? IllegalMonitorStateException (.unlock (l/lock *a* one))))
     (is (eventually #(empty? (l/locks *a*)))))
-  (is (every? :polled (vals @(:wait-queues (runtime *a*)))) "only trackers remain"))
+  (is (empty? @(:wait-queues (runtime *a*)))))
 
 (deftest names-are-limited-by-the-size-of-a-key
   (let [name-of #(.repeat "x" (- (long %) 2))]
@@ -159,38 +158,15 @@
           @(l/release! (l/acquire!! *a* (if (clusters/client? *a*) :keeps-the-tracker n)))))
       (is (= (repeat 10 abi/kind-command) @kinds)))))
 
-(deftest missed-events-are-recovered-from-a-scan-of-several-pages
-  (let [many    (mapv deref (mapv #(l/acquire! *a* %) (range (inc entries/page-size))))
-        held    (l/acquire!! *a* :released)
-        waiting (l/acquire! *b* :released)
-        blocked (l/acquire! *b* entries/page-size)
-        lost    (promise)
-        revoked (l/acquire!! *b* :revoked {:on-lost lost})
-        kept    (l/acquire!! *b* :kept)]
-    (is (= (+ 4 entries/page-size) (count (l/locks *b*))))
-    (with-redefs [tracker/event! (fn [_ _])]
-      @(l/release! held)
-      (kv/delete!! *b* (:entry revoked))
-      (run! l/locks [*a* *b*]))
-    (run! #(#'tracker/event! % {:type :compacted}) (mapcat trackers-of [*a* *b*]))
-    (is (l/held? @waiting))
-    (is (= revoked (deref lost patience-ms nil)))
-    (is (l/held? kept))
-    (is (not (realized? blocked)))
-    (release-all! (conj many kept @waiting))
-    @(l/release! @blocked)))
-
 (deftest released-locks-leave-nothing-behind
   (with-open [_ (l/leader *a* :keeps-the-tracker)]
     (doseq [names (partition-all 1000 (range (Long/getLong "quorate.test.lock-names" 5000)))]
       (release-all! (mapv deref (mapv #(l/acquire! *a* [:order %] {:on-lost identity}) names))))
-    (doseq [{:keys [^Queues queues polled]} (trackers-of *a*)]
-      (is (eventually #(locking queues
-                         (and (zero? (wait-queue/size queues))
-                              (every? empty? [polled (.-lines queues) (.-claims queues) (.-undecided queues)])))))))
+    (is (eventually #(= [1 0] ((juxt :lock-users :lock-keys) (coordination/usage (runtime *a*)))))))
   (is (zero? (long (kv/count-keys!! *a* [:quorate.locks/line]))))
-  (let [{:keys [wait-queues kv-watches background]} (runtime *a*)]
-    (is (eventually #(every? empty? [@wait-queues @kv-watches (:timers background)]))))
+  (let [rt (runtime *a*)]
+    (is (eventually #(and (every? zero? (vals (coordination/usage rt)))
+                          (every? empty? [(checks-of *a*) (notices/listeners rt) (:timers (:background rt))])))))
   (is (true? @(l/release! (l/acquire!! *a* :again)))))
 
 (deftest waiters-outlast-an-outage-but-not-their-store
@@ -224,7 +200,7 @@
             (is (= "a" (deref (future (with-open [leader (l/leader patient :lock)] (:server @leader)))
                               patience-ms :blocked)))))
         (let [unsent (wait)]
-          (is (eventually #(= 8 (count (mapcat :polled (trackers-of store))))))
+          (is (eventually #(= 8 (count (checks-of store)))))
           (kv/close store)
           (is (= (repeat 8 :raft/shutdown) (map #(deref % patience-ms :waiting) (concat queued unsent))))
           (is (= :raft/shutdown (error-of (.lock lock)))))))))

@@ -3,7 +3,6 @@
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.impl.locks.grant :as grant]
-            [quorate.impl.locks.tracker :as tracker]
             [quorate.impl.machine.session :as session]
             [quorate.kv :as kv]
             [quorate.locks :as l]
@@ -216,21 +215,6 @@
     (fn [store]
       (with-open [_ (l/lead! store :role (fn [_]) {:note inc})]
         (is (eventually #(= :lead (:where (:last-error (raft/status store))))))))))
-
-;; Regression: the second waiter's write was acknowledged before its watch had delivered the first holder.
-(deftest a-process-whose-watches-are-late-does-not-take-a-lock-that-is-held
-  (with-stores ["a" "b"]
-    (fn [a b]
-      (let [event! (var-get #'tracker/event!)
-            late   (agent nil)]
-        (with-open [_ (closing (l/leader b :work))]
-          (with-redefs [tracker/event! (fn [tracker event]
-                                         (send-off late (fn [_] (Thread/sleep 100) (event! tracker event))))]
-            (let [turn (l/acquire!! a :work)]
-              (is (nil? (l/acquire!! b :work {:timeout-ms 0})))
-              (is (true? @(l/release! turn))))
-            (testing "nor does it miss one that was released before"
-              (is (some? (l/acquire!! b :work {:timeout-ms 0}))))))))))
 
 (deftest a-lock-survives-a-change-of-the-raft-leader
   (clusters/with-nodes ["a" "b" "c"] #(kv/open (assoc % :timeout-ms 1500, :default-command-timeout 30000)) kv/close

@@ -2,10 +2,11 @@
   "A node that is catching up, or whose cluster is being upgraded, neither fails nor slows down its callers."
   (:require [clojure.test :refer [deftest is use-fixtures]]
             [quorate.clusters :refer [eventually]]
-            [quorate.impl.locks.entries :as entries]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
-            [quorate.impl.node.kv-ephemerals :as kv-ephemerals]
+            [quorate.impl.node.coordination :as coordination]
+            [quorate.impl.node.notices :as notices]
+            [quorate.impl.per-node :as per-node]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.test :as qt])
@@ -24,7 +25,7 @@
 (defn- with-status
   "Calls `f` with a runtime that has yet to learn the cluster version, and whose status includes `(overrides)`."
   [overrides f]
-  (let [rt     (assoc (node/store-runtime *store*) :cluster-version (atom {:version 0}))
+  (let [rt     (assoc (node/store-runtime *store*) :states (per-node/states))
         status node/status]
     (with-redefs [node/status #(cond-> (status %) (identical? rt %) (merge {:leader "a"} (overrides)))]
       (f rt))))
@@ -59,23 +60,27 @@
 (deftest a-leader-ref-opens-while-the-locks-cannot-be-read
   (kv/put!! *store* [:quorate.locks/line :role (random-uuid)] {:server "a", :note nil})
   (let [hasty (assoc-in *store* [:quorate.raft/runtime :config :default-command-timeout] 50)
-        seen  (promise)]
+        seen  (promise)
+        late  (promise)]
     (with-open [^java.io.Closeable leader
-                (with-redefs [entries/scan (fn [& _] (throw (ex-info "Installing." {:error :raft/unavailable})))]
-                  (doto (l/leader hasty :role)
-                    (add-watch :seen (fn [_ _ old new] (deliver seen [old (:server new)])))))]
+                (with-redefs [notices/dispatch! (fn [& args] (deliver late args))]
+                  (let [leader (l/leader hasty :role)]
+                    (is (some? (deref late 120000 nil)))
+                    leader))]
+      (add-watch leader :seen (fn [_ _ old new] (deliver seen [old (:server new)])))
+      (apply notices/dispatch! (deref late 0 nil))
       (is (= [nil "a"] (deref seen 120000 :late)))
       (is (= "a" (:server @leader))))))
 
 (deftest a-key-can-be-reused-before-its-write-completes
   (let [rt       (node/store-runtime *store*)
-        tracked  #(count (get-in @(:kv-ephemerals rt) [0 :listed]))
+        tracked  #(:ephemeral-keys (coordination/usage rt))
         reused   (promise)
-        written! kv-ephemerals/written!
+        written! coordination/written!
         path     (ArrayList. ["path"])
         buffer   (byte-array [1])]
     (kv/put!! *store* [:id (byte-array [2])] 1 {:while-alive? true})
-    (with-redefs [kv-ephemerals/written! (fn [& args] @reused (apply written! args))]
+    (with-redefs [coordination/written! (fn [& args] @reused (apply written! args))]
       (let [answers (mapv #(kv/put! *store* % 1) [path [:id buffer]])]
         (.add path (Object.))
         (aset-byte buffer 0 2)

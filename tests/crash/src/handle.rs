@@ -22,6 +22,13 @@ impl Handle {
         }
     }
 
+    pub async fn write(&self, body: Bytes, timeout: Duration) -> Outcome {
+        match self {
+            Handle::Member(node) => node.write(body, timeout).await,
+            Handle::Client(client) => client.write(body, timeout).await,
+        }
+    }
+
     pub async fn read(&self, consistency: Consistency, read: Bytes, timeout: Duration) -> Outcome {
         match self {
             Handle::Member(node) => node.read(consistency, read, timeout).await,

@@ -22,6 +22,7 @@ pub mod full;
 mod handle;
 pub mod ledger;
 pub mod load;
+mod locks;
 pub mod node;
 pub mod partitions;
 pub mod powercut;

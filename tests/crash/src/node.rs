@@ -11,9 +11,9 @@
 //! |---|---|
 //! | `put key value` | nothing |
 //! | `cas key expected value` (expected `-`: absent) | `1`, or `0` and what was there (`-`: nothing) |
-//! | `lock key owner`: sets the key until this process ends | a token, or `-` if the key exists |
-//! | `put-while lock token key value` | `1`, or `0` if the lock is lost |
-//! | `unlock key owner` | `1`, or `0` if it is not `owner`'s |
+//! | `lock name owner`: joins the lock's queue until this process ends | a token, or `-` if others are ahead |
+//! | `put-while name owner token key value` | `1`, or `0` if the lock is lost |
+//! | `unlock name owner` | nothing |
 //! | `txn step*`: atomically; `key` reads, `key=number` adds | the value after each step, or `-` |
 //! | `split key`; `settled`: fails while a partition is splitting, moving or unhealthy | nothing |
 //! | `voter`: fails unless the node votes, and the member that it replaces is gone | nothing |
@@ -39,7 +39,8 @@ use bytes::Bytes;
 use clap::Parser;
 use quorate_engine::client::Client;
 use quorate_engine::config::{ClientConfig, ClientPort};
-use quorate_engine::kv::op::{self, Condition, GetAnswer, Guard, Life, Read, ScanAnswer, Txn, TxnOutcome, Written};
+use quorate_engine::coordination::LOCKS;
+use quorate_engine::kv::op::{self, Condition, GetAnswer, Guard, Read, ScanAnswer, Txn, TxnOutcome, Written};
 use quorate_engine::kv::{KvMachine, StoreOptions};
 use quorate_engine::machine::{Applied, Committed, Frozen, Note, Notes, Outcome, StateMachine};
 use quorate_engine::node::{LeaderEvent, Machine, Node, Observer, Reply, Status};
@@ -48,7 +49,7 @@ use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure, NodeConfig, Storage};
 
 use crate::handle::Handle;
-use crate::torture::locked::LOCK;
+use crate::locks::{self, Locks};
 
 /// Timeout of an operation.
 pub const PATIENCE: Duration = Duration::from_secs(4);
@@ -152,7 +153,7 @@ fn configure(options: Options) -> (NodeConfig, Duration) {
     config.log_bytes = options.log_bytes;
     let partitions = options.partitions;
     let borders = (1..partitions).map(|at| format!("{}{:03}", crate::ledger::PREFIX, at * 2).into_bytes()).collect();
-    config.partitions = (partitions > 0).then_some(Layout { replicas: 3, borders, everywhere: Vec::new() });
+    config.partitions = (partitions > 0).then_some(Layout { replicas: 3, borders, everywhere: vec![LOCKS.into()] });
     config.group = Some(options.group).filter(|group| !group.is_empty());
     config.clients = Some(options.client_listen).filter(|listen| !listen.is_empty()).map(ClientPort::new);
     (config, Duration::from_micros(options.slow_us))
@@ -192,20 +193,27 @@ fn connect(options: ClientOptions, say: &SyncSender<String>) -> Result<(), Failu
 fn handle_requests(node: Handle, say: &SyncSender<String>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build();
     let runtime = runtime.map_err(|error| Failure::io("Starting a runtime", &error))?;
-    let node = Arc::new(node);
+    let (locks, node) = (Arc::new(Locks::new(&node)), Arc::new(node));
     tell(say, "0 up".into());
     for line in std::io::stdin().lock().lines() {
         let Ok(line) = line else { break };
         let Some((id, request)) = line.split_once(' ') else { continue };
         let words: Vec<&str> = request.split(' ').collect();
-        begin(&node, runtime.handle(), id.to_string(), &words, say.clone());
+        begin(&node, &locks, runtime.handle(), id.to_string(), &words, say.clone());
     }
     node.close();
     Ok(())
 }
 
 /// Starts an operation, whose answer is printed later.
-fn begin(node: &Arc<Handle>, runtime: &tokio::runtime::Handle, id: String, words: &[&str], say: SyncSender<String>) {
+fn begin(
+    node: &Arc<Handle>,
+    locks: &Arc<Locks>,
+    runtime: &tokio::runtime::Handle,
+    id: String,
+    words: &[&str],
+    say: SyncSender<String>,
+) {
     match *words {
         ["put", key, value] => {
             write(node, Txn::put(key.to_string(), value.to_string()), say, id, |_| String::new());
@@ -219,26 +227,20 @@ fn begin(node: &Arc<Handle>, runtime: &tokio::runtime::Handle, id: String, words
                 Some(failed) => format!("0 {}", failed.found.map_or("-".into(), |entry| text(&entry.value))),
             });
         }
-        ["lock", key, owner] => {
-            let free = Guard { key: Bytes::from(key.to_string()), condition: Condition::Absent };
-            let txn = Txn { guards: vec![free], ..Txn::put_for(key.to_string(), owner.to_string(), Life::Session) };
-            write(node, txn, say, id, |outcome| match outcome.failed {
-                None => outcome.revision.to_string(),
-                Some(_) => "-".into(),
+        ["lock", name, owner] => {
+            let (node, locks, key) = (node.clone(), locks.clone(), locks::key(name, owner));
+            runtime.spawn(async move {
+                let token = locks.try_lock(&node, key).await;
+                answer(&say, &id, token.map(|token| token.map_or("-".into(), |token| token.to_string())));
             });
         }
-        ["put-while", lock, token, key, value] => {
+        ["put-while", name, owner, token, key, value] => {
             let held = Condition::CreateRevision(token.parse().unwrap_or(0));
-            let held = Guard { key: Bytes::from(lock.to_string()), condition: held };
+            let held = Guard { key: locks::key(name, owner), condition: held };
             let txn = Txn { guards: vec![held], ..Txn::put(key.to_string(), value.to_string()) };
             write(node, txn, say, id, |outcome| u8::from(outcome.succeeded()).to_string());
         }
-        ["unlock", key, owner] => {
-            let held = Condition::Value(Bytes::from(owner.to_string()));
-            let held = Guard { key: Bytes::from(key.to_string()), condition: held };
-            let txn = Txn { guards: vec![held], ..Txn::delete(key.to_string()) };
-            write(node, txn, say, id, |outcome| u8::from(outcome.succeeded()).to_string());
-        }
+        ["unlock", name, owner] => write(node, Txn::delete(locks::key(name, owner)), say, id, |_| String::new()),
         ["txn", ref steps @ ..] => match transaction(steps) {
             Ok(txn) => write(node, txn, say, id, values),
             Err(failure) => answer(&say, &id, Err(failure)),
@@ -305,7 +307,7 @@ async fn slow(node: Arc<Handle>, words: Vec<String>) -> Result<String, Failure> 
 
 async fn split(node: &Node, key: &str) -> Result<String, Failure> {
     // As in the JVM, locks stay in the root group of a store that began undivided.
-    let options = SplitOptions { force: true, everywhere: vec![LOCK.into()], ..SplitOptions::default() };
+    let options = SplitOptions { force: true, everywhere: vec![LOCKS.into()], ..SplitOptions::default() };
     node.split(key.into(), options, PATIENCE).await.map(|_| String::new())
 }
 

@@ -258,9 +258,6 @@ impl<'a> Run<'a> {
                 Happening::Read { number, outcome, stamp } => {
                     self.clients.read_done(number, outcome, stamp, &mut self.shared.lock());
                 }
-                Happening::Line { owner, process, outcome } => {
-                    self.owners.saw(owner, process, outcome, &mut self.shared.lock());
-                }
                 Happening::Page { owner, process, outcome } => {
                     self.owners.read(owner, process, outcome, &mut self.shared.lock());
                 }

@@ -25,6 +25,7 @@ use crate::network::{Network, SimWire};
 use crate::plan::Plan;
 use crate::process::{Hosting, Place, Process};
 use crate::state::State;
+use crate::store::locks::Locks;
 use crate::store::observed;
 use crate::world::{Shared, SimObserver};
 
@@ -39,6 +40,8 @@ pub struct Life {
     pub number: u64,
     /// The node.
     pub node: Arc<Node>,
+    /// The claims of its locks.
+    pub locks: Locks,
     /// How slow it is.
     pub delays: Arc<NodeDelays>,
     /// The state of its machine.
@@ -211,6 +214,7 @@ impl Host {
         self.life = Some(Life {
             number: self.lives,
             servers: self.config.servers.clone(),
+            locks: Locks::new(|notices| node.coordinator(notices)),
             node: Arc::new(node),
             groups,
             delays,
@@ -356,6 +360,7 @@ impl Host {
         let _entered = enter(life.chance.clone());
         // A killed process runs no destructors, so those here must not write.
         self.power.set(false);
+        drop(life.locks);
         drop(life.groups);
         drop(life.node);
         drop(life.runtime);

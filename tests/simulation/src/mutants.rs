@@ -18,7 +18,7 @@ pub struct Mutant {
 }
 
 /// All defects. Two in five ordinary seeds have a focus, too, so they would find the same defects.
-pub const ALL: [Mutant; 86] = [
+pub const ALL: [Mutant; 87] = [
     Mutant { number: 1, name: "write acknowledged before it is synced", focus: Focus::PowerCuts },
     Mutant { number: 2, name: "vote not durable", focus: Focus::Elections },
     Mutant { number: 3, name: "vote and append are reordered", focus: Focus::Elections },
@@ -109,6 +109,7 @@ pub const ALL: [Mutant; 86] = [
     Mutant { number: 84, name: "a new partition answers before watches arrive", focus: Focus::Splits },
     Mutant { number: 85, name: "a watch reports a position past the seal", focus: Focus::Splits },
     Mutant { number: 86, name: "a backup confirms a stale view", focus: Focus::Splits },
+    Mutant { number: 87, name: "a waiter overtakes the holder of a lock", focus: Focus::Expiry },
 ];
 
 /// How a defect was found.
@@ -206,7 +207,7 @@ mod tests {
 
     #[test]
     fn every_number_is_there_once() {
-        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=86));
+        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=87));
         assert_eq!(plan(&ALL[0], 2), Plan::new(2));
         assert_ne!(plan(&ALL[0], 3), Plan::new(3));
     }

@@ -38,8 +38,6 @@ pub enum Happening {
     Read { number: u64, outcome: Result<Seen, Failure>, stamp: u64 },
     /// A node's role or leader changed.
     Leader { node: usize, event: LeaderEvent },
-    /// A client that waits for a lock has read the line, on a node that may have been restarted since.
-    Line { owner: usize, process: u64, outcome: Result<ScanAnswer, Failure> },
     /// A reader of the log got its next page.
     Page { owner: usize, process: u64, outcome: Result<ScanAnswer, Failure> },
     /// A request of the driver has ended.

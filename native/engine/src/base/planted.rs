@@ -177,6 +177,8 @@ pub enum Defect {
     PositionPastSeal = 85,
     /// A backup keeps a view although its partition changed before all others had paused.
     StaleViewConfirmed = 86,
+    /// The first waiter for a lock gets its turn while the holder's key is still there.
+    WaiterOvertakesHolder = 87,
 }
 
 #[cfg(feature = "planted")]

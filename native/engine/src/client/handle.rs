@@ -1,6 +1,5 @@
 //! Starting, using and closing a client from Rust.
 
-use std::iter::successors;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +8,6 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::{EnterGuard, Handle};
-use tokio::sync::oneshot;
 
 use super::run::run;
 use super::state::State;
@@ -18,12 +16,12 @@ use crate::base::codec::Reader;
 use crate::base::error::Failure;
 use crate::base::machine::Outcome;
 use crate::config::{ClientConfig, MachineKind};
-use crate::kv::op::{Read, Txn, check_prefix};
+use crate::coordination::{Coordinator, Notices, Store};
+use crate::kv::op::Txn;
 use crate::kv::{Watch, WatchSink};
 use crate::node::state::links::parts_of;
-use crate::node::state::requests::Effect;
+use crate::node::state::pending::later;
 use crate::node::{Fate, Observer, Reply};
-use crate::protocol::{Query, too_many_watches};
 use crate::runtime::panics::task_failure;
 use crate::runtime::worker::Worker;
 use crate::session::Consistency;
@@ -34,8 +32,9 @@ use crate::transport::wire::{LoopbackTcp, Tcp, Wire};
 pub struct Client {
     pub(super) state: Arc<State>,
     worker: Mutex<Option<Worker>>,
-    /// The runtime of a client without a thread.
-    inline: Option<Handle>,
+    runtime: Handle,
+    /// Whether it has no thread of its own.
+    inline: bool,
 }
 
 impl Client {
@@ -48,8 +47,10 @@ impl Client {
             None if state.config.insecure => Arc::new(Tcp),
             None => Arc::new(LoopbackTcp),
         };
-        let worker = Worker::start_in(Worker::runtime()?, "quorate-client", run(state.clone(), wire).boxed())?;
-        Ok(Client { state, worker: Mutex::new(Some(worker)), inline: None })
+        let runtime = Worker::runtime()?;
+        let handle = runtime.handle().clone();
+        let worker = Worker::start_in(runtime, "quorate-client", run(state.clone(), wire).boxed())?;
+        Ok(Client { state, worker: Mutex::new(Some(worker)), runtime: handle, inline: false })
     }
 
     /// Starts a client as a task of the current runtime, for simulations. Fails with `Invalid`.
@@ -61,12 +62,12 @@ impl Client {
         let handle = Handle::try_current().map_err(|_| Failure::invalid("An inline client needs a tokio runtime."))?;
         let state = Arc::new(State::new(config, observer)?);
         let worker = Worker::Task(handle.spawn(run(state.clone(), wire).boxed()));
-        Ok(Client { state, worker: Mutex::new(Some(worker)), inline: Some(handle) })
+        Ok(Client { state, worker: Mutex::new(Some(worker)), runtime: handle, inline: true })
     }
 
     /// The deadlines of an inline client use the clock of its runtime.
     fn clock(&self) -> Option<EnterGuard<'_>> {
-        self.inline.as_ref().map(Handle::enter)
+        self.inline.then(|| self.runtime.enter())
     }
 
     /// As [`crate::node::Node::submit`]. Conflicting commands take effect in the order of their submission, each
@@ -104,52 +105,25 @@ impl Client {
         timeout: Duration,
         reply: Reply,
     ) -> Result<u64, Failure> {
-        let (_clock, state) = (self.clock(), &self.state);
-        state.check_open()?;
-        let body = if barrier { check_prefix(&body).map(|()| body)? } else { self.with_incarnation(body)? };
-        let id = state
-            .requests
-            .open(timeout, reply, Effect::None)
-            .or_else(|refusal| state.check_open().and(Err(refusal)))?;
-        state.reads.lock().push(Query { id, consistency: consistency as u8, timeout_ms: 0, barrier, body });
-        state.submitted.notify_one();
-        state.outgoing.notify_one();
-        Ok(id)
-    }
-
-    /// Callers know one constant identity, but a session belongs to a registration in one partition.
-    fn with_incarnation(&self, operation: Bytes) -> Result<Bytes, Failure> {
-        let Read::Session { key, node, incarnation } = Read::decode(&operation)? else { return Ok(operation) };
-        let routes = self.state.cluster().map(|_| self.state.routes())?;
-        // A new partition has adopted the registration before the client first writes there.
-        let mut lineage = successors(Some(routes.owner(&key)), |child| Some(routes.origin(*child)?.parent));
-        let registration = lineage.find_map(|partition| *self.state.window(partition).registration.lock());
-        let incarnation = registration.map_or(incarnation, |(registered, _)| registered);
-        Ok(Read::Session { key, node, incarnation }.encode().into())
+        let _clock = self.clock();
+        self.state.begin_query(consistency, barrier, body, timeout, reply)
     }
 
     /// As [`crate::node::Node::watch`], but past changes arrive after this has returned, and revision 0 stands for the
     /// one after the newest that the client has heard of. `sink` must not call the client. Also fails with `Denied`.
     pub fn watch(&self, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> Result<u64, Failure> {
-        if self.state.config.machine != MachineKind::KeyValue {
-            return Err(Failure::invalid("This client has no key-value store to watch."));
-        }
-        self.state.cluster()?;
-        if let Some(welcome) = &self.state.view.borrow().welcome {
-            welcome.rights.check_watch(exact, key)?;
-            if welcome.description.watches_full {
-                return Err(too_many_watches());
-            }
-        }
-        let id = self.state.watches.lock().add(Watch::new(from, exact, key, sink))?;
-        self.state.outgoing.notify_one();
-        Ok(id)
+        self.state.add_watch(Watch::new(from, exact, key, sink))
     }
 
     /// Ends a watch. No event arrives after this has returned.
     pub fn unwatch(&self, id: u64) {
-        self.state.watches.lock().remove(id);
-        self.state.outgoing.notify_one();
+        self.state.unwatch(id);
+    }
+
+    /// As [`crate::node::Node::coordinator`].
+    #[doc(hidden)]
+    pub fn coordinator(&self, notices: Arc<dyn Notices>) -> Coordinator {
+        Coordinator::new(self.state.clone(), self.runtime.clone(), notices)
     }
 
     /// What became of the command with this ticket. A client may never learn that after a timeout.
@@ -190,8 +164,8 @@ impl Client {
 
     /// How long its session in the root group certainly lasts, and the revision at which that began.
     pub fn session_left(&self) -> (Duration, u64) {
-        let (_clock, ttl) = (self.clock(), Duration::from_millis(self.state.config.session_ms));
-        self.state.check_open().map_or((Duration::ZERO, 0), |()| self.state.session.left(ttl))
+        let _clock = self.clock();
+        self.state.check_open().map_or((Duration::ZERO, 0), |()| self.state.session.left())
     }
 
     /// Ends the client's sessions and registrations, waiting up to two seconds, and answers what is still pending with
@@ -200,7 +174,7 @@ impl Client {
         self.begin_closing();
         // Held to the end, so that a concurrent call also waits.
         let mut worker = self.worker.lock();
-        if let Some(Err(failure)) = worker.take_if(|_| self.inline.is_none()).map(Worker::join) {
+        if let Some(Err(failure)) = worker.take_if(|_| !self.inline).map(Worker::join) {
             tracing::error!("The client did not close cleanly: {failure}");
         }
     }
@@ -208,7 +182,7 @@ impl Client {
     /// [`Client::close`] for an inline client.
     pub async fn close_inline(&self) {
         self.begin_closing();
-        let worker = self.worker.lock().take_if(|_| self.inline.is_some());
+        let worker = self.worker.lock().take_if(|_| self.inline);
         if let Some(Worker::Task(task)) = worker
             && let Err(error) = task.await
         {
@@ -225,15 +199,4 @@ impl Drop for Client {
     fn drop(&mut self) {
         self.close();
     }
-}
-
-/// The outcome of the request that `submit` makes.
-fn later(submit: impl FnOnce(Reply) -> Result<u64, Failure>) -> BoxFuture<'static, Outcome> {
-    let (reply, answer) = oneshot::channel();
-    // The caller may have dropped the future.
-    let submitted = submit(Reply::Call(Box::new(move |outcome| drop(reply.send(outcome)))));
-    Box::pin(async move {
-        submitted?;
-        answer.await.map_err(|_| Failure::closed())?
-    })
 }

@@ -3,13 +3,13 @@
 //! It keeps one connection to any server, its gateway. Command ids and watch positions belong to the client, so a
 //! failover means connecting to another server and sending everything unanswered again.
 //!
-//! Dependencies point one way: `session` → `handle` → `run` → `dial`, `connection`, `keepalive` → `writer` → `state`
+//! Dependencies point one way: `session` → `handle` → `run`, `coordinated` → `dial`, `connection` → `writer` → `state`
 //! → `reads`, `watches`.
 
 mod connection;
+mod coordinated;
 mod dial;
 mod handle;
-mod keepalive;
 mod reads;
 mod routing;
 mod run;

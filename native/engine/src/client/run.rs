@@ -10,14 +10,15 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::connection;
 use super::dial::Dialer;
-use super::state::State;
-use super::{connection, keepalive};
+use super::state::{State, Window};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::TIMEOUT_MAX;
+use crate::coordination::keepalive::{Keepalive, more_than};
 use crate::kv::op::Upkeep;
 use crate::node::apply::applier::deliver;
-use crate::node::state::pending::{Due, Reply};
+use crate::node::state::pending::{Due, Reply, later};
 use crate::node::state::requests::no_quorum;
 use crate::transport::backoff::backoff;
 use crate::transport::wire::Wire;
@@ -97,8 +98,26 @@ async fn closed(state: &State) {
 }
 
 async fn sessions(state: &State) {
-    let Ok(()) = state.for_each_window(|window| keepalive::run(state, window).never_error()).await;
+    let Ok(()) = state.for_each_window(|window| renew_session(state, window).never_error()).await;
     pending().await
+}
+
+/// Runs on the client's own thread, so that a paused JVM keeps its locks.
+async fn renew_session(state: &State, window: &Window) {
+    let written = |seen| more_than(&window.session_writes, seen);
+    let submit = |command, timeout| {
+        later(|reply| {
+            state.check_open()?;
+            window.pending.submit(command, 0, timeout, reply).inspect(|_| state.submitted.notify_one())
+        })
+    };
+    let next_leader = || {
+        let (mut view, term) = (state.view.subscribe(), state.view.borrow().term());
+        async move { drop(view.wait_for(|view| view.term() != term).await) }
+    };
+    let keepalive =
+        Keepalive { session: &state.session, partition: window.partition, heartbeat: Some(&state.heartbeat) };
+    keepalive.run(written, submit, next_leader).await;
 }
 
 async fn route(state: &State) {

@@ -12,6 +12,7 @@ use crate::base::codec::Reader;
 use crate::base::command::CLIENT_INCARNATIONS;
 use crate::base::error::Failure;
 use crate::config::{ClientConfig, MachineKind};
+use crate::coordination::Coordinator;
 use crate::node::events::{Events, HostWatches};
 use crate::node::report::parameters::parameters;
 use crate::node::{Fate, Reply};
@@ -21,13 +22,15 @@ struct ClientSession {
     client: Client,
     events: Arc<Events>,
     watches: HostWatches<u64>,
+    coordinator: Coordinator,
 }
 
 /// Starts a client for a host. Fails as [`Client::start`].
 pub fn start(config: ClientConfig) -> Result<Arc<dyn Session>, Failure> {
     let events = Arc::new(Events::new(config.name.clone()));
     let client = Client::start(config, events.clone())?;
-    Ok(Arc::new(ClientSession { client, watches: HostWatches::new(events.clone()), events }))
+    let (watches, coordinator) = (HostWatches::new(events.clone()), client.coordinator(events.clone()));
+    Ok(Arc::new(ClientSession { client, events, watches, coordinator }))
 }
 
 impl Session for ClientSession {
@@ -63,7 +66,7 @@ impl Session for ClientSession {
             Op::Metrics => Ok(metrics(state).into_bytes()),
             Op::Outcome => self.outcome(body),
             Op::Watch => self.watches.add(body, |from, exact, key, sink| client.watch(from, exact, key, sink)),
-            Op::Unwatch => self.watches.remove(body, |id| client.unwatch(id)),
+            Op::Unwatch => self.watches.remove(body, &self.coordinator, |id| client.unwatch(id)),
             Op::Identity => {
                 Ok([&state.id.to_le_bytes(), &CLIENT_INCARNATIONS.to_le_bytes(), state.config.name.as_bytes()].concat())
             }
@@ -71,16 +74,13 @@ impl Session for ClientSession {
             Op::TryRead | Op::CatchUp => Ok(Vec::new()),
             Op::Gather => self.gather(body),
             Op::SubmitAll => self.submit_all(body),
-            Op::SessionLeft => {
-                let (left, began) = client.session_left();
-                Ok([(left.as_millis() as u64).to_le_bytes(), began.to_le_bytes()].concat())
-            }
             Op::Parameters => Ok(parameters(state.partitioned()?.as_deref()).into_bytes()),
-            _ => Err(members_only()),
+            _ => self.coordinator.control(op, body)?.ok_or_else(members_only),
         }
     }
 
     fn close(&self) {
+        self.coordinator.close();
         self.client.close();
         self.events.close();
     }

@@ -14,10 +14,10 @@ use crate::base::command::CLIENT_INCARNATIONS;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::PARTITIONS_MAX;
 use crate::config::ClientConfig;
+use crate::coordination::{Leaderless, OwnSession};
 use crate::node::apply::applier::{contain, deliver};
 use crate::node::router::Router;
 use crate::node::state::links::ticket_of;
-use crate::node::state::own_session::OwnSession;
 use crate::node::state::pending::{Due, Pending};
 use crate::node::state::requests::Requests;
 use crate::node::{LeaderEvent, Observer, Role};
@@ -93,6 +93,7 @@ pub struct State {
     pub reads: Mutex<Reads>,
     pub watches: Mutex<Watches>,
     pub session: OwnSession,
+    pub leaderless: Leaderless,
     /// Why the client has failed permanently.
     pub failure: OnceLock<Failure>,
     pub closing: watch::Sender<bool>,
@@ -114,6 +115,7 @@ impl State {
         fill_random(&mut nonce)?;
         Ok(State {
             id: client_id(config.token.as_deref(), &nonce),
+            session: OwnSession::new(config.session_ms, config.pause_ms),
             config,
             nonce,
             observer,
@@ -125,7 +127,7 @@ impl State {
             requests: Requests::default(),
             reads: Mutex::default(),
             watches: Mutex::default(),
-            session: OwnSession::default(),
+            leaderless: Leaderless::default(),
             failure: OnceLock::new(),
             closing: watch::channel(false).0,
             flushing: AtomicBool::new(false),
@@ -235,6 +237,7 @@ impl State {
         let (old_leader, old_role, _) = summary(&self.view.borrow());
         self.view.send_modify(change);
         let (new_leader, new_role, term) = summary(&self.view.borrow());
+        self.leaderless.changed(old_leader.is_some(), new_leader.is_some());
         let new_role = if self.failure.get().is_some() { Role::Closed } else { new_role };
         if old_leader != new_leader || old_role != new_role {
             let event = LeaderEvent { old_leader, new_leader, old_role, new_role, term, cause };

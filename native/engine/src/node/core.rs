@@ -20,6 +20,7 @@ use crate::base::limits::SHARES_MAX;
 use crate::base::machine::Outcome;
 use crate::config::NodeConfig;
 use crate::consensus::network::RaftInbound;
+use crate::coordination::{Leaderless, OwnSession};
 use crate::datadir::DataDir;
 use crate::hosted::Host;
 use crate::kv::KvReader;
@@ -39,7 +40,6 @@ use crate::node::state::groups::Groups;
 use crate::node::state::memory::Memory;
 use crate::node::state::messages::ClusterId;
 use crate::node::state::observer::Observer;
-use crate::node::state::own_session::OwnSession;
 use crate::node::state::pending::{Due, Pending};
 use crate::node::state::problems::Problems;
 use crate::node::state::read_queue::ReadQueue;
@@ -232,6 +232,8 @@ pub struct Core {
     pub reader: Option<KvReader>,
     /// This node's session in that store.
     pub own_session: OwnSession,
+    /// Since when it has had no leader.
+    pub leaderless: Leaderless,
     /// The host's side, when the machine is hosted.
     pub host: Option<Arc<Host>>,
     /// Index up to which a hosted machine has applied.

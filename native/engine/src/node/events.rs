@@ -14,6 +14,7 @@ use crate::base::limits::{
     DATAGRAMS_BYTES_MAX, DATAGRAMS_MAX, EVENTS_BYTES_MAX, EVENTS_MAX, LEADER_EVENTS_MAX, WATCHES_MAX,
 };
 use crate::base::machine::Outcome;
+use crate::coordination::{Coordinator, Notice, Notices};
 use crate::kv::WatchSink;
 use crate::node::report::{parameters, status};
 use crate::node::state::observer::{LeaderEvent, Observer};
@@ -97,6 +98,22 @@ impl Events {
         drop(late);
         self.queue.poll(out, wait)
     }
+}
+
+impl Notices for Events {
+    fn send(&self, notice: Notice) {
+        self.queue.push(notice_record(&notice));
+    }
+
+    fn offer(&self, notice: Notice) -> bool {
+        self.queue.offer(notice_record(&notice))
+    }
+}
+
+fn notice_record(notice: &Notice) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    records::notice(&mut encoded, |out| notice.encode(out));
+    encoded
 }
 
 impl Observer for Events {
@@ -214,8 +231,10 @@ impl<W> HostWatches<W> {
     }
 
     /// Answers [`crate::session::Op::Unwatch`].
-    pub fn remove(&self, body: Bytes, end: impl FnOnce(W)) -> Result<Vec<u8>, Failure> {
-        if let Some(started) = self.open.lock().remove(&Reader::new(body).u64()?) {
+    pub fn remove(&self, body: Bytes, coordinator: &Coordinator, end: impl FnOnce(W)) -> Result<Vec<u8>, Failure> {
+        let id = Reader::new(body).u64()?;
+        coordinator.unprobe(id);
+        if let Some(started) = self.open.lock().remove(&id) {
             end(started);
         }
         Ok(Vec::new())
@@ -284,6 +303,18 @@ mod tests {
         let text = String::from_utf8_lossy(&out[..bytes]).into_owned();
         let terms = text.split(":term ").skip(1).map(|rest| rest.split(' ').next().unwrap().parse().unwrap());
         assert_eq!(terms.collect::<Vec<u64>>(), (4..=LEADER_EVENTS_MAX as u64 + 3).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_full_queue_takes_the_notices_of_claims_and_refuses_those_that_are_offered_again() {
+        let events = Events::new("a".into());
+        events.completed((0..EVENTS_MAX as u64).map(|ticket| (ticket, Ok(Bytes::new()))).collect());
+        assert!(!events.offer(Notice::Holder(1, None)));
+        events.send(Notice::Lost(2));
+        let mut out = vec![0; 64 << 20];
+        let Polled::Bytes(bytes) = events.poll(&mut out, Duration::ZERO) else { panic!("nothing came") };
+        assert!(out[..bytes].ends_with(&notice_record(&Notice::Lost(2))));
+        assert!(events.offer(Notice::Holder(1, None)));
     }
 
     #[test]

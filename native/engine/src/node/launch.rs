@@ -14,6 +14,7 @@ use crate::base::limits::PARTITIONS_MAX;
 use crate::base::machine::StateMachine;
 use crate::config::{NodeConfig, TransportKind};
 use crate::consensus::log::shared_wal::SharedWal;
+use crate::coordination::{Leaderless, OwnSession};
 use crate::datadir::DataDir;
 use crate::hosted::{self, Host};
 use crate::kv::{KvMachine, KvReader, StoreOptions};
@@ -34,7 +35,6 @@ use crate::node::state::forwarded::ForwardQueue;
 use crate::node::state::links::Links;
 use crate::node::state::memory::Memory;
 use crate::node::state::observer::Observer;
-use crate::node::state::own_session::OwnSession;
 use crate::node::state::pending::Pending;
 use crate::node::state::problems::{Problem, Problems};
 use crate::node::state::read_queue::ReadQueue;
@@ -272,6 +272,7 @@ fn assemble(
         },
         shared_wal: within.shared_wal(&config),
         workers: Mutex::new(None),
+        own_session: OwnSession::new(config.session_ms, config.pause_ms),
         config,
         data: Mutex::new(data),
         identity: RwLock::new(identity),
@@ -293,7 +294,7 @@ fn assemble(
         changing: Arc::default(),
         added_as_learner: AtomicBool::new(false),
         reader: sides.reader,
-        own_session: OwnSession::default(),
+        leaderless: Leaderless::default(),
         host: sides.host,
         host_applied: watch::channel(0).0,
         network: Network {

@@ -3,10 +3,12 @@
 //! [`Node::start`] checks the configuration, locks the directory, opens the state, binds the port, and returns; finding a
 //! cluster and everything after it happens on the node's own thread (`run`). Nothing here ever ends the process.
 //!
-//! Dependencies point one way: `start`, `session` → `gateway`, `events` → `partitions` → `launch`, `closing` → `run` → `report` → `tasks` → `core` → `apply` → `state`.
+//! Dependencies point one way: `start`, `session` → `gateway`, `events`, `coordinated` → `partitions` → `launch`,
+//! `closing` → `run` → `report` → `tasks` → `core` → `apply` → `state`.
 
 pub(crate) mod apply;
 mod closing;
+mod coordinated;
 mod core;
 #[cfg(test)]
 mod core_panics;

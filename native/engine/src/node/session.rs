@@ -12,6 +12,7 @@ use crate::base::command::CommandId;
 use crate::base::error::{Code, Failure};
 use crate::base::meter::Phase;
 use crate::config::NodeConfig;
+use crate::coordination::Coordinator;
 use crate::hosted::host_failure;
 use crate::node::apply::history;
 use crate::node::closing;
@@ -36,6 +37,7 @@ struct NodeSession {
     node: Node,
     events: Arc<Events>,
     watches: HostWatches<Watching>,
+    coordinator: Coordinator,
     /// Groups that were started, some of which may have ended.
     groups: Mutex<Vec<Weak<NodeSession>>>,
 }
@@ -51,7 +53,8 @@ fn open(
 ) -> Result<Arc<NodeSession>, Failure> {
     let events = Arc::new(Events::new(name));
     let node = start(events.clone())?;
-    Ok(Arc::new(NodeSession { node, watches: HostWatches::new(events.clone()), events, groups: Mutex::default() }))
+    let (watches, coordinator) = (HostWatches::new(events.clone()), node.coordinator(events.clone()));
+    Ok(Arc::new(NodeSession { node, watches, coordinator, events, groups: Mutex::default() }))
 }
 
 impl Session for NodeSession {
@@ -117,7 +120,7 @@ impl Session for NodeSession {
             Op::Outcome => self.outcome(body),
             Op::SnapshotDone | Op::InstallDone => self.host_finished(body),
             Op::Watch => self.watches.add(body, |from, exact, key, sink| self.node.watch(from, exact, key, sink)),
-            Op::Unwatch => self.watches.remove(body, |watch| self.node.unwatch(watch)),
+            Op::Unwatch => self.watches.remove(body, &self.coordinator, |watch| self.node.unwatch(watch)),
             Op::Results => self.results(body),
             Op::TryRead => Ok(self.try_read(&body).unwrap_or_default()),
             Op::CatchUp => {
@@ -143,7 +146,6 @@ impl Session for NodeSession {
                 Ok(Vec::new())
             }
             Op::Digested => self.digested(body),
-            Op::SessionLeft => Ok(self.session_left()),
             Op::SnapshotPath if self.node.core().links().is_some() && !self.node.core().is_partitioned() => {
                 Err(Failure::invalid("Once a split has begun, a snapshot is not the whole store: take a backup."))
             }
@@ -166,6 +168,7 @@ impl Session for NodeSession {
             Op::Verify | Op::Describe | Op::Recover | Op::Restore | Op::ConfirmCopy => {
                 Err(Failure::invalid("This is only possible for the data directory of a stopped node."))
             }
+            _ => self.coordinator.control(op, body)?.ok_or_else(|| Failure::invalid(format!("A node has no {op:?}."))),
         }
     }
 
@@ -178,6 +181,7 @@ impl Session for NodeSession {
     }
 
     fn close(&self) {
+        self.coordinator.close();
         self.node.close();
         // Their nodes have ended with this one; their queues have not.
         let groups = std::mem::take(&mut *self.groups.lock());
@@ -333,12 +337,6 @@ impl NodeSession {
         }
         self.node.core().applier.clients.fill(results);
         Ok(Vec::new())
-    }
-
-    fn session_left(&self) -> Vec<u8> {
-        let core = self.node.core();
-        let (left, began) = core.own_session.left(Duration::from_millis(core.config.session_ms));
-        [(left.as_millis() as u64).to_le_bytes(), began.to_le_bytes()].concat()
     }
 
     fn identity(&self) -> Result<Vec<u8>, Failure> {

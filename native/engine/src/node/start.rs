@@ -6,15 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::runtime::EnterGuard;
-use tokio::sync::oneshot;
 
 use crate::base::command::CommandId;
 use crate::base::error::Failure;
 use crate::base::machine::Outcome;
 use crate::base::meter::Phase;
 use crate::config::{MachineKind, NodeConfig};
+use crate::coordination::{Coordinator, Notices};
 use crate::kv::WatchSink;
 use crate::node::closing;
+use crate::node::coordinated::Member;
 use crate::node::core::Core;
 use crate::node::gateway;
 use crate::node::kind::Machine;
@@ -32,7 +33,7 @@ use crate::node::state::divergence::Diverged;
 use crate::node::state::links;
 use crate::node::state::messages::{Change, decode, encode};
 use crate::node::state::observer::Observer;
-use crate::node::state::pending::{Fate, Reply};
+use crate::node::state::pending::{Fate, Reply, later};
 use crate::node::state::requests::Effect;
 use crate::node::tasks::asking;
 use crate::node::tasks::compaction;
@@ -156,13 +157,7 @@ impl Node {
 
     /// As [`Node::submit`], with the outcome as a future.
     pub fn write(&self, body: Bytes, timeout: Duration) -> BoxFuture<'static, Outcome> {
-        let (reply, answer) = oneshot::channel();
-        // The receiver may be dropped by a caller who lost interest.
-        let submitted = self.submit(body, timeout, Reply::Call(Box::new(move |outcome| drop(reply.send(outcome)))));
-        Box::pin(async move {
-            submitted?;
-            answer.await.map_err(|_| Failure::closed())?
-        })
+        later(|reply| self.submit(body, timeout, reply))
     }
 
     /// Waits until this node has applied everything committed before the call, and returns the applied index. Fails with
@@ -206,6 +201,13 @@ impl Node {
     /// Ends a watch. No event arrives after this has returned.
     pub fn unwatch(&self, watch: Watching) {
         watching::unwatch(&self.core, watch);
+    }
+
+    /// Coordinates locks, ephemeral keys and watches for a host, which receives the `notices`.
+    #[doc(hidden)]
+    pub fn coordinator(&self, notices: Arc<dyn Notices>) -> Coordinator {
+        let member = Member { core: self.core.clone(), runtime: self.handle.clone() };
+        Coordinator::new(Arc::new(member), self.handle.clone(), notices)
     }
 
     /// The partitions of the store; none if it is not divided.
@@ -273,16 +275,7 @@ impl Node {
         effect: Effect,
         begin: impl FnOnce(&Arc<Core>, u64),
     ) -> BoxFuture<'static, Outcome> {
-        let (reply, answer) = oneshot::channel();
-        let reply = Reply::Call(Box::new(move |outcome| drop(reply.send(outcome))));
-        let opened = self.open_request(timeout, reply, effect);
-        if let Ok(ticket) = &opened {
-            begin(&self.core, *ticket);
-        }
-        Box::pin(async move {
-            opened?;
-            answer.await.map_err(|_| Failure::closed())?
-        })
+        later(|reply| self.open_request(timeout, reply, effect).inspect(|ticket| begin(&self.core, *ticket)))
     }
 
     /// Registers a request that is not a command; a task answers it by its ticket.
@@ -430,13 +423,7 @@ impl Node {
     /// Asks the host of the member `server` and returns its answer. Fails with `Unavailable`, `Timeout`, `StateMachine` (that
     /// host refused), `TooLarge`, `Overloaded`.
     pub fn ask(&self, server: &str, question: Bytes, timeout: Duration) -> BoxFuture<'static, Outcome> {
-        let (reply, answer) = oneshot::channel();
-        let reply = Reply::Call(Box::new(move |outcome| drop(reply.send(outcome))));
-        let opened = self.begin_ask(server.to_string(), question, timeout, reply);
-        Box::pin(async move {
-            opened?;
-            answer.await.map_err(|_| Failure::closed())?
-        })
+        later(|reply| self.begin_ask(server.to_string(), question, timeout, reply))
     }
 
     /// Asks the host of `server`; `reply` gets the answer. Returns the ticket. Fails with `TooLarge`, `Overloaded`, `Closed`.

@@ -68,16 +68,17 @@ fn a_host_that_stands_still_loses_its_session_after_the_pause_that_it_may_make()
         poll();
         has(&cluster, "a", "owned")
     });
-    let left = || host.control(Op::SessionLeft, Bytes::new()).unwrap();
+    // For a write that is too old to count by itself.
+    let is_alive = || host.control(Op::SessionAlive, Bytes::from_static(&[0xff; 16])).unwrap() == [1];
     eventually("a renewal", || {
         poll();
-        left()[..8] != [0; 8] && left()[8..] != [0; 8]
+        is_alive()
     });
     let polled = Instant::now();
     poll();
     ends_everywhere(&cluster, "owned");
     assert!(polled.elapsed() >= Duration::from_secs(2), "it may stand still for so long");
-    assert_eq!(left()[..8], [0; 8]);
+    assert!(!is_alive());
     host.close();
 }
 

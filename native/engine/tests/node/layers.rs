@@ -5,11 +5,11 @@ use std::path::Path;
 
 /// From the bottom up: each may use only those before it.
 const ENGINE: &str = "base runtime raft_types datadir snapshot kv partitions access config session records hosted \
-                      transport protocol surroundings consensus node client stopped";
+                      transport protocol surroundings consensus coordination node client stopped";
 const KV: &str =
     "op prefixes record storage state watch commands snapshot reshape split_history reader remote_watch machine";
 const NODE: &str =
-    "state apply router core tasks report run kind closing launch partitions gateway events start session";
+    "state apply router core tasks report run kind closing launch partitions gateway events coordinated start session";
 
 /// The code of a file or a folder, without comments and tests.
 fn code(path: &Path) -> String {

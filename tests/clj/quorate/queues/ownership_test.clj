@@ -5,7 +5,7 @@
             [quorate.data :as d]
             [quorate.impl.data.change :as change]
             [quorate.impl.futures :as futures]
-            [quorate.impl.locks.lease :as lease]
+            [quorate.impl.node.coordination :as coordination]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
@@ -76,7 +76,7 @@
   (let [queue (doto (fresh {:attempts 1}) (q/put!! :job))
         held  (atom [])]
     (with-open [_ (q/work! queue #(swap! held conj (if (empty? @held)
-                                                     (with-redefs [lease/alive? (constantly false)] (q/held? %))
+                                                     (with-redefs [coordination/alive? (constantly false)] (q/held? %))
                                                      (q/held? %))))]
       (is (eventually #(empty? (listed queue)))))
     (is (= [false true] @held))))

@@ -2,7 +2,7 @@
   "Workers with `:interrupt? false`, whose handlers run to their end as they did in 0.3.0."
   (:require [clojure.test :refer [deftest is use-fixtures]]
             [quorate.clusters :refer [eventually]]
-            [quorate.impl.locks.lease :as lease]
+            [quorate.impl.node.coordination :as coordination]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited errors-of fresh listed]]))
 
@@ -53,7 +53,7 @@
                 ^java.io.Closeable _ (start witness nil)]
       (run! (comp awaited :began) [patient asking witness])
       ;; A real outage that ends between the doubt and the expiry would depend on timing.
-      (with-redefs [lease/alive? (constantly false)]
+      (with-redefs [coordination/alive? (constantly false)]
         (is (= :interrupted (awaited (:ended witness))))
         (Thread/sleep 2000) ; for the periodic checks of the other queues
         (is (= [[] []] (map (comp causes :queue) [patient asking])))

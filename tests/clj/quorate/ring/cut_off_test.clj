@@ -2,6 +2,7 @@
   "Watches and long polls on a server that is cut off or removed report that, instead of no changes."
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.impl.node.coordination :as coordination]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.known-tokens :as known-tokens]
@@ -72,7 +73,7 @@
         (kv/put!! a "k" 1 {:timeout-ms 30000})
         (qt/heal! cluster)
         (is (eventually #(= [1] (keep :value @seen))))
-        (is (eventually #(not-any? true? (mapcat vals (vals @(:kv-probes (:quorate.raft/runtime c)))))))
+        (is (eventually #(= 0 (:watches-in-outage (coordination/usage (:quorate.raft/runtime c))))))
         (is (= [report] (told)))
         (when (empty? layout)
           (testing "removed"

@@ -13,8 +13,7 @@ use super::clients::Processes;
 use crate::process::{Answer, PATIENCE, Process};
 use crate::rng::Rng;
 
-/// The key of the lock.
-pub const LOCK: &str = "locked/lock";
+const LOCK: &str = "set";
 const SET: &str = "locked/set";
 /// The longest time between reading and writing, in milliseconds.
 const KEPT_MS: u64 = 200;
@@ -92,9 +91,9 @@ impl Shared {
         } else {
             let set = self.call(at, &format!("get {SET}"))?;
             std::thread::sleep(Duration::from_millis(rng.below(KEPT_MS)));
-            self.call(at, &format!("put-while {LOCK} {token} {SET} {set},{number}"))
+            self.call(at, &format!("put-while {LOCK} {number} {token} {SET} {set},{number}"))
         };
-        // Unlock even without a token: an attempt whose response was lost may have acquired the lock.
+        // Unlock even without a token: the key is in the lock's queue.
         self.call(at, &format!("unlock {LOCK} {number}"))?;
         added.map(|added| added == "1")
     }

@@ -1,14 +1,17 @@
 //! Writes under a lock (`:while`) have one writer at a time, with increasing fencing tokens. A client releases only its
-//! own lock.
+//! own lock, gets its turn only at the front of the queue, and hears of a loss only if its key is gone.
 
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
+use quorate_engine::coordination::Notice;
 use quorate_engine::kv::op::{Condition, Event, Write};
 
-use super::{Holds, Stored, Violation, What};
+use super::{Holds, Stored, Violation, What, ensure};
 
 const NAME: &str = "one_holder";
+/// What distinguishes the keys of one lock: a UUID, and the end of the key.
+const SUFFIX_BYTES: usize = 17;
 
 /// Writes under locks, in the order in which they took effect.
 #[derive(Debug, Default)]
@@ -37,6 +40,19 @@ impl OneHolder {
                 Err(Violation::new(NAME, format!("client {client} trusts token {token}, but {key:?} has {other:?}")))
             }
         }
+    }
+
+    /// Checks a notice for the claim of `key`, whose id is its token. Keys ahead of it can only have gone since.
+    pub fn noticed(&self, key: &Bytes, notice: &Notice) -> Holds {
+        let lock = key.slice(..key.len() - SUFFIX_BYTES);
+        let queue = self.created.range(lock.clone()..).take_while(|(other, _)| other.starts_with(&lock));
+        let tokens: Vec<u64> = queue.map(|(_, token)| *token).collect();
+        let is_right = match notice {
+            Notice::Turn(token) => tokens.iter().all(|other| other >= token),
+            Notice::Lost(token) => !tokens.contains(token),
+            _ => false,
+        };
+        ensure(is_right, NAME, || format!("{key:?} got {notice:?}, but its queue has the tokens {tokens:?}"))
     }
 
     /// Checks a command.
@@ -104,6 +120,16 @@ mod tests {
             assert_eq!(holder.stored(&written(9, token, put(), &[])), Ok(()));
         }
         assert!(holder.stored(&written(9, 3, put(), &[])).is_err());
+    }
+
+    #[test]
+    fn a_turn_behind_another_key_and_a_false_loss_are_found() {
+        let mut holder = OneHolder::default();
+        let key = |lock: &[u8], token: u64| quorate_engine::coordination::lock_key(lock, token.into());
+        holder.created.extend([(b"a", 1), (b"b", 2), (b"b", 3)].map(|(lock, token)| (key(lock, token), token)));
+        let is_right = |notice: fn(u64) -> Notice, token| holder.noticed(&key(b"b", token), &notice(token)).is_ok();
+        assert!(is_right(Notice::Turn, 2) && !is_right(Notice::Turn, 3));
+        assert!(is_right(Notice::Lost, 4) && !is_right(Notice::Lost, 3));
     }
 
     #[test]

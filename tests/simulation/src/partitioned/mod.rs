@@ -11,6 +11,7 @@ pub mod users;
 
 use std::path::{Path, PathBuf};
 
+use quorate_engine::coordination::LOCKS;
 use quorate_engine::datadir::group_dir;
 use quorate_engine::partitions::{Layout, group_name};
 
@@ -38,9 +39,10 @@ pub struct Partitioning {
 }
 
 impl Partitioning {
-    /// Keys begin with the number of their partition; those that begin with a letter are in none.
+    /// Keys begin with the number of their partition; those of locks, or that begin with a letter, are in none.
     pub fn layout(&self) -> Layout {
         let borders = (2..=self.partitions).map(|number| number.to_string().into()).collect();
-        Layout { replicas: self.replicas, borders, everywhere: (b'a'..=b'z').map(|letter| vec![letter]).collect() }
+        let everywhere = [LOCKS.to_vec()].into_iter().chain((b'a'..=b'z').map(|letter| vec![letter])).collect();
+        Layout { replicas: self.replicas, borders, everywhere }
     }
 }

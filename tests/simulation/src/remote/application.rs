@@ -23,6 +23,7 @@ use crate::driver::Run;
 use crate::invariants::Violation;
 use crate::network::{Network, SimWire};
 use crate::plan::Plan;
+use crate::store::locks::Locks;
 use crate::world::Shared;
 
 /// After a pause, a client gets this long to notice the deadlines that have passed.
@@ -43,6 +44,7 @@ pub struct Application {
 
 pub(super) struct Process {
     pub client: Arc<Client>,
+    pub locks: Locks,
     pub recorder: Recorder,
     /// The client's id for each open watch, by the place of its record.
     pub watches: BTreeMap<usize, u64>,
@@ -97,7 +99,8 @@ impl Application {
             (Arc::new(Client::start_inline(config, Arc::new(recorder.clone()), wire)?), Instant::now())
         };
         let (started, watches) = ((shared.lock().now, begun), BTreeMap::new());
-        self.process = Some(Process { client, recorder, watches, closing: None, chance, started, runtime });
+        let locks = Locks::new(|notices| client.coordinator(notices));
+        self.process = Some(Process { client, locks, recorder, watches, closing: None, chance, started, runtime });
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! remote/sum/count := number of adds     remote/sum/id/ID := how often that add took effect
-//! remote/lock, remote/alive/PROCESS      ephemeral
+//! remote/alive/PROCESS                   ephemeral, like the process's key in the queue of the lock
 //! remote/fenced                          written under the lock
 //! ```
 
@@ -10,6 +10,7 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use quorate_engine::Failure;
+use quorate_engine::coordination::lock_key;
 use quorate_engine::kv::op::{Condition, Guard, Life, Read, Txn, Write};
 use quorate_engine::session::Consistency;
 
@@ -26,6 +27,7 @@ pub enum Action {
     Reduce,
     /// Writes the process's ephemeral key.
     Announce,
+    /// Joins the queue of the lock.
     Lock,
     /// Writes with this fencing token.
     Fenced(u64),
@@ -46,6 +48,11 @@ pub fn key(group: u16, name: impl Display) -> Bytes {
     if group == 0 { text(format_args!("remote/{name}")) } else { text(format_args!("{group}/remote/{name}")) }
 }
 
+/// The key of `process` in the queue of the lock.
+pub fn place(process: usize) -> Bytes {
+    lock_key(b"remote", process as u128)
+}
+
 /// The entry of [`Action::Reduce`], for a register that nobody else uses.
 pub fn entry(id: u64) -> Bytes {
     Ask { id, deed: Deed::Put { key: 500, value: id as u32 } }.encode(0)
@@ -54,7 +61,8 @@ pub fn entry(id: u64) -> Bytes {
 impl Call {
     pub fn encode(&self) -> Result<Bytes, Failure> {
         let at = |name: &str| key(self.group, name);
-        let if_lock = |condition, txn| Txn { guards: vec![Guard { key: at("lock"), condition }], ..txn };
+        let place = place(self.process);
+        let if_lock = |condition, txn| Txn { guards: vec![Guard { key: place.clone(), condition }], ..txn };
         let mut txn = match self.action {
             Action::Reduce => return Ok(entry(self.id)),
             Action::Count(_) => return Ok(Read::Get { key: at("sum/count") }.encode().into()),
@@ -64,9 +72,9 @@ impl Call {
                 txn
             }
             Action::Announce => Txn::put_for(at(&format!("alive/{}", self.process)), "", Life::Session),
-            Action::Lock => if_lock(Condition::Absent, Txn::put_for(at("lock"), text(self.process), Life::Session)),
+            Action::Lock => if_lock(Condition::Absent, Txn::put_for(place.clone(), "", Life::Session)),
             Action::Fenced(token) => if_lock(Condition::CreateRevision(token), Txn::put(at("fenced"), text(token))),
-            Action::Unlock(token) => if_lock(Condition::CreateRevision(token), Txn::delete(at("lock"))),
+            Action::Unlock(token) => if_lock(Condition::CreateRevision(token), Txn::delete(place.clone())),
         };
         // The invariants tell commands apart by their bytes.
         txn.else_writes.push(Write::Get { key: key(self.group, self.id) });

@@ -10,6 +10,7 @@ use quorate_engine::kv::op::{Event, GetAnswer, TxnOutcome, Written};
 use quorate_engine::machine::Outcome;
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
+use tokio::time::Instant;
 
 use super::calls::{Action, Call};
 use crate::command::Answer;
@@ -18,7 +19,6 @@ use crate::invariants::client_history::{Claim, History, Operation};
 use crate::invariants::client_watch::{Seen, Watch};
 use crate::invariants::{Holds, Violation};
 use crate::partitioned::operations::number;
-use crate::store::operations::text;
 use crate::world::{Shared, World};
 
 /// The records of all client processes of a run.
@@ -43,8 +43,11 @@ pub(super) struct Caller {
     pub succeeded: BTreeMap<u16, u64>,
     /// The places in [`Records::watches`] of its open watches.
     pub watching: Vec<usize>,
-    /// The fencing token of the lock, until the process releases it or learns that it is lost.
+    /// The fencing token of its key in the lock's queue, until it deletes that or learns that it is lost.
     pub token: Option<u64>,
+    pub has_turn: bool,
+    /// When it submitted the write of that key, by its own clock.
+    pub locked_at: Option<Instant>,
 }
 
 impl Records {
@@ -89,18 +92,16 @@ impl Records {
     }
 
     fn track_lock(&mut self, call: Call, outcome: TxnOutcome) {
-        let token = &mut self.processes[call.process].token;
+        let caller = &mut self.processes[call.process];
         match (call.action, outcome.failed) {
-            (Action::Lock, None) => {
-                *token = Some(outcome.revision);
-                self.count("lock acquired");
-            }
-            // An earlier attempt with an unknown outcome may have acquired it.
+            (Action::Lock, None) => (caller.token, caller.has_turn) = (Some(outcome.revision), false),
+            // An earlier attempt with an unknown outcome has joined the queue.
             (Action::Lock, Some(failed)) => {
-                *token = failed.found.filter(|entry| entry.value == text(call.process)).map(|entry| entry.create);
+                (caller.token, caller.has_turn, caller.locked_at) =
+                    (failed.found.map(|entry| entry.create), false, None);
             }
             (Action::Fenced(_), Some(_)) => {
-                *token = None;
+                caller.token = None;
                 self.count("write fenced off");
             }
             _ => {}

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_engine::Code;
+use quorate_engine::coordination::Notice;
 use quorate_engine::node::{Fate, Reply};
 use quorate_engine::session::Consistency::{Lease, Linearizable, Local};
 use quorate_linear::rng::Rng;
+use tokio::time::Instant;
 
 use super::application::Process;
-use super::calls::{Action, key};
+use super::calls::{Action, key, place};
 use super::records::Sink;
 use crate::invariants::Violation;
 use crate::invariants::client_history::Claim;
@@ -40,9 +42,11 @@ impl Process {
             20..40 => Action::Count(Local),
             40..55 if !locking => {
                 group = 0;
-                self.recorder.caller(|caller| match caller.token.take_if(|_| rng.chance(25)) {
-                    Some(token) => Action::Unlock(token),
-                    None => caller.token.map_or(Action::Lock, Action::Fenced),
+                self.recorder.caller(|caller| match (caller.token.take_if(|_| rng.chance(25)), caller.token) {
+                    (Some(token), _) => Action::Unlock(token),
+                    (_, Some(token)) if caller.has_turn => Action::Fenced(token),
+                    (_, Some(_)) => Action::Add,
+                    (_, None) => Action::Lock,
                 })
             }
             _ => Action::Add,
@@ -61,6 +65,9 @@ impl Process {
                 let answer = client.read(consistency, call.encode()?, timeout);
                 tokio::spawn(async move { recorder.end(call, answer.await) });
                 return Ok(());
+            }
+            if action == Action::Lock {
+                self.recorder.caller(|caller| caller.locked_at = Some(Instant::now()));
             }
             let reply = Reply::Call(Box::new(move |outcome| recorder.end(call, outcome)));
             let ticket = client.submit(call.encode()?, timeout, reply)?;
@@ -96,19 +103,35 @@ impl Process {
         }
     }
 
-    /// Checks that the client has not given up, and does not trust a lock that is gone.
+    /// Follows the lock's queue. Checks that the client has not given up, and does not trust a key that is gone.
     pub fn check(&self) {
-        let (failure, (left, began)) = self.with(|client| (client.failure(), client.session_left()));
-        // The rule of `quorate.locks/held?`.
-        let held = self.recorder.caller(|caller| caller.token).filter(|token| !left.is_zero() && *token >= began);
-        let process = self.recorder.process;
-        self.recorder.record(|world| match (failure, held) {
-            (Some(failure), _) => Err(Violation::new("progress", format!("client {process} gave up: {failure}"))),
-            (_, Some(token)) => {
-                world.remote.count("lease checked");
-                world.judge.holder.trusts(process, &key(0, "lock"), token)
+        let (process, key) = (self.recorder.process, place(self.recorder.process));
+        if let Some(failure) = self.with(|client| client.failure()) {
+            self.recorder.record(|_| Err(Violation::new("progress", format!("client {process} gave up: {failure}"))));
+        }
+        let (token, locked_at) = self.recorder.caller(|caller| (caller.token, caller.locked_at));
+        self.with(|_| self.locks.retain(|claimed| Some(claimed) == token));
+        let Some(token) = token else { return };
+        let (notice, is_alive) = self.with(|_| {
+            let age = locked_at.map_or(Duration::MAX, |sent| sent.elapsed());
+            (self.locks.poll(&key, token), self.locks.coordinator.is_alive(token, age))
+        });
+        self.recorder.record(|world| {
+            if let Some(notice) = notice {
+                world.note(format_args!("c{process}"), format_args!("lock: {notice:?}"));
+                world.judge.holder.noticed(&key, &notice)?;
+                if notice == Notice::Turn(token) {
+                    world.remote.processes[process].has_turn = true;
+                    world.remote.count("lock acquired");
+                } else {
+                    world.remote.processes[process].token = None;
+                }
             }
-            _ => Ok(()),
+            if is_alive {
+                world.remote.count("lease checked");
+                world.judge.holder.trusts(process, &key, token)?;
+            }
+            Ok(())
         });
     }
 

@@ -4,6 +4,7 @@
 //! commands. [`owners`] use TTLs, sessions and locks, and [`work`] has their queue and log.
 
 pub mod files;
+pub mod locks;
 pub mod observed;
 pub mod operations;
 pub mod owners;

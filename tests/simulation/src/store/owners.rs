@@ -1,13 +1,14 @@
 //! Clients that use TTLs, ephemeral keys, locks, a work queue and a log.
 //!
-//! As in `quorate.locks`, a lock is a queue of ephemeral keys. The one with the lowest revision holds the lock, and
-//! that revision is the fencing token, which guards writes and the release.
+//! A lock is a queue of ephemeral keys, and the engine's coordinator tells whose turn it is. A key's revision is the
+//! fencing token, which guards writes and the release.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_engine::kv::op::{Condition, Guard, Life, Read, ScanAnswer, Txn, TxnOutcome, Write, Written};
+use quorate_engine::coordination::{Notice, lock_key};
+use quorate_engine::kv::op::{Condition, Guard, Life, ScanAnswer, Txn, TxnOutcome, Write, Written};
 use quorate_engine::machine::Outcome;
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
@@ -117,6 +118,8 @@ impl Owners {
         if !host.is_up() || host.suspended_until > now {
             return;
         }
+        let waits = |token| self.all.iter().flat_map(|owner| &owner.place).any(|place| place.token == token);
+        host.with(|life| life.locks.retain(waits));
         let (mine, others) = std::mem::take(&mut self.again).into_iter().partition(|(node, _)| *node == host.index);
         self.again = others;
         Vec::into_iter(mine).for_each(|(_, place)| self.leave(None, &place, now, host, shared));
@@ -183,8 +186,17 @@ impl Owners {
 
     /// Reads the next page of the log locally.
     fn turn_page(&mut self, number: usize, host: &Host, shared: &Shared) {
-        let read = self.all[number].read.read();
-        self.scan(number, &read, host, shared, |owner, process, outcome| Happening::Page { owner, process, outcome });
+        let owner = &mut self.all[number];
+        let read = owner.read.read().encode().into();
+        let Some(asked) = host.with(|life| life.node.read(Consistency::Local, read, self.time_limit)) else { return };
+        owner.busy = true;
+        let (process, shared, power) = (owner.process, shared.clone(), host.power.clone());
+        host.spawn(async move {
+            let outcome = asked.await.and_then(ScanAnswer::decode);
+            if power.is_on() {
+                shared.lock().happened.push(Happening::Page { owner: number, process, outcome });
+            }
+        });
     }
 
     /// Handles the answer of [`Owners::turn_page`].
@@ -252,55 +264,27 @@ impl Owners {
         ticket.map(|_| body)
     }
 
-    /// Reads a lock's wait queue locally.
+    /// Looks for the engine's decision about an owner that waits for a lock.
     fn poll(&mut self, number: usize, place: &Place, host: &Host, shared: &Shared) {
-        let prefix = text(format_args!("line/{}/", place.lock));
-        let read = Read::Scan { prefix, after: None, limit: 0, keys_only: true };
-        self.scan(number, &read, host, shared, |owner, process, outcome| Happening::Line { owner, process, outcome });
-    }
-
-    fn scan(
-        &mut self,
-        number: usize,
-        read: &Read,
-        host: &Host,
-        shared: &Shared,
-        happening: fn(usize, u64, Result<ScanAnswer, Failure>) -> Happening,
-    ) {
-        let asked = host.with(|life| life.node.read(Consistency::Local, read.encode().into(), self.time_limit));
-        let Some(asked) = asked else { return };
-        let owner = &mut self.all[number];
-        owner.busy = true;
-        let (process, shared, power) = (owner.process, shared.clone(), host.power.clone());
-        host.spawn(async move {
-            let outcome = asked.await.and_then(ScanAnswer::decode);
-            if power.is_on() {
-                shared.lock().happened.push(happening(number, process, outcome));
+        let notice = host.with(|life| life.locks.poll(&place.entry, place.token)).flatten();
+        let (owner, mut world) = (&mut self.all[number], shared.lock());
+        owner.idle_from = world.now + 10 + owner.rng.below(90);
+        let left = match &notice {
+            Some(notice) => {
+                world.note(format_args!("owner {number}"), format_args!("lock {}: {notice:?}", place.lock));
+                let holds = world.judge.holder.noticed(&place.entry, notice);
+                world.judge.note(holds);
+                if *notice != Notice::Turn(place.token) {
+                    owner.place = None;
+                    return;
+                }
+                self.turns += 1;
+                Some(1 + owner.rng.below(4))
             }
-        });
-    }
-
-    /// Handles the answer of [`Owners::poll`].
-    pub fn saw(&mut self, number: usize, process: u64, outcome: Result<ScanAnswer, Failure>, world: &mut World) {
-        let owner = &mut self.all[number];
-        if owner.process != process {
-            return;
-        }
-        (owner.busy, owner.idle_from) = (false, world.now + 10 + owner.rng.below(90));
-        let (Ok(line), Some(place)) = (outcome, &mut owner.place) else { return };
-        let there = |found: &&quorate_engine::kv::op::ScanEntry| found.key == place.entry;
-        let first = line.entries.iter().map(|found| found.entry.create).min();
-        if line.entries.iter().find(there).map(|found| found.entry.create) != Some(place.token) {
-            world.note(format_args!("owner {number}"), format_args!("has lost its place {}", place.token));
-            owner.place = None;
-        } else if first == Some(place.token) {
-            world.note(format_args!("owner {number}"), format_args!("has lock {} by {}", place.lock, place.token));
-            place.left = Some(1 + owner.rng.below(4));
-            self.turns += 1;
-        } else if owner.rng.chance(3) {
-            // It gives up.
-            place.left = Some(0);
-        }
+            // It may give up.
+            None => owner.rng.chance(3).then_some(0),
+        };
+        owner.place = Some(Place { left, ..place.clone() });
     }
 
     /// Whether `ticket` is of an owner.
@@ -401,5 +385,5 @@ impl Place {
 
 /// The key of an owner's place. The same process uses it again.
 fn entry(lock: u64, owner: usize, process: u64) -> Bytes {
-    text(format_args!("line/{lock}/{owner}-{process}"))
+    lock_key(&text(lock), (owner as u128) << 64 | u128::from(process))
 }

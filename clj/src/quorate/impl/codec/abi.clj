@@ -32,7 +32,6 @@
 (def ^:const op-deliver 10)
 (def ^:const op-gather 11)
 (def ^:const op-digested 12)
-(def ^:const op-session-left 13)
 (def ^:const op-history 14)
 (def ^:const op-state-before 15)
 (def ^:const op-snapshot-path 16)
@@ -52,6 +51,15 @@
 (def ^:const op-catch-up 28)
 (def ^:const op-tokens 50)
 (def ^:const op-authorize 51)
+(def ^:const op-track-lock 60)
+(def ^:const op-claim-lock 61)
+(def ^:const op-observe-lock 62)
+(def ^:const op-forget-lock 63)
+(def ^:const op-session-alive 64)
+(def ^:const op-written 65)
+(def ^:const op-probe 66)
+(def ^:const op-contact 67)
+(def ^:const op-coordination-usage 68)
 
 ;; Consistency in session.rs
 (def ^:const consistency-linearizable 0)
@@ -71,6 +79,7 @@
 (def ^:const event-datagram 6)
 (def ^:const event-ask 7)
 (def ^:const event-routes 8)
+(def ^:const event-notice 9)
 
 ;; ApplyRecord in records.rs
 (def ^:const apply-entry 1)
@@ -93,6 +102,19 @@
 (def ^:const resource-queue 2)
 (def ^:const resource-log 3)
 (def ^:const resource-lock 4)
+
+;; NoticeKind in coordination/notice.rs
+(def ^:const notice-turn 1)
+(def ^:const notice-not-now 2)
+(def ^:const notice-lost 3)
+(def ^:const notice-holder 4)
+(def ^:const notice-keys-lost 5)
+(def ^:const notice-outage 6)
+
+;; Contact in coordination/contact.rs
+(def ^:const contact-leader 1)
+(def ^:const contact-failover 2)
+(def ^:const contact-outage 3)
 
 ;; base/limits.rs
 (def ^:const asks-max 64)

@@ -43,14 +43,6 @@
   (-> (wire/sink) (wire/u8! consistency) (wire/u8! 10) (wire/blob! k) (wire/u64! node)
       (wire/u64! incarnation) wire/built))
 
-(defn session-answer
-  "The revision up to which that node's ephemeral writes have expired. Negative while they are still being deleted."
-  [payload]
-  (let [in       (wire/buffer payload)
-        revision (.getLong in)
-        began    (.getLong in)]
-    (if (zero? began) revision (dec began))))
-
 (defn declared-request
   "Lists up to `limit` declared prefixes (0: as many as fit) that begin with the encoded `prefix` and, unless it is nil,
   follow the encoded prefix `after`; see [[declared-answer]]."

@@ -16,6 +16,7 @@
   (routes! [_ edn] "The routing table changed; EDN as bytes.")
   (log! [_ level target message] "A log line of the engine; level 1 (error) to 5 (trace).")
   (watch! [_ watch event] "An event of a key-value watch, as bytes.")
+  (notice! [_ notice] "A notice about a lock, ephemeral keys or watches, as bytes.")
   (datagram! [_ server bytes] "Send `bytes` to the node named `server`; they may get lost.")
   (asked! [_ ticket from question] "The host of the node named `from` sent the request `question`, bytes."))
 
@@ -53,6 +54,7 @@
     (cond
       (== type abi/event-completion) (completion in end to)
       (== type abi/event-watch)      (watch! to (.getLong in) (wire/take-bytes in (rest-of in end)))
+      (== type abi/event-notice)     (notice! to (wire/take-bytes in (rest-of in end)))
       (== type abi/event-leader)     (leader! to (wire/take-text in (rest-of in end)))
       (== type abi/event-log)        (log-line in end to)
       (== type abi/event-datagram)   (datagram! to (short-text in) (wire/take-bytes in (rest-of in end)))

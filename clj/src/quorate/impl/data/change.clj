@@ -7,7 +7,7 @@
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.view :as view]
             [quorate.impl.node :as node]
-            [quorate.impl.node.kv-ephemerals :as kv-ephemerals]
+            [quorate.impl.node.coordination :as coordination]
             [quorate.impl.reloadable :refer [deftype-once]])
   (:import (quorate.impl Answer)
            (quorate.impl.data Cell NewCell Notes)))
@@ -109,14 +109,18 @@
                      (throw e)))))
              [] read))
 
-(defn- request! ^Answer [rt operation guards writes timeout-ms f]
-  (node/request! rt abi/kind-command operation (txn/command encoded/coder {:if guards, :then writes}) timeout-ms
-                 (fn [payload] (f (txn/outcome encoded/coder payload)))))
+(defn- request! ^Answer [rt operation guards writes timeout-ms tracked?]
+  (let [command (txn/command encoded/coder {:if guards, :then writes})]
+    (node/request! rt abi/kind-command operation command timeout-ms
+                   (fn [payload]
+                     (when tracked?
+                       (coordination/written! rt writes command payload))
+                     (txn/outcome encoded/coder payload)))))
 
 (defn send!
   "Submits the `writes` under `guards`. Returns a CompletableFuture of the outcome, see [[kv-txn/outcome]]."
   ^Answer [rt operation guards writes timeout-ms]
-  (request! rt operation guards writes timeout-ms identity))
+  (request! rt operation guards writes timeout-ms false))
 
 (defn accessed
   "The encoded keys and prefixes that a change to the `entries` of `view` affects."
@@ -129,11 +133,7 @@
   is too large."
   ^Answer [rt operation guards writes timeout-ms]
   (try
-    (request! rt operation guards writes timeout-ms
-              (fn [outcome]
-                (when (:succeeded? outcome)
-                  (kv-ephemerals/written! rt encoded/coder writes outcome))
-                outcome))
+    (request! rt operation guards writes timeout-ms true)
     (catch clojure.lang.ExceptionInfo e
       (throw (if (= :raft/too-large (:error (ex-data e)))
                (ex-info (str (ex-message e) " Each swap!, reset! or d/dosync is one transaction: change fewer entries "

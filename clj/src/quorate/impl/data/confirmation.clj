@@ -11,6 +11,7 @@
             [quorate.impl.data.view :as view]
             [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.node :as node]
+            [quorate.impl.node.coordination :as coordination]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.interrupts :as interrupts]
@@ -81,28 +82,18 @@
 
 ;; -------------------------------------------------------------------------------------------------------- outages
 
-(defn- contact
-  "This process's `:leader` for `partition`, and what else changes when it regains contact with one. A client knows only
-  the leader of the root group. Reads the status, because leader events can lag behind it."
-  [rt partition]
-  (let [status (node/status rt)]
-    (assoc (select-keys status [:term :reconnects])
-           :leader (:leader (or (when (pos? (long partition))
-                                  (some #(when (= partition (:partition %)) %) (:partitions status)))
-                                status)))))
-
 (defn- outages
-  "An atom of the partitions that did not answer, each with the [[contact]] at that time. While a partition is listed,
-  callers do not wait for it, and one barrier keeps probing it."
+  "An atom of the partitions that did not answer, each with its [[coordination/leader]] at that time. While a partition
+  is listed, callers do not wait for it, and one barrier keeps probing it."
   [cache]
   (cache/part cache ::outages (fn [_] (atom {}))))
 
 (defn- down?
   "True during an outage of `partition`. A new leader ends that at once, even if the probe has yet to return."
   [^Cache cache partition]
-  (when-let [then (get @(outages cache) partition)]
-    (let [now (contact (.-rt cache) partition)]
-      (or (= then now) (nil? (:leader now))))))
+  (when-let [[_ then] (find @(outages cache) partition)]
+    (let [now (coordination/leader (.-rt cache) partition)]
+      (or (nil? now) (= then now)))))
 
 (defn- transient? [failure]
   (and (contains? #{:raft/unavailable :raft/command-timeout :raft/overloaded} (:error (ex-data failure)))
@@ -121,7 +112,7 @@
 
 (defn- begin-outage! [^Cache cache partition source]
   (let [rt         (.-rt cache)
-        [before _] (swap-vals! (outages cache) assoc partition (contact rt partition))]
+        [before _] (swap-vals! (outages cache) assoc partition (coordination/leader rt partition))]
     (when-not (contains? before partition)
       (log/warn (str (:name rt) " cannot reach a leader" (when (pos? (long partition)) (str " of partition " partition))
                      ", so transactions that write nothing are answered from its cache, which may be stale. To have "
@@ -165,7 +156,7 @@
             (and (= :done result) passed?) (if (node/closed? rt) :outage :current)
             (= :done result)               (recur barrier true waited-ms 0)
             :else
-            (let [led?          (some? (:leader (contact rt partition)))
+            (let [led?          (some? (coordination/leader rt partition))
                   waited-ms     (+ waited-ms ms)
                   leaderless-ms (if led? 0 (+ leaderless-ms ms))]
               (cond

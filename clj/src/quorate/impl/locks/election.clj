@@ -4,8 +4,8 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.grant :as grant]
-            [quorate.impl.locks.tracker :as tracker]
-            [quorate.impl.locks.wait-queue :as wait-queue]
+            [quorate.impl.locks.ticker :as ticker]
+            [quorate.impl.locks.wait-queues :as wait-queues]
             [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.background :as background]
@@ -97,13 +97,13 @@
 
 ;; Two atoms: `known` holds the latest `:token` and a delay of its `:leader`, and `inner` the leader last passed to the
 ;; watches. The delay keeps the user's tag readers off the thread that polls the engine.
-(deftype-once Leader [tracker lock-id known inner]
+(deftype-once Leader [rt id known inner]
   IDeref
   (deref [_]
-    (node/check-not-failed (:rt tracker))
+    (node/check-not-failed rt)
     @(:leader @known))
   IMeta
-  (meta [_] {:quorate.data/closed? #(node/closed? (:rt tracker))})
+  (meta [_] {:quorate.data/closed? #(node/closed? rt)})
   IRef
   (setValidator [_ f] (set-validator! inner f))
   (getValidator [_] (get-validator inner))
@@ -115,8 +115,8 @@
     (remove-watch inner k)
     this)
   Closeable
-  (close [this]
-    (tracker/change! tracker #(wait-queue/unwatch! % lock-id this))))
+  (close [_]
+    (wait-queues/forget! rt id)))
 
 (defn- publisher
   "Returns a function that publishes delayed leaders to the atom `inner` in order. It uses a lane because user watches
@@ -145,26 +145,26 @@
 (defn- await-load!
   "Returns the value of `loaded`. If the locks cannot be read in time, as during a snapshot's installation, the ref
   starts without a holder."
-  [rt tracker lock-name ^Answer loaded on-head]
+  [rt lock-name ^Answer loaded expected? on-head]
   (let [check #(when (node/closed? rt) (.completeExceptionally loaded (node/closed-error rt)))]
-    (tracker/poll! tracker loaded check)
+    (ticker/add! rt loaded check)
     (check)
-    (or (deref loaded (if (readable? rt) (node/timeout-of rt nil) 0) nil)
+    (or (deref loaded (if expected? (node/timeout-of rt nil) 0) nil)
         (do (log/warn "The holder of" (pr-str lock-name) "reads as nil until this process has loaded the lock.")
-            (tracker/change! tracker (fn [_] (when-not (.isDone loaded) (on-head nil))))
+            (locking loaded (when-not (.isDone loaded) (on-head nil)))
             @loaded))))
 
 (defn leader
   "See [[quorate.locks/leader]]."
   ^Closeable [store lock-name]
   (let [rt       (:quorate.raft/runtime store)
-        lock-id  (entries/lock-id lock-name)
+        id       (wait-queues/next-id rt)
+        k        (entries/key-bytes (entries/lock-id lock-name) id)
         loaded   (node/answer rt)
-        tracker  (tracker/observe! rt lock-id loaded)
         known    (atom {:token ::unknown})
         inner    (atom ::unknown)
         publish! (publisher rt inner)
-        ref      (Leader. tracker lock-id known inner)
+        ref      (Leader. rt id known inner)
         on-head  (fn [{:keys [token] :as entry}]
                    (when (not= token (:token @known))
                      (let [leader (delay (when entry (dissoc (entries/describe store entry) :permits)))]
@@ -172,11 +172,12 @@
                        (when-not (.complete loaded leader)
                          (publish! leader)))))]
     (try
-      (tracker/change! tracker #(wait-queue/watch! % lock-id ref on-head))
-      (compare-and-set! inner ::unknown @(await-load! rt tracker lock-name loaded on-head))
+      (wait-queues/listen! rt id #(locking loaded (on-head %)))
+      (let [expected? (or (wait-queues/observe! rt id k) (readable? rt))]
+        (compare-and-set! inner ::unknown @(await-load! rt lock-name loaded expected? on-head)))
       ref
       (catch Throwable t
         (.close ref)
         (throw t))
       (finally
-        (tracker/unpoll! tracker loaded)))))
+        (ticker/remove! rt loaded)))))

@@ -3,7 +3,7 @@
   revision is both its position in the wait queue and its fencing token. All releases share this layout.
 
   In memory, keys and lock names are identified by their encoding, as Latin-1 strings: names that are the same key in
-  the store are then the same lock, and events need not be decoded."
+  the store are then the same lock."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
@@ -22,7 +22,7 @@
 
 (def root "The prefix of all locks' keys." (keys/encode-prefix kv-op/typed-space [:quorate.locks/line]))
 
-(def ^:const page-size "Keys read per request." 1000)
+(def ^:private ^:const page-size "Keys read per request." 1000)
 
 (def ^:private ^:const uuid-tag 0x24)
 (def ^:private ^:const suffix-bytes "The UUID with its tag, and the end of the vector." 18)
@@ -82,13 +82,13 @@
   (.substring id 0 (- (.length id) suffix-bytes)))
 
 ;; `value` is encoded.
-(defrecord-once Entry [id token value])
+(defrecord-once Entry [token value])
 
 (defn entry
-  "The Entry for a scanned key or a put event, or nil if it is not a lock's."
+  "The Entry for a scanned key, or nil if it is not a lock's."
   [{:keys [key create-revision value]}]
-  (when-let [id (key-id key)]
-    (->Entry id create-revision value)))
+  (when (key-id key)
+    (->Entry create-revision value)))
 
 (defn stamped
   "The encoded `value` with a time, in the header of [[codec/numbers]]. Every release skips that when decoding, whereas

@@ -10,23 +10,21 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.data.visibility :as visibility]
+            [quorate.impl.futures :as futures]
             [quorate.impl.locks.entries :as entries]
-            [quorate.impl.locks.lease :as lease]
             [quorate.impl.locks.outage :as outage]
-            [quorate.impl.locks.tracker :as tracker]
-            [quorate.impl.locks.wait-queue :as wait-queue]
+            [quorate.impl.locks.ticker :as ticker]
+            [quorate.impl.locks.wait-queues :as wait-queues]
             [quorate.impl.machine.session :as session]
             [quorate.impl.node :as node]
+            [quorate.impl.node.coordination :as coordination]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.in-transaction :as in-transaction]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
   (:import (java.io Closeable Writer)
-           (java.util.concurrent CompletableFuture)
-           (java.util.function BiConsumer)
            (quorate.impl Answer)
            (quorate.impl.threads.pending Immediate)))
 
@@ -79,10 +77,10 @@
 
 ;; `state` is an atom that moves from :waiting through :held to :released or :lost. It may skip :held. The atom
 ;; `reported?` is true from the report of a loss until that turns out to be a false alarm.
-(defrecord-once Ticket [rt tracker key id state reported? on-lost sent-ns])
+(defrecord-once Ticket [rt key id state reported? on-lost sent-ns])
 
 (defn- certain? [{:keys [token inside]}]
-  (lease/alive? (:rt inside) token (:sent-ns inside)))
+  (coordination/alive? (:rt inside) token (:sent-ns inside)))
 
 (defn- end!
   "If the grant's state is `from`, sets it to `to` and returns the future of deleting its key. Even the key of a lost
@@ -91,8 +89,8 @@
   (let [ticket (:inside grant)]
     (when (compare-and-set! (:state ticket) from to)
       (let [removed (remove! (:rt ticket) (:key ticket))]
-        (tracker/unmonitor! (:tracker ticket) (:id ticket))
-        (tracker/change! (:tracker ticket) #(wait-queue/forget! % (:id ticket)))
+        (ticker/remove! (:rt ticket) (:id ticket))
+        (wait-queues/forget! (:rt ticket) (:id ticket))
         removed))))
 
 (defn- loss-error [{:keys [name token]} cause]
@@ -185,33 +183,32 @@
 (defn- monitor!
   "Polls the session, so that a loss is noticed even if no event arrives. Without :on-lost, nothing stops the holder,
   so it keeps the lock in case the session has survived, as it does when the whole cluster is down."
-  [{:keys [name token], {:keys [rt tracker id state reported? on-lost sent-ns]} :inside, :as grant} check-owner]
-  (tracker/monitor! tracker id
-                    (fn [alive?]
-                      (check-owner)
-                      (cond
-                        (not= :held @state)    nil
-                        (alive? token sent-ns) (when (and (= :held @state) (compare-and-set! reported? true false))
-                                                 (log/info "The session has survived; the lock" (pr-str name)
-                                                           "is still held."))
-                        on-lost                (lose! grant :session)
-                        :else                  (report-loss! grant :session))))
+  [{:keys [name], {:keys [rt id state reported? on-lost]} :inside, :as grant} check-owner]
+  (ticker/add! rt id
+               (fn []
+                 (check-owner)
+                 (cond
+                   (not= :held @state) nil
+                   (certain? grant)    (when (and (= :held @state) (compare-and-set! reported? true false))
+                                         (log/info "The session has survived; the lock" (pr-str name) "is still held."))
+                   on-lost             (lose! grant :session)
+                   :else               (report-loss! grant :session))))
   ;; The grant, or the node, may have ended before it was registered.
   (when (or (not= :held @state) (node/closed? rt))
     (lose! grant :session)
-    (tracker/unmonitor! tracker id)))
+    (ticker/remove! rt id)))
 
 ;; ---------------------------------------------------------------------------------------------------- acquiring
 
 ;; One call of acquire!. `queued` is an atom of the grant for its latest key, and `done` an atom of whether the result
 ;; for the future `out` has been decided.
-(defrecord-once Attempt [rt store tracker lock-name lock-id value opts out queued done])
+(defrecord-once Attempt [rt store lock-name lock-id value opts out queued done])
 
 (defn- finish!
   "Returns true for the first caller, which decides the result."
   [attempt]
   (when (compare-and-set! (:done attempt) false true)
-    (tracker/unpoll! (:tracker attempt) (:out attempt))
+    (ticker/remove! (:rt attempt) (:out attempt))
     true))
 
 (defn- answer!
@@ -231,10 +228,15 @@
                                                 (.completeExceptionally ^Answer % failure)
                                                 (.complete ^Answer % nil))))]
       (cond
-        (.isDone out)                     nil
-        (and removed (outage/leader? rt)) (do (runner/cancel-with! out (background/later! rt outage/brief-ms reply!))
-                                              (futures/on-complete! removed reply!))
-        :else                             (reply!)))))
+        (.isDone out)
+        nil
+
+        (and removed (coordination/leader rt))
+        (do (runner/cancel-with! out (background/later! rt outage/brief-ms reply!))
+            (futures/on-complete! removed reply!))
+
+        :else
+        (reply!)))))
 
 (declare enqueue!)
 
@@ -304,17 +306,17 @@
                (requeue! attempt)
                (lose! grant :revoked))))
 
-(defn- on-enqueued! [attempt grant]
+(defn- on-enqueued! [{:keys [rt opts] :as attempt} {:keys [token], {:keys [id]} :inside, :as grant}]
+  ;; First, because another thread can end the grant from the next line on.
+  (wait-queues/listen! rt id #(on-notice! attempt grant %))
   (reset! (:queued attempt) grant)
   (if @(:done attempt)
     (end! grant :waiting :released)
-    (let [opts  (:opts attempt)
-          claim (wait-queue/->Claim (:id (:inside grant)) (:token grant) (:permits opts 1) (:now? opts)
-                                    #(on-notice! attempt grant %))]
-      (tracker/change! (:tracker attempt) #(wait-queue/join! % claim)))))
+    (wait-queues/claim! rt id token (:permits opts 1) (:now? opts))))
 
-(defn- on-failure! [{:keys [rt] :as attempt} k failure]
-  (remove! rt k)
+(defn- on-failure! [{:keys [rt] :as attempt} ticket failure]
+  (remove! rt (:key ticket))
+  (wait-queues/forget! rt (:id ticket))
   ;; :raft/unavailable means that the previous session is still being cleaned up.
   (if (contains? #{:raft/unavailable :raft/command-timeout} (:error (ex-data failure)))
     (background/later! rt retry-ms #(requeue! attempt))
@@ -322,20 +324,24 @@
 
 (defn- enqueue!
   "Appends an ephemeral key to the wait queue."
-  [{:keys [rt tracker lock-name] :as attempt}]
-  (let [uuid   (tracker/next-uuid tracker)
+  [{:keys [rt lock-name] :as attempt}]
+  (let [uuid   (wait-queues/next-id rt)
         k      (entries/key-bytes (:lock-id attempt) uuid)
-        ticket (->Ticket rt tracker k (entries/key-id k) (atom :waiting) (atom false) (:on-lost (:opts attempt))
-                         (System/nanoTime))]
-    (submit! rt [:put k (:value attempt) {:while-alive? true}]
-             (reify
-               Immediate
-               pending/Waiter
-               (done! [_ payload]
-                 (let [token (:revision (txn/outcome entries/encoded payload))]
-                   (on-enqueued! attempt (->Grant lock-name token [:quorate.locks/line lock-name uuid] ticket))))
-               (failed! [_ _ code message]
-                 (on-failure! attempt k (errors/from-code code message)))))))
+        ticket (->Ticket rt k uuid (atom :waiting) (atom false) (:on-lost (:opts attempt)) (System/nanoTime))]
+    (wait-queues/track! rt uuid k)
+    (try
+      (submit! rt [:put k (:value attempt) {:while-alive? true}]
+               (reify
+                 Immediate
+                 pending/Waiter
+                 (done! [_ payload]
+                   (let [token (:revision (txn/outcome entries/encoded payload))]
+                     (on-enqueued! attempt (->Grant lock-name token [:quorate.locks/line lock-name uuid] ticket))))
+                 (failed! [_ _ code message]
+                   (on-failure! attempt ticket (errors/from-code code message)))))
+      (catch Throwable t
+        (wait-queues/forget! rt uuid)
+        (throw t)))))
 
 (defn- timeout-error [{:keys [lock-name queued]} wait-ms]
   (errors/error :locks/timeout
@@ -361,14 +367,14 @@
     (fn []
       (let [waited-ms (quot (- (System/nanoTime) began) 1000000)
             left-ms   (- wait-ms waited-ms)]
-        (when (and @deferred? (outage/leader? rt) (compare-and-set! deferred? true false))
+        (when (and @deferred? (coordination/leader rt) (compare-and-set! deferred? true false))
           (requeue! attempt))
         (cond
           (or (node/closed? rt)
-              (and (:now? opts) (<= (long (:outage-ms opts 0)) waited-ms) (outage/outage? rt began)))
+              (and (:now? opts) (<= (long (:outage-ms opts 0)) waited-ms) (coordination/outage? rt began)))
           (expire waited-ms)
 
-          (and (< left-ms (* 2 tracker/tick-ms)) (compare-and-set! armed false true))
+          (and (< left-ms (* 2 ticker/tick-ms)) (compare-and-set! armed false true))
           (runner/cancel-with! out (background/later! rt (max 0 left-ms) #(expire wait-ms))))))))
 
 (defn acquire!
@@ -381,14 +387,13 @@
         lock-id (entries/lock-id (codec/check-key (:types rt) lock-name))
         value   (entries/value-bytes store (:note opts) (:permits opts 1))
         out     (Answer/claim)
-        tracker (tracker/retain! rt lock-id out)
-        attempt (->Attempt rt store tracker lock-name lock-id value opts out (atom nil) (atom false))
+        attempt (->Attempt rt store lock-name lock-id value opts out (atom nil) (atom false))
         ;; Commands that callers have given up on would pile up during an outage.
-        defer?  (and (:now? opts) (outage/outage? rt (System/nanoTime)))
+        defer?  (and (:now? opts) (coordination/outage? rt (System/nanoTime)))
         check   (deadline-check attempt (long wait-ms) (atom (boolean defer?)))]
-    (tracker/poll! tracker out check)
+    (ticker/add! rt out check)
     ;; The caller may cancel the future, or complete it, as orTimeout does.
-    (.whenComplete ^CompletableFuture out (reify BiConsumer (accept [_ _ _] (give-up! attempt nil))))
+    (futures/on-complete! out (fn [_ _] (give-up! attempt nil)))
     (try
       (when-not defer?
         (enqueue! attempt))

@@ -9,12 +9,11 @@
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.futures :as futures]
             [quorate.impl.locks.entries :as entries]
-            [quorate.impl.locks.tracker :as tracker]
-            [quorate.impl.locks.wait-queue :as wait-queue]
+            [quorate.impl.locks.wait-queues :as wait-queues]
             [quorate.impl.node :as node]
             [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util.concurrent CompletableFuture)))
 
@@ -93,26 +92,17 @@
   (let [k (key-of lease)]
     (transact! rt [:create-revision k (:token lease)] [:delete k] timeout-ms)))
 
-(defn- withdraw!
-  "A retried request may have replaced `claim` with its own, which must stay."
-  [queues claim]
-  (when-let [current (wait-queue/forget! queues (:id claim))]
-    (when-not (identical? claim current)
-      (wait-queue/join! queues current))))
-
 (defn await-turn!
   "A future that completes after `wait-ms`, or earlier if the renewed `lease` may have reached the front or ended; only
   [[renew!]] tells which. Completing it ends the wait."
   ^CompletableFuture [rt {:keys [token permits] :as lease} wait-ms]
-  (let [woken   (CompletableFuture.)
-        wake!   #(.complete woken nil)
-        ;; Claims are notified on the thread that polls the engine.
-        claim   (wait-queue/->Claim (entries/key-id (key-of lease)) token permits false
-                                    (fn [_] (background/later! rt 0 wake!)))
-        tracker (tracker/retain! rt (entries/lock-id (:name lease)) woken)]
-    (tracker/change! tracker #(wait-queue/join! % claim))
-    (tracker/unpoll! tracker woken)
-    (futures/on-complete! woken (fn [_ _] (tracker/change! tracker #(withdraw! % claim))))
+  (let [woken (CompletableFuture.)
+        wake! #(.complete woken nil)
+        id    (wait-queues/next-id rt)]
+    (wait-queues/track! rt id (key-of lease))
+    (wait-queues/listen! rt id (fn [_] (background/later! rt 0 wake!)))
+    (wait-queues/claim! rt id token permits false)
+    (futures/on-complete! woken (fn [_ _] (wait-queues/forget! rt id)))
     (runner/cancel-with! woken (background/later! rt wait-ms wake!))
     woken))
 

@@ -3,9 +3,7 @@
 
   The engine starts a watch after the newest revision that this process has heard of, which may lag behind writes that
   were acknowledged elsewhere. A linearizable read just before the registration brings that revision up to date. The
-  read must be over by then: a later answer could include writes that the watch has to deliver.
-
-  The runtime's `:kv-late-reads` has, by partition, the last such read that was not answered in time."
+  read must be over by then: a later answer could include writes that the watch has to deliver."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.kv-op :as kv-op]
@@ -15,7 +13,9 @@
             [quorate.impl.machine.session :as session]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.node.coordination :as coordination]
             [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.pending :as pending])
   (:import (clojure.lang ExceptionInfo)
@@ -61,15 +61,18 @@
         (failed! (ex-message refusal))))
     ended))
 
+(defstate late-reads
+  "An atom of the last read of each partition that was not answered in time."
+  [_]
+  (atom {}))
+
 (defn- worth-asking?
   "False if the partition `number` is known to be out of reach."
-  [{:keys [client? kv-late-reads leadership] :as rt} number]
-  (and (if-let [late (get @kv-late-reads number)] (realized? late) true)
+  [rt number]
+  (and (if-let [late (get @(late-reads rt) number)] (realized? late) true)
        ;; A member reaches the partitions even while the root group has no leader.
-       (or (and (pos? (long number)) (not client?))
-           (:leader @leadership)
-           ;; The watches thread updates `leadership`, and may be behind.
-           (:leader (node/status rt)))))
+       (or (and (pos? (long number)) (not (:client? rt)))
+           (coordination/leader rt))))
 
 (defn- await! [ended ^long deadline-ns]
   (interrupts/uninterrupted #(deref ended (max 0 (quot (- deadline-ns (System/nanoTime)) 1000000)) false)))
@@ -89,7 +92,7 @@
                             [number (read! rt from)]))
               late   (into {} (remove (fn [[_ ended]] (await! ended deadline-ns))) reads)]
           (cond
-            (seq late)                                       (swap! (:kv-late-reads rt) merge late)
+            (seq late)                                       (swap! (late-reads rt) merge late)
             ;; A split may have moved some of the keys to a partition that was not asked.
             (not (identical? routes (partitions/routes rt))) (recur)))))
     nil))

@@ -9,9 +9,9 @@
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.node.coordination :as coordination]
             [quorate.impl.node.fence :as fence]
             [quorate.impl.node.kv-calls :refer [coder-of deadline proceed! runtime until]]
-            [quorate.impl.node.kv-ephemerals :as kv-ephemerals]
             [quorate.impl.node.kv-reads :as reads]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.in-transaction :as in-transaction])
@@ -20,11 +20,13 @@
 
 (set! *warn-on-reflection* true)
 
-(defn- command! ^Answer [store operation command opts decode]
+(defn- command! ^Answer [store operation command writes opts decode]
   (in-transaction/check-outside "A quorate.kv write")
   (let [rt (runtime store)]
     (node/request! rt abi/kind-command operation command (node/timeout-of rt opts)
-                   (fn [payload] (decode (txn/outcome kv-op/encoded payload))))))
+                   (fn [payload]
+                     (coordination/written! rt writes command payload)
+                     (decode (txn/outcome kv-op/encoded payload))))))
 
 (defn- single [{:keys [succeeded? revision results] :as outcome}]
   (if succeeded?
@@ -60,8 +62,7 @@
     :else              k))
 
 (defn- submit! ^Answer [store coder operation txn {grant :while :as opts} finish]
-  (let [rt      (runtime store)
-        command (if grant
+  (let [command (if grant
                   (let [fenced (fence/guarded txn grant)]
                     (txn/command coder fenced (fencing-coder coder (second (first (:if fenced))))))
                   (txn/command coder txn))
@@ -71,9 +72,8 @@
         check   #(check-write store coder %)]
     (run! check (:then txn))
     (run! check (:else txn))
-    (command! store operation command opts
+    (command! store operation command (concat (:then txn) (:else txn)) opts
               (fn [outcome]
-                (kv-ephemerals/written! rt coder (if (:succeeded? outcome) (:then txn) (:else txn)) outcome)
                 (finish (txn/decoded-outcome coder txn (cond-> outcome grant fence/outcome)))))))
 
 (defn transact! ^Answer [store coder operation txn opts]
@@ -133,12 +133,10 @@
 (defn- delete-range-step! [store ranges guards ^Answer out deadline-ns removed]
   (proceed! out
             (command! store :delete-range (txn/delete-range-command (first ranges) kv-op/typed guards)
-                      (until deadline-ns nil) fence/outcome)
+                      nil (until deadline-ns nil) fence/outcome)
             (fn [{:keys [revision results]}]
               (let [{:keys [count more?]} (first results)
                     removed (+ (long removed) (long count))]
-                (when-not more?
-                  (kv-ephemerals/range-deleted! (runtime store) (first ranges)))
                 (if-let [left (if more? ranges (next ranges))]
                   (delete-range-step! store left guards out deadline-ns removed)
                   (.complete out {:succeeded? true, :revision revision, :count removed}))))))

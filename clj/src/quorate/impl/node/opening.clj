@@ -23,6 +23,7 @@
             [quorate.impl.node.connecting :as connecting]
             [quorate.impl.node.exceptions :as exceptions]
             [quorate.impl.node.members :as members]
+            [quorate.impl.node.notices :as notices]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
@@ -70,8 +71,6 @@
                        {:status (:role change), :term (:term change), :leader (:new-leader change)})]
     (when-not (:client? rt)
       (members/declare-configured! rt))
-    (when (and (:old-leader change) (nil? (:new-leader change)))
-      (reset! (:leader-lost-ns rt) started))
     (swap! leadership changed-by change)
     (reset! last-raft-state new)
     (watches/notify! rt watchers (watches/leader-event change old new))
@@ -211,16 +210,11 @@
              :ended           (promise)
              :last-status     (atom {})
              :leadership      leadership
-             :leader-lost-ns  (atom nil)   ; when this process last lost contact with a leader
              :leader-watches  (atom {})
              :last-raft-state (atom nil)
              :kv-watches      (atom {})
-             :kv-probes       (atom {})
-             :kv-probed       (atom {})
-             :kv-late-reads   (atom {})    ; see quorate.impl.node.kv-watch-start
-             :kv-ephemerals   (atom {})
              :unconfirmed     (AtomicLong.)   ; see quorate.impl.data.confirmation
-             :wait-queues     (atom {})
+             :wait-queues     (atom {})    ; the holds of quorate.impl.locks.java-lock; released tests read this name
              :queues          (atom {})    ; see quorate.impl.queues.active
              :gauges          (atom {})    ; from [metric help] to functions that return [labels value] pairs
              :groups          (atom (sorted-map))   ; from names to nodes
@@ -276,6 +270,7 @@
            :on-leader    (fn [text] (leader-event! rt text))
            :on-routes    (fn [edn] (partitions/reroute! rt (:routes (codec/read-text edn))))
            :on-watch     (fn [watch event] (watch-event! rt watch event))
+           :on-notice    (fn [notice] (notices/dispatch! rt notice))
            :on-applied   (fn [body result] (entry-applied! rt body result))
            :on-digest    (digests/digester rt)
            :on-progress  (fn [] (progressed! rt))

@@ -88,7 +88,7 @@
            nil message))
 
 (defn- event-sink [node outcomes]
-  (let [{:keys [watches on-leader on-routes on-watch on-datagram on-ask]} node]
+  (let [{:keys [watches on-leader on-routes on-watch on-notice on-datagram on-ask]} node]
     (reify records/Events
       (completion! [_ ticket status payload]
         (completed! node outcomes ticket status payload))
@@ -101,6 +101,8 @@
           (runner/offer! watches (fn [] (engine-log! level target message)))))
       (watch! [_ watch event]
         (on-watch watch event))
+      (notice! [_ notice]
+        (on-notice notice))
       (datagram! [_ server bytes]
         (on-datagram server bytes))
       (asked! [_ ticket from question]
@@ -116,7 +118,7 @@
   "Starts the thread that takes completions, leader events, watch events and log lines of `node`: a map with `:handle :name
   :closed?` (a function), `:callbacks` and `:watches` (runners), `:pending`, and functions that are called on this thread and must not
   block: `:on-leader` (EDN text), `:on-watch` (a watch's number and the event), `:on-datagram` (a server's name and bytes),
-  `:on-routes` (EDN bytes),
+  `:on-routes` (EDN bytes), `:on-notice` (bytes),
   `:on-ask` (a ticket, a server's name, bytes). After a failure it continues with the next poll. Returns the thread."
   ^Thread [{:keys [closed?] :as node}]
   (let [outcomes (ArrayList.)

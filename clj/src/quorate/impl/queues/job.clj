@@ -10,8 +10,8 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
-            [quorate.impl.locks.lease :as lease]
             [quorate.impl.node :as node]
+            [quorate.impl.node.coordination :as coordination]
             [quorate.impl.queues.compat :as compat]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.layout :as layout]
@@ -200,7 +200,7 @@
 
 (defn- session-alive? [{{:keys [token sent-ns]} :inside, :as job}]
   ;; A leased job does not belong to a session.
-  (or (nil? sent-ns) (lease/alive? (runtime job) token sent-ns)))
+  (or (nil? sent-ns) (coordination/alive? (runtime job) token sent-ns)))
 
 (defn runnable?
   "True if work on `job` may start."

@@ -1,5 +1,7 @@
 //! Outcomes of commands.
 
+use std::collections::BTreeMap;
+
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 
@@ -169,11 +171,16 @@ impl TxnOutcome {
 
     /// Decodes an outcome. Fails with `Invalid` on malformed input.
     pub fn decode(outcome: Bytes) -> Result<TxnOutcome, Failure> {
+        TxnOutcome::decode_with_revisions(outcome).map(|(outcome, _)| outcome)
+    }
+
+    /// Also returns the revision in each partition, if the transaction spanned several.
+    pub(crate) fn decode_with_revisions(outcome: Bytes) -> Result<(TxnOutcome, BTreeMap<u16, u64>), Failure> {
         decode_outcome(Reader::new(outcome)).map_err(|reason| malformed("outcome", &reason))
     }
 }
 
-fn decode_outcome(mut reader: Reader) -> Result<TxnOutcome, Failure> {
+fn decode_outcome(mut reader: Reader) -> Result<(TxnOutcome, BTreeMap<u16, u64>), Failure> {
     let succeeded = flag(reader.u8()?)?;
     let (revision, index) = (reader.u64()?, reader.u16()?);
     if succeeded != (index == NO_GUARD) {
@@ -184,11 +191,13 @@ fn decode_outcome(mut reader: Reader) -> Result<TxnOutcome, Failure> {
         false => Some(FailedGuard { index, found: Entry::decode_found(&mut reader)? }),
     };
     let results = take_list(&mut reader, Written::decode)?;
+    let mut revisions = BTreeMap::new();
     if reader.remaining() > 0 {
         // The router appends each partition's number and revision to the outcome of a transaction across partitions.
-        let partitions = usize::from(reader.u16()?);
-        reader.take(partitions.max(1) * (2 + 8))?;
+        for _ in 0..reader.u16()?.max(1) {
+            revisions.insert(reader.u16()?, reader.u64()?);
+        }
     }
     reader.end()?;
-    Ok(TxnOutcome { revision, failed, results })
+    Ok((TxnOutcome { revision, failed, results }, revisions))
 }

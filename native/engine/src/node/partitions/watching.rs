@@ -17,7 +17,7 @@ use crate::node::tasks::partition_service::Request;
 
 /// A watch, for [`crate::node::Node::unwatch`].
 #[derive(Debug)]
-pub struct Watching(u64);
+pub struct Watching(pub(in crate::node) u64);
 
 /// The node's own store, and its links.
 struct Sources<'a>(&'a Core);

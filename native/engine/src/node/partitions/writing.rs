@@ -14,7 +14,8 @@ use super::{calls, watching};
 use crate::base::command::{Batch, BatchBuilder};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
-use crate::kv::op::{Txn, Upkeep};
+use crate::coordination::keepalive::{Keepalive, more_than};
+use crate::kv::op::Txn;
 use crate::node::apply::applier;
 use crate::node::core::Core;
 use crate::node::router::{REQUIRED_VERSION, Sender};
@@ -154,24 +155,15 @@ async fn send(
     Ok(())
 }
 
-/// Renews this node's session in the partition after its first ephemeral write, as `keepalive` does in the root group.
-/// Runs until dropped.
-pub async fn renew_session(core: &Arc<Core>, link: &Link) {
-    let (mut writes, mut leader) = (link.session_writes.subscribe(), link.leader.subscribe());
-    let last = Duration::from_millis(core.config.session_ms);
-    // The count of writes at which the session was last found not to exist.
-    let mut ended = 0;
-    while let Ok(written) = writes.wait_for(|writes| *writes > ended).map(|writes| writes.map(|count| *count)).await {
-        drop(leader.borrow_and_update());
-        let mut pause = last / 20;
-        if !core.own_session.is_abandoned(Duration::from_millis(core.config.pause_ms)) {
-            match keepalive::submit_to(&link.pending, Upkeep::Renew { last_ms: core.config.session_ms }, last).await {
-                Ok(began) if began.iter().all(|byte| *byte == 0) => (ended, pause) = (written, calls::RETRY),
-                Ok(_) => pause = last * 3 / 10,
-                Err(failure) => tracing::debug!("The session in partition {} was not renewed: {failure}", link.number),
-            }
-        }
-        // A new leader soon expires sessions that are not renewed.
-        drop(tokio::time::timeout(pause, leader.changed()).await);
-    }
+/// Renews this node's session in the partition after its first ephemeral write. Runs until dropped.
+pub async fn renew_session(core: &Core, link: &Link) {
+    let written = |seen| more_than(&link.session_writes, seen);
+    let submit = |command, timeout| link.pending.call(command, keepalive::REQUIRED_VERSION, timeout);
+    let next_leader = || {
+        let mut leader = link.leader.subscribe();
+        async move { leader.changed().map(drop).await }
+    };
+    Keepalive { session: &core.own_session, partition: link.number, heartbeat: None }
+        .run(written, submit, next_leader)
+        .await;
 }

@@ -18,7 +18,6 @@ pub mod loss;
 pub mod memory;
 pub mod messages;
 pub mod observer;
-pub mod own_session;
 pub mod pending;
 pub mod problems;
 pub mod read_queue;

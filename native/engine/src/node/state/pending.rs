@@ -12,6 +12,7 @@ use std::time::Duration;
 use std::{iter, mem, ptr};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -162,6 +163,17 @@ impl Default for Pending {
     }
 }
 
+/// The outcome of the request that `submit` makes.
+pub fn later(submit: impl FnOnce(Reply) -> Result<u64, Failure>) -> BoxFuture<'static, Outcome> {
+    let (reply, answer) = oneshot::channel();
+    // The caller may have dropped the future.
+    let submitted = submit(Reply::Call(Box::new(move |outcome| drop(reply.send(outcome)))));
+    Box::pin(async move {
+        submitted?;
+        answer.await.map_err(|_| Failure::closed())?
+    })
+}
+
 impl Pending {
     /// The window for a partition, whose answers have the bits of `tickets` in their tickets.
     pub fn with_tickets(tickets: u64) -> Pending {
@@ -197,10 +209,7 @@ impl Pending {
 
     /// As [`Pending::submit`], and waits for the outcome.
     pub async fn call(&self, body: Bytes, level: u16, timeout: Duration) -> Outcome {
-        let (reply, answer) = oneshot::channel();
-        // The caller may have dropped this future.
-        self.submit(body, level, timeout, Reply::Call(Box::new(move |outcome| drop(reply.send(outcome)))))?;
-        answer.await.map_err(|_| Failure::closed())?
+        later(|reply| self.submit(body, level, timeout, reply)).await
     }
 
     /// As [`Pending::submit`] for all of `commands` or none. They need no level, and the observer gets their outcomes. Returns the

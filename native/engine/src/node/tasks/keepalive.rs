@@ -3,17 +3,18 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
+use crate::coordination::keepalive::Keepalive;
 use crate::kv::Lives;
 use crate::kv::op::{QueueOp, Txn, Upkeep, Write};
 use crate::node::core::Core;
 use crate::node::state::pending::{Pending, Reply};
 use crate::node::state::view::{Leader, View};
-use crate::runtime::chance::Moment;
+use crate::partitions::EVERYWHERE;
 use crate::runtime::watch;
 
 /// The pause between two ticks.
@@ -22,15 +23,13 @@ const TICK: Duration = Duration::from_millis(500);
 const TICK_MAX: Duration = Duration::from_secs(1);
 /// How long one command of this module may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after a renewal that failed, or while there must be none.
-const RETRY: Duration = Duration::from_millis(500);
 /// How long closing waits until the session is over.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// Before that, how often and for how long it waits for requests that the end of the session could overtake.
 const DRAIN_POLLS: u32 = 200;
 const DRAIN_POLL: Duration = Duration::from_millis(5);
 /// The cluster version of the first release that knows these commands.
-const REQUIRED_VERSION: u16 = 1;
+pub const REQUIRED_VERSION: u16 = 1;
 
 /// Runs until dropped.
 pub async fn run(core: &Core) {
@@ -68,37 +67,24 @@ fn is_led(view: &View, term: u64) -> bool {
     view.leader == Some(Leader::Me) && view.term == term
 }
 
-/// Renews this node's session while it has entries and the host is alive, and ends those of earlier incarnations.
-async fn renew_session(core: &Core, mut lives: watch::Receiver<Lives>) {
-    let mut leadership = core.leadership.subscribe();
-    let last = session_lasts(core);
-    loop {
-        if lives.wait_for(|lives| has_session(core, lives)).await.is_err() {
-            return;
+/// Renews this node's session while it has entries, and ends those of earlier incarnations.
+async fn renew_session(core: &Core, lives: watch::Receiver<Lives>) {
+    let written = |_| {
+        let mut lives = lives.clone();
+        async move {
+            // The store outlives this task.
+            drop(lives.wait_for(|lives| has_session(core, lives)).await);
+            0
         }
-        let abandoned = core.own_session.is_abandoned(Duration::from_millis(core.config.pause_ms));
-        if abandoned || core.own_session.is_given_up(last) {
-            sleep(RETRY).await;
-            continue;
-        }
-        let (sent, term) = (Moment::now(), leadership.borrow_and_update().term);
-        match submit(core, Upkeep::Renew { last_ms: core.config.session_ms }, TIMEOUT).await {
-            Ok(began) => core.own_session.renewed(sent, (&began[..]).try_get_u64_le().unwrap_or(0)),
-            Err(failure) => {
-                tracing::debug!("The session of this node was not renewed: {failure}");
-                sleep(RETRY).await;
-                continue;
-            }
-        }
-        // A new leader soon expires sessions that are not renewed.
-        let other = leadership.wait_for(|view| view.leader.is_some() && view.term != term);
-        let rest = (last * 3 / 10).saturating_sub(sent.elapsed());
-        drop(tokio::time::timeout(rest, other).await.map(|view| view.map(drop)));
-    }
-}
-
-fn session_lasts(core: &Core) -> Duration {
-    Duration::from_millis(core.config.session_ms)
+    };
+    let next_leader = || {
+        let (mut leadership, term) = (core.leadership.subscribe(), core.leadership.borrow().term);
+        async move { drop(leadership.wait_for(|view| view.leader.is_some() && view.term != term).await) }
+    };
+    let submit = |command, timeout| core.pending.call(command, REQUIRED_VERSION, timeout);
+    Keepalive { session: &core.own_session, partition: EVERYWHERE, heartbeat: None }
+        .run(written, submit, next_leader)
+        .await;
 }
 
 /// Whether this node has a session, of this start or an earlier one.
@@ -113,7 +99,7 @@ pub fn check_session(core: &Core, command: &Bytes) -> Result<(), Failure> {
     if core.reader.is_none() {
         return Ok(());
     }
-    let leaves = core.own_session.is_given_up(session_lasts(core));
+    let leaves = core.own_session.is_given_up();
     if core.config.forward && !leaves {
         return Ok(());
     }
@@ -149,8 +135,7 @@ async fn submit(core: &Core, upkeep: Upkeep, time_limit: Duration) -> Outcome {
     submit_to(&core.pending, upkeep, time_limit).await
 }
 
-/// Submits `keepalive` through the window `pending`, and waits for its outcome.
-pub async fn submit_to(pending: &Pending, upkeep: Upkeep, time_limit: Duration) -> Outcome {
+async fn submit_to(pending: &Pending, upkeep: Upkeep, time_limit: Duration) -> Outcome {
     pending.call(upkeep.encode(), REQUIRED_VERSION, time_limit).await
 }
 

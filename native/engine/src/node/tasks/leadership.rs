@@ -198,6 +198,7 @@ fn publish_one(core: &Core, view: View) {
                 cause: cause(known, &view),
             });
         }
+        core.leaderless.changed(known.leader.is_some(), view.leader.is_some());
         *known = view;
         true
     });

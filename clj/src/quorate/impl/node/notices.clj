@@ -1,0 +1,69 @@
+(ns quorate.impl.node.notices
+  "Receives the engine's notices about locks, ephemeral keys and watches; see `coordination/notice.rs`."
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.per-node :refer [defstate]]
+            [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.report :as report]
+            [quorate.impl.threads.runner :as runner])
+  (:import (java.nio ByteBuffer)
+           (java.util Map)
+           (java.util.concurrent ConcurrentHashMap)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(defstate listeners
+  "By id, the functions that receive the notices about locks. They run on the events thread, so they must neither block
+  nor call user code."
+  ^Map [_]
+  (ConcurrentHashMap.))
+
+(defn- remaining [^ByteBuffer in take-one]
+  (loop [taken []]
+    (if (.hasRemaining in) (recur (conj taken (take-one in))) taken)))
+
+(defn- holder [^ByteBuffer in]
+  (when (.hasRemaining in)
+    (let [token (.getLong in)]
+      {:token token, :value (wire/take-bytes in (.remaining in))})))
+
+(defn- user-key [^bytes stored]
+  (kv-op/key-of (if (== 2 (aget stored 0)) kv-op/raw kv-op/typed) stored))
+
+(defn- keys-lost! [rt ^ByteBuffer in]
+  (let [number  (.getShort in)
+        lost    (remaining in (comp user-key wire/take-blob))
+        message (str "This process's session" (when (pos? number) (str " in partition " number))
+                     " expired, so its ephemeral keys were deleted: " (errors/brief lost)
+                     ". Write them again; to survive longer outages or pauses, raise :session-ms or :pause-ms.")]
+    (report/report! rt :ephemeral-keys-lost (errors/error :kv/session-expired message) {:keys lost})))
+
+(defn- outage! [{:keys [client?] :as rt} ^ByteBuffer in]
+  (let [number  (.getShort in)
+        cause   (errors/from-code (long (.get in)) (wire/take-string in) {:operation :sync})
+        message (str (if client? "This client cannot reach" "This server cannot reach, or lags behind,") " a majority"
+                     (when (pos? number) (str " of partition " number)) ", so its watches receive no changes. "
+                     "They resume automatically" (when-not client? ", or you can watch on another server") ". "
+                     (:reason (ex-data cause) (ex-message cause)))]
+    (report/report! rt :watch-outage (errors/error :raft/unavailable message nil cause)
+                    {:watches (set (remaining in #(.getLong ^ByteBuffer %)))})))
+
+(defn dispatch!
+  "Handles the encoded `notice`. A listener gets `:turn`, `:not-now`, `:lost`, or a lock's holder: nil, or its `:token`
+  and encoded `:value`."
+  [rt notice]
+  (let [in    (wire/buffer notice)
+        id    (.getLong in)
+        kind  (long (.get in))
+        tell! #(when-let [f (.get (listeners rt) id)] (runner/guarded "Failed to notify a lock's waiter." (f %)))]
+    (condp == kind
+      abi/notice-turn      (tell! :turn)
+      abi/notice-not-now   (tell! :not-now)
+      abi/notice-lost      (tell! :lost)
+      abi/notice-holder    (tell! (holder in))
+      ;; Decoding keys and logging take too long for the events thread.
+      abi/notice-keys-lost (background/later! rt 0 #(keys-lost! rt in))
+      abi/notice-outage    (background/later! rt 0 #(outage! rt in)))))

@@ -1,0 +1,283 @@
+//! The wait queues of locks, built from a scan and watch events, and the decisions for this process's claims. No I/O.
+//!
+//! Every holder and waiter has a key `LOCKS · name · 0x24 · UUID · 0`, which is `[:quorate.locks/line name uuid]` in
+//! the JVM. Its creation revision is both its position in the queue and its fencing token. All releases share this.
+//!
+//! The scan starts after the watch, so pages and events can be merged in any order as long as deletions during the scan
+//! are remembered. A write can be acknowledged before the watch has delivered earlier events, so nothing is decided for
+//! a claim until the queues have caught up with its token.
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{Notice, Notices};
+use crate::base::planted::{self, Defect};
+use crate::kv::op::{ScanAnswer, ScanEntry};
+
+/// The prefix of all keys of locks.
+pub const LOCKS: &[u8] = b"\x01\x30\x21\x02quorate.locks\0line\0";
+const UUID_TAG: u8 = 0x24;
+/// The UUID and the end of the vector.
+const SUFFIX_BYTES: usize = 17;
+
+/// The key of the contender `uuid` for the lock whose `name` is an encoded key element.
+pub fn lock_key(name: &[u8], uuid: u128) -> Bytes {
+    [LOCKS, name, &[UUID_TAG], &uuid.to_be_bytes(), &[0]].concat().into()
+}
+
+/// The prefix that `key` shares with exactly the other keys of its lock; `None` if no lock could have written it.
+pub(super) fn lock_of(key: &Bytes) -> Option<Bytes> {
+    let end = key.len().checked_sub(SUFFIX_BYTES).filter(|end| *end > LOCKS.len() + 1)?;
+    (key.starts_with(LOCKS) && key[end - 1] == UUID_TAG).then(|| key.slice(..end))
+}
+
+/// The terms on which a committed key waits for its turn.
+#[derive(Clone, Copy, Debug)]
+pub struct Claim {
+    /// The key's creation revision.
+    pub token: u64,
+    /// It has its turn once fewer keys are ahead: 1 for a lock, more for a semaphore.
+    pub permits: u64,
+    /// Whether it ends instead of waiting.
+    pub now: bool,
+}
+
+struct Claimed {
+    key: Bytes,
+    claim: Claim,
+    had_turn: bool,
+}
+
+/// The queue of one lock; never empty.
+#[derive(Default)]
+struct Queue {
+    /// The values by token and key.
+    order: BTreeMap<(u64, Bytes), Bytes>,
+    /// The permits of the claims that have not had their turn, by token and id.
+    waiting: BTreeMap<(u64, u64), u64>,
+    /// At least the permits of each of those.
+    reach: u64,
+}
+
+/// See the module's documentation.
+pub(super) struct WaitQueues {
+    notices: Arc<dyn Notices>,
+    /// By the prefix of the lock.
+    queues: BTreeMap<Bytes, Queue>,
+    /// The token of each key in them.
+    tokens: BTreeMap<Bytes, u64>,
+    claims: BTreeMap<u64, Claimed>,
+    /// The ids of the claims, by key. A retried HTTP request claims a key twice.
+    claimed: BTreeSet<(Bytes, u64)>,
+    /// Those that the queues have not caught up with, by token.
+    undecided: BTreeSet<(u64, u64)>,
+    /// By lock and id: the token that each observer was last told, with 0 for a free lock.
+    observers: BTreeMap<(Bytes, u64), Option<u64>>,
+    /// Whether an observer may not have been told the current holder.
+    untold: bool,
+    /// The revision of the scan's first page.
+    scanned: u64,
+    /// The revision up to which the queues are complete, once loaded.
+    seen: u64,
+    /// The keys deleted during the scan, with the revision; `None` once loaded.
+    deleted: Option<BTreeMap<Bytes, u64>>,
+}
+
+impl WaitQueues {
+    /// Queues that have yet to be loaded.
+    pub fn new(notices: Arc<dyn Notices>) -> WaitQueues {
+        let (queues, tokens, claims, claimed, undecided, observers) = Default::default();
+        let (untold, scanned, seen, deleted) = (false, 0, 0, Some(BTreeMap::new()));
+        WaitQueues { notices, queues, tokens, claims, claimed, undecided, observers, untold, scanned, seen, deleted }
+    }
+
+    /// The number of holders and waiters in the cluster.
+    pub fn len(&self) -> usize {
+        self.tokens.len()
+    }
+
+    pub fn is_loaded(&self) -> bool {
+        self.deleted.is_none()
+    }
+
+    /// Adds the claim `id` for `key`, in place of an earlier one with that id.
+    pub fn claim(&mut self, id: u64, key: Bytes, claim: Claim) {
+        self.withdraw(id);
+        self.claimed.insert((key.clone(), id));
+        self.claims.insert(id, Claimed { key, claim, had_turn: false });
+        self.undecided.insert((claim.token, id));
+        self.catch_up();
+    }
+
+    /// Tells `id` the holder of `lock` once loaded, and whenever it changes.
+    pub fn observe(&mut self, id: u64, lock: Bytes) {
+        self.observers.insert((lock.clone(), id), None);
+        self.publish(&lock);
+    }
+
+    /// Ends the claim or observer `id` of `lock`.
+    pub fn forget(&mut self, id: u64, lock: Bytes) {
+        self.withdraw(id);
+        self.observers.remove(&(lock, id));
+    }
+
+    /// Applies the event that `key`, created at `token`, was written.
+    pub fn put(&mut self, key: Bytes, token: u64, value: Bytes) {
+        if self.scanned < token {
+            self.add(key, token, value);
+            self.seen = self.seen.max(token);
+            self.catch_up();
+        }
+    }
+
+    /// Applies the event that `key` was deleted at `revision`. The scan may have found it written again.
+    pub fn delete(&mut self, key: Bytes, revision: u64) {
+        let ids = self.claimed.range((key.clone(), 0)..=(key.clone(), u64::MAX)).map(|(_, id)| *id);
+        let lost: Vec<u64> = ids.filter(|id| self.claims[id].claim.token <= revision).collect();
+        lost.into_iter().for_each(|id| self.dismiss(id, Notice::Lost));
+        if self.tokens.get(&key).is_some_and(|token| *token <= revision) {
+            self.remove(&key);
+        }
+        if let Some(deleted) = &mut self.deleted {
+            deleted.insert(key, revision);
+        }
+    }
+
+    /// Discards the queues, and suspends all decisions until the last page of a new scan.
+    pub fn begin_load(&mut self) {
+        (self.queues, self.tokens, self.deleted) = (BTreeMap::new(), BTreeMap::new(), Some(BTreeMap::new()));
+        self.undecided.extend(self.claims.iter().map(|(id, claimed)| (claimed.claim.token, *id)));
+    }
+
+    /// Applies a page of the scan.
+    pub fn page(&mut self, is_first: bool, page: &ScanAnswer) {
+        if is_first {
+            // The scan supersedes earlier events, whose keys may have been deleted without the watch saying so yet.
+            let earlier = self.tokens.iter().filter(|(_, token)| **token <= page.revision).map(|(key, _)| key.clone());
+            Vec::from_iter(earlier).iter().for_each(|key| self.remove(key));
+            (self.scanned, self.seen) = (page.revision, self.seen.max(page.revision));
+        }
+        for ScanEntry { key, entry } in &page.entries {
+            let deleted = self.deleted.as_ref().and_then(|deleted| deleted.get(key));
+            if deleted.is_none_or(|revision| *revision < entry.create) {
+                // Copied, so that one key does not keep its whole page in memory.
+                self.add(Bytes::copy_from_slice(key), entry.create, Bytes::copy_from_slice(&entry.value));
+            }
+        }
+        if !page.more {
+            (self.deleted, self.untold) = (None, true);
+            self.catch_up();
+            self.publish_untold();
+        }
+    }
+
+    /// Offers the current holders to the observers that have missed them.
+    pub fn publish_untold(&mut self) {
+        if std::mem::take(&mut self.untold) {
+            let locks: BTreeSet<Bytes> = self.observers.keys().map(|(lock, _)| lock.clone()).collect();
+            locks.iter().for_each(|lock| self.publish(lock));
+        }
+    }
+
+    fn add(&mut self, key: Bytes, token: u64, value: Bytes) {
+        let Some(lock) = lock_of(&key) else { return };
+        // A key that was deleted and written again, of which pages and events tell in any order.
+        match self.tokens.get(&key) {
+            Some(known) if *known > token => return,
+            Some(known) if *known < token => self.remove(&key),
+            _ => {}
+        }
+        self.tokens.insert(key.clone(), token);
+        self.queues.entry(lock.clone()).or_default().order.insert((token, key), value);
+        self.publish(&lock);
+    }
+
+    fn remove(&mut self, key: &Bytes) {
+        let (Some(token), Some(lock)) = (self.tokens.remove(key), lock_of(key)) else { return };
+        if let Some(queue) = self.queues.get_mut(&lock) {
+            queue.order.remove(&(token, key.clone()));
+            if queue.order.is_empty() {
+                self.queues.remove(&lock);
+            }
+        }
+        self.promote(&lock);
+        self.publish(&lock);
+    }
+
+    fn catch_up(&mut self) {
+        while let Some(&(token, id)) = self.undecided.first()
+            && self.is_loaded()
+            && token <= self.seen
+        {
+            self.undecided.pop_first();
+            self.decide(id);
+        }
+    }
+
+    fn decide(&mut self, id: u64) {
+        let Claimed { key, claim, had_turn } = &self.claims[&id];
+        let (claim, lock) = (*claim, lock_of(key).filter(|_| self.tokens.get(key) == Some(&claim.token)));
+        let Some(lock) = lock else { return self.dismiss(id, Notice::Lost) };
+        if !had_turn && let Some(queue) = self.queues.get_mut(&lock) {
+            queue.waiting.insert((claim.token, id), claim.permits);
+            queue.reach = queue.reach.max(claim.permits);
+            self.promote(&lock);
+            if claim.now && !self.claims[&id].had_turn {
+                self.dismiss(id, Notice::NotNow);
+            }
+        }
+    }
+
+    /// Gives waiting claims their turn. Looks only at the front of the queue, however long that is.
+    fn promote(&mut self, lock: &Bytes) {
+        let Some(Queue { order, waiting, reach }) = self.queues.get_mut(lock) else { return };
+        let front = order.keys().skip(planted::is(Defect::WaiterOvertakesHolder).into());
+        for (ahead, (token, _)) in (0..*reach).zip(front) {
+            if waiting.is_empty() {
+                break;
+            }
+            let due = waiting.range((*token, 0)..=(*token, u64::MAX)).filter(|(_, permits)| ahead < **permits);
+            for id in Vec::from_iter(due.map(|((_, id), _)| *id)) {
+                waiting.remove(&(*token, id));
+                self.claims.entry(id).and_modify(|claimed| claimed.had_turn = true);
+                self.notices.send(Notice::Turn(id));
+            }
+        }
+    }
+
+    fn dismiss(&mut self, id: u64, notice: fn(u64) -> Notice) {
+        self.withdraw(id);
+        self.notices.send(notice(id));
+    }
+
+    fn withdraw(&mut self, id: u64) {
+        let Some(Claimed { key, claim, .. }) = self.claims.remove(&id) else { return };
+        self.undecided.remove(&(claim.token, id));
+        if let Some(queue) = lock_of(&key).and_then(|lock| self.queues.get_mut(&lock)) {
+            queue.waiting.remove(&(claim.token, id));
+        }
+        self.claimed.remove(&(key, id));
+    }
+
+    fn publish(&mut self, lock: &Bytes) {
+        if !self.is_loaded() || self.observers.is_empty() {
+            return;
+        }
+        let first = self.queues.get(lock).and_then(|queue| queue.order.first_key_value());
+        let holder = first.map(|((token, _), value)| (*token, value.clone()));
+        let token = Some(holder.as_ref().map_or(0, |(token, _)| *token));
+        let observers = self.observers.range_mut((lock.clone(), 0)..=(lock.clone(), u64::MAX));
+        for ((_, id), told) in observers.filter(|(_, told)| **told != token) {
+            match self.notices.offer(Notice::Holder(*id, holder.clone())) {
+                true => *told = token,
+                false => self.untold = true,
+            }
+        }
+    }
+}
