@@ -1,7 +1,8 @@
 # A command that lacks a tool names it and stops. `make deps` installs missing Debian packages.
-.PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' Makefile)
+.PHONY: $(shell sed -n 's/^\([a-z][a-z -]*\):.*/\1/p' Makefile)
 .DEFAULT_GOAL := help
 LONG_TEST = QUORATE_TEST_SECONDS=7200 dev/test.sh only
+BENCHMARK = dev/bench.sh $(if $(SECONDS),--seconds $(SECONDS)) $(OPTIONS)
 
 # `make help` lists the targets described after two hashes, `make help-all` also those after one.
 help:
@@ -20,8 +21,8 @@ ci:    ## run all tests and the linters, as CI does
 	@.ci/run
 release-check:    ## run everything long, for hours: PARTS="seeds mutants torture disks models fuzz upgrades ..."
 	@dev/release-check.sh $(PARTS)
-bench:    ## run the benchmarks and write target/bench/report.md: PARTS="floor engine ..." QUICK=1 LONG=1
-	@PARTS="$(PARTS)" QUICK="$(QUICK)" LONG="$(LONG)" dev/bench.sh
+bench:    ## run benchmarks and write target/bench/report.md: PARTS="engine ycsb ..." QUICK=1; see docs/benchmarks.md
+	@$(BENCHMARK)
 jar: deps    ## build the jars for other projects, fully optimised, with the native library of this machine
 	@dev/jar.sh
 dist: deps    ## build the jar and the archive for Linux and macOS on x86-64 and ARM64, over an hour the first time: PLATFORMS="linux-x86_64 ..."
@@ -48,6 +49,8 @@ test-platforms: deps    # test the libraries for other platforms with emulators 
 	@tests/platforms/run.sh $(JVMS)
 fix: deps    # format the Rust sources and apply clippy's automatic fixes
 	@dev/fix.sh
+generate:    # rewrite the files and tables that are derived from the engine's numbers, the settings and the routes
+	@QUORATE_REWRITE=1 dev/test.sh only rust/bridge/bindings/ quorate.settings-test quorate.ring.routes-test
 clean: deps    # delete all build output
 	@lein clean && cargo clean
 upgrade: deps    # upgrade three servers of an earlier release one by one, under load, beside old and new clients: FROM=0.4.0
@@ -69,24 +72,17 @@ scale: deps    # scale from 2 to 50 client processes and back, also by kill -9; 
 churn: deps    # create and delete queues, atoms and clients, and check that memory stays flat: COUNT=100000
 	@JVM_OPTS="-Xms256m -Xmx256m -XX:+AlwaysPreTouch -XX:TieredStopAtLevel=1" lein run -m quorate.churn $(or $(COUNT),100000)
 	@QUORATE_CLIENT_CHURN=$(or $(COUNT),100000) cargo test --locked --profile checks -p quorate-engine --test node short_lived_clients
-bench-report:    # write the report again from the last measurements
-	@cargo run --quiet --locked --release -p quorate-bench -- report
-bench-drop-in: deps    # benchmark a fluree/raft-style state machine on three nodes in one JVM, with both transports
-	@QUORATE_PROFILE=release lein with-profile +bench run -m drop-in
-bench-coordination:    # compare locks, queues and atoms with ZooKeeper and Curator (4 minutes): QUICK=1
-	@benches/coordination/run.sh $(if $(QUICK),--quick)
-bench-clients:    # compare clients with jetcd and Curator (6 minutes): QUICK=1 SYSTEMS=quorate ONLY=put-64,put-1,get-64,idle
-	@benches/clients/run.sh $(if $(QUICK),--quick) $(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(ONLY),--only $(ONLY))
-bench-store:    # compare sled and fjall with release 0.3.0: QUICK=1 SYSTEMS=fjall,sled,0.3.0 ONLY=get,load,growth,delete,restart
-	@benches/store/run.sh $(if $(QUICK),--quick) $(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(ONLY),--only $(ONLY))
-bench-ycsb:    # run YCSB on both stores and on etcd: QUICK=1 SYSTEMS=fjall,sled,etcd ONLY=A,B,C,E
-	@benches/ycsb/run.sh $(if $(QUICK),--quick) $(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(ONLY),--only $(ONLY))
+bench-drop-in bench-coordination bench-clients bench-store bench-ycsb bench-partitions bench-report:
+	@PARTS=$(@:bench-%=%) $(BENCHMARK)
 profile: deps    # optional, before `make jar` or `make dist`: record a profile for profile-guided optimization (20 minutes)
 	@dev/profile.sh
 verify-data:    # check the data directory of a stopped node: DIR=
 	@cargo run --quiet --locked --release -p quorate-cli -- verify "$(DIR)"
 
-CRASH = cargo build --locked --profile checks -p quorate-crash && target/checks/crash
+CRASH = cargo build --locked --profile $(or $(PROFILE),checks) -p quorate-crash && target/$(or $(PROFILE),checks)/crash
+partitions: PROFILE ?= release
+partitions:    # load five nodes, then kill, add and drain one under load and check every key: KEYS=10000000 PARTITIONS=32
+	@$(CRASH) partitions $(if $(KEYS),--keys $(KEYS)) $(if $(PARTITIONS),--partitions $(PARTITIONS)) $(if $(SEED),--seed $(SEED))
 powercut:    # cut the power of real disks under load (root): CYCLES=100 LEVEL=1 or 2, PARTITIONS=0 SEED=
 	@$(CRASH) powercut --cycles $(or $(CYCLES),100) --level $(or $(LEVEL),1) --partitions $(or $(PARTITIONS),0) $(if $(SEED),--seed $(SEED))
 fuzz:    # feed malformed input to everything that parses bytes: SECONDS=60 for each parser, SEED=
@@ -109,11 +105,3 @@ sim:    # run simulated clusters, one for each seed, on two threads: SEEDS=1000 
 	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(SPLITS),--splits) $(if $(OPERATOR),--operator) $(if $(QUEUES),--queues) $(if $(CLIENTS),--clients)
 mutants:    # plant known defects and see how soon the simulation finds each: ONLY=number FROM=number SEEDS=2000
 	@$(SIM) --features planted -- mutants --seeds $(or $(SEEDS),2000) $(if $(ONLY),--only $(ONLY)) $(if $(FROM),--from $(FROM))
-
-BENCH = cargo run --quiet --locked --profile $(or $(PROFILE),release) -p quorate-bench --
-partitions:    # load five nodes, then kill, add and drain one under load and check every key: KEYS=10000000 PARTITIONS=32
-	@$(BENCH) partitions $(if $(KEYS),--keys $(KEYS)) $(if $(PARTITIONS),--partitions $(PARTITIONS))
-bench-partitions:    # measure what partitions cost: ONLY=idle,puts,quiet,latency,failover,split,transactions,servers ROUNDS=3 SECONDS=2 BYTES=128 COUNTS=0,32 WRITERS=256 KEYS=150000 AGAINST=program
-	@$(BENCH) partition-costs $(if $(ONLY),--only $(ONLY)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SECONDS),--seconds $(SECONDS)) \
-	    $(if $(BYTES),--bytes $(BYTES)) $(if $(COUNTS),--counts $(COUNTS)) $(if $(WRITERS),--writers $(WRITERS)) \
-	    $(if $(KEYS),--keys $(KEYS)) $(if $(AGAINST),--against "$(AGAINST)")

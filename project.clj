@@ -96,8 +96,6 @@
                                "-Djava.util.concurrent.ForkJoinPool.common.parallelism=2"]
                     :dependencies [[org.junit.jupiter/junit-jupiter-engine "5.11.4"]
                                    [org.junit.platform/junit-platform-launcher "1.11.4"]]}
-             ;; `make bench-drop-in`.
-             :bench {:source-paths ["benches/clojure"]}
              ;; For `make dist`: one jar with everything, all of it compiled.
              ;; An uberjar leaves out what comes from the profile :default.
              :server [:with-library {:dependencies       ~(vec (concat programs jetty standalone))

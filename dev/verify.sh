@@ -47,7 +47,7 @@ clojure_warnings() {
 # Leaves the classes that clojure_warnings needs.
 java_warnings() {
     local sources
-    sources=$(find clj/java clj/junit tests benches/peers/driver -name '*.java')
+    sources=$(find clj/java clj/junit tests -name '*.java')
     # shellcheck disable=SC2086  # a list of files
     javac --release 17 -Xlint:all,-path -Werror -cp "$classpath" -d "$classes" $sources
 }
@@ -82,14 +82,19 @@ console_types() {
         tsc --project dev/console
 }
 
-# rustfmt leaves long comments and strings alone. Files from release 0.2.0 are exempt.
+# Prints FILE:COUNT for each source file with lines of more than 120 columns.
+long_lines() {
+    find benches clj dev examples native tests project.clj -name target -prune -o \
+        \( -name '*.rs' -o -name '*.clj' -o -name '*.java' \) -type f -print0 |
+        LC_ALL=C.UTF-8 xargs -0 grep -HcE '^.{121}' | grep -v ':0$' | LC_ALL=C sort
+}
+
+# rustfmt leaves long comments and strings alone. dev/long-lines.txt counts those that files have kept from 0.2.0.
 line_lengths() {
-    local long
-    long=$(find benches clj dev examples native tests -name target -prune -o \
-        \( -name '*.rs' -o -name '*.clj' -o -name '*.java' \) -type f -print |
-        grep -vxFf dev/legacy-files.txt | LC_ALL=C.UTF-8 xargs grep -HnE '^.{121}' | cut -d: -f1,2)
-    echo "$long"
-    [ -z "$long" ]
+    long_lines | awk -F: '
+        NR == FNR { allowed[$1] = $2; next }
+        $2 > allowed[$1] + 0 { print $1 " has " $2 " long lines instead of " allowed[$1] + 0; failed = 1 }
+        END { exit failed }' dev/long-lines.txt -
 }
 
 # gofmt itself succeeds whatever it finds.
@@ -132,7 +137,7 @@ others() {
     check_with biome console_lints
     check_with tsc console_types
     check_with gofmt go_format
-    check_with mypy mypy --strict --cache-dir /dev/null benches/*.py tests/*/*.py
+    check_with mypy mypy --strict --cache-dir /dev/null tests/*/*.py
 }
 
 [ "${1:-}" = others ] || rust

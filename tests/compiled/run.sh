@@ -145,7 +145,7 @@ lein_ring_serves() {
     # shellcheck source=dev/servers.sh
     source dev/servers.sh
     trap stop_servers EXIT
-    local ports=("$(free_port 18000)")
+    local ports=("$(free_port 2500)")
     start_server "${ports[0]}" "$work/ring" "JVM_OPTS=-Xlog:class+load:file=$work/loaded"
     wait_ready "${ports[0]}"
     grep 'quorate.ring.main__init source: shared objects file' "$work/loaded"
@@ -199,7 +199,7 @@ check "the Spring Boot fat jar waits for its cluster and survives an outage" spr
 check "lein ring server serves, from the archive of classes" lein_ring_serves
 check "it refuses in one sentence" lein_ring_refuses
 check "classes of former sources are deleted, unless they may be in use" unused_classes_are_deleted
-# `make test` runs this test from compiled classes too.
+# dev/test.sh runs this test from compiled classes too.
 check "a REPL that started without compiled namespaces loads changed sources" \
     java "-Dquorate.library=$QUORATE_LIBRARY" -cp "$work/prepared:$repl" clojure.main -e \
     "(require 'quorate.reload-test) (System/exit (if (clojure.test/successful? (clojure.test/run-tests 'quorate.reload-test)) 0 1))"

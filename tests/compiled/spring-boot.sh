@@ -6,7 +6,7 @@ set -euo pipefail
 source "$(dirname "$0")/../../dev/servers.sh"
 
 jar=$1 classpath=$2 app='' server=''
-port=$(free_port 11100)
+port=$(free_port 2600)
 client_port=$(free_port 11200)
 
 finish() {
