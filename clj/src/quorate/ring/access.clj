@@ -18,11 +18,15 @@
 (defn- undecodable? [token]
   (str/includes? token "\uFFFD"))
 
-(defn admin-secret
-  "The secret that both ports accept for the configured admin `token`. If the JVM could not decode that, anyone could
-  guess the result, so it is one that nobody knows."
+(defn- guessable?
+  "The JVM replaces bytes that it cannot decode, so only the rest of such a token is secret."
   [token]
-  (if (undecodable? token) (str (random-uuid)) token))
+  (and (undecodable? token) (< (count (str/replace token "\uFFFD" "")) 16)))
+
+(defn admin-secret
+  "The secret that both ports accept for the configured admin `token`: one that nobody knows, if that is guessable."
+  [token]
+  (if (guessable? token) (str (random-uuid)) token))
 
 (defn administrator
   "The [[grants]] with one for the token that only this server knows, if there is one."
@@ -36,7 +40,8 @@
 
         (undecodable? token)
         (str "The admin token has bytes that are invalid in the charset of its file or of this process's locale, so "
-             "clients cannot use it; choose an ASCII token, or use UTF-8 and set LC_ALL=C.UTF-8.")
+             (if (guessable? token) "clients" "HTTP clients")
+             " cannot use it; choose an ASCII token, or use UTF-8 and set LC_ALL=C.UTF-8.")
 
         (re-find #"[^!-~]" token)
         (str "The admin token has characters other than printable ASCII, which some HTTP clients and proxies cannot "

@@ -129,3 +129,16 @@
            (is (thrown-with-msg? ExceptionInfo #"token is invalid|requires a token"
                                  (kv/close (kv/connect (assoc opts :servers [port], :connect-timeout-ms 60000))))))
          (finally (kv-store/close store)))))))
+
+;; A server and a client that both lack a locale have always agreed on such a token.
+(deftest an-admin-token-with-enough-decodable-characters-still-admits-clients
+  (clusters/with-directory
+   (fn [directory]
+     (let [[raft port] (clusters/free-addresses 2)
+           token       "gr\uFFFD\uFFFDn-0123456789abcdef"
+           store       (kv-store/open {:name "a", :servers {"a" raft}, :data-dir (str directory), :client-address port
+                                       :admin-token token, :command-timeout-ms 60000})]
+       (try
+         (with-open [^java.io.Closeable client (kv/connect {:token token, :servers [port], :connect-timeout-ms 60000})]
+           (is (nil? (kv/get!! client "absent"))))
+         (finally (kv-store/close store)))))))
