@@ -9,7 +9,7 @@ use quorate_engine::records::{ApplyRecord, EventRecord};
 use quorate_engine::session::{Consistency, Kind, Op, Queue};
 use quorate_engine::{Code, limits};
 
-const REGENERATE: &str = "QUORATE_REGENERATE=1 cargo test --profile checks -p quorate-bridge --test bindings";
+const REGENERATE: &str = "make generate";
 
 /// Pairs of a name in Clojure and a value.
 type Constants = Vec<(String, u64)>;
@@ -125,7 +125,7 @@ fn the_generated_files_are_current() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let files = [("clj/src/quorate/impl/codec/abi.clj", clojure()), ("clj/java/quorate/impl/Limits.java", java())];
     for (file, expected) in files {
-        if std::env::var_os("QUORATE_REGENERATE").is_some() {
+        if std::env::var_os("QUORATE_REWRITE").is_some() {
             std::fs::write(root.join(file), &expected).expect("the file is writable");
         }
         let found = std::fs::read_to_string(root.join(file)).expect("the file exists");

@@ -1,5 +1,5 @@
 // Generated; do not edit. To regenerate:
-//   QUORATE_REGENERATE=1 cargo test --profile checks -p quorate-bridge --test bindings
+//   make generate
 package quorate.impl;
 
 /** The engine's limits. They are declared and documented in {@code native/engine/src/base/limits.rs}. */

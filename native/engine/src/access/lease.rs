@@ -41,7 +41,7 @@ impl Confirmation {
 }
 
 /// A node's lease. As a watch on the stored tokens, it learns when to read them again.
-pub struct Lease {
+pub struct TokenLease {
     /// The last round that succeeded.
     pub latest: watch::Sender<Option<Confirmation>>,
     /// The number of rounds that have begun.
@@ -56,14 +56,14 @@ pub struct Lease {
     pub waiting: Mutex<Vec<(u64, Moment)>>,
 }
 
-impl Default for Lease {
-    fn default() -> Lease {
+impl Default for TokenLease {
+    fn default() -> TokenLease {
         let (started, wanted, problem, waiting) = Default::default();
-        Lease { latest: watch::channel(None).0, started, wanted, stale: AtomicBool::new(true), problem, waiting }
+        TokenLease { latest: watch::channel(None).0, started, wanted, stale: AtomicBool::new(true), problem, waiting }
     }
 }
 
-impl Lease {
+impl TokenLease {
     /// The tokens of the last round, however old.
     pub fn last(&self) -> Option<Arc<Tokens>> {
         self.latest.borrow().as_ref().map(|latest| latest.tokens.clone())
@@ -81,7 +81,7 @@ impl Lease {
     }
 }
 
-impl WatchSink for Lease {
+impl WatchSink for TokenLease {
     fn event(&self, _event: Vec<u8>) -> bool {
         self.stale.store(true, Ordering::Release);
         // Makes a new token usable before the lease is over. Safety does not depend on it.

@@ -1,7 +1,7 @@
 //! Authentication and authorization, for the client port and for the host's HTTP server.
 //!
 //! A token's `record` compiles to [`Rights`]. They check the client port's `commands` and `reads`, and answer the HTTP
-//! server's `questions`. A server relies on its [`Tokens`] only under a [`Lease`].
+//! server's `questions`. A server relies on its [`Tokens`] only under a [`TokenLease`].
 
 mod commands;
 mod description;
@@ -18,7 +18,7 @@ mod tests;
 mod tokens;
 
 pub use description::describe;
-pub(crate) use lease::{Confirmation, Lease, RENEWAL};
+pub(crate) use lease::{Confirmation, RENEWAL, TokenLease};
 pub use questions::{Action, Resource, authorize};
 pub use rights::Rights;
 pub use tokens::{TOKENS_PREFIX, Tokens, client_id};

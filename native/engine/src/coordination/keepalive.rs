@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::OwnSession;
 use crate::base::machine::Outcome;
 use crate::kv::op::Upkeep;
-use crate::partitions::EVERYWHERE;
+use crate::partitions::ROOT_GROUP;
 use crate::runtime::chance::Moment;
 use crate::runtime::watch;
 
@@ -42,7 +42,7 @@ impl Keepalive<'_> {
         submit: impl Fn(Bytes, Duration) -> S,
         next_leader: impl Fn() -> L,
     ) {
-        let (ttl, is_root) = (self.session.ttl, self.partition == EVERYWHERE);
+        let (ttl, is_root) = (self.session.ttl, self.partition == ROOT_GROUP);
         let (renewal, mut ended) = (Upkeep::Renew { last_ms: ttl.as_millis() as u64 }.encode(), 0);
         loop {
             let writes = written(ended).await;

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::Notice;
 use super::store::Context;
 use crate::base::error::{Code, Failure};
-use crate::partitions::{EVERYWHERE, Piece, Routes, end_of};
+use crate::partitions::{Piece, ROOT_GROUP, Routes, end_of};
 use crate::session::Consistency;
 
 struct Watch {
@@ -86,7 +86,7 @@ impl Outages {
     async fn probe(&self, partition: u16, (key, timeout): (Bytes, Duration)) {
         let store = &self.context.store;
         // A server keeps its clients only while it has a quorum of the root group.
-        let failure = match store.is_client() && partition == EVERYWHERE && store.leader(EVERYWHERE).is_some() {
+        let failure = match store.is_client() && partition == ROOT_GROUP && store.leader(ROOT_GROUP).is_some() {
             true => None,
             false => store.query(Consistency::Linearizable, true, key, timeout).await.err(),
         };

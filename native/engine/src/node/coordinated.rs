@@ -17,7 +17,7 @@ use crate::node::partitions::watching::{self, Watching};
 use crate::node::report::partitions;
 use crate::node::state::pending::later;
 use crate::node::state::requests::Effect;
-use crate::partitions::{EVERYWHERE, Routes};
+use crate::partitions::{ROOT_GROUP, Routes};
 use crate::session::Consistency;
 
 pub struct Member {
@@ -51,7 +51,7 @@ impl Store for Member {
     }
 
     fn leader(&self, partition: u16) -> Option<Leader> {
-        if partition != EVERYWHERE {
+        if partition != ROOT_GROUP {
             let (name, report) = partitions::leader(&self.core, self.core.links()?, partition)?;
             return Some(Leader { name, term: report.term, connection: 0 });
         }

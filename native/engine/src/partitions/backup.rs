@@ -14,7 +14,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::layout::{EVERYWHERE, Layout, Routes};
+use super::layout::{Layout, ROOT_GROUP, Routes};
 use super::map::Map;
 use super::splits::Splits;
 use crate::base::error::{Code, Failure};
@@ -117,7 +117,7 @@ pub fn contents(backup: &OpenSnapshot) -> Result<Option<Contents>, Failure> {
 /// The head and the state of group `number` in `backup`. Fails with `Corrupt`, `Io`.
 pub fn part(backup: &OpenSnapshot, contents: &Contents, number: u16) -> Result<(Head, impl Read + use<>), Failure> {
     let mut payload = backup.payload()?;
-    for _ in 0..if number == EVERYWHERE { contents.routes.partitions() } else { number - 1 } {
+    for _ in 0..if number == ROOT_GROUP { contents.routes.partitions() } else { number - 1 } {
         read_head(&mut payload)?;
         copy_state(&mut payload, &mut io::sink())?;
     }

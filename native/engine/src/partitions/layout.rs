@@ -10,7 +10,7 @@ use crate::base::limits::{MEMBERS_MAX, PARTITIONS_MAX};
 use crate::kv::op::{Condition, Txn, Write, check_key};
 
 /// Stands for the root group where the number of a partition is expected.
-pub const EVERYWHERE: u16 = 0;
+pub const ROOT_GROUP: u16 = 0;
 
 /// The prefix of all keys of queues and logs. A command on one of them may touch others, such as a dead-letter queue.
 const QUEUES: &[u8] = b"\x01\x30\x21\x02quorate.queues\0";
@@ -49,7 +49,7 @@ impl Layout {
 
     fn owner(&self, key: &[u8]) -> u16 {
         if self.everywhere.iter().any(|prefix| key.starts_with(prefix)) {
-            return EVERYWHERE;
+            return ROOT_GROUP;
         }
         self.borders.partition_point(|split_key| split_key.as_slice() <= key) as u16 + 1
     }
@@ -62,7 +62,7 @@ impl fmt::Display for Layout {
     }
 }
 
-/// A range of keys that have one owner. A partition has several if keys that are [`EVERYWHERE`] lie within it.
+/// A range of keys that have one owner. A partition has several if keys that are [`ROOT_GROUP`] lie within it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Piece {
     /// The partition.
@@ -132,7 +132,7 @@ impl Default for Routes {
 impl Routes {
     /// The root group has all keys.
     pub fn undivided() -> Routes {
-        let pieces = vec![Piece { owner: EVERYWHERE, from: Vec::new(), to: None }];
+        let pieces = vec![Piece { owner: ROOT_GROUP, from: Vec::new(), to: None }];
         Routes { pieces, starts: Vec::new(), splits: Vec::new() }
     }
 
@@ -256,7 +256,7 @@ impl Routes {
             }
         }
         txn.writes.iter().chain(&txn.else_writes).try_for_each(|write| route.write(write))?;
-        Ok(route.first.map_or(EVERYWHERE, |(_, owner)| owner))
+        Ok(route.first.map_or(ROOT_GROUP, |(_, owner)| owner))
     }
 }
 
@@ -365,7 +365,7 @@ mod tests {
         let txn = Txn { guards: Vec::new(), writes: vec![claim], else_writes: Vec::new() };
         let split = Layout { borders: vec![crate::kv::layout::Queue(b"z").prefix()], ..layout() };
         assert_eq!(Routes::of(&split).of_txn(&txn).unwrap_err().code, Code::CrossPartition);
-        assert_eq!(Routes::of(&Layout { everywhere: vec![QUEUES.into()], ..split }).of_txn(&txn), Ok(EVERYWHERE));
+        assert_eq!(Routes::of(&Layout { everywhere: vec![QUEUES.into()], ..split }).of_txn(&txn), Ok(ROOT_GROUP));
     }
 
     #[test]

@@ -10,7 +10,7 @@ pub(crate) mod split_keys;
 pub(crate) mod splits;
 
 pub use layout::Layout;
-pub(crate) use layout::{EVERYWHERE, Piece, Routes, Split, end_of, hex};
+pub(crate) use layout::{Piece, ROOT_GROUP, Routes, Split, end_of, hex};
 pub use recovery::{RECOVERY_WARNING, RecoverFrom, Survivor, Survivors};
 
 /// What the names of the partitions' groups begin with.

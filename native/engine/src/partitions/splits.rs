@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::map::{Map, Partition};
-use super::{EVERYWHERE, Layout, Piece, Routes, Split, hex};
+use super::{Layout, Piece, ROOT_GROUP, Routes, Split, hex};
 use crate::base::planted::{self, Defect};
 
 /// The cluster version that splits need.
@@ -155,7 +155,7 @@ impl Map {
                 debug_assert_eq!(child, self.routes().partitions() + 1, "a cluster runs one split at a time");
                 debug_assert!(sealed < opened, "a key's revisions keep growing when it moves");
                 let ranges = self.moved_by(&key).into_iter().map(|range| Piece { owner: child, ..range }).collect();
-                let key = if parent == EVERYWHERE { Vec::new() } else { key };
+                let key = if parent == ROOT_GROUP { Vec::new() } else { key };
                 self.splits.published.push(Split { parent, child, key, ranges, sealed, opened });
                 self.splits.enter(Phase::Purging);
             }

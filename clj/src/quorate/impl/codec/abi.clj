@@ -1,5 +1,5 @@
 ;; Generated; do not edit. To regenerate:
-;;   QUORATE_REGENERATE=1 cargo test --profile checks -p quorate-bridge --test bindings
+;;   make generate
 (ns quorate.impl.codec.abi
   "The engine's numbers and limits. They are declared and documented in `native/engine/src`.")
 

@@ -1,17 +1,17 @@
 //! Reads and watches, from any thread.
 
+mod cursors;
 mod export;
 mod splits;
 mod transactions;
-mod walks;
 mod watches;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cursors::Cursors;
 use parking_lot::{Mutex, RwLockReadGuard};
-use walks::Walks;
 
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{COUNTS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
@@ -48,7 +48,7 @@ pub struct KvReader {
     pub(super) unsettled: watch::Sender<Unsettled>,
     /// The writer of the current machine.
     pub(super) behind: Arc<Mutex<Weak<Behind>>>,
-    walks: Arc<Walks>,
+    cursors: Arc<Cursors>,
     /// Number of running counts.
     counts: Arc<AtomicUsize>,
 }
@@ -62,7 +62,7 @@ impl KvReader {
             lives: Arc::new(watch::channel(Lives::default()).0),
             unsettled: watch::channel(Unsettled::default()).0,
             behind: Arc::default(),
-            walks: Arc::default(),
+            cursors: Arc::default(),
             counts: Arc::default(),
         }
     }
@@ -130,9 +130,9 @@ impl KvReader {
         let (known, routed) = Routed::decode(operation)?;
         self.guarded(|| match &routed {
             Routed::Split(query) => self.split_query(query),
-            Routed::Read(Read::Next { walk }) => self.walks.next(*walk),
+            Routed::Read(Read::Next { walk }) => self.cursors.next(*walk),
             Routed::Read(Read::End { walk }) => {
-                self.walks.end(*walk);
+                self.cursors.end(*walk);
                 Ok(self.revision().to_le_bytes().to_vec())
             }
             _ => self.read_current(self.shared.visible.read(), known, &routed),
@@ -225,7 +225,7 @@ impl KvReader {
         let revision = visible.revision;
         let walk = ChainedWalk::begin(&self.shared, self.owned(DATA, Keys::Between(from, to)), order);
         drop(visible);
-        self.walks.begin(walk, revision)
+        self.cursors.begin(walk, revision)
     }
 }
 

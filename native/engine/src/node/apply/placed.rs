@@ -8,7 +8,7 @@ use crate::base::error::Failure;
 use crate::kv::op::Txn;
 use crate::partitions::map::{Control, Map, Partition, Users};
 use crate::partitions::splits::Splits;
-use crate::partitions::{EVERYWHERE, Routes};
+use crate::partitions::{ROOT_GROUP, Routes};
 
 /// The map and the permitted clients. Both are absent in an unpartitioned store.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -69,7 +69,7 @@ impl Placed {
     /// Whether `command` belongs to a partition instead, because its server was started without the split keys.
     pub fn is_misrouted(&self, command: &Bytes) -> bool {
         let Some(routes) = &self.routes else { return false };
-        Txn::decode(command.clone()).is_ok_and(|txn| routes.of_txn(&txn) != Ok(EVERYWHERE))
+        Txn::decode(command.clone()).is_ok_and(|txn| routes.of_txn(&txn) != Ok(ROOT_GROUP))
     }
 }
 

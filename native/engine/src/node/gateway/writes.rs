@@ -178,9 +178,11 @@ async fn relay(core: Arc<Core>, client: u64, to: Destination, write: Write) -> R
     };
     if let Written::Executed(executed) = &written {
         let revision = executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0);
-        link.show(revision);
+        link.advance_read_floor(revision);
         if to.watched {
-            timeout(within, watching::show(&core, link, revision)).await.map_err(|_| calls::no_leader(link))?;
+            timeout(within, watching::advance_read_floor(&core, link, revision))
+                .await
+                .map_err(|_| calls::no_leader(link))?;
         }
     }
     Ok(written)

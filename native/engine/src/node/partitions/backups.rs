@@ -23,7 +23,7 @@ use crate::node::state::exports::IDLE;
 use crate::node::state::messages::decode;
 use crate::node::tasks::partition_service::Request;
 use crate::node::tasks::snapshot_export::Step;
-use crate::partitions::EVERYWHERE;
+use crate::partitions::ROOT_GROUP;
 use crate::partitions::backup::{self, Head};
 use crate::partitions::map::Map;
 use crate::runtime::chance::random_u64;
@@ -178,7 +178,7 @@ impl Job<'_> {
     }
 
     async fn copy(&self, from: &Export, mut head: Head, mut writer: backup::Writer) -> Result<backup::Writer, Failure> {
-        if from.number == EVERYWHERE {
+        if from.number == ROOT_GROUP {
             let mut books = Books::from_notes(&head.notes)?;
             books.placed.forget_servers();
             head.notes = books.to_notes()?;
@@ -203,7 +203,7 @@ impl Job<'_> {
         loop {
             match calls::confirmed_map(self.core).await {
                 Err(failure) if calls::is_retryable(&failure) && Instant::now() < give_up => sleep(calls::RETRY).await,
-                map => return map.map_err(|failure| without(EVERYWHERE, &failure)),
+                map => return map.map_err(|failure| without(ROOT_GROUP, &failure)),
             }
         }
     }
@@ -242,12 +242,12 @@ impl Job<'_> {
 
 /// The groups of a backup, in the order of its parts.
 fn groups(map: &Map) -> impl Iterator<Item = u16> + use<> {
-    (1..=map.routes().partitions()).chain([EVERYWHERE])
+    (1..=map.routes().partitions()).chain([ROOT_GROUP])
 }
 
 fn without(number: u16, failure: &Failure) -> Failure {
     let part =
-        if number == EVERYWHERE { "the keys that all servers have".into() } else { format!("partition {number}") };
+        if number == ROOT_GROUP { "the keys that all servers have".into() } else { format!("partition {number}") };
     let code = if calls::is_retryable(failure) { Code::Unavailable } else { failure.code };
     Failure::new(code, format!("The backup failed at {part}; take it again. {failure}"))
 }

@@ -24,11 +24,11 @@ use crate::node::state::read_queue::{Then, Waiting};
 use crate::node::tasks::partition_service::{self, Reading, Request};
 use crate::node::tasks::reads;
 use crate::partitions::map::user;
-use crate::partitions::{EVERYWHERE, Routes, end_of};
+use crate::partitions::{ROOT_GROUP, Routes, end_of};
 use crate::session::Consistency;
 
 /// One request of a caller.
-pub struct Asking<'a> {
+pub struct ReadContext<'a> {
     pub core: &'a Arc<Core>,
     pub links: &'a Links,
     /// The routes of this attempt.
@@ -98,11 +98,11 @@ pub fn try_local(core: &Core, operation: &[u8]) -> Option<Vec<u8>> {
     }
     let replica = partition_service::replica(core, link.number).ok()?;
     // The leader may have acknowledged a write of this server that the replica has yet to apply.
-    if replica.applier.progress.borrow().index < link.shown.load(Ordering::Acquire) {
+    if replica.applier.progress.borrow().index < link.read_floor.load(Ordering::Acquire) {
         return None;
     }
     let answer = reads::try_local(&replica, operation)?;
-    link.show(u64::from_le_bytes(*answer.first_chunk()?));
+    link.advance_read_floor(u64::from_le_bytes(*answer.first_chunk()?));
     Some(answer)
 }
 
@@ -119,13 +119,13 @@ async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question:
         core.problems.of(Problem::TakenOut).filter(|_| consistency != Consistency::Local).map_or(Ok(()), Err)?;
         loop {
             let routes = &links.routes();
-            let asking = Asking { core: &core, links, routes, ticket, consistency, deadline };
+            let context = ReadContext { core: &core, links, routes, ticket, consistency, deadline };
             let outcome = match &question {
-                Question::Read(operation) => asking.read(Read::decode(operation)?).await,
-                Question::Revision(key) => asking.revision(key).await,
+                Question::Read(operation) => context.read(Read::decode(operation)?).await,
+                Question::Revision(key) => context.revision(key).await,
             };
             match outcome {
-                Err(failure) if failure.code == Code::Moved => asking.newer_routes().await?,
+                Err(failure) if failure.code == Code::Moved => context.newer_routes().await?,
                 Err(Failure { code: Code::Busy, message }) => return Err(Failure::new(Code::Unavailable, message)),
                 outcome => return outcome,
             }
@@ -136,7 +136,7 @@ async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question:
     }
 }
 
-impl Asking<'_> {
+impl ReadContext<'_> {
     async fn newer_routes(&self) -> Result<(), Failure> {
         tracing::debug!("A read waits for routes after version {}.", self.routes.version());
         let mut routes = self.links.subscribe();
@@ -167,7 +167,7 @@ impl Asking<'_> {
             }
             Read::Session { key, node, incarnation } => {
                 let owner = self.routes.owner(key);
-                let node = if owner == EVERYWHERE || *incarnation >= CLIENT_INCARNATIONS { *node } else { user(*node) };
+                let node = if owner == ROOT_GROUP || *incarnation >= CLIENT_INCARNATIONS { *node } else { user(*node) };
                 let read = Read::Session { key: key.clone(), node, incarnation: *incarnation };
                 Ok(self.ask(owner, &read).await.map_err(|failure| self.unsupported(failure))?.body)
             }
@@ -185,7 +185,7 @@ impl Asking<'_> {
 
     async fn revision(&self, key: &Bytes) -> Outcome {
         let owners: Vec<u16> = match &key[..] {
-            [] => (EVERYWHERE..=self.routes.partitions()).collect(),
+            [] => (ROOT_GROUP..=self.routes.partitions()).collect(),
             key => vec![self.routes.owner(key)],
         };
         let revisions = try_join_all(owners.into_iter().map(|owner| self.barrier(owner, key))).await?;
@@ -255,7 +255,7 @@ impl Asking<'_> {
     /// Asks the replica of partition `owner` on `server`, once.
     pub async fn ask_at(&self, server: &str, owner: u16, reading: Reading) -> Result<Answer, Failure> {
         let answer = match owner {
-            EVERYWHERE => partition_service::read(self.core, reading).await,
+            ROOT_GROUP => partition_service::read(self.core, reading).await,
             _ => calls::call(self.core, server, Request::Read(owner, reading), self.left()).await,
         };
         Answer::of(server, &answer?)
@@ -275,11 +275,13 @@ impl Asking<'_> {
             return self.linearizable().ask_and_show(link, read, 0).await;
         }
         // Before its last seal, a replica would also answer for the keys that have moved.
-        let least = link.shown.load(Ordering::Acquire).max(self.routes.valid_from(owner));
+        let least = link.read_floor.load(Ordering::Acquire).max(self.routes.valid_from(owner));
         let least = if planted::is(Defect::LocalReadGoesBack) { 0 } else { least };
         if self.consistency == Consistency::Local && is_here(self.core, owner) {
             match self.ask_at(me, owner, self.reading(owner, read, least, None)).await {
-                Ok(answer) => return answer.revision().map(|revision| link.show(revision)).map(|()| answer),
+                Ok(answer) => {
+                    return answer.revision().map(|revision| link.advance_read_floor(revision)).map(|()| answer);
+                }
                 Err(failure) if failure.code == Code::Moved => return Err(failure),
                 Err(failure) => tracing::debug!("A local read of partition {owner} goes to its leader: {failure}"),
             }
@@ -287,8 +289,8 @@ impl Asking<'_> {
         self.ask_and_show(link, read, least).await
     }
 
-    fn linearizable(&self) -> Asking<'_> {
-        Asking { consistency: Consistency::Linearizable, ..*self }
+    fn linearizable(&self) -> ReadContext<'_> {
+        ReadContext { consistency: Consistency::Linearizable, ..*self }
     }
 
     /// Passes the barrier that [`catch_up`] has asked for, if any. False if that fails or takes long: it may be
@@ -306,7 +308,7 @@ impl Asking<'_> {
 
     async fn ask_and_show(&self, link: &Link, read: &[u8], least: u64) -> Result<Answer, Failure> {
         let answer = self.ask_leader(link, read, least).await?;
-        watching::show(self.core, link, answer.revision()?).await;
+        watching::advance_read_floor(self.core, link, answer.revision()?).await;
         Ok(answer)
     }
 

@@ -20,7 +20,7 @@ use crate::kv::op::{TwoPhase, TxnId, Verdict, unpack};
 use crate::node::core::Core;
 use crate::node::router::REQUIRED_VERSION;
 use crate::node::tasks::{client_commands, partition_service};
-use crate::partitions::EVERYWHERE;
+use crate::partitions::ROOT_GROUP;
 use crate::protocol::{Commands, Write, Written};
 use crate::runtime::aligned;
 use crate::runtime::chance::random_u64;
@@ -48,7 +48,7 @@ pub async fn run(core: &Arc<Core>) {
     let (mut due, mut settling) = (BTreeMap::new(), FuturesUnordered::new());
     loop {
         let (now, before) = (Instant::now(), std::mem::take(&mut due));
-        for group in std::iter::once(EVERYWHERE).chain(core.all_links().map(|link| link.number)) {
+        for group in std::iter::once(ROOT_GROUP).chain(core.all_links().map(|link| link.number)) {
             for (id, leftover) in leftovers(core, group) {
                 // An intent that reuses an id must not inherit an extension.
                 let key = (group, id, leftover.extension());
@@ -79,7 +79,7 @@ fn grace(core: &Core) -> Duration {
 }
 
 fn leftovers(core: &Arc<Core>, group: u16) -> Vec<(TxnId, Leftover)> {
-    let replica = if group == EVERYWHERE { Some(core.clone()) } else { partition_service::replica(core, group).ok() };
+    let replica = if group == ROOT_GROUP { Some(core.clone()) } else { partition_service::replica(core, group).ok() };
     let Some(reader) = replica.as_ref().filter(|replica| replica.leads()).and_then(|led| led.reader.as_ref()) else {
         return Vec::new();
     };
@@ -98,9 +98,9 @@ async fn settle(core: &Arc<Core>, group: u16, id: TxnId, leftover: Leftover) -> 
         }
         Leftover::Commit { verdict, mut participants } => {
             // A recovery may have lost the split that created a participant, and its intent with it.
-            if participants.iter().any(|number| *number != EVERYWHERE && core.link(*number).is_none()) {
+            if participants.iter().any(|number| *number != ROOT_GROUP && core.link(*number).is_none()) {
                 let map = calls::confirmed_map(core).await?;
-                participants.retain(|number| *number == EVERYWHERE || map.partition(*number).is_some());
+                participants.retain(|number| *number == ROOT_GROUP || map.partition(*number).is_some());
             }
             if !planted::is(Defect::CommitRecordDroppedEarly) {
                 try_join_all(participants.into_iter().map(|partition| finish(partition, verdict))).await?;
@@ -113,7 +113,7 @@ async fn settle(core: &Arc<Core>, group: u16, id: TxnId, leftover: Leftover) -> 
 async fn call(core: &Arc<Core>, partition: u16, command: TwoPhase) -> Outcome {
     let window = match core.link(partition) {
         Some(link) => &link.pending,
-        None if partition != EVERYWHERE => {
+        None if partition != ROOT_GROUP => {
             return Err(Failure::new(Code::Unavailable, format!("Partition {partition} is not known here yet.")));
         }
         None if !core.config.forward && !core.leads() => return call_as_client(core, command.encode()?).await,

@@ -3,32 +3,32 @@
 use bytes::Bytes;
 
 use super::calls;
-use super::reading::{Answer, Asking};
+use super::reading::{Answer, ReadContext};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::TOURS_MAX;
 use crate::base::machine::Outcome;
 use crate::kv::op::{Read, WalkAnswer};
-use crate::node::state::links::{Scan, Walking};
+use crate::node::state::links::{OpenCursor, Scan};
 use crate::node::state::requests::FIRST_TICKET;
 use crate::node::tasks::partition_service::walk_lost;
-use crate::partitions::{EVERYWHERE, Routes};
+use crate::partitions::{ROOT_GROUP, Routes};
 use crate::session::Consistency;
 
 /// The first page of a scan of `from..to`.
-pub async fn begin(asking: &Asking<'_>, from: &[u8], to: &[u8], descending: bool) -> Outcome {
+pub async fn begin(context: &ReadContext<'_>, from: &[u8], to: &[u8], descending: bool) -> Outcome {
     let rest = Some((Bytes::copy_from_slice(from), Bytes::copy_from_slice(to)));
-    step(asking, asking.ticket, Scan { present: None, rest, descending, consistency: asking.consistency }).await
+    step(context, context.ticket, Scan { present: None, rest, descending, consistency: context.consistency }).await
 }
 
 /// The next page of scan `id`. Fails with `Compacted` if it cannot continue.
-pub async fn next(asking: &Asking<'_>, id: u64) -> Outcome {
+pub async fn next(context: &ReadContext<'_>, id: u64) -> Outcome {
     if began_undivided(id) {
-        return Ok(asking.ask(EVERYWHERE, &Read::Next { walk: id }).await?.body);
+        return Ok(context.ask(ROOT_GROUP, &Read::Next { walk: id }).await?.body);
     }
-    let scan = asking.links.scans.lock().remove(&id).ok_or_else(walk_lost)?;
-    step(asking, id, scan.clone()).await.inspect_err(|failure| {
+    let scan = context.links.scans.lock().remove(&id).ok_or_else(walk_lost)?;
+    step(context, id, scan.clone()).await.inspect_err(|failure| {
         if failure.code == Code::Moved {
-            keep(asking, id, scan);
+            keep(context, id, scan);
         }
     })
 }
@@ -39,30 +39,30 @@ fn began_undivided(id: u64) -> bool {
 }
 
 /// Closes scan `id`, if it is open.
-pub async fn end(asking: &Asking<'_>, id: u64) -> Outcome {
+pub async fn end(context: &ReadContext<'_>, id: u64) -> Outcome {
     if began_undivided(id) {
-        return Ok(asking.ask(EVERYWHERE, &Read::End { walk: id }).await?.body);
+        return Ok(context.ask(ROOT_GROUP, &Read::End { walk: id }).await?.body);
     }
-    let present = asking.links.scans.lock().remove(&id).and_then(|scan| scan.present);
+    let present = context.links.scans.lock().remove(&id).and_then(|scan| scan.present);
     match present {
-        Some(walking) => Ok(resume(asking, &walking, Read::End { walk: walking.walk }).await?.body),
+        Some(open) => Ok(resume(context, &open, Read::End { walk: open.walk }).await?.body),
         None => Ok(Bytes::from_static(&[0; 8])),
     }
 }
 
-async fn step(asking: &Asking<'_>, id: u64, mut scan: Scan) -> Outcome {
+async fn step(context: &ReadContext<'_>, id: u64, mut scan: Scan) -> Outcome {
     let (partition, answer) = match scan.present.take() {
-        Some(walking) => (walking.partition, resume(asking, &walking, Read::Next { walk: walking.walk }).await?),
+        Some(open) => (open.partition, resume(context, &open, Read::Next { walk: open.walk }).await?),
         None => {
-            let (owner, read) = take_piece(asking.routes, &mut scan).ok_or_else(walk_lost)?;
-            (owner, Asking { consistency: scan.consistency, ..*asking }.ask(owner, &read).await?)
+            let (owner, read) = take_piece(context.routes, &mut scan).ok_or_else(walk_lost)?;
+            (owner, ReadContext { consistency: scan.consistency, ..*context }.ask(owner, &read).await?)
         }
     };
     let WalkAnswer { mut part, walk } = WalkAnswer::decode(answer.body)?;
-    scan.present = part.more.then_some(Walking { partition, server: answer.server, run: answer.run, walk });
+    scan.present = part.more.then_some(OpenCursor { partition, server: answer.server, run: answer.run, walk });
     part.more |= scan.rest.is_some();
     if part.more {
-        keep(asking, id, scan);
+        keep(context, id, scan);
     }
     Ok(WalkAnswer { part, walk: id }.encode().into())
 }
@@ -84,8 +84,8 @@ fn take_piece(routes: &Routes, scan: &mut Scan) -> Option<(u16, Read)> {
     Some((owner, Read::Walk { from, to, descending }))
 }
 
-fn keep(asking: &Asking<'_>, id: u64, scan: Scan) {
-    let mut scans = asking.links.scans.lock();
+fn keep(context: &ReadContext<'_>, id: u64, scan: Scan) {
+    let mut scans = context.links.scans.lock();
     if scans.len() >= TOURS_MAX {
         scans.pop_first();
     }
@@ -93,9 +93,9 @@ fn keep(asking: &Asking<'_>, id: u64, scan: Scan) {
 }
 
 /// Not idempotent, so never retried: the replica may have advanced its cursor.
-async fn resume(asking: &Asking<'_>, walking: &Walking, read: Read) -> Result<Answer, Failure> {
-    let asking = Asking { consistency: Consistency::Local, ..*asking };
-    let reading = asking.reading(walking.partition, &read.encode(), 0, Some(walking.run));
-    let answer = asking.ask_at(&walking.server, walking.partition, reading).await;
+async fn resume(context: &ReadContext<'_>, open: &OpenCursor, read: Read) -> Result<Answer, Failure> {
+    let context = ReadContext { consistency: Consistency::Local, ..*context };
+    let reading = context.reading(open.partition, &read.encode(), 0, Some(open.run));
+    let answer = context.ask_at(&open.server, open.partition, reading).await;
     answer.map_err(|failure| if calls::is_retryable(&failure) { walk_lost() } else { failure })
 }

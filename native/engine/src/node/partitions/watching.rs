@@ -31,7 +31,7 @@ impl Subscriptions for Sources<'_> {
         };
         let (now, mut id) = (link.heard.load(Ordering::Acquire).max(self.0.routes().valid_from(partition)), 0);
         // What is read after this must not be older than the watch.
-        link.show(now);
+        link.advance_read_floor(now);
         if watch.from == 0 {
             watch.from = now + 1;
         }
@@ -98,8 +98,8 @@ async fn arrived(core: &Core, link: &Link) {
 
 /// Waits until a caller may see the partition at `revision`: as on a replica, watches that want progress have the
 /// changes first.
-pub async fn show(core: &Core, link: &Link, revision: u64) {
-    link.show(revision);
+pub async fn advance_read_floor(core: &Core, link: &Link, revision: u64) {
+    link.advance_read_floor(revision);
     arrived(core, link).await;
     let (mut watches, newest) = (link.watches.subscribe(), link.watches.borrow().newest());
     drop(watches.wait_for(|watches| watches.has(revision, newest)).await);
@@ -144,7 +144,7 @@ async fn fetch(core: &Arc<Core>, link: &Link, leader: &str, wanted: Wanted, cove
         .map_err(|error| Failure::new(Code::Corrupt, format!("A partition's changes cannot be read: {error}")))?;
     // A leader on 0.3.0 appends no seals.
     let seals = if rest.is_empty() { Vec::new() } else { decode(rest)? };
-    link.show(changes.upto);
+    link.advance_read_floor(changes.upto);
     let mut delivered = Ok(());
     link.watches.send_modify(|watches| delivered = watches.deliver(changes, &seals, covered));
     advance(core);

@@ -26,7 +26,7 @@ use crate::node::state::problems::Problem;
 use crate::node::tasks::partition_service::{Executed, Request};
 use crate::node::tasks::{foreign, keepalive};
 use crate::partitions::map::user;
-use crate::partitions::{EVERYWHERE, Routes};
+use crate::partitions::{ROOT_GROUP, Routes};
 
 /// Accepts a command for the key-value store, and returns its ticket. Fails as [`crate::node::Node::submit`].
 pub fn submit(core: &Core, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
@@ -55,7 +55,7 @@ impl Sender for Core {
 
     fn admit(&self, partition: u16, body: &Bytes) -> Result<u16, Failure> {
         let version = self.version_for(body);
-        if partition != EVERYWHERE {
+        if partition != ROOT_GROUP {
             // Partitions imply version 1. A command that waited for this node to learn that could be overtaken.
             let version = if version > 1 { version } else { 0 };
             return self.problems.of(Problem::TakenOut).map_or(Ok(version), Err);
@@ -148,7 +148,7 @@ async fn send(
         Request::ExecuteV2(link.number, group, batch)
     };
     let executed: Vec<Executed> = decode(&calls::call_leader(core, link, leader, request, core.call_timeout()).await?)?;
-    watching::show(core, link, executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0)).await;
+    watching::advance_read_floor(core, link, executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0)).await;
     let failure = |(code, message)| Failure::new(Code::of(code).unwrap_or(Code::Internal), message);
     let outcomes = executed.into_iter().map(|(sequence, index, result)| (sequence, index, result.map_err(failure)));
     applier::deliver(link.pending.resolve(outcomes), core.observer.as_ref());

@@ -6,7 +6,7 @@ use crate::node::core::Core;
 use crate::node::report::partitions::{is_fresh, leader};
 use crate::node::state::split_report::SplitReport;
 use crate::partitions::splits::Phase;
-use crate::partitions::{EVERYWHERE, SplitStatus, group_name};
+use crate::partitions::{ROOT_GROUP, SplitStatus, group_name};
 
 /// What `pick` finds in the reports of the servers that answer.
 fn reported<T>(core: &Core, pick: impl Fn(&SplitReport) -> Option<T>) -> Vec<T> {
@@ -31,7 +31,7 @@ pub fn current(core: &Core) -> Option<SplitStatus> {
     let imported = imported.filter(|state| state.cursor.attempt == plan.id).map_or(0, |state| state.cursor.bytes);
     let copied = progress.copied_bytes.max(imported);
     // Nobody reports the size of the root group, but every server has it.
-    let root = core.reader.as_ref().filter(|_| plan.parent == EVERYWHERE);
+    let root = core.reader.as_ref().filter(|_| plan.parent == ROOT_GROUP);
     let parent_bytes = || root.map_or_else(|| bytes(core, plan.parent), |root| root.usage().data_bytes);
     let total_bytes = progress.total_bytes.unwrap_or_else(parent_bytes).max(copied);
     let silent = || {
@@ -71,7 +71,7 @@ pub fn unsplittable(core: &Core) -> BTreeMap<u16, String> {
         && current(core).is_none()
     {
         let reason = "The first split of an unpartitioned store needs confirmation: split it once manually.";
-        return [(EVERYWHERE, reason.into())].into();
+        return [(ROOT_GROUP, reason.into())].into();
     }
     reported(core, |report| Some(report.unsplittable.clone())).into_iter().flatten().collect()
 }

@@ -15,7 +15,7 @@ use crate::base::planted::{self, Defect};
 use crate::kv::op::{TwoPhase, Txn};
 use crate::node::state::links::ticket_of;
 use crate::node::state::pending::{Fate, Routed, check_size};
-use crate::partitions::{EVERYWHERE, Routes};
+use crate::partitions::{ROOT_GROUP, Routes};
 
 /// Stands for the partition in the ticket of a request that is queued at once.
 const QUEUED: u16 = 0x7f;
@@ -47,7 +47,7 @@ impl Dispatch<'_> {
     pub fn accept(&mut self, mut command: Routed, txn: Option<Txn>) -> Result<u64, Failure> {
         let undivided = self.routes().partitions() == 0;
         if undivided && self.state.holds.is_empty() && self.state.queue.first().is_none() {
-            return self.send(EVERYWHERE, command, txn.as_ref()).map_err(|(failure, _)| failure);
+            return self.send(ROOT_GROUP, command, txn.as_ref()).map_err(|(failure, _)| failure);
         }
         let txn = txn.map_or_else(|| Txn::decode(command.body.clone()), Ok)?;
         let route = self.routes().of_txn(&txn);
@@ -55,7 +55,7 @@ impl Dispatch<'_> {
             !self.state.holds.contains_key(partition) && self.state.queue.blocker(command.origin.order, &txn).is_none()
         });
         // Any other request may come back from its window.
-        if undivided || direct != Some(EVERYWHERE) {
+        if undivided || direct != Some(ROOT_GROUP) {
             self.state.queue.check_room()?;
         }
         if let Some(partition) = direct {

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
-use crate::access::Lease;
+use crate::access::TokenLease;
 use crate::node::state::forwarded::ForwardQueue;
 use crate::runtime::watch;
 use crate::runtime::worker::Worker;
@@ -35,7 +35,7 @@ pub struct ClientPortState {
     /// Authenticated connections, oldest first.
     pub connections: Mutex<BTreeMap<u64, ClientConnection>>,
     /// The lease on the tokens, which the host's HTTP server uses too.
-    pub(crate) lease: Arc<Lease>,
+    pub(crate) lease: Arc<TokenLease>,
     /// The transport of the port.
     pub wire: OnceLock<Arc<dyn Wire>>,
     /// Clients' commands that wait for the proposer.

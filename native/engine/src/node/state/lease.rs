@@ -10,14 +10,14 @@ const TRUSTED_QUARTERS: u32 = 3;
 
 /// A leader's lease: the voters promised to follow it for one election timeout.
 #[derive(Clone, Copy, Debug)]
-pub struct Lease {
+pub struct LeaderLease {
     /// The leader.
     pub leader: LeaderId,
     /// Taken before the voters were asked.
     pub begun: Moment,
 }
 
-impl Lease {
+impl LeaderLease {
     /// The used part of the lease of `leader`; 1 or more once it is over. Voters follow a leader for `timeout`.
     pub fn used(&self, leader: &LeaderId, timeout: Duration) -> f64 {
         let trusted = timeout * TRUSTED_QUARTERS / 4;

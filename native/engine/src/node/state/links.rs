@@ -45,8 +45,8 @@ pub struct Link {
     /// The newest revision that this node has heard of.
     pub heard: AtomicU64,
     /// The highest revision returned to a caller; keeps reads monotonic.
-    pub shown: AtomicU64,
-    /// The last of [`Links::catch_ups`] that `shown` reflects.
+    pub read_floor: AtomicU64,
+    /// The last of [`Links::catch_ups`] that `read_floor` reflects.
     pub caught_up: AtomicU64,
     /// This node's watches.
     pub watches: watch::Sender<RemoteWatches>,
@@ -66,9 +66,9 @@ impl Link {
     }
 
     /// A caller is about to see the partition at `revision`.
-    pub fn show(&self, revision: u64) {
+    pub fn advance_read_floor(&self, revision: u64) {
         self.heard.fetch_max(revision, Ordering::AcqRel);
-        self.shown.fetch_max(revision, Ordering::AcqRel);
+        self.read_floor.fetch_max(revision, Ordering::AcqRel);
     }
 
     /// Forgets `server` as the leader.
@@ -104,7 +104,7 @@ pub struct Heard {
 
 /// The replica on which a walk is open.
 #[derive(Clone, Debug)]
-pub struct Walking {
+pub struct OpenCursor {
     pub partition: u16,
     pub server: String,
     /// See [`crate::transport::Life::run`]: after a restart the number of the walk may be another's.
@@ -115,7 +115,7 @@ pub struct Walking {
 /// A cross-partition scan.
 #[derive(Clone, Debug)]
 pub struct Scan {
-    pub present: Option<Walking>,
+    pub present: Option<OpenCursor>,
     /// The keys that remain after `present`: `from..to`.
     pub rest: Option<(Bytes, Bytes)>,
     pub descending: bool,
@@ -178,7 +178,7 @@ impl Links {
         let new = map.splits.published.get(self.routes().splits().len()..).unwrap_or_default();
         for (split, child) in new.iter().filter_map(|split| Some((split, self.to(split.child)?))) {
             // A replica that is still importing must not serve local reads.
-            child.show(split.opened);
+            child.advance_read_floor(split.opened);
         }
         if !new.is_empty() {
             let routes = Arc::new(map.routes());

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::base::error::{Code, Failure};
 use crate::base::limits::READS_MAX;
-use crate::node::state::lease::Lease;
+use crate::node::state::lease::LeaderLease;
 use crate::session::Consistency;
 
 /// What to do after the barrier.
@@ -57,7 +57,7 @@ pub struct ReadQueue {
     /// One for each barrier in progress, here and on the other nodes; the transport limits the calls of those.
     askers: Mutex<Vec<Asker>>,
     asked: Notify,
-    lease: Mutex<Option<Lease>>,
+    lease: Mutex<Option<LeaderLease>>,
     /// Set by the reading thread once it has found the store loaded.
     pub started: AtomicBool,
 }
@@ -129,12 +129,12 @@ impl ReadQueue {
     }
 
     /// The lease that the last round gave.
-    pub fn lease(&self) -> Option<Lease> {
+    pub fn lease(&self) -> Option<LeaderLease> {
         *self.lease.lock()
     }
 
     /// A round gave a lease.
-    pub fn set_lease(&self, lease: Lease) {
+    pub fn set_lease(&self, lease: LeaderLease) {
         *self.lease.lock() = Some(lease);
     }
 

@@ -11,7 +11,7 @@ use crate::base::error::Failure;
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{check_key, check_prefix};
 use crate::kv::{Watch, WatchSink};
-use crate::partitions::{EVERYWHERE, Routes, Split, end_of};
+use crate::partitions::{ROOT_GROUP, Routes, Split, end_of};
 
 /// Subscriptions to single partitions.
 pub trait Subscriptions {
@@ -131,7 +131,7 @@ impl RoutedWatches {
 impl Routed {
     fn subscribe(&mut self, to: &mut dyn Subscriptions, partition: u16, from: u64) -> Result<(), Failure> {
         let Watch { sink, exact, key, .. } = &self.watch;
-        let sink = if partition == EVERYWHERE { sink.clone() } else { Arc::new(Labelled(partition, sink.clone())) };
+        let sink = if partition == ROOT_GROUP { sink.clone() } else { Arc::new(Labelled(partition, sink.clone())) };
         self.subscriptions.insert(partition, to.start(partition, Watch::new(from, *exact, key, sink))?);
         Ok(())
     }

@@ -14,7 +14,7 @@ use crate::kv::op::{QueueOp, Txn, Upkeep, Write};
 use crate::node::core::Core;
 use crate::node::state::pending::{Pending, Reply};
 use crate::node::state::view::{Leader, View};
-use crate::partitions::EVERYWHERE;
+use crate::partitions::ROOT_GROUP;
 use crate::runtime::watch;
 
 /// The pause between two ticks.
@@ -82,7 +82,7 @@ async fn renew_session(core: &Core, lives: watch::Receiver<Lives>) {
         async move { drop(leadership.wait_for(|view| view.leader.is_some() && view.term != term).await) }
     };
     let submit = |command, timeout| core.pending.call(command, REQUIRED_VERSION, timeout);
-    Keepalive { session: &core.own_session, partition: EVERYWHERE, heartbeat: None }
+    Keepalive { session: &core.own_session, partition: ROOT_GROUP, heartbeat: None }
         .run(written, submit, next_leader)
         .await;
 }

@@ -27,7 +27,7 @@ use crate::node::state::requests::Effect;
 use crate::node::state::result_cache;
 use crate::node::tasks::{client_commands, reads, snapshot_export, split_service, staging};
 use crate::partitions::map::{CONTROL_NODE, Control};
-use crate::partitions::{EVERYWHERE, Layout, group_name};
+use crate::partitions::{Layout, ROOT_GROUP, group_name};
 use crate::protocol::Write;
 use crate::runtime::chance::wall_ms;
 use crate::session::Consistency;
@@ -121,10 +121,10 @@ pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
             let replica = leading(core, number)?;
             while_leading(&replica, read(&replica, reading)).await
         }
-        Request::Export(EVERYWHERE) => snapshot_export::begin(&links(core)?.exports, core.clone()).await,
+        Request::Export(ROOT_GROUP) => snapshot_export::begin(&links(core)?.exports, core.clone()).await,
         Request::Export(number) => snapshot_export::begin(&links(core)?.exports, leading(core, number)?).await,
         Request::Backup(number, id, step) => {
-            let group = if number == EVERYWHERE { Ok(core.clone()) } else { replica(core, number) };
+            let group = if number == ROOT_GROUP { Ok(core.clone()) } else { replica(core, number) };
             snapshot_export::step(&core.applier.links.exports, group, id, step).await
         }
         Request::Inspect(number, group) => encode(&staging::inspect(core, number, group).await?),

@@ -3,7 +3,7 @@
 use crate::node::core::Core;
 use crate::node::state::event_log::Kind;
 use crate::partitions::splits::Splits;
-use crate::partitions::{EVERYWHERE, hex};
+use crate::partitions::{ROOT_GROUP, hex};
 
 /// Runs until dropped.
 pub async fn run(core: &Core) {
@@ -25,7 +25,7 @@ pub async fn run(core: &Core) {
 
 fn news(seen: &Splits, now: &Splits) -> Vec<String> {
     let published = now.published.iter().skip(seen.published.len()).map(|split| match split.parent {
-        EVERYWHERE => "The store is now partitioned.".to_owned(),
+        ROOT_GROUP => "The store is now partitioned.".to_owned(),
         parent => format!("Partition {} took over from partition {parent} at #x{}.", split.child, hex(&split.key)),
     });
     let cancelled = now.cancelled.iter().filter(|_| now.cancelled != seen.cancelled).map(ToString::to_string);

@@ -18,7 +18,7 @@ use crate::node::state::split_report::SplitProgress;
 use crate::node::tasks::partition_service;
 use crate::partitions::map::{Control, Map};
 use crate::partitions::splits::{Phase, Plan, Step};
-use crate::partitions::{EVERYWHERE, placement};
+use crate::partitions::{ROOT_GROUP, placement};
 
 /// If writes outpace the copy for this many pages, the seal stops them.
 const CATCH_UP_PAGES: usize = 20;
@@ -177,7 +177,7 @@ impl Driver<'_> {
         let cursor = self.import_state().ok_or_else(Failure::not_leader)?.cursor;
         // Small relative to the log, so that the child's followers keep up without snapshots.
         let max_bytes = (self.core.config.log_bytes / 64).min(PAGE_BYTES_MAX) as u32;
-        let from_root = self.plan.parent == EVERYWHERE;
+        let from_root = self.plan.parent == ROOT_GROUP;
         let mut page: Export = self.parent.query(&SplitQuery::Export { cursor, max_bytes, from_root }).await?;
         for command in std::mem::take(&mut page.commands) {
             self.child.submit(command).await?;
@@ -237,7 +237,7 @@ impl Driver<'_> {
             let max_keys = (self.core.config.log_bytes / 2_048).min(PURGE_KEYS_MAX) as u32;
             self.parent.complete(&SplitOp::Purge { sealed: split.sealed, max_keys }).await?;
         }
-        if self.plan.parent != EVERYWHERE {
+        if self.plan.parent != ROOT_GROUP {
             return Ok(Step::Finish);
         }
         let map = calls::confirmed_map(self.core).await?;

@@ -11,7 +11,7 @@ use crate::base::planted::{self, Defect};
 use crate::consensus::network::{LeaderState, confirm, hands_over};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::lease::Lease;
+use crate::node::state::lease::LeaderLease;
 use crate::raft_types::{LeaderId, LogId};
 use crate::runtime::chance::Moment;
 
@@ -39,7 +39,7 @@ async fn round(core: &Core) -> Result<u64, Failure> {
     }
     confirm(&core.network.peers, &leader_state, within).await?;
     let leader = leader_state.vote.leader_id.to_committed();
-    core.reads.set_lease(Lease { leader, begun });
+    core.reads.set_lease(LeaderLease { leader, begun });
     match leader_state.committed {
         Some(committed) if committed.leader_id == leader => Ok(committed.index),
         _ => first_commit(&raft, leader, within).await,
@@ -117,7 +117,7 @@ mod tests {
         let (leader, timeout) = (LeaderId { term: 2, node_id: 1 }, Duration::from_millis(400));
         let machine = Arc::new(Sleeper(AtomicU64::new(7_000)));
         let _entered = enter(machine.clone());
-        let lease = || Lease { leader, begun: Moment::now() };
+        let lease = || LeaderLease { leader, begun: Moment::now() };
         let (first, later) = (lease(), LeaderId { term: 3, node_id: 1 });
         assert!(first.used(&leader, timeout) < 1.0 && first.used(&later, timeout) > 1.0);
         tokio::time::advance(Duration::from_millis(299)).await;

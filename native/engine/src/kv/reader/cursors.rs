@@ -22,14 +22,14 @@ struct Open {
 
 /// The open cursors, by id.
 #[derive(Default)]
-pub struct Walks(Mutex<(u64, BTreeMap<u64, Open>)>);
+pub struct Cursors(Mutex<(u64, BTreeMap<u64, Open>)>);
 
-impl Walks {
+impl Cursors {
     /// The first part of `walk`, which begins at `revision`, as an encoded [`WalkAnswer`]. Fails with `Overloaded` when
     /// [`WALKS_MAX`] others are in use.
     pub fn begin(&self, walk: ChainedWalk, revision: u64) -> Result<Vec<u8>, Failure> {
-        let mut walks = self.0.lock();
-        let (last, open) = &mut *walks;
+        let mut cursors = self.0.lock();
+        let (last, open) = &mut *cursors;
         if open.len() >= WALKS_MAX {
             let idle = open.iter().min_by_key(|(_, open)| open.asked).filter(|(_, open)| open.asked.elapsed() >= IDLE);
             let Some(idle) = idle.map(|(id, _)| *id) else {
@@ -40,7 +40,7 @@ impl Walks {
         }
         *last += 1;
         let id = *last;
-        drop(walks);
+        drop(cursors);
         self.read(id, Open { walk, revision, asked: Instant::now() })
     }
 
