@@ -181,8 +181,10 @@
        (into [] cat)
        (apply array-map)))
 
-(defn- unconfirmed ^long [rt]
-  (.get ^AtomicLong (:unconfirmed rt)))
+(defstate unconfirmed
+  "Counts the transactions that wrote nothing and were answered from the cache, because no leader answered."
+  ^AtomicLong [_]
+  (AtomicLong.))
 
 (defn status
   "The engine's status with the user's server names, in order; after close the last status, with `:role :closed`."
@@ -213,7 +215,7 @@
        @(:last-error rt) (assoc :last-error @(:last-error rt))
        (:courier rt)  (assoc :messages-dropped (user-transport/dropped (:courier rt)))
        (monitor/on? (:monitor rt)) (assoc :monitor-dropped (monitor/dropped (:monitor rt)))
-       (pos? (unconfirmed rt)) (assoc :unconfirmed-transactions (unconfirmed rt))
+       (pos? (.get (unconfirmed rt))) (assoc :unconfirmed-transactions (.get (unconfirmed rt)))
        @(:problem rt) (assoc :problem @(:problem rt))
        (and (closed? rt) (:latest-index raw)) (update :latest-index max applied)
        (closed? rt)   (assoc :role :closed, :leader nil)))))
@@ -468,7 +470,7 @@
            (let [metric "quorate_unconfirmed_transactions_total"]
              (str "# HELP " metric
                   " Transactions that wrote nothing and were answered from the cache, because no leader answered.\n"
-                  "# TYPE " metric " counter\n" metric " " (unconfirmed rt) "\n")))
+                  "# TYPE " metric " counter\n" metric " " (.get (unconfirmed rt)) "\n")))
          (for [[[metric help] sample] (sort-by key @(:gauges rt))
                :let [samples (sample)]
                :when (seq samples)]

@@ -10,6 +10,7 @@
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.view :as view]
             [quorate.impl.fluree.user-transport :as user-transport]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.coordination :as coordination]
             [quorate.impl.node.partitions :as partitions]
@@ -18,8 +19,6 @@
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang ExceptionInfo)
            (java.util.concurrent CompletableFuture ExecutionException TimeUnit TimeoutException)
-           (java.util.concurrent.atomic AtomicLong)
-           (java.util.function BiConsumer)
            (quorate.impl Runner)
            (quorate.impl.data.cache Cache Source)))
 
@@ -106,7 +105,7 @@
                    (background/later! rt poll-ms #(probe! cache partition source))
                    (swap! (outages cache) dissoc partition)))]
     (try
-      (.whenComplete (barrier! cache source nil) (reify BiConsumer (accept [_ _ failure] (ended! failure))))
+      (futures/on-complete! (barrier! cache source nil) (fn [_ failure] (ended! failure)))
       (catch ExceptionInfo e
         (ended! e)))))
 
@@ -187,7 +186,7 @@
 (defn unconfirmed!
   "Counts an outcome that was answered from the cache because the cluster did not confirm it."
   [^Cache cache]
-  (.incrementAndGet ^AtomicLong (:unconfirmed (.-rt cache))))
+  (.incrementAndGet (node/unconfirmed (.-rt cache))))
 
 (defn default-level
   "The consistency level of the store `rt` for outcomes without writes."

@@ -10,6 +10,7 @@
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
+            [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [defrecord-once]])
@@ -50,7 +51,7 @@
 (defn internal?
   "True for the lock of a log reader, which users neither list nor hear about."
   [lock-name]
-  (and (vector? lock-name) (= :quorate.queues/reader (first lock-name))))
+  (and (vector? lock-name) (= (queue-keys/reader) (take 1 lock-name))))
 
 (defn- prefix-buffer ^ByteBuffer [^String lock-id spare]
   (-> (ByteBuffer/allocate (+ (root-length) (.length lock-id) (long spare)))

@@ -213,7 +213,6 @@
              :leader-watches  (atom {})
              :last-raft-state (atom nil)
              :kv-watches      (atom {})
-             :unconfirmed     (AtomicLong.)   ; see quorate.impl.data.confirmation
              :wait-queues     (atom {})    ; the holds of quorate.impl.locks.java-lock; released tests read this name
              :queues          (atom {})    ; see quorate.impl.queues.active
              :gauges          (atom {})    ; from [metric help] to functions that return [labels value] pairs
