@@ -11,7 +11,8 @@
 
 (defprotocol-once Events
   "The handler for records of the events queue."
-  (completion! [_ ticket status payload] "The answer to `ticket`: `status` 0 and the result, or an error code and its message, as bytes.")
+  (completion! [_ ticket status payload]
+    "The answer to `ticket`: `status` 0 and the result, or an error code and its message, as bytes.")
   (leader! [_ text] "Leadership changed; an EDN map as text.")
   (routes! [_ edn] "The routing table changed; EDN as bytes.")
   (log! [_ level target message] "A log line of the engine; level 1 (error) to 5 (trace).")
@@ -27,7 +28,8 @@
   (install! [_ ticket index path] "Replace the state by the file `path`, the state as of `index`.")
   (digest! [_ index] "Compute a digest of the state, which is as of `index`."))
 
-(deftype-once Entry [^long index ^long term ^long time-ms ^long seed local? ^long node ^long incarnation ^long sequence ^Span body])
+(deftype-once Entry [^long index ^long term ^long time-ms ^long seed local? ^long node ^long incarnation ^long sequence
+                     ^Span body])
 
 (defn- rest-of ^long [^ByteBuffer in ^long end]
   (- end (.position in)))
@@ -74,7 +76,8 @@
     (+ (.position in) length)))
 
 (defn dispatch-events!
-  "Passes each event in the first `n` bytes of `in` to `to`, [[Events]]. Skips unknown types. Returns true when the queue is closed."
+  "Passes each event in the first `n` bytes of `in` to `to`, [[Events]]. Skips unknown types. Returns true when the
+  queue is closed."
   [^ByteBuffer in n to]
   (let [n (long n)]
     (begin! in n)
@@ -87,12 +90,12 @@
         (boolean last?)))))
 
 (defn- entry ^Entry [^Records in]
-  (Entry. (.u64 in 0) (.u64 in 8) (.u64 in 16) (.u64 in 24) (not (zero? (.u8 in 32))) (.u64 in 33) (.u64 in 41) (.u64 in 49)
-          (.rest in 57)))
+  (Entry. (.u64 in 0) (.u64 in 8) (.u64 in 16) (.u64 in 24) (not (zero? (.u8 in 32))) (.u64 in 33) (.u64 in 41)
+          (.u64 in 49) (.rest in 57)))
 
 (defn dispatch-applies!
-  "Passes each record of the apply queue in the first `n` bytes of `buffer` to `to`, [[Applies]]; `in` holds them meanwhile. Skips unknown
-  types. Returns true when the queue is closed."
+  "Passes each record of the apply queue in the first `n` bytes of `buffer` to `to`, [[Applies]]; `in` holds them
+  meanwhile. Skips unknown types. Returns true when the queue is closed."
   [^Records in ^ByteBuffer buffer n to]
   (.take in buffer (int n))
   (loop [last? false]

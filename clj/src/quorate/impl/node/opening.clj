@@ -94,8 +94,8 @@
       (close-if-failed! rt))))
 
 (defn- watch-event!
-  "Passes the event to the function that `quorate.impl.node.kv-watches` registered for the watch, if it still exists. The event may
-  arrive before the registration, so this waits for registrations in progress."
+  "Passes the event to the function that `quorate.impl.node.kv-watches` registered for the watch, if it still exists.
+  The event may arrive before the registration, so this waits for registrations in progress."
   [{:keys [kv-watches pending]} watch event]
   (let [deliver! (or (get @kv-watches watch)
                      (do (pending/quiesce! pending)
@@ -130,7 +130,8 @@
     (let [leads @leadership
           term  (.-term entry)
           index (.-index entry)]
-      (LazyMap. (fn [leads] (assoc (merge base leads) :term term, :index index, :commit index, :latest-index index)) leads))))
+      (LazyMap. (fn [leads] (assoc (merge base leads) :term term, :index index, :commit index, :latest-index index))
+                leads))))
 
 (defn- gated
   "`config` with its state machine, reducer and snapshot functions behind `gate`."
@@ -217,7 +218,8 @@
              :queues          (atom {})    ; see quorate.impl.queues.active
              :gauges          (atom {})    ; from [metric help] to functions that return [labels value] pairs
              :groups          (atom (sorted-map))   ; from names to nodes
-             :at-close        (atom [])    ; functions without arguments, for what waits for events and not for an answer
+             ;; functions without arguments, for what waits for events and not for an answer
+             :at-close        (atom [])
              :background      (background/registry)
              :callbacks       callbacks
              :pool            pool
@@ -240,8 +242,8 @@
            :state-now (fn [] (node/raft-state rt)))))
 
 (defn- state-for-sending
-  "A function that builds the raft state for each call of a user's `:send-rpc-fn`: as of the last change of leader, with the current
-  index."
+  "A function that builds the raft state for each call of a user's `:send-rpc-fn`: as of the last change of leader, with
+  the current index."
   [{:keys [last-raft-state leadership ^AtomicLong applied]}]
   (fn []
     (let [index (.get applied)]
@@ -286,8 +288,8 @@
 (def ^:private ^:const disk-look-ms "The interval of its checks." 2)
 
 (defn- read-from-disk?
-  "True if `status` has the data from the disk, or never will. A node without a cluster has no data yet. A problem ends the wait, unless
-  it may come from a user's snapshot, which does not prevent opening the log."
+  "True if `status` has the data from the disk, or never will. A node without a cluster has no data yet. A problem ends
+  the wait, unless it may come from a user's snapshot, which does not prevent opening the log."
   [{:keys [cluster-id problem term last-log-index] :as status} users-snapshot?]
   (or (nil? cluster-id)
       (and (some? problem) (not users-snapshot?))
@@ -324,7 +326,8 @@
         (exceptions/warn! rt)))))
 
 (defn start
-  "Opens the engine for `config`, [[config/checked]], and starts the node's threads. Returns the runtime. Throws ex-info; then nothing of it is left."
+  "Opens the engine for `config`, [[config/checked]], and starts the node's threads. Returns the runtime. Throws
+  ex-info; then nothing of it is left."
   [config]
   (user-snapshots/check! config)
   (restarts/await-previous! config)
@@ -342,8 +345,8 @@
         (throw t)))))
 
 (defn connect
-  "Connects a client for `config`, [[client-config/checked]], and returns its runtime. Throws like [[connecting/await!]];
-  then nothing of it is left."
+  "Connects a client for `config`, [[client-config/checked]], and returns its runtime. Throws like
+  [[connecting/await!]]; then nothing of it is left."
   [config]
   (let [handle      (session/open (client-config/for-engine config))
         [leader rt] (try

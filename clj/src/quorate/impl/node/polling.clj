@@ -1,8 +1,9 @@
 (ns quorate.impl.node.polling
-  "The two threads of a node that poll the engine. They parse records, find the waiters, and pass results on. The only user code that runs
-  on them is the state machine, on the apply thread.
+  "The two threads of a node that poll the engine. They parse records, find the waiters, and pass results on. The only
+  user code that runs on them is the state machine, on the apply thread.
 
-  What runs for each entry calls methods, not the functions of protocols: the JIT compiles every function on the way with all that it calls."
+  What runs for each entry calls methods, not the functions of protocols: the JIT compiles every function on the way
+  with all that it calls."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.records :as records]
@@ -30,7 +31,10 @@
 (def ^:private ^:const buffer-bytes "The size to which a poll's buffer grows under load." (* 1024 1024))
 (def ^:private ^:const poll-wait-ms "How long one poll waits for a record." 1000)
 (def ^:private ^:const retry-wait-ms "Pause after a failed poll, which prevents a busy loop." 100)
-(def ^:private ^:const gathered-max "Size of a batch for the callbacks thread, in objects; each outcome is two. What its callbacks submit is a large batch, see pace.rs." 1024)
+(def ^:private ^:const gathered-max
+  "Size of a batch for the callbacks thread, in objects; each outcome is two. What its callbacks submit is a large
+  batch, see pace.rs."
+  1024)
 (def ^:private ^:const outcomes-wait-ns "Maximum age of a batch for the callbacks thread." 1000000)
 
 (def ^:private ^:const log-lines-max "Log lines are dropped while this many tasks wait for the watches thread." 4096)
@@ -41,8 +45,9 @@
     buffer))
 
 (defn poll-loop
-  "Polls `queue` until it is closed. `(acknowledged)` is called before each poll. `(take! buffer n)` gets the n bytes of a poll.
-  The last record does not end it: the library frees a session only when a poll of each queue has returned -1 (`Slot::finished`)."
+  "Polls `queue` until it is closed. `(acknowledged)` is called before each poll. `(take! buffer n)` gets the n bytes of
+  a poll. The last record does not end it: the library frees a session only when a poll of each queue has returned -1
+  (`Slot::finished`)."
   [handle queue acknowledged take!]
   (loop [^ByteBuffer buffer (fresh-buffer handle queue abi/poll-buffer-bytes-min)]
     (let [n (long (session/poll! handle queue (acknowledged) poll-wait-ms))]
@@ -115,11 +120,11 @@
                     (finally (answers/settle! node outcomes))))))
 
 (defn start-events!
-  "Starts the thread that takes completions, leader events, watch events and log lines of `node`: a map with `:handle :name
-  :closed?` (a function), `:callbacks` and `:watches` (runners), `:pending`, and functions that are called on this thread and must not
-  block: `:on-leader` (EDN text), `:on-watch` (a watch's number and the event), `:on-datagram` (a server's name and bytes),
-  `:on-routes` (EDN bytes), `:on-notice` (bytes),
-  `:on-ask` (a ticket, a server's name, bytes). After a failure it continues with the next poll. Returns the thread."
+  "Starts the thread that takes completions, leader events, watch events and log lines of `node`: a map with
+  `:handle :name :closed?` (a function), `:callbacks` and `:watches` (runners), `:pending`, and functions that are
+  called on this thread and must not block: `:on-leader` (EDN text), `:on-watch` (a watch's number and the event),
+  `:on-datagram` (a server's name and bytes), `:on-routes` (EDN bytes), `:on-notice` (bytes), `:on-ask` (a ticket, a
+  server's name, bytes). After a failure it continues with the next poll. Returns the thread."
   ^Thread [{:keys [closed?] :as node}]
   (let [outcomes (ArrayList.)
         sink     (event-sink node outcomes)]
@@ -145,8 +150,8 @@
         (log/debug e "The engine rejected the response to a snapshot request.")))))
 
 (defn- log-failure
-  "Logs a warning, with a stack trace only if the failure is not an ex-info of ours. Failures of a user's function were reported before, so
-  those are only logged at debug level."
+  "Logs a warning, with a stack trace only if the failure is not an ex-info of ours. Failures of a user's function were
+  reported before, so those are only logged at debug level."
   [what ^Throwable failure]
   (case (:error (ex-data failure))
     :raft/snapshot (log/debug (str what ": " (ex-message failure)))
@@ -259,16 +264,20 @@
                                (on-progress)))))))
 
 (defn start-applies!
-  "Starts the thread that applies entries to `:machine`. `:applied` (AtomicLong) is the index of the last one; `:snapshots-begun` counts
-  the snapshots that the machine was asked for. It calls these functions, which must not block: `(:on-applied body result)` after each
-  entry, `(:on-digest index)` when a digest of the state is needed, `(:on-progress)` after each batch, and `(:on-installed index failure)`
-  after each attempt to install a snapshot; `failure` is nil or a Throwable. An internal error ends the thread and is kept in the atom
-  `:problem`, because continuing would skip an entry; errors of the state machine do not. The engine then sees the lag and refuses
+  "Starts the thread that applies entries to `:machine`. `:applied` (AtomicLong) is the index of the last one;
+  `:snapshots-begun` counts the snapshots that the machine was asked for. It calls these functions, which must not
+  block: `(:on-applied body result)` after each entry, `(:on-digest index)` when a digest of the state is needed,
+  `(:on-progress)` after each batch, and `(:on-installed index failure)` after each attempt to install a snapshot;
+  `failure` is nil or a Throwable. An internal error ends the thread and is kept in the atom `:problem`, because
+  continuing would skip an entry; errors of the state machine do not. The engine then sees the lag and refuses
   submissions. Returns the thread."
   ^Thread [{:keys [problem gate] :as node}]
   (let [apply-all! (fn [] (gate/inside gate #(poll-applies! node)))]
     (doto (runner/daemon (str "quorate-apply-" (:name node))
                          (fn []
                            (when-not (survives! node "apply" #(noted! problem apply-all!))
-                             (swap! problem #(or % "Applying entries stopped after an internal Quorate error; see the log. Restart the node.")))))
+                             (swap! problem
+                                    #(or %
+                                         (str "Applying entries stopped after an internal Quorate error; see the log. "
+                                              "Restart the node."))))))
       (.start))))
