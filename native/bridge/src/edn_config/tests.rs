@@ -84,9 +84,8 @@ fn documented(page: &str) -> Vec<(String, String, String)> {
 #[test]
 fn defaults_and_ranges_are_those_of_the_jvms_settings() {
     let client = |more: &str| format!(r#"{{:engine :client :name "app" :servers ["a:1"] {more}}}"#);
-    let pages: [(_, &dyn Fn(&str) -> String); 2] = [("configuration.md", &with), ("clients.md", &client)];
     let mut compared = 0;
-    for (page, text) in pages {
+    for (page, text) in [("configuration.md", with as fn(&str) -> String), ("clients.md", client)] {
         let engine = |more: &str| read(text(more).as_bytes()).map(|settings| settings.engine);
         let shown = |more: &str| match engine(more).unwrap() {
             Engine::Client(config) => format!("{:?}", (config.insecure, config.session_ms, config.pause_ms)),
