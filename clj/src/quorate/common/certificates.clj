@@ -9,7 +9,8 @@
            (java.security GeneralSecurityException KeyStore KeyStoreException PrivateKey Signature)
            (java.security.cert Certificate X509Certificate)
            (java.security.spec InvalidKeySpecException)
-           (javax.net.ssl KeyManagerFactory SSLContext SSLPeerUnverifiedException SSLSocket TrustManagerFactory)))
+           (javax.net.ssl HostnameVerifier KeyManagerFactory SSLContext SSLPeerUnverifiedException SSLSocket
+                          TrustManagerFactory)))
 
 (set! *warn-on-reflection* true)
 
@@ -76,14 +77,17 @@
 
 (def ^:private dns-name "The tag of a DNS name among subject alternative names (RFC 5280)." 2)
 
-(defn- names?
-  "Verifies a host name with underscores, which the JDK rejects whatever the certificate says."
-  [^SSLSocket socket host]
-  (let [^X509Certificate leaf (first (.getPeerCertificates (.getSession socket)))
-        host                  (lower host)
-        accepted              (hash-set host (str/replace-first host #"^[^.]+(?=\.[^.]+\.[^.])" "*"))]
-    (some (fn [[tag value]] (and (= dns-name tag) (accepted (lower value))))
-          (.getSubjectAlternativeNames leaf))))
+(def ^HostnameVerifier host-verifier
+  "Verifies host names with underscores, which the JDK rejects whatever the certificate says. HttpsURLConnection
+  consults it only after the JDK's own check has failed."
+  (reify HostnameVerifier
+    (verify [_ host session]
+      (let [^X509Certificate leaf (first (.getPeerCertificates session))
+            host                  (lower host)
+            accepted              (hash-set host (str/replace-first host #"^[^.]+(?=\.[^.]+\.[^.])" "*"))]
+        (boolean (and (str/includes? host "_")
+                      (some (fn [[tag value]] (and (= dns-name tag) (accepted (lower value))))
+                            (.getSubjectAlternativeNames leaf))))))))
 
 (defn handshake
   "Starts TLS on a connected `socket` and verifies that the server is `host`. Throws IOException."
@@ -94,7 +98,7 @@
     (when-not underscore?
       (.setSSLParameters secure (doto (.getSSLParameters secure) (.setEndpointIdentificationAlgorithm "HTTPS"))))
     (.startHandshake secure)
-    (when (and underscore? (not (names? secure host)))
+    (when (and underscore? (not (.verify host-verifier host (.getSession secure))))
       (.close secure)
       (throw (SSLPeerUnverifiedException. (str "No subject alternative name matches " host))))
     secure))

@@ -1,21 +1,15 @@
 (ns quorate.common.connection
-  "HTTP/1.1 connections to servers, for the command line, the loader and other servers. Their *credentials* are a map
+  "Addresses of HTTP servers, sockets to them, and the reasons why those fail. Their *credentials* are a map
   of `:authorization`, a header, `:trust`, an SSLContext, and `:tls-advice`; all are optional without TLS."
   (:require [clojure.string :as str]
             [quorate.common.address :as address]
             [quorate.common.certificates :as certificates]
             [quorate.common.text :refer [lower]]
             [quorate.impl.futures :as futures])
-  (:import (java.io IOException)
-           (java.net InetSocketAddress Socket SocketTimeoutException UnknownHostException)
-           (java.nio.charset StandardCharsets)
+  (:import (java.net InetSocketAddress Socket SocketTimeoutException UnknownHostException)
            (java.security.cert CertificateException CertificateExpiredException CertificateNotYetValidException)
            (java.util.concurrent CompletableFuture)
-           (javax.net.ssl SSLException)
-           (org.apache.hc.core5.http ClassicHttpRequest ClassicHttpResponse)
-           (org.apache.hc.core5.http.config Http1Config)
-           (org.apache.hc.core5.http.impl.io DefaultBHttpClientConnection)
-           (org.apache.hc.core5.http.message MessageSupport)))
+           (javax.net.ssl SSLException)))
 
 (set! *warn-on-reflection* true)
 
@@ -61,32 +55,11 @@
                (caused? SocketTimeoutException)          "it timed out"
                (caused? CertificateExpiredException)     "its certificate has expired"
                (caused? CertificateNotYetValidException) "its certificate is not valid yet"
-               (re-find #"No subject alternative|No name matching" message) "its certificate does not name this host"
+
+               (re-find #"HTTPS hostname|No subject alternative|No name matching" message)
+               "its certificate does not name this host"
 
                (caused? CertificateException) (str "its certificate is not trusted: " (ex-message (last causes)))
                (caused? SSLException)         (str "TLS failed, so it may be serving plain HTTP: " message)
                :else                          message)
          (when (instance? SSLException thrown) (:tls-advice credentials)))))
-
-(defn open
-  "An HTTP connection on `socket`. Each character of a header is sent as one byte; see `quorate.common.header-text`."
-  ^DefaultBHttpClientConnection [^Socket socket ^Http1Config config]
-  ;; Without an encoder, HttpCore replaces the bytes 0x80 to 0x9F, which UTF-8 needs, with question marks.
-  (doto (DefaultBHttpClientConnection. config nil (.newEncoder StandardCharsets/ISO_8859_1))
-    (.bind socket)))
-
-(defn exchange
-  "Sends `request` and returns the final response, with its body unread. Throws IOException or HttpException.
-
-  A server that rejects a large body may close the connection before all of it is sent, so the response is read even
-  after a failed write, which HttpRequestExecutor does not do. If there is none, reading fails too."
-  ^ClassicHttpResponse [^DefaultBHttpClientConnection wire ^ClassicHttpRequest request]
-  (try (doto wire (.sendRequestHeader request) (.sendRequestEntity request) .flush)
-       (catch IOException _ nil))
-  (loop []
-    (let [response (.receiveResponseHeader wire)]
-      (if (< (.getCode response) 200)
-        (recur)
-        (do (when (MessageSupport/canResponseHaveBody (.getMethod request) response)
-              (.receiveResponseEntity wire response))
-            response)))))

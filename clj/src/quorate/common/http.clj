@@ -4,7 +4,8 @@
   (:require [clojure.string :as str]
             [quorate.common.certificates :as certificates]
             [quorate.common.connection :as connection]
-            [quorate.common.header-text :as header-text])
+            [quorate.common.header-text :as header-text]
+            [quorate.common.wire :as wire])
   (:import (java.io ByteArrayInputStream IOException InputStream)
            (java.net InetSocketAddress Proxy Proxy$Type ProxySelector Socket URI URISyntaxException URLEncoder)
            (java.nio.charset StandardCharsets)
@@ -44,10 +45,10 @@
     request))
 
 (defn- exchange ^ClassicHttpResponse [socket request]
-  (-> (connection/open socket (-> (Http1Config/custom) (.setMaxLineLength 65536) (.setMaxHeaderCount 200) .build))
-      (connection/exchange request)))
+  (-> (wire/open socket (-> (Http1Config/custom) (.setMaxLineLength 65536) (.setMaxHeaderCount 200) .build))
+      (wire/exchange request)))
 
-(defn- answer [^ClassicHttpResponse response {:keys [read-body bytes-max] :or {bytes-max Integer/MAX_VALUE}}]
+(defn- answer [^ClassicHttpResponse response {:keys [read-body]}]
   (let [header #(some-> (.getFirstHeader response %) .getValue header-text/decode)
         entity (.getEntity response)
         stream (if entity (.getContent entity) (InputStream/nullInputStream))]
@@ -57,7 +58,7 @@
      :revision (some->> (header "ETag") (re-find #"\d+") parse-long)
      :body     (if (and read-body (= 200 (.getCode response)))
                  (read-body stream (max 0 (.getContentLength entity)))
-                 (ByteArrayInputStream. (.readNBytes ^InputStream stream (int bytes-max))))}))
+                 (ByteArrayInputStream. (.readAllBytes ^InputStream stream)))}))
 
 (defn- forward-proxy
   "The `:host` and `:port` of the HTTP proxy that the JVM's settings select for an endpoint, or nil."
@@ -77,7 +78,7 @@
       (throw (IOException. (str "CONNECT was rejected with status " status))))
     (certificates/handshake trust socket host)))
 
-(defn ask-once
+(defn- ask-once
   "Like [[ask]] for a `connection/endpoint`, without following redirects."
   [{:keys [tls? url] :as endpoint} method path {:keys [credentials wait-ms] :as options}]
   (with-open [socket (Socket.)]
@@ -98,7 +99,7 @@
                          (when via (str " (through the proxy " (:host via) ":" (:port via) ")")))
            :unsent? (not @sent?)})
         (catch HttpException _
-          {:error "the response is not HTTP; check the URL's scheme and port", :not-http? true})
+          {:error "the response is not HTTP; check the URL's scheme and port"})
         (finally
           (.complete timer nil))))))
 
@@ -118,8 +119,8 @@
 
 (defn ask
   "Sends a request to `server`, a URL, and waits up to `:wait-ms` for each response. Other `options`: `:credentials`,
-  `:headers`, `:body`, bytes, its `:type`, `:read-body`, a function of the stream and length of a 200 response, and
-  `:bytes-max`, which cuts off other bodies. Follows redirects, without the token once they leave the origin.
+  `:headers`, `:body`, bytes, its `:type`, and `:read-body`, a function of the stream and length of a 200 response.
+  Follows redirects, without the token once they leave the origin.
 
   Returns `{:status :header :type :revision :body}`, or `{:error why}`, with `:unsent?` if nothing was sent."
   [server method path options]

@@ -4,7 +4,8 @@
   connections on two cores, java.net.http's client took 101 µs for each request (41 µs in a single thread), HttpCore
   9 µs, plain sockets 6 µs."
   (:require [clojure.string :as str]
-            [quorate.common.connection :as connection])
+            [quorate.common.connection :as connection]
+            [quorate.common.wire :as wire])
   (:import (java.io Closeable IOException)
            (java.net Socket SocketTimeoutException)
            (java.nio.charset StandardCharsets)
@@ -52,7 +53,7 @@
   ^Connection [{:keys [host port authority prefix credentials] :as node} timeout-ms]
   (let [socket (Socket.)]
     (try
-      (Connection. (connection/open (connection/connect! socket node credentials timeout-ms timeout-ms) config)
+      (Connection. (wire/open (connection/connect! socket node credentials timeout-ms timeout-ms) config)
                    (or authority (str host ":" port)) (not-empty prefix) (:authorization credentials) socket
                    (object-array 1))
       (catch Throwable thrown
@@ -89,7 +90,7 @@
       (.setPath request (str prefix (.getPath request))))
     (.setSocketTimeout wire (Timeout/ofMilliseconds timeout-ms))
     (try
-      (with-open [response (connection/exchange wire request)]
+      (with-open [response (wire/exchange wire request)]
         (take-body connection response)
         (when-not (.keepAlive reuse request response context)
           (.close connection))

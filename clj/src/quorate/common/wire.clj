@@ -1,0 +1,34 @@
+(ns quorate.common.wire
+  "HTTP/1.1 on a connected socket, for the command line and the loader."
+  (:import (java.io IOException)
+           (java.net Socket)
+           (java.nio.charset StandardCharsets)
+           (org.apache.hc.core5.http ClassicHttpRequest ClassicHttpResponse)
+           (org.apache.hc.core5.http.config Http1Config)
+           (org.apache.hc.core5.http.impl.io DefaultBHttpClientConnection)
+           (org.apache.hc.core5.http.message MessageSupport)))
+
+(set! *warn-on-reflection* true)
+
+(defn open
+  "An HTTP connection on `socket`. Each character of a header is sent as one byte; see `quorate.common.header-text`."
+  ^DefaultBHttpClientConnection [^Socket socket ^Http1Config config]
+  ;; Without an encoder, HttpCore replaces the bytes 0x80 to 0x9F, which UTF-8 needs, with question marks.
+  (doto (DefaultBHttpClientConnection. config nil (.newEncoder StandardCharsets/ISO_8859_1))
+    (.bind socket)))
+
+(defn exchange
+  "Sends `request` and returns the final response, with its body unread. Throws IOException or HttpException.
+
+  A server that rejects a large body may close the connection before all of it is sent, so the response is read even
+  after a failed write, which HttpRequestExecutor does not do. If there is none, reading fails too."
+  ^ClassicHttpResponse [^DefaultBHttpClientConnection wire ^ClassicHttpRequest request]
+  (try (doto wire (.sendRequestHeader request) (.sendRequestEntity request) .flush)
+       (catch IOException _ nil))
+  (loop []
+    (let [response (.receiveResponseHeader wire)]
+      (if (< (.getCode response) 200)
+        (recur)
+        (do (when (MessageSupport/canResponseHaveBody (.getMethod request) response)
+              (.receiveResponseEntity wire response))
+            response)))))
