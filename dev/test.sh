@@ -21,7 +21,7 @@ export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
 export LC_ALL=C.UTF-8
 PATH=$PATH:$PWD/target/promtool:$PWD/target/nginx # see dev/deps.sh
 # After this time, a test counts as hung. The longer forms of a test raise it.
-limit_s=${QUORATE_TEST_SECONDS:-600}
+limit_s=${QUORATE_TEST_SECONDS:-900}
 
 # shellcheck source=dev/short-jvms.sh
 . dev/short-jvms.sh
@@ -75,23 +75,20 @@ rest() {
     build build_classes
     list_rust_tests --tests >"$run/rust"
     phase "Testing"
-    # What runs in simulated time or only compiles gets the processor time that the tests of real clusters leave.
-    start in_background
-    start scripts
+    # The linters get only the processor time that the tests leave.
+    start script lint nice -n 19 dev/verify.sh
+    start one_after_another
     start_jvms 3
-    grep -v ^rust/simulation/ "$run/rust" | rust_tests 1
     await
 }
 
-in_background() {
-    renice -n 19 -p "$BASHPID" >/dev/null
-    script lint dev/verify.sh
-    grep ^rust/simulation/ "$run/rust" | rust_tests 2
-}
-
-scripts() {
+one_after_another() {
     script compiled tests/compiled/run.sh
     script bridge tests/bridge/run.sh
+    grep -v ^rust/simulation/ "$run/rust" | rust_tests 2
+    # The simulation never waits, so it comes last and yields to the clusters that are still running in real time.
+    renice -n 5 -p "$BASHPID" >/dev/null
+    grep ^rust/simulation/ "$run/rust" | rust_tests 2
 }
 
 only() {

@@ -38,7 +38,7 @@ jvm() {
         -Dquorate.library="$QUORATE_LIBRARY" -Dquorate.server.options="$short_jvm" -Dquorate.server.classpath="$servers" \
         ${archive:+"-Dquorate.server.archive=$archive" "-XX:SharedArchiveFile=$archive"} \
         -cp "${servers:+$servers:}$classpath:$PWD/tests/cluster" \
-        clojure.main -m quorate.test-runner "$run" "$tier" "$limit_s" 2>&1 </dev/null | tee "$log" >>$copy ||
+        clojure.main -m quorate.test-runner "$run" "$tier" "$limit_s" "$1" 2>&1 </dev/null | tee "$log" >>$copy ||
         tail -n 40 "$log" | record_failure "jvm-$1/ended-early"
     # -Xcheck:jni prints only violations.
     if grep -A 10 -E '^(WARNING|FATAL ERROR) in native method|^WARNING: JNI' "$log" >"$log.jni"; then

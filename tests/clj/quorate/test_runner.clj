@@ -24,9 +24,8 @@
   [rules id]
   (boolean (some->> (keys rules) (filter #(str/starts-with? id %)) seq (apply max-key count) rules)))
 
-(defn- namespaces []
-  (for [root       ["tests/cluster/" "tests/clj/"]
-        ^File file (sort (file-seq (io/file root)))
+(defn- namespaces [root]
+  (for [^File file (sort (file-seq (io/file root)))
         :let       [[_ path] (re-matches #"(.*_test)\.clj" (str file))]
         :when      path]
     (symbol (str/escape (subs path (count root)) {\/ \., \_ \-}))))
@@ -43,10 +42,15 @@
      :applies?  (comp not :members-only meta)
      :run!      #((requiring-resolve 'quorate.connect.suites/run-vars!) topology %)}))
 
-(defn- suites [rules]
-  (concat (for [suite (namespaces)]
-            {:prefix (str suite "/"), :namespace suite, :applies? any?, :run! test/test-vars})
-          (client-suites rules)))
+(defn- suites
+  "Server processes need much processor time, and the other tests mostly wait. So only the first JVM begins with them."
+  [rules first-jvm?]
+  (let [in (fn [root]
+             (for [suite (namespaces root)]
+               {:prefix (str suite "/"), :namespace suite, :applies? any?, :run! test/test-vars}))]
+    (if first-jvm?
+      (concat (in "tests/cluster/") (client-suites rules) (in "tests/clj/"))
+      (concat (in "tests/clj/") (client-suites rules) (reverse (in "tests/cluster/"))))))
 
 ;; ------------------------------------------------------------------------------------------------------ results
 
@@ -124,14 +128,14 @@
 
 (defn -main
   "Runs the tests that the file `rules` in `directory` selects or, if `tier` is \"rest\", all others."
-  [directory tier limit-s]
+  [directory tier limit-s number]
   (let [rules     (parse-rules (slurp (io/file directory "rules")))
         selected? (cond-> (partial selects? rules) (= "rest" tier) complement)
         current   (atom (outside-a-test ""))]
     (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable end-children!))
     (alter-var-root #'test/report recording directory current)
     (halt-if-hung! directory current (parse-long limit-s))
-    (doseq [{:keys [prefix] :as suite} (suites rules)
+    (doseq [{:keys [prefix] :as suite} (suites rules (= "1" number))
             :when (or (selected? prefix) (some #(and (str/starts-with? % prefix) (selected? %)) (keys rules)))
             :when (.createNewFile (io/file directory "taken" (file-name prefix)))]
       (reset! current (outside-a-test prefix))

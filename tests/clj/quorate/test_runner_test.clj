@@ -32,7 +32,7 @@
      (run! #(.mkdir (io/file directory %)) ["taken" "failures"])
      (spit (io/file directory "rules") rules)
      (let [command (clusters/java-command "-cp" (str (System/getProperty "java.class.path") ":tests/clj")
-                                          "clojure.main" "-m" "quorate.test-runner" "." tier (str limit-s))]
+                                          "clojure.main" "-m" "quorate.test-runner" "." tier (str limit-s) "1")]
        [(:exit (shell/with-sh-dir directory (apply shell/sh command)))
         (into {} (for [line (str/split-lines (slurp (io/file directory "results")))
                        :let [[status _ id] (str/split line #"\t")]]
