@@ -9,6 +9,7 @@
             [quorate.impl.node.coordination :as coordination]
             [quorate.impl.node.kv-scans :as kv-scans]
             [quorate.kv :as kv]
+            [quorate.raft :as raft]
             [quorate.test :as qt])
   (:import (java.time Instant LocalDate)
            (java.util Iterator)))
@@ -162,15 +163,15 @@
 (deftest a-deletion-is-not-a-loss
   (doseq [more [nil {:replicas 1, :split-at [[:z]]}], :let [reports (atom [])]]
     (with-open [cluster (qt/cluster 1 (merge config more {:session-ms 600000, :error-fn #(swap! reports conj %)}))]
-      (let [store  (qt/node cluster "a")
-            timers #(set (keys (:timers (inside store :background))))]
+      (let [store (qt/node cluster "a")
+            reads #(parse-long (second (re-find #"(?m)^quorate_read_seconds_count\S* (\d+)" (raft/metrics store))))]
         (kv/put!! store [:from 1] 1 {:while-alive? true})
         ;; The key disappears without this node's bookkeeping noticing, as if another process had deleted it.
         (kv/txn!! store {:then [[:take [:from] [:to] 1]]})
         (is (nil? (kv/get!! store [:from 1])))
-        (dotimes [_ 2]
-          (let [seen (timers)]
-            (is (eventually #(seq (remove seen (timers)))) "another check has finished")))
+        ;; Nothing else reads now, and a check of the session reads once.
+        (let [before (long (reads))]
+          (is (eventually #(<= (+ before 3) (long (reads))))))
         (is (= [] @reports))))))
 
 (deftest new-features-are-refused-while-a-member-is-behind

@@ -200,7 +200,7 @@
             (is (= "a" (deref (future (with-open [leader (l/leader patient :lock)] (:server @leader)))
                               patience-ms :blocked)))))
         (let [unsent (wait)]
-          (is (eventually #(= 8 (count (checks-of store)))))
+          (is (eventually #(= 9 (count (checks-of store)))) "the holder and eight waiters")
           (kv/close store)
           (is (= (repeat 8 :raft/shutdown) (map #(deref % patience-ms :waiting) (concat queued unsent))))
           (is (= :raft/shutdown (error-of (.lock lock)))))))))

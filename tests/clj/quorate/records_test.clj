@@ -38,16 +38,19 @@
                (completion! [_ ticket status payload] (swap! seen conj [:completion ticket status (String. ^bytes payload "UTF-8")]))
                (leader! [_ edn] (swap! seen conj [:leader edn]))
                (log! [_ level target message] (swap! seen conj [:log level target message]))
-               (watch! [_ watch event] (swap! seen conj [:watch watch (vec event)])))
+               (watch! [_ watch event] (swap! seen conj [:watch watch (vec event)]))
+               (notice! [_ notice] (swap! seen conj [:notice (vec notice)])))
         [buf n] (direct (record 1 (u64 7) (u8 0) (text "result"))
                         (record 2 (text "{:event :become-leader}"))
-                        (record 9 (text "a type that a later version knows"))
+                        (record 9 (u8 1))
+                        (record 99 (text "a type that a later version knows"))
                         (record 1 (u64 -1) (u8 5) (text ""))
                         (record 3 (u8 2) #(wire/u16! % 3) (text "nodwörld"))
                         (record 4 (u64 3) (u8 4) (u64 12)))]
     (is (false? (records/dispatch-events! buf n sink)))
     (is (= [[:completion 7 0 "result"]
             [:leader "{:event :become-leader}"]
+            [:notice [1]]
             [:completion -1 5 ""]
             [:log 2 "nod" "wörld"]
             [:watch 3 [4 12 0 0 0 0 0 0 0]]]

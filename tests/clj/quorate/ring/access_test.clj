@@ -6,7 +6,7 @@
             [quorate.ring.routes :as routes])
   (:import (clojure.lang ExceptionInfo)))
 
-(def ^:private tokens
+(defn- tokens []
   (merge (access/administrator "admin-token")
          (access/grants [{:key (.getBytes "_tokens/shop")
                           :value (.getBytes (pr-str {:hash (access/hashed "shop-token"), :read ["prices/"]
@@ -18,7 +18,7 @@
   "The status with which a request is refused, or nil."
   [token method target]
   (try
-    (get-in (access/decide {:tokens tokens, :anybody? true}
+    (get-in (access/decide {:tokens (tokens), :anybody? true}
                            (route {:uri target, :request-method method
                                    :headers (if token {"authorization" (str "Bearer " token)} {})}))
             [:refusal :status])
