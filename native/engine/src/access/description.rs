@@ -14,17 +14,18 @@ const NAMED: [(&str, &str); 12] = [
     (":data", "Read and write the shared data {}."),
     (":locks", "Use the lock {}."),
     (":queues", "Produce for, consume from and administer the queue {}."),
-    (":produce-queues", "Enqueue jobs in the queue {}."),
-    (":consume-queues", "Read, take and finish the jobs of the queue {}."),
+    (":produce-queues", "Enqueue jobs in the queue {}, and replace waiting ones by their id."),
+    (":consume-queues", "Read, take and finish the jobs and dead letters of the queue {}."),
     (":administer-queues", "Read, enqueue, schedule and remove the jobs of the queue {}, and configure or delete it."),
     (":logs", "Produce for, consume from and administer the log {}."),
     (":produce-logs", "Append to the log {}."),
-    (":consume-logs", "Read the log {}, and move or remove its readers."),
+    (":consume-logs", "Read the log {}, and move or remove any of its readers. Unless it has :keep, that trims it."),
     (":administer-logs", "Read, trim, configure and delete the log {}, and move or remove its readers."),
 ];
 
 const EMPTY_PREFIX: &str = "Over HTTP, the raw prefix \"\" also grants every queue and log whose name is a string. To \
                             grant only keys, use --read-keys and --write-keys (read_keys and write_keys in JSON).";
+const RESERVED_PREFIX: &str = "Raw keys that start with _ are reserved, so a grant to them allows nothing.";
 
 /// The token that is stored under `name`, as an EDN map of `:name`, the known fields of its `record`, and `:allows` and
 /// `:warnings`, which are vectors of sentences. A malformed record has `:malformed? true` and no `:hash`.
@@ -37,13 +38,12 @@ pub fn describe(name: &[u8], record: &[u8]) -> String {
             return edn.raw("admin?", false).flag("malformed?", true).texts("warnings", &[warning]).end();
         }
     };
-    let is_wide = !record.admin && [":read", ":write"].iter().any(|key| record.texts(key).contains(&String::new()));
     let edn = record.lists.iter().fold(edn, |edn, (key, texts)| edn.texts(key.trim_start_matches(':'), texts));
     edn.text("hash", &hex(&record.hash))
         .raw("admin?", record.admin)
         .flag("metrics?", record.metrics)
         .texts("allows", &allows(&record))
-        .texts("warnings", is_wide.then_some(EMPTY_PREFIX).as_slice())
+        .texts("warnings", &warnings(&record))
         .end()
 }
 
@@ -58,6 +58,25 @@ pub(super) fn printable(name: &[u8]) -> String {
         _ => format!("%{byte:02X}"),
     };
     name.iter().map(escape).collect()
+}
+
+fn warnings(record: &Record) -> Vec<String> {
+    let mut lines = Vec::new();
+    let texts = |keys: [&'static str; 2]| keys.into_iter().flat_map(|key| record.texts(key)).filter(|_| !record.admin);
+    for prefix in texts([":read", ":write"]) {
+        let reaches = |root: &str| root.starts_with(prefix.as_str());
+        if prefix.is_empty() {
+            lines.push(EMPTY_PREFIX.to_owned());
+        } else if reaches(QUEUE_PATHS) || reaches(LOG_PATHS) {
+            lines.push(format!("Over HTTP, the raw prefix {prefix:?} grants queues or logs of any string name."));
+        }
+    }
+    if texts([":read-keys", ":write-keys"]).any(|prefix| prefix.starts_with('_')) {
+        lines.push(RESERVED_PREFIX.to_owned());
+    }
+    lines.sort();
+    lines.dedup();
+    lines
 }
 
 fn allows(record: &Record) -> Vec<String> {
@@ -81,10 +100,11 @@ fn allows(record: &Record) -> Vec<String> {
             let reached = matching(names, &all, &format!("the {nouns} whose names start with"));
             lines.extend(reached.map(|reached| format!("Over HTTP, {powers} {reached}.")));
         }
-        for (keys, nouns) in [(QUEUES, "queues and logs"), (LOCKS, "locks")] {
-            if rights.keys(right).covers(&Range::under(keys)) {
-                lines.push(format!("{verb} all {nouns}, which are stored under typed keys."));
-            }
+        if rights.keys(right).covers(&Range::under(QUEUES)) {
+            lines.push(format!("Through their typed keys, {powers} all queues and logs."));
+        }
+        if rights.keys(right).covers(&Range::under(LOCKS)) {
+            lines.push(format!("{verb} all locks, which are stored under typed keys."));
         }
     }
     for (key, sentence) in NAMED {

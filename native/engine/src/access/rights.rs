@@ -177,8 +177,8 @@ impl Rights {
         };
         let grant = match key {
             _ if key.starts_with(LOCKS) => "--lock".into(),
-            _ if key.starts_with(QUEUES) => "--queue or --log".into(),
-            [RAW, ..] => format!("--{verb}"),
+            _ if key.starts_with(QUEUES) => "a role such as --consume-queue, or all with --queue or --log".into(),
+            [RAW, ..] => format!("--{verb}-keys"),
             _ => format!("--{verb}-edn or --data"),
         };
         self.denied(&format!("{verb} {what} #x{}. Use a token that grants it ({grant})", hex(key)))

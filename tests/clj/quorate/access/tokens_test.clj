@@ -36,13 +36,18 @@
                                    "Over HTTP, read the payloads of all logs whose names are strings."]
     {:write ["_logs/a"]}          [(str "Over HTTP, write to, take from, configure and delete the logs whose names "
                                         "start with \"a\".")]
-    {:read-edn [[]]}              ["Read all queues and logs, which are stored under typed keys."
+    {:read-edn [[]]}              ["Through their typed keys, read the payloads of all queues and logs."
                                    "Read all locks, which are stored under typed keys."
                                    "Read the typed keys under []."]
-    {:produce-queues [:mail]}     ["Enqueue jobs in the queue :mail."]
+    {:produce-queues [:mail]}     ["Enqueue jobs in the queue :mail, and replace waiting ones by their id."]
     {:lock-prefixes ["order-"]}   ["Use the locks whose names start with \"order-\"."])
-  (is (= [1 1 0 0]
-         (map (comp count :warnings described) [{:read [""]} {:write [""]} {:read-keys [""]} {:read ["a"]}]))))
+  (are [n spec] (= n (count (:warnings (described spec))))
+    1 {:read [""], :write [""]}
+    1 {:write ["_"]}
+    1 {:read ["_queues/"]}
+    1 {:read-keys ["_x"]}
+    0 {:read-keys [""]}
+    0 {:read ["a" "_queues/mail"]}))
 
 (deftest creating-listing-and-whoami-agree
   (api/with-server [_ admin nil {:admin-token api/admin}]
