@@ -22,10 +22,14 @@
   (str/join " " (map (if typed? str pr-str) (k token))))
 
 (defn- table [tokens]
-  (let [shown (filter #(or (#{:read :write} (:key %)) (some (:key %) tokens)) grants/lists)]
-    (tables/table (cons (into ["TOKEN" "ADMIN"] (map #(.toUpperCase (name (:key %)) java.util.Locale/ROOT)) shown)
+  (let [flags   (filter #(or (= :admin? %) (some % tokens)) [:admin? :metrics?])
+        lists   (filter #(or (#{:read :write} (:key %)) (some (:key %) tokens)) grants/lists)
+        heading #(.toUpperCase (str/replace (name %) "?" "") java.util.Locale/ROOT)]
+    (tables/table (cons (into ["TOKEN"] (map heading) (concat flags (map :key lists)))
                         (for [token tokens]
-                          (into [(:name token) (if (:admin? token) "yes" "no")] (map #(cell token %)) shown))))))
+                          (-> [(:name token)]
+                              (into (map #(if (% token) "yes" "no")) flags)
+                              (into (map #(cell token %)) lists)))))))
 
 (defn- in-words
   "Servers before 0.5.0 describe no tokens."
