@@ -7,6 +7,7 @@
 //! are remembered. A write can be acknowledged before the watch has delivered earlier events, so nothing is decided for
 //! a claim until the queues have caught up with its token.
 
+mod queue;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::queue::Queue;
 use super::{Notice, Notices};
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{ScanAnswer, ScanEntry};
@@ -54,21 +56,10 @@ struct Claimed {
     had_turn: bool,
 }
 
-/// The queue of one lock; never empty.
-#[derive(Default)]
-struct Queue {
-    /// The values by token and key.
-    order: BTreeMap<(u64, Bytes), Bytes>,
-    /// The permits of the claims that have not had their turn, by token and id.
-    waiting: BTreeMap<(u64, u64), u64>,
-    /// At least the permits of each of those.
-    reach: u64,
-}
-
 /// See the module's documentation.
 pub(super) struct WaitQueues {
     notices: Arc<dyn Notices>,
-    /// By the prefix of the lock.
+    /// By the prefix of the lock; none is empty.
     queues: BTreeMap<Bytes, Queue>,
     /// The token of each key in them.
     tokens: BTreeMap<Bytes, u64>,
@@ -107,7 +98,8 @@ impl WaitQueues {
     }
 
     /// Adds the claim `id` for `key`, in place of an earlier one with that id.
-    pub fn claim(&mut self, id: u64, key: Bytes, claim: Claim) {
+    pub fn claim(&mut self, id: u64, key: Bytes, mut claim: Claim) {
+        claim.permits = claim.permits.saturating_add(planted::is(Defect::WaiterOvertakesHolder).into());
         self.withdraw(id);
         self.claimed.insert((key.clone(), id));
         self.claims.insert(id, Claimed { key, claim, had_turn: false });
@@ -194,15 +186,15 @@ impl WaitQueues {
             _ => {}
         }
         self.tokens.insert(key.clone(), token);
-        self.queues.entry(lock.clone()).or_default().order.insert((token, key), value);
+        self.queues.entry(lock.clone()).or_default().insert((token, key), value);
         self.publish(&lock);
     }
 
     fn remove(&mut self, key: &Bytes) {
         let (Some(token), Some(lock)) = (self.tokens.remove(key), lock_of(key)) else { return };
         if let Some(queue) = self.queues.get_mut(&lock) {
-            queue.order.remove(&(token, key.clone()));
-            if queue.order.is_empty() {
+            queue.remove(&(token, key.clone()));
+            if queue.is_empty() {
                 self.queues.remove(&lock);
             }
         }
@@ -225,8 +217,7 @@ impl WaitQueues {
         let (claim, lock) = (*claim, lock_of(key).filter(|_| self.tokens.get(key) == Some(&claim.token)));
         let Some(lock) = lock else { return self.dismiss(id, Notice::Lost) };
         if !had_turn && let Some(queue) = self.queues.get_mut(&lock) {
-            queue.waiting.insert((claim.token, id), claim.permits);
-            queue.reach = queue.reach.max(claim.permits);
+            queue.wait((claim.token, key.clone()), id, claim.permits);
             self.promote(&lock);
             if claim.now && !self.claims[&id].had_turn {
                 self.dismiss(id, Notice::NotNow);
@@ -234,20 +225,11 @@ impl WaitQueues {
         }
     }
 
-    /// Gives waiting claims their turn. Looks only at the front of the queue, however long that is.
+    /// Gives waiting claims their turn.
     fn promote(&mut self, lock: &Bytes) {
-        let Some(Queue { order, waiting, reach }) = self.queues.get_mut(lock) else { return };
-        let front = order.keys().skip(planted::is(Defect::WaiterOvertakesHolder).into());
-        for (ahead, (token, _)) in (0..*reach).zip(front) {
-            if waiting.is_empty() {
-                break;
-            }
-            let due = waiting.range((*token, 0)..=(*token, u64::MAX)).filter(|(_, permits)| ahead < **permits);
-            for id in Vec::from_iter(due.map(|((_, id), _)| *id)) {
-                waiting.remove(&(*token, id));
-                self.claims.entry(id).and_modify(|claimed| claimed.had_turn = true);
-                self.notices.send(Notice::Turn(id));
-            }
+        for id in self.queues.get_mut(lock).map(Queue::take_due).unwrap_or_default() {
+            self.claims.entry(id).and_modify(|claimed| claimed.had_turn = true);
+            self.notices.send(Notice::Turn(id));
         }
     }
 
@@ -260,7 +242,7 @@ impl WaitQueues {
         let Some(Claimed { key, claim, .. }) = self.claims.remove(&id) else { return };
         self.undecided.remove(&(claim.token, id));
         if let Some(queue) = lock_of(&key).and_then(|lock| self.queues.get_mut(&lock)) {
-            queue.waiting.remove(&(claim.token, id));
+            queue.withdraw((claim.token, key.clone()), id, claim.permits);
         }
         self.claimed.remove(&(key, id));
     }
@@ -269,8 +251,7 @@ impl WaitQueues {
         if !self.is_loaded() || self.observers.is_empty() {
             return;
         }
-        let first = self.queues.get(lock).and_then(|queue| queue.order.first_key_value());
-        let holder = first.map(|((token, _), value)| (*token, value.clone()));
+        let holder = self.queues.get(lock).and_then(Queue::holder);
         let token = Some(holder.as_ref().map_or(0, |(token, _)| *token));
         let observers = self.observers.range_mut((lock.clone(), 0)..=(lock.clone(), u64::MAX));
         for ((_, id), told) in observers.filter(|(_, told)| **told != token) {

@@ -270,3 +270,45 @@ fn keys_that_no_lock_could_have_written_are_ignored() {
     (1..).zip(damaged).for_each(|(token, key)| queues.put(key, token, Bytes::new()));
     assert_eq!(queues.len(), 0);
 }
+
+// Each release once walked all holders, which stalled the apply thread for seconds at a twentieth of this size.
+#[test]
+fn each_release_of_a_large_semaphore_admits_the_next_waiter() {
+    const PERMITS: u64 = 100_000;
+    let (mut queues, inbox) = loaded();
+    for token in 1..=2 * PERMITS {
+        queues.put(key(0, token), token, Bytes::new());
+        queues.claim(token, key(0, token), Claim { token, permits: PERMITS, now: false });
+    }
+    assert_eq!(inbox.take(), Vec::from_iter((1..=PERMITS).map(Notice::Turn)));
+    for token in 1..=PERMITS {
+        queues.forget(token, lock(0));
+        queues.delete(key(0, token), 2 * PERMITS + token);
+        assert_eq!(inbox.take(), [Notice::Turn(PERMITS + token)]);
+    }
+}
+
+#[test]
+fn a_claim_is_due_exactly_when_fewer_keys_than_its_permits_are_ahead() {
+    let place = |token| (token, Bytes::new());
+    for seed in 0..500 {
+        let (mut random, mut queue) = (quorate_fuzz::Rng::new(seed), Queue::default());
+        let (mut keys, mut waiting) = (BTreeSet::new(), BTreeMap::new());
+        for _ in 0..200 {
+            let token = random.below(12);
+            if keys.insert(token) {
+                queue.insert(place(token), Bytes::new());
+            } else if random.below(2) == 0 {
+                keys.remove(&token);
+                waiting.remove(&token).into_iter().for_each(|permits| queue.withdraw(place(token), token, permits));
+                queue.remove(&place(token));
+            } else {
+                queue.wait(place(token), token, *waiting.entry(token).or_insert(1 + random.below(6)));
+            }
+            let is_due = |(token, permits): &(&u64, &u64)| (keys.range(..**token).count() as u64) < **permits;
+            let due: BTreeSet<u64> = waiting.iter().filter(is_due).map(|(token, _)| *token).collect();
+            assert_eq!(BTreeSet::from_iter(queue.take_due()), due, "seed {seed}");
+            waiting.retain(|token, _| !due.contains(token));
+        }
+    }
+}
