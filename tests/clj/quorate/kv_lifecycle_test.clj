@@ -160,11 +160,16 @@
       (check-lost-keys cluster reports)
       (check-close cluster))))
 
+(defn- reads-answered
+  "Nil for a client."
+  [node]
+  (some-> (re-find #"(?m)^quorate_read_seconds_count\S* (\d+)" (raft/metrics node)) second parse-long))
+
 (deftest a-deletion-is-not-a-loss
   (doseq [more [nil {:replicas 1, :split-at [[:z]]}], :let [reports (atom [])]]
     (with-open [cluster (qt/cluster 1 (merge config more {:session-ms 600000, :error-fn #(swap! reports conj %)}))]
       (let [store (qt/node cluster "a")
-            reads #(parse-long (second (re-find #"(?m)^quorate_read_seconds_count\S* (\d+)" (raft/metrics store))))]
+            reads #(transduce (keep reads-answered) + (raft/running))]
         (kv/put!! store [:from 1] 1 {:while-alive? true})
         ;; The key disappears without this node's bookkeeping noticing, as if another process had deleted it.
         (kv/txn!! store {:then [[:take [:from] [:to] 1]]})
