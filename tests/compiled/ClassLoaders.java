@@ -56,7 +56,7 @@ public final class ClassLoaders {
             run(loader);
             List<String> classes = Stream.concat(library.stream(), server.stream())
                     .map(JarEntry::getName)
-                    .filter(file -> file.matches("quorate/(?!cli|load|java/junit).*\\.class"))
+                    .filter(file -> file.matches("quorate/(?!cli|load|tools|java/junit).*\\.class"))
                     .map(file -> file.replaceFirst("\\.class$", "").replace('/', '.'))
                     .toList();
             var require = loader.loadClass("quorate.impl.Vars").getDeclaredMethod("require", String.class);

@@ -1,7 +1,7 @@
 (ns quorate.cli.failover
   "Chooses among several servers. Each is probed before it gets a request, because a write that was sent to a hung or
   leaderless server has an unknown outcome and cannot be repeated elsewhere."
-  (:require [quorate.common.http :as http])
+  (:require [quorate.tools.http :as http])
   (:import (java.util.concurrent ArrayBlockingQueue TimeUnit)))
 
 (set! *warn-on-reflection* true)

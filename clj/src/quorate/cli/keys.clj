@@ -5,8 +5,8 @@
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :as requests :refer [ask data]]
             [quorate.cli.tables :as tables]
-            [quorate.common.http :as http]
             [quorate.tools.answers :as answers :refer [flush! say stop]]
+            [quorate.tools.http :as http]
             [quorate.tools.keys :as keys]))
 
 (set! *warn-on-reflection* true)

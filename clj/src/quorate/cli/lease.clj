@@ -4,9 +4,9 @@
   A lease's `:state` is an atom of `:token` once the lock is held, `:lost?`, the last `:problem`, and `:renewed-ms`:
   when the last successful request was sent. The ticket cannot expire within one TTL of that time."
   (:require [quorate.cli.requests :as requests]
-            [quorate.common.http :as http]
             [quorate.ring.json :as json]
-            [quorate.tools.answers :refer [stop]]))
+            [quorate.tools.answers :refer [stop]]
+            [quorate.tools.http :as http]))
 
 (set! *warn-on-reflection* true)
 

@@ -7,8 +7,8 @@
             [quorate.cli.lease :as lease]
             [quorate.cli.requests :as requests]
             [quorate.cli.tables :as tables]
-            [quorate.common.http :as http]
-            [quorate.tools.answers :as answers :refer [stop]])
+            [quorate.tools.answers :as answers :refer [stop]]
+            [quorate.tools.http :as http])
   (:import (java.io File IOException)
            (java.nio.file Files)
            (java.util Queue)

@@ -3,9 +3,9 @@
   (:require [quorate.cli.arguments :as arguments]
             [quorate.cli.requests :as requests :refer [ask data]]
             [quorate.cli.tables :as tables]
-            [quorate.common.http :as http]
             [quorate.ring.json :as json]
-            [quorate.tools.answers :refer [flush! say stop warn]]))
+            [quorate.tools.answers :refer [flush! say stop warn]]
+            [quorate.tools.http :as http]))
 
 (set! *warn-on-reflection* true)
 

@@ -5,8 +5,8 @@
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :refer [ask data]]
             [quorate.cli.tables :as tables]
-            [quorate.common.http :as http]
-            [quorate.tools.answers :refer [say stop]]))
+            [quorate.tools.answers :refer [say stop]]
+            [quorate.tools.http :as http]))
 
 (set! *warn-on-reflection* true)
 

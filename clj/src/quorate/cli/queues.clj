@@ -3,8 +3,8 @@
   (:require [quorate.cli.arguments :as arguments]
             [quorate.cli.requests :as requests :refer [ask data]]
             [quorate.cli.tables :as tables]
-            [quorate.common.http :as http]
-            [quorate.tools.answers :refer [say stop]]))
+            [quorate.tools.answers :refer [say stop]]
+            [quorate.tools.http :as http]))
 
 (set! *warn-on-reflection* true)
 

@@ -3,9 +3,9 @@
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.cli.failover :as failover]
-            [quorate.common.http :as http]
             [quorate.ring.json :as json]
-            [quorate.tools.answers :as answers :refer [say stop]]))
+            [quorate.tools.answers :as answers :refer [say stop]]
+            [quorate.tools.http :as http]))
 
 (set! *warn-on-reflection* true)
 

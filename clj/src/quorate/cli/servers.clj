@@ -6,8 +6,8 @@
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :refer [ask data show]]
             [quorate.cli.tables :as tables]
-            [quorate.common.http :as http]
-            [quorate.tools.answers :refer [flush! say status-of stop warn]]))
+            [quorate.tools.answers :refer [flush! say status-of stop warn]]
+            [quorate.tools.http :as http]))
 
 (set! *warn-on-reflection* true)
 

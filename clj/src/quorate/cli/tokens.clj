@@ -3,10 +3,10 @@
   (:require [clojure.string :as str]
             [quorate.cli.requests :refer [ask data show]]
             [quorate.cli.tables :as tables]
-            [quorate.common.http :as http]
             [quorate.ring.json :as json]
             [quorate.spi.grants :as grants]
             [quorate.tools.answers :refer [say warn]]
+            [quorate.tools.http :as http]
             [quorate.tools.terminal :refer [safe-line]]))
 
 (set! *warn-on-reflection* true)

@@ -1,8 +1,8 @@
 (ns quorate.tools.keys
   "How keys are named in requests."
   (:require [clojure.string :as str]
-            [quorate.common.http :as http]
-            [quorate.tools.answers :refer [stop]]))
+            [quorate.tools.answers :refer [stop]]
+            [quorate.tools.http :as http]))
 
 (set! *warn-on-reflection* true)
 

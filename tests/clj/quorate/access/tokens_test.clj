@@ -3,13 +3,13 @@
   (:require [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.common.http :refer [escaped]]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.ring.api :as api]
             [quorate.ring.kv-store :as kv-store]
             [quorate.spi.tokens :as tokens]
-            [quorate.test :as qt])
+            [quorate.test :as qt]
+            [quorate.tools.http :refer [escaped]])
   (:import (clojure.lang ExceptionInfo)
            (java.util HexFormat)))
 

@@ -7,7 +7,6 @@
             [quorate.cli.support :refer [certificate! failure objects output run]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.common.connection :as connection]
-            [quorate.common.http :as http]
             [quorate.load.http :as load-http]
             [quorate.load.nodes :as nodes]
             [quorate.load.options :as options]
@@ -16,6 +15,7 @@
             [quorate.ring.config :as config]
             [quorate.ring.flags :as flags]
             [quorate.test :as qt]
+            [quorate.tools.http :as http]
             [quorate.tools.terminal :as terminal])
   (:import (java.net InetAddress InetSocketAddress ServerSocket Socket)))
 

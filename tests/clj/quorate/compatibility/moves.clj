@@ -8,7 +8,7 @@
   (into {}
         (map (partial mapv #(str "quorate." %)))
         '{cli.connection    common.connection
-          cli.http          common.http
+          cli.http          tools.http
           cli.terminal      tools.terminal
           load.entries      tools.entries
           load.formats      tools.formats

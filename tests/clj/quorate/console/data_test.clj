@@ -4,14 +4,14 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing use-fixtures]]
             [clojure.test.check.generators :as gen]
-            [quorate.common.http :refer [escaped]]
             [quorate.console.browser :as browser :refer [keys!]]
             [quorate.console.user :as user :refer [fill! go! hostile open! press! sees sees-no until value with-server]]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.ring.api :as api]
             [quorate.ring.json :as json]
-            [quorate.ring.times :as times]))
+            [quorate.ring.times :as times]
+            [quorate.tools.http :refer [escaped]]))
 
 (set! *warn-on-reflection* true)
 

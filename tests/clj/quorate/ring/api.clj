@@ -2,11 +2,11 @@
   "Real HTTP servers on a test cluster, and concise requests to them."
   (:require [clojure.string :as str]
             [clojure.walk :as walk]
-            [quorate.common.http :refer [escaped]]
             [quorate.ring :as ring]
             [quorate.ring.client :as client]
             [quorate.ring.json :as json]
-            [quorate.test :as qt]))
+            [quorate.test :as qt]
+            [quorate.tools.http :refer [escaped]]))
 
 (set! *warn-on-reflection* true)
 

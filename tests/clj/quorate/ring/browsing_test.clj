@@ -4,7 +4,6 @@
             [clojure.test :refer [are deftest is testing]]
             [clojure.test.check.generators :as gen]
             [quorate.clusters :as clusters]
-            [quorate.common.http :refer [escaped]]
             [quorate.impl.futures :refer [then then-compose]]
             [quorate.kv :as kv]
             [quorate.locks :as l]
@@ -16,7 +15,8 @@
             [quorate.ring.scans :as scans]
             [quorate.ring.values :as values]
             [quorate.spi.inspection :as inspection]
-            [quorate.test :as qt])
+            [quorate.test :as qt]
+            [quorate.tools.http :refer [escaped]])
   (:import (java.time Instant)))
 
 (set! *warn-on-reflection* true)

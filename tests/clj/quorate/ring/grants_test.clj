@@ -3,7 +3,6 @@
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
-            [quorate.common.http :as http]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.kv :as kv]
@@ -12,7 +11,8 @@
             [quorate.ring.client :as client]
             [quorate.ring.json :as json]
             [quorate.spi.tokens :as tokens]
-            [quorate.test :as qt])
+            [quorate.test :as qt]
+            [quorate.tools.http :as http])
   (:import (clojure.lang ExceptionInfo)
            (java.time LocalDate)))
 

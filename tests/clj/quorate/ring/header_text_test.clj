@@ -5,11 +5,11 @@
             [clojure.tools.logging.test :as log-test]
             [quorate.cli.support :as cli]
             [quorate.clusters :as clusters]
-            [quorate.common.http :as http :refer [escaped]]
             [quorate.load-stub :as stub]
             [quorate.ring :as ring]
             [quorate.ring.api :as api]
-            [quorate.ring.raw :as raw :refer [utf-8]]))
+            [quorate.ring.raw :as raw :refer [utf-8]]
+            [quorate.tools.http :as http :refer [escaped]]))
 
 (set! *warn-on-reflection* true)
 

@@ -6,7 +6,6 @@
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
             [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.common.http :refer [escaped]]
             [quorate.data :as d]
             [quorate.kv :as kv]
             [quorate.locks :as l]
@@ -15,7 +14,8 @@
             [quorate.ring.client :refer [quorate]]
             [quorate.ring.json :as json]
             [quorate.ring.servers :as servers]
-            [quorate.test :as qt])
+            [quorate.test :as qt]
+            [quorate.tools.http :refer [escaped]])
   (:import (java.time LocalDate)
            (java.util Base64 Optional)
            (java.util.function Function)

@@ -8,7 +8,6 @@
             [quorate.cli.lease :as lease]
             [quorate.cli.locks :as cli-locks]
             [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.common.http :as http]
             [quorate.impl.locks.entries :as entries]
             [quorate.kv :as kv]
             [quorate.locks :as l]
@@ -17,7 +16,8 @@
             [quorate.ring.api.tickets :as tickets]
             [quorate.ring.client :refer [quorate]]
             [quorate.spi :as spi]
-            [quorate.test :as qt])
+            [quorate.test :as qt]
+            [quorate.tools.http :as http])
   (:import (clojure.lang ExceptionInfo)
            (java.io IOException)
            (java.net Socket)))

@@ -1,11 +1,11 @@
-(ns quorate.common.http
+(ns quorate.tools.http
   "One request to one server, on its own connection. The JDK's clients do not fit: HttpURLConnection repeats requests
   by itself, and java.net.http starts slowly and rejects host names with underscores."
   (:require [clojure.string :as str]
             [quorate.common.certificates :as certificates]
             [quorate.common.connection :as connection]
             [quorate.common.header-text :as header-text]
-            [quorate.common.wire :as wire])
+            [quorate.tools.wire :as wire])
   (:import (java.io ByteArrayInputStream IOException InputStream)
            (java.net InetSocketAddress Proxy Proxy$Type ProxySelector Socket URI URISyntaxException URLEncoder)
            (java.nio.charset StandardCharsets)

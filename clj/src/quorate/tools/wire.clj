@@ -1,4 +1,4 @@
-(ns quorate.common.wire
+(ns quorate.tools.wire
   "HTTP/1.1 on a connected socket, for the command line and the loader."
   (:import (java.io IOException)
            (java.net Socket)
