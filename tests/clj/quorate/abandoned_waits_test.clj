@@ -202,19 +202,21 @@
                     (is (= n (some-> (deref taker 0 nil) (doto q/done!!) deref))))))))
 
 (deftest a-program-that-retries-with-new-futures-gets-the-lock
-  (let [held  (l/acquire!! (member) "retry")
-        stop? (atom false)]
-    (swap! @#'claims/collections assoc :next (System/nanoTime))
-    ;; The pause outlasts the timeout, and the futures from before it are the only ones that it finds.
-    (with-redefs [claims/collect-garbage! (fn [] (System/gc) (Thread/sleep 200))
-                  claims/grace-ns         (* 1000000 (long patience-ms))]
-      (let [retrying (future (loop []
-                               (or (deref (l/acquire! (member) "retry" forever) 100 nil) (when-not @stop? (recur)))))]
-        (is (eventually #(< 2 (count (:waiters (l/info (member) "retry"))))))
-        (l/release! held)
-        (let [grant (deref retrying 60000 nil)]
-          (reset! stop? true)
-          (is (true? (some-> grant l/release! deref))))))))
+  ;; A new client, since the long grace below would also apply to the collections of earlier tests.
+  (with-open [client (qt/client qt/*cluster*)]
+    (let [held  (l/acquire!! (member) "retry")
+          stop? (atom false)]
+      (swap! @#'claims/collections assoc :next (System/nanoTime))
+      ;; The pause outlasts the timeout, and the futures from before it are the only ones that it finds.
+      (with-redefs [claims/collect-garbage! (fn [] (System/gc) (Thread/sleep 200))
+                    claims/grace-ns         (* 1000000 (long patience-ms))]
+        (let [retrying (future (loop []
+                                 (or (deref (l/acquire! client "retry" forever) 100 nil) (when-not @stop? (recur)))))]
+          (is (eventually #(< 2 (count (:waiters (l/info (member) "retry"))))))
+          (l/release! held)
+          (let [grant (deref retrying 60000 nil)]
+            (reset! stop? true)
+            (is (true? (some-> grant l/release! deref)))))))))
 
 (deftest many-abandoned-waits-neither-fill-the-queue-nor-stay-in-memory
   (let [queue  (q/queue (member) "many")
