@@ -54,7 +54,7 @@ pub async fn catch_up(gateway: &Gateway, group: &Arc<Core>) -> Result<(), Failur
     let group = group.clone();
     let work = async move {
         foreign::refusal(&group).map_or(Ok(()), Err)?;
-        tokens::catch_up(&group).await
+        timeout(tokens::patience(&group), tokens::catch_up(&group)).await.map_err(|_| group.read_timeout())?
     };
     gateway.on_core(work.boxed()).await.map_err(|failure| Failure::new(Code::Unavailable, failure.message))
 }

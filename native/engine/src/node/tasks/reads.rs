@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
 use openraft::ReadPolicy;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
@@ -132,8 +132,7 @@ async fn serve(core: &Arc<Core>, waiting: Vec<Waiting>, policy: ReadPolicy) -> V
         return Vec::new();
     };
     let patience = Duration::from_millis(core.config.election_timeout_ms * 2);
-    let limit = deadline.min(Instant::now() + patience);
-    match tokio::time::timeout_at(limit, barrier(core, policy)).await {
+    match tokio::time::timeout_at(deadline, patient_barrier(core, policy, patience)).await {
         Ok(Ok(())) => {
             waiting.into_iter().for_each(|one| await_intents(core, one));
             Vec::new()
@@ -144,7 +143,29 @@ async fn serve(core: &Arc<Core>, waiting: Vec<Waiting>, policy: ReadPolicy) -> V
 
 /// Waits until this node has applied everything that was committed when it was called.
 pub async fn barrier(core: &Arc<Core>, policy: ReadPolicy) -> Result<(), Failure> {
-    let log_index = read_index(core, policy).await?;
+    applied(core, read_index(core, policy).await?).await
+}
+
+/// A [`barrier`] that gives the leader `patience` to answer, and this node for as long as it follows that leader. A
+/// replica that stays behind would never reach the newer index of a second attempt either.
+pub async fn patient_barrier(core: &Arc<Core>, policy: ReadPolicy, patience: Duration) -> Result<(), Failure> {
+    let leader = || {
+        let view = core.leadership.borrow();
+        (view.term, view.leader_id())
+    };
+    let asked = leader();
+    let log_index = timeout(patience, read_index(core, policy)).await.map_err(|_| core.read_timeout())??;
+    loop {
+        match timeout(patience, applied(core, log_index)).await {
+            Ok(applied) => return applied,
+            Err(_) if leader() == asked && core.problems.of(Problem::TakenOut).is_none() => {}
+            Err(_) => return Err(core.read_timeout()),
+        }
+    }
+}
+
+/// Waits until this node, and its host if it has one, have applied the log up to `log_index`.
+async fn applied(core: &Core, log_index: u64) -> Result<(), Failure> {
     let mut progress = core.applier.progress.subscribe();
     let index = {
         let reached = progress.wait_for(|progress| progress.next_log_index > log_index).await;

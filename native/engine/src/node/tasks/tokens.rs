@@ -80,13 +80,11 @@ async fn renew(core: &Arc<Core>, watching: &mut bool) -> Result<(), Failure> {
 pub async fn catch_up(group: &Arc<Core>) -> Result<(), Failure> {
     group.raft()?;
     group.problems.of(Problem::TakenOut).map_or(Ok(()), Err)?;
-    let confirmed = async {
-        match group.reader.is_some() && !planted::is(Defect::ClientGatewayLags) {
-            true => reads::barrier(group, ReadPolicy::ReadIndex).await,
-            false => reads::read_index(group, ReadPolicy::ReadIndex).await.map(drop),
-        }
-    };
-    timeout(patience(group), confirmed).await.map_err(|_| group.read_timeout())?
+    if group.reader.is_some() && !planted::is(Defect::ClientGatewayLags) {
+        return reads::patient_barrier(group, ReadPolicy::ReadIndex, patience(group)).await;
+    }
+    let confirmed = timeout(patience(group), reads::read_index(group, ReadPolicy::ReadIndex));
+    confirmed.await.map_err(|_| group.read_timeout())?.map(drop)
 }
 
 /// Reads through the reading thread, because this one must not wait for the disk.

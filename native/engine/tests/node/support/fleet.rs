@@ -13,7 +13,7 @@ use quorate_engine::disk::OsDisk;
 use quorate_engine::hosted::Bounds;
 use quorate_engine::kv::op::Txn;
 use quorate_engine::node::{Machine, Node};
-use quorate_engine::surroundings::{Chance, Surroundings, enter};
+use quorate_engine::surroundings::{Chance, Delays, Surroundings, enter};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
@@ -147,9 +147,12 @@ impl Fleet {
     }
 
     pub async fn start(&mut self, config: NodeConfig) -> &Node {
+        self.start_delayed(config, Arc::new(SlowSync)).await
+    }
+
+    pub async fn start_delayed(&mut self, config: NodeConfig, delays: Arc<dyn Delays>) -> &Node {
         let (name, wire) = (config.name.clone(), self.network.wire(host_of(config.address())));
-        let (disk, delays) = (Arc::new(OsDisk), Arc::new(SlowSync));
-        let around = Surroundings { wire, disk, delays, host_bounds: Bounds::default() };
+        let around = Surroundings { wire, disk: Arc::new(OsDisk), delays, host_bounds: Bounds::default() };
         let node = Node::start_inline(config, Machine::KeyValue, Arc::new(Events::default()), around).await.unwrap();
         self.nodes.insert(name.clone(), node);
         self.node(&name)
