@@ -11,6 +11,7 @@ use crate::base::codec::Reader;
 use crate::base::error::Failure;
 use crate::kv::dead_letter_queue;
 use crate::kv::layout::{Log, Queue};
+use crate::kv::lock_keys::lock_of;
 use crate::kv::op::{Append, Condition, Enqueue, Guard, Life, LogOp, QueueOp, Schedule, Txn, Write};
 
 // A value under these prefixes can name another queue, to which jobs then move.
@@ -27,13 +28,15 @@ const TICKETS: &[u8] = b"\x01\x30\x21\x02quorate.data\0turn\0";
 const TICKET_MS_MAX: u64 = 10_000;
 const TICKET_BYTES_MAX: usize = 128;
 
+const CREATION: &str = "Opening a queue or log with new options stores them; open it without options instead.";
+
 impl Rights {
     /// Checks the guards and both branches of `txn`.
     pub fn check_command(&self, txn: &Txn) -> Result<(), Failure> {
         let Txn { guards, writes, else_writes } = txn;
         guards.iter().try_for_each(|guard| self.check_guard(guard))?;
-        let mut writes = writes.iter().chain(else_writes).filter(|write| !self.takes_turn(write));
-        writes.try_for_each(|write| self.check_write(write))
+        let writes = writes.iter().chain(else_writes);
+        writes.filter(|write| !self.takes_turn(write) && !self.contends(write)).try_for_each(|it| self.check_write(it))
     }
 
     /// Checks that `txn` changes no options of a queue whose dead letters go to another that the client may not use.
@@ -90,6 +93,7 @@ impl Rights {
     pub fn may_write_read_set(&self, txn: &Txn) -> bool {
         let guards = txn.guards.iter().map(|Guard { key, condition }| match condition {
             Condition::Unchanged(_) | Condition::AtMost(..) => self.check_range(Right::Write, &Range::under(key)),
+            _ if self.local.locks.contains(key) => Ok(()),
             _ => self.check_key(Right::Write, key),
         });
         let gets = txn.writes.iter().chain(&txn.else_writes).map(|write| match write {
@@ -118,6 +122,13 @@ impl Rights {
         };
         let is_ticket = key.starts_with(TICKETS) && bytes <= TICKET_BYTES_MAX;
         is_ticket && self.may_read(key) && self.write.overlaps(&Range::prefix(&[TYPED]))
+    }
+
+    /// Whether `write` joins or leaves the queue of a lock in `:lock-prefixes`. Such a key ends with its session, so it
+    /// cannot outlast the token.
+    fn contends(&self, write: &Write) -> bool {
+        let (Write::PutFor { key, life: Life::Session, .. } | Write::Delete { key }) = write else { return false };
+        self.local.locks.contains(key) && lock_of(key).is_some()
     }
 
     fn check_write(&self, write: &Write) -> Result<(), Failure> {
@@ -162,7 +173,7 @@ impl Rights {
     fn check_declaration(&self, prefix: &[u8]) -> Result<(), Failure> {
         let keys = Range::under(prefix);
         match Channel::of(prefix) {
-            Some(channel) => self.check_role(Role::Administer, channel),
+            Some(channel) => self.check_role(Role::Administer, channel).map_err(explained(CREATION)),
             None if !prefix.starts_with(QUEUES) && self.read.covers(&keys) && !self.write.is_empty() => Ok(()),
             None => self.check_range(Right::Write, &keys),
         }
@@ -260,8 +271,13 @@ impl Rights {
     fn check_dead_letter_queue(&self, action: &str, options: &[u8]) -> Result<(), Failure> {
         let Some(dead) = dead_letter_queue(options) else { return Ok(()) };
         let checked = self.check_role(Role::Produce, Channel::Queue(Queue(&dead)));
-        checked.map_err(|failure| Failure::new(failure.code, format!("{action} requires access to it. {failure}")))
+        checked.map_err(explained(&format!("{action} requires access to it.")))
     }
+}
+
+/// Puts `reason` before a denial that the request alone does not explain.
+fn explained(reason: &str) -> impl Fn(Failure) -> Failure {
+    move |failure| Failure::new(failure.code, format!("{reason} {failure}"))
 }
 
 /// The source queue's name and the job; see `kv::commands::queues::dead_letters`.

@@ -64,7 +64,8 @@ fn warnings(record: &Record) -> Vec<String> {
     let mut lines = Vec::new();
     let texts = |keys: [&'static str; 2]| keys.into_iter().flat_map(|key| record.texts(key)).filter(|_| !record.admin);
     for prefix in texts([":read", ":write"]) {
-        let reaches = |root: &str| root.starts_with(prefix.as_str());
+        // A prefix that spells out `_queues/` or `_logs/` is no accident.
+        let reaches = |root: &str| root.starts_with(prefix.as_str()) && root != prefix;
         if prefix.is_empty() {
             lines.push(EMPTY_PREFIX.to_owned());
         } else if reaches(QUEUE_PATHS) || reaches(LOG_PATHS) {

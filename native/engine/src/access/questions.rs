@@ -6,11 +6,12 @@
 
 use super::key_set::{ESCAPE, RAW, STRING};
 use super::record::Record;
-use super::rights::{LOCK_QUEUES, Right, Rights};
+use super::rights::{Right, Rights};
 use super::roles::{Channel, Role};
 use crate::base::error::Failure;
 use crate::base::numbered::numbered;
 use crate::kv::layout::{Log, Queue};
+use crate::kv::lock_keys::LOCKS;
 
 /// The raw prefixes that stand for queues and logs over HTTP.
 pub(super) const QUEUE_PATHS: &str = "_queues/";
@@ -70,7 +71,10 @@ impl Rights {
         let allowed = match Resource::try_from(*resource)? {
             // The server refuses reserved keys itself, with a better message.
             Resource::Key => self.keys(right).contains(subject) || self.paths(right).contains(subject),
-            Resource::Lock => self.keys(right).contains(&[LOCK_QUEUES, subject].concat()),
+            Resource::Lock => {
+                let lock = [LOCKS, subject].concat();
+                self.keys(right).contains(&lock) || self.local.locks.contains(&lock)
+            }
             Resource::Queue => self.may_use(action, right, Channel::Queue(Queue(subject))),
             Resource::Log => self.may_use(action, right, Channel::Log(Log(subject))),
         };

@@ -8,6 +8,7 @@ use super::key_set::{ESCAPE, KeySet, RAW, Range, STRING};
 use super::record::Record;
 use super::roles::{Channel, Implied, Role};
 use crate::base::error::{Code, Failure};
+use crate::kv::lock_keys;
 use crate::partitions::{GROUP_PREFIX, hex};
 
 /// Raw keys that start with `_` belong to the servers. They include the tokens.
@@ -15,8 +16,6 @@ pub(super) const RESERVED: &[u8] = b"\x02_";
 /// The prefix of all keys of queues and logs.
 pub(super) const QUEUES: &[u8] = b"\x01\x30\x21\x02quorate.queues\0";
 pub(super) const LOCKS: &[u8] = b"\x01\x30\x21\x02quorate.locks\0";
-/// The start of the keys of a lock's holders and waiters; the lock's name follows.
-pub(super) const LOCK_QUEUES: &[u8] = b"\x01\x30\x21\x02quorate.locks\0line\0";
 
 /// What a client may do. Every check fails with `Denied`. Its serialized form is part of the client protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +38,8 @@ pub(super) struct Local {
     /// See [`Implied::signals`].
     pub signals: Vec<Vec<u8>>,
     roles: BTreeSet<(Role, Vec<u8>)>,
+    /// The keys of `:lock-prefixes`, which may be written only as locks do.
+    pub locks: KeySet,
     /// The prefixes of `:read` and `:write`, including reserved ones.
     read_paths: KeySet,
     write_paths: KeySet,
@@ -67,13 +68,13 @@ impl Rights {
             prefixes.iter().filter_map(|prefix| Channel::of(prefix)).for_each(|channel| implied.add(role, channel));
         }
         let prefixes = |right: &str| -> Vec<Vec<u8>> {
-            let locks = record.texts(":lock-prefixes").iter().map(|text| lock_prefix(text));
             let raw = [right, &format!("{right}-keys")].map(|key| raw_prefixes(record, key)).concat();
             let all = record.admin.then(Vec::new);
-            record.decoded(&format!("{right}-hex")).into_iter().chain(raw).chain(locks).chain(all).collect()
+            record.decoded(&format!("{right}-hex")).into_iter().chain(raw).chain(all).collect()
         };
         let ranges = |prefixes: &[Vec<u8>]| prefixes.iter().map(|prefix| Range::under(prefix)).collect::<KeySet>();
-        let (read, reserved) = (prefixes(":read"), Range::prefix(RESERVED));
+        let locks: Vec<Vec<u8>> = record.texts(":lock-prefixes").iter().map(|text| lock_prefix(text)).collect();
+        let (read, reserved) = ([prefixes(":read"), locks.clone()].concat(), Range::prefix(RESERVED));
         Rights {
             name,
             admin: record.admin,
@@ -85,6 +86,7 @@ impl Rights {
                 metrics: record.metrics,
                 signals: implied.signals,
                 roles: implied.roles.into_iter().collect(),
+                locks: ranges(&locks),
                 read_paths: ranges(&raw_prefixes(record, ":read")),
                 write_paths: ranges(&raw_prefixes(record, ":write")),
             },
@@ -146,8 +148,8 @@ impl Rights {
             if self.local.roles.is_empty() {
                 return failure;
             }
-            let (role, noun, prefix) = (role.word(), channel.noun(), hex(&prefix));
-            self.denied(&format!("use the {noun} #x{prefix} in this way. Use a token with --{role}-{noun}"))
+            let (action, noun, prefix) = (role.action(), channel.noun(), hex(&prefix));
+            self.denied(&format!("{action} the {noun} #x{prefix}. Use a token with --{}-{noun}", role.word()))
         })
     }
 
@@ -196,7 +198,7 @@ fn raw_prefixes(record: &Record, key: &str) -> Vec<Vec<u8>> {
 /// The prefix of the keys of all locks whose names are strings that start with `text`.
 fn lock_prefix(text: &str) -> Vec<u8> {
     let escaped = text.bytes().flat_map(|byte| [Some(byte), (byte == 0).then_some(ESCAPE)]).flatten();
-    LOCK_QUEUES.iter().copied().chain([STRING]).chain(escaped).collect()
+    lock_keys::LOCKS.iter().copied().chain([STRING]).chain(escaped).collect()
 }
 
 fn reserved(what: &str, key: &[u8]) -> Failure {

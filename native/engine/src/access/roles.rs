@@ -32,6 +32,15 @@ impl Role {
             Role::Administer => "administer",
         }
     }
+
+    /// As in "not allowed to … the queue".
+    pub fn action(self) -> &'static str {
+        match self {
+            Role::Produce => "produce for",
+            Role::Consume => "consume from",
+            Role::Administer => "administer",
+        }
+    }
 }
 
 /// A queue or log.

@@ -16,9 +16,10 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::store::Context;
-use super::wait_queues::{Claim, LOCKS, WaitQueues, lock_of};
+use super::wait_queues::{Claim, WaitQueues};
 use crate::base::error::{Code, Failure};
 use crate::kv::WatchSink;
+use crate::kv::lock_keys::{LOCKS, lock_of};
 use crate::kv::op::{Event, Read, ScanAnswer};
 use crate::session::Consistency;
 

@@ -22,8 +22,9 @@ use tokio::runtime::Handle;
 
 pub use self::contact::{Contact, Leader};
 pub use self::notice::{Notice, NoticeKind, Notices};
-pub use self::wait_queues::{Claim, LOCKS, lock_key};
+pub use self::wait_queues::Claim;
 pub(crate) use self::{contact::Leaderless, own_session::OwnSession, store::Store};
+pub use crate::kv::lock_keys::{LOCKS, lock_key};
 
 use self::ephemerals::Ephemerals;
 use self::locks::Locks;

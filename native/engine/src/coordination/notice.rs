@@ -1,9 +1,9 @@
 //! What the engine tells a host about its locks, ephemeral keys and watches.
 //!
 //! ```text
-//! notice := id u64 · kind u8 · fields         (the id is the host's for a lock, otherwise 0)
+//! notice := id u64 · kind u8 · fields         (the id is the host's for a claim, otherwise 0)
 //!   TURN, NOT_NOW, LOST := nothing
-//!   HOLDER    := nothing if the lock is free | token u64 · value
+//!   HOLDER    := count u32 · (observer u64)* · (nothing if the lock is free | token u64 · value)
 //!   KEYS_LOST := partition u16 · (key: u32 length, bytes)*
 //!   OUTAGE    := partition u16 · code u8 · message (u32 length, UTF-8) · (watch u64)*
 //! ```
@@ -42,8 +42,8 @@ pub enum Notice {
     NotNow(u64),
     /// The claim's key is gone.
     Lost(u64),
-    /// For the observer with this id: the fencing token and value of the lock's first key, if it has any.
-    Holder(u64, Option<(u64, Bytes)>),
+    /// For the observers with these ids: the fencing token and value of their lock's first key, if it has any.
+    Holder(Vec<u64>, Option<(u64, Bytes)>),
     /// These ephemeral keys were deleted because the session in this partition expired.
     KeysLost(u16, Vec<Bytes>),
     /// These watches receive no changes from this partition, for this reason.
@@ -69,17 +69,21 @@ impl Notice {
             Notice::Turn(id) => (*id, NoticeKind::Turn),
             Notice::NotNow(id) => (*id, NoticeKind::NotNow),
             Notice::Lost(id) => (*id, NoticeKind::Lost),
-            Notice::Holder(id, _) => (*id, NoticeKind::Holder),
+            Notice::Holder(..) => (0, NoticeKind::Holder),
             Notice::KeysLost(..) => (0, NoticeKind::KeysLost),
             Notice::Outage(..) => (0, NoticeKind::Outage),
         };
         out.put_u64_le(id);
         out.put_u8(kind as u8);
         match self {
-            Notice::Turn(_) | Notice::NotNow(_) | Notice::Lost(_) | Notice::Holder(_, None) => {}
-            Notice::Holder(_, Some((token, value))) => {
-                out.put_u64_le(*token);
-                out.put_slice(value);
+            Notice::Turn(_) | Notice::NotNow(_) | Notice::Lost(_) => {}
+            Notice::Holder(observers, holder) => {
+                out.put_u32_le(observers.len() as u32);
+                observers.iter().for_each(|id| out.put_u64_le(*id));
+                if let Some((token, value)) = holder {
+                    out.put_u64_le(*token);
+                    out.put_slice(value);
+                }
             }
             Notice::KeysLost(partition, keys) => {
                 out.put_u16_le(*partition);

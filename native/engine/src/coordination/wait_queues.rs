@@ -1,8 +1,5 @@
 //! The wait queues of locks, built from a scan and watch events, and the decisions for this process's claims. No I/O.
 //!
-//! Every holder and waiter has a key `LOCKS · name · 0x24 · UUID · 0`, which is `[:quorate.locks/line name uuid]` in
-//! the JVM. Its creation revision is both its position in the queue and its fencing token. All releases share this.
-//!
 //! The scan starts after the watch, so pages and events can be merged in any order as long as deletions during the scan
 //! are remembered. A write can be acknowledged before the watch has delivered earlier events, so nothing is decided for
 //! a claim until the queues have caught up with its token.
@@ -20,24 +17,8 @@ use bytes::Bytes;
 use self::queue::Queue;
 use super::{Notice, Notices};
 use crate::base::planted::{self, Defect};
+use crate::kv::lock_keys::lock_of;
 use crate::kv::op::{ScanAnswer, ScanEntry};
-
-/// The prefix of all keys of locks.
-pub const LOCKS: &[u8] = b"\x01\x30\x21\x02quorate.locks\0line\0";
-const UUID_TAG: u8 = 0x24;
-/// The UUID and the end of the vector.
-const SUFFIX_BYTES: usize = 17;
-
-/// The key of the contender `uuid` for the lock whose `name` is an encoded key element.
-pub fn lock_key(name: &[u8], uuid: u128) -> Bytes {
-    [LOCKS, name, &[UUID_TAG], &uuid.to_be_bytes(), &[0]].concat().into()
-}
-
-/// The prefix that `key` shares with exactly the other keys of its lock; `None` if no lock could have written it.
-pub(super) fn lock_of(key: &Bytes) -> Option<Bytes> {
-    let end = key.len().checked_sub(SUFFIX_BYTES).filter(|end| *end > LOCKS.len() + 1)?;
-    (key.starts_with(LOCKS) && key[end - 1] == UUID_TAG).then(|| key.slice(..end))
-}
 
 /// The terms on which a committed key waits for its turn.
 #[derive(Clone, Copy, Debug)]
@@ -254,11 +235,13 @@ impl WaitQueues {
         let holder = self.queues.get(lock).and_then(Queue::holder);
         let token = Some(holder.as_ref().map_or(0, |(token, _)| *token));
         let observers = self.observers.range_mut((lock.clone(), 0)..=(lock.clone(), u64::MAX));
-        for ((_, id), told) in observers.filter(|(_, told)| **told != token) {
-            match self.notices.offer(Notice::Holder(*id, holder.clone())) {
-                true => *told = token,
-                false => self.untold = true,
-            }
+        let (ids, told): (Vec<u64>, Vec<_>) =
+            observers.filter(|(_, told)| **told != token).map(|((_, id), told)| (*id, told)).unzip();
+        // One notice for all, because the value can be large.
+        if ids.is_empty() || self.notices.offer(Notice::Holder(ids, holder)) {
+            told.into_iter().for_each(|told| *told = token);
+        } else {
+            self.untold = true;
         }
     }
 }

@@ -12,6 +12,7 @@
 pub mod op;
 
 mod commands;
+pub(crate) mod lock_keys;
 mod machine;
 mod prefixes;
 mod reader;

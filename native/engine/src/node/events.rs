@@ -309,12 +309,12 @@ mod tests {
     fn a_full_queue_takes_the_notices_of_claims_and_refuses_those_that_are_offered_again() {
         let events = Events::new("a".into());
         events.completed((0..EVENTS_MAX as u64).map(|ticket| (ticket, Ok(Bytes::new()))).collect());
-        assert!(!events.offer(Notice::Holder(1, None)));
+        assert!(!events.offer(Notice::Holder(vec![1], None)));
         events.send(Notice::Lost(2));
         let mut out = vec![0; 64 << 20];
         let Polled::Bytes(bytes) = events.poll(&mut out, Duration::ZERO) else { panic!("nothing came") };
         assert!(out[..bytes].ends_with(&notice_record(&Notice::Lost(2))));
-        assert!(events.offer(Notice::Holder(1, None)));
+        assert!(events.offer(Notice::Holder(vec![1], None)));
     }
 
     #[test]

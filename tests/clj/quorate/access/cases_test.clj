@@ -1,6 +1,6 @@
 (ns quorate.access.cases-test
   "One table of what each kind of token may do, run against HTTP and the client port of the same node."
-  (:require [clojure.test :refer [deftest is]]
+  (:require [clojure.test :refer [are deftest is]]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
@@ -141,3 +141,17 @@
             (is (= (expected [both http-only]) (over-http server request)) (pr-str [grants action :http]))
             (prepare member)
             (is (= (expected [both]) (through-client store f)) (pr-str [grants action :client]))))))))
+
+;; Regression: such a key held its lock for good, even after the token was revoked.
+(deftest a-lock-prefix-allows-no-key-that-outlasts-its-session
+  (with-open [cluster (qt/cluster 1 api/patient)]
+    (let [admin (api/serve (qt/node cluster "a") :admin-token api/admin)
+          k     [:quorate.locks/line "order-1" (random-uuid)]]
+      (with-open [store (qt/client cluster {:token (:token (api/with-token admin {:lock_prefixes ["order-"]}))})]
+        (are [expected f] (= expected (through-client store f))
+          :denied  #(kv/put!! % k {})
+          :denied  #(kv/put!! % k {} {:ttl-ms 86400000})
+          :denied  #(kv/put!! % [:quorate.locks/line "order-1" "junk"] {} {:while-alive? true})
+          :denied  #(kv/delete-range!! % [:quorate.locks/line "order-1"])
+          :allowed #(kv/put!! % k {} {:while-alive? true})
+          :allowed #(kv/delete!! % k))))))

@@ -44,10 +44,10 @@
   (are [n spec] (= n (count (:warnings (described spec))))
     1 {:read [""], :write [""]}
     1 {:write ["_"]}
-    1 {:read ["_queues/"]}
+    1 {:read ["_queues"]}
     1 {:read-keys ["_x"]}
     0 {:read-keys [""]}
-    0 {:read ["a" "_queues/mail"]}))
+    0 {:read ["a" "_queues/mail" "_logs/"]}))
 
 (deftest creating-listing-and-whoami-agree
   (api/with-server [_ admin nil {:admin-token api/admin}]

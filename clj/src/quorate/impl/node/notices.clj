@@ -25,10 +25,16 @@
   (loop [taken []]
     (if (.hasRemaining in) (recur (conj taken (take-one in))) taken)))
 
-(defn- holder [^ByteBuffer in]
-  (when (.hasRemaining in)
-    (let [token (.getLong in)]
-      {:token token, :value (wire/take-bytes in (.remaining in))})))
+(defn- tell! [rt id message]
+  (when-let [f (.get (listeners rt) id)]
+    (runner/guarded "Failed to notify a lock's waiter." (f message))))
+
+(defn- holder! [rt ^ByteBuffer in]
+  (let [ids    (mapv (fn [_] (.getLong in)) (range (.getInt in)))
+        holder (when (.hasRemaining in)
+                 (let [token (.getLong in)]
+                   {:token token, :value (wire/take-bytes in (.remaining in))}))]
+    (run! #(tell! rt % holder) ids)))
 
 (defn- user-key [^bytes stored]
   (kv-op/key-of (if (== 2 (aget stored 0)) kv-op/raw kv-op/typed) stored))
@@ -55,15 +61,13 @@
   "Handles the encoded `notice`. A listener gets `:turn`, `:not-now`, `:lost`, or a lock's holder: nil, or its `:token`
   and encoded `:value`."
   [rt notice]
-  (let [in    (wire/buffer notice)
-        id    (.getLong in)
-        kind  (long (.get in))
-        tell! #(when-let [f (.get (listeners rt) id)] (runner/guarded "Failed to notify a lock's waiter." (f %)))]
-    (condp == kind
-      abi/notice-turn      (tell! :turn)
-      abi/notice-not-now   (tell! :not-now)
-      abi/notice-lost      (tell! :lost)
-      abi/notice-holder    (tell! (holder in))
+  (let [in (wire/buffer notice)
+        id (.getLong in)]
+    (condp == (long (.get in))
+      abi/notice-turn      (tell! rt id :turn)
+      abi/notice-not-now   (tell! rt id :not-now)
+      abi/notice-lost      (tell! rt id :lost)
+      abi/notice-holder    (holder! rt in)
       ;; Decoding keys and logging take too long for the events thread.
       abi/notice-keys-lost (background/later! rt 0 #(keys-lost! rt in))
       abi/notice-outage    (background/later! rt 0 #(outage! rt in)))))

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use super::*;
+use crate::kv::lock_keys::{LOCKS, lock_key};
 use crate::kv::op::{Entry, Event};
 
 #[derive(Default)]
@@ -232,12 +233,12 @@ fn a_key_that_is_claimed_twice_keeps_the_claim_that_is_not_forgotten() {
 #[test]
 fn an_observer_hears_of_each_holder_once_and_of_the_latest_after_it_had_no_room() {
     let (mut queues, inbox) = loaded();
-    let holder = |token| Notice::Holder(7, Some((token, "note".into())));
+    let holder = |token| Notice::Holder(vec![7], Some((token, "note".into())));
     queues.observe(7, lock(1));
     (1..=4).for_each(|token| queues.put(key(1, token), token, "note".into()));
     queues.put(key(2, 5), 5, Bytes::new());
     queues.delete(key(1, 1), 6);
-    assert_eq!(inbox.take(), [Notice::Holder(7, None), holder(1), holder(2)]);
+    assert_eq!(inbox.take(), [Notice::Holder(vec![7], None), holder(1), holder(2)]);
     inbox.full.store(true, Ordering::Relaxed);
     (2..=3).for_each(|token| queues.delete(key(1, token), 5 + token));
     inbox.full.store(false, Ordering::Relaxed);
@@ -245,6 +246,16 @@ fn an_observer_hears_of_each_holder_once_and_of_the_latest_after_it_had_no_room(
     queues.forget(7, lock(1));
     queues.delete(key(1, 4), 9);
     assert_eq!(inbox.take(), [holder(4)]);
+}
+
+/// Regression: a notice for each of 400 observers of a 1 MiB note filled the events queue, and writes were refused.
+#[test]
+fn the_observers_of_a_lock_share_one_notice() {
+    let (mut queues, inbox) = loaded();
+    [(7, 1), (8, 2), (9, 1)].into_iter().for_each(|(id, name)| queues.observe(id, lock(name)));
+    assert_eq!(inbox.take(), [7, 8, 9].map(|id| Notice::Holder(vec![id], None)));
+    queues.put(key(1, 1), 1, "note".into());
+    assert_eq!(inbox.take(), [Notice::Holder(vec![7, 9], Some((1, "note".into())))]);
 }
 
 /// Looking at every waiter would take over a billion steps here, and the test would never end in time.

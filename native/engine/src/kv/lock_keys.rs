@@ -1,0 +1,23 @@
+//! The keys of locks.
+//!
+//! Every holder and waiter has a key `LOCKS · name · 0x24 · UUID · 0`, which is `[:quorate.locks/line name uuid]` in
+//! the JVM. Its creation revision is both its position in the queue and its fencing token. All releases share this.
+
+use bytes::Bytes;
+
+/// The prefix of all keys of locks.
+pub const LOCKS: &[u8] = b"\x01\x30\x21\x02quorate.locks\0line\0";
+const UUID_TAG: u8 = 0x24;
+/// The UUID and the end of the vector.
+const SUFFIX_BYTES: usize = 17;
+
+/// The key of the contender `uuid` for the lock whose `name` is an encoded key element.
+pub fn lock_key(name: &[u8], uuid: u128) -> Bytes {
+    [LOCKS, name, &[UUID_TAG], &uuid.to_be_bytes(), &[0]].concat().into()
+}
+
+/// The prefix that `key` shares with exactly the other keys of its lock; `None` if no lock could have written it.
+pub fn lock_of(key: &Bytes) -> Option<Bytes> {
+    let end = key.len().checked_sub(SUFFIX_BYTES).filter(|end| *end > LOCKS.len() + 1)?;
+    (key.starts_with(LOCKS) && key[end - 1] == UUID_TAG).then(|| key.slice(..end))
+}
