@@ -98,6 +98,8 @@
               "run a command while holding a lock" [2 Long/MAX_VALUE] (late 'quorate.cli.locks/lock)]
    "locks"   ["[NAME] [--long] [--keys edn]" "list held locks, or one lock's holders and waiters" [0 1]
               (late 'quorate.cli.locks/list-locks)]
+   "unlock"  ["NAME FENCING-TOKEN [--keys edn]" "remove a lock's holder or waiter by force" [2 2]
+              (late 'quorate.cli.locks/unlock)]
    "add"     ["SERVER [HOST:PORT] [--tls-cert FILE] [--tls-key FILE] [--tls-ca FILE]"
               "print the command that starts a new member" [1 2] (late 'quorate.cli.joining/add-member)]
    "replace" ["SERVER NEW [--force]" "wait for NEW to join, then remove SERVER" [2 2] servers/replace-member]

@@ -339,6 +339,11 @@
   ^CompletableFuture [node lease timeout-ms]
   (leased/release! (runtime node) lease timeout-ms))
 
+(defn evict-from-lock!
+  "Removes the holder or waiter with the fencing `token` from a lock. A future of whether there was one."
+  ^CompletableFuture [node lock-name token timeout-ms]
+  (leased/evict! (runtime node) lock-name token timeout-ms))
+
 (defn lock-fence!
   "A future of the `:while` option of `quorate.kv` for `lease`; of nil while it waits. Fails with `:locks/lost`."
   ^CompletableFuture [node lease timeout-ms]

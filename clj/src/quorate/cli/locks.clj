@@ -1,5 +1,5 @@
 (ns quorate.cli.locks
-  "`quorate lock`, which runs a command under a lock, and `quorate locks`."
+  "`quorate lock`, which runs a command under a lock, `quorate locks` and `quorate unlock`."
   (:require [clojure.string :as str]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.child :as child]
@@ -154,3 +154,10 @@
         (options "--long") (requests/show-pages context "/_locks" {:details true} #(summaries keyspace (:details %)))
         :else              (requests/show-pages context "/_locks" nil
                                                 #(for [lock (:locks %)] (tables/key-text keyspace lock nil)))))
+
+(defn unlock
+  "Evicts the holder or waiter with this fencing token."
+  [{:keys [keyspace] :as context} [lock-name token]]
+  (requests/ask context "DELETE"
+                (http/target (requests/named "/_locks" lock-name) {:keys keyspace, :fencing_token token}))
+  (answers/say context {:evicted (parse-long token)}))

@@ -24,7 +24,8 @@
   "A function from a method to the route that gives `answer` on behalf of `routes`, which are part of `area`."
   [area routes answer]
   (let [rights (set (map :right area))
-        right  (if (next rights) (rights :admin) (first rights))
+        right  (cond (nil? (next rights))  (first rights)
+                     (not (rights :write)) (rights :admin))
         route  (-> (shared-details routes)
                    (update :starting #(if (= :refuse-path %) % :serve))
                    (assoc :query :own, :handler (constantly answer)))

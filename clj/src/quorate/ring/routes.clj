@@ -83,6 +83,8 @@
                  [:get "" :read locks/inspect "getLock" "List a lock's holders and waiters" {:returns (ok :Lock)}]
                  [:post "" :write locks/acquire! "acquireLock" "Acquire a lock or join its wait queue"
                   {:takes [:lock/id :lock/ttl :wait :permits :note :X-Forwarded-Prefix], :returns lease, :errors [410]}]
+                 [:delete "" :admin locks/evict! "evictFromLock" "Remove a holder or waiter by force"
+                  {:takes [:fencing_token], :errors [404]}]
                  [:put "/{ticket}" :write locks/renew! "renewLock" "Renew a ticket and wait for the lock"
                   {:takes [:wait :X-Forwarded-Prefix], :returns lease, :errors [410]}]
                  [:delete "/{ticket}" :write locks/release! "releaseLock" "Release a lock or leave its wait queue"

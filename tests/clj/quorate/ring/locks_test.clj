@@ -220,6 +220,27 @@
       (release http lease)
       (is (l/acquire!! client "l")))))
 
+(deftest an-admin-evicts-exactly-the-holder-that-it-names
+  (with-open [cluster (qt/cluster 1 api/patient)]
+    (let [store  (qt/node cluster "a")
+          admin  (api/serve store :admin-token api/admin)
+          user   (api/with-token admin {:lock_prefixes ["l"]})
+          lease  (call user "POST /_locks/l?ttl=86400")
+          lost   (promise)
+          waiter (l/acquire! store "l" {:on-lost #(deliver lost %)})
+          evict  #(status %1 (str "DELETE /_locks/l?fencing_token=" %2))
+          token  (:token (:json lease))]
+      (is (waiters? store "l" 1))
+      (is (= [403 400 400] [(evict user token) (evict admin "x") (status admin "DELETE /_locks/l")]))
+      (is (= [204 404] [(evict admin token) (evict admin token)]))
+      (is (= 410 (:status (renew user lease))))
+      (is (l/held? (deref waiter 60000 nil)) "repeating the request has not evicted the next holder")
+      (is (= 204 (evict admin (:token @waiter))))
+      (is (some? (deref lost 60000 nil)))))
+  (let [lease (call *http* "POST /_locks/:hung?keys=edn&ttl=600")]
+    (quorate (:url *http*) "unlock" ":hung" (str (:token (:json lease))) "--keys" "edn")
+    (is (not (l/locked? *store* :hung)))))
+
 (deftest contenders-on-all-servers-exclude-each-other-and-survive-a-failover
   (with-open [cluster (clusters/start 3 api/patient)]
     (let [https    (into {} (for [server ["a" "b" "c"]] [server (api/serve (qt/node cluster server))]))

@@ -92,6 +92,20 @@
   (let [k (key-of lease)]
     (transact! rt [:create-revision k (:token lease)] [:delete k] timeout-ms)))
 
+(defn evict!
+  "Deletes the key of the holder or waiter with the fencing `token`, whoever it is. A future of whether there was one."
+  [rt lock-name token timeout-ms]
+  (let [prefix (entries/prefix (entries/lock-id lock-name))]
+    (-> (futures/iterate! (fn [opts]
+                            (futures/then (entries/scan rt prefix opts)
+                                          #(let [k (:key (first (filter (comp #{token} :create-revision) (:entries %))))]
+                                             (if (or k (nil? (:next %))) (reduced k) (assoc opts :after (:next %))))))
+                          {:keys-only? true, :timeout-ms timeout-ms})
+        (futures/then (fn [k]
+                        (and (some? k)
+                             (futures/then (submit! rt [:create-revision k token] [:delete k] timeout-ms)
+                                           :succeeded?)))))))
+
 (defn await-turn!
   "A future that completes after `wait-ms`, or earlier if the renewed `lease` may have reached the front or ended; only
   [[renew!]] tells which. Completing it ends the wait."

@@ -121,6 +121,19 @@
   [context request]
   (release-lease! context (lease-at context request)))
 
+(defn evict!
+  "Removes another client from a lock. Naming its fencing token keeps a repeated request from evicting the next one."
+  [{{:keys [kv timeout-ms]} :store, :keys [grant] :as context} {:keys [path-params params] :as request}]
+  (let [lock-name (names/of-segment context request :locks (:name path-params))
+        token     (request/whole "fencing_token" (get params "fencing_token") 1 Long/MAX_VALUE nil)]
+    (then (spi/evict-from-lock! kv lock-name token timeout-ms)
+          (fn [found?]
+            (when-not found?
+              (request/refuse 404 "The lock has no holder or waiter with this fencing token; list them again."))
+            (log/info (str "The holder or waiter of a lock with the fencing token " token " was evicted"
+                           (some->> (:name grant) (str " by ")) "."))
+            (response/empty-body 204)))))
+
 ;; --- inspection
 
 (def ^:private contenders-max "A longer line is not inspected." 10000)

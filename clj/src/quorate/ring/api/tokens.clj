@@ -140,7 +140,9 @@
         answer (response/json 201 (assoc (select-keys made [:allows :warnings]) :name token-name, :token token))]
     {:guards [[:absent (token-key token-name)]]
      :write  [:put (token-key token-name) value]
-     :finish #(after-leases answer)}))
+     :finish (fn []
+               (log/info (str "The token " token-name " was created" (some->> (:name caller) (str " by ")) "."))
+               (after-leases answer))}))
 
 (defn- revocation [{:keys [tokens] caller :grant} token-name force? {:keys [grants unchanged]}]
   (let [target (or (named grants token-name) (request/refuse 404 "There is no token " token-name "."))

@@ -56,6 +56,7 @@
    :details          [flag "Include a summary of each."]
    :lock/id          [(assoc string :format "uuid") "A random UUID, which makes the request idempotent."]
    :lock/ttl         [(assoc (integer 1 86400) :default 15) "Seconds that the ticket lasts after each request."]
+   :fencing_token    [positive "The token field of the holder or waiter." :required]
    :permits          [(assoc (integer 1 Integer/MAX_VALUE) :default 1) "Concurrent holders; all callers must agree."]
    :note             [(assoc string :maxLength 512) "Shown on inspection. At most 512 bytes."]
    :id               [string "A job id that the client chose. Excludes ref."]
