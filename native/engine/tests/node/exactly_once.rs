@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::status::mentions;
+use crate::support::status::{mentions, shows};
 use crate::support::{Cluster, Events, LONG, block_on, eventually};
 use bytes::Bytes;
 use quorate_engine::error::{Code, Failure};
@@ -216,7 +216,8 @@ fn a_machine_that_panics_is_left_alone_and_every_command_still_answered() {
     let (node, _) = start_broken(&cluster, true);
     let short = Duration::from_millis(1_500);
     assert_eq!(block_on(node.write(Bytes::new(), short)).unwrap_err().code, Code::Timeout);
-    assert!(mentions(&node.report(), "The state machine panicked"), "{}", node.status());
+    // With RUST_BACKTRACE, printing the panic can take longer than that write.
+    shows(&node, |status| mentions(status, "The state machine panicked"));
     assert_eq!(block_on(node.write(Bytes::new(), short)).unwrap_err().code, Code::Timeout);
     node.close();
 }
