@@ -179,6 +179,10 @@ pub enum Defect {
     StaleViewConfirmed = 86,
     /// The first waiter for a lock gets its turn while the holder's key is still there.
     WaiterOvertakesHolder = 87,
+    /// A leader that has lost its quorum keeps renewing the promises of the followers that it reaches.
+    LeaderWithoutQuorumPersists = 88,
+    /// A leader whose disk or state machine is stalled keeps leading.
+    UnfitLeaderPersists = 89,
 }
 
 #[cfg(feature = "planted")]
