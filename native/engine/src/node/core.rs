@@ -37,6 +37,7 @@ use crate::node::state::foreign::ForeignPeers;
 use crate::node::state::forwarded::ForwardQueue;
 use crate::node::state::gate::Gate;
 use crate::node::state::groups::Groups;
+use crate::node::state::health::Health;
 use crate::node::state::memory::Memory;
 use crate::node::state::messages::ClusterId;
 use crate::node::state::observer::Observer;
@@ -228,6 +229,8 @@ pub struct Core {
     pub added_as_learner: AtomicBool,
     /// What is wrong.
     pub problems: Arc<Problems>,
+    /// Whether it is fit to lead.
+    pub health: Health,
     /// The key-value store's reading side, when that is the machine.
     pub reader: Option<KvReader>,
     /// This node's session in that store.

@@ -32,6 +32,7 @@ use crate::node::state::client_port::ClientPortState;
 use crate::node::state::divergence::Divergence;
 use crate::node::state::foreign::ForeignPeers;
 use crate::node::state::forwarded::ForwardQueue;
+use crate::node::state::health::Health;
 use crate::node::state::links::Links;
 use crate::node::state::memory::Memory;
 use crate::node::state::observer::Observer;
@@ -295,6 +296,7 @@ fn assemble(
         added_as_learner: AtomicBool::new(false),
         reader: sides.reader,
         leaderless: Leaderless::default(),
+        health: Health::default(),
         host: sides.host,
         host_applied: watch::channel(0).0,
         network: Network {

@@ -48,7 +48,9 @@ use crate::node::tasks::reads;
 use crate::node::tasks::removal_check;
 use crate::node::tasks::resources;
 use crate::node::tasks::single_voter;
+use crate::node::tasks::step_down;
 use crate::node::tasks::tokens;
+use crate::node::tasks::watchdog;
 use crate::raft_types::{LogId, Member, MemberKind, Membership};
 use crate::runtime::aligned;
 use crate::runtime::durable::blocking;
@@ -94,6 +96,7 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
         let mut tasks = FuturesUnordered::from_iter([
             foreign::watch(&core).boxed(),
             resources::watch(&core).boxed(),
+            watchdog::run(&core).boxed(),
             watch_deadlines(core.clone()).boxed(),
             reads::run(core.clone()).boxed(),
             tokens::run(&core).boxed(),
@@ -214,6 +217,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(event_recorder::run(core, raft).boxed(), "The event recorder ended."),
         ends(keepalive::run(core).boxed(), "Time and sessions ended."),
         ends(client_expiry::run(core).boxed(), "Client expiry ended."),
+        ends(step_down::when_unfit(core, raft).boxed(), "The fitness check ended."),
         ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The host monitor ended."),
     ])
 }

@@ -9,5 +9,6 @@ pub mod durable;
 pub mod histogram;
 pub mod panics;
 pub mod repetitions;
+pub mod stopwatch;
 pub mod watch;
 pub mod worker;

@@ -42,6 +42,7 @@ mod restore;
 mod revisions;
 mod revival;
 mod splits;
+mod step_down;
 mod storage;
 mod tls;
 mod upgrade;

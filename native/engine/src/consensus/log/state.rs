@@ -17,6 +17,7 @@ use crate::base::limits::LOG_QUEUE_OPERATIONS;
 use crate::datadir::WAY_OUT;
 use crate::raft_types::{Entry, LogId, TypeConfig, Vote};
 use crate::runtime::disk::Disk;
+use crate::runtime::stopwatch::Stopwatch;
 use crate::runtime::worker::within;
 
 /// One operation for the writer to make durable.
@@ -223,6 +224,8 @@ pub(super) struct Shared {
     pub work: Notify,
     /// Free slots in the queue.
     pub room: Semaphore,
+    /// Times the batch that is being written and synced.
+    pub writing: Stopwatch,
 }
 
 impl Shared {
@@ -231,6 +234,7 @@ impl Shared {
             state: Mutex::new(State { marks, cache_bytes_max, ..State::default() }),
             work: Notify::new(),
             room: Semaphore::new(LOG_QUEUE_OPERATIONS),
+            writing: Stopwatch::default(),
         }
     }
 

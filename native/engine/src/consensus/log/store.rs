@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use fs2::FileExt;
 use parking_lot::Mutex;
@@ -138,6 +139,11 @@ impl LogStore {
     /// The longest sync since the last call, in microseconds.
     pub fn take_longest_sync_us(&self) -> u64 {
         self.inner.seen.take_longest()
+    }
+
+    /// How long the batch that is being written and synced has taken so far; zero without one.
+    pub fn pending_sync(&self) -> Duration {
+        self.inner.shared.writing.elapsed()
     }
 
     /// The durations of the syncs since the store was opened.

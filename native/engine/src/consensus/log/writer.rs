@@ -86,6 +86,7 @@ impl Writer {
             if planted::is(Defect::VoteReordered) {
                 operations = self.plants.keep_votes_back(operations);
             }
+            let _timing = self.shared.writing.start();
             pace.pass(Stage::LogWrite).await;
             let closing = {
                 let state = self.shared.state.lock();

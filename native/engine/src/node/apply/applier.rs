@@ -141,12 +141,14 @@ impl Applier {
             Work::Range(first, last) => self.apply_range(first, last).await,
             Work::Install(snapshot) => self.install(&snapshot).await,
             Work::Check => {
+                let _timing = self.shared.queue.busy.start();
                 // A machine that was reopened since has nothing to report.
                 let _told = self.persistently("writing applied commands", |this| this.machine.apply(&[], &[])).await;
             }
             Work::Hold(hold) => self.hold(hold).await,
             Work::Digest => self.take_digest(false),
             Work::Freeze(reply) => {
+                let _timing = self.shared.queue.busy.start();
                 let frozen = self.freeze();
                 // If the builder was dropped at close, this drops the view.
                 drop(reply.send(frozen));
@@ -184,6 +186,7 @@ impl Applier {
 
     /// Reads committed entries from the log; `None` when the node closes, an empty list when a snapshot replaces them.
     async fn read_range(&mut self, first: u64, last: u64) -> Option<Vec<Entry>> {
+        let _timing = self.shared.queue.busy.start();
         loop {
             if self.shared.queue.is_superseded() {
                 return Some(Vec::new());
@@ -292,6 +295,7 @@ impl Applier {
         if planted::is(Defect::ApplyOutOfOrder) {
             round.disorder();
         }
+        let timing = self.shared.queue.busy.start();
         self.shared.pace.clone().pass(Stage::Apply).await;
         // Before the machine sees the commands: a host may answer at once.
         self.shared.clients.update(self.next_log_index(), &self.books.clients, &round.clients);
@@ -309,6 +313,7 @@ impl Applier {
                 Some(answer) => break answer,
             }
         };
+        drop(timing);
         // Note what took effect before publishing the low-water mark: otherwise it would look discarded.
         self.keep(&round, &answer);
         let results = round.client_results(&answer);

@@ -11,6 +11,7 @@ use crate::base::error::Failure;
 use crate::base::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
 use crate::base::machine::Frozen;
 use crate::raft_types::{Entry, SnapshotMeta};
+use crate::runtime::stopwatch::Stopwatch;
 use crate::snapshot::OpenSnapshot;
 
 /// A consistent view and what goes into its snapshot's header.
@@ -72,6 +73,9 @@ struct State {
 pub struct ApplyQueue {
     state: Mutex<State>,
     filled: Notify,
+    /// Times the thread's calls of the machine and the log. Not callbacks, which a JVM pause may block, and not the
+    /// installation of a snapshot, which takes long on a healthy disk too.
+    pub busy: Stopwatch,
 }
 
 /// Bytes that an entry keeps in memory.

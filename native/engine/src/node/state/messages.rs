@@ -51,6 +51,8 @@ pub const PARTITIONS: u8 = 43;
 pub const MEMBER_REPORT: u8 = 44;
 /// From a closing leader to a voter → whether it is fit to lead. Fails if it is closing too.
 pub const CAN_LEAD: u8 = 45;
+/// How fit a voter is, see `tasks::fitness`. Releases before 0.5.0 reject it with `Invalid`.
+pub const FITNESS: u8 = 46;
 
 /// How far a node has come in joining a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,6 +12,7 @@ pub mod foreign;
 pub mod forwarded;
 pub mod gate;
 pub mod groups;
+pub mod health;
 pub mod lease;
 pub mod links;
 pub mod loss;

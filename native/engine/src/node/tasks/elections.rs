@@ -5,6 +5,8 @@
 //! in which it votes for nobody else. If no leader is known, or after a lost round, it asks again 1 to 2 election timeouts
 //! later: that leaves time for the answers and for the news of a winner, and a random part that separates the candidates.
 //!
+//! An unfit node waits two election timeouts longer, so that a fit one wins if it can. It still votes.
+//!
 //! A restarted node may still be bound to its former leader by a promise. So it asks that leader: if it no longer leads, as
 //! after a restart of all nodes, this node stands at once; else after one election timeout at the earliest.
 
@@ -32,6 +34,8 @@ use crate::transport::PeerStats;
 
 /// Checks in one election timeout, while there is no leader.
 const LOOKS: u32 = 8;
+/// An unfit node stands this many election timeouts later. Not never: it may have the only complete log.
+const UNFIT_DELAY: f64 = 2.0;
 /// How often round trips are compared with the election timeout.
 const ROUND_TRIPS_LOOK: Duration = Duration::from_secs(1);
 /// The same advice on the election timeout is repeated only after round trips were fast for this long.
@@ -58,11 +62,12 @@ struct Timer {
     chance: f64,
     /// When it last asked for votes, unless a leader was heard of since.
     asked: Option<Instant>,
+    unfit: bool,
 }
 
 impl Timer {
     fn new(timeout: Duration) -> Timer {
-        Timer { timeout, chance: chance(), asked: None }
+        Timer { timeout, chance: chance(), asked: None, unfit: false }
     }
 
     /// Whether to ask for votes, now that it is `now`.
@@ -93,7 +98,8 @@ impl Timer {
 
     /// When to ask for votes; `None` for at once.
     fn due(&self, seen: Seen) -> Option<Instant> {
-        let wait = |least: f64, more: f64| self.timeout.mul_f64(least + more * self.chance);
+        let delay = if self.unfit && !seen.alone { UNFIT_DELAY } else { 0.0 };
+        let wait = |least: f64, more: f64| self.timeout.mul_f64(delay + least + more * self.chance);
         let again = self.asked.map(|asked| asked + wait(1.0, 1.0));
         if seen.alone {
             // The leader from before the others left may have a lease that relies on the promise of this node.
@@ -124,6 +130,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
         // A core that stopped is reported by its own watch.
         let Some(seen) = look(&raft, started).await else { return std::future::pending().await };
         let now = Instant::now();
+        timer.unfit = core.health.is_unfit();
         // The only voter needs no pre-vote.
         if timer.is_due(seen, now) && raft.trigger().elect(!seen.alone).await.is_err() {
             return std::future::pending().await;
@@ -265,7 +272,7 @@ mod tests {
     }
 
     fn timer(chance: f64) -> Timer {
-        Timer { timeout: TIMEOUT, chance, asked: None }
+        Timer { timeout: TIMEOUT, chance, asked: None, unfit: false }
     }
 
     #[test]
@@ -282,6 +289,16 @@ mod tests {
             assert!(!timer.is_due(led, begun + ms(first + 99)), "answers are under way");
             assert!(timer.is_due(led, begun + ms(first + 200)));
         }
+    }
+
+    #[test]
+    fn an_unfit_node_stands_after_all_fit_ones_unless_it_is_alone() {
+        let begun = Instant::now();
+        let led = Seen { may_stand: true, alone: false, led: true, heard: Some(begun) };
+        let unfit = || Timer { unfit: true, ..timer(0.0) };
+        assert!(!unfit().is_due(led, begun + ms(319)));
+        assert!(unfit().is_due(led, begun + ms(321)));
+        assert!(unfit().is_due(Seen { alone: true, ..led }, begun + ms(100)));
     }
 
     #[test]

@@ -55,12 +55,18 @@ pub async fn run(core: Arc<Core>) {
 
 /// Answers [`CAN_LEAD`].
 pub fn can_lead(core: &Core) -> Outcome {
+    let eligible = is_eligible(core)?;
+    core.network.reset_backoff();
+    encode(&eligible)
+}
+
+/// Whether this replica may succeed a leader. Fails if it is closing or not running.
+pub fn is_eligible(core: &Core) -> Result<bool, Failure> {
     if core.shutdown.leaving.load(Ordering::Acquire) || core.is_closing() {
         return Err(Failure::new(Code::Unavailable, format!("{} is closing too.", core.config.name)));
     }
     core.raft()?;
-    core.network.reset_backoff();
-    encode(&![Problem::Machine, Problem::Diverged].into_iter().any(|problem| core.problems.has(problem)))
+    Ok(!core.health.is_unfit() && !core.problems.has(Problem::Machine) && !core.problems.has(Problem::Diverged))
 }
 
 async fn step_down(core: &Core, within: Duration) {
@@ -125,8 +131,16 @@ async fn successor<'a>(core: &Core, raft: &RaftNode, voters: &'a Voters) -> Opti
             (id, _, Err(_)) => drop(possible.remove(&id)),
         }
     }
-    let matched = raft.data_metrics().borrow_watched().replication.clone()?;
-    candidates.into_iter().max_by_key(|(id, _)| matched.get(id).copied().flatten().map(|log_id| log_id.index))
+    // It may have been deposed meanwhile.
+    raft.data_metrics().borrow_watched().replication.as_ref()?;
+    let best = most_up_to_date(raft, candidates.iter().map(|(id, _)| *id))?;
+    candidates.into_iter().find(|(id, _)| *id == best)
+}
+
+/// The one of `candidates` with the longest log, as far as this node knows.
+pub fn most_up_to_date(raft: &RaftNode, candidates: impl Iterator<Item = u64>) -> Option<u64> {
+    let matched = raft.data_metrics().borrow_watched().replication.clone().unwrap_or_default();
+    candidates.max_by_key(|id| matched.get(id).copied().flatten().map(|log_id| log_id.index))
 }
 
 /// Whether a voter is fit to lead. Fails if it is unreachable or closing.
@@ -135,7 +149,8 @@ async fn probe(core: &Core, id: u64, address: &str) -> Result<bool, Failure> {
     fitness(core.network.peers.call(address, Some(id), CAN_LEAD, Bytes::new(), within).await)
 }
 
-fn fitness(response: Outcome) -> Result<bool, Failure> {
+/// Reads the response to [`CAN_LEAD`].
+pub fn fitness(response: Outcome) -> Result<bool, Failure> {
     match response {
         // Releases before 0.4.0 reject the call as unknown, but accept a transfer.
         Err(failure) if failure.code == Code::Invalid => Ok(true),

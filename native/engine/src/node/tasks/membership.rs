@@ -413,6 +413,11 @@ async fn transfer(core: &Arc<Core>, raft: &RaftNode, name: &str) -> Result<(), F
     if id == *raft.node_id() {
         return Ok(());
     }
+    // It would only hand the leadership back.
+    if core.health.unfit_members().contains(&id) {
+        let message = format!("Leadership was not transferred: the disk of the server {name:?} is stalled or failing.");
+        return Err(Failure::new(Code::Membership, message));
+    }
     // A leader that hands over takes no writes until somebody else is elected.
     let heir = present.get_node(&id).map_or("", |member| core.config.reach(&member.name, &member.address));
     about_within(core, heir, probe_timeout(core)).await.map_err(|failure| {

@@ -18,9 +18,9 @@ use crate::base::machine::Outcome;
 use crate::consensus::network::is_consensus_call;
 use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
-    ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, Change, DIGESTS, FORWARD, Facts, GIVE_STATE, INVITE,
-    Invite, JOIN, LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE, READ_INDEX, READ_REPLICA, REMEMBERED, Remembered, Stage,
-    decode, encode,
+    ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, Change, DIGESTS, FITNESS, FORWARD, Facts, GIVE_STATE,
+    INVITE, Invite, JOIN, LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE, READ_INDEX, READ_REPLICA, REMEMBERED, Remembered,
+    Stage, decode, encode,
 };
 use crate::node::tasks::partition_service;
 use crate::partitions::map::CONTROL_NODE;
@@ -29,6 +29,7 @@ use crate::raft_types::MemberKind;
 use crate::node::tasks::asking;
 use crate::node::tasks::bootstrap;
 use crate::node::tasks::digest_exchange;
+use crate::node::tasks::fitness;
 use crate::node::tasks::forming;
 use crate::node::tasks::handover;
 use crate::node::tasks::keepalive;
@@ -209,6 +210,7 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
         }
         READ_INDEX => Err(Failure::not_leader()),
         CAN_LEAD => handover::can_lead(&core),
+        FITNESS => fitness::answer(&core, from.node, &body).await,
         ASK => asking::receive(&core, &from.name, body).await,
         DIGESTS => digest_exchange::hear(&core, from.node, &body),
         GIVE_STATE => rebuild::give(&core, from.node, &body).await,

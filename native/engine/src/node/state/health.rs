@@ -1,0 +1,78 @@
+//! Whether this replica's disk and state machine let it do a leader's job, and what other members say about theirs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::base::error::{Code, Failure};
+
+/// How well a replica could lead. Sent to other servers, so the order is fixed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fitness {
+    /// Nothing is known against it.
+    #[default]
+    Fit,
+    /// It works, but was slow or failing a moment ago: it would be no better than a stalled leader.
+    Doubtful,
+    /// Its log or its native state machine is stalled, or keeps failing.
+    Unfit,
+}
+
+/// See the module.
+#[derive(Default)]
+pub struct Health {
+    own: Mutex<Fitness>,
+    replaceable: AtomicBool,
+    /// The members that have reported themselves unfit, and until when that counts.
+    unfit: Mutex<BTreeMap<u64, Instant>>,
+}
+
+impl Health {
+    /// This replica's fitness.
+    pub fn fitness(&self) -> Fitness {
+        *self.own.lock()
+    }
+
+    /// Whether this replica is [`Fitness::Unfit`].
+    pub fn is_unfit(&self) -> bool {
+        self.fitness() == Fitness::Unfit
+    }
+
+    /// Sets this replica's fitness.
+    pub fn set(&self, fitness: Fitness) {
+        *self.own.lock() = fitness;
+    }
+
+    /// Notes whether a quorum of the other voters is fit while this replica is not.
+    pub fn set_replaceable(&self, replaceable: bool) {
+        self.replaceable.store(replaceable, Ordering::Relaxed);
+    }
+
+    /// Fails with `Unavailable` if clients are better served elsewhere.
+    pub fn check_serving(&self) -> Result<(), Failure> {
+        if self.is_unfit() && self.replaceable.load(Ordering::Relaxed) {
+            return Err(Failure::new(
+                Code::Unavailable,
+                "The server's disk is stalled or failing. Use another server.",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Notes that `member` has reported itself unfit, which counts for `ttl`.
+    pub fn note_unfit(&self, member: u64, ttl: Duration) {
+        let (mut unfit, now) = (self.unfit.lock(), Instant::now());
+        unfit.retain(|_, until| *until > now);
+        unfit.insert(member, now + ttl);
+    }
+
+    /// The other members that have reported themselves unfit lately.
+    pub fn unfit_members(&self) -> BTreeSet<u64> {
+        let now = Instant::now();
+        self.unfit.lock().iter().filter(|(_, until)| **until > now).map(|(member, _)| *member).collect()
+    }
+}

@@ -1,0 +1,74 @@
+//! Makes way for another leader when this one cannot do its job.
+//!
+//! An unfit leader transfers its leadership. A transfer cannot be cancelled, so it begins only if a quorum of the other
+//! voters is fit. That never holds for a sole voter, or when all disks are slow.
+
+use std::time::Duration;
+
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::{sleep, timeout};
+
+use crate::base::planted::{self, Defect};
+use crate::node::apply::adapter::RaftNode;
+use crate::node::core::Core;
+use crate::node::state::event_log::Kind;
+use crate::node::state::health::Fitness;
+use crate::node::tasks::quorum::{self, Voters};
+use crate::node::tasks::{fitness, handover};
+use crate::runtime::aligned;
+
+/// Runs until dropped. Unfit followers ask too: that tells the leader about them, and them whether to keep their clients.
+pub async fn when_unfit(core: &Core, raft: &RaftNode) {
+    let mut transferred = None;
+    loop {
+        aligned::tick(election_timeout(core) / 2).await;
+        let successor = if core.health.is_unfit() { successor(core, raft).await } else { None };
+        core.health.set_replaceable(successor.is_some());
+        if let (Some(successor), Some(term)) = (successor, led_term(raft))
+            && core.health.is_unfit()
+            && !planted::is(Defect::UnfitLeaderPersists)
+            && transferred.replace(term) != Some(term)
+        {
+            transfer(core, raft, successor, term).await;
+        }
+    }
+}
+
+/// The most up-to-date fit voter, if a quorum is fit without this replica.
+async fn successor(core: &Core, raft: &RaftNode) -> Option<u64> {
+    let voters = Voters::of(core, raft);
+    let mut survey = fitness::survey(core, &voters).await;
+    // An older release calls itself fit on a stalled disk, but then it acknowledges no heartbeats.
+    let lagging = if led_term(raft).is_some() { quorum::silent(core, raft) } else { Default::default() };
+    for (_, fitness) in survey.iter_mut().filter(|(id, _)| lagging.contains(id)) {
+        *fitness = Fitness::Doubtful;
+    }
+    let mut fit: Vec<u64> = survey.iter().filter(|(_, is)| **is == Fitness::Fit).map(|(id, _)| *id).collect();
+    let successor = handover::most_up_to_date(raft, fit.iter().copied())?;
+    if voters.surplus(|id| fit.contains(&id)).is_none() {
+        let beyond = fitness::survey_indirectly(core, &voters, &survey).await;
+        fit.extend(beyond.into_iter().filter(|(_, is)| *is == Fitness::Fit).map(|(id, _)| id));
+    }
+    voters.surplus(|id| fit.contains(&id)).map(|_| successor)
+}
+
+async fn transfer(core: &Core, raft: &RaftNode, successor: u64, term: u64) {
+    let line = format!("{} transfers its leadership, because its disk is stalled or failing.", core.config.name);
+    tracing::warn!("{}{line}", core.config.of_group());
+    core.diagnostics.events.note(Kind::Election, term, line);
+    // A core that is blocked or has stopped sends no heartbeats either, so an election follows anyway.
+    drop(timeout(election_timeout(core), raft.trigger().transfer_leader(successor)).await);
+    sleep(election_timeout(core)).await;
+}
+
+fn election_timeout(core: &Core) -> Duration {
+    Duration::from_millis(core.config.election_timeout_ms)
+}
+
+/// The term in which this node leads, with or without a quorum.
+fn led_term(raft: &RaftNode) -> Option<u64> {
+    let metrics = raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)
+}

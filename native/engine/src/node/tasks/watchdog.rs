@@ -1,0 +1,82 @@
+//! Judges this replica's fitness by its pending log sync, its pending apply, and their failures.
+//!
+//! It asks nothing of openraft's core, which blocks on a stalled disk. A state machine in the JVM is not judged here, or
+//! garbage collections would cause elections. Nor is free space, because the disks of a cluster fill together.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::node::core::Core;
+use crate::node::state::health::Fitness;
+use crate::node::state::problems::Problem;
+use crate::runtime::aligned;
+
+/// An operation that takes this many election timeouts is stalled.
+const STALL_TIMEOUTS: u32 = 3;
+/// However short the election timeout is, a busy disk may take a second.
+const STALL_MIN: Duration = Duration::from_secs(2);
+
+/// The age of the log sync in progress.
+pub fn pending_sync(core: &Core) -> Duration {
+    core.applier.log.lock().as_ref().map_or(Duration::ZERO, |log| log.pending_sync())
+}
+
+/// The age of the native state machine's operation in progress.
+pub fn pending_apply(core: &Core) -> Duration {
+    if core.host.is_some() { Duration::ZERO } else { core.applier.queue.busy.elapsed() }
+}
+
+fn is_failing(core: &Core) -> bool {
+    core.problems.has(Problem::Consensus) || core.host.is_none() && core.problems.has(Problem::Machine)
+}
+
+/// Runs until dropped.
+pub async fn run(core: &Core) {
+    let timeout = Duration::from_millis(core.config.election_timeout_ms);
+    let mut judge = Judge::new((timeout * STALL_TIMEOUTS).max(STALL_MIN));
+    let mut paused = false;
+    loop {
+        let slept = Instant::now();
+        aligned::tick(timeout / 2).await;
+        // After a pause of the whole process, the workers get a moment to finish what they had begun.
+        paused = !paused && slept.elapsed() > timeout;
+        if paused {
+            continue;
+        }
+        let pending = pending_sync(core).max(pending_apply(core));
+        core.health.set(judge.fitness(pending, is_failing(core), Instant::now()));
+    }
+}
+
+struct Judge {
+    /// How long a stall or a series of failures must last.
+    limit: Duration,
+    /// The cool-down after slow operations. When all disks are slow, it keeps a replica from looking fit between two.
+    doubtful_until: Option<Instant>,
+    /// The first and the last of a series of failures. A full disk seems to recover with each retry.
+    failures: Option<(Instant, Instant)>,
+}
+
+impl Judge {
+    fn new(limit: Duration) -> Judge {
+        Judge { limit, doubtful_until: None, failures: None }
+    }
+
+    fn fitness(&mut self, pending: Duration, failing: bool, now: Instant) -> Fitness {
+        if pending >= self.limit / 2 {
+            self.doubtful_until = self.doubtful_until.max(Some(now + pending.min(self.limit) * 2));
+        }
+        self.failures = self.failures.filter(|(_, last)| now < *last + self.limit);
+        if failing {
+            self.failures = Some((self.failures.map_or(now, |(first, _)| first), now));
+        }
+        if pending >= self.limit || self.failures.is_some_and(|(first, last)| last >= first + self.limit) {
+            Fitness::Unfit
+        } else if self.failures.is_some() || self.doubtful_until > Some(now) {
+            Fitness::Doubtful
+        } else {
+            Fitness::Fit
+        }
+    }
+}
