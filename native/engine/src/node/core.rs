@@ -19,7 +19,7 @@ use crate::base::error::Failure;
 use crate::base::limits::SHARES_MAX;
 use crate::base::machine::Outcome;
 use crate::config::NodeConfig;
-use crate::consensus::network::RaftInbound;
+use crate::consensus::network::{RaftInbound, Silence};
 use crate::coordination::{Leaderless, OwnSession};
 use crate::datadir::DataDir;
 use crate::hosted::Host;
@@ -231,6 +231,8 @@ pub struct Core {
     pub problems: Arc<Problems>,
     /// Whether it is fit to lead.
     pub health: Health,
+    /// Whether it stands back as the leader.
+    pub silence: Silence,
     /// The key-value store's reading side, when that is the machine.
     pub reader: Option<KvReader>,
     /// This node's session in that store.

@@ -14,6 +14,7 @@ use crate::base::limits::PARTITIONS_MAX;
 use crate::base::machine::StateMachine;
 use crate::config::{NodeConfig, TransportKind};
 use crate::consensus::log::shared_wal::SharedWal;
+use crate::consensus::network::Silence;
 use crate::coordination::{Leaderless, OwnSession};
 use crate::datadir::DataDir;
 use crate::hosted::{self, Host};
@@ -297,6 +298,7 @@ fn assemble(
         reader: sides.reader,
         leaderless: Leaderless::default(),
         health: Health::default(),
+        silence: Silence::default(),
         host: sides.host,
         host_applied: watch::channel(0).0,
         network: Network {

@@ -218,6 +218,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(keepalive::run(core).boxed(), "Time and sessions ended."),
         ends(client_expiry::run(core).boxed(), "Client expiry ended."),
         ends(step_down::when_unfit(core, raft).boxed(), "The fitness check ended."),
+        ends(step_down::without_quorum(core, raft).boxed(), "The quorum check ended."),
         ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The host monitor ended."),
     ])
 }
@@ -231,7 +232,7 @@ async fn start_raft(core: &Arc<Core>, parts: &Parts) -> Result<RaftNode, Failure
         TransportKind::Host => Network::by_name(peers, me),
     };
     let network = if core.config.is_partition() { network.with_lazy_commits() } else { network };
-    let told = Arc::downgrade(core);
+    let (network, told) = (network.silenced_by(core.silence.clone()), Arc::downgrade(core));
     let network =
         network.telling(Arc::new(move |who| told.upgrade().iter().for_each(|core| event_recorder::forgot(core, who))));
     let config = Arc::new(raft_config(&core.config)?);

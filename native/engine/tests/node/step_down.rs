@@ -154,3 +154,48 @@ fn an_unfit_server_votes_but_is_refused_as_a_successor() {
         assert_eq!((scene.fleet.node("b").leader().as_deref(), scene.term("b")), (Some("b"), term + 1));
     });
 }
+
+#[test]
+fn a_leader_that_reaches_one_follower_lets_the_majority_elect_another() {
+    for (voters, cut) in [("abcd", &["c", "d"][..]), ("abcde", &["c", "d", "e"])] {
+        led_by_a(voters, async |scene| {
+            if voters.contains('e') {
+                scene.fleet.kill("e").await;
+            }
+            scene.fleet.network.separate("a", cut);
+            // Only b gets this entry, so only b can win.
+            assert!(!scene.writes("a").await);
+            scene.await_successor("c", 7).await;
+            scene.fleet.network.heal();
+            put(scene.fleet.node("a")).await;
+        });
+    }
+}
+
+#[test]
+fn a_leader_that_hears_nobody_lets_the_majority_elect_another() {
+    led_by_a("abc", async |scene| {
+        scene.fleet.network.deafen(&["a"]);
+        assert!(!scene.writes("a").await);
+        scene.await_successor("b", 8).await;
+        scene.fleet.network.deafen(&[]);
+        put(scene.fleet.node("a")).await;
+    });
+}
+
+#[test]
+fn a_silent_leader_resumes_as_soon_as_its_quorum_returns() {
+    for ms in [1_500, 2_200, 2_900, 3_600] {
+        led_by_a("abc", async |scene| {
+            scene.fleet.kill("c").await;
+            scene.fleet.network.separate("a", &["b"]);
+            // With this entry missing, b cannot win.
+            assert!(!scene.writes("a").await);
+            pause(ms).await;
+            scene.fleet.network.heal();
+            let healed = Instant::now();
+            put(scene.fleet.node("b")).await;
+            assert!(healed.elapsed() < T * 3, "{:?} after {ms} ms", healed.elapsed());
+        });
+    }
+}

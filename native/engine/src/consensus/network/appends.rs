@@ -6,6 +6,7 @@ use crate::base::error::Failure;
 use crate::transport::Peers;
 
 use super::hold::Hold;
+use super::silence::Silence;
 use super::stream::{Opening, Stream};
 
 /// Initial and maximum pause after a node could not be reached.
@@ -22,14 +23,15 @@ pub(super) struct Appends {
     pub(super) hold_for: Duration,
     /// Passed from a stream that has stalled to the next one.
     pub(super) stalls: u32,
+    pub(super) silence: Silence,
     opening: Option<Opening>,
     /// Consecutive attempts that gave no stream, or one without any answer.
     useless_openings: u32,
 }
 
 impl Appends {
-    pub(super) fn new(hold_for: Duration) -> Appends {
-        Appends { hold_for, ..Appends::default() }
+    pub(super) fn new(hold_for: Duration, silence: Silence) -> Appends {
+        Appends { hold_for, silence, ..Appends::default() }
     }
 
     /// Ensures that a stream to node `target` at `address` is open.
@@ -40,6 +42,7 @@ impl Appends {
         target: u64,
         patience: Duration,
     ) -> Result<(), Failure> {
+        self.silence.pass().await?;
         if self.stream.as_mut().is_some_and(|stream| stream.renew(patience)) {
             return Ok(());
         }

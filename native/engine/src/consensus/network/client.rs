@@ -57,9 +57,9 @@ impl Client {
         target: u64,
         address: String,
         acknowledged: Acknowledged,
-        hold: Duration,
+        appends: Appends,
     ) -> Client {
-        Client { peers, me, target, address, appends: Appends::new(hold), acknowledged }
+        Client { peers, me, target, address, appends, acknowledged }
     }
 
     fn error(&self, failure: &Failure, action: RPCTypes, within: Duration) -> RPCError<TypeConfig> {
@@ -89,6 +89,7 @@ impl Client {
         snapshot: Snapshot,
         option: &RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, Failure> {
+        self.appends.silence.pass().await?;
         let head = encode(&(vote, snapshot.meta))?;
         let stall = SNAPSHOT_STALL.min(option.hard_ttl());
         let sending = self.peers.send_snapshot(&self.address, self.target, head, snapshot.snapshot, stall);
@@ -132,6 +133,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
         let within = option.soft_ttl();
         let call = async {
+            self.appends.silence.pass().await?;
             let body = encode_request(&request, &mut BytesMut::new())?.concat();
             decode(&self.peers.call(&self.address, Some(self.target), APPEND, body.into(), within).await?)
         };

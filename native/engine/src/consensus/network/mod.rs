@@ -16,6 +16,7 @@ mod inbound;
 mod pipeline;
 mod promise;
 mod receive;
+mod silence;
 mod split;
 mod stream;
 #[cfg(test)]
@@ -33,8 +34,10 @@ pub use confirm::{LeaderState, confirm, hands_over};
 pub use inbound::RaftInbound;
 pub use promise::still_leads;
 pub use receive::{SnapshotReceiver, SnapshotSink};
+pub use silence::Silence;
 
 use self::acknowledged::Acknowledged;
+use self::appends::Appends;
 use crate::raft_types::{Member, TypeConfig};
 use crate::transport::Peers;
 
@@ -60,12 +63,13 @@ pub struct Network {
     by_name: bool,
     forgot: Forgot,
     hold: Duration,
+    silence: Silence,
 }
 
 impl Network {
     /// For node `me`, over the connections of `peers`.
     pub fn new(peers: Peers, me: u64) -> Network {
-        Network { peers, me, by_name: false, forgot: Arc::new(|_| {}), hold: hold::BRIEF }
+        Network { peers, me, by_name: false, forgot: Arc::new(|_| {}), hold: hold::BRIEF, silence: Silence::default() }
     }
 
     /// Like [`Network::new`], but uses a member's name as its address, whatever the membership says.
@@ -84,10 +88,16 @@ impl Network {
         Network { hold: hold::LONG, ..self }
     }
 
+    /// The same, but sends no appends and snapshots during `silence`.
+    pub fn silenced_by(self, silence: Silence) -> Network {
+        Network { silence, ..self }
+    }
+
     fn client(&self, target: u64, node: &Member, heartbeats: bool) -> Client {
         let address = if self.by_name { &node.name } else { &node.address };
         let acknowledged = Acknowledged::new(node.name.clone(), self.forgot.clone(), heartbeats);
-        Client::new(self.peers.clone(), self.me, target, address.clone(), acknowledged, self.hold)
+        let appends = Appends::new(self.hold, self.silence.clone());
+        Client::new(self.peers.clone(), self.me, target, address.clone(), acknowledged, appends)
     }
 }
 

@@ -103,6 +103,7 @@ impl<'a, S: Requests<Item = Request> + Unpin> Pipeline<'a, S> {
 
     fn send_ready(&mut self) -> Result<(), Failure> {
         let Some(stream) = self.appends.stream.as_mut() else { return Ok(()) };
+        self.appends.silence.check()?;
         while stream.room()
             && let Some(request) = self.ready.pop_front()
         {

@@ -73,7 +73,7 @@ pub async fn confirm(core: &Core, raft: &RaftNode, confirmed: &Sender<Option<Ins
 }
 
 /// Waits for a condition that depends only on the vote, the role and the membership.
-async fn until(raft: &RaftNode, holds: impl Fn() -> bool) {
+pub async fn until(raft: &RaftNode, holds: impl Fn() -> bool) {
     let mut metrics = raft.server_metrics();
     while !holds() {
         if metrics.changed().await.is_err() {
@@ -83,7 +83,8 @@ async fn until(raft: &RaftNode, holds: impl Fn() -> bool) {
     }
 }
 
-fn leads_others(raft: &RaftNode) -> bool {
+/// Whether this node leads and is not the only voter.
+pub fn leads_others(raft: &RaftNode) -> bool {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
     metrics.state == ServerState::Leader && !metrics.membership_config.voter_ids().eq([metrics.id])

@@ -2,12 +2,15 @@
 //!
 //! An unfit leader transfers its leadership. A transfer cannot be cancelled, so it begins only if a quorum of the other
 //! voters is fit. That never holds for a sole voter, or when all disks are slow.
+//!
+//! A leader that is cut off from its quorum falls silent, as TigerBeetle's primary does, so that the followers it still
+//! reaches are free to vote. It resumes in the same term if its quorum returns first.
 
 use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::planted::{self, Defect};
 use crate::node::apply::adapter::RaftNode;
@@ -15,8 +18,60 @@ use crate::node::core::Core;
 use crate::node::state::event_log::Kind;
 use crate::node::state::health::Fitness;
 use crate::node::tasks::quorum::{self, Voters};
-use crate::node::tasks::{fitness, handover};
+use crate::node::tasks::{check_quorum, fitness, handover};
 use crate::runtime::aligned;
+
+/// The longest silence, in election timeouts: enough for the promises to expire and for two rounds of voting.
+const SILENCE_TIMEOUTS: u32 = 4;
+
+/// Runs until dropped.
+pub async fn without_quorum(core: &Core, raft: &RaftNode) {
+    let acknowledged = || raft.data_metrics().borrow_watched().last_quorum_acked.as_deref().copied();
+    let (mut seen, mut since) = ((None, None), Instant::now());
+    loop {
+        check_quorum::until(raft, || check_quorum::leads_others(raft)).await;
+        aligned::tick(election_timeout(core) / 4).await;
+        let now = (led_term(raft), acknowledged());
+        if std::mem::replace(&mut seen, now) != now {
+            since = Instant::now();
+        }
+        if let Some(term) = now.0
+            && since.elapsed() >= election_timeout(core)
+            && !planted::is(Defect::LeaderWithoutQuorumPersists)
+            && is_in_the_way(core, raft).await
+            && acknowledged() == now.1
+        {
+            let quorum_returns = async {
+                while is_in_the_way(core, raft).await {
+                    sleep(election_timeout(core) / 4).await;
+                }
+            };
+            fall_silent(core, raft, term, quorum_returns).await;
+            since = Instant::now();
+        }
+    }
+}
+
+/// Whether this leader reaches no working quorum, while the others might form one. Missing acknowledgements do not prove
+/// that: they also wait for the followers' disks.
+async fn is_in_the_way(core: &Core, raft: &RaftNode) -> bool {
+    let (voters, me) = (Voters::of(core, raft), *raft.node_id());
+    let survey = fitness::survey(core, &voters).await;
+    let follows = |id: u64| survey.get(&id).is_some_and(|fitness| *fitness != Fitness::Unfit);
+    let may_elect = |id: u64| id != me && survey.get(&id).is_none_or(|fitness| *fitness == Fitness::Fit);
+    voters.lacking(follows) > 0 && voters.surplus(may_elect).is_some()
+}
+
+/// Sends no appends until this node no longer leads in `term`, `over` completes, or the longest silence has passed.
+async fn fall_silent(core: &Core, raft: &RaftNode, term: u64, over: impl Future<Output = ()>) {
+    let _silent = core.silence.begin();
+    tokio::select! {
+        biased;
+        () = check_quorum::until(raft, || led_term(raft) != Some(term)) => {}
+        () = sleep(election_timeout(core) * SILENCE_TIMEOUTS) => {}
+        () = over => {}
+    }
+}
 
 /// Runs until dropped. Unfit followers ask too: that tells the leader about them, and them whether to keep their clients.
 pub async fn when_unfit(core: &Core, raft: &RaftNode) {
@@ -59,7 +114,9 @@ async fn transfer(core: &Core, raft: &RaftNode, successor: u64, term: u64) {
     core.diagnostics.events.note(Kind::Election, term, line);
     // A core that is blocked or has stopped sends no heartbeats either, so an election follows anyway.
     drop(timeout(election_timeout(core), raft.trigger().transfer_leader(successor)).await);
+    // The successor has this long to catch up. If it fails, replication must not keep the others from voting.
     sleep(election_timeout(core)).await;
+    fall_silent(core, raft, term, std::future::pending()).await;
 }
 
 fn election_timeout(core: &Core) -> Duration {

@@ -37,6 +37,7 @@ async fn round(core: &Core) -> Result<u64, Failure> {
     if hands_over(&raft).await {
         return Err(Failure::new(Code::Unavailable, "The leader is transferring its leadership."));
     }
+    core.silence.check()?;
     confirm(&core.network.peers, &leader_state, within).await?;
     let leader = leader_state.vote.leader_id.to_committed();
     core.reads.set_lease(LeaderLease { leader, begun });
