@@ -9,7 +9,7 @@ use quorate_engine::kv::op::Txn;
 use quorate_engine::surroundings::{Delays, Stage};
 use tokio::time::Instant;
 
-use crate::support::fleet::{Fleet, pass, pause, put, simulate};
+use crate::support::fleet::{Fleet, logged, pass, pause, put, simulate};
 
 /// The default election timeout.
 const T: Duration = Duration::from_millis(500);
@@ -196,6 +196,30 @@ fn a_silent_leader_resumes_as_soon_as_its_quorum_returns() {
             let healed = Instant::now();
             put(scene.fleet.node("b")).await;
             assert!(healed.elapsed() < T * 3, "{:?} after {ms} ms", healed.elapsed());
+        });
+    }
+}
+
+#[test]
+fn a_stall_is_reported_while_it_lasts_and_logged_once() {
+    for (stage, what) in [(Stage::LogWrite, "A log sync"), (Stage::Apply, "Applying committed writes")] {
+        led_by_a("abc", async |scene| {
+            let (leader, stalled) = (scene.fleet.node("a"), scene.fleet.node("c"));
+            assert_eq!(leader.report().failure_tolerance, Some(1));
+            let log = logged(async {
+                scene.slow("c", Some((stage, FOREVER)));
+                put(leader).await;
+                pause(10_500).await;
+            })
+            .await;
+            assert_eq!(log.matches("The disk of c is stalled").count(), 1, "{log}");
+            let problem = stalled.report().problem.unwrap();
+            assert!(problem.contains(&format!("{what} has been pending for 10 s.")), "{problem}");
+            assert!(stalled.metrics().contains("\nquorate_stalled 1\n"));
+            assert_eq!(leader.report().failure_tolerance, Some(0));
+            scene.slow("c", None);
+            pass(4).await;
+            assert_eq!((stalled.report().problem, leader.report().failure_tolerance), (None, Some(1)));
         });
     }
 }

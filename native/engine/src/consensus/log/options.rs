@@ -70,4 +70,8 @@ pub struct LogStats {
     pub sync_mean_us: u64,
     /// Longest sync, in microseconds.
     pub sync_max_us: u64,
+    /// Median of the last few syncs, in microseconds.
+    pub sync_recent_us: u64,
+    /// Age of the batch that is being written and synced, in microseconds; 0 without one.
+    pub sync_pending_us: u64,
 }

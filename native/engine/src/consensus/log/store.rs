@@ -154,9 +154,21 @@ impl LogStore {
     /// Statistics since the store was opened.
     pub fn stats(&self) -> LogStats {
         let (syncs, sync_last_us, sync_mean_us, sync_max_us) = self.inner.seen.syncs();
+        let (sync_recent_us, sync_pending_us) =
+            (self.inner.seen.recent_median(), self.pending_sync().as_micros() as u64);
         let state = self.inner.shared.state.lock();
         let (batches, entries, bytes) = (state.batches, state.entries, state.bytes);
-        LogStats { syncs, batches, entries, bytes, sync_last_us, sync_mean_us, sync_max_us }
+        LogStats {
+            syncs,
+            batches,
+            entries,
+            bytes,
+            sync_last_us,
+            sync_mean_us,
+            sync_max_us,
+            sync_recent_us,
+            sync_pending_us,
+        }
     }
 
     /// Roughly how many bytes followed the entry `index` when the store was opened, to within a file.

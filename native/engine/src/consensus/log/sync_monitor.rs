@@ -6,6 +6,7 @@
 //! from fsync Failures?", USENIX ATC 2020.) Nothing is written after a failure either: after a power cut, a batch in
 //! the next file would follow a gap.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -15,6 +16,9 @@ use parking_lot::Mutex;
 use crate::base::error::Failure;
 use crate::base::planted::{self, Defect};
 use crate::runtime::histogram::Histogram;
+
+/// How many syncs count as recent.
+const RECENT_SYNCS: usize = 15;
 
 /// Sync statistics and the first sync failure of one log.
 #[derive(Debug, Default)]
@@ -27,6 +31,8 @@ pub(super) struct SyncMonitor {
     max_us: AtomicU64,
     /// The longest sync since the last query.
     recent_us: AtomicU64,
+    /// The durations of the last syncs, oldest first.
+    latest_us: Mutex<VecDeque<u64>>,
     failure: Mutex<Option<Failure>>,
     pub latency: Histogram,
 }
@@ -42,6 +48,21 @@ impl SyncMonitor {
         let syncs = self.syncs.load(Ordering::Relaxed);
         let mean = self.total_us.load(Ordering::Relaxed) / syncs.max(1);
         (syncs, self.last_us.load(Ordering::Relaxed), mean, self.max_us.load(Ordering::Relaxed))
+    }
+
+    /// The median of the last syncs, in microseconds. Unlike the mean, it forgets a stall.
+    pub fn recent_median(&self) -> u64 {
+        let mut latest = Vec::from(self.latest_us.lock().clone());
+        latest.sort_unstable();
+        latest.get(latest.len() / 2).copied().unwrap_or(0)
+    }
+
+    fn note_latest(&self, took_us: u64) {
+        let mut latest = self.latest_us.lock();
+        if latest.len() == RECENT_SYNCS {
+            latest.pop_front();
+        }
+        latest.push_back(took_us);
     }
 
     /// The longest sync since the last call, in microseconds.
@@ -74,8 +95,23 @@ impl SyncMonitor {
         self.last_us.store(took_us, Ordering::Relaxed);
         self.max_us.fetch_max(took_us, Ordering::Relaxed);
         self.recent_us.fetch_max(took_us, Ordering::Relaxed);
+        self.note_latest(took_us);
         if let Err(error) = outcome {
             self.failure.lock().get_or_insert_with(|| Failure::io("Making the log durable failed", &error));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_recent_sync_time_follows_the_disk_and_forgets_a_stall() {
+        let monitor = SyncMonitor::default();
+        for (took_us, times, median) in [(900, 100, 900), (60_000_000, 1, 900), (5_000, 8, 5_000), (700, 8, 700)] {
+            (0..times).for_each(|_| monitor.note_latest(took_us));
+            assert_eq!(monitor.recent_median(), median);
         }
     }
 }

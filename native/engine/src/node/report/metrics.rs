@@ -9,7 +9,7 @@ use crate::node::report::families::Families;
 use crate::node::report::usage::usage;
 use crate::node::report::{partitions, splits};
 use crate::node::state::observer::Role;
-use crate::node::tasks::{quorum, resources};
+use crate::node::tasks::{quorum, resources, watchdog};
 use crate::runtime::chance::wall_ms;
 
 /// All metrics; times in seconds, sizes in bytes, as Prometheus wants it. A node's text has those of its groups, too, with a label.
@@ -67,6 +67,7 @@ fn own(core: &Core) -> String {
     if let Some(host) = &core.host {
         gauge(&mut out, "quorate_host_lag", "Commands that the host has yet to apply.", host.lag().1 as f64);
     }
+    stalls(core, &mut out);
     latencies(core, &mut out);
     clients(core, &mut out);
     carried(core, &mut out);
@@ -76,6 +77,14 @@ fn own(core: &Core) -> String {
     store(core, &mut out);
     shared(core, &mut out);
     out
+}
+
+fn stalls(core: &Core, out: &mut String) {
+    let (sync, apply) = (watchdog::pending_sync(core), watchdog::pending_apply(core));
+    let unfit = f64::from(core.health.is_unfit());
+    gauge(out, "quorate_stalled", "1 while the log or the store is stalled or keeps failing.", unfit);
+    gauge(out, "quorate_log_sync_pending_seconds", "Age of the log sync in progress.", sync.as_secs_f64());
+    gauge(out, "quorate_apply_pending_seconds", "Age of the store's apply in progress.", apply.as_secs_f64());
 }
 
 fn latencies(core: &Core, out: &mut String) {

@@ -19,7 +19,7 @@ use crate::node::report::{partitions, splits};
 use crate::node::state::observer::{LeaderEvent, Role};
 use crate::node::state::view::Leader;
 use crate::node::tasks::bootstrap::short;
-use crate::node::tasks::{foreign, quorum, resources};
+use crate::node::tasks::{foreign, quorum, resources, watchdog};
 use crate::partitions::GROUP_PREFIX;
 use crate::raft_types::TypeConfig;
 use crate::runtime::chance::wall_ms;
@@ -180,6 +180,7 @@ fn placement(core: &Core) -> Option<Placement> {
 
 fn problem(core: &Core) -> Option<String> {
     let mut sentences = core.problems.sentences();
+    sentences.extend(watchdog::describe(core));
     sentences.extend(core.host.as_ref().and_then(|host| host.overdue()));
     if core.links().is_some() && core.problems.loss().is_some() {
         sentences.push("Partitions that have a leader keep working inside the JVM.".into());

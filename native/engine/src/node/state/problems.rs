@@ -46,6 +46,8 @@ pub enum Problem {
     Partitions,
     /// A certificate expires soon or is not valid.
     Certificate,
+    /// A log sync or an apply has been pending for several election timeouts.
+    Stall,
 }
 
 #[derive(Default)]

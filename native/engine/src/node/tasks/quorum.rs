@@ -84,14 +84,16 @@ pub fn silent(core: &Core, raft: &RaftNode) -> BTreeSet<u64> {
     others.filter(|(_, at)| at.or(elected).is_none_or(|at| at.elapsed() > limit)).map(|(id, _)| id).collect()
 }
 
-/// How many more voters may fail. `None` on a follower, which does not hear from the other followers.
+/// How many more voters may fail; unfit ones count as failed. `None` on a follower, which does not hear from the others.
 pub fn failure_tolerance(core: &Core) -> Option<u64> {
     let leader = core.leadership.borrow().leader.clone();
     match (leader, core.raft()) {
         (Some(Leader::Me), Ok(raft)) => {
             let (silent, heard) = (silent(core, &raft), acknowledged(&raft).unwrap_or_default());
             let up = |id| id == *raft.node_id() || heard.get(&id).is_some_and(Option::is_some) && !silent.contains(&id);
-            Some(Voters::of(core, &raft).surplus(up).unwrap_or(0) as u64)
+            let mut unfit = core.health.unfit_members();
+            unfit.extend(core.health.is_unfit().then_some(*raft.node_id()));
+            Some(Voters::of(core, &raft).surplus(|id| up(id) && !unfit.contains(&id)).unwrap_or(0) as u64)
         }
         (Some(Leader::Other { .. }), _) => None,
         _ => Some(0),

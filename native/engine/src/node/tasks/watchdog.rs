@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::state::health::Fitness;
 use crate::node::state::problems::Problem;
@@ -46,7 +47,44 @@ pub async fn run(core: &Core) {
         }
         let pending = pending_sync(core).max(pending_apply(core));
         core.health.set(judge.fitness(pending, is_failing(core), Instant::now()));
+        // A failure has its own, more precise report.
+        report(core, pending >= judge.limit && !is_failing(core));
     }
+}
+
+/// The problem has no duration in it, so that it is recorded once.
+fn report(core: &Core, stalled: bool) {
+    let (group, name) = (core.config.of_group(), &core.config.name);
+    if stalled && !core.problems.has(Problem::Stall) {
+        let message = format!("The disk of {name} is stalled or overloaded. Check it, or replace the server.");
+        if let Some(line) = core.problems.said.line_about("stall", &message, format!("{message} {}", age(core))) {
+            tracing::warn!("{group}{line}");
+        }
+        core.problems.set(Problem::Stall, Failure::new(Code::Unavailable, message));
+    } else if !stalled && core.problems.has(Problem::Stall) {
+        core.problems.clear(Problem::Stall);
+        if let Some(line) = core.problems.said.line("stall", format!("The disk of {name} is no longer stalled.")) {
+            tracing::info!("{group}{line}");
+        }
+    }
+}
+
+fn age(core: &Core) -> String {
+    let (sync, apply) = (pending_sync(core), pending_apply(core));
+    let what = if sync >= apply { "A log sync" } else { "Applying committed writes" };
+    format!("{what} has been pending for {} s.", sync.max(apply).as_secs())
+}
+
+/// What the status adds to the problems of `core`: the age of its stall, or else a stall in one of its node's groups.
+pub fn describe(core: &Core) -> Option<String> {
+    if core.problems.has(Problem::Stall) {
+        return Some(age(core));
+    }
+    let groups = if core.config.group.is_none() { core.groups.all() } else { Vec::new() };
+    groups.iter().find_map(|group| {
+        let stall = group.problems.of(Problem::Stall)?;
+        Some(format!("{}{} {}", group.config.of_group(), stall.message, age(group)))
+    })
 }
 
 struct Judge {

@@ -179,6 +179,8 @@ fn fsync(stats: LogStats) -> Edn {
         .raw("last-us", stats.sync_last_us)
         .raw("mean-us", stats.sync_mean_us)
         .raw("max-us", stats.sync_max_us)
+        .raw("recent-us", stats.sync_recent_us)
+        .raw("pending-us", stats.sync_pending_us)
 }
 
 fn storage(usage: Usage) -> Edn {

@@ -45,7 +45,7 @@ fn every_field_has_its_key() {
         r#":problem "a \"b\"" :last-problems [{:problem "old" :ms-ago 28}] :waiting-for "w""#,
         r#":foreign-peers [{:name "f" :address "f:1" :cluster-id "c2"}] :writes-refused "no" :agreed-index 29"#,
         r#":diverged [{:server "x" :from 30 :to 31}] :election {:cause :become-leader :term 32 :ms-ago 33}"#,
-        ":fsync {:count 34 :entries 35 :bytes 36 :last-us 37 :mean-us 38 :max-us 39}",
+        ":fsync {:count 34 :entries 35 :bytes 36 :last-us 37 :mean-us 38 :max-us 39 :recent-us 50 :pending-us 51}",
         r#":peers [{:address "p:1" :connected true :round-trip-us 40 :last-error "e"}] :voters 41"#,
         ":failure-tolerance 42 :storage {:engine :sled :keys 43 :data-bytes 44 :disk-bytes 45 :compactions 46",
         ":compaction {:done 0 :total 0}} :disk {:free-bytes 47 :total-bytes 48}",
@@ -145,6 +145,8 @@ fn full() -> Status {
             sync_last_us: 37,
             sync_mean_us: 38,
             sync_max_us: 39,
+            sync_recent_us: 50,
+            sync_pending_us: 51,
             ..LogStats::default()
         }),
         peers: vec![PeerStats {
