@@ -85,11 +85,11 @@ impl Connection<'_> {
 
     fn send(&mut self, outbound: &mut Outbound) -> Result<(), Failure> {
         // Watches are taken last and sent first, so that they precede whatever was submitted after them.
-        let writes = mem::take(&mut *self.queue.lock());
+        let (writes, routes) = (mem::take(&mut *self.queue.lock()), self.state.routes());
         let (reads, mut requests, (held, writes)) = {
             let (mut watches, mut reads) = self.watches_and_reads();
             let writes: (Vec<_>, Vec<_>) = writes.into_iter().partition(|(to, ..)| watches.is_expected_in(*to));
-            (reads.take(&self.state.requests), watches.take_requests(), writes)
+            (reads.take(&routes, &self.state.requests), watches.take_requests(), writes)
         };
         self.queue.lock().extend(held);
         for (partition, write, reply) in writes {

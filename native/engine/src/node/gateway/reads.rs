@@ -1,11 +1,13 @@
 //! Checks a client's reads, and runs them as reads of this node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -17,13 +19,22 @@ use crate::base::limits::{READS_MAX, TIMEOUT_MAX};
 use crate::base::machine::Outcome;
 use crate::kv::op::{Read, check_prefix};
 use crate::node::partitions::reading::{self, Question};
+use crate::node::router::reads::partitions_of;
 use crate::node::state::pending::Reply;
 use crate::node::state::requests::Effect;
 use crate::protocol::{Query, Response};
 use crate::session::Consistency;
 
-/// Listings of one connection that run at a time. Their pages are filtered before they count towards its budget.
+/// Listings of one connection that run at a time, besides one for each [`Lane`]. Their pages are filtered before they
+/// count towards its budget.
 const LISTINGS_MAX: usize = 16;
+
+/// What a listing may wait for. Each has a turn of its own, so that a dead partition cannot hold up the others.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Lane {
+    Partitions(u128),
+    Cursor(u64),
+}
 
 /// The reads of one connection.
 pub struct Reads<'a> {
@@ -32,6 +43,7 @@ pub struct Reads<'a> {
     outbox: Arc<Outbox>,
     pub cursors: Arc<Cursors>,
     listings: Semaphore,
+    lanes: Mutex<BTreeMap<Lane, Arc<Semaphore>>>,
 }
 
 /// The terms of one query.
@@ -46,7 +58,7 @@ impl<'a> Reads<'a> {
     pub fn new(gateway: &'a Gateway, caller: &'a Caller, outbox: Arc<Outbox>) -> Reads<'a> {
         let cursors =
             Arc::new(Cursors::new(Arc::downgrade(&caller.target), gateway.handle.clone(), gateway.cursors.clone()));
-        Reads { gateway, caller, outbox, cursors, listings: Semaphore::new(LISTINGS_MAX) }
+        Reads { gateway, caller, outbox, cursors, listings: Semaphore::new(LISTINGS_MAX), lanes: Mutex::default() }
     }
 
     /// Starts `query`, and returns what remains to be done. Exactly one response reaches the outbox.
@@ -98,8 +110,23 @@ impl<'a> Reads<'a> {
         Ok(Terms { id: query.id, consistency, deadline })
     }
 
+    fn lane(&self, read: &Read) -> Arc<Semaphore> {
+        let lane = match read {
+            Read::Next { walk } => Lane::Cursor(*walk),
+            read => Lane::Partitions(partitions_of(&self.caller.target.routes(), read)),
+        };
+        let mut lanes = self.lanes.lock();
+        lanes.retain(|_, turn| Arc::strong_count(turn) > 1);
+        lanes.entry(lane).or_insert_with(|| Arc::new(Semaphore::new(1))).clone()
+    }
+
     async fn list(&self, terms: Terms, read: Read) {
-        let _turn = self.listings.acquire().await;
+        let lane = self.lane(&read);
+        let _turn = tokio::select! {
+            biased;
+            own = lane.acquire() => own,
+            shared = self.listings.acquire() => shared,
+        };
         let cursor = if let Read::Next { walk } = read { walk } else { terms.id };
         let outcome = self.caller.rights.read(read, |read| self.fetch(terms, cursor, read)).await;
         if outcome.is_err() {

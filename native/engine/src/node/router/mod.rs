@@ -17,6 +17,7 @@ mod coordinator;
 mod dispatch;
 mod plan;
 mod queue;
+pub mod reads;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;

@@ -5,6 +5,7 @@ mod handover;
 mod limits;
 mod monitoring;
 mod ordering;
+mod outages;
 mod raw;
 mod rerouting;
 mod routing;
