@@ -10,6 +10,7 @@ use bytes::Bytes;
 use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::probes::is_probe;
 use super::reads::Reads;
 use super::state::State;
 use super::watches::Watches;
@@ -21,6 +22,8 @@ use crate::protocol::{Inbound, Outbound, PING, Request, Response};
 
 /// A gateway that sends nothing for this long is abandoned, well before the default session TTL.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// A read that has waited for this long has its partitions probed.
+const SLOW: Duration = Duration::from_secs(1);
 
 struct Connection<'a> {
     state: &'a State,
@@ -97,6 +100,7 @@ impl Connection<'_> {
             requests.push(Request::Write(partition, write));
         }
         requests.extend(reads.into_iter().map(Request::Read));
+        requests.extend(self.state.probes.lock().take(&routes, self.state.id).into_iter().map(Request::Read));
         if self.last_sent.elapsed() >= PING {
             requests.push(Request::Ping);
         }
@@ -112,6 +116,9 @@ impl Connection<'_> {
             Response::Heartbeat(description) => {
                 state.heartbeat.notify_waiters();
                 state.watches.lock().settle();
+                let (routes, watched) = (state.routes(), state.watches.lock().partitions());
+                let slow = state.reads.lock().waiting_for(&routes, SLOW);
+                state.probes.lock().heartbeat(slow, watched);
                 if let Some(description) = description {
                     state.announce("election", |view| {
                         view.welcome.iter_mut().for_each(|welcome| welcome.description = description.clone());
@@ -123,8 +130,17 @@ impl Connection<'_> {
                 // The writer waits for as long as this connection lasts.
                 drop(reply.ok_or_else(|| Failure::invalid("The server answered an unknown write."))?.send(result));
             }
+            Response::Read(id, outcome) if is_probe(id) => {
+                state.probes.lock().answered(id, outcome);
+                state.probed.notify_one();
+            }
             Response::Read(id, None) => state.reads.lock().retry(id),
             Response::Read(id, Some(outcome)) => {
+                if outcome.as_ref().is_err_and(|failure| failure.code == Code::Unavailable) {
+                    let routes = state.routes();
+                    let suspects = state.reads.lock().suspects(&routes, id);
+                    state.probes.lock().suspect(suspects);
+                }
                 let (watches, mut reads) = self.watches_and_reads();
                 if reads.answered(id, |query| watches.would_overtake(query) && state.requests.deadline(id).is_some()) {
                     due.extend(state.requests.finish(id, outcome));
@@ -141,7 +157,9 @@ impl Connection<'_> {
             Response::Events(events) => self.events.extend(events),
             Response::Changes(partition, mut changes) => {
                 changes.events.splice(..0, mem::take(&mut self.events));
+                let upto = changes.upto;
                 state.watches.lock().deliver(partition, changes)?;
+                state.probes.lock().watched(partition, upto);
             }
         }
         Ok(())

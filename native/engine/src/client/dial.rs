@@ -65,6 +65,22 @@ impl<'a> Dialer<'a> {
         Ok(dialled)
     }
 
+    /// The configured addresses, with the current gateway's last.
+    pub fn addresses(&self) -> Vec<&'a str> {
+        self.servers.iter().copied().collect()
+    }
+
+    /// Makes `address` the first that [`Dialer::connect`] tries.
+    pub fn prefer(&mut self, address: &'a str) {
+        self.servers.retain(|server| *server != address);
+        self.servers.push_front(address);
+    }
+
+    /// Makes one attempt to connect to `address`.
+    pub async fn dial(&self, address: &str) -> Result<Dialled, Failure> {
+        self.attempt(address).await.map_err(|rejection| rejection.failure)
+    }
+
     async fn race(&self) -> Result<(&'a str, Dialled), Failure> {
         let (mut idle, count) = (self.servers.clone(), self.servers.len() as u32);
         let (mut attempts, mut rejections) = (FuturesUnordered::new(), BTreeMap::new());

@@ -3,16 +3,18 @@
 //! It keeps one connection to any server, its gateway. Command ids and watch positions belong to the client, so a
 //! failover means connecting to another server and sending everything unanswered again.
 //!
-//! Dependencies point one way: `session` → `handle` → `run`, `coordinated` → `dial`, `connection` → `writer` → `state`
-//! → `reads`, `watches`.
+//! Dependencies point one way: `session` → `handle` → `run`, `coordinated` → `search` → `dial`, `connection` →
+//! `writer` → `state` → `probes`, `reads`, `watches`.
 
 mod connection;
 mod coordinated;
 mod dial;
 mod handle;
+mod probes;
 mod reads;
 mod routing;
 mod run;
+mod search;
 mod session;
 mod state;
 mod status;

@@ -15,8 +15,8 @@ use crate::node::state::requests::Requests;
 use crate::partitions::Routes;
 use crate::protocol::Query;
 
-/// The most queries in flight.
-const SENT_MAX: usize = CLIENT_READS_MAX;
+/// The most queries in flight. The rest of the gateway's limit is for probes.
+const SENT_MAX: usize = CLIENT_READS_MAX - PARTITIONS_MAX;
 /// The largest window. The room beyond it is for the first query of each lane.
 const WINDOW_MAX: usize = SENT_MAX - 2 * PARTITIONS_MAX;
 /// The pause after a gateway had no room for an answer.
@@ -37,6 +37,7 @@ fn lane_of(routes: &Routes, query: &Query) -> u128 {
 struct Entry {
     query: Query,
     lane: u128,
+    sent_at: Instant,
 }
 
 #[derive(Default)]
@@ -100,13 +101,28 @@ impl Reads {
             {
                 let Some(left) = requests.deadline(id).map(|deadline| deadline - now) else { continue };
                 query.timeout_ms = (left - MARGIN.min(left / 10)).as_millis().try_into().unwrap_or(u32::MAX);
-                self.sent.insert(id, Entry { query: query.clone(), lane: *partitions });
+                self.sent.insert(id, Entry { query: query.clone(), lane: *partitions, sent_at: now });
                 lane.sent += 1;
                 taken.push(query);
             }
         }
         self.lanes.retain(|_, lane| lane.sent > 0 || !lane.unsent.is_empty());
         taken
+    }
+
+    /// The partitions of the queries that have been in flight for at least `time`.
+    pub fn waiting_for(&self, routes: &Routes, time: Duration) -> u128 {
+        let waiting = self.sent.values().filter(|entry| entry.sent_at.elapsed() >= time);
+        waiting.fold(0, |set, entry| set | lane_of(routes, &entry.query))
+    }
+
+    /// The partitions that may have caused the query `id` to fail.
+    pub fn suspects(&self, routes: &Routes, id: u64) -> u128 {
+        match self.sent.get(&id).map(|entry| lane_of(routes, &entry.query)) {
+            // A cursor may be anywhere.
+            Some(0) => (2 << routes.partitions()) - 1,
+            lane => lane.unwrap_or(0),
+        }
     }
 
     /// Watches have moved to a new partition.

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::connection;
 use super::dial::Dialer;
+use super::search::better_gateway;
 use super::state::{State, Window};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::TIMEOUT_MAX;
@@ -67,7 +68,20 @@ async fn stay_connected(state: &State, wire: Arc<dyn Wire>) -> Result<(), Failur
         tracing::info!("{name} is connected to {server:?}.");
         state.connected(welcome);
         let began = Instant::now();
-        let Err(failure) = connection::run(state, inbound, outbound, idle_max).await else { return Ok(()) };
+        let (failure, better) = tokio::select! {
+            biased;
+            ended = connection::run(state, inbound, outbound, idle_max) => match ended {
+                Ok(()) => return Ok(()),
+                Err(failure) => (failure, None),
+            },
+            address = better_gateway(state, &dialer) => {
+                let problem = state.probes.lock().problem().unwrap_or_default();
+                (Failure::new(Code::Unavailable, problem), Some(address))
+            }
+        };
+        if let Some(address) = better {
+            dialer.prefer(address);
+        }
         let problem = format!("{name} lost its connection to {server:?} and is reconnecting. {failure}");
         tracing::info!("{problem}");
         state.announce("disconnected", |view| (view.connected, view.problem) = (false, Some(problem)));

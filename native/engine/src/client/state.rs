@@ -7,6 +7,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::probes::Probes;
 use super::reads::Reads;
 use super::watches::Watches;
 use crate::access::client_id;
@@ -92,6 +93,7 @@ pub struct State {
     pub requests: Requests,
     pub reads: Mutex<Reads>,
     pub watches: Mutex<Watches>,
+    pub probes: Mutex<Probes>,
     pub session: OwnSession,
     pub leaderless: Leaderless,
     /// Why the client has failed permanently.
@@ -105,6 +107,8 @@ pub struct State {
     pub submitted: Notify,
     /// Wakes all waiters at each heartbeat.
     pub heartbeat: Notify,
+    /// Notified when a probe has been answered.
+    pub probed: Notify,
 }
 
 impl State {
@@ -127,6 +131,7 @@ impl State {
             requests: Requests::default(),
             reads: Mutex::default(),
             watches: Mutex::default(),
+            probes: Mutex::default(),
             leaderless: Leaderless::default(),
             failure: OnceLock::new(),
             closing: watch::channel(false).0,
@@ -134,6 +139,7 @@ impl State {
             outgoing: Notify::new(),
             submitted: Notify::new(),
             heartbeat: Notify::new(),
+            probed: Notify::new(),
         })
     }
 
@@ -224,6 +230,7 @@ impl State {
     pub fn connected(&self, welcome: Welcome) {
         self.watches.lock().restart(&welcome.routes, &welcome.revisions);
         self.reads.lock().restart();
+        *self.probes.lock() = Probes::default();
         self.set_routes(welcome.routes.clone());
         self.cluster.get_or_init(|| Cluster { id: welcome.cluster });
         self.announce("connected", |view| {

@@ -80,6 +80,7 @@ impl fmt::Display for Status {
 pub fn status(state: &State) -> Status {
     let (index, in_flight) = (state.watches.lock().revision(), state.in_flight());
     let writing = state.windows().find_map(|window| window.problem.lock().clone());
+    let reading = state.probes.lock().problem();
     let view = state.view.borrow();
     let description = view.welcome.as_ref().map(|welcome| &welcome.description);
     Status {
@@ -98,7 +99,7 @@ pub fn status(state: &State) -> Status {
         members: description.map(|description| description.members.clone()).unwrap_or_default(),
         in_flight,
         reconnects: view.connections.saturating_sub(1),
-        problem: view.problem.clone().or(writing.filter(|_| in_flight > 0)),
+        problem: view.problem.clone().or(writing.filter(|_| in_flight > 0)).or(reading),
         failed: state.failure.get().map(|failure| failure.code),
     }
 }

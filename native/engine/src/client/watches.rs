@@ -118,6 +118,12 @@ impl Watches {
         self.routes.between(&from, to.as_deref()).iter().any(|piece| self.is_expected_in(piece.owner))
     }
 
+    /// The partitions that have watches, as a bit set.
+    pub fn partitions(&self) -> u128 {
+        let watched = self.subscribed.partitions.iter().enumerate().filter(|(_, one)| !one.watches.is_empty());
+        watched.map(|(number, _)| 1u128 << number).sum()
+    }
+
     /// The newest known revision of the root group.
     pub fn revision(&self) -> u64 {
         self.subscribed.partitions.first().map_or(0, |root| root.revision)

@@ -10,8 +10,10 @@ use quorate_engine::limits::CLIENT_READS_MAX;
 use quorate_engine::machine::Outcome;
 use quorate_engine::session::Consistency;
 
-use super::support::{LAYOUTS, LONG, run};
+use super::support::{LAYOUTS, LONG, lock, run};
+use super::watches::Seen;
 use crate::support::fleet::{Fleet, pass};
+use crate::support::inline::NAMES;
 
 const SOON: Duration = Duration::from_millis(500);
 
@@ -61,5 +63,57 @@ fn reads_that_wait_for_a_dead_partition_do_not_hold_up_others() {
         fleet.start_each("c").await;
         assert!(waiting.await.iter().all(Result::is_ok));
         assert_eq!(client.report().reconnects, 0);
+    });
+}
+
+#[test]
+fn a_client_that_only_reads_or_watches_leaves_a_gateway_that_cannot_reach_the_partition() {
+    run_apart(async |fleet| {
+        let connect = || fleet.connect_at("b", &NAMES);
+        let (patient, hasty, watcher, other) = (connect().await, connect().await, connect().await, connect().await);
+        let seen = [Seen::watching(&watcher, &["b"]), Seen::watching(&other, &["x"])];
+        pass(1).await;
+        fleet.network.separate("b", &["c"]);
+        let revision = fleet.put_at("a", "b").await;
+        read(&hasty, get("b"), SOON).await.unwrap_err();
+        read(&patient, get("b"), Duration::from_secs(10)).await.unwrap();
+        pass(8).await;
+        read(&hasty, get("b"), SOON).await.unwrap();
+        assert_eq!(seen[0].changes(), [revision]);
+        assert_eq!([patient, hasty, watcher, other].map(|client| client.report().reconnects), [1, 1, 1, 0]);
+    });
+}
+
+#[test]
+fn a_dead_partition_costs_a_reader_neither_its_connection_nor_its_session() {
+    run_apart(async |fleet| {
+        let client = fleet.connect_at("b", &NAMES).await;
+        let (began, seen) = (lock(&client).await, Seen::watching(&client, &["b"]));
+        fleet.kill("c").await;
+        for _ in 0..4 {
+            read(&client, get("b"), Duration::from_secs(10)).await.unwrap_err();
+        }
+        let status = client.report();
+        assert!(status.problem.unwrap().contains("cannot reach partition 1"));
+        assert_eq!((status.reconnects, client.session_left().1), (0, began));
+        // It keeps looking: the partition returns, but not for this gateway.
+        fleet.network.separate("b", &["c"]);
+        fleet.start_each("c").await;
+        let revision = fleet.put_at("a", "b").await;
+        pass(40).await;
+        assert_eq!((seen.changes(), client.report().problem), (vec![revision], None));
+        assert_eq!((client.report().reconnects, client.session_left().1), (1, began));
+    });
+}
+
+#[test]
+fn a_client_does_not_trade_one_partition_for_another() {
+    run_apart(async |fleet| {
+        fleet.a().move_partition(2, vec!["b".into()], LONG).await.unwrap();
+        let client = fleet.connect(&["b", "c"]).await;
+        let _seen = Seen::watching(&client, &["b", "x"]);
+        fleet.network.separate("b", &["c"]);
+        pass(30).await;
+        assert!(client.report().problem.is_some() && client.report().reconnects == 0, "{}", client.status());
     });
 }

@@ -19,7 +19,7 @@ use crate::support::network::APP;
 use crate::support::store::{command, number, outcome};
 
 #[derive(Default)]
-struct Seen {
+pub struct Seen {
     events: Mutex<Vec<Event>>,
     full: AtomicBool,
 }
@@ -37,7 +37,7 @@ impl WatchSink for Seen {
 }
 
 impl Seen {
-    fn watching(client: &Client, keys: &[&str]) -> Arc<Seen> {
+    pub fn watching(client: &Client, keys: &[&str]) -> Arc<Seen> {
         let seen = Arc::new(Seen::default());
         for key in keys {
             client.watch(0, true, key.as_bytes(), seen.clone()).unwrap();
@@ -46,7 +46,7 @@ impl Seen {
     }
 
     /// The revisions of the puts, with 0 for a gap.
-    fn changes(&self) -> Vec<u64> {
+    pub fn changes(&self) -> Vec<u64> {
         let revision = |event: &Event| match event {
             Event::Put { revision, .. } => Some(*revision),
             Event::Compacted { .. } => Some(0),
