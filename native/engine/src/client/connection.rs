@@ -18,7 +18,7 @@ use super::writer::{Queue, Reply, Writer};
 use crate::base::error::{Code, Failure};
 use crate::node::apply::applier::deliver;
 use crate::node::state::pending::Due;
-use crate::protocol::{Inbound, Outbound, PING, Request, Response};
+use crate::protocol::{Inbound, Outbound, PING, Request, Response, Written};
 
 /// A gateway that sends nothing for this long is abandoned, well before the default session TTL.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -127,6 +127,9 @@ impl Connection<'_> {
             }
             Response::Written(partition, result) => {
                 let reply = self.writing.remove(&partition);
+                if matches!(&result, Ok(Written::Executed(all)) if all.iter().any(|(_, index, _)| *index > 0)) {
+                    state.probes.lock().written(partition);
+                }
                 // The writer waits for as long as this connection lasts.
                 drop(reply.ok_or_else(|| Failure::invalid("The server answered an unknown write."))?.send(result));
             }

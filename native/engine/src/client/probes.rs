@@ -21,6 +21,8 @@ use crate::session::Consistency;
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A watched partition is probed after this long without a sign of life.
 const QUIET: Duration = Duration::from_secs(5);
+/// A transaction relies on a sign of life from its decider for this long.
+const RECENT: Duration = Duration::from_secs(2);
 /// An unreachable partition is no longer probed when nothing has needed it for this long.
 const NEEDED_FOR: Duration = Duration::from_secs(60);
 
@@ -85,6 +87,21 @@ impl Probes {
         if upto > partition.upto {
             (partition.upto, partition.alive) = (upto, Some(Instant::now()));
         }
+    }
+
+    /// A partition has committed a write.
+    pub fn written(&mut self, number: u16) {
+        self.0.entry(number).or_default().alive = Some(Instant::now());
+    }
+
+    /// Whether a partition has answered recently. If not, a probe is due.
+    pub fn confirm(&mut self, number: u16) -> bool {
+        let partition = self.0.entry(number).or_default();
+        let recent = within(partition.alive, RECENT);
+        if !recent {
+            (partition.needed, partition.due) = (Some(Instant::now()), !partition.in_flight);
+        }
+        recent
     }
 
     /// Decides which probes are due, given the partitions with `slow` reads and those that are `watched`.

@@ -9,7 +9,7 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::{CLIENT_IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 use crate::node::router::Sender;
 use crate::node::state::pending::Pending;
-use crate::partitions::Routes;
+use crate::partitions::{ROOT_GROUP, Routes};
 
 impl Sender for State {
     fn id(&self) -> u64 {
@@ -37,6 +37,15 @@ impl Sender for State {
 
     fn is_outdated(&self) -> bool {
         false
+    }
+
+    fn can_reach(&self, partition: u16) -> bool {
+        // A gateway without a leader of the root group sends its clients away.
+        let reached = partition == ROOT_GROUP || self.probes.lock().confirm(partition);
+        if !reached {
+            self.outgoing.notify_one();
+        }
+        reached
     }
 
     fn has_session(&self, partition: u16) -> bool {

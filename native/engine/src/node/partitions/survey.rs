@@ -63,8 +63,12 @@ async fn fetch(core: &Arc<Core>, server: &str) -> Result<(BTreeMap<u16, Report>,
 }
 
 async fn ask(core: &Arc<Core>, links: &Links, server: String) -> String {
+    let fetched = fetch(core, &server).await;
+    // Otherwise an idle link would keep a dead leader, and the next transaction would lock keys in vain.
+    let leads = |number| fetched.as_ref().is_ok_and(|(all, _)| all.get(&number).is_some_and(|report| report.leads));
+    links.all().iter().filter(|link| !leads(link.number)).for_each(|link| link.doubt(&server));
     // A failure shows in the age of the last report.
-    let Ok((replicas, splits)) = fetch(core, &server).await else { return server };
+    let Ok((replicas, splits)) = fetched else { return server };
     let led: Vec<u16> = replicas.iter().filter(|(_, report)| report.leads).map(|(number, _)| *number).collect();
     links.heard.lock().insert(server.clone(), Heard { at: Instant::now(), replicas: Some(replicas), splits });
     // Without a matching map, a partition number may denote different keys here.

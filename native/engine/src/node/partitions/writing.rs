@@ -69,6 +69,15 @@ impl Sender for Core {
         (1..REQUIRED_VERSION).contains(&self.applier.progress.borrow().level)
     }
 
+    fn can_reach(&self, partition: u16) -> bool {
+        // A removed server has no leaders, but `admit` has the better error.
+        self.problems.has(Problem::TakenOut)
+            || match self.link(partition) {
+                Some(link) => link.leader.borrow().is_some(),
+                None => self.leadership.borrow().leader.is_some(),
+            }
+    }
+
     fn has_session(&self, partition: u16) -> bool {
         // Commands for the root group are not inspected. One renewal finds out.
         self.link(partition).is_none_or(|link| *link.session_writes.borrow() > 0)

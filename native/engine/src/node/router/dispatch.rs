@@ -253,6 +253,7 @@ fn overdue(setback: Option<(u16, Code)>) -> Failure {
     let cause = match setback {
         Some((_, Code::Moved)) => "A split of its keys did not complete in time".into(),
         Some((partition, Code::Busy)) => format!("Unfinished transactions in partition {partition} blocked it"),
+        Some((partition, Code::NotLeader)) => format!("Partition {partition} has no leader, or is out of reach"),
         Some((partition, _)) => format!("Partition {partition} did not process it in time"),
         None => "It ran out of time behind earlier requests".into(),
     };

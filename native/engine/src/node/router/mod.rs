@@ -60,6 +60,8 @@ pub trait Sender: Sync {
     fn admit(&self, partition: u16, body: &Bytes) -> Result<u16, Failure>;
     /// Whether some member is known to be too old for transactions across partitions.
     fn is_outdated(&self) -> bool;
+    /// Whether this partition is believed to have a leader within reach. If not, the router soon asks again.
+    fn can_reach(&self, partition: u16) -> bool;
     /// Whether it may have ephemeral keys in this partition.
     fn has_session(&self, partition: u16) -> bool;
     /// Starts its keepalives in this partition.

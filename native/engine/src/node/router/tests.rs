@@ -29,6 +29,10 @@ impl Sender for Narrow {
         false
     }
 
+    fn can_reach(&self, _: u16) -> bool {
+        true
+    }
+
     fn has_session(&self, _: u16) -> bool {
         false
     }

@@ -51,6 +51,7 @@ pub struct Transactions {
 impl Dispatch<'_> {
     /// Sends the next `Prepare` or the `Decide` of a request that spans partitions.
     pub fn coordinate(&mut self, mut request: Request) {
+        let begins = request.coordinator.is_none();
         let coordinator = match request.coordinator.take().map_or_else(|| self.begin(&request.txn), Ok) {
             Ok(coordinator) => request.coordinator.insert(coordinator),
             Err(failure) => return self.discard(request, Err(failure)),
@@ -64,6 +65,11 @@ impl Dispatch<'_> {
             }
             *running += 1;
             request.lane = Some(lane);
+        }
+        // Only the decider can release an intent whose `Decide` may have been sent.
+        let decider = coordinator.decider();
+        if begins && !self.sender.can_reach(decider) {
+            return self.back_off(Request { coordinator: None, ..request }, decider, Code::NotLeader);
         }
         if self.state.holds.contains_key(&partition) {
             return self.state.queue.put(request, Some(Wait::Window(partition)));

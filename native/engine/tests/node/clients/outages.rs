@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use quorate_engine::Code;
 use quorate_engine::client::Client;
 use quorate_engine::kv::op::Read;
 use quorate_engine::limits::CLIENT_READS_MAX;
@@ -11,9 +12,11 @@ use quorate_engine::machine::Outcome;
 use quorate_engine::session::Consistency;
 
 use super::support::{LAYOUTS, LONG, lock, run};
+use super::transactions::transfer;
 use super::watches::Seen;
 use crate::support::fleet::{Fleet, pass};
 use crate::support::inline::NAMES;
+use crate::support::store::command;
 
 const SOON: Duration = Duration::from_millis(500);
 
@@ -115,5 +118,39 @@ fn a_client_does_not_trade_one_partition_for_another() {
         fleet.network.separate("b", &["c"]);
         pass(30).await;
         assert!(client.report().problem.is_some() && client.report().reconnects == 0, "{}", client.status());
+    });
+}
+
+#[test]
+fn a_transaction_locks_nothing_while_its_decider_is_down() {
+    run_apart(async |fleet| {
+        let (client, txn) = (fleet.connect(&["a"]).await, command(&transfer()));
+        client.write(txn.clone(), LONG).await.unwrap();
+        fleet.write(transfer()).await;
+        pass(1).await;
+        fleet.kill("c").await;
+        pass(5).await;
+        let both = |timeout| join_all([client.write(txn.clone(), timeout), fleet.a().write(txn.clone(), timeout)]);
+        let (hasty, patient) = (both(Duration::from_secs(4)), both(LONG));
+        for _ in 0..5 {
+            pass(1).await;
+            assert!(fleet.a().inspect_store(2).unwrap().intents().is_empty());
+            read(&client, get("x"), SOON).await.unwrap();
+        }
+        for failure in hasty.await.into_iter().map(Result::unwrap_err) {
+            assert!(failure.code == Code::Unavailable && failure.message.contains("Partition 1 has no"), "{failure}");
+        }
+        fleet.start_each("c").await;
+        assert!(patient.await.iter().all(Result::is_ok));
+        assert_eq!(fleet.balance("x").await, 4);
+    });
+}
+
+#[test]
+fn a_client_leaves_a_gateway_that_cannot_reach_its_decider() {
+    run_apart(async |fleet| {
+        let client = fleet.connect_at("b", &NAMES).await;
+        fleet.network.separate("b", &["c"]);
+        client.write(command(&transfer()), Duration::from_secs(10)).await.unwrap();
     });
 }
