@@ -53,6 +53,11 @@ impl Share {
         (spare || self.used + bytes <= GUARANTEED_BYTES) && self.try_take(bytes)
     }
 
+    /// Its size with `bytes` more, unless that exceeds its own limit.
+    pub fn size_with(&self, bytes: usize) -> Option<usize> {
+        Some(self.used + bytes).filter(|wanted| *wanted <= self.max)
+    }
+
     pub fn release(&mut self, bytes: usize) {
         self.used -= bytes;
         self.budget.used.fetch_sub(bytes, Ordering::Relaxed);

@@ -48,7 +48,7 @@ pub async fn serve(
     inbound: &mut Inbound,
     outbound: &mut Outbound,
 ) -> Result<Infallible, Failure> {
-    let outbox = Arc::new(Outbox::new(gateway.responses.share(CLIENT_RESPONSE_BYTES_MAX)));
+    let outbox = Outbox::new(gateway.responses.share(CLIENT_RESPONSE_BYTES_MAX), &gateway.outboxes);
     let reads = Reads::new(gateway, caller, outbox.clone());
     let mut connection = Connection::new(gateway, caller, &outbox, &reads);
     let (mut heartbeat, mut leadership) = (gateway.heartbeat.subscribe(), caller.target.leadership.subscribe());

@@ -8,6 +8,9 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::budget::Budget;
+use super::cursors::Cursors;
+use super::outbox::Outbox;
+use super::users::Users;
 use crate::access::Rights;
 use crate::base::error::Failure;
 use crate::config::ClientPort;
@@ -25,8 +28,10 @@ pub struct Gateway {
     /// Changes when heartbeats are due. They are sent together, so that the keepalives they prompt share a log entry.
     pub heartbeat: watch::Sender<()>,
     pub responses: Arc<Budget>,
+    pub outboxes: Arc<Users<Outbox>>,
     pub watches: Arc<Budget>,
     pub cursors: Arc<Semaphore>,
+    pub cursor_users: Arc<Users<Cursors>>,
     pub warnings: Warnings,
 }
 

@@ -10,6 +10,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use super::users::Users;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{CLIENT_CURSORS_MAX, GATEWAY_CURSORS_MAX};
 use crate::base::machine::Outcome;
@@ -29,6 +30,7 @@ pub struct Cursors {
     handle: Handle,
     /// Shared by all connections.
     quota: Arc<Semaphore>,
+    all: Arc<Users<Cursors>>,
     /// By the client's id.
     open: Mutex<BTreeMap<u64, Cursor>>,
 }
@@ -37,12 +39,12 @@ struct Cursor {
     /// The node's id.
     walk: u64,
     used: Instant,
-    _permit: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
 impl Cursors {
-    pub fn new(core: Weak<Core>, handle: Handle, quota: Arc<Semaphore>) -> Cursors {
-        Cursors { core, handle, quota, open: Mutex::default() }
+    pub fn new(core: Weak<Core>, handle: Handle, quota: Arc<Semaphore>, all: &Arc<Users<Cursors>>) -> Arc<Cursors> {
+        all.add(Cursors { core, handle, quota, all: all.clone(), open: Mutex::default() })
     }
 
     /// The node's id for the cursor `id`, whose next page is about to be read.
@@ -66,17 +68,31 @@ impl Cursors {
     }
 
     fn admit(&self, id: u64, walk: u64) -> Result<(), Failure> {
+        let permit = self.quota.clone().try_acquire_owned().ok().or_else(|| self.take_from_largest());
         let mut open = self.open.lock();
-        let Some(_permit) = self.quota.clone().try_acquire_owned().ok().filter(|_| open.len() < CLIENT_CURSORS_MAX)
-        else {
+        let Some(permit) = permit.filter(|_| open.len() < CLIENT_CURSORS_MAX) else {
             let message = format!(
                 "Too many cursors are open: a client may have {CLIENT_CURSORS_MAX}, and all clients of a server \
                  {GATEWAY_CURSORS_MAX}. Close those that are not needed, or try again."
             );
             return Err(Failure::new(Code::Overloaded, message));
         };
-        open.insert(id, Cursor { walk, used: Instant::now(), _permit });
+        open.insert(id, Cursor { walk, used: Instant::now(), permit });
         Ok(())
+    }
+
+    /// Closes the least recently used cursor of the connection that has the most, if that is left with no fewer than
+    /// this one will have.
+    fn take_from_largest(&self) -> Option<OwnedSemaphorePermit> {
+        let count = |cursors: &Cursors| cursors.open.lock().len();
+        let largest = self.all.largest_above(count(self) + 1, count)?;
+        let cursor = {
+            let mut open = largest.open.lock();
+            let oldest = *open.iter().min_by_key(|(_, cursor)| cursor.used)?.0;
+            open.remove(&oldest)?
+        };
+        largest.end(cursor.walk);
+        Some(cursor.permit)
     }
 
     /// Closes idle cursors if a limit has been reached.

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::budget::Budget;
 use super::context::{Caller, Gateway};
+use super::users::Users;
 use super::{connection, handshake};
 use crate::access::Tokens;
 use crate::base::error::{Code, Failure};
@@ -77,8 +78,10 @@ async fn bind(core: &Arc<Core>, port: &ClientPort, handle: &Handle) -> Result<Bo
         handle: handle.clone(),
         heartbeat: watch::channel(()).0,
         responses: Budget::new(GATEWAY_RESPONSE_BYTES_MAX),
+        outboxes: Users::new(),
         watches: Budget::new(GATEWAY_WATCH_BYTES_MAX),
         cursors: Arc::new(Semaphore::new(GATEWAY_CURSORS_MAX)),
+        cursor_users: Users::new(),
         warnings: Warnings::new(),
     });
     // Refuses malformed tokens now, not in every round of the lease.

@@ -13,6 +13,7 @@ mod lease;
 mod listener;
 mod outbox;
 mod reads;
+mod users;
 mod watches;
 mod writes;
 

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::budget::Share;
+use super::users::Users;
 use crate::kv::op::Event;
 use crate::protocol::Response;
 
@@ -16,7 +18,8 @@ const EVENT_OVERHEAD: usize = 64;
 
 #[derive(Default)]
 struct Events {
-    queued: Vec<(u64, Bytes)>,
+    /// Each with its watch and the revision that follows it.
+    queued: Vec<(u64, Bytes, u64)>,
     bytes: usize,
     /// Watches whose events were dropped, each with the first revision after the gap.
     lost: BTreeMap<u64, u64>,
@@ -35,13 +38,15 @@ struct State {
 /// Filled by any thread, emptied by the connection's task.
 pub struct Outbox {
     state: Mutex<State>,
+    /// All outboxes that share the budget.
+    all: Arc<Users<Outbox>>,
     pub wake: Notify,
 }
 
 impl Outbox {
-    pub fn new(share: Share) -> Outbox {
+    pub fn new(share: Share, all: &Arc<Users<Outbox>>) -> Arc<Outbox> {
         let state = State { share, responses: Vec::new(), response_bytes: 0, events: BTreeMap::new(), sending: 0 };
-        Outbox { state: Mutex::new(state), wake: Notify::new() }
+        all.add(Outbox { state: Mutex::new(state), all: all.clone(), wake: Notify::new() })
     }
 
     /// Queues a response without a payload. Their number is bounded by the requests in flight.
@@ -63,19 +68,47 @@ impl Outbox {
         true
     }
 
-    /// Queues an event. Over budget, the watch gets a compacted event in place of this and the following ones.
+    /// Queues an event. If the shared budget is used up, larger backlogs are dropped first. If there is still no room,
+    /// the watch gets a compacted event in place of this and the following ones.
     pub fn event(&self, partition: u16, watch: u64, event: Bytes, next_revision: u64) {
+        let bytes = event.len() + EVENT_OVERHEAD;
+        loop {
+            let mut state = self.state.lock();
+            let State { share, events, .. } = &mut *state;
+            let events = events.entry(partition).or_default();
+            if !events.lost.contains_key(&watch) && share.try_take_spare(bytes) {
+                events.bytes += bytes;
+                events.queued.push((watch, event, next_revision));
+                break;
+            }
+            // A client that is losing events already does not search again for each of them.
+            let wanted = share.size_with(bytes).filter(|_| events.lost.is_empty());
+            drop(state);
+            let Some(larger) = wanted.and_then(|wanted| self.all.largest_above(wanted, Outbox::backlog)) else {
+                self.state.lock().events.entry(partition).or_default().lost.insert(watch, next_revision);
+                break;
+            };
+            larger.drop_backlog();
+        }
+        self.wake.notify_one();
+    }
+
+    /// The bytes of the events that can still be dropped.
+    fn backlog(&self) -> usize {
+        self.state.lock().events.values().map(|events| events.bytes).sum()
+    }
+
+    /// Replaces the queued events of each watch with a gap.
+    fn drop_backlog(&self) {
         let mut state = self.state.lock();
         let State { share, events, .. } = &mut *state;
-        let (events, bytes) = (events.entry(partition).or_default(), event.len() + EVENT_OVERHEAD);
-        if !events.lost.contains_key(&watch) && share.try_take_spare(bytes) {
-            events.bytes += bytes;
-            events.queued.push((watch, event));
-        } else {
-            events.lost.insert(watch, next_revision);
+        for events in events.values_mut() {
+            share.release(mem::take(&mut events.bytes));
+            for (watch, _, next_revision) in mem::take(&mut events.queued) {
+                let oldest = events.lost.entry(watch).or_default();
+                *oldest = next_revision.max(*oldest);
+            }
         }
-        drop(state);
-        self.wake.notify_one();
     }
 
     pub fn has_events(&self) -> bool {
@@ -91,10 +124,10 @@ impl Outbox {
     /// Takes a partition's events. Call it between two transactions.
     pub fn take_events(&self, partition: u16) -> Vec<(u64, Bytes)> {
         let mut state = self.state.lock();
-        let Some(Events { mut queued, bytes, lost }) = state.events.remove(&partition) else { return Vec::new() };
+        let Some(Events { queued, bytes, lost }) = state.events.remove(&partition) else { return Vec::new() };
         state.sending += bytes;
-        queued.extend(lost.into_iter().map(|(watch, oldest)| (watch, Event::Compacted { oldest }.encode().into())));
-        queued
+        let gaps = lost.into_iter().map(|(watch, oldest)| (watch, Bytes::from(Event::Compacted { oldest }.encode())));
+        queued.into_iter().map(|(watch, event, _)| (watch, event)).chain(gaps).collect()
     }
 
     /// All that was taken has been written to the socket.

@@ -56,8 +56,12 @@ struct Terms {
 
 impl<'a> Reads<'a> {
     pub fn new(gateway: &'a Gateway, caller: &'a Caller, outbox: Arc<Outbox>) -> Reads<'a> {
-        let cursors =
-            Arc::new(Cursors::new(Arc::downgrade(&caller.target), gateway.handle.clone(), gateway.cursors.clone()));
+        let cursors = Cursors::new(
+            Arc::downgrade(&caller.target),
+            gateway.handle.clone(),
+            gateway.cursors.clone(),
+            &gateway.cursor_users,
+        );
         Reads { gateway, caller, outbox, cursors, listings: Semaphore::new(LISTINGS_MAX), lanes: Mutex::default() }
     }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use quorate_engine::client::Client;
 use quorate_engine::command::CLIENT_INCARNATIONS;
 use quorate_engine::kv::op::{Read, Txn, Upkeep, WalkAnswer};
-use quorate_engine::limits::{CLIENT_CURSORS_MAX, FRAME_BYTES_MAX, WALKS_MAX};
+use quorate_engine::limits::{CLIENT_CURSORS_MAX, FRAME_BYTES_MAX, GATEWAY_CURSORS_MAX, WALKS_MAX};
 use quorate_engine::protocol::{self, Commands, Hello, Inbound, Outbound, Request, Response, Welcome, Write, Written};
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
@@ -116,5 +116,29 @@ fn cursors_belong_to_their_connection_and_end_with_it() {
             assert_eq!(walk(&owner, all()).await.unwrap_err().code, Code::Overloaded);
         }
         assert_eq!(walk(&owner, Read::Next { walk: first.walk }).await.unwrap_err().code, Code::Compacted);
+    });
+}
+
+#[test]
+fn when_a_gateway_runs_out_of_cursors_the_client_with_the_most_loses_its_oldest() {
+    run(LAYOUTS[0], async |fleet| {
+        let writes = (0..5_000).flat_map(|key| Txn::put(format!("k{key}"), "").writes).collect();
+        fleet.write(Txn { writes, ..Txn::default() }).await;
+        let all = || Read::Walk { from: "k".into(), to: "l".into(), descending: false };
+        let mut holders = Vec::new();
+        assert_eq!(1 + 64 + 63 + 63 + 1, GATEWAY_CURSORS_MAX);
+        for count in [1, 64, 63, 63, 1, 1] {
+            let (client, mut cursors) = (fleet.connect(&["a"]).await, Vec::new());
+            for _ in 0..count {
+                cursors.push(walk(&client, all()).await.unwrap().walk);
+            }
+            holders.push((client, cursors));
+        }
+        assert_eq!(walk(&holders[2].0, all()).await.unwrap_err().code, Code::Overloaded, "nobody has more");
+        for (number, (client, cursors)) in holders.iter().enumerate() {
+            let failure = walk(client, Read::Next { walk: cursors[0] }).await.err();
+            assert_eq!(failure.map(|failure| failure.code), (number == 1).then_some(Code::Compacted));
+        }
+        walk(&holders[1].0, Read::Next { walk: holders[1].1[1] }).await.unwrap();
     });
 }

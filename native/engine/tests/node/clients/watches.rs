@@ -7,13 +7,15 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quorate_engine::client::Client;
+use quorate_engine::config::ClientConfig;
 use quorate_engine::kv::WatchSink;
 use quorate_engine::kv::op::{Event, Txn, Write};
 use quorate_engine::limits::CLIENT_RESPONSE_BYTES_MAX;
 use tokio::time::Instant;
 
-use super::support::{LAYOUTS, LONG, get_locally, increment, run};
-use crate::support::fleet::{pause, until};
+use super::support::{LAYOUTS, LONG, TOKEN, get_locally, increment, run};
+use crate::support::Events;
+use crate::support::fleet::{client_address, pause, until};
 use crate::support::inline::NAMES;
 use crate::support::network::APP;
 use crate::support::store::{command, number, outcome};
@@ -196,5 +198,36 @@ fn the_events_of_one_transaction_may_exceed_a_frame() {
         let seen = Seen::watching(&client, &["x"; 100]);
         let revision = outcome(client.write(command(&Txn::put("x", vec![0; 1 << 20])), LONG).await).revision;
         assert_eq!(seen.changes(), [revision; 100]);
+    });
+}
+
+#[test]
+fn stalled_clients_lose_their_backlogs_before_another_loses_an_event() {
+    run(LAYOUTS[0], async |fleet| {
+        let (healthy, mut stalled) = (fleet.connect(&["a"]).await, Vec::new());
+        for _ in 0..4 {
+            let mut config = ClientConfig::new("stalled", vec![client_address("a")]);
+            config.token = Some(TOKEN.into());
+            let wire = fleet.network.wire("stalled");
+            let client = Client::start_inline(config, Arc::new(Events::default()), wire).unwrap();
+            get_locally(&client, "x").await;
+            let seen = Seen::watching(&client, &["x"; 25]);
+            get_locally(&client, "x").await;
+            stalled.push((client, seen));
+        }
+        let (seen, mut written, mut last) = (Seen::watching(&healthy, &["y"]), Vec::new(), 0);
+        fleet.network.hold("a", "stalled");
+        for _ in 0..5 {
+            last = fleet.write(Txn::put("x", vec![0; 1 << 20])).await.revision;
+            written.push(fleet.write(Txn::put("y", vec![0; 5_000])).await.revision);
+        }
+        fleet.network.heal();
+        for (client, seen) in &stalled {
+            get_locally(client, "x").await;
+            let told = |event: &&Event| !matches!(event, Event::Progress { .. }) && event.next_revision() > last;
+            assert_eq!(seen.events.lock().iter().filter(told).count(), 25, "each has the last change, or a gap");
+        }
+        assert!(stalled.iter().any(|(_, seen)| seen.changes().contains(&0)));
+        assert_eq!(seen.changes(), written);
     });
 }
