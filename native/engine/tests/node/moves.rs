@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_engine::NodeConfig;
 use quorate_engine::partitions::Layout;
 
-use crate::support::fleet::{Fleet, await_node, pass, put, run};
+use crate::support::fleet::{Fleet, await_node, logged, pass, put, run};
 use crate::support::inline::TIMEOUT;
 
 /// Starts one partition on a, b and c, and adds the distant server d.
@@ -68,5 +68,22 @@ fn a_partition_moves_to_a_distant_server_under_constant_writes() {
             () = move_to(fleet, ["a", "b", "d"]) => {}
             () = writes => {}
         }
+    });
+}
+
+#[test]
+fn a_server_that_gave_up_a_replica_does_not_claim_to_be_removed_from_the_cluster() {
+    run(async |fleet| {
+        start::<0, 500>(fleet).await;
+        fleet.lead("a").await;
+        move_to(fleet, ["b", "c", "d"]).await;
+        // Keeps the new placement from d, so that its replica notices first.
+        fleet.network.hold("a", "d");
+        let log = logged(async {
+            move_to(fleet, ["b", "c", "a"]).await;
+            pass(8).await;
+        })
+        .await;
+        assert!(log.contains("no longer belongs to partition 1") && !log.contains("removed from the cluster"), "{log}");
     });
 }

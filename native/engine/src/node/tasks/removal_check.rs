@@ -15,6 +15,7 @@ use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, About, Stage, decode};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::leadership;
+use crate::partitions::GROUP_PREFIX;
 use crate::runtime::aligned;
 
 /// How often to check.
@@ -36,8 +37,10 @@ pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
         match members {
             Some(members) => {
                 let failure = removed_error(core, &members);
-                if !core.problems.has(Problem::TakenOut) {
-                    tracing::warn!("{failure}");
+                match core.config.is_partition() {
+                    _ if core.problems.has(Problem::TakenOut) => {}
+                    true => tracing::info!("{failure}"),
+                    false => tracing::warn!("{failure}"),
                 }
                 core.problems.set(Problem::TakenOut, failure);
                 last_append = before_asking;
@@ -57,6 +60,14 @@ pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
 
 /// The error for a removed server, with the remedy. `members` names the current members.
 pub fn removed_error(core: &Core, members: &str) -> Failure {
+    // Replicas move routinely. Only the root group can tell that the server itself was removed.
+    if let Some(number) = core.config.group.as_ref().and_then(|group| group.strip_prefix(GROUP_PREFIX)) {
+        let message = format!(
+            "This replica no longer belongs to partition {number}, whose servers are {members}. It is dropped once \
+             this server has the new placement; see the server's status if that takes long."
+        );
+        return Failure::new(Code::Unavailable, message);
+    }
     let (name, directory) = (&core.config.name, core.config.data_dir.display());
     let replaced = members.split(", ").any(|member| member == name);
     let cause = match replaced {
