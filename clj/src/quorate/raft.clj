@@ -343,7 +343,7 @@
       :quorum-ack-ms                        on the leader: ms since a majority last answered it
       :apply-lag :in-flight :in-flight-bytes :requests :callbacks-waiting   load
       :election                             the last election that it saw: {:cause :term :ms-ago}
-      :fsync                                {:count :entries :bytes :last-us :mean-us :max-us}
+      :fsync                                {:count :entries :bytes :last-us :mean-us :max-us :recent-us :pending-us}
       :voters :failure-tolerance            the number of voters, and how many more may fail (nil on a follower)
       :storage                              of a store: {:engine :keys :data-bytes :disk-bytes :compactions :compaction}
       :disk                                 {:free-bytes :total-bytes} of the data directory's file system

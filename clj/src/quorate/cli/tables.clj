@@ -86,6 +86,11 @@
 (defn- ms [us]
   (if us (text/fmt "%.1f ms" (/ (double us) 1000.0)) "-"))
 
+(defn- sync-us
+  "The time of recent log syncs, or the age of the pending one if that is longer. Older releases have only a mean."
+  [{:keys [recent-us pending-us mean-us]}]
+  (if recent-us (max (long recent-us) (long pending-us)) mean-us))
+
 (defn- row
   "`last-entry` is that of the leader's log, or nil; `known` are the members as the server that was asked has them."
   [leader last-entry known {:keys [name url reachable version status]}]
@@ -97,7 +102,7 @@
      (case voter? true "yes", false "no", "-") (str (or term "-")) (str (or index "-"))
      (if (and last-entry applied-log-index) (str (max 0 (- (long last-entry) (long applied-log-index)))) "-")
      (if disk (text/fmt "%.1f GiB" (/ (double (:free-bytes disk)) (* 1024.0 1024 1024))) "-")
-     (ms (:mean-us fsync)) (ms (when (seq trips) (reduce max trips))) (or version "-")]))
+     (ms (sync-us fsync)) (ms (when (seq trips) (reduce max trips))) (or version "-")]))
 
 (defn members
   "The content of `/_cluster` as a table, and the problems below it."
