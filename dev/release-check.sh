@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.." || exit
 checks() {
     cat <<END
 seeds sim SEEDS=2000
-$(printf 'seeds sim SEEDS=1000 %s=1\n' PARTITIONS SPLITS OPERATOR QUEUES CLIENTS)
+$(printf 'seeds sim SEEDS=1000 %s=1\n' PARTITIONS SPLITS OPERATOR QUEUES CLIENTS LIVENESS)
 mutants mutants
 fuzz fuzz
 torture torture MINUTES=30

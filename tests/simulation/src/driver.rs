@@ -59,6 +59,8 @@ pub struct Report {
     pub client_cases: BTreeMap<&'static str, u64>,
     /// How often each case occurred for the bank.
     pub bank_cases: BTreeMap<String, u64>,
+    /// The longest wait of a write or read under permanent faults, in tenths of an election timeout.
+    pub outage: Option<u64>,
     /// Panics, all of them caught.
     pub panics: u64,
     /// Histories that were too hard to decide.
@@ -148,6 +150,9 @@ impl<'a> Run<'a> {
         while (self.now < self.plan.duration_ms + self.agenda.delay || self.agenda.has_procedures()) && self.holds() {
             self.tick(true)?;
             self.operate()?;
+        }
+        if let Some(liveness) = self.plan.liveness.as_ref().filter(|_| self.holds()) {
+            self.check_liveness(liveness)?;
         }
         if self.holds() {
             self.recover()?;

@@ -17,6 +17,7 @@ mod faults;
 pub mod host;
 pub mod invariants;
 pub mod links;
+pub mod liveness;
 mod looking;
 pub mod machine;
 pub mod mutants;

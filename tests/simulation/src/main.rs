@@ -8,7 +8,7 @@ use clap::{Args, Parser};
 use quorate_simulation::links::{self, Scenario, Transfer};
 use quorate_simulation::mutants::Mutant;
 use quorate_simulation::network::Bandwidth;
-use quorate_simulation::plan::{CONNECTED, ELASTIC, Focus, OPERATED, PARTITIONED, Plan, QUEUED};
+use quorate_simulation::plan::{CONNECTED, ELASTIC, Focus, LIVENESS, OPERATED, PARTITIONED, Plan, QUEUED};
 use quorate_simulation::runner::{self, Order};
 use quorate_simulation::{mutants, shrink, tally};
 
@@ -69,6 +69,9 @@ struct RunOptions {
     /// Use the range of seeds with splits and transactions across partitions.
     #[arg(long)]
     splits: bool,
+    /// Use the range of seeds with permanent faults.
+    #[arg(long)]
+    liveness: bool,
     /// Do not mix in seeds with operator actions or queues.
     #[arg(long)]
     no_operator: bool,
@@ -180,6 +183,8 @@ fn loss(seeds: u64) -> io::Result<bool> {
 fn run(options: RunOptions) -> io::Result<bool> {
     let before = if options.clients {
         CONNECTED.start - 1
+    } else if options.liveness {
+        LIVENESS.start - 1
     } else if options.splits {
         ELASTIC.start - 1
     } else if options.partitions {

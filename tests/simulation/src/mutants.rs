@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::plan::{CONNECTED, ELASTIC, Focus, OPERATED, PARTITIONED, Plan, QUEUED};
+use crate::liveness::LastingFault;
+use crate::plan::{CONNECTED, ELASTIC, Focus, LIVENESS, OPERATED, PARTITIONED, Plan, QUEUED};
 #[cfg(feature = "planted")]
 use crate::runner;
 
@@ -18,7 +19,7 @@ pub struct Mutant {
 }
 
 /// All defects. Two in five ordinary seeds have a focus, too, so they would find the same defects.
-pub const ALL: [Mutant; 87] = [
+pub const ALL: [Mutant; 89] = [
     Mutant { number: 1, name: "write acknowledged before it is synced", focus: Focus::PowerCuts },
     Mutant { number: 2, name: "vote not durable", focus: Focus::Elections },
     Mutant { number: 3, name: "vote and append are reordered", focus: Focus::Elections },
@@ -110,6 +111,8 @@ pub const ALL: [Mutant; 87] = [
     Mutant { number: 85, name: "a watch reports a position past the seal", focus: Focus::Splits },
     Mutant { number: 86, name: "a backup confirms a stale view", focus: Focus::Splits },
     Mutant { number: 87, name: "a waiter overtakes the holder of a lock", focus: Focus::Expiry },
+    Mutant { number: 88, name: "a leader without a quorum blocks elections", focus: Focus::Liveness },
+    Mutant { number: 89, name: "a leader with a full or stalled disk keeps leading", focus: Focus::Liveness },
 ];
 
 /// How a defect was found.
@@ -140,7 +143,22 @@ pub fn plan(mutant: &Mutant, seed: u64) -> Plan {
     if mutant.focus == Focus::Splits {
         return Plan::new(ELASTIC.start - 1 + seed);
     }
+    if mutant.focus == Focus::Liveness {
+        let mut plans = LIVENESS.map(Plan::new).filter(disables_leader);
+        return plans.nth(seed.saturating_sub(1) as usize).unwrap_or_else(|| Plan::new(LIVENESS.start));
+    }
     if seed.is_multiple_of(2) { Plan::new(seed) } else { Plan::focused(seed, mutant.focus) }
+}
+
+/// Whether the only fault of `plan` is a permanent one that takes the leader's quorum or its disk.
+fn disables_leader(plan: &Plan) -> bool {
+    let Some(liveness) = plan.liveness.as_ref().filter(|liveness| liveness.hits_leader) else { return false };
+    plan.faults.is_empty()
+        && plan.founders > 3
+        && matches!(
+            liveness.faults[..],
+            [LastingFault::ReachesOne | LastingFault::StalledDisk | LastingFault::FullDisk]
+        )
 }
 
 /// Runs at most `budget` seeds with `mutant` planted, for at most `limit`. Fails as the file system does, without the
@@ -207,7 +225,7 @@ mod tests {
 
     #[test]
     fn every_number_is_there_once() {
-        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=87));
+        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=89));
         assert_eq!(plan(&ALL[0], 2), Plan::new(2));
         assert_ne!(plan(&ALL[0], 3), Plan::new(3));
     }

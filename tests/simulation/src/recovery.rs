@@ -67,20 +67,25 @@ impl Run<'_> {
         self.network.set_weather(self.plan.weather);
         self.network.belate(None);
         for host in 0..self.hosts.len() {
-            let usual = self.hosts[host].usual;
-            self.hosts[host].paused_until = 0;
-            self.hosts[host].suspended_until = 0;
-            self.hosts[host].break_machine(false);
-            self.hosts[host].calm();
-            self.hosts[host].disk.set_faults(|faults| *faults = Default::default());
-            if let Some(life) = &self.hosts[host].life {
-                life.delays.set(|slow| *slow = usual);
-            }
+            self.mend_host(host);
         }
         for host in self.agenda.present.clone() {
             self.start(host)?;
         }
         Ok(())
+    }
+
+    /// Ends the faults of one machine, without starting its node.
+    pub(crate) fn mend_host(&mut self, host: usize) {
+        let usual = self.hosts[host].usual;
+        self.hosts[host].paused_until = 0;
+        self.hosts[host].suspended_until = 0;
+        self.hosts[host].break_machine(false);
+        self.hosts[host].calm();
+        self.hosts[host].disk.set_faults(|faults| *faults = Default::default());
+        if let Some(life) = &self.hosts[host].life {
+            life.delays.set(|slow| *slow = usual);
+        }
     }
 
     pub(crate) fn probe(&mut self, hosts: &[usize]) {

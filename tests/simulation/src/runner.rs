@@ -1,6 +1,6 @@
 //! Runs many seeds on several threads, and sums up the results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -66,6 +66,8 @@ pub struct Sum {
     pub client_cases: BTreeMap<&'static str, u64>,
     /// How often each case occurred for the bank.
     pub bank_cases: BTreeMap<String, u64>,
+    /// The outage of each liveness seed that held, in tenths of an election timeout, with the seed.
+    pub outages: BTreeSet<(u64, u64)>,
     /// Panics that were caught.
     pub panics: u64,
     /// Histories that were too hard to decide.
@@ -94,6 +96,7 @@ impl Sum {
         report.queue_cases.iter().for_each(|(case, count)| *self.queue_cases.entry(case).or_default() += count);
         report.client_cases.iter().for_each(|(case, count)| *self.client_cases.entry(case).or_default() += count);
         report.bank_cases.iter().for_each(|(case, count)| *self.bank_cases.entry(case.clone()).or_default() += count);
+        self.outages.extend(report.outage.map(|outage| (outage, seed)));
         self.panics += report.panics;
         self.too_hard += report.too_hard;
         self.virtual_ms += report.virtual_ms;
@@ -121,6 +124,12 @@ impl Sum {
             self.elections, self.installed, self.messages, self.too_hard, self.panics
         );
         println!("{} locks taken, {} entries ended by themselves", self.turns, self.ended);
+        if let (Some((median, _)), Some((most, seed))) =
+            (self.outages.iter().nth(self.outages.len() / 2), self.outages.last())
+        {
+            let (median, most) = (*median as f64 / 10.0, *most as f64 / 10.0);
+            println!("outage in election timeouts: median {median:.1}, maximum {most:.1} (seed {seed})");
+        }
         if !self.queue_cases.is_empty() {
             println!("queues and logs: {:?}", self.queue_cases);
         }

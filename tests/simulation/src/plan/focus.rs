@@ -37,6 +37,8 @@ pub enum Focus {
     Clients,
     /// Splits and transactions across partitions.
     Splits,
+    /// Permanent faults outside a healthy majority.
+    Liveness,
 }
 
 impl Focus {
@@ -62,6 +64,7 @@ impl Focus {
             Focus::Queues,
             Focus::Clients,
             Focus::Splits,
+            Focus::Liveness,
         ])
     }
 
@@ -79,7 +82,7 @@ impl Focus {
             Focus::Damage => &[1, 2, 24, 24, 23],
             Focus::Expiry => &[0, 5, 6, 18, 18, 19, 23, 30, 30, 30, 30],
             Focus::Partitions => &[2, 21],
-            Focus::Operator | Focus::Clients | Focus::Splits => &[],
+            Focus::Operator | Focus::Clients | Focus::Splits | Focus::Liveness => &[],
             Focus::Queues => &[0, 0, 5, 17, 23],
         }
     }
@@ -111,7 +114,7 @@ impl Focus {
                 plan.weather.jitter_ms = rng.below(4);
                 plan.leased = *rng.pick(&[0, 10, 30]).unwrap_or(&10);
             }
-            Focus::Partitions | Focus::Operator | Focus::Queues | Focus::Clients | Focus::Splits => {}
+            Focus::Partitions | Focus::Operator | Focus::Queues | Focus::Clients | Focus::Splits | Focus::Liveness => {}
             Focus::Disks => plan.padding = 2_000,
             Focus::Expiry => {
                 plan.duration_ms += 4_000;

@@ -6,6 +6,7 @@ mod draw;
 mod elastic;
 mod focus;
 mod kinds;
+mod lasting;
 mod operated;
 mod partitioned;
 mod procedures;
@@ -18,6 +19,7 @@ use quorate_linear::rng::Rng;
 
 use crate::bank::Bank;
 use crate::chance::Slow;
+use crate::liveness::Liveness;
 use crate::network::{Bandwidth, Weather};
 use crate::partitioned::Partitioning;
 use crate::process::Hosting;
@@ -29,6 +31,7 @@ pub use connected::CONNECTED;
 pub use elastic::ELASTIC;
 pub use focus::Focus;
 pub use kinds::{Fault, Kind, Shape, Who};
+pub use lasting::LIVENESS;
 pub use operated::OPERATED;
 pub use partitioned::PARTITIONED;
 pub use procedures::{Data, Outage, Procedure, Servers, Starts};
@@ -68,6 +71,8 @@ pub struct Plan {
     pub fleet: Option<Fleet>,
     /// The bank, if it replaces all other workloads.
     pub bank: Option<Bank>,
+    /// The permanent faults that follow the others, if any.
+    pub liveness: Option<Liveness>,
     /// Named groups beside the nodes.
     pub groups: usize,
     /// Interval of heartbeats, in ms.
@@ -132,6 +137,9 @@ impl Plan {
 
     /// The plan of a seed.
     pub fn new(seed: u64) -> Plan {
+        if LIVENESS.contains(&seed) {
+            return lasting::plan(seed);
+        }
         if ELASTIC.contains(&seed) {
             return elastic::plan(seed);
         }
@@ -156,6 +164,9 @@ impl Plan {
 
     /// The plan of a seed with a focus.
     pub fn focused(seed: u64, focus: Focus) -> Plan {
+        if focus == Focus::Liveness {
+            return lasting::plan(seed);
+        }
         if focus == Focus::Splits {
             return elastic::plan(seed);
         }
@@ -187,6 +198,7 @@ impl Plan {
             queues: None,
             fleet: None,
             bank: None,
+            liveness: None,
             groups: 0,
             heartbeat_ms: 50,
             election_ms: 300,
@@ -235,6 +247,7 @@ impl Plan {
             queues: None,
             fleet: None,
             bank: None,
+            liveness: None,
             groups: draw::groups(&mut Rng::new(seed).split(14)),
             heartbeat_ms,
             election_ms: heartbeat_ms * rng.range(3, 8),
@@ -304,6 +317,9 @@ impl fmt::Display for Plan {
         }
         if let Some(bank) = &self.bank {
             writeln!(f, "  {bank:?}, timeout {} ms", self.patience_ms)?;
+        }
+        if let Some(liveness) = &self.liveness {
+            writeln!(f, "  {liveness:?}")?;
         }
         if self.groups > 0 {
             writeln!(f, "  {} groups beside the nodes", self.groups)?;

@@ -6,6 +6,7 @@
 mod clients;
 mod determinism;
 mod links;
+mod liveness;
 mod operator_regressions;
 mod partitions;
 mod queues;
