@@ -55,7 +55,7 @@ fn the_majority_is_served_when_the_leader_has_slow_links() {
     on_leader(LastingFault::SlowLinks, 3);
 }
 
-// On the leader, these two faults leave a healthy server unserved; see "Known failure" in the README.
+// On the leader, these two faults leave a healthy server unserved; see "Known failures" in the README.
 #[test]
 fn a_follower_that_is_cut_off_from_one_server_disturbs_nobody() {
     for fault in [LastingFault::Bridged, LastingFault::OneWay] {
