@@ -101,7 +101,9 @@ fn a_stalled_leader_hands_over_to_a_quorum_that_it_reaches_only_in_part() {
     led_by_a("abc", async |scene| {
         scene.fleet.network.separate("a", &["c"]);
         scene.slow("a", Some((Stage::LogWrite, FOREVER)));
-        scene.await_successor("c", 12).await;
+        // This gives a something to sync, and cannot commit without it.
+        assert!(!scene.writes("b").await);
+        scene.await_successor("c", 11).await;
     });
 }
 
