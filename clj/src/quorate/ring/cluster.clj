@@ -16,7 +16,16 @@
 
 (def ^:private this-process "Distinguishes this process from another server of the same name." (str (UUID/randomUUID)))
 
+(defn identified
+  "`config` with an id of its own, since one JVM may run several standalone servers."
+  [config]
+  (assoc config ::id (str (UUID/randomUUID))))
+
+(defn- own? [config report]
+  (= (::id config this-process) (:process report)))
+
 (def ^:private learn-timeout-ms "Timeout for the raft ports of the others at start." 1000)
+(def ^:private first-timeout-ms "The same for an empty server, whose checks must not miss a slow response." 3000)
 (def ^:private report-timeout-ms "Timeout for the status of the others." 700)
 
 (def client "See `quorate.ring.peers/client`." peers/client)
@@ -47,7 +56,7 @@
   [client {:keys [name] :as config} reports]
   (let [reports (merge (answers client (distinct (elsewhere config (vals reports))) learn-timeout-ms) reports)]
     (when-let [[url] (first (filter (fn [[_ report]]
-                                      (and (= name (:name report)) (not= this-process (:process report)))) reports))]
+                                      (and (= name (:name report)) (not (own? config report)))) reports))]
       (throw (ex-info (str "The server at " url " is also named " name
                            "; stop it, or start this one with another NAME.") {:error :ring/config})))))
 
@@ -65,15 +74,41 @@
                          "same values, which quorate add NAME prints.")
                     {:error :ring/config}))))
 
+(defn- check-not-listed
+  "Throws if a peer's URL leads to this server, which would join beside the voter that the entry stands for. A server
+  with data is already a member, and only warns."
+  [{:keys [name url had-data?] :as config} reports]
+  (when-let [[listed] (first (filter #(own? config (val %)) reports))]
+    (let [sentence (str "CLUSTER lists " listed " as another server, but it leads to this one, " name " at " url
+                        "; set NAME and HOST to those of that entry, or correct the entry.")]
+      (if had-data?
+        (println "Warning:" sentence)
+        (throw (ex-info sentence {:error :ring/config}))))))
+
+(defn- place [url]
+  (when-let [{:keys [host port]} (address/parse-url url)]
+    (address/node-name host port)))
+
+(defn- credible?
+  "False for a starting server that is listed under another address than its own: it may be about to refuse to start,
+  and its name must not become a voter's."
+  [config [url report]]
+  (or (:status report) (own? config report) (= (place url) (place (:url report)))))
+
+(defn- with-reports [config reports]
+  (let [reports (into {} (filter #(credible? config %)) reports)]
+    (update config :peers (partial mapv #(merge % (select-keys (reports (:url %)) [:name :raft-port]))))))
+
 (defn learn
   "The configuration with the names and raft ports that running peers report; the other peers keep the values derived
-  from CLUSTER. Throws an ex-info with a message of one sentence if another running server has this one's name, or all
-  have other partitions."
-  [client {:keys [peers] :as config}]
-  (let [reports (answers client (map :url peers) learn-timeout-ms)]
+  from CLUSTER. Throws an ex-info with a message of one sentence if another running server has this one's name, if all
+  have other partitions, or if this server is empty and one of its own peers."
+  [client {:keys [peers had-data?] :as config}]
+  (let [reports (answers client (map :url peers) (if had-data? learn-timeout-ms first-timeout-ms))]
+    (check-not-listed config reports)
     (check-alone client config reports)
     (check-layout config reports)
-    (assoc config :peers (mapv #(merge % (select-keys (reports (:url %)) [:name :raft-port])) peers))))
+    (with-reports config reports)))
 
 (defn servers
   "Name → raft address of this server and its peers, as `quorate.kv/open` takes them."
@@ -93,7 +128,7 @@
   "This server's report for the others. `status` is nil while it starts. It needs no token, so it lacks the partitions,
   whose split keys are user data."
   [{:keys [name url raft-port layout] :as config} status]
-  (cond-> {:name (:name status name), :url url, :raft-port raft-port, :process this-process
+  (cond-> {:name (:name status name), :url url, :raft-port raft-port, :process (::id config this-process)
            :version spi/version, :status (public status)}
     (:storage status) (assoc :storage (:engine (:storage status)))
     layout            (assoc :layout (layout-hash config))))

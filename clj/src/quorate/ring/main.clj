@@ -4,6 +4,7 @@
             [clojure.string :as str]
             [quorate.common.address :as address]
             [quorate.ring.app :as app]
+            [quorate.ring.bootstrap :as bootstrap]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.environment :as environment]
             [quorate.ring.flags :as flags]
@@ -14,7 +15,6 @@
             [quorate.common.text :as text]
             [quorate.spi :as spi])
   (:import (clojure.lang ExceptionInfo)
-           (java.io File)
            (java.security Security)))
 
 (set! *warn-on-reflection* true)
@@ -30,11 +30,6 @@
 
 (defn- refuse [error & sentence]
   (throw (ex-info (apply str sentence) {:error error})))
-
-(defn- has-data?
-  "Whether the data directory has a member's identity or a pending restore, see the engine's `datadir.rs`."
-  [{:keys [^String data-dir]}]
-  (boolean (some #(.exists (File. data-dir ^String %)) ["node" "recovery"])))
 
 (defn- await-peer
   "Waits until a listed server answers: an empty server needs its name and raft port. Keeps the reason in `waiting`."
@@ -62,9 +57,9 @@
       (-> :kv (spi/register! (:url config) (fn []))))))
 
 (defn- open-store [client config waiting]
-  (when (and (:join? config) (not (has-data? config)))
+  (when (and (:join? config) (not (bootstrap/has-data? config)))
     (await-peer client config waiting))
-  (let [config (assoc (cluster/learn client config) :had-data? (has-data? config))]
+  (let [config (cluster/learn client (assoc config :had-data? (bootstrap/has-data? config)))]
     (try
       (open-named config (:name config))
       (catch ExceptionInfo thrown
@@ -91,7 +86,9 @@
   everything and throws an ex-info with a message of one sentence. With JOIN and an empty directory, a listed server
   must answer within ten seconds, unless `:keep-trying?` is set."
   [config]
-  (let [client   (cluster/client config)
+  (bootstrap/check-reachable config)
+  (let [config   (cluster/identified config)
+        client   (cluster/client config)
         opened   (atom nil)
         waiting  (atom nil)
         stopping (atom false)
@@ -155,18 +152,12 @@
   (when-not (Security/getProperty "networkaddress.cache.ttl")
     (Security/setProperty "networkaddress.cache.ttl" "5")))
 
-(defn- warn-if-unreachable [{:keys [name host peers]}]
-  (when (and (address/loopback? host) (not-every? (comp address/loopback? :host) peers))
-    (println (str "Warning: other machines cannot reach this server at " host "; set HOST, or list it in CLUSTER "
-                  "under its NAME, " name "."))))
-
 (defn- start-with
   "Starts the server that the environment and the `given` variables describe, and stops it when the process ends."
   [given]
   (let [{:keys [config warnings]} (environment/configuration (System/getenv) given)
         _       (println (str "Quorate " spi/version " is starting."))
         _       (run! println warnings)
-        _       (warn-if-unreachable config)
         running (start (assoc config :keep-trying? true))]
     (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable #(stop-in-time running) "quorate-shutdown"))
     (println (str "Quorate serves " (:url config) " (raft on port " (:raft-port config)

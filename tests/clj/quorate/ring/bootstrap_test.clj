@@ -1,0 +1,73 @@
+(ns quorate.ring.bootstrap-test
+  "What standalone servers find out about each other before they form a cluster."
+  (:require [clojure.java.io :as io]
+            [clojure.string :as str]
+            [clojure.test :refer [deftest is testing]]
+            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.ring.bootstrap :as bootstrap]
+            [quorate.ring.client :as client]
+            [quorate.ring.cluster :as cluster]
+            [quorate.ring.config :as config]
+            [quorate.ring.main :as main]
+            [quorate.ring.server :as server]))
+
+(set! *warn-on-reflection* true)
+
+(defn- configured [folder server variables]
+  (config/from-env (update-vals (merge {"NAME" server, "DATA_DIR" (io/file folder server)
+                                        "ELECTION_TIMEOUT_MS" clusters/election-ms}
+                                       variables)
+                                str)))
+
+(defn- healthy? [{:keys [url]}]
+  (= 200 (client/status "GET" (str url "/_health"))))
+
+;; Such a server joined at 127.0.0.1, beside the voter that its entry stood for.
+(deftest an-empty-server-does-not-advertise-loopback-to-other-machines
+  (clusters/with-directory
+    (fn [folder]
+      ;; The check only compares addresses; it connects to none.
+      (let [check #(with-out-str (bootstrap/check-reachable (configured folder "x" (assoc % "INSECURE" true))))
+            far   {"CLUSTER" "a=http://192.0.2.1:3000,c=http://127.0.0.2:3000"}]
+        (is (re-find #"^Other machines cannot reach this server at 127.0.0.1; set HOST.*NAME, x"
+                     (str (:message (clusters/failure (check far))))))
+        (is (= "" (check (assoc far "HOST" "192.0.2.4"))) "CLUSTER may omit this server")
+        (is (= "" (check {"CLUSTER" "http://localhost:4000,http://[::ffff:127.0.0.1]:5000"})))
+        (spit (doto (io/file folder "x" "node") io/make-parents) "")
+        (is (str/starts-with? (check far) "Warning: other machines cannot reach"))))))
+
+(deftest an-empty-server-is-not-its-own-peer
+  (clusters/with-directory
+    (fn [folder]
+      (let [[port]   (clusters/server-ports 1)
+            alone    (configured folder "x" {"PORT" port})
+            misnamed (configured folder "x" {"PORT" port, "HOST" "127.0.0.2", "LISTEN" "127.0.0.1"
+                                             "CLUSTER" (str "c=http://localhost:" port)})]
+        (is (re-find #"^CLUSTER lists http://localhost:\d+ as another server, but it leads to this one, x at"
+                     (str (:message (clusters/failure (main/stop (main/start misnamed)))))))
+        (is (not (.exists (io/file folder "x"))))
+        (testing "with data it warns"
+          (let [running (main/start alone)]
+            (try (is (eventually #(healthy? alone)))
+                 (finally (main/stop running))))
+          (is (str/includes? (with-out-str (main/stop (main/start misnamed))) "Warning: CLUSTER lists")))))))
+
+(defn- reporting
+  "Calls `(f url)` with the URL of a server whose `/_node` is the value of `report`."
+  [report f]
+  (let [http (server/start (fn [_ reply _] (reply {:status 200, :headers {}, :body (.getBytes (pr-str @report))}))
+                           {:listen "127.0.0.1", :port 0, :http server/defaults})]
+    (try (f (str "http://localhost:" (:port http)))
+         (finally (server/stop http)))))
+
+(deftest the-name-of-a-server-that-may-yet-refuse-to-start-is-not-adopted
+  (let [report (atom {:name "x", :url "http://127.0.0.2:3000", :raft-port 7})]
+    (reporting report
+               (fn [url]
+                 (let [config {:name "a", :peers [{:name "c", :url url}]}
+                       peer   #(:name (first (:peers (cluster/learn (cluster/client config) config))))]
+                   (is (= "c" (peer)))
+                   (swap! report assoc :status {})
+                   (is (= "x" (peer)) "it has started")
+                   (swap! report assoc :status nil, :url url)
+                   (is (= "x" (peer)) "it is where it is listed"))))))
