@@ -110,6 +110,21 @@
     (check-layout config reports)
     (with-reports config reports)))
 
+(defn relearn
+  "[[learn]] again, for an empty server that is already running. A twin or a peer with other partitions is the one that
+  has to give way, so its report is ignored. Throws only if this server is one of its own peers."
+  [client {:keys [name peers] :as config}]
+  (let [reports (answers client (map :url peers) first-timeout-ms)]
+    (check-not-listed config reports)
+    (reduce (fn [known [url report]]
+              (let [learned (with-reports known {url report})]
+                (if (and (= (layout-hash config) (:layout report))
+                         (apply distinct? name (map :name (:peers learned))))
+                  learned
+                  known)))
+            config
+            reports)))
+
 (defn servers
   "Name → raft address of this server and its peers, as `quorate.kv/open` takes them."
   [{:keys [name host raft-port peers]}]

@@ -56,20 +56,26 @@
     (doto (kv-store/open (assoc config :servers (cluster/servers config)))
       (-> :kv (spi/register! (:url config) (fn []))))))
 
-(defn- open-store [client config waiting]
+(defn- open-store [config]
+  (try
+    (open-named config (:name config))
+    (catch ExceptionInfo thrown
+      (let [owner (:owner (ex-data thrown))]
+        (cond (nil? owner)                     (throw thrown)
+              (= owner (:former-name config))  (open-named config owner)
+              :else (refuse :ring/config "The data in " (:data-dir config) " belongs to the server " owner
+                            ", but this server is " (:name config)
+                            "; if you moved or upgraded the server, start it with NAME=" owner ". Under systemd, set "
+                            "that in /etc/quorate/quorate.env."))))))
+
+(defn- start-node
+  "Opens the store into the atom `:store` of `server`, see [[bootstrap/keep-asking!]]."
+  [{:keys [client store] :as server} config waiting]
   (when (and (:join? config) (not (bootstrap/has-data? config)))
     (await-peer client config waiting))
   (let [config (cluster/learn client (assoc config :had-data? (bootstrap/has-data? config)))]
-    (try
-      (open-named config (:name config))
-      (catch ExceptionInfo thrown
-        (let [owner (:owner (ex-data thrown))]
-          (cond (nil? owner)                     (throw thrown)
-                (= owner (:former-name config))  (open-named config owner)
-                :else (refuse :ring/config "The data in " (:data-dir config) " belongs to the server " owner
-                              ", but this server is " (:name config)
-                              "; if you moved or upgraded the server, start it with NAME=" owner ". Under systemd, set "
-                              "that in /etc/quorate/quorate.env.")))))))
+    (reset! store (open-store config))
+    (bootstrap/keep-asking! (assoc server :open open-store) config)))
 
 (defn- wrap-readiness
   "Fails `/_health` once the server is `stopping`, so that load balancers move away while it still serves."
@@ -100,7 +106,8 @@
     (try
       (let [http (server/start (wrap-readiness (:handler api) stopping) config)]
         (try
-          (reset! opened (open-store client (assoc config :certificate (:certificate http)) waiting))
+          (start-node {:client client, :store opened, :stopping stopping, :fail #(.complete (server/ended http) %)}
+                      (assoc config :certificate (:certificate http)) waiting)
           {:http http, :store opened, :drain-api (:drain api), :stop-api (:stop api), :stopping stopping
            :delay-ms (:shutdown-delay-ms config 0)
            :drain-ms (min (long drain-ms-max) (+ 1000 (long (:command-timeout-ms config))))}
@@ -120,7 +127,8 @@
   (drain-api)
   (server/stop http drain-ms)
   (stop-api)
-  (kv-store/close @store))
+  (locking store
+    (kv-store/close @store)))
 
 (defn- stop-in-time
   "`stop` for the shutdown hook: waits for a bounded time. Prints, because the JVM is already closing the log."
@@ -176,7 +184,9 @@
             (finally (when (or (instance? OutOfMemoryError thrown) (instance? LinkageError thrown))
                        (.complete (server/ended http) thrown)))))))
   (when-let [failure (server/join http)]
-    (give-up (str "The server can no longer serve requests and must be restarted: " failure))))
+    (give-up (if (= :ring/config (:error (ex-data failure)))
+               (ex-message failure)
+               (str "The server can no longer serve requests and must be restarted: " failure)))))
 
 (defn- run
   "Runs the server until the process is stopped. `(given)` returns the variables of its flags, or throws."

@@ -8,8 +8,10 @@
             [quorate.ring.client :as client]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.config :as config]
+            [quorate.ring.kv-store :as kv-store]
             [quorate.ring.main :as main]
-            [quorate.ring.server :as server]))
+            [quorate.ring.server :as server]
+            [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)
 
@@ -71,3 +73,69 @@
                    (is (= "x" (peer)) "it has started")
                    (swap! report assoc :status nil, :url url)
                    (is (= "x" (peer)) "it is where it is listed"))))))
+
+(defn- with-servers
+  "Calls `(f start)`. `(start name)` starts a, b or c, which have Raft ports of their own, and returns its `:url` and
+  `:store`."
+  [f]
+  (clusters/with-directory
+    (fn [folder]
+      (let [ports   (zipmap ["a" "b" "c"] (map vector (clusters/server-ports 3) (clusters/free-ports 3)))
+            listed  (str/join "," (for [[server [port]] ports] (str server "=http://localhost:" port)))
+            running (atom [])]
+        (try
+          (f (fn [server]
+               (let [config (configured folder server {"CLUSTER" listed, "RAFT_PORT" (second (ports server))})]
+                 (assoc (peek (swap! running conj (main/start config))) :url (:url config)))))
+          (finally (run! main/stop @running)))))))
+
+(defn- members [{:keys [store]}]
+  (sort (map (juxt :name :voter) (:members (spi/status (:kv @store))))))
+
+(def ^:private three-voters [["a" true] ["b" true] ["c" true]])
+
+;; The first server guessed the others' Raft ports, and never asked again.
+(deftest servers-with-their-own-raft-ports-start-in-any-order
+  (testing "one after another"
+    (with-servers
+      (fn [start]
+        (let [servers (mapv start ["a" "b" "c"])]
+          (doseq [server servers]
+            (is (eventually #(healthy? server)))
+            (is (eventually #(= three-voters (members server)))))))))
+  (testing "the last one after a majority has bootstrapped with a guess of its port"
+    (with-servers
+      (fn [start]
+        (let [[b a] (mapv start ["b" "a"])]
+          (is (eventually #(every? healthy? [a b])))
+          (let [stores (mapv (comp deref :store) [a b])
+                c      (start "c")]
+            (is (eventually #(healthy? c)))
+            (is (eventually #(= three-voters (members a))))
+            (is (every? true? (map identical? stores (map (comp deref :store) [a b]))) "members keep running")))))))
+
+(deftest a-running-server-ignores-twins-and-other-layouts
+  (let [report (atom nil)]
+    (reporting report
+               (fn [url]
+                 (let [config {:name "a", :peers [{:name "c", :url url, :raft-port 1}]}
+                       port   (fn [more]
+                                (reset! report (merge {:name "c", :url url, :raft-port 7} more))
+                                (:raft-port (first (:peers (cluster/relearn (cluster/client config) config)))))]
+                   (is (= [7 1 1] (map port [{} {:name "a"} {:layout 5}]))))))))
+
+(deftest a-promise-made-while-the-node-closes-keeps-its-list-of-servers
+  (clusters/with-directory
+    (fn [folder]
+      (let [report (atom nil)
+            opened (promise)]
+        (reporting report
+                   (fn [url]
+                     (let [config {:name "a", :host "127.0.0.1", :raft-port 2, :data-dir (str folder)
+                                   :peers [{:name "c", :url url, :host "127.0.0.1", :raft-port 1}]}]
+                       (reset! report {:name "c", :url url, :raft-port 7})
+                       (with-redefs [kv-store/close (fn [_] (spit (io/file folder "forming") ""))]
+                         (bootstrap/keep-asking! {:client (cluster/client config), :store (atom nil)
+                                                  :stopping (atom false), :open opened, :fail opened}
+                                                 config)
+                         (is (= config (deref opened 60000 :late)))))))))))
