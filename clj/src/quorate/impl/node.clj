@@ -226,10 +226,12 @@
   (raft-state/raft-state rt (status rt)))
 
 (defn monitored!
-  "Reports the event `[op data]`, which began at `started-ns`, to the monitor, if there is one."
-  [rt op data started-ns]
-  (when (monitor/on? (:monitor rt))
-    (monitor/event! (:monitor rt) rt (:state-now rt) op data started-ns)))
+  "Reports the event `[op data]`, which began at `started-ns`, to the monitor, if there is one. `bytes` is the size of
+  the entry in `data`."
+  ([rt op data started-ns] (monitored! rt op data 0 started-ns))
+  ([rt op data bytes started-ns]
+   (when (monitor/on? (:monitor rt))
+     (monitor/event! (:monitor rt) rt (:state-now rt) op data bytes started-ns))))
 
 ;; ------------------------------------------------------------------------------------------------- submissions
 

@@ -13,9 +13,14 @@ public class Cell {
     /** Until then, the entry's name, for error messages. */
     private Object value;
     private volatile long revision;
+    private final int size;
 
-    /** An entry as the store sent it; {@code decode} makes its value from {@code name} and {@code bytes}. */
-    public Cell(long revision, Object name, byte[] bytes, IFn decode) {
+    /**
+     * An entry as the store sent it, with its encoded {@code key}; {@code decode} makes its value from {@code name} and
+     * {@code bytes}.
+     */
+    public Cell(long revision, byte[] key, Object name, byte[] bytes, IFn decode) {
+        this.size = key.length + bytes.length;
         this.value = name;
         this.revision = revision;
         this.bytes = bytes;
@@ -25,6 +30,7 @@ public class Cell {
     Cell(Object value) {
         this.value = value;
         this.decode = null;
+        this.size = 0;
     }
 
     /** The value. Throws an ex-info that names the key if it cannot be decoded. */
@@ -64,6 +70,11 @@ public class Cell {
     /** The revision of the last change; 0 until the store has acknowledged it. */
     public final long revision() {
         return revision;
+    }
+
+    /** The bytes of the encoded key and value; 0 for a value that this process has written. */
+    public final int size() {
+        return size;
     }
 
     final void writtenAt(long at) {

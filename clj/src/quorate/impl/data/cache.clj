@@ -32,8 +32,9 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-;; A structure's cells, their value, and the revision of the last change they include.
-(deftype-once State [cells value ^long changed])
+;; A structure's cells, their value, and the revision of the last change they include. `written` is a running total of
+;; the memory that the structure's changes have allocated, which bounds backlogs of states.
+(deftype-once State [cells value ^long changed ^long written])
 
 ;; A cached structure. `number` gives sources a total order, and `route` memoizes [[owner]]. `state` duplicates the
 ;; cache entry for fast reads. During a load, `loading` buffers the latest event for each entry; otherwise it is nil.
@@ -185,19 +186,28 @@
 
 ;; ---------------------------------------------------------------------------------------------------- publishing
 
-(defn- state-of [^Source source cells changed]
-  (State. cells (view/render (.-view source) cells) changed))
+(def ^:private ^:const entry-bytes "Roughly what an entry takes in the heap, besides its key and value." 128)
+
+(defn- with-cell
+  "Adds the memory of `cell`, or of a deletion if it is nil, to `total`."
+  [total ^Cell cell]
+  (+ (long total) entry-bytes (long (if cell (.size cell) 0))))
+
+(defn- state-of [^Source source [cells bytes] changed]
+  (let [before (state source)]
+    (State. cells (view/render (.-view source) cells) changed (+ (long bytes) (if before (.-written before) 0)))))
 
 (defn- publish!
-  "Publishes `changed`, a map from sources to new cells, and notifies their observers if `notify?`."
+  "Publishes `changed`, a map from sources to their new cells and the bytes that those add, and notifies their observers
+  if `notify?`."
   [^Cache cache changed revision notify?]
-  (let [new (reduce-kv (fn [found ^Source source cells] (assoc found source (state-of source cells revision))) {}
-                       changed)]
+  (let [new (reduce-kv (fn [found source change] (assoc found source (state-of source change revision))) {} changed)]
     (vreset! (.-states cache) (reduce-kv assoc (states cache) new))
-    (reduce-kv (fn [_ ^Source source state]
+    (reduce-kv (fn [_ ^Source source ^State state]
                  (vreset! (.-state source) state)
                  (when notify?
-                   (run! #(observer/offer! % state) (.deref ^Volatile (.-observers source)))))
+                   (run! #(observer/offer! % state (.-changed state) (.-written state))
+                         (.deref ^Volatile (.-observers source)))))
                nil new)))
 
 (defn arrived!
@@ -226,7 +236,7 @@
     (dissoc cells (.-entry event))))
 
 (defn- with-event
-  "Applies `event` to `changed`, a map from sources to cells, or buffers it if its source is loading."
+  "Applies `event` to `changed`, as [[publish!]] takes it, or buffers it if its source is loading."
   [changed ^Event event]
   (let [^Source source (.-source event)
         held           (.deref ^Volatile (.-loading source))]
@@ -240,7 +250,8 @@
           changed)
 
       :else
-      (assoc changed source (apply-event (or (get changed source) (.-cells (state source))) event)))))
+      (let [[cells bytes] (or (get changed source) [(.-cells (state source)) 0])]
+        (assoc changed source [(apply-event cells event) (with-cell bytes (.-cell event))])))))
 
 (defn complete!
   "Publishes the batch of the partition `origin`, one revision at a time so that observers see each."
@@ -287,7 +298,7 @@
             cells (reduce apply-if-newer cells held)]
         (vreset! (.-loading source) nil)
         (vreset! (.-frozen source) nil)
-        (publish! cache {source cells}
+        (publish! cache {source [cells (reduce with-cell 0 (vals cells))]}
                   (reduce (fn [^long most ^Event event] (max most (.-revision event))) revision held)
                   (not (same-cells? (state source) cells)))
         true))))

@@ -24,11 +24,11 @@
   (cache/ignore! cache source observer))
 
 (defn- recorded-before [o revision]
-  (loop [^State state (observer/seen o), taken 1]
+  (loop [^State state (observer/seen o)]
     (let [[_ ^State later] (observer/take! o 0)]
       (cond
-        (= taken observer/waiting-max)                    nil
-        (and later (< (.-changed later) (long revision))) (recur later (inc taken))
+        (and later (< (.-changed later) (long revision))) (recur later)
+        (observer/skipped-before? o (long revision))      nil
         :else                                             (.-cells state)))))
 
 (defn cells-before!

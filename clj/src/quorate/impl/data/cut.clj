@@ -42,13 +42,23 @@
 
 (def ^:private ^:const states-max "The most states of one structure that are retained while a cut is taken." 65536)
 
+(def ^:private ^:const bytes-max "The most bytes written between the first and the last of them." (* 64 1024 1024))
+
+(defn- with-state
+  "Adds `state` to the queue `states`, and drops the oldest ones that exceed the bounds."
+  [states ^State state]
+  (loop [states (conj states state)]
+    (if (or (< states-max (count states)) (< bytes-max (- (.-written state) (.-written ^State (peek states)))))
+      (recur (pop states))
+      states)))
+
 (defn- record!
   "Starts collecting the states of `source`, once it is loaded."
   [cache source timeout-ms]
   (let [ready  (cache/ready source)
         _      (subscription/await! source timeout-ms)
         states (volatile! nil)
-        add!   (fn [_] (vswap! states #(conj (cond-> % (<= states-max (count %)) pop) (cache/state source))))]
+        add!   (fn [_] (vswap! states with-state (cache/state source)))]
     (locking cache
       (vreset! states (conj PersistentQueue/EMPTY (cache/state source)))
       {:source source, :ready ready, :states states, :observer (cache/observe! cache source add!)})))

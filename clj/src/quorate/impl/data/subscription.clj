@@ -61,7 +61,7 @@
                           (let [entry (view/entry-name view k)]
                             (if (identical? view/no-entry entry)
                               cells
-                              (put cells entry (Cell. (long revision) entry value decode)))))
+                              (put cells entry (Cell. (long revision) k entry value decode)))))
                         cells payload))
 
 (defn- all-cells! [cache view decode timeout-ms]
@@ -79,7 +79,8 @@
     (let [request (read/get-request encoded/coder (:local wire/consistencies) (view/location view))
           found   @(read! cache request timeout-ms (fn [payload] (read/get-answer encoded/coder payload)))]
       (cond-> (view/no-cells view)
-        found (assoc view/only (Cell. (long (:mod-revision found)) view/only (:value found) decode))))))
+        found (assoc view/only
+                     (Cell. (long (:mod-revision found)) (view/location view) view/only (:value found) decode))))))
 
 (defn barrier!
   "A read barrier for the partition of `source`. Returns a CompletableFuture of its current revision, completed once
@@ -180,11 +181,12 @@
   (if (.hasRemaining in) (long (.getShort in)) 0))
 
 (defn- arrived! [^Cache cache ^Source source ^ByteBuffer in revision put?]
-  (let [entry (view/entry-name (.-view source) (wire/take-blob in))]
+  (let [k     (wire/take-blob in)
+        entry (view/entry-name (.-view source) k)]
     (when-not (= view/no-entry entry)
       (let [cell (when put?
                    (.getLong in)
-                   (Cell. (long revision) entry (wire/take-blob in) (.-decode source)))]
+                   (Cell. (long revision) k entry (wire/take-blob in) (.-decode source)))]
         (cache/arrived! cache (origin in) (Event. source entry cell revision (cache/ready source)))))))
 
 (defn- gap!

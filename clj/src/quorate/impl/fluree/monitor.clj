@@ -13,9 +13,10 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const events-max "Size of a monitor's queue; further events are dropped and counted." 4096)
+(def ^:private ^:const bytes-max "The same for the bytes of the entries in its events." (* 32 1024 1024))
 (def ^:private ^:const join-ms "How long [[stop!]] waits for the last events." 2000)
 
-(deftype-once Monitor [f runner last-state ^AtomicLong dropped])
+(deftype-once Monitor [f runner last-state ^AtomicLong dropped ^AtomicLong waiting-bytes])
 (deftype-once Slot [^AtomicReference monitor ^AtomicLong applied])
 
 (defn slot
@@ -56,11 +57,15 @@
 
 (defn event!
   "Reports the event `[op data]`, which began at `started-ns` (System/nanoTime) and has ended, to the monitor, if there
-  is one. `state-now` makes a raft state. Never blocks."
-  [^Slot slot rt state-now op data started-ns]
+  is one. `state-now` makes a raft state; `bytes` is the size of the entry in `data`, if any. Never blocks."
+  [^Slot slot rt state-now op data bytes started-ns]
   (when-let [m (monitor slot)]
-    (let [event {:time (took started-ns), :instant (System/currentTimeMillis), :event [op data]}]
-      (when-not (runner/offer! (.-runner ^Monitor m) (fn [] (tell! rt m state-now event)))
+    (let [event {:time (took started-ns), :instant (System/currentTimeMillis), :event [op data]}
+          add!  (fn [^long n] (.addAndGet ^AtomicLong (.-waiting-bytes ^Monitor m) n))
+          left! (fn [] (add! (- (long bytes))))]
+      (when-not (and (or (<= (long (add! bytes)) (long bytes-max)) (zero? (long bytes)))
+                     (runner/offer! (.-runner ^Monitor m) (fn [] (left!) (tell! rt m state-now event))))
+        (left!)
         (when (= 1 (.incrementAndGet ^AtomicLong (.-dropped ^Monitor m)))
           (log/warn (str "The monitor function is too slow and misses events; :monitor-dropped in the status "
                          "counts them.")))))))
@@ -78,7 +83,7 @@
                   (if (= :leader status) :append-entries-response :append-entries)
                   {:term term, :leader-id leader, :prev-log-index before, :leader-commit applied
                    :count (- applied before)}
-                  (System/nanoTime)))))))
+                  0 (System/nanoTime)))))))
 
 (defn set!
   "Replaces the monitor by `f`; nil removes it. `applied` is the index of the last applied entry."
@@ -86,11 +91,11 @@
   (let [started (System/nanoTime)
         next-m  (when f
                   (Monitor. f (runner/runner (str "quorate-monitor-" (:name rt)) events-max)
-                            (atom (without-config (state-now))) (AtomicLong.)))]
+                            (atom (without-config (state-now))) (AtomicLong.) (AtomicLong.)))]
     (.set ^AtomicLong (.-applied slot) (long applied))
     (when-let [before (.getAndSet ^AtomicReference (.-monitor slot) next-m)]
       (runner/stop! (.-runner ^Monitor before) 0))
-    (event! slot rt state-now :monitor f started)))
+    (event! slot rt state-now :monitor f 0 started)))
 
 (defn stop!
   "Ends the monitor after its queued events."

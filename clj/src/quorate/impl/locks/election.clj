@@ -2,6 +2,7 @@
   "Leader election on top of locks."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.data.observer :as observer]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.locks.ticker :as ticker]
@@ -14,7 +15,7 @@
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (clojure.lang IDeref IMeta IRef)
            (java.io Closeable)
-           (java.util ArrayDeque)
+           (java.util.concurrent.atomic AtomicLong)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
@@ -119,22 +120,19 @@
     (wait-queues/forget! rt id)))
 
 (defn- publisher
-  "Returns a function that publishes delayed leaders to the atom `inner` in order. It uses a lane because user watches
-  may block, even on this lock. A slow watch may skip intermediate leaders."
+  "Returns a function that publishes delayed leaders, each with its entry, to the atom `inner` in order. It uses a lane
+  because user watches may block, even on this lock. A slow watch may skip intermediate leaders."
   [rt inner]
   (let [lane    (task-queues/lane (:pool rt))
-        backlog (ArrayDeque.)
-        drain   (fn []
-                  (when-let [leader (locking backlog (.pollFirst backlog))]
+        written (AtomicLong.)
+        tell!   (fn [backlog]
+                  (when-let [[_ leader] (observer/take! backlog 0)]
                     (when (not= @leader @inner)
-                      (report/reported [rt :watch] (reset! inner @leader)))
-                    (recur)))]
-    (fn [leader]
-      (locking backlog
-        (when (<= (long task-queues/lane-max) (.size backlog))
-          (.pollLast backlog))
-        (.add backlog leader))
-      (task-queues/offer! lane drain))))
+                      (report/reported [rt :watch] (reset! inner @leader)))))
+        ;; A full lane already has a task for every queued leader.
+        backlog (observer/observer nil (fn [backlog] (task-queues/offer! lane #(tell! backlog))))]
+    (fn [leader {:keys [token value]}]
+      (observer/offer! backlog leader (or token 0) (.addAndGet written (count value))))))
 
 (defn- readable?
   "False while reading the locks would have to wait for the cluster."
@@ -170,7 +168,7 @@
                      (let [leader (delay (when entry (dissoc (entries/describe store entry) :permits)))]
                        (reset! known {:token token, :leader leader})
                        (when-not (.complete loaded leader)
-                         (publish! leader)))))]
+                         (publish! leader entry)))))]
     (try
       (wait-queues/listen! rt id #(locking loaded (on-head %)))
       (let [expected? (or (wait-queues/observe! rt id k) (readable? rt))]

@@ -67,10 +67,11 @@
   "Like [[pass-on!]], and reports to the monitor. Without a user's id this costs another call of the engine."
   [rt entry id callback persist timeout-ms command-of]
   (let [started (System/nanoTime)
-        ticket  (node/submit-entry! rt (encoded rt entry id) callback persist id timeout-ms)]
+        payload (encoded rt entry id)
+        ticket  (node/submit-entry! rt payload callback persist id timeout-ms)]
     (node/monitored! rt :new-command
                      (command-of entry (if (nil? id) (node/entry-id rt ticket) id) timeout-ms callback)
-                     started)))
+                     (alength ^bytes payload) started)))
 
 (defn submit!
   "Submits `entry`, with the user's `id` unless that is nil. `persist`, which may be nil, gets true when the entry is on

@@ -1,0 +1,100 @@
+(ns quorate.slow-listeners-test
+  "What waits for a slow listener is bounded in bytes. With only a bound on the count, large values exhausted the heap."
+  (:require [clojure.test :refer [deftest is]]
+            [quorate.clusters :refer [eventually]]
+            [quorate.data :as d]
+            [quorate.impl.data.cache :as cache]
+            [quorate.impl.data.committed :as committed]
+            [quorate.impl.data.cut :as cut]
+            [quorate.impl.data.observer :as observer]
+            [quorate.kv :as kv]
+            [quorate.locks :as l]
+            [quorate.raft :as raft]
+            [quorate.test :as qt])
+  (:import (clojure.lang PersistentQueue)
+           (java.io Closeable)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private config {:default-command-timeout 60000, :session-ms 600000, :log-level :error})
+
+(def ^:private mib (* 1024 1024))
+
+(defn- numbered
+  "Two MiB that begin with `n`."
+  [n]
+  (doto (byte-array (* 2 mib)) (aset 0 (byte n))))
+
+(defn- heard-after-a-stall
+  "The `(number value)`s that a watch of `ref` gets if it is stalled during `(write! n)` for each n from 1 to 24."
+  [ref number write!]
+  (let [gate  (promise)
+        heard (atom [])]
+    (add-watch ref :slow (fn [_ _ _ new] @gate (some->> (number new) (swap! heard conj))))
+    (try (run! write! (range 1 25))
+         (is (eventually #(= 24 (number @ref))))
+         (finally (deliver gate true)))
+    (is (eventually #(= 24 (peek @heard))) "the latest always arrives")
+    @heard))
+
+(defn- coalesced? [heard]
+  (and (= (range 1 12) (take 11 heard)) (apply < heard) (<= (count heard) 19)))
+
+(deftest watches-coalesce-large-values
+  (with-open [cluster (qt/cluster 1 config)]
+    (let [store (qt/node cluster "a")
+          a     (d/atom store :atom nil)
+          m     (d/map store :map)]
+      (is (coalesced? (heard-after-a-stall a first #(reset! a (numbered %)))))
+      (is (coalesced? (heard-after-a-stall m (comp first :k) #(kv/put!! store [:map :k] (numbered %))))))))
+
+(deftest small-changes-of-a-large-map-are-not-coalesced
+  (with-open [cluster (qt/cluster 1 config)]
+    (let [m (doto (d/map (qt/node cluster "a") :map) (swap! assoc :a (numbered 0) :b (numbered 0)))]
+      (is (= (range 1 25) (heard-after-a-stall m :n #(swap! m assoc :n %)))))))
+
+(deftest a-leader-reference-coalesces-large-notes
+  (with-open [cluster (qt/cluster 1 config)]
+    (let [store (qt/node cluster "a")
+          held  (atom nil)]
+      (with-open [^Closeable leader (l/leader store :role)]
+        (is (coalesced? (heard-after-a-stall leader (comp first :note)
+                                             (fn [n]
+                                               (some-> @held l/release! deref)
+                                               (reset! held (l/acquire!! store :role {:note (numbered n)}))
+                                               (eventually #(= n (first (:note @leader))))))))))))
+
+(deftest a-monitor-misses-large-entries-until-it-has-caught-up
+  (with-open [cluster (qt/cluster 1 (assoc config :reducer (fn [state _ _] [state true])))]
+    (let [node  (qt/node cluster "a")
+          gate  (promise)
+          heard (atom [])
+          send! #(let [result (promise)]
+                   (raft/new-entry node (numbered %) result 60000)
+                   (is (true? (deref result 60000 :late))))]
+      (raft/monitor-raft node (fn [{[op data] :event}]
+                                @gate
+                                (when (= :new-command op) (swap! heard conj (first (:entry data))))))
+      (try (run! send! (range 1 19))
+           (finally (deliver gate true)))
+      (is (eventually #(= (range 1 16) @heard)))
+      (send! 19)
+      (is (eventually #(= 19 (peek @heard))))
+      (is (= 3 (:monitor-dropped (raft/status node)))))))
+
+(defn- state
+  "A state whose cells are its revision, after `written` MiB."
+  [revision written]
+  (cache/->State revision nil revision (* (long written) (long mib))))
+
+(deftest a-commit-never-takes-an-older-state-for-one-that-was-coalesced
+  (let [before (fn [revision]
+                 (let [o (observer/observer (state 0 0) identity)]
+                   (doseq [n (range 1 7)]
+                     (observer/offer! o (state n (* 16 n)) n (* 16 n mib)))
+                   (#'committed/recorded-before o revision)))]
+    (is (= [0 1 2 nil nil nil] (map before (range 1 7))))))
+
+(deftest a-consistent-snapshot-retains-a-bounded-history
+  (let [states (mapv #(state % (* 16 %)) (range 10))]
+    (is (= (drop 5 states) (reduce #'cut/with-state PersistentQueue/EMPTY states)))))
