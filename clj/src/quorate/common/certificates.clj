@@ -77,6 +77,13 @@
 
 (def ^:private dns-name "The tag of a DNS name among subject alternative names (RFC 5280)." 2)
 
+(defn host-names
+  "The DNS names that `certificate` is valid for."
+  [^X509Certificate certificate]
+  (for [[tag value] (.getSubjectAlternativeNames certificate)
+        :when (= dns-name tag)]
+    (lower value)))
+
 (def ^HostnameVerifier host-verifier
   "Verifies host names with underscores, which the JDK rejects whatever the certificate says. HttpsURLConnection
   consults it only after the JDK's own check has failed."
@@ -86,8 +93,7 @@
             host                  (lower host)
             accepted              (hash-set host (str/replace-first host #"^[^.]+(?=\.[^.]+\.[^.])" "*"))]
         (boolean (and (str/includes? host "_")
-                      (some (fn [[tag value]] (and (= dns-name tag) (accepted (lower value))))
-                            (.getSubjectAlternativeNames leaf))))))))
+                      (some accepted (host-names leaf))))))))
 
 (defn handshake
   "Starts TLS on a connected `socket` and verifies that the server is `host`. Throws IOException."

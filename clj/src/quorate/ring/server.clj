@@ -1,6 +1,7 @@
 (ns quorate.ring.server
   "Runs a non-blocking handler on Jetty, with limits on clients and certificate reloading."
-  (:require [clojure.tools.logging :as log]
+  (:require [clojure.string :as str]
+            [clojure.tools.logging :as log]
             [quorate.common.certificates :as certificates]
             [quorate.impl.futures :refer [daemon-threads]]
             [quorate.ring.expiry :as expiry]
@@ -67,6 +68,13 @@
                                               (log/warn thrown "Checking the connections failed."))))
                            (long ms) (long ms) TimeUnit/MILLISECONDS))
 
+(defn- warn-of-underscores
+  "The JDK rejects such a name in the SNI extension. Quorate's own clients do not send it, but most others do."
+  [host {:keys [chain]}]
+  (when-let [names (seq (filter #(str/includes? (str %) "_") (cons host (certificates/host-names (first chain)))))]
+    (log/warn (str "HTTPS clients such as curl and browsers cannot connect to " (str/join ", " (distinct names))
+                   ", because the JDK rejects host names with underscores; use names without them."))))
+
 (defn start
   "Serves `handler` on `:listen` and `:port` with the limits in `:http`; `:scheme` \"https\" uses the files in `:tls`.
   Returns the server, with its actual `:port` and, for HTTPS, a reference to its `:certificate` (see
@@ -80,7 +88,7 @@
                  it fails with a SocketTimeoutException, whose message is for the client, if the upload stalls
     :gone?       `(gone?)` tells whether the client has disconnected
     :when-gone   `(when-gone f)` calls `f`, possibly repeatedly, soon after it does"
-  [handler {:keys [port scheme tls http] address :listen}]
+  [handler {:keys [host port scheme tls http] address :listen}]
   (let [{:keys [connections-max header-bytes-max idle-ms header-ms send-ms]} http
         loaded    (when (= "https" scheme) (certificates/changed tls))
         served    (when loaded (atom (certificates/own tls)))
@@ -90,6 +98,7 @@
         scheduler (Executors/newSingleThreadScheduledExecutor (daemon-threads "http-limits"))]
     (every scheduler sweep-ms #(.sweep jetty))
     (when loaded
+      (warn-of-underscores host @served)
       (every scheduler certificates-ms (certificate-reloader jetty tls loaded served))
       (every scheduler certificates-ms (doto (expiry-logger served) (apply []))))
     {:jetty jetty, :port port, :scheduler scheduler, :certificate served}))

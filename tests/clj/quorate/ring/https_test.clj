@@ -6,6 +6,7 @@
             [quorate.clusters :as clusters]
             [quorate.common.certificates :as certificates]
             [quorate.kv :as kv]
+            [quorate.logged :as logged]
             [quorate.ring :as ring]
             [quorate.ring.config :as config]
             [quorate.ring.expiry :as expiry]
@@ -101,6 +102,19 @@
       good             "localhost" #"does not name this host"
       (issue! "other") "127.0.0.1" #"not trusted"
       nil              "127.0.0.1" #"plain HTTP")))
+
+(deftest a-server-warns-of-names-that-other-clients-cannot-use
+  (are [scheme host names warned]
+       (= warned (logged/with-warnings
+                   (fn [warnings]
+                     (server/stop (server/start nil {:listen "127.0.0.1", :port 0, :http server/defaults, :host host
+                                                     :scheme scheme, :tls (issue! "a" :names names)})
+                                  0)
+                     (keep #(second (re-find #"cannot connect to (.*), because.*underscores" %)) @warnings))))
+    "https" "app_1.example" "DNS:*.example"       ["app_1.example"]
+    "https" "127.0.0.1"     "DNS:app_1,DNS:app-1" ["app_1"]
+    "https" "app-1"         "DNS:app-1"           []
+    "http"  "app_1"         "DNS:app_1"           []))
 
 (deftest names-with-underscores-are-verified
   (let [tls (issue! "a" :names "DNS:app_a_1,DNS:*.my_app.test,DNS:plain,DNS:*.test")]
