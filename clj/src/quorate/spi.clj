@@ -166,11 +166,19 @@
   [store]
   (assoc store :quorate.kv/coder kv-op/typed))
 
+(defn- split-key [store k]
+  (if (identical? kv-op/typed (:quorate.kv/coder store)) (split-keys/typed k) (split-keys/raw k)))
+
 (defn split-key?
   "Whether a partition starts at `k`, a key of the raw store or [[typed-view]] `store`."
   [store k]
-  (let [encode (if (identical? kv-op/typed (:quorate.kv/coder store)) split-keys/typed split-keys/raw)]
-    (contains? (partitions/routes (runtime store)) (encode k))))
+  (contains? (partitions/routes (runtime store)) (split-key store k)))
+
+(defn splitting-at?
+  "Whether this server knows of a running split at `k` that has not been cancelled; see [[split-key?]]."
+  [store k]
+  (let [{:keys [key phase]} (:split (node/live-status (runtime store)))]
+    (and (= key (split-key store k)) (not= :cancelling phase))))
 
 (defn- coder [node]
   (::coder node kv-op/raw))

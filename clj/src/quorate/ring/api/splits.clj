@@ -1,7 +1,7 @@
 (ns quorate.ring.api.splits
   "`/_partitions/split`: previews, starts and cancels splits. `/_cluster` reports their progress."
   (:require [clojure.string :as str]
-            [quorate.impl.futures :refer [then then-compose]]
+            [quorate.impl.futures :refer [otherwise then then-compose]]
             [quorate.kv :as kv]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.payloads :as payloads]
@@ -32,8 +32,18 @@
     (then (kv/check-split kv k (options context))
           #(response/json 200 (assoc % :exists (spi/split-key? kv k))))))
 
+(defn- unfinished
+  "The response to a split that has timed out, which says nothing about whether the cluster has recorded it."
+  [kv k]
+  (cond (spi/splitting-at? kv k) (response/sentence 202 "The split is in progress.")
+        (spi/split-key? kv k)    (response/empty-body 204)
+        :else (response/unavailable (str "The cluster did not confirm the split in time, so it may or may not begin; "
+                                         "see split in /_cluster, or repeat the request."))))
+
 (defn- start! [kv k opts]
-  (response/of-change (kv/split! kv k opts) (constantly "The split is in progress.")))
+  (-> (kv/split! kv k opts)
+      (then (constantly (response/empty-body 204)))
+      (otherwise #(if (= :raft/command-timeout (:error (ex-data %))) (unfinished kv k) (response/failure %)))))
 
 (defn split
   "Starts a split, unless it changes behaviour and is not forced."
