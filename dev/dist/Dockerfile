@@ -16,7 +16,7 @@ RUN quorate version
 VOLUME /data
 EXPOSE 3000 13000
 # Flags may have enabled HTTPS, so try both schemes. The probe sends no secret and need not verify the certificate.
-HEALTHCHECK --interval=10s --timeout=10s --start-period=2m CMD probe="127.0.0.1:${PORT:-3000}/_health"; \
+HEALTHCHECK --interval=10s --timeout=10s --start-period=2m CMD probe="127.0.0.1:${PORT:-3000}/_ready"; \
     curl -fs --noproxy '*' "http://$probe" || curl -fsk --noproxy '*' "https://$probe" || exit 1
 ENTRYPOINT ["quorate"]
 CMD ["serve"]

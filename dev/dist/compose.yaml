@@ -34,7 +34,7 @@ x-server: &server
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   healthcheck:
-    test: [CMD-SHELL, "curl -fsS --noproxy '*' --cacert $$TLS_CA https://$$NAME:3000/_health || exit 1"]
+    test: [CMD-SHELL, "curl -fsS --noproxy '*' --cacert $$TLS_CA https://$$NAME:3000/_ready || exit 1"]
     interval: 5s
     timeout: 5s
     start_period: 2m

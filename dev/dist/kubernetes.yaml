@@ -115,13 +115,14 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
             failureThreshold: 90
-          # Not /_health: restarting the survivors does not bring back a quorum.
+          # Not /_ready: restarting the survivors does not bring back a quorum.
           livenessProbe:
             httpGet: {scheme: HTTPS, port: https, path: /_alive}
             timeoutSeconds: 5
             failureThreshold: 6
+          # Not /_health: one partition without a leader would remove every pod from the Service.
           readinessProbe:
-            httpGet: {scheme: HTTPS, port: https, path: /_health}
+            httpGet: {scheme: HTTPS, port: https, path: /_ready}
             periodSeconds: 2
             timeoutSeconds: 5
           # No CPU limit, because throttling delays heartbeats.

@@ -8,8 +8,10 @@
             [quorate.ring.access :as access]
             [quorate.ring.expiry :as expiry]
             [quorate.ring.known-tokens :as known-tokens]
+            [quorate.ring.readiness :as readiness]
             [quorate.ring.store :as store]
-            [quorate.spi :as spi])
+            [quorate.spi :as spi]
+            [quorate.spi.health :as health])
   (:import (java.nio.charset StandardCharsets)
            (java.util.concurrent CompletableFuture)))
 
@@ -34,17 +36,24 @@
 (def ^:private reports-ms "Longer than the engine waits for a member's report." 2000)
 (def ^:private backup-ms "How long the snapshot of a backup may take." 600000)
 
+(defn confirm-root
+  "Like `store/confirm`, but only for the root group."
+  ^CompletableFuture [{:keys [kv known-tokens]} timeout-ms]
+  (if known-tokens
+    ;; Any linearizable read needs exactly this confirmation.
+    (kv/raw-get kv no-key {:consistency :linearizable, :timeout-ms timeout-ms})
+    (spi/barrier! kv timeout-ms)))
+
 (defrecord KvStore [kv timeout-ms known-tokens]
   store/Store
   (fetch [_ k consistency]
     (then (kv/raw-get kv k {:consistency consistency, :timeout-ms timeout-ms}) found))
   (transact [_ txn]
     (then (kv/raw-txn! kv txn {:timeout-ms timeout-ms}) outcome))
-  (confirm [_ timeout-ms]
-    (if (or (nil? known-tokens) (spi/partitioned? kv))
+  (confirm [this timeout-ms]
+    (if (spi/partitioned? kv)
       (spi/barrier! kv timeout-ms)
-      ;; Any linearizable read needs exactly this confirmation.
-      (kv/raw-get kv no-key {:consistency :linearizable, :timeout-ms timeout-ms})))
+      (confirm-root this timeout-ms)))
   (remove-member [_ server]
     (raft/remove-server! kv server {:timeout-ms timeout-ms}))
   (transfer-lead [_ server]
@@ -85,7 +94,15 @@
   `:certificate` of `quorate.ring.server/start`."
   [kv {:keys [command-timeout-ms operations-only?] :as config}]
   (assoc (->KvStore kv command-timeout-ms (when-not operations-only? (known-tokens/open kv config)))
-         :certificate (:certificate config)))
+         :certificate (:certificate config)
+         :readiness   (atom (readiness/initial (health/election-timeout-ms kv)))))
+
+(defn replica-problem
+  "Why this server's partition replicas keep it from being ready, or nil. Call it after [[confirm-root]]."
+  [{:keys [kv] state :readiness}]
+  (let [status  (spi/status kv)
+        metrics (delay (raft/metrics kv))]
+    (:problem (swap! state readiness/advance status #(deref metrics) (quot (System/nanoTime) 1000000)))))
 
 (defn member-reports
   "See `quorate.spi/member-reports!`. Empty if the engine fails: the status matters most at such times."

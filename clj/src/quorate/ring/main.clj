@@ -78,10 +78,10 @@
     (bootstrap/keep-asking! (assoc server :open open-store) config)))
 
 (defn- wrap-readiness
-  "Fails `/_health` once the server is `stopping`, so that load balancers move away while it still serves."
+  "Fails `/_ready` and `/_health` once the server is `stopping`, so that load balancers leave while it still serves."
   [handler stopping]
   (fn [request respond raise]
-    (if (and @stopping (= "/_health" (:uri request)))
+    (if (and @stopping (contains? #{"/_ready" "/_health"} (:uri request)))
       (respond (response/as-asked (response/unavailable "This server is stopping; use another server.")
                                   (:headers request)))
       (handler request respond raise))))

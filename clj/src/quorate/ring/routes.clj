@@ -162,6 +162,8 @@
                {:starting :serve, :timed? true, :returns (ok :text)}])
         [:get "/_health" :public pages/health "checkHealth" "Check that this server can read and write"
          {:takes [:check_host], :timed? true, :returns (ok :text)}]
+        [:get "/_ready" :public pages/ready "checkReady" "Check that this server is ready for traffic"
+         {:takes [:check_host], :timed? true, :returns (ok :text)}]
         (with {:starting :serve}
               [:get "/_alive" :public pages/alive "checkAlive" "Check that this process responds" {:returns (ok :text)}]
               [:get "/_node" :public pages/own-report "getNode" "Read this server's release, storage and status"

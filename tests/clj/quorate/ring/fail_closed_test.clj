@@ -15,7 +15,7 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private public #{"/" "/_alive" "/_health" "/_node" "/_openapi.json" "/_page/page.js"})
+(def ^:private public #{"/" "/_alive" "/_health" "/_node" "/_openapi.json" "/_page/page.js" "/_ready"})
 (def ^:private diagnostics #{"/metrics" "/_cluster" "/_explain" "/_trends" "/_whoami"})
 (def ^:private local-reads #{"/key?consistency=local" "/_keys?consistency=local"})
 
@@ -58,7 +58,7 @@
   (is (= public (set (map target (filter #(= :public (:right %)) routes/all)))))
   (is (< 55 (count routes)))
   (is (= #{} (open-routes (server nil) nil)))
-  (is (= [200 200 503] (map #(status (server nil) :get %) ["/_alive" "/_node" "/_health"]))))
+  (is (= [200 200 503 503] (map #(status (server nil) :get %) ["/_alive" "/_node" "/_health" "/_ready"]))))
 
 ;; On an overloaded machine, the handler's own timeout can precede the engine's.
 (deftest a-token-check-that-hangs-admits-nobody

@@ -36,6 +36,7 @@
               "a standalone server has the metrics of queues and logs")
           (let [stopping (future (main/stop running))]
             (is (clusters/eventually #(re-find #"(?s)^HTTP/1.1 503.*is stopping" (ask "GET /_health"))))
+            (is (re-find #"(?s)^HTTP/1.1 503.*is stopping" (ask "GET /_ready")))
             (is (re-find #"^HTTP/1.1 200" (ask "GET /_alive")))
             (is (re-find #"^HTTP/1.1 201" (ask "PUT /k")))
             (is (future-cancel stopping) "it is still in its delay"))

@@ -50,7 +50,7 @@
                                   (pairs settings))
                  :writable [(str "/var/lib/" (unit "StateDirectory")) (str "/var/cache/" (unit "CacheDirectory"))]
                  :mounts   (tls-files "/etc/quorate/tls")
-                 :ready    (http-probe "https" 3000 "/_health")})}))
+                 :ready    (http-probe "https" 3000 "/_ready")})}))
 
 (defn compose []
   (let [text (shipped "compose.yaml")

@@ -210,7 +210,7 @@
     :doc "How long a request waits for the cluster"}
    {:key :shutdown-delay-ms, :in #{:server}, :variable "SHUTDOWN_DELAY_MS", :plain-name :ignored, :type :ms
     :range [0 600000], :default 0
-    :doc "How long to keep serving after SIGTERM while `/_health` fails. See
+    :doc "How long to keep serving after SIGTERM while `/_ready` and `/_health` fail. See
           [Shutdown](deployment.md#shutdown-and-rolling-restarts)"}])
 
 (def ^:private storage

@@ -4,6 +4,7 @@
             [quorate.impl.futures :refer [done fail-after handle otherwise then then-compose]]
             [quorate.ring.access :as access]
             [quorate.ring.api.unconfigured-logs :as unconfigured-logs]
+            [quorate.ring.kv-store :as kv-store]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.queue-metrics :as queue-metrics]
             [quorate.ring.redaction :as redaction]
@@ -65,10 +66,10 @@
   [{:keys [query-string]}]
   (request/flag "check_host" (second (re-find #"(?<![^&])check_host=([^&]*)" (or query-string "")))))
 
-(defn health
-  "200 if reads and writes are possible here: a majority confirms a leader, and this node has caught up with it.
+(defn- probe
+  "A future of 200 if the future `(confirm-fn ms)` succeeds in time, and `(problem-fn)` then returns nil.
   A refused `Host` is only a warning by default, because probes may use a name that no client does."
-  [{:keys [store command-timeout-ms] :as context} request]
+  [{:keys [store command-timeout-ms] :as context} request confirm-fn problem-fn]
   (let [ms      (min (long health-ms) (long command-timeout-ms))
         strict? (check-host? request)
         host    (host-problem context request (+ ms 100))
@@ -76,10 +77,24 @@
                   (cond (not (and strict? problem)) (with-quorum store (when (string? problem) problem))
                         (string? problem)           (response/unavailable problem)
                         :else                       (unhealthy context ms)))]
-    (-> (.copy (confirm store ms))
+    (-> (.copy ^CompletableFuture (confirm-fn ms))
         (fail-after (+ ms 100))
-        (handle (fn [_ failure] (when failure (unhealthy context ms))))
+        (handle (fn [_ failure] (if failure (unhealthy context ms) (some-> (problem-fn) response/unavailable))))
         (then-compose #(if % (done %) (then host answer))))))
+
+(defn health
+  "200 if all keys can be read and written here: a majority confirms a leader, in the root group and in every
+  partition, and this node has caught up."
+  [{:keys [store] :as context} request]
+  (probe context request #(confirm store %) (constantly nil)))
+
+(defn ready
+  "200 if this server has caught up with the root group's leader, and its own replicas are in order; see
+  `quorate.ring.readiness`. For a custom store, it is the same as [[health]]."
+  [{:keys [store] :as context} request]
+  (if (:readiness store)
+    (probe context request #(kv-store/confirm-root store %) #(kv-store/replica-problem store))
+    (health context request)))
 
 (defn alive
   "200 if this process responds, whatever the state of the cluster. For supervisors that restart dead processes."

@@ -1,0 +1,80 @@
+(ns quorate.ring.readiness
+  "Whether a server's own partition replicas let it count as ready.
+
+  A rolling restart stops the next server once this one is ready, so after a start its replicas must catch up first.
+  From then on, only a replica that has failed counts. Mere lag, or a partition without a quorum, can affect all
+  servers at once, and would leave a load balancer with none."
+  (:require [clojure.string :as str]))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private stall-ms "How long a replica with a problem may stay behind without any progress." 3000)
+
+(defn- gauge
+  "The values of the metric `metric-name` in the Prometheus text `metrics`, by partition."
+  [metrics metric-name]
+  (let [sample (re-pattern (str "\n" metric-name "\\{group=\"partition-(\\d+)\"} (\\d+)"))]
+    (into {} (for [[_ number value] (re-seq sample metrics)] [(parse-long number) (parse-long value)]))))
+
+(defn- with-progress
+  "`partitions`, with the `:index` that the local replica has applied, if it runs, and whether it is `:current?`."
+  [partitions metrics]
+  (let [applied (gauge metrics "quorate_applied_index")
+        led     (gauge metrics "quorate_quorum")]
+    (for [{number :partition, :keys [leader revision] :as one} partitions
+          :let [index (applied number)]]
+      (assoc one
+             :index    index
+             :current? (boolean (and leader index (= 1 (led number)) (<= (long revision) (long index))))))))
+
+(defn- numbers [partitions]
+  (str/join ", " (sort (map :partition partitions))))
+
+(defn- held-by?
+  "A partition that has not been placed yet may be placed on any server."
+  [server {:keys [servers leaving]}]
+  (and (or (empty? servers) (some #{server} servers))
+       (not-any? #{server} leaving)))
+
+(defn- starting
+  "A partition that seems to have no leader may be electing one, or its leader has yet to report to this server."
+  [{:keys [grace-ms since caught-up] :as state} {:keys [name partitions]} metrics-fn now-ms]
+  (let [since   (long (or since now-ms))
+        open    (filter #(and (held-by? name %) (not (caught-up (:partition %)))) partitions)
+        open    (when (seq open) (with-progress open (metrics-fn)))
+        early?  (< (- (long now-ms) since) (long grace-ms))
+        awaited (filter #(and (not (:current? %)) (or (:leader %) early?)) open)]
+    (assoc state
+           :since     since
+           :caught-up (into caught-up (comp (filter :current?) (map :partition)) open)
+           :started?  (empty? awaited)
+           :problem   (when (seq awaited)
+                        (str "This server's replicas of these partitions have not caught up since it started: "
+                             (numbers awaited) ". Wait, or see quorate status.")))))
+
+(defn- running
+  "A reported problem alone does not show that a replica has failed: some, such as slow round trips, are advice."
+  [{:keys [stalls] :as state} {:keys [name partitions]} metrics-fn now-ms]
+  (let [suspect? (fn [{:keys [leader joining problems] :as one}]
+                   (and leader (held-by? name one) (not-any? #{name} joining) (some #(= name (:server %)) problems)))
+        behind   (some-> (seq (filter suspect? partitions)) (with-progress (metrics-fn)) (->> (remove :current?)))
+        position (juxt :partition :index)
+        stalls   (into {} (for [at (map position behind)] [at (get stalls at now-ms)]))
+        failed   (filter #(<= (long stall-ms) (- (long now-ms) (long (stalls (position %))))) behind)]
+    (assoc state
+           :stalls  stalls
+           :problem (when (seq failed)
+                      (str "This server's replicas of these partitions have failed: " (numbers failed)
+                           ". See quorate status for the cause.")))))
+
+(defn initial
+  "The state of a server that has just started, and has this election timeout."
+  [election-timeout-ms]
+  {:grace-ms (max 5000 (* 5 (long election-timeout-ms))), :caught-up #{}})
+
+(defn advance
+  "`state` after a check at `now-ms`, with the `:problem` that keeps the server from being ready, or nil. `status` must
+  be from after the root group confirmed a leader. `(metrics-fn)` returns the node's metrics, which alone show the
+  progress of its own replicas; it is not called for a server that is ready and has no problem."
+  [state status metrics-fn now-ms]
+  ((if (:started? state) running starting) state status metrics-fn now-ms))
