@@ -2,7 +2,7 @@
   "The ring server's store on `quorate.kv`: a node of this process, replicated and durable."
   (:require [clojure.tools.logging :as log]
             [quorate.common.address :as address]
-            [quorate.impl.futures :refer [done otherwise then then-compose]]
+            [quorate.impl.futures :refer [all done otherwise then then-compose]]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
@@ -52,7 +52,7 @@
     (then (kv/raw-txn! kv txn {:timeout-ms timeout-ms}) outcome))
   (confirm [this timeout-ms]
     (if (spi/partitioned? kv)
-      (spi/barrier! kv timeout-ms)
+      (all [(confirm-root this timeout-ms) (health/confirm-partitions! kv timeout-ms)])
       (confirm-root this timeout-ms)))
   (remove-member [_ server]
     (raft/remove-server! kv server {:timeout-ms timeout-ms}))

@@ -6,7 +6,9 @@
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.api :as api]
+            [quorate.ring.kv-store :as kv-store]
             [quorate.ring.readiness :as readiness]
+            [quorate.ring.store :as store]
             [quorate.spi :as spi]
             [quorate.test :as qt]))
 
@@ -69,6 +71,21 @@
           (is (eventually #(says? #"^503 .*did not catch up" server "/_ready")))
           (finally (deliver resume true)))
         (is (eventually #(says? #"^200" server "/_ready")))))))
+
+(deftest health-ignores-the-transactions-of-a-dead-client
+  (with-open [cluster (clusters/start 1 (assoc api/patient :replicas 1, :split-at [[:m]]))]
+    (let [node  (qt/node cluster "a")
+          store (kv-store/attach node {:command-timeout-ms 60000})]
+      ;; The kill may fall between two transactions. A barrier that stays blocked shows that it did not.
+      (is (eventually
+           (fn []
+             (let [client (qt/client cluster)
+                   order! #(kv/txn! client {:then [[:add [:archive %] 1] [:add [:stock %] -1]]})
+                   _      @(first (mapv order! (range 200)))
+                   _      (qt/kill! cluster client)
+                   synced (spi/barrier! node 60000)]
+               @(store/confirm store 60000)
+               (= :blocked (deref synced 500 :blocked)))))))))
 
 (defn- verdicts
   "Whether the server a is ready after each check, `[ms index partition]`. Its replica has applied `index`."
