@@ -3,6 +3,7 @@ package quorate.http;
 import java.net.SocketTimeoutException;
 import java.util.Comparator;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.RejectedExecutionException;
@@ -17,7 +18,7 @@ import org.eclipse.jetty.io.IdleTimeout;
  * connection limit stops accepting, which lets idle clients lock everyone else out.
  *
  * <p>At the limit, the connections that have waited longest for a request are evicted. At twice the limit, new
- * connections are rejected.
+ * connections are rejected. Long polls cannot be evicted, so they do not count, and have twice the limit to themselves.
  */
 final class Connections implements Connection.Listener {
     /** DRAINING: the response is sent, and the rest of the request body is being discarded. */
@@ -25,9 +26,13 @@ final class Connections implements Connection.Listener {
 
     private static final int EVICT_ONE_IN = 16;
     private static final long DRAIN_MS = 2000;
+    /** How long a connection may take to send its request before it is evicted, unless another needs its place. */
+    private static final long SPARED_MS = 1000;
 
     private final Limits limits;
     private final Map<Connection, Client> open = new ConcurrentHashMap<>();
+    /** Those of the open connections that are in a long poll. */
+    private final Set<Connection> polls = ConcurrentHashMap.newKeySet();
     private volatile boolean closing;
 
     Connections(Limits limits) {
@@ -57,7 +62,23 @@ final class Connections implements Connection.Listener {
             since = System.nanoTime();
             if (next == Phase.IDLE) {
                 bytesWhenIdle = connection.getBytesIn();
+                polls.remove(connection);
             }
+        }
+
+        /** Counts this connection as a long poll until its response is sent. Returns false if there are too many. */
+        boolean beginLongPoll() {
+            synchronized (polls) {
+                if (polls.size() >= 2 * limits.connections()) {
+                    return polls.contains(connection);
+                }
+                polls.add(connection);
+            }
+            // Checked after adding, so either this call or onClosed removes it.
+            if (!open.containsKey(connection)) {
+                polls.remove(connection);
+            }
+            return true;
         }
 
         private synchronized boolean awaitsRequest() {
@@ -133,7 +154,7 @@ final class Connections implements Connection.Listener {
         }
 
         private void close() {
-            open.remove(connection);
+            onClosed(connection);
             // A TLS shutdown would wait for the client.
             socket().close();
         }
@@ -156,7 +177,10 @@ final class Connections implements Connection.Listener {
     @Override
     public synchronized void onOpened(Connection connection) {
         if (full()) {
-            evict();
+            evict(counted() - limits.connections(), SPARED_MS);
+        }
+        if (full()) {
+            evict(counted() - 2 * limits.connections() + 1, 0);
         }
         Client client = new Client(connection);
         if (full()) {
@@ -169,10 +193,15 @@ final class Connections implements Connection.Listener {
     @Override
     public void onClosed(Connection connection) {
         open.remove(connection);
+        polls.remove(connection);
+    }
+
+    private int counted() {
+        return open.size() - polls.size();
     }
 
     private boolean full() {
-        return open.size() >= 2 * limits.connections();
+        return counted() >= 2 * limits.connections();
     }
 
     /** Closes overdue and surplus connections. Called several times a second. */
@@ -187,19 +216,19 @@ final class Connections implements Connection.Listener {
                 client.failStalledUpload();
             }
         }
-        evict();
+        evict(counted() - limits.connections(), SPARED_MS);
     }
 
-    private void evict() {
+    /** Closes {@code surplus} connections, or a few more, that have waited at least {@code idleMs} for a request. */
+    private void evict(int surplus, long idleMs) {
         record Candidate(Client client, long since) { }
-        int surplus = open.size() - limits.connections();
         if (surplus >= 0) {
             open.values().stream()
                 .filter(Client::awaitsRequest)
                 .map(client -> new Candidate(client, client.since()))
                 .sorted(Comparator.comparingLong(Candidate::since))
                 .limit(Math.max(surplus, Math.max(1, limits.connections() / EVICT_ONE_IN)))
-                .forEach(candidate -> candidate.client().closeIfIdle(0));
+                .forEach(candidate -> candidate.client().closeIfIdle(idleMs));
         }
     }
 

@@ -69,6 +69,11 @@ final class Exchange {
         }
     }
 
+    /** Returns false if the server has no room for another long poll. */
+    synchronized boolean beginLongPoll() {
+        return responded || client.beginLongPoll();
+    }
+
     void whenGone(Runnable action) {
         client.probe = () -> {
             if (clientGone()) {

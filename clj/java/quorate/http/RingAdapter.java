@@ -31,6 +31,7 @@ final class RingAdapter extends Handler.Abstract.NonBlocking {
     private static final Keyword SMALL_BODY = Keyword.intern("small-body");
     private static final Keyword WHEN_GONE = Keyword.intern("when-gone");
     private static final Keyword GONE = Keyword.intern("gone?");
+    private static final Keyword LONG_POLL = Keyword.intern("long-poll!");
     private static final Keyword STATUS = Keyword.intern("status");
     private static final Keyword BODY = Keyword.intern("body");
 
@@ -98,6 +99,12 @@ final class RingAdapter extends Handler.Abstract.NonBlocking {
             },
             REMOTE_ADDR, String.valueOf(Request.getRemoteAddr(request)),
             WHEN_GONE, fn(action -> exchange.whenGone((IFn) action)),
+            LONG_POLL, new AFn() {
+                @Override
+                public Object invoke() {
+                    return exchange.beginLongPoll();
+                }
+            },
             GONE, new AFn() {
                 @Override
                 public Object invoke() {

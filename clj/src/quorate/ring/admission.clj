@@ -43,9 +43,12 @@
 (defn- tokens-later ^CompletableFuture [{:keys [tokens-known tokens-offline polls] :as context} request]
   (if-let [purpose (when tokens-offline (offline-purpose request))]
     (tokens-offline purpose)
-    (cond->> (otherwise (timeouts/within context (as-future (tokens-known))) access-unchecked)
+    (let [known (otherwise (timeouts/within context (as-future (tokens-known))) access-unchecked)]
       ;; Without a quorum, this is where long polls wait.
-      (:long-poll? (:route request)) (long-polls/track polls))))
+      (when (:long-poll? (:route request))
+        (long-polls/try-begin! request)
+        (long-polls/track polls known))
+      known)))
 
 (defn- admit-by [{:keys [store tokens executor] :as context} request proceed]
   (let [{:keys [grant refusal wait?]} (access/decide context request)]

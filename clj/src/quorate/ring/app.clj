@@ -20,10 +20,11 @@
 (def ^:private threads "For requests that may take a while, such as listings and pages." 16)
 
 (defn- executor
-  "Has room for two tasks per connection: in its queue, or as threads if tasks may block on a client, as in other Ring
-  adapters. When it is full or shut down, the caller runs the task, so every request ends."
+  "Has room for a task from each connection and long poll in its queue. If tasks may block on a client, as in other
+  Ring adapters, it has two threads per connection instead. When it is full or shut down, the caller runs the task, so
+  every request ends."
   ^ThreadPoolExecutor [connections-max blocking-io?]
-  (let [room                 (* 2 (long connections-max))
+  (let [room                 (* (if blocking-io? 2 4) (long connections-max))
         ^BlockingQueue queue (if blocking-io? (SynchronousQueue.) (ArrayBlockingQueue. room))]
     (doto (ThreadPoolExecutor. (int threads) (int (if blocking-io? room threads)) 30 TimeUnit/SECONDS queue
                                (daemon-threads "answers")

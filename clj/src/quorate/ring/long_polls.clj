@@ -1,5 +1,6 @@
 (ns quorate.ring.long-polls
-  "Ends long polls when the server stops. A proxy turns a dropped connection into a 502, which ends an EventSource."
+  "Limits long polls, and ends them when the server stops: a proxy turns a dropped connection into a 502, which ends an
+  EventSource."
   (:require [quorate.impl.futures :as futures])
   (:import (java.util Set)
            (java.util.concurrent CompletableFuture ConcurrentHashMap)))
@@ -10,6 +11,20 @@
   "The pending waits of one server; its connection limit bounds them."
   []
   {:waits (ConcurrentHashMap/newKeySet), :ended? (atom false)})
+
+(defn try-begin!
+  "Keeps the connection of `request`, which is about to wait, from using up the room of other clients. Returns false
+  if there are too many long polls. Only `quorate.ring.server` has such a limit, and provides `:long-poll!`."
+  [{:keys [long-poll!]}]
+  (or (nil? long-poll!) (long-poll!)))
+
+(defn begin!
+  "[[try-begin!]] if `wait` is positive. Throws ex-info `:raft/overloaded` if there is no room."
+  [request wait]
+  (when (and (pos? (long wait)) (not (try-begin! request)))
+    (throw (ex-info (str "This server has too many long polls; retry, use another server, or raise its "
+                         "HTTP_CONNECTIONS (:connections-max).")
+                    {:error :raft/overloaded}))))
 
 (defn- fail! [^CompletableFuture wait]
   (.completeExceptionally wait (ex-info "This server is stopping; retry, or use another server."

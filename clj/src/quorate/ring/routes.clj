@@ -165,7 +165,8 @@
         [:get "/_ready" :public pages/ready "checkReady" "Check that this server is ready for traffic"
          {:takes [:check_host], :timed? true, :returns (ok :text)}]
         (with {:starting :serve}
-              [:get "/_alive" :public pages/alive "checkAlive" "Check that this process responds" {:returns (ok :text)}]
+              [:get "/_alive" :public pages/alive "checkAlive" "Check that this process responds"
+               {:quick? true, :returns (ok :text)}]
               [:get "/_node" :public pages/own-report "getNode" "Read this server's release, storage and status"
                {:returns (ok :edn)}]
               [:get "/_openapi.json" :public pages/description "getDescription" "Read this description"

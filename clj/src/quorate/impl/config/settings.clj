@@ -297,7 +297,7 @@
 (def ^:private http-limits
   [{:key :connections-max, :in #{:http}, :variable "HTTP_CONNECTIONS", :type :count, :range [8 100000], :default 1024
     :doc "Open connections. At the limit, the longest idle ones are closed. At twice the limit, new connections are
-          rejected"}
+          rejected. Long polls do not count; beyond twice the limit, they get 503"}
    {:key :header-bytes-max, :in #{:http}, :variable "HTTP_HEADER_BYTES", :type :bytes, :range [1024 1048576]
     :default 16384
     :doc "Size of the request line and headers. This also limits a key (414, 431)"}

@@ -113,12 +113,14 @@
 
 (defn changes
   "The answer to `GET /_changes`, a future."
-  [{:keys [polls store] :as context} {{:strs [prefix after wait]} :params, :keys [headers]}]
+  [{:keys [polls store] :as context} {{:strs [prefix after wait]} :params, :keys [headers] :as request}]
   (let [sse?   (values/event-stream? headers)
         after  (or (not-empty (get headers "last-event-id")) after)
         prefix (checked-prefix context (or prefix ""))
         wait   (request/whole "wait" wait 0 values/wait-seconds-max (if sse? values/wait-seconds-max 0))
         after  (when after (request/whole "after" after 0 Long/MAX_VALUE 0))]
+    (when after
+      (long-polls/begin! request wait))
     (then (long-polls/track polls (store/changes store prefix after (* 1000 (long wait))))
           (fn [{:keys [compacted? next] :as found}]
             (let [changes (mapv #(change context %) (scans/visible context (:changes found)))]

@@ -59,6 +59,7 @@
   [render {queue :handle, :keys [polls] :as context} {{:strs [wait for]} :params, :keys [when-gone gone?] :as request}]
   (let [wait    (long (request/whole "wait" wait 0 values/wait-seconds-max 0))
         seconds (request/whole "for" for 1 lease-seconds-max lease-seconds)
+        _       (long-polls/begin! request wait)
         taking  (long-polls/track polls (queues/take! queue {:timeout-ms (max 1 (* 1000 wait))}))]
     ;; A job handed to a disconnected worker would wait out its visibility timeout and lose an attempt.
     (when (and when-gone (pos? wait))

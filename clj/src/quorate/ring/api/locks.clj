@@ -45,7 +45,8 @@
      (let [left-ms (- (long deadline-ms) (now-ms))]
        (if (or held? (<= left-ms 0))
          (done lease)
-         (let [turn (long-polls/track polls (spi/await-lock! kv lease (min left-ms (quot (long ttl-ms) 3))))]
+         (let [_    (long-polls/begin! request left-ms)
+               turn (long-polls/track polls (spi/await-lock! kv lease (min left-ms (quot (long ttl-ms) 3))))]
            (when when-gone
              (when-gone #(.complete turn ::gone)))
            (then-compose turn #(if (= ::gone %)

@@ -63,11 +63,12 @@
 
 (defn read-page
   "Reads entries, and may wait for the first."
-  [{log :handle, :keys [polls] :as context} {{:strs [after limit wait]} :params, :keys [headers]}]
+  [{log :handle, :keys [polls] :as context} {{:strs [after limit wait]} :params, :keys [headers] :as request}]
   (let [sse?  (values/event-stream? headers)
         limit (handles/page-size limit)
         wait  (long (request/whole "wait" wait 0 values/wait-seconds-max (if sse? values/wait-seconds-max 0)))
         after (or (not-empty (get headers "last-event-id")) after)
+        _     (long-polls/begin! request wait)
         place (if (= "last" after)
                 (long-polls/track polls (spi/log-end! log))
                 (done (when-not (str/blank? after) (place-of after))))]
