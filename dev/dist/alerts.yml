@@ -3,11 +3,26 @@
 groups:
   - name: quorate
     rules:
-      # All other alerts need a server that gives metrics. This one knows ours by those of the last day, whatever their job is called.
+      # All other alerts need a server that gives metrics. This one knows ours by the job name "quorate", or by their
+      # metrics of the last day. Once it fires, it does so until the server is back or no longer a target.
       - alert: QuorateServerSilent
-        expr: up == 0 and on (job, instance) count_over_time(quorate_term[1d])
+        expr: >-
+          up == 0 and on (job, instance) (
+            up{job="quorate"}
+            or count_over_time(quorate_term[1d])
+            or count_over_time(ALERTS{alertname="QuorateServerSilent", alertstate="firing"}[1h]))
         for: 1m
         annotations: {summary: "{{ $labels.instance }} gives no metrics: it is down, or Prometheus needs a token"}
+      # The targets are gone, or have new addresses. It fires for a day, and after that while the job has targets.
+      - alert: QuorateClusterSilent
+        expr: >-
+          (group by (job, cluster, namespace) (count_over_time(quorate_term[1d]))
+            or group by (job, cluster, namespace) (up == 0)
+              and on (job, cluster, namespace)
+                count_over_time(ALERTS{alertname="QuorateClusterSilent", alertstate="firing"}[1h]))
+          unless on (job, cluster, namespace) (quorate_term or ALERTS{alertname="QuorateServerSilent"})
+        for: 5m
+        annotations: {summary: "No server of the job {{ $labels.job }} gives metrics: all are down, or no longer targets"}
       - alert: QuorateNoMajority
         expr: quorate_quorum{group!~"partition-.*"} == 0
         for: 10s
@@ -68,20 +83,21 @@ groups:
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_log_sync_seconds_bucket[5m]))) > 0.25
         for: 10m
         annotations: {summary: "Log syncs on {{ $labels.instance }} are slow, which delays writes"}
+      # Every server reports its own replica. These rules drop all labels that may differ between servers, such as pod.
       - alert: QuorateQueueStalled
-        expr: min without (instance) (quorate_queue_oldest_job_age_seconds) > 900
+        expr: min by (job, cluster, namespace, queue) (quorate_queue_oldest_job_age_seconds) > 900
         for: 5m
         annotations: {summary: "A job in the queue {{ $labels.queue }} has waited for more than 15 minutes"}
       - alert: QuorateDeadLetters
-        expr: max without (instance) (quorate_queue_dead_letters) > 0
+        expr: max by (job, cluster, namespace, queue) (quorate_queue_dead_letters) > 0
         for: 5m
         annotations: {summary: "The queue {{ $labels.queue }} has dead letters: retry or purge them"}
       - alert: QuorateReaderLagging
-        expr: min without (instance) (quorate_log_reader_lag) > 10000
+        expr: min by (job, cluster, namespace, log) (quorate_log_reader_lag) > 10000
         for: 15m
         annotations: {summary: "A reader of the log {{ $labels.log }} is more than 10,000 entries behind"}
       - alert: QuorateLogNeverTrimmed
-        expr: min without (instance) (quorate_log_unconfigured) == 1
+        expr: min by (job, cluster, namespace, log) (quorate_log_unconfigured) == 1
         for: 15m
         annotations: {summary: "The log {{ $labels.log }} has no stored options and is never trimmed: set them with quorate logs configure; quorate status prints the full command"}
       - alert: QuorateMetricsTruncated

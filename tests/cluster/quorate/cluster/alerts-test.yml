@@ -215,3 +215,21 @@ tests:
         exp_alerts:
           - exp_labels: {instance: a}
             exp_annotations: {summary: "a leaves some queues or logs out of its metrics"}
+  - name: one stale replica fires nothing, whatever labels its target has
+    interval: 1m
+    input_series:
+      - {series: 'quorate_queue_oldest_job_age_seconds{job="q",pod="a",queue="m"}', values: '2000x20'}
+      - {series: 'quorate_queue_oldest_job_age_seconds{job="q",pod="b",queue="m"}', values: '0x20'}
+      - {series: 'quorate_log_reader_lag{job="q",pod="a",log="m"}', values: '20000x20'}
+      - {series: 'quorate_log_reader_lag{job="q",pod="b",log="m"}', values: '0x20'}
+      - {series: 'quorate_log_unconfigured{job="q",pod="a",log="m"}', values: '1x20'}
+      - {series: 'quorate_log_unconfigured{job="q",pod="b",log="m"}', values: '0x20'}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 20m, exp_samples: []}
+  - name: another cluster does not hide a stalled queue
+    interval: 1m
+    input_series:
+      - {series: 'quorate_queue_oldest_job_age_seconds{job="q",namespace="a",queue="m"}', values: '2000x20'}
+      - {series: 'quorate_queue_oldest_job_age_seconds{job="q",namespace="b",queue="m"}', values: '0x20'}
+    promql_expr_test:
+      - {expr: 'count by (namespace) (ALERTS)', eval_time: 20m, exp_samples: [{labels: '{namespace="a"}', value: 1}]}

@@ -139,10 +139,11 @@ tests:
   (nodes/with-folder
     (fn [folder]
       (spit (io/file folder "alerts.yml") (shipped "alerts.yml"))
-      (io/copy (io/file "tests/cluster/quorate/cluster/alerts-test.yml") (io/file folder "alerts-test.yml"))
+      (doseq [file ["alerts-test.yml" "outages-test.yml"]]
+        (io/copy (io/file "tests/cluster/quorate/cluster" file) (io/file folder file)))
       (checked "prometheus" folder "promtool" "check" "rules" "alerts.yml")
       (spit (io/file folder "all-gone.yml") all-gone)
-      (checked "prometheus" folder "promtool" "test" "rules" "alerts-test.yml" "all-gone.yml"))))
+      (checked "prometheus" folder "promtool" "test" "rules" "alerts-test.yml" "outages-test.yml" "all-gone.yml"))))
 
 ;; --- the Dockerfile, without Docker
 
