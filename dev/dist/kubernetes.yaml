@@ -1,6 +1,6 @@
 # Three servers with TLS and an admin token. Push the Dockerfile's image to your registry and set `image` below. Then,
-# with NAMESPACE set to kubectl's current namespace:
-#   ./make-certs.sh tls "*.quorate-peers.$NAMESPACE.svc" "quorate.$NAMESPACE.svc" quorate
+# with NAMESPACE set to kubectl's current namespace, and your cluster's domain if it is not cluster.local:
+#   ./make-certs.sh tls quorate "quorate.$NAMESPACE" "quorate.$NAMESPACE.svc" "quorate.$NAMESPACE.svc.cluster.local" "*.quorate-peers.$NAMESPACE.svc" "*.quorate-peers.$NAMESPACE.svc.cluster.local"
 #   kubectl create secret generic quorate-tls --from-file=tls/tls.crt --from-file=tls/tls.key --from-file=tls/ca.crt
 #   openssl rand -hex 24 | kubectl create secret generic quorate-admin --from-file=token=/dev/stdin
 #   kubectl apply -f kubernetes.yaml
@@ -91,6 +91,7 @@ spec:
             # Set this to true once the cluster is up, so that pods with empty volumes never bootstrap a second one.
             - {name: JOIN, value: "false"}
             - {name: PORT, value: "3000"}
+            # In an IPv6-only cluster, set LISTEN and CLIENT_LISTEN to "::".
             - {name: LISTEN, value: 0.0.0.0}
             - {name: CLIENT_PORT, value: "23000"}
             - {name: CLIENT_LISTEN, value: 0.0.0.0}

@@ -1,6 +1,8 @@
 (ns quorate.cluster.deployment-test
   "Bootstraps the shipped deployments and restarts them under load. `make test-deployments` runs the long form."
-  (:require [clojure.string :as str]
+  (:require [clojure.java.io :as io]
+            [clojure.java.shell :as shell]
+            [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [quorate.cluster.machines :as machines]
             [quorate.cluster.manifests :as manifests]
@@ -154,6 +156,16 @@
     (is (= "Parallel" podManagementPolicy))
     (is (str/includes? (manifests/shipped "Dockerfile")
                        (str "USER " (get-in template ["spec" "securityContext" "runAsUser"]))))))
+
+(deftest the-kubernetes-certificate-has-the-usual-names
+  (nodes/with-folder
+    (fn [folder]
+      (machines/prepare folder (manifests/kubernetes "shop"))
+      (doseq [host ["quorate" "quorate.shop" "quorate.shop.svc" "quorate.shop.svc.cluster.local"
+                    "quorate-0.quorate-peers.shop.svc" "quorate-0.quorate-peers.shop.svc.cluster.local"]
+              :let [{:keys [exit out err]} (shell/sh "openssl" "verify" "-CAfile" "ca.crt" "-verify_hostname" host
+                                                     "tls.crt" :dir (io/file folder "tls"))]]
+        (is (= 0 exit) (str host ": " out err))))))
 
 (deftest the-images-are-those-of-this-release
   (doseq [file ["compose.yaml" "kubernetes.yaml"]]
