@@ -79,6 +79,10 @@ groups:
         expr: quorate_disk_free_bytes / quorate_disk_size_bytes < 0.2
         for: 5m
         annotations: {summary: "The data disk of {{ $labels.instance }} is more than 80% full"}
+      - alert: QuorateDiskStalled
+        expr: max without (group) (quorate_stalled) == 1
+        for: 10s
+        annotations: {summary: "The disk of {{ $labels.instance }} is stalled or failing; see quorate status"}
       - alert: QuorateSlowDisk
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_log_sync_seconds_bucket[5m]))) > 0.25
         for: 10m

@@ -97,8 +97,8 @@
          :certificate (:certificate config)
          :readiness   (atom (readiness/initial (health/election-timeout-ms kv)))))
 
-(defn replica-problem
-  "Why this server's partition replicas keep it from being ready, or nil. Call it after [[confirm-root]]."
+(defn own-problem
+  "Why this server's disk or partition replicas keep it from being ready, or nil. Call it after [[confirm-root]]."
   [{:keys [kv] state :readiness}]
   (let [status  (spi/status kv)
         metrics (delay (raft/metrics kv))]

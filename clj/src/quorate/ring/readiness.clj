@@ -1,5 +1,5 @@
 (ns quorate.ring.readiness
-  "Whether a server's own partition replicas let it count as ready.
+  "Whether a server's own disk and partition replicas let it count as ready.
 
   A rolling restart stops the next server once this one is ready, so after a start its replicas must catch up first.
   From then on, only a replica that has failed counts. Mere lag, or a partition without a quorum, can affect all
@@ -67,6 +67,11 @@
                       (str "This server's replicas of these partitions have failed: " (numbers failed)
                            ". See quorate status for the cause.")))))
 
+(defn- stalled?
+  "A follower whose disk hangs still passes a read barrier if it has applied everything. A stall is always a problem."
+  [{:keys [problem]} metrics-fn]
+  (and problem (str/includes? (metrics-fn) "\nquorate_stalled 1\n")))
+
 (defn initial
   "The state of a server that has just started, and has this election timeout."
   [election-timeout-ms]
@@ -77,4 +82,6 @@
   be from after the root group confirmed a leader. `(metrics-fn)` returns the node's metrics, which alone show the
   progress of its own replicas; it is not called for a server that is ready and has no problem."
   [state status metrics-fn now-ms]
-  ((if (:started? state) running starting) state status metrics-fn now-ms))
+  (cond (stalled? status metrics-fn) (assoc state :problem "This server's disk is stalled or failing; see its status.")
+        (:started? state)            (running state status metrics-fn now-ms)
+        :else                        (starting state status metrics-fn now-ms)))

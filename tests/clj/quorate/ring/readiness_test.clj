@@ -120,3 +120,8 @@
     (testing "but not if it is current, or the whole partition is down"
       (doseq [[index changes] [[100 ill] [50 (assoc ill :leader nil)]]]
         (is (= [true true true] (verdicts [0 100] [1 index changes] [9000 index changes])))))))
+
+(deftest a-stalled-disk-counts-but-other-problems-do-not
+  (let [problem #(:problem (readiness/advance (readiness/initial 1000) {:problem "Any."} (constantly %) 0))]
+    (is (re-find #"disk is stalled" (problem "\nquorate_stalled 1\n")))
+    (is (nil? (problem "\nquorate_stalled 0\nquorate_stalled{group=\"orders\"} 1\n")))))

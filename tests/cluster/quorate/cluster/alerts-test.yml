@@ -233,3 +233,15 @@ tests:
       - {series: 'quorate_queue_oldest_job_age_seconds{job="q",namespace="b",queue="m"}', values: '0x20'}
     promql_expr_test:
       - {expr: 'count by (namespace) (ALERTS)', eval_time: 20m, exp_samples: [{labels: '{namespace="a"}', value: 1}]}
+  - name: DiskStalled fires once for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_stalled{instance="a"}', values: '1x2'}
+      - {series: 'quorate_stalled{instance="a",group="partition-1"}', values: '1x2'}
+      - {series: 'quorate_stalled{instance="b"}', values: '0x2'}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: QuorateDiskStalled
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "The disk of a is stalled or failing; see quorate status"}

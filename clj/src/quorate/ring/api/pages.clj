@@ -89,11 +89,11 @@
   (probe context request #(confirm store %) (constantly nil)))
 
 (defn ready
-  "200 if this server has caught up with the root group's leader, and its own replicas are in order; see
+  "200 if this server has caught up with the root group's leader, and its disk and replicas work; see
   `quorate.ring.readiness`. For a custom store, it is the same as [[health]]."
   [{:keys [store] :as context} request]
   (if (:readiness store)
-    (probe context request #(kv-store/confirm-root store %) #(kv-store/replica-problem store))
+    (probe context request #(kv-store/confirm-root store %) #(kv-store/own-problem store))
     (health context request)))
 
 (defn alive
