@@ -87,6 +87,7 @@
     :read-body   `(read-body room?)` returns a future of the body, and gives up once `(room? byte-count)` is false;
                  it fails with a SocketTimeoutException, whose message is for the client, if the upload stalls
     :gone?       `(gone?)` tells whether the client has disconnected
+    :long-poll!  `(long-poll!)` counts the connection as a long poll, or returns false if there are too many
     :when-gone   `(when-gone f)` calls `f`, possibly repeatedly, soon after it does"
   [handler {:keys [host port scheme tls http] address :listen}]
   (let [{:keys [connections-max header-bytes-max idle-ms header-ms send-ms]} http
