@@ -12,7 +12,8 @@ use crate::store;
 /// The seeds with permanent faults.
 pub const LIVENESS: Range<u64> = 400_000_001..500_000_000;
 
-/// The ordinary faults that come first: all but those that change the members, and shutdowns, which cannot be called off.
+/// The ordinary faults that come first: all but those that change the members, and shutdowns, which cannot be called
+/// off.
 const KINDS: [u64; 19] = [0, 1, 2, 3, 4, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19];
 /// The cluster has formed by this time, in ms.
 const FORMED_MS: u64 = 2_000;

@@ -1,5 +1,5 @@
-//! Asks the other voters how fit they are. The call touches neither their disks nor their consensus cores, and renews no
-//! promise to a leader.
+//! Asks the other voters how fit they are. The call touches neither their disks nor their consensus cores, and renews
+//! no promise to a leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -84,7 +84,8 @@ pub fn silent(core: &Core, raft: &RaftNode) -> BTreeSet<u64> {
     others.filter(|(_, at)| at.or(elected).is_none_or(|at| at.elapsed() > limit)).map(|(id, _)| id).collect()
 }
 
-/// How many more voters may fail; unfit ones count as failed. `None` on a follower, which does not hear from the others.
+/// How many more voters may fail; unfit ones count as failed. `None` on a follower, which does not hear from the
+/// others.
 pub fn failure_tolerance(core: &Core) -> Option<u64> {
     let leader = core.leadership.borrow().leader.clone();
     match (leader, core.raft()) {

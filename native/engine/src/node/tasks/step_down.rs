@@ -52,8 +52,8 @@ pub async fn without_quorum(core: &Core, raft: &RaftNode) {
     }
 }
 
-/// Whether this leader reaches no working quorum, while the others might form one. Missing acknowledgements do not prove
-/// that: they also wait for the followers' disks.
+/// Whether this leader reaches no working quorum, while the others might form one. Missing acknowledgements do not
+/// prove that: they also wait for the followers' disks.
 async fn is_in_the_way(core: &Core, raft: &RaftNode) -> bool {
     let (voters, me) = (Voters::of(core, raft), *raft.node_id());
     let survey = fitness::survey(core, &voters).await;
@@ -73,7 +73,8 @@ async fn fall_silent(core: &Core, raft: &RaftNode, term: u64, over: impl Future<
     }
 }
 
-/// Runs until dropped. Unfit followers ask too: that tells the leader about them, and them whether to keep their clients.
+/// Runs until dropped. Unfit followers ask too: that tells the leader about them, and them whether to keep their
+/// clients.
 pub async fn when_unfit(core: &Core, raft: &RaftNode) {
     let mut transferred = None;
     loop {

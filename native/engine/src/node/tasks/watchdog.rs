@@ -1,7 +1,7 @@
 //! Judges this replica's fitness by its pending log sync, its pending apply, and their failures.
 //!
-//! It asks nothing of openraft's core, which blocks on a stalled disk. A state machine in the JVM is not judged here, or
-//! garbage collections would cause elections. Nor is free space, because the disks of a cluster fill together.
+//! It asks nothing of openraft's core, which blocks on a stalled disk. A state machine in the JVM is not judged here,
+//! or garbage collections would cause elections. Nor is free space, because the disks of a cluster fill together.
 
 use std::time::Duration;
 
