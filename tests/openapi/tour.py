@@ -13,8 +13,8 @@ SCHEMA = schemathesis.openapi.from_url(f"{URL}/_openapi.json", timeout=120)
 OPERATIONS = {op.ok().definition.raw["operationId"]: op.ok() for op in SCHEMA.get_all_operations()}
 CHECKS = [checks.status_code_conformance, checks.content_type_conformance, checks.response_headers_conformance,
           checks.response_schema_conformance]
-# The first three need another server, and the health check fails if the machine stalls.
-unvisited = set(OPERATIONS) - {"removeMember", "replaceMember", "recoverPartition", "checkHealth"}
+# The first three need another server, and the health checks fail if the machine stalls.
+unvisited = set(OPERATIONS) - {"removeMember", "replaceMember", "recoverPartition", "checkHealth", "checkReady"}
 
 
 def call(operation_id: str, body: Any = None, **given: Any) -> Any:
@@ -53,6 +53,7 @@ def locks() -> None:
     call("getLock")
     call("renewLock", ticket=tickets[1])
     call("releaseLock", ticket=tickets[0])
+    call("evictFromLock", fencing_token=call("getLock").json()["holders"][0]["token"])
 
 
 def queues() -> None:
