@@ -95,10 +95,11 @@
 (defn evict!
   "Deletes the key of the holder or waiter with the fencing `token`, whoever it is. A future of whether there was one."
   [rt lock-name token timeout-ms]
-  (let [prefix (entries/prefix (entries/lock-id lock-name))]
+  (let [prefix (entries/prefix (entries/lock-id lock-name))
+        named? #(= token (:create-revision %))]
     (-> (futures/iterate! (fn [opts]
                             (futures/then (entries/scan rt prefix opts)
-                                          #(let [k (:key (first (filter (comp #{token} :create-revision) (:entries %))))]
+                                          #(let [k (:key (first (filter named? (:entries %))))]
                                              (if (or k (nil? (:next %))) (reduced k) (assoc opts :after (:next %))))))
                           {:keys-only? true, :timeout-ms timeout-ms})
         (futures/then (fn [k]
