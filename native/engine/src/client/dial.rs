@@ -12,7 +12,7 @@ use super::state::State;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::FRAME_BYTES_MAX;
 use crate::config::MachineKind;
-use crate::protocol::{self, Hello, Inbound, Outbound, Welcome};
+use crate::protocol::{self, Hello, Inbound, Opening, Outbound, VERSION, Welcome};
 use crate::runtime::chance::random_u64;
 use crate::transport::backoff::backoff;
 use crate::transport::frame::failure_in;
@@ -78,7 +78,14 @@ impl<'a> Dialer<'a> {
 
     /// Makes one attempt to connect to `address`.
     pub async fn dial(&self, address: &str) -> Result<Dialled, Failure> {
-        self.attempt(address).await.map_err(|rejection| rejection.failure)
+        self.attempt(address, Opening::Main).await.map_err(|rejection| rejection.failure)
+    }
+
+    /// Makes one attempt to open a connection for renewals at the address of the current gateway.
+    pub async fn dial_for_renewals(&self) -> Result<Dialled, Failure> {
+        let addresses = self.addresses();
+        let address = addresses.last().ok_or_else(Failure::closed)?;
+        self.attempt(address, Opening::Renewals).await.map_err(|rejection| rejection.failure)
     }
 
     async fn race(&self) -> Result<(&'a str, Dialled), Failure> {
@@ -93,7 +100,8 @@ impl<'a> Dialer<'a> {
                     Err(rejection) => (address, rejection),
                 },
                 () = sleep_until(next), if !idle.is_empty() => {
-                    attempts.extend(idle.pop_front().map(|to| self.attempt(to).map(move |result| (to, result))));
+                    let attempt = |to| self.attempt(to, Opening::Main).map(move |result| (to, result));
+                    attempts.extend(idle.pop_front().map(attempt));
                     next = Instant::now() + HEAD_START;
                     continue;
                 }
@@ -136,20 +144,30 @@ impl<'a> Dialer<'a> {
         verdict
     }
 
-    async fn attempt(&self, address: &str) -> Result<Dialled, Rejection> {
+    async fn attempt(&self, address: &str, opening: fn(Hello) -> Opening) -> Result<Dialled, Rejection> {
         let mut reached = false;
         let handshake = async {
-            let connection = self.wire.connect(address).await.map_err(|error| {
-                failure_in(&error).cloned().unwrap_or_else(|| Failure::new(Code::Unavailable, format!("{error}.")))
-            })?;
-            reached = true;
-            let (mut inbound, mut outbound) = protocol::open(connection, WELCOME_BYTES_MAX);
-            outbound.push(&self.hello())?;
-            outbound.flush().await?;
-            let welcome = inbound.next().await?;
-            self.check(&welcome)?;
-            inbound.allow(FRAME_BYTES_MAX);
-            Ok((inbound, outbound, welcome))
+            let mut version = VERSION;
+            loop {
+                let connection = self.wire.connect(address).await.map_err(|error| {
+                    failure_in(&error).cloned().unwrap_or_else(|| Failure::new(Code::Unavailable, format!("{error}.")))
+                })?;
+                reached = true;
+                let (mut inbound, mut outbound) = protocol::open(connection, WELCOME_BYTES_MAX);
+                outbound.greet(version, &opening(self.hello()))?;
+                outbound.flush().await?;
+                let welcome = inbound.next::<Welcome>().await;
+                if let (Err(Failure { code: Code::Refused, .. }), Some(older)) = (&welcome, inbound.version())
+                    && older < version
+                {
+                    version = older;
+                    continue;
+                }
+                let welcome = welcome?;
+                self.check(&welcome)?;
+                inbound.allow(FRAME_BYTES_MAX);
+                return Ok((inbound, outbound, welcome));
+            }
         };
         let silent =
             |_| Err(Failure::new(Code::Unavailable, format!("No answer within {} ms.", HANDSHAKE.as_millis())));

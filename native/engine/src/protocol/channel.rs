@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::VERSION;
+use super::{Hello, Opening, VERSION, VERSION_MIN};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::FRAME_BYTES_MAX;
 use crate::transport::frame::{FrameReader, FrameSink, kind};
@@ -20,40 +20,70 @@ const MESSAGE: u8 = 64;
 const GOODBYE: u8 = 65;
 
 /// The receiving half of a connection.
-pub struct Inbound(FrameReader);
+pub struct Inbound {
+    frames: FrameReader,
+    /// Set by the peer's first message.
+    version: Option<u16>,
+}
 
 /// The sending half of a connection.
-pub struct Outbound(FrameSink);
+pub struct Outbound {
+    frames: FrameSink,
+    version: u16,
+}
 
-/// Splits `connection`. Incoming messages may have up to `max` bytes.
+/// Splits `connection`. Incoming messages may have up to `max` bytes. Outgoing ones are in [`VERSION_MIN`] until
+/// [`Outbound::speak`].
 pub fn open(connection: Duplex, max: usize) -> (Inbound, Outbound) {
     let Duplex { reader, writer, remote } = connection;
-    let sink = FrameSink::new(writer, VERSION, FRAME_BYTES_MAX, remote.clone());
-    (Inbound(FrameReader::new(reader, max, remote)), Outbound(sink))
+    let frames = FrameSink::new(writer, VERSION_MIN, FRAME_BYTES_MAX, remote.clone());
+    let outbound = Outbound { frames, version: VERSION_MIN };
+    (Inbound { frames: FrameReader::new(reader, max, remote), version: None }, outbound)
 }
 
 impl Inbound {
     /// Changes the size limit.
     pub fn allow(&mut self, max: usize) {
-        self.0.admit(VERSION, max);
+        self.frames.admit(VERSION, max);
+    }
+
+    /// The version of the peer's first message or goodbye; the nearest known one if that is unknown.
+    pub fn version(&self) -> Option<u16> {
+        self.version
+    }
+
+    /// A client's first message, in any version. Fails as [`Inbound::next`].
+    pub async fn opening(&mut self) -> Result<Opening, Failure> {
+        let body = self.next_body().await?;
+        if self.version == Some(VERSION_MIN) { decode::<Hello>(&body).map(Opening::Main) } else { decode(&body) }
     }
 
     /// When bytes last arrived.
     pub fn heard_at(&self) -> Instant {
-        self.0.heard_at()
+        self.frames.heard_at()
     }
 
     /// The next message; cancellation loses none. Fails with the peer's reason for closing, with `Refused` if the peer
     /// speaks another protocol, and with `Unavailable` if the connection breaks.
     pub async fn next<T: DeserializeOwned>(&mut self) -> Result<T, Failure> {
-        let received = self.0.next_of_any_group().await.map_err(|failure| self.explain(failure))?;
+        decode(&self.next_body().await?)
+    }
+
+    async fn next_body(&mut self) -> Result<Bytes, Failure> {
+        let received = self.frames.next_of_any_group().await.map_err(|failure| self.explain(failure))?;
         let Some((version, frame)) = received else {
             return Err(Failure::new(Code::Unavailable, "The connection was closed."));
         };
+        if matches!(frame.kind, MESSAGE | GOODBYE) {
+            self.version.get_or_insert(version.clamp(VERSION_MIN, VERSION));
+        }
         let message = match frame.kind {
-            MESSAGE if version == VERSION => return decode(&frame.body),
+            MESSAGE if Some(version) == self.version => return Ok(frame.body),
             GOODBYE => return Err(decode(&frame.body)?),
-            MESSAGE => format!("Client protocol version {version} is not supported, only {VERSION}. Upgrade Quorate."),
+            MESSAGE => {
+                let spoken = self.version.unwrap_or(VERSION);
+                format!("Client protocol version {version} is not supported, only {spoken}. Upgrade Quorate.")
+            }
             kind::REFUSED => wrong_port("a Raft port"),
             kind::HELLO => "A member dialled the client port. List the Raft ports in its :servers.".into(),
             _ => wrong_port("not a Quorate client port"),
@@ -72,13 +102,13 @@ impl Inbound {
     }
 
     fn has_message(&self) -> bool {
-        let frame = self.0.buffered().split_first_chunk();
+        let frame = self.frames.buffered().split_first_chunk();
         frame.is_some_and(|(length, rest)| u32::from_le_bytes(*length) as usize <= rest.len())
     }
 
     fn explain(&self, failure: Failure) -> Failure {
         let tls = "Only one side uses TLS. Give clients :tls {:ca ..} if and only if the servers have :tls.";
-        let message = match self.0.buffered() {
+        let message = match self.frames.buffered() {
             // The rest of a TLS alert, whose first four bytes pass for the length of a welcome.
             [2, 1 | 2, _, ..] if failure.code == Code::Unavailable => tls.into(),
             _ if failure.code != Code::Refused => return failure,
@@ -92,24 +122,45 @@ impl Inbound {
 }
 
 impl Outbound {
+    /// Sends all further messages in `version`.
+    pub fn speak(&mut self, version: u16) {
+        self.version = version;
+        self.frames.admit(version, FRAME_BYTES_MAX);
+    }
+
+    /// The version of the connection. No message of a later one may be sent.
+    pub fn version(&self) -> u16 {
+        self.version
+    }
+
+    /// Queues a client's first message, and chooses the `version`. Fails with `Refused` if that has no such opening.
+    pub fn greet(&mut self, version: u16, opening: &Opening) -> Result<(), Failure> {
+        self.speak(version);
+        match opening {
+            Opening::Main(hello) if version == VERSION_MIN => self.push(hello),
+            _ if version == VERSION_MIN => Err(Failure::new(Code::Refused, "The server is of an older release.")),
+            _ => self.push(opening),
+        }
+    }
+
     /// Queues `message`. Fails with `TooLarge`.
     pub fn push<T: Serialize>(&mut self, message: &T) -> Result<(), Failure> {
-        self.0.push(MESSAGE, &[encode(message)?])
+        self.frames.push(MESSAGE, &[encode(message)?])
     }
 
     /// Whether [`Outbound::flush`] has something to do.
     pub fn unflushed(&self) -> bool {
-        self.0.unflushed()
+        self.frames.unflushed()
     }
 
     /// Writes what is queued; cancellation loses nothing. Fails with `Unavailable` if the connection breaks or stalls.
     pub async fn flush(&mut self) -> Result<(), Failure> {
-        self.0.flush().await
+        self.frames.flush().await
     }
 
     /// Tells the peer why the connection ends. Fails as [`Outbound::flush`].
     pub async fn goodbye(&mut self, reason: &Failure) -> Result<(), Failure> {
-        self.0.push(GOODBYE, &[encode(reason)?])?;
+        self.frames.push(GOODBYE, &[encode(reason)?])?;
         self.flush().await
     }
 }

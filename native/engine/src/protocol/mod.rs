@@ -1,7 +1,11 @@
 //! The protocol between a client and its gateway, the server that it is connected to.
 //!
 //! The client sends a [`Hello`] and gets a [`Welcome`]. Then [`Request`]s and [`Response`]s flow in order on the one
-//! connection. Messages are encoded with postcard: any change to their types needs a new [`VERSION`].
+//! connection. Messages are encoded with postcard, so a released type never changes: a new [`VERSION`] appends variants
+//! to the enums.
+//!
+//! The client's first frame chooses the version. A server that does not know it says goodbye in the newest version that
+//! it does know, and the client dials again with that. Every connection begins with the newest.
 
 mod channel;
 #[cfg(test)]
@@ -19,8 +23,10 @@ use crate::partitions::Routes;
 
 pub use channel::{Inbound, Outbound, open};
 
-/// The version of this protocol.
-pub const VERSION: u16 = 1;
+/// The newest version of this protocol.
+pub const VERSION: u16 = 2;
+/// The oldest version, that of release 0.4.0.
+pub const VERSION_MIN: u16 = 1;
 /// The cluster version from which members understand registrations.
 pub const REQUIRED_CLUSTER_VERSION: u16 = 2;
 /// The interval between a gateway's heartbeats.
@@ -43,6 +49,15 @@ pub struct Hello {
     pub hosted: bool,
     /// The cluster that the client was connected to before.
     pub cluster: Option<[u8; 16]>,
+}
+
+/// Replaces the bare [`Hello`] from version 2 on, and says what the connection is for.
+#[derive(Clone, Serialize, Deserialize)]
+pub enum Opening {
+    /// The client's main connection.
+    Main(Hello),
+    /// A second connection for session renewals only, which therefore never queue behind data.
+    Renewals(Hello),
 }
 
 /// The gateway's first message.
@@ -94,6 +109,15 @@ pub enum Request {
     Watch(u16, Vec<Subscription>),
     /// Ends a watch on a partition.
     Unwatch(u16, u64),
+}
+
+impl Request {
+    /// The first version that has this request.
+    pub fn since(&self) -> u16 {
+        match self {
+            Request::Ping | Request::Write(..) | Request::Read(_) | Request::Watch(..) | Request::Unwatch(..) => 1,
+        }
+    }
 }
 
 /// A request that goes through a partition's log. All are idempotent.

@@ -24,7 +24,7 @@ use crate::base::limits::{
 use crate::config::ClientPort;
 use crate::node::core::Core;
 use crate::node::state::client_port::{ClientConnection, ClientPortState};
-use crate::protocol::{self, HEARTBEAT, Hello};
+use crate::protocol::{self, HEARTBEAT, Opening, VERSION_MIN};
 use crate::runtime::chance::wall_ms;
 use crate::runtime::panics::task_failure;
 use crate::runtime::watch;
@@ -147,7 +147,9 @@ async fn serve(connection: Duplex, gateway: Arc<Gateway>, evicted: oneshot::Rece
     let served = async {
         let slow = || Failure::new(Code::Unavailable, "The handshake took too long.");
         let handshake = async {
-            let hello: Hello = timeout(HELLO_TIMEOUT, inbound.next()).await.map_err(|_| slow())??;
+            let opening = timeout(HELLO_TIMEOUT, inbound.opening()).await.map_err(|_| slow())?;
+            outbound.speak(inbound.version().unwrap_or(VERSION_MIN));
+            let (Opening::Main(hello) | Opening::Renewals(hello)) = opening?;
             tracing::debug!("The client {:?} connects from {remote}.", hello.name);
             let name: String = hello.name.chars().take(NAME_CHARS_MAX).collect();
             handshake::admit(&gateway, hello, &remote).await.map(|admitted| (name, admitted))
