@@ -178,6 +178,21 @@ pub extern "system" fn Java_quorate_jni_Native_authorize<'local>(
     .resolve::<Throw>()
 }
 
+/// `static native byte[] takeLogLines()`
+// SAFETY: as for `open`.
+#[unsafe(no_mangle)]
+pub extern "system" fn Java_quorate_jni_Native_takeLogLines<'local>(
+    mut env: EnvUnowned<'local>,
+    _: JClass<'local>,
+) -> JByteArray<'local> {
+    env.with_env(|env| -> Result<JByteArray<'local>, Fault> {
+        let mut records = vec![0; limits::POLL_BUFFER_BYTES_MIN];
+        let used = log_lines::LINES.take(&mut records);
+        Ok(env.byte_array_from_slice(&records[..used])?)
+    })
+    .resolve::<Throw>()
+}
+
 /// `static native String version()`
 // SAFETY: as for `open`.
 #[unsafe(no_mangle)]

@@ -136,6 +136,13 @@ public final class Native {
     public static native boolean authorize(byte[] record, byte[] question);
 
     /**
+     * Takes waiting log lines without a session. Polls deliver them too, but none runs during {@link #open}.
+     *
+     * @return log records as in a poll of the events queue; empty if there are none
+     */
+    public static native byte[] takeLogLines();
+
+    /**
      * The version of the native library.
      *
      * @return such as {@code 0.1.0}

@@ -31,8 +31,13 @@ impl OwnSession {
         *self.polled.lock() = Some(Moment::now());
     }
 
+    /// The time since the host last polled, if it ever did.
+    pub fn since_poll(&self) -> Option<Duration> {
+        self.polled.lock().map(|polled| polled.elapsed())
+    }
+
     pub(super) fn is_abandoned(&self) -> bool {
-        self.polled.lock().is_some_and(|polled| polled.elapsed() > self.pause)
+        self.since_poll().is_some_and(|paused| paused > self.pause)
     }
 
     /// A renewal that was sent at `sent` took effect; the session began at the revision `began`, 0 if there was none.

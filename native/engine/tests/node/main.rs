@@ -21,6 +21,7 @@ mod expiry_timing;
 mod foreign;
 mod gathering;
 mod groups;
+mod health;
 mod hosted_snapshots;
 mod inline;
 mod joining;

@@ -217,6 +217,7 @@ fn a_stall_is_reported_while_it_lasts_and_logged_once() {
             assert_eq!(log.matches("The disk of c is stalled").count(), 1, "{log}");
             let problem = stalled.report().problem.unwrap();
             assert!(problem.contains(&format!("{what} has been pending for 10 s.")), "{problem}");
+            assert!(stalled.report().stalled && !leader.report().stalled);
             assert!(stalled.metrics().contains("\nquorate_stalled 1\n"));
             assert_eq!(leader.report().failure_tolerance, Some(0));
             scene.slow("c", None);

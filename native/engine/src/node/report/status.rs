@@ -3,13 +3,15 @@
 mod text;
 pub mod types;
 
+use std::time::Duration;
+
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftDataMetrics;
 
 use self::types::{
-    CertificateStatus, ClientPortStatus, Election, ForeignPeer, LogStatus, MemberStatus, PlacedPartition, Placement,
-    Status,
+    CertificateStatus, ClientPortStatus, Election, ForeignPeer, LocalReplica, LogStatus, MemberStatus, PlacedPartition,
+    Placement, Status,
 };
 use crate::base::edn::{Edn, vector};
 use crate::node::apply::adapter::RaftNode;
@@ -19,13 +21,15 @@ use crate::node::report::{partitions, splits};
 use crate::node::state::observer::{LeaderEvent, Role};
 use crate::node::state::view::Leader;
 use crate::node::tasks::bootstrap::short;
-use crate::node::tasks::{foreign, quorum, resources, watchdog};
-use crate::partitions::GROUP_PREFIX;
+use crate::node::tasks::{foreign, quorum, resources, transfers, watchdog};
+use crate::partitions::{GROUP_PREFIX, group_name};
 use crate::raft_types::TypeConfig;
 use crate::runtime::chance::wall_ms;
 
 /// How many client connections the status lists.
 const CONNECTIONS_LISTED: usize = 100;
+/// A running host polls several times a second. Shorter pauses are ordinary garbage collections.
+const HOST_PAUSE_MIN: Duration = Duration::from_secs(3);
 
 /// The unanswered commands in all windows and in the router's queue, and their bytes.
 pub(super) fn in_flight(core: &Core) -> (usize, usize) {
@@ -77,6 +81,10 @@ pub fn status(core: &Core) -> Status {
         unsplittable: splits::unsplittable(core),
         placement: placement(core),
         problem: problem(core),
+        stalled: core.health.is_unfit(),
+        stalled_partitions: stalled_partitions(core),
+        host_pause: core.own_session.since_poll().filter(|pause| *pause >= HOST_PAUSE_MIN),
+        snapshot_transfers: transfers::sending(core),
         last_problems: core.problems.past(),
         waiting_for,
         foreign_peers: foreign_peers(core),
@@ -172,10 +180,21 @@ fn placement(core: &Core) -> Option<Placement> {
     let partitions = all.into_iter().map(|status| PlacedPartition {
         from: starts.iter().skip(1).find(|(number, _)| *number == status.number).map(|(_, start)| start.to_vec()),
         bytes: splits::bytes(core, status.number),
+        local: core.groups.get(&group_name(status.number)).map(|replica| local_replica(&replica)),
         status,
     });
     let draining = core.map().iter().flat_map(|map| map.draining.clone()).collect();
     Some(Placement { replicas, partitions: partitions.collect(), draining })
+}
+
+fn local_replica(replica: &Core) -> LocalReplica {
+    let has_leader = replica.leadership.borrow().leader.is_some();
+    LocalReplica { revision: replica.applier.progress.borrow().index, has_leader }
+}
+
+fn stalled_partitions(core: &Core) -> Vec<u16> {
+    let is_stalled = |number: &u16| core.groups.get(&group_name(*number)).is_some_and(|one| one.health.is_unfit());
+    core.all_links().map(|link| link.number).filter(is_stalled).collect()
 }
 
 fn problem(core: &Core) -> Option<String> {

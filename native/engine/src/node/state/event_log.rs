@@ -34,6 +34,8 @@ pub enum Kind {
     Refused,
     /// Splits of partitions.
     Split,
+    /// A long transfer of a snapshot.
+    Snapshot,
 }
 
 impl Kind {
@@ -49,6 +51,7 @@ impl Kind {
             Kind::Problem => "problem",
             Kind::Refused => "refused",
             Kind::Split => "split",
+            Kind::Snapshot => "snapshot",
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::node::core::Core;
 use crate::node::state::event_log::Kind;
 use crate::node::state::observer::{LeaderEvent, Role};
 use crate::node::state::problems::Problem;
+use crate::node::tasks::transfers::Sending;
 use crate::runtime::aligned;
 
 /// How often the node is sampled.
@@ -29,7 +30,7 @@ struct Seen {
 
 /// Watches until dropped.
 pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
-    let mut seen = Seen::default();
+    let (mut seen, mut transfers) = (Seen::default(), Sending::default());
     // The root group already records the pauses and broken connections of a partition's node.
     let interval = if core.config.is_partition() { POLL_INTERVAL * 4 } else { POLL_INTERVAL };
     loop {
@@ -50,6 +51,7 @@ pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
             many => core.diagnostics.events.note(Kind::Refused, term, format!("{many} requests timed out.")),
         }
         seen.poll(core, raft, term);
+        transfers.sample(core);
     }
 }
 

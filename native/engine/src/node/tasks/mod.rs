@@ -43,4 +43,5 @@ pub mod staging;
 pub mod step_down;
 pub mod survivor;
 pub mod tokens;
+pub mod transfers;
 pub mod watchdog;

@@ -38,6 +38,7 @@ use crate::node::tasks::membership;
 use crate::node::tasks::peer_validation::IncarnationValidator;
 use crate::node::tasks::reads;
 use crate::node::tasks::rebuild;
+use crate::node::tasks::transfers;
 use crate::transport::{Identity, Life, Peer, PeerValidator, Service};
 
 /// How long an append stream stays open while the consensus core does not run: the leader opens the next one as soon as it
@@ -132,8 +133,9 @@ impl Service for NodeService {
         {
             return Box::pin(rebuild::receive(core, expected, chunks));
         }
-        let running = self.running();
-        Box::pin(async move { running?.inbound.snapshot(from, head, chunks).await })
+        let (running, sender) = (self.running(), from.name.to_string());
+        let installation = async move { running?.inbound.snapshot(from, head, chunks).await };
+        Box::pin(transfers::receive(self.core.clone(), sender, installation))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::types::{ClientPortStatus, MemberStatus, PlacedPartition, Status};
-use crate::base::edn::Edn;
+use crate::base::edn::{Edn, vector};
 use crate::consensus::log::LogStats;
 use crate::kv::Usage;
 use crate::partitions::{SplitStatus, hex};
@@ -77,7 +77,11 @@ fn problems(edn: Edn, status: &Status) -> Edn {
     });
     let diverged = status.diverged.iter();
     let diverged = diverged.map(|one| Edn::map().text("server", &one.server).raw("from", one.from).raw("to", one.to));
+    let stalled = vector(status.stalled_partitions.iter().map(u16::to_string));
     edn.text_or_nil("problem", status.problem.as_deref())
+        .flag("stalled", status.stalled)
+        .when(!status.stalled_partitions.is_empty(), |edn| edn.raw("stalled-partitions", stalled))
+        .with(status.host_pause, |edn, pause| edn.raw("host-pause-ms", pause.as_millis()))
         .maps("last-problems", past)
         .text_or_nil("waiting-for", status.waiting_for.as_deref())
         .maps("foreign-peers", foreign)
@@ -106,9 +110,17 @@ fn health(edn: Edn, status: &Status) -> Edn {
             .raw("expires-ms", one.expires_ms)
             .raw("expiring", one.expiring)
     });
+    let transfers = status.snapshot_transfers.iter().map(|one| {
+        Edn::map()
+            .text("server", &one.server)
+            .text_or_nil("group", one.group.as_deref())
+            .raw("sent-bytes", one.sent_bytes)
+            .raw("total-bytes", one.total_bytes)
+    });
     edn.map_or_nil("election", election)
         .map_or_nil("fsync", status.fsync.map(fsync))
         .maps("peers", peers)
+        .when(!status.snapshot_transfers.is_empty(), |edn| edn.maps("snapshot-transfers", transfers))
         .raw("voters", status.voters)
         .number_or_nil("failure-tolerance", status.failure_tolerance)
         .with(status.storage, |edn, usage| edn.raw("storage", storage(usage).end()))
@@ -155,7 +167,7 @@ fn split(split: &SplitStatus) -> Edn {
         .text_or_nil("problem", split.problem.as_deref())
 }
 
-fn partition(PlacedPartition { status, from, bytes }: &PlacedPartition) -> Edn {
+fn partition(PlacedPartition { status, from, bytes, local }: &PlacedPartition) -> Edn {
     let problems = status.problems.iter();
     Edn::map()
         .raw("partition", status.number)
@@ -168,6 +180,9 @@ fn partition(PlacedPartition { status, from, bytes }: &PlacedPartition) -> Edn {
         .raw("revision", status.revision)
         .raw("keys", status.keys)
         .raw("bytes", bytes)
+        .with(*local, |edn, local| {
+            edn.raw("local", Edn::map().raw("revision", local.revision).raw("has-leader", local.has_leader).end())
+        })
         .maps("problems", problems.map(|(server, problem)| Edn::map().text("server", server).text("problem", problem)))
 }
 

@@ -10,6 +10,7 @@ use crate::node::core::DiskSpace;
 use crate::node::state::client_port::ClientConnection;
 use crate::node::state::divergence::Diverged;
 use crate::node::state::observer::Role;
+use crate::node::tasks::transfers::SnapshotTransfer;
 use crate::partitions::{PartitionStatus, SplitStatus};
 use crate::transport::PeerStats;
 
@@ -75,6 +76,14 @@ pub struct Status {
     pub placement: Option<Placement>,
     /// What is wrong now.
     pub problem: Option<String>,
+    /// Whether its log or its native state machine is stalled or keeps failing.
+    pub stalled: bool,
+    /// The partitions whose replicas on this node are in that state.
+    pub stalled_partitions: Vec<u16>,
+    /// For how long its host has not polled for events, if that is several seconds.
+    pub host_pause: Option<Duration>,
+    /// The snapshots that it is sending.
+    pub snapshot_transfers: Vec<SnapshotTransfer>,
     /// Recent problems, newest first, each with the time since it was last reported.
     pub last_problems: Vec<(String, Duration)>,
     /// What keeps it from finding or joining its cluster.
@@ -179,6 +188,18 @@ pub struct PlacedPartition {
     pub from: Option<Vec<u8>>,
     /// The live data of its largest replica.
     pub bytes: u64,
+    /// This node's replica, if one runs.
+    pub local: Option<LocalReplica>,
+}
+
+/// A node's own replica of a partition.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct LocalReplica {
+    /// The revision that it has applied.
+    pub revision: u64,
+    /// Whether it knows a leader with a majority.
+    pub has_leader: bool,
 }
 
 /// A configured server that belongs to another cluster.

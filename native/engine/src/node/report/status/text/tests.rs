@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use crate::kv::Usage;
-use crate::node::Role;
 use crate::node::core::DiskSpace;
 use crate::node::report::status::types::*;
 use crate::node::state::client_port::ClientConnection;
 use crate::node::state::divergence::Diverged;
+use crate::node::{Role, SnapshotTransfer};
 use crate::partitions::{PartitionStatus, SplitStatus};
 use crate::transport::PeerStats;
 
@@ -41,12 +41,15 @@ fn every_field_has_its_key() {
         r#":matched-log-index 21 :next-index 22}] :split {:partition 1 :child 2 :key "6d" :phase :copying"#,
         r#":copied-bytes 23 :total-bytes 24 :problem nil} :unsplittable [{:partition 3 :reason "r"}] :replicas 3"#,
         r#":partitions [{:partition 4 :from "6e" :servers ["s"] :leader "p" :joining ["j"] :leaving ["k"]"#,
-        r#":pinned? true :revision 25 :keys 26 :bytes 27 :problems [{:server "s" :problem "q"}]}] :draining ["d"]"#,
-        r#":problem "a \"b\"" :last-problems [{:problem "old" :ms-ago 28}] :waiting-for "w""#,
+        r#":pinned? true :revision 25 :keys 26 :bytes 27 :local {:revision 60 :has-leader true}"#,
+        r#":problems [{:server "s" :problem "q"}]}] :draining ["d"]"#,
+        r#":problem "a \"b\"" :stalled true :stalled-partitions [4 61] :host-pause-ms 62"#,
+        r#":last-problems [{:problem "old" :ms-ago 28}] :waiting-for "w""#,
         r#":foreign-peers [{:name "f" :address "f:1" :cluster-id "c2"}] :writes-refused "no" :agreed-index 29"#,
         r#":diverged [{:server "x" :from 30 :to 31}] :election {:cause :become-leader :term 32 :ms-ago 33}"#,
         ":fsync {:count 34 :entries 35 :bytes 36 :last-us 37 :mean-us 38 :max-us 39 :recent-us 50 :pending-us 51}",
-        r#":peers [{:address "p:1" :connected true :round-trip-us 40 :last-error "e"}] :voters 41"#,
+        r#":peers [{:address "p:1" :connected true :round-trip-us 40 :last-error "e"}]"#,
+        r#":snapshot-transfers [{:server "t" :group nil :sent-bytes 63 :total-bytes 64}] :voters 41"#,
         ":failure-tolerance 42 :storage {:engine :sled :keys 43 :data-bytes 44 :disk-bytes 45 :compactions 46",
         ":compaction {:done 0 :total 0}} :disk {:free-bytes 47 :total-bytes 48}",
         r#":certificates [{:kind :leaf :file "c.pem" :expires-ms 49 :expiring true}]}"#,
@@ -127,10 +130,19 @@ fn full() -> Status {
         unsplittable: [(3, s("r"))].into(),
         placement: Some(Placement {
             replicas: 3,
-            partitions: vec![PlacedPartition { status: partition, from: Some("n".into()), bytes: 27 }],
+            partitions: vec![PlacedPartition {
+                status: partition,
+                from: Some("n".into()),
+                bytes: 27,
+                local: Some(LocalReplica { revision: 60, has_leader: true }),
+            }],
             draining: vec![s("d")],
         }),
         problem: Some(s("a \"b\"")),
+        stalled: true,
+        stalled_partitions: vec![4, 61],
+        host_pause: Some(ms(62)),
+        snapshot_transfers: vec![SnapshotTransfer { server: s("t"), group: None, sent_bytes: 63, total_bytes: 64 }],
         last_problems: vec![(s("old"), ms(28))],
         waiting_for: Some(s("w")),
         foreign_peers: vec![ForeignPeer { name: s("f"), address: s("f:1"), cluster_id: s("c2") }],
