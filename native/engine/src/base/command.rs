@@ -41,6 +41,11 @@ pub struct CommandId {
 /// Incarnations from this one on belong to clients' registrations.
 pub const CLIENT_INCARNATIONS: u64 = 1 << 62;
 
+/// Sequence numbers from this one on mark session renewals, which are idempotent and so take no part in deduplication.
+pub const UNNUMBERED: u64 = 1 << 63;
+/// The cluster version from which they do.
+pub const UNNUMBERED_VERSION: u16 = 3;
+
 impl CommandId {
     /// Whether a client submitted the command. `node` is then the client's id.
     pub fn is_client(&self) -> bool {

@@ -46,6 +46,8 @@ pub const INTRODUCTION_FRAME_BYTES_MAX: usize = 1 << 20;
 pub const SEND_QUEUE_BYTES: usize = 1 << 20;
 /// Calls that one connection serves concurrently; further ones wait in the socket.
 pub const CALLS_SERVED_MAX: usize = 256;
+/// Clients' renewals that a gateway has passed on to one partition. They leave room in [`CALLS_SERVED_MAX`].
+pub const RENEWAL_CALLS_MAX: usize = CALLS_SERVED_MAX / 4;
 /// Calls to one address that wait for their answer; further ones wait for a free slot, within their timeout.
 pub const CALLS_IN_FLIGHT_MAX: usize = 1_024;
 /// Calls handed to a connection's task and not yet taken by it.
@@ -208,7 +210,7 @@ pub const CLIENT_READS_MAX: usize = 1_024;
 pub const CLIENT_CURSORS_MAX: usize = 64;
 /// The same for all clients of a gateway; the rest of [`WALKS_MAX`] is for the node's own application.
 pub const GATEWAY_CURSORS_MAX: usize = WALKS_MAX / 4 * 3;
-/// Bytes of one client's commands that wait for one partition. Its keepalives queue behind them.
+/// Bytes of one client's commands that wait for one partition.
 pub const CLIENT_IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// Memory for one client's watches, at 256 bytes plus four times the key for each. The keys must fit into one message.
 pub const CLIENT_WATCH_BYTES_MAX: usize = 4 * ENTRY_BYTES_MAX;

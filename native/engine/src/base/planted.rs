@@ -183,6 +183,10 @@ pub enum Defect {
     LeaderWithoutQuorumPersists = 88,
     /// A leader whose disk or state machine is stalled keeps leading.
     UnfitLeaderPersists = 89,
+    /// A session's renewals wait behind its owner's data.
+    RenewalWaitsBehindData = 93,
+    /// A client's renewal takes a sequence number, and overtakes its earlier writes.
+    RenewalNumberedOvertakes = 94,
 }
 
 #[cfg(feature = "planted")]

@@ -116,6 +116,15 @@ impl Registrations {
         Verdict::New
     }
 
+    /// Refreshes the registration of the sender of an unnumbered command. False if that has ended.
+    pub fn refresh(&mut self, id: &CommandId) -> bool {
+        let current = self.all.get(&id.node).is_some_and(|registration| registration.incarnation() == id.incarnation);
+        if current {
+            self.register(id.node);
+        }
+        current
+    }
+
     /// Ends all registrations, for a new snapshot. Later ones are numbered above `serial`.
     pub fn restart_above(&mut self, serial: u64) {
         self.all.clear();

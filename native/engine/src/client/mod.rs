@@ -4,7 +4,7 @@
 //! failover means connecting to another server and sending everything unanswered again.
 //!
 //! Dependencies point one way: `session` → `handle` → `run`, `coordinated` → `search` → `dial`, `connection` →
-//! `writer` → `state` → `probes`, `reads`, `watches`.
+//! `writer` → `state` → `probes`, `reads`, `renewals`, `watches`.
 
 mod connection;
 mod coordinated;
@@ -12,6 +12,7 @@ mod dial;
 mod handle;
 mod probes;
 mod reads;
+mod renewals;
 mod routing;
 mod run;
 mod search;

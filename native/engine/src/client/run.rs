@@ -14,6 +14,7 @@ use super::connection;
 use super::dial::Dialer;
 use super::search::better_gateway;
 use super::state::{State, Window};
+use crate::base::command::UNNUMBERED_VERSION;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::TIMEOUT_MAX;
 use crate::coordination::keepalive::{Keepalive, more_than};
@@ -21,6 +22,7 @@ use crate::kv::op::Upkeep;
 use crate::node::apply::applier::deliver;
 use crate::node::state::pending::{Due, Reply, later};
 use crate::node::state::requests::no_quorum;
+use crate::protocol::Description;
 use crate::transport::backoff::backoff;
 use crate::transport::wire::Wire;
 
@@ -70,6 +72,7 @@ async fn stay_connected(state: &State, wire: Arc<dyn Wire>) -> Result<(), Failur
         let began = Instant::now();
         let (failure, better) = tokio::select! {
             biased;
+            never = state.renewals.run(|| dialer.dial_for_renewals()) => match never {},
             ended = connection::run(state, inbound, outbound, idle_max) => match ended {
                 Ok(()) => return Ok(()),
                 Err(failure) => (failure, None),
@@ -125,13 +128,22 @@ async fn renew_session(state: &State, window: &Window) {
             window.pending.submit(command, 0, timeout, reply).inspect(|_| state.submitted.notify_one())
         })
     };
+    let bypass = |ttl_ms| async move {
+        state.check_open()?;
+        // Without a leader a second connection would not help, and all clients would open theirs at once.
+        let helps = |cluster: &Description| cluster.leader.is_some() && cluster.version >= UNNUMBERED_VERSION;
+        if !state.view.borrow().gateway().is_some_and(|welcome| helps(&welcome.description)) {
+            return Err(Failure::new(Code::Unavailable, "There is no leader that accepts it."));
+        }
+        state.renewals.renew(window.partition, ttl_ms).await
+    };
     let next_leader = || {
         let (mut view, term) = (state.view.subscribe(), state.view.borrow().term());
         async move { drop(view.wait_for(|view| view.term() != term).await) }
     };
     let keepalive =
         Keepalive { session: &state.session, partition: window.partition, heartbeat: Some(&state.heartbeat) };
-    keepalive.run(written, submit, next_leader).await;
+    keepalive.run(written, submit, bypass, next_leader).await;
 }
 
 async fn route(state: &State) {

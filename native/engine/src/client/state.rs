@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use super::probes::Probes;
 use super::reads::Reads;
+use super::renewals::Renewals;
 use super::watches::Watches;
 use crate::access::client_id;
 use crate::base::command::CLIENT_INCARNATIONS;
@@ -94,6 +95,7 @@ pub struct State {
     pub reads: Mutex<Reads>,
     pub watches: Mutex<Watches>,
     pub probes: Mutex<Probes>,
+    pub renewals: Renewals,
     pub session: OwnSession,
     pub leaderless: Leaderless,
     /// Why the client has failed permanently.
@@ -132,6 +134,7 @@ impl State {
             reads: Mutex::default(),
             watches: Mutex::default(),
             probes: Mutex::default(),
+            renewals: Renewals::default(),
             leaderless: Leaderless::default(),
             failure: OnceLock::new(),
             closing: watch::channel(false).0,

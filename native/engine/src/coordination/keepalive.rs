@@ -1,4 +1,7 @@
 //! The loop that renews a session. Members and clients run one for the root group and one for each partition.
+//!
+//! A renewal first queues behind its sender's other commands. That is cheap, follows the write that creates the session,
+//! and works in every cluster version. If it is late, an unnumbered copy bypasses the queues.
 
 use std::time::Duration;
 
@@ -8,16 +11,18 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::OwnSession;
+use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
+use crate::base::planted::{self, Defect};
 use crate::kv::op::Upkeep;
 use crate::partitions::ROOT_GROUP;
 use crate::runtime::chance::Moment;
 use crate::runtime::watch;
 
 /// Until its first renewal, a session has the default TTL, however long the configured one is.
-const RETRY_MAX: Duration = Duration::from_millis(500);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// How long one renewal may take.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The keepalives of one process in one partition.
 pub struct Keepalive<'a> {
@@ -35,27 +40,33 @@ impl Keepalive<'_> {
     /// - `written(n)` waits until there may be a session although there was none after `n` ephemeral writes, and
     ///   returns their count.
     /// - `submit` sends a command to the partition.
+    /// - `bypass(ttl_ms)` sends an unnumbered renewal, and returns the revision at which the session began, or 0.
     /// - `next_leader()` waits for a leader other than the one at the time of the call.
-    pub async fn run<W: Future<Output = u64>, S: Future<Output = Outcome>, L: Future<Output = ()>>(
+    pub async fn run<W, S, B, L>(
         self,
         written: impl Fn(u64) -> W,
         submit: impl Fn(Bytes, Duration) -> S,
+        bypass: impl Fn(u64) -> B,
         next_leader: impl Fn() -> L,
-    ) {
+    ) where
+        W: Future<Output = u64>,
+        S: Future<Output = Outcome>,
+        B: Future<Output = Result<u64, Failure>>,
+        L: Future<Output = ()>,
+    {
         let (ttl, is_root) = (self.session.ttl, self.partition == ROOT_GROUP);
         let (renewal, mut ended) = (Upkeep::Renew { last_ms: ttl.as_millis() as u64 }.encode(), 0);
         loop {
             let writes = written(ended).await;
-            if !(self.session.is_abandoned() || is_root && self.session.is_given_up()) {
+            if self.may_renew() {
                 let (sent, elected) = (Moment::now(), next_leader());
-                let began = submit(renewal.clone(), TIMEOUT).await.map(|began| (&began[..]).try_get_u64_le());
-                let began = began.map(|began| began.unwrap_or(0));
-                if is_root && let Ok(began) = began {
+                let renewed = self.renew(sent, submit(renewal.clone(), TIMEOUT), &bypass).await;
+                if is_root && let Ok((sent, began)) = renewed {
                     self.session.renewed(sent, began);
                 }
-                match began {
-                    Ok(0) => ended = writes,
-                    Ok(_) => {
+                match renewed {
+                    Ok((_, 0)) => ended = writes,
+                    Ok((sent, _)) => {
                         // A new leader soon expires sessions that are not renewed.
                         tokio::select! { biased; () = self.due(sent) => continue, () = elected => continue }
                     }
@@ -64,7 +75,59 @@ impl Keepalive<'_> {
                     }
                 }
             }
-            sleep(RETRY_MAX.min(ttl / 20)).await;
+            sleep(self.pause()).await;
+        }
+    }
+
+    fn may_renew(&self) -> bool {
+        !(self.session.is_abandoned() || self.partition == ROOT_GROUP && self.session.is_given_up())
+    }
+
+    /// The wait before another attempt.
+    fn pause(&self) -> Duration {
+        PAUSE_MAX.min(self.session.ttl / 20)
+    }
+
+    /// Waits for the renewal that was `queued` at `sent`, or for a copy that bypasses it. Returns when the successful
+    /// one was sent, and the revision at which the session began.
+    async fn renew<B: Future<Output = Result<u64, Failure>>>(
+        &self,
+        sent: Moment,
+        queued: impl Future<Output = Outcome>,
+        bypass: impl Fn(u64) -> B,
+    ) -> Result<(Moment, u64), Failure> {
+        let copies = async {
+            loop {
+                sleep(self.pause()).await;
+                if let Some(renewed) = self.copy(&bypass).await {
+                    return renewed;
+                }
+            }
+        };
+        let outcome = tokio::select! {
+            biased;
+            outcome = queued => outcome,
+            renewed = copies => return Ok(renewed),
+        };
+        match outcome {
+            Ok(began) => Ok((sent, (&began[..]).try_get_u64_le().unwrap_or(0))),
+            Err(full) if full.code == Code::Overloaded => self.copy(&bypass).await.ok_or(full),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Sends one unnumbered renewal. If it finds no session, it may have overtaken the write that creates one.
+    async fn copy<B: Future<Output = Result<u64, Failure>>>(&self, bypass: impl Fn(u64) -> B) -> Option<(Moment, u64)> {
+        if !self.may_renew() || planted::is(Defect::RenewalWaitsBehindData) {
+            return None;
+        }
+        let (sent, ttl) = (Moment::now(), self.session.ttl);
+        match timeout(TIMEOUT.min(ttl / 2), bypass(ttl.as_millis() as u64)).await.ok()? {
+            Ok(began) => (began > 0).then_some((sent, began)),
+            Err(failure) => {
+                tracing::debug!("An unnumbered renewal in partition {} failed: {failure}", self.partition);
+                None
+            }
         }
     }
 

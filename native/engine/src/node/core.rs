@@ -97,6 +97,8 @@ pub struct Network {
     pub peers: Peers,
     /// Connections for questions between hosts and for the data of partitions, so that a large answer does not delay a vote.
     pub bulk: Peers,
+    /// Connections for forwarded commands, so that these delay neither renewals nor the confirmation of reads.
+    pub forwarding: Peers,
     /// Connections on which this node names no cluster, so that servers of any cluster say who they are.
     pub probes: Peers,
     /// The host's transport, if it carries the messages between nodes.
@@ -108,6 +110,7 @@ impl Network {
     pub fn reset_backoff(&self) {
         self.peers.reset_backoff();
         self.bulk.reset_backoff();
+        self.forwarding.reset_backoff();
     }
 }
 

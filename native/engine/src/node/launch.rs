@@ -240,6 +240,7 @@ fn open_applier(
         placed: watch::channel(Placed::default()).0,
         links,
         clients: Default::default(),
+        renewals: Default::default(),
         kept: ResultCache::default(),
     });
     let applier = Applier::open(machine, snapshots.latest()?, shared.clone())?.reviving(snapshots.clone());
@@ -304,6 +305,7 @@ fn assemble(
         network: Network {
             peers: peers(&wire, weak),
             bulk: peers(&wire, weak),
+            forwarding: peers(&wire, weak),
             probes: probes(&wire, weak),
             wire,
             carried,

@@ -126,6 +126,7 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
     }
     core.network.peers.close();
     core.network.bulk.close();
+    core.network.forwarding.close();
     core.network.probes.close();
 }
 

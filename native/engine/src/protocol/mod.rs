@@ -8,6 +8,7 @@
 //! it does know, and the client dials again with that. Every connection begins with the newest.
 
 mod channel;
+mod renewals;
 #[cfg(test)]
 mod tests;
 
@@ -22,6 +23,7 @@ use crate::base::machine::Outcome;
 use crate::partitions::Routes;
 
 pub use channel::{Inbound, Outbound, open};
+pub use renewals::{Renew, RenewalResponse};
 
 /// The newest version of this protocol.
 pub const VERSION: u16 = 2;

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use futures_util::FutureExt;
 use openraft::storage::RaftLogReader;
 
-use crate::base::command::CommandId;
+use crate::base::command::{CommandId, UNNUMBERED};
 use crate::base::dedup::Verdict;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_BYTES_MAX, REUSED_ITEMS_MAX};
@@ -264,9 +264,10 @@ impl Applier {
                 self.books.raise(decoded.level)?;
                 round.commands.reserve(decoded.commands.count());
                 decoded.commands.for_each(|command| {
-                    let local = self.is_local(&command.id);
+                    let numbered = !self.books.is_unnumbered(&command);
+                    let local = numbered && self.is_local(&command.id);
                     let verdict = self.books.admit(&command);
-                    if verdict == Verdict::New && command.id.is_client() {
+                    if verdict == Verdict::New && numbered && command.id.is_client() {
                         let index = self.books.applied.index;
                         round.clients.push(Admitted { id: command.id, low_water: command.low_water, index });
                     }
@@ -316,6 +317,9 @@ impl Applier {
         drop(timing);
         // Note what took effect before publishing the low-water mark: otherwise it would look discarded.
         self.keep(&round, &answer);
+        if let Answer::Now(outcomes) = &answer {
+            self.shared.renewals.applied(&round.commands, outcomes);
+        }
         let results = round.client_results(&answer);
         let due = self.resolve(&round, answer);
         self.publish();
@@ -353,10 +357,8 @@ impl Applier {
             (command.id, (command.index, outcome.clone()))
         };
         let repeated = round.repeated.iter().map(|id| (*id, result_cache::unknown()));
-        self.shared.kept.keep(
-            &users.iter().filter_map(low).collect(),
-            round.commands.iter().zip(outcomes).map(decided).chain(repeated),
-        );
+        let numbered = round.commands.iter().zip(outcomes).filter(|(command, _)| command.id.sequence < UNNUMBERED);
+        self.shared.kept.keep(&users.iter().filter_map(low).collect(), numbered.map(decided).chain(repeated));
     }
 
     fn resolve(&self, round: &Round, answer: Answer) -> Vec<Due> {

@@ -7,12 +7,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::base::cluster_version::CLUSTER_VERSION;
-use crate::base::command::Command;
+use crate::base::command::{Command, UNNUMBERED, UNNUMBERED_VERSION};
 use crate::base::dedup::{SessionTable, Verdict, Window};
 use crate::base::error::{Code, Failure};
 use crate::base::machine::{Note, Notes};
 use crate::base::planted::{self, Defect};
 use crate::base::registrations::Registrations;
+use crate::kv::op::Upkeep;
 use crate::node::apply::placed::Placed;
 use crate::partitions::map::{CONTROL_NODE, Control, Map, Users};
 use crate::partitions::splits::Splits;
@@ -166,6 +167,9 @@ impl Books {
     /// Judges a command in log order; a new one gets the next user-visible index. A control command is carried out here, and
     /// dropped like a repetition.
     pub fn admit(&mut self, command: &Command) -> Verdict {
+        if self.is_unnumbered(command) {
+            return self.admit_renewal(command);
+        }
         if command.id.is_client() {
             let verdict = self.clients.admit(command);
             self.applied.index += u64::from(verdict == Verdict::New);
@@ -192,6 +196,25 @@ impl Books {
             self.applied.index += 1;
         }
         verdict
+    }
+
+    /// Whether `command` is a renewal that no submission window knows about.
+    pub fn is_unnumbered(&self, command: &Command) -> bool {
+        command.id.sequence >= UNNUMBERED
+            && self.level >= UNNUMBERED_VERSION
+            && matches!(Upkeep::decode(&command.body), Some(Upkeep::Renew { .. }))
+    }
+
+    /// Accepts it from the same senders as a numbered one, but records no number.
+    fn admit_renewal(&mut self, Command { id, .. }: &Command) -> Verdict {
+        let current = if id.is_client() {
+            self.clients.refresh(id)
+        } else {
+            (self.is_member(id.node) || self.placed.users.ids.contains(&id.node))
+                && self.sessions.window(id.node).is_none_or(|window| window.incarnation <= id.incarnation)
+        };
+        self.applied.index += u64::from(current);
+        if current { Verdict::New } else { Verdict::Stale }
     }
 
     fn control(&mut self, body: &[u8]) {

@@ -15,6 +15,7 @@ use crate::node::state::links::Links;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::Pending;
 use crate::node::state::problems::Problems;
+use crate::node::state::renewals::Renewals;
 use crate::node::state::result_cache::ResultCache;
 use crate::raft_types::{Entry, LogId, StoredMembership};
 use crate::runtime::delays::Pace;
@@ -83,6 +84,8 @@ pub struct Shared {
     pub kept: ResultCache,
     /// Registrations and outcomes of clients.
     pub clients: ClientResults,
+    /// Unnumbered renewals, while this node leads.
+    pub renewals: Renewals,
 }
 
 impl Shared {

@@ -10,6 +10,7 @@ use tokio::sync::{Semaphore, oneshot};
 use super::budget::Budget;
 use super::cursors::Cursors;
 use super::outbox::Outbox;
+use super::renewals::Connections;
 use super::users::Users;
 use crate::access::Rights;
 use crate::base::error::Failure;
@@ -32,6 +33,7 @@ pub struct Gateway {
     pub watches: Arc<Budget>,
     pub cursors: Arc<Semaphore>,
     pub cursor_users: Arc<Users<Cursors>>,
+    pub renewing: Connections,
     pub warnings: Warnings,
 }
 

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::budget::Budget;
 use super::context::{Caller, Gateway};
 use super::users::Users;
-use super::{connection, handshake};
+use super::{connection, handshake, renewals};
 use crate::access::Tokens;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{
@@ -82,6 +82,7 @@ async fn bind(core: &Arc<Core>, port: &ClientPort, handle: &Handle) -> Result<Bo
         watches: Budget::new(GATEWAY_WATCH_BYTES_MAX),
         cursors: Arc::new(Semaphore::new(GATEWAY_CURSORS_MAX)),
         cursor_users: Users::new(),
+        renewing: renewals::Connections::default(),
         warnings: Warnings::new(),
     });
     // Refuses malformed tokens now, not in every round of the lease.
@@ -146,10 +147,13 @@ async fn serve(connection: Duplex, gateway: Arc<Gateway>, evicted: oneshot::Rece
     let (mut inbound, mut outbound) = protocol::open(connection, HANDSHAKE_FRAME_BYTES_MAX);
     let served = async {
         let slow = || Failure::new(Code::Unavailable, "The handshake took too long.");
+        let mut for_renewals = false;
         let handshake = async {
             let opening = timeout(HELLO_TIMEOUT, inbound.opening()).await.map_err(|_| slow())?;
             outbound.speak(inbound.version().unwrap_or(VERSION_MIN));
-            let (Opening::Main(hello) | Opening::Renewals(hello)) = opening?;
+            let opening = opening?;
+            for_renewals = matches!(opening, Opening::Renewals(_));
+            let (Opening::Main(hello) | Opening::Renewals(hello)) = opening;
             tracing::debug!("The client {:?} connects from {remote}.", hello.name);
             let name: String = hello.name.chars().take(NAME_CHARS_MAX).collect();
             handshake::admit(&gateway, hello, &remote).await.map(|admitted| (name, admitted))
@@ -159,6 +163,9 @@ async fn serve(connection: Duplex, gateway: Arc<Gateway>, evicted: oneshot::Rece
             admitted = handshake => admitted?,
             _ = evicted => return Err(slow()),
         };
+        if for_renewals {
+            return renewals::serve(&gateway, &caller, credentials, (&mut inbound, &mut outbound), &welcome).await;
+        }
         let _slot = Slot::take(&gateway, &caller, name, &remote)?;
         inbound.allow(CLIENT_REQUEST_BYTES_MAX);
         outbound.push(&welcome)?;

@@ -3,6 +3,7 @@
 //! It has its own thread, so that handshakes cannot delay Raft heartbeats, and no route to the calls between members.
 //! `listener` accepts connections, `handshake` admits them, and `connection` passes their requests to `writes`, `reads`
 //! and `watches`, which answer through an `outbox`. Nothing is served without a current `lease`.
+//! A client's second connection goes to `renewals` instead.
 
 mod budget;
 mod connection;
@@ -13,6 +14,7 @@ mod lease;
 mod listener;
 mod outbox;
 mod reads;
+mod renewals;
 mod users;
 mod watches;
 mod writes;

@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use super::context::{Caller, Gateway};
 use super::outbox::Outbox;
+use crate::base::command::UNNUMBERED;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_COMMANDS_MAX, CLIENT_SESSION_MS_MAX};
 use crate::kv::op::{Decide, GetAnswer, KeyRange, Prepare, Read, TwoPhase, Txn, TxnId, Upkeep};
@@ -52,8 +53,7 @@ async fn execute(
 ) -> Result<Written, Failure> {
     if batch.bodies.len() > BATCH_COMMANDS_MAX
         || !batch.bodies.is_sorted_by(|(one, _), (next, _)| one < next)
-        // The log's encoding needs the successor of each sequence number.
-        || batch.bodies.last().is_some_and(|(sequence, _)| *sequence == u64::MAX)
+        || batch.bodies.last().is_some_and(|(sequence, _)| *sequence >= UNNUMBERED)
     {
         return Err(Failure::invalid("The batch has too many commands, or invalid sequence numbers."));
     }
@@ -80,10 +80,8 @@ fn admit(caller: &Caller, partition: u16, body: &mut Bytes) -> Result<(), Failur
         return Ok(());
     }
     match Upkeep::decode(body) {
-        Some(Upkeep::End | Upkeep::Renew { last_ms: ..=CLIENT_SESSION_MS_MAX }) => return Ok(()),
-        Some(Upkeep::Renew { .. }) => {
-            return Err(Failure::invalid(format!("A client's session lasts at most {CLIENT_SESSION_MS_MAX} ms.")));
-        }
+        Some(Upkeep::End) => return Ok(()),
+        Some(Upkeep::Renew { last_ms }) => return check_session_ttl(last_ms),
         Some(Upkeep::Tick { .. }) => return Err(Failure::new(Code::Denied, "Only the leader advances the clock.")),
         None => {}
     }
@@ -106,6 +104,14 @@ fn admit(caller: &Caller, partition: u16, body: &mut Bytes) -> Result<(), Failur
         *body = txn.encode()?.into();
     }
     check_txn(caller, partition, &txn)
+}
+
+/// Fails with `Invalid` unless a client's session may last so long.
+pub fn check_session_ttl(ttl_ms: u64) -> Result<(), Failure> {
+    if ttl_ms <= CLIENT_SESSION_MS_MAX {
+        return Ok(());
+    }
+    Err(Failure::invalid(format!("A client's session lasts at most {CLIENT_SESSION_MS_MAX} ms.")))
 }
 
 /// The value of an unpartitioned key on this server.

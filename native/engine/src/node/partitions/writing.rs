@@ -23,7 +23,8 @@ use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
 use crate::node::state::pending::{MAPPED, Pending, Reply};
 use crate::node::state::problems::Problem;
-use crate::node::tasks::partition_service::{Executed, Request};
+use crate::node::tasks::partition_service::{self, Executed, Request};
+use crate::node::tasks::renewals::{self, Owner, Renewal};
 use crate::node::tasks::{foreign, keepalive};
 use crate::partitions::map::user;
 use crate::partitions::{ROOT_GROUP, Routes};
@@ -164,15 +165,39 @@ async fn send(
     Ok(())
 }
 
+/// [`renewals::renew`] for a partition.
+pub async fn renew(core: &Core, link: &Link, owner: Owner, ttl_ms: u64) -> Result<u64, Failure> {
+    renewals::check(core)?;
+    let (mut known, renewal) = (link.leader.subscribe(), Renewal { partition: link.number, owner, ttl_ms });
+    let leader = known.borrow_and_update().clone().ok_or_else(|| calls::no_leader(link))?;
+    let renewing = async {
+        if leader == core.config.name {
+            let replica = partition_service::leading(core, link.number)?;
+            return renewals::commit(&replica, renewal).await;
+        }
+        renewals::call(core, &calls::address(core, &leader)?, None, renewal).await
+    };
+    let began = tokio::select! {
+        biased;
+        began = renewing => began,
+        _ = known.wait_for(|known| known.as_ref().is_some_and(|known| *known != leader)) => Err(Failure::not_leader()),
+    };
+    if began.as_ref().is_err_and(calls::is_retryable) {
+        link.doubt(&leader);
+    }
+    began
+}
+
 /// Renews this node's session in the partition after its first ephemeral write. Runs until dropped.
 pub async fn renew_session(core: &Core, link: &Link) {
     let written = |seen| more_than(&link.session_writes, seen);
     let submit = |command, timeout| link.pending.call(command, keepalive::REQUIRED_VERSION, timeout);
+    let bypass = |ttl_ms| async move { renew(core, link, Owner::of(&link.pending)?, ttl_ms).await };
     let next_leader = || {
         let mut leader = link.leader.subscribe();
         async move { leader.changed().map(drop).await }
     };
     Keepalive { session: &core.own_session, partition: link.number, heartbeat: None }
-        .run(written, submit, next_leader)
+        .run(written, submit, bypass, next_leader)
         .await;
 }

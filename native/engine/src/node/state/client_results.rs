@@ -120,7 +120,12 @@ impl ClientResults {
 
     /// The incarnation with which `client` is registered.
     pub fn incarnation(&self, client: u64) -> Option<u64> {
-        self.table.lock().clients.get(&client).map(|client| client.registration.incarnation())
+        self.registration(client).as_ref().map(Registration::incarnation)
+    }
+
+    /// The registration of `client`.
+    pub fn registration(&self, client: u64) -> Option<Registration> {
+        self.table.lock().clients.get(&client).map(|client| client.registration)
     }
 
     /// The number of registrations.

@@ -53,6 +53,8 @@ pub const MEMBER_REPORT: u8 = 44;
 pub const CAN_LEAD: u8 = 45;
 /// How fit a voter is, see `tasks::fitness`. Releases before 0.5.0 reject it with `Invalid`.
 pub const FITNESS: u8 = 46;
+/// To a leader: a `tasks::renewals::Renewal` → the revision at which the session began, or 0. Needs level 3.
+pub const RENEW: u8 = 52;
 
 /// How far a node has come in joining a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

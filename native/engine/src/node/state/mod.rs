@@ -22,6 +22,7 @@ pub mod observer;
 pub mod pending;
 pub mod problems;
 pub mod read_queue;
+pub mod renewals;
 pub mod requests;
 pub mod result_cache;
 pub mod routed_watches;

@@ -63,6 +63,7 @@ pub async fn route(core: &Core, raft: &RaftNode) {
         routes = located.into_iter().flatten().collect();
         core.network.peers.set_routes(routes.clone());
         core.network.bulk.set_routes(routes.clone());
+        core.network.forwarding.set_routes(routes.clone());
         if let Ok(Err(_)) = timeout_at(aligned::next(INTERVAL), metrics.changed()).await {
             // A core that stopped is reported by its own watch.
             return std::future::pending().await;
@@ -74,7 +75,7 @@ pub async fn route(core: &Core, raft: &RaftNode) {
 fn forget_departed(core: &Core, before: &StoredMembership, now: &StoredMembership) {
     for (_, replica) in before.nodes().filter(|(_, member)| member.is_read_replica()) {
         if now.nodes().all(|(_, member)| member.address != replica.address) {
-            for pool in [&core.network.peers, &core.network.bulk, &core.network.probes] {
+            for pool in [&core.network.peers, &core.network.bulk, &core.network.forwarding, &core.network.probes] {
                 pool.forget(core.config.reach(&replica.name, &replica.address));
             }
         }

@@ -14,6 +14,7 @@ use crate::kv::op::{QueueOp, Txn, Upkeep, Write};
 use crate::node::core::Core;
 use crate::node::state::pending::{Pending, Reply};
 use crate::node::state::view::{Leader, View};
+use crate::node::tasks::renewals::{self, Owner};
 use crate::partitions::ROOT_GROUP;
 use crate::runtime::watch;
 
@@ -82,8 +83,9 @@ async fn renew_session(core: &Core, lives: watch::Receiver<Lives>) {
         async move { drop(leadership.wait_for(|view| view.leader.is_some() && view.term != term).await) }
     };
     let submit = |command, timeout| core.pending.call(command, REQUIRED_VERSION, timeout);
+    let bypass = |ttl_ms| async move { renewals::renew(core, Owner::of(&core.pending)?, ttl_ms).await };
     Keepalive { session: &core.own_session, partition: ROOT_GROUP, heartbeat: None }
-        .run(written, submit, next_leader)
+        .run(written, submit, bypass, next_leader)
         .await;
 }
 

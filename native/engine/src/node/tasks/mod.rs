@@ -32,6 +32,7 @@ pub mod reads;
 pub mod rebuild;
 pub mod recovery;
 pub mod removal_check;
+pub mod renewals;
 pub mod resources;
 pub mod returning;
 pub mod send_order;

@@ -147,7 +147,8 @@ pub fn replica(core: &Core, number: u16) -> Result<Arc<Core>, Failure> {
         .ok_or_else(Failure::not_leader)
 }
 
-fn leading(core: &Core, number: u16) -> Result<Arc<Core>, Failure> {
+/// The same if it leads.
+pub fn leading(core: &Core, number: u16) -> Result<Arc<Core>, Failure> {
     // The map of a removed server is frozen, so it may name a group that a recovery has replaced.
     let removed = core.problems.has(Problem::TakenOut);
     Some(replica(core, number)?).filter(|replica| replica.leads() && !removed).ok_or_else(Failure::not_leader)

@@ -49,6 +49,8 @@ enum Source {
 
 struct Proposer {
     sources: [Source; 3],
+    /// Whether the last batch consisted of renewals.
+    renewed: bool,
     core: Arc<Core>,
     raft: RaftNode,
     flights: FuturesUnordered<Flight>,
@@ -64,7 +66,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
     let seed = random_u64().unwrap_or_else(|_| wall_ms()) | 1;
     let sources = [Source::Own, Source::Members, Source::Clients];
     let (flights, order) = (FuturesUnordered::new(), SendOrder::default());
-    let mut proposer = Proposer { sources, core, raft, flights, pace: Pace::new(), order, seed };
+    let mut proposer = Proposer { sources, renewed: false, core, raft, flights, pace: Pace::new(), order, seed };
     let mut leadership = proposer.core.leadership.subscribe();
     let mut office = (0, None);
     let mut tick = tokio::time::interval(Duration::from_millis(proposer.core.config.heartbeat_ms));
@@ -161,6 +163,10 @@ impl Proposer {
     /// The next batch, this node's own commands in it, and the senders of the others.
     fn next_batch(&mut self, leads: bool) -> (BatchBuilder, Option<Sent>, Vec<Committed>) {
         let (mut batch, mut own, mut replies) = (BatchBuilder::default(), None, Vec::new());
+        // Unnumbered renewals go first, but not twice in a row while other commands wait.
+        if leads && !std::mem::take(&mut self.renewed) && self.add_renewals(&mut batch, &mut replies) {
+            return (batch, own, replies);
+        }
         let sends_own = (leads || self.core.config.forward) && self.order.may_send();
         // The sources take turns to go first. Otherwise a busy one would starve the others' large batches.
         self.sources.rotate_left(1);
@@ -176,7 +182,17 @@ impl Proposer {
                 Source::Own | Source::Members => {}
             }
         }
+        if leads && batch.is_empty() {
+            self.add_renewals(&mut batch, &mut replies);
+        }
         (batch, own, replies)
+    }
+
+    /// Fills an empty `batch` with the renewals that wait. False if there are none.
+    fn add_renewals(&mut self, batch: &mut BatchBuilder, replies: &mut Vec<Committed>) -> bool {
+        add_queued(&self.core.applier.renewals.queue, batch, replies);
+        self.renewed = !batch.is_empty();
+        self.renewed
     }
 
     fn forward(&mut self, leader: u64, address: &str) {
@@ -189,7 +205,7 @@ impl Proposer {
             let body = batch.finish(0, 0).0;
             let timeout = self.forward_timeout(body.len());
             let timer = self.core.diagnostics.commit_latency.start();
-            let (peers, address) = (self.core.network.peers.clone(), address.to_string());
+            let (peers, address) = (self.core.network.forwarding.clone(), address.to_string());
             self.flights.push(Box::pin(async move {
                 let outcome = peers.call(&address, Some(leader), FORWARD, body, timeout).await;
                 conclude(outcome.map(|_| timer.stop()), own, replies)

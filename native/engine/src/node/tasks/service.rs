@@ -19,8 +19,8 @@ use crate::consensus::network::is_consensus_call;
 use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
     ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, Change, DIGESTS, FITNESS, FORWARD, Facts, GIVE_STATE,
-    INVITE, Invite, JOIN, LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE, READ_INDEX, READ_REPLICA, REMEMBERED, Remembered,
-    Stage, decode, encode,
+    INVITE, Invite, JOIN, LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE, READ_INDEX, READ_REPLICA, REMEMBERED, RENEW,
+    Remembered, Stage, decode, encode,
 };
 use crate::node::tasks::partition_service;
 use crate::partitions::map::CONTROL_NODE;
@@ -38,6 +38,7 @@ use crate::node::tasks::membership;
 use crate::node::tasks::peer_validation::IncarnationValidator;
 use crate::node::tasks::reads;
 use crate::node::tasks::rebuild;
+use crate::node::tasks::renewals;
 use crate::node::tasks::transfers;
 use crate::transport::{Identity, Life, Peer, PeerValidator, Service};
 
@@ -205,6 +206,7 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
         }
         AS_LEARNER => encode(&core.added_as_learner.fetch_or(decode(&body)?, Ordering::AcqRel)),
         FORWARD => take_forwarded(&core, body).await,
+        RENEW => renewals::receive(&core, &body).await,
         READ_INDEX if core.leads() => {
             let policy = if body.first() == Some(&1) { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };
             let index = reads::confirm(&core, policy).await?;

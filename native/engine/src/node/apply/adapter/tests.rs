@@ -84,6 +84,7 @@ fn build(
         placed: watch::channel(Default::default()).0,
         links: Default::default(),
         clients: Default::default(),
+        renewals: Default::default(),
         kept: Default::default(),
     });
     let thread = Applier::open(machine, None, shared.clone()).unwrap().spawn("suite").unwrap();

@@ -79,6 +79,7 @@ fn shared() -> Arc<Shared> {
         placed: watch::channel(Default::default()).0,
         links: Default::default(),
         clients: Default::default(),
+        renewals: Default::default(),
         kept: Default::default(),
     })
 }

@@ -1,0 +1,94 @@
+//! Serves a client's second connection, which carries nothing but session renewals.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::context::{Caller, Gateway};
+use super::handshake::Credentials;
+use super::writes::check_session_ttl;
+use crate::base::error::{Code, Failure};
+use crate::node::partitions::writing;
+use crate::node::tasks::renewals::{self, Owner};
+use crate::protocol::{Inbound, Outbound, PING, Renew, RenewalResponse, Welcome};
+
+/// The connections for renewals, at most one for each client. Dropping a sender ends its connection.
+#[derive(Default)]
+pub struct Connections(Mutex<BTreeMap<u64, oneshot::Sender<()>>>);
+
+impl Connections {
+    /// They have a limit of their own, since a load balancer may send a client's two connections to different servers.
+    /// This gateway's own clients always get in.
+    fn admit(&self, gateway: &Gateway, client: u64) -> Result<oneshot::Receiver<()>, Failure> {
+        let (mut all, max) = (self.0.lock(), gateway.port.max);
+        all.remove(&client);
+        if all.len() >= max {
+            all.retain(|_, connection| !connection.is_closed());
+        }
+        if all.len() >= max {
+            let own: BTreeSet<u64> = gateway.core.clients.connections.lock().values().map(|one| one.id).collect();
+            let other = all.keys().copied().find(|other| !own.contains(other)).filter(|_| own.contains(&client));
+            let full = || Failure::new(Code::Overloaded, format!("The server renews for {max} clients already."));
+            all.remove(&other.ok_or_else(full)?);
+        }
+        let (evict, evicted) = oneshot::channel();
+        all.insert(client, evict);
+        Ok(evicted)
+    }
+}
+
+/// Runs until the connection has to end, and fails with the reason.
+pub async fn serve(
+    gateway: &Gateway,
+    caller: &Caller,
+    mut credentials: Credentials,
+    (inbound, outbound): (&mut Inbound, &mut Outbound),
+    welcome: &Welcome,
+) -> Result<Infallible, Failure> {
+    let mut evicted = gateway.renewing.admit(gateway, caller.id)?;
+    outbound.push(welcome)?;
+    let (mut heartbeat, mut work) = (gateway.heartbeat.subscribe(), FuturesUnordered::new());
+    let mut unanswered = BTreeSet::new();
+    loop {
+        outbound.flush().await?;
+        tokio::select! {
+            biased;
+            _ = &mut evicted => return Err(Failure::new(Code::Unavailable, "Another connection has taken its place.")),
+            Some((partition, began)) = work.next() => {
+                unanswered.remove(&partition);
+                outbound.push(&RenewalResponse::Renewed(partition, began))?;
+            }
+            _ = heartbeat.changed() => {
+                if inbound.heard_at().elapsed() > PING * 3 {
+                    return Err(Failure::new(Code::Unavailable, "The client stopped sending renewals."));
+                }
+                outbound.push(&RenewalResponse::Heartbeat)?;
+            }
+            request = inbound.next::<Renew>() => {
+                let request = request?;
+                credentials.confirm(&gateway.core, &caller.rights).await?;
+                caller.check_partition(request.partition)?;
+                if !unanswered.insert(request.partition) {
+                    return Err(Failure::invalid("Too many requests are in flight."));
+                }
+                work.push(renew(gateway, caller, request).map(move |began| (request.partition, began)));
+            }
+        }
+    }
+}
+
+async fn renew(gateway: &Gateway, caller: &Caller, Renew { partition, ttl_ms }: Renew) -> Result<u64, Failure> {
+    check_session_ttl(ttl_ms)?;
+    let (core, owner) = (caller.target.clone(), Owner::Client(caller.id));
+    let renewing = async move {
+        match core.link(partition) {
+            Some(link) => writing::renew(&core, link, owner, ttl_ms).await,
+            None => renewals::renew(&core, owner, ttl_ms).await,
+        }
+    };
+    gateway.on_core(renewing.boxed()).await
+}
