@@ -323,6 +323,10 @@
                                             `:group`
       :role                                 :leader :follower :candidate :learner :waiting :closed
       :waiting-for :problem                 a sentence when something prevents the node from working, else nil
+      :stalled :stalled-partitions          present while its log or store is stalled or failing; the numbers of the
+                                            partitions whose replicas here are
+      :host-pause-ms                        present once the JVM has not polled the engine for three seconds
+      :snapshot-transfers                   present while it sends any: [{:server :group :sent-bytes :total-bytes} ...]
       :term :leader :leader-address         the current leader; nil when none is known
       :members                              [{:name :id :address :voter :matched-log-index} ...]
       :peers                                [{:address :connected :round-trip-us :last-error} ...]
@@ -332,6 +336,7 @@
                                             :split-bytes cannot split
       :partitions :draining                 with partitions: see `quorate.kv/partitions`, and the servers that give
                                             theirs up to be removed
+      :local-replicas                       with partitions: [{:partition :revision :has-leader} ...] on this server
       :index                                index of the last entry applied here
       :latest-index                         greater than :index while this node is catching up
       :snapshot-index                       index of the last snapshot
@@ -499,7 +504,7 @@
 
       :time-ms  when, in ms since 1970
       :term     the Raft term
-      :event    :election :majority :members :connection :disk :pause :problem or :refused
+      :event    :election :majority :members :connection :disk :pause :problem :refused :split or :snapshot
       :text     one or two sentences, such as \"b is no longer the leader: nothing was heard from it for 612 ms.\""
   [node]
   (codec/read-text (node/control (node/member (runtime node) "list a server's events") abi/op-explain (byte-array 0))))

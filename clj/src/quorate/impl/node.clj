@@ -163,9 +163,9 @@
 (def ^:private places
   "The position of each key in a status."
   (zipmap [:name :group :groups :id :incarnation :cluster-id
-           :role :connected :gateway :failed :waiting-for :problem
+           :role :connected :gateway :failed :waiting-for :problem :stalled :stalled-partitions :host-pause-ms
            :term :leader :leader-address :voted-for :members :peers :level :level-behind :partitions :draining
-           :split :unsplittable
+           :local-replicas :split :unsplittable
            :index :latest-index :snapshot-index :snapshot-term
            :last-log-index :committed-index :applied-log-index :purged-log-index :log-first-index
            :diverged :agreed-index :foreign-peers :writes-refused :version

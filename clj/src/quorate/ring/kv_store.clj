@@ -100,9 +100,7 @@
 (defn own-problem
   "Why this server's disk or partition replicas keep it from being ready, or nil. Call it after [[confirm-root]]."
   [{:keys [kv] state :readiness}]
-  (let [status  (spi/status kv)
-        metrics (delay (raft/metrics kv))]
-    (:problem (swap! state readiness/advance status #(deref metrics) (quot (System/nanoTime) 1000000)))))
+  (:problem (swap! state readiness/advance (spi/status kv) (quot (System/nanoTime) 1000000))))
 
 (defn member-reports
   "See `quorate.spi/member-reports!`. Empty if the engine fails: the status matters most at such times."

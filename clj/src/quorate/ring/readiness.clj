@@ -10,22 +10,14 @@
 
 (def ^:private stall-ms "How long a replica with a problem may stay behind without any progress." 3000)
 
-(defn- gauge
-  "The values of the metric `metric-name` in the Prometheus text `metrics`, by partition."
-  [metrics metric-name]
-  (let [sample (re-pattern (str "\n" metric-name "\\{group=\"partition-(\\d+)\"} (\\d+)"))]
-    (into {} (for [[_ number value] (re-seq sample metrics)] [(parse-long number) (parse-long value)]))))
-
 (defn- with-progress
-  "`partitions`, with the `:index` that the local replica has applied, if it runs, and whether it is `:current?`."
-  [partitions metrics]
-  (let [applied (gauge metrics "quorate_applied_index")
-        led     (gauge metrics "quorate_quorum")]
+  "The partitions of `status`, with the `:index` that the local replica has applied, if it runs, and whether it is
+  `:current?`."
+  [{:keys [partitions local-replicas]}]
+  (let [local (into {} (map (juxt :partition identity)) local-replicas)]
     (for [{number :partition, :keys [leader revision] :as one} partitions
-          :let [index (applied number)]]
-      (assoc one
-             :index    index
-             :current? (boolean (and leader index (= 1 (led number)) (<= (long revision) (long index))))))))
+          :let [{index :revision, :keys [has-leader]} (local number)]]
+      (assoc one :index index, :current? (boolean (and leader has-leader (<= (long revision) (long index))))))))
 
 (defn- numbers [partitions]
   (str/join ", " (sort (map :partition partitions))))
@@ -38,10 +30,9 @@
 
 (defn- starting
   "A partition that seems to have no leader may be electing one, or its leader has yet to report to this server."
-  [{:keys [grace-ms since caught-up] :as state} {:keys [name partitions]} metrics-fn now-ms]
+  [{:keys [grace-ms since caught-up] :as state} {:keys [name] :as status} now-ms]
   (let [since   (long (or since now-ms))
-        open    (filter #(and (held-by? name %) (not (caught-up (:partition %)))) partitions)
-        open    (when (seq open) (with-progress open (metrics-fn)))
+        open    (filter #(and (held-by? name %) (not (caught-up (:partition %)))) (with-progress status))
         early?  (< (- (long now-ms) since) (long grace-ms))
         awaited (filter #(and (not (:current? %)) (or (:leader %) early?)) open)]
     (assoc state
@@ -54,10 +45,10 @@
 
 (defn- running
   "A reported problem alone does not show that a replica has failed: some, such as slow round trips, are advice."
-  [{:keys [stalls] :as state} {:keys [name partitions]} metrics-fn now-ms]
+  [{:keys [stalls] :as state} {:keys [name] :as status} now-ms]
   (let [suspect? (fn [{:keys [leader joining problems] :as one}]
                    (and leader (held-by? name one) (not-any? #{name} joining) (some #(= name (:server %)) problems)))
-        behind   (some-> (seq (filter suspect? partitions)) (with-progress (metrics-fn)) (->> (remove :current?)))
+        behind   (remove :current? (filter suspect? (with-progress status)))
         position (juxt :partition :index)
         stalls   (into {} (for [at (map position behind)] [at (get stalls at now-ms)]))
         failed   (filter #(<= (long stall-ms) (- (long now-ms) (long (stalls (position %))))) behind)]
@@ -67,11 +58,6 @@
                       (str "This server's replicas of these partitions have failed: " (numbers failed)
                            ". See quorate status for the cause.")))))
 
-(defn- stalled?
-  "A follower whose disk hangs still passes a read barrier if it has applied everything. A stall is always a problem."
-  [{:keys [problem]} metrics-fn]
-  (and problem (str/includes? (metrics-fn) "\nquorate_stalled 1\n")))
-
 (defn initial
   "The state of a server that has just started, and has this election timeout."
   [election-timeout-ms]
@@ -79,9 +65,9 @@
 
 (defn advance
   "`state` after a check at `now-ms`, with the `:problem` that keeps the server from being ready, or nil. `status` must
-  be from after the root group confirmed a leader. `(metrics-fn)` returns the node's metrics, which alone show the
-  progress of its own replicas; it is not called for a server that is ready and has no problem."
-  [state status metrics-fn now-ms]
-  (cond (stalled? status metrics-fn) (assoc state :problem "This server's disk is stalled or failing; see its status.")
-        (:started? state)            (running state status metrics-fn now-ms)
-        :else                        (starting state status metrics-fn now-ms)))
+  be from after the root group confirmed a leader."
+  [state status now-ms]
+  ;; A follower whose disk hangs still passes a read barrier if it has applied everything.
+  (cond (:stalled status) (assoc state :problem "This server's disk is stalled or failing; see its status.")
+        (:started? state) (running state status now-ms)
+        :else             (starting state status now-ms)))

@@ -57,8 +57,7 @@
         (is (eventually #(says? #"^503 .*not caught up since it started: 2\." server "/_ready")))
         (is (and (.delete ^java.io.File replica) (.renameTo aside replica)))
         (is (eventually #(says? #"^200" server "/_ready")))
-        (is (<= revision (->> (raft/metrics c) (re-find #"applied_index\{group=\"partition-2\"} (\d+)") second
-                              parse-long)))))))
+        (is (<= revision (some #(when (= 2 (:partition %)) (:revision %)) (:local-replicas (raft/status c)))))))))
 
 (deftest a-server-whose-state-machine-hangs-is-not-ready
   (let [resume (promise)]
@@ -96,9 +95,8 @@
                                         {:name       "a"
                                          :partitions [(merge {:partition 1, :servers ["a" "b" "c"], :leader "b"
                                                               :revision 100}
-                                                             changes)]}
-                                        #(str "\nquorate_quorum{group=\"partition-1\"} 1"
-                                              "\nquorate_applied_index{group=\"partition-1\"} " index)
+                                                             changes)]
+                                         :local-replicas [{:partition 1, :revision index, :has-leader true}]}
                                         ms))
                    (readiness/initial 1000))
        rest
@@ -122,6 +120,6 @@
         (is (= [true true true] (verdicts [0 100] [1 index changes] [9000 index changes])))))))
 
 (deftest a-stalled-disk-counts-but-other-problems-do-not
-  (let [problem #(:problem (readiness/advance (readiness/initial 1000) {:problem "Any."} (constantly %) 0))]
-    (is (re-find #"disk is stalled" (problem "\nquorate_stalled 1\n")))
-    (is (nil? (problem "\nquorate_stalled 0\nquorate_stalled{group=\"orders\"} 1\n")))))
+  (let [problem #(:problem (readiness/advance (readiness/initial 1000) % 0))]
+    (is (re-find #"disk is stalled" (problem {:stalled true})))
+    (is (nil? (problem {:problem "Any."})))))

@@ -110,4 +110,5 @@
   [{:keys [partitions draining] :as status} server]
   (assoc status
          :partitions (mapv (partial partition-status server) partitions (concat (map :from (rest partitions)) [nil]))
-         :draining   (mapv server draining)))
+         :draining   (mapv server draining)
+         :local-replicas (filterv :revision (map #(assoc (:local %) :partition (:partition %)) partitions))))
