@@ -206,6 +206,10 @@ pub const CLIENT_HANDSHAKES_MAX: usize = 1_024;
 pub const CLIENT_REQUEST_BYTES_MAX: usize = ENTRY_BYTES_MAX + (64 << 10);
 /// Reads that one client has sent to its gateway; further ones wait in the client.
 pub const CLIENT_READS_MAX: usize = 1_024;
+/// Memory for the reads of all clients of a gateway, at 1 KiB plus the size of each.
+pub const GATEWAY_READ_BYTES_MAX: usize = 32 << 20;
+/// Bytes of the commands that a gateway has received and not yet answered.
+pub const GATEWAY_WRITE_BYTES_MAX: usize = 512 << 20;
 /// Open cursors of one client.
 pub const CLIENT_CURSORS_MAX: usize = 64;
 /// The same for all clients of a gateway; the rest of [`WALKS_MAX`] is for the node's own application.

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use parking_lot::Mutex;
+
 /// The bytes that all connections use for one purpose.
 pub struct Budget {
     used: AtomicUsize,
@@ -15,6 +17,12 @@ pub struct Share {
     used: usize,
     max: usize,
 }
+
+/// A [`Share`] for requests in progress, which may end on any thread.
+pub struct Allowance(Arc<Mutex<Share>>);
+
+/// The bytes of one request, returned when it is dropped.
+pub struct Held(Arc<Mutex<Share>>, usize);
 
 /// Every connection may use this much, however much the others have taken.
 const GUARANTEED_BYTES: usize = 4 << 10;
@@ -32,6 +40,11 @@ impl Budget {
     pub fn share(self: &Arc<Budget>, max: usize) -> Share {
         Share { budget: self.clone(), used: 0, max }
     }
+
+    /// An allowance that only fairness limits.
+    pub fn allowance(self: &Arc<Budget>) -> Allowance {
+        Allowance(Arc::new(Mutex::new(self.share(self.max))))
+    }
 }
 
 impl Share {
@@ -45,6 +58,13 @@ impl Share {
             self.budget.used.fetch_add(bytes, Ordering::Relaxed);
         }
         fits
+    }
+
+    /// As [`Share::try_take`], but leaves twice as much free as this share has already. So the largest users are refused
+    /// first, while there is still room for the others (Choudhury and Hahne's dynamic threshold).
+    pub fn try_take_fairly(&mut self, bytes: usize) -> bool {
+        let fair = self.budget.used.load(Ordering::Relaxed) + bytes + 2 * self.used <= self.budget.max;
+        (fair || self.used + bytes <= GUARANTEED_BYTES) && self.try_take(bytes)
     }
 
     /// As [`Share::try_take`], but leaves a quarter of the budget for more important uses.
@@ -70,6 +90,20 @@ impl Drop for Share {
     }
 }
 
+impl Allowance {
+    /// See [`Share::try_take_fairly`].
+    pub fn hold(&self, bytes: usize) -> Option<Held> {
+        let taken = self.0.lock().try_take_fairly(bytes);
+        taken.then(|| Held(self.0.clone(), bytes))
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.0.lock().release(self.1);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -84,5 +118,18 @@ mod tests {
         assert!(c.try_take(GUARANTEED_BYTES) && !c.try_take(1));
         drop(a);
         assert!(b.try_take(10_000));
+    }
+
+    #[test]
+    fn greedy_users_leave_room_for_a_modest_one() {
+        let budget = Budget::new(1_000_000);
+        let (greedy, mut held) = ([(); 8].map(|()| budget.allowance()), Vec::new());
+        for _ in 0..1_000 {
+            held.extend(greedy.iter().filter_map(|one| one.hold(1_000)));
+        }
+        assert!(greedy.iter().all(|one| one.hold(1_000).is_none()));
+        assert!(budget.allowance().hold(150_000).is_some());
+        drop(held);
+        assert!(greedy[0].hold(1_000_000).is_some());
     }
 }

@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
+use super::budget::Allowance;
 use super::context::{Caller, Gateway};
 use super::handshake::Credentials;
 use super::outbox::Outbox;
@@ -33,6 +34,7 @@ struct Connection<'a> {
     work: FuturesUnordered<BoxFuture<'a, ()>>,
     /// Partitions whose write has not been answered.
     writing: BTreeSet<u16>,
+    write_bytes: Allowance,
     /// Reads that have not been answered.
     reading: usize,
     heartbeat_due: bool,
@@ -94,6 +96,7 @@ impl<'a> Connection<'a> {
             watches: Watches::new(caller, outbox.clone(), gateway.watches.share(CLIENT_WATCH_BYTES_MAX)),
             work: FuturesUnordered::new(),
             writing: BTreeSet::new(),
+            write_bytes: gateway.writes.allowance(),
             reading: 0,
             heartbeat_due: false,
             leaderless: 0,
@@ -123,7 +126,13 @@ impl<'a> Connection<'a> {
                 self.caller.check_partition(partition)?;
                 self.writing.insert(partition);
                 let to = Destination { partition, watched: self.watches.any_in(partition) };
-                self.work.push(writes::serve(self.gateway, self.caller, self.outbox, to, write).boxed());
+                match self.write_bytes.hold(writes::size(&write)) {
+                    Some(held) => {
+                        let serving = writes::serve(self.gateway, self.caller, self.outbox, to, write);
+                        self.work.push(serving.map(move |()| drop(held)).boxed());
+                    }
+                    None => self.outbox.push(Response::Written(partition, Err(writes::no_room()))),
+                }
             }
             Request::Read(query) if self.reading < CLIENT_READS_MAX => {
                 self.reading += 1;

@@ -28,6 +28,8 @@ pub struct Gateway {
     pub handle: Handle,
     /// Changes when heartbeats are due. They are sent together, so that the keepalives they prompt share a log entry.
     pub heartbeat: watch::Sender<()>,
+    pub reads: Arc<Budget>,
+    pub writes: Arc<Budget>,
     pub responses: Arc<Budget>,
     pub outboxes: Arc<Users<Outbox>>,
     pub watches: Arc<Budget>,

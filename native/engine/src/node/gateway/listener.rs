@@ -18,8 +18,8 @@ use super::{connection, handshake, renewals};
 use crate::access::Tokens;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{
-    CLIENT_HANDSHAKES_MAX, CLIENT_REQUEST_BYTES_MAX, GATEWAY_CURSORS_MAX, GATEWAY_RESPONSE_BYTES_MAX,
-    GATEWAY_WATCH_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX,
+    CLIENT_HANDSHAKES_MAX, CLIENT_REQUEST_BYTES_MAX, GATEWAY_CURSORS_MAX, GATEWAY_READ_BYTES_MAX,
+    GATEWAY_RESPONSE_BYTES_MAX, GATEWAY_WATCH_BYTES_MAX, GATEWAY_WRITE_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX,
 };
 use crate::config::ClientPort;
 use crate::node::core::Core;
@@ -77,6 +77,8 @@ async fn bind(core: &Arc<Core>, port: &ClientPort, handle: &Handle) -> Result<Bo
         port: port.clone(),
         handle: handle.clone(),
         heartbeat: watch::channel(()).0,
+        reads: Budget::new(GATEWAY_READ_BYTES_MAX),
+        writes: Budget::new(GATEWAY_WRITE_BYTES_MAX),
         responses: Budget::new(GATEWAY_RESPONSE_BYTES_MAX),
         outboxes: Users::new(),
         watches: Budget::new(GATEWAY_WATCH_BYTES_MAX),

@@ -58,7 +58,7 @@ impl Outbox {
     /// Queues a response with a payload of `bytes`, unless that exceeds the budget.
     pub fn offer(&self, response: Response, bytes: usize) -> bool {
         let mut state = self.state.lock();
-        if !state.share.try_take(bytes) {
+        if !state.share.try_take_fairly(bytes) {
             return false;
         }
         state.response_bytes += bytes;

@@ -11,11 +11,12 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
+use super::budget::{Allowance, Held};
 use super::context::{Caller, Gateway};
 use super::cursors::{self, Cursors};
 use super::outbox::Outbox;
 use crate::base::error::{Code, Failure};
-use crate::base::limits::{READS_MAX, TIMEOUT_MAX};
+use crate::base::limits::TIMEOUT_MAX;
 use crate::base::machine::Outcome;
 use crate::kv::op::{Read, check_prefix};
 use crate::node::partitions::reading::{self, Question};
@@ -28,6 +29,8 @@ use crate::session::Consistency;
 /// Listings of one connection that run at a time, besides one for each [`Lane`]. Their pages are filtered before they
 /// count towards its budget.
 const LISTINGS_MAX: usize = 16;
+/// What a read costs in addition to its bytes.
+const READ_OVERHEAD: usize = 1 << 10;
 
 /// What a listing may wait for. Each has a turn of its own, so that a dead partition cannot hold up the others.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +45,7 @@ pub struct Reads<'a> {
     caller: &'a Caller,
     outbox: Arc<Outbox>,
     pub cursors: Arc<Cursors>,
+    allowance: Allowance,
     listings: Semaphore,
     lanes: Mutex<BTreeMap<Lane, Arc<Semaphore>>>,
 }
@@ -62,23 +66,33 @@ impl<'a> Reads<'a> {
             gateway.cursors.clone(),
             &gateway.cursor_users,
         );
-        Reads { gateway, caller, outbox, cursors, listings: Semaphore::new(LISTINGS_MAX), lanes: Mutex::default() }
+        Reads {
+            gateway,
+            caller,
+            outbox,
+            cursors,
+            allowance: gateway.reads.allowance(),
+            listings: Semaphore::new(LISTINGS_MAX),
+            lanes: Mutex::default(),
+        }
     }
 
     /// Starts `query`, and returns what remains to be done. Exactly one response reaches the outbox.
     pub fn begin(&self, query: Query) -> Option<BoxFuture<'_, ()>> {
         let id = query.id;
-        // The other half is reserved for this node's own application.
-        if self.caller.target.requests.len() >= READS_MAX / 2 {
+        let Some(held) = self.allowance.hold(query.body.len() + READ_OVERHEAD) else {
             self.outbox.push(Response::Read(id, None));
             return None;
-        }
-        self.try_begin(query).map_err(|failure| respond(&self.outbox, id, Err(failure))).ok()?
+        };
+        self.try_begin(query, held).map_err(|failure| respond(&self.outbox, id, Err(failure))).ok()?
     }
 
-    fn try_begin(&self, query: Query) -> Result<Option<BoxFuture<'_, ()>>, Failure> {
+    fn try_begin(&self, query: Query, held: Held) -> Result<Option<BoxFuture<'_, ()>>, Failure> {
         let (terms, outbox) = (self.terms(&query)?, self.outbox.clone());
-        let reply = move |outcome| respond(&outbox, terms.id, outcome);
+        let reply = move |outcome| {
+            drop(held);
+            respond(&outbox, terms.id, outcome);
+        };
         if query.barrier {
             check_prefix(&query.body)?;
             return self.run(terms, Question::Revision(query.body), reply).map(|()| None);
@@ -99,7 +113,8 @@ impl<'a> Reads<'a> {
                 self.cursors.close(walk);
                 reply(Ok(Bytes::from_static(&[0; 8])));
             }
-            listing => return Ok(Some(self.list(terms, listing).boxed())),
+            // The unused reply holds the listing's part of the budget.
+            listing => return Ok(Some(self.list(terms, listing).map(move |()| drop(reply)).boxed())),
         }
         Ok(None)
     }
@@ -163,7 +178,7 @@ impl<'a> Reads<'a> {
         reply: impl FnOnce(Outcome) + Send + 'static,
     ) -> Result<(), Failure> {
         let (target, left) = (&self.caller.target, terms.deadline - Instant::now());
-        let ticket = target.requests.open(left, Reply::Call(Box::new(reply)), Effect::None)?;
+        let ticket = target.requests.open_reserved(left, Reply::Call(Box::new(reply)), Effect::None)?;
         reading::begin(target, &self.gateway.handle, ticket, terms.consistency, question);
         Ok(())
     }

@@ -30,6 +30,17 @@ pub struct Destination {
     pub watched: bool,
 }
 
+/// What `write` counts towards the gateway's budget, in bytes.
+pub fn size(write: &Write) -> usize {
+    let Write::Execute(commands) = write else { return 0 };
+    commands.bodies.iter().map(|(_, body)| body.len() + size_of::<(u64, Bytes)>()).sum()
+}
+
+/// The answer to a write that exceeds it. The client sends the write again.
+pub fn no_room() -> Failure {
+    Failure::new(Code::Unavailable, "The server has too many writes in progress. Write less at once, or add a server.")
+}
+
 /// Performs `write` within a bounded time, and queues the response.
 pub async fn serve(gateway: &Gateway, caller: &Caller, outbox: &Outbox, to: Destination, write: Write) {
     let result = match write {

@@ -140,7 +140,7 @@ impl ReadQueue {
 
     /// The input of the reading thread, until [`ReadQueue::close`].
     pub fn begin_reading(&self) -> mpsc::Receiver<Waiting> {
-        let (sender, receiver) = mpsc::channel(READS_MAX);
+        let (sender, receiver) = mpsc::channel(2 * READS_MAX);
         *self.thread.lock() = Some(sender);
         receiver
     }

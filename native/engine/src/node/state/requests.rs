@@ -52,12 +52,21 @@ impl Default for Requests {
 impl Requests {
     /// Registers a request. Fails with `Closed` or `Overloaded`; then nothing is registered.
     pub fn open(&self, timeout: Duration, reply: Reply, effect: Effect) -> Result<u64, Failure> {
+        self.open_below(READS_MAX, timeout, reply, effect)
+    }
+
+    /// As [`Requests::open`], for callers with a budget of their own, whom this node's application must not crowd out.
+    pub fn open_reserved(&self, timeout: Duration, reply: Reply, effect: Effect) -> Result<u64, Failure> {
+        self.open_below(2 * READS_MAX, timeout, reply, effect)
+    }
+
+    fn open_below(&self, max: usize, timeout: Duration, reply: Reply, effect: Effect) -> Result<u64, Failure> {
         let mut state = self.0.lock();
         if state.closed {
             return Err(Failure::closed());
         }
-        if state.open.len() >= READS_MAX {
-            let message = format!("Too many requests in flight ({READS_MAX}). Wait for some to finish, then retry.");
+        if state.open.len() >= max {
+            let message = format!("Too many requests in flight ({max}). Wait for some to finish, then retry.");
             return Err(Failure::new(Code::Overloaded, message));
         }
         let ticket = state.next;

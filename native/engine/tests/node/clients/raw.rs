@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 use quorate_engine::client::Client;
-use quorate_engine::command::CLIENT_INCARNATIONS;
+use quorate_engine::command::{CLIENT_INCARNATIONS, UNNUMBERED};
 use quorate_engine::kv::op::{Read, Txn, Upkeep, WalkAnswer};
 use quorate_engine::limits::{CLIENT_CURSORS_MAX, FRAME_BYTES_MAX, GATEWAY_CURSORS_MAX, WALKS_MAX};
-use quorate_engine::protocol::{self, Commands, Hello, Inbound, Outbound, Request, Response, Welcome, Write, Written};
+use quorate_engine::protocol::{
+    self, Commands, Hello, Inbound, Outbound, Query, Request, Response, Welcome, Write, Written,
+};
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
 
@@ -18,7 +20,11 @@ pub struct Raw(Inbound, Outbound);
 
 impl Raw {
     pub async fn connect(fleet: &Fleet, nonce: u8) -> Raw {
-        let connection = fleet.network.wire(APP).connect(&client_address("a")).await.unwrap();
+        Raw::connect_at(fleet, "a", nonce).await
+    }
+
+    async fn connect_at(fleet: &Fleet, gateway: &str, nonce: u8) -> Raw {
+        let connection = fleet.network.wire(APP).connect(&client_address(gateway)).await.unwrap();
         let (mut inbound, mut outbound) = protocol::open(connection, FRAME_BYTES_MAX);
         let (name, token, nonce) = (APP.into(), Some(TOKEN.into()), [nonce; 16]);
         outbound.push(&Hello { name, token, nonce, group: None, hosted: false, cluster: None }).unwrap();
@@ -82,12 +88,46 @@ fn ticks_long_sessions_misrouted_keys_and_foreign_ids_are_refused() {
         for incarnation in [0, 1, CLIENT_INCARNATIONS, foreign] {
             assert_eq!(raw.execute(incarnation, 1, put.clone()).await, Ok(Written::Expired));
         }
+        assert_eq!(raw.execute(own, UNNUMBERED, put.clone()).await.unwrap_err().code, Code::Invalid);
         assert_eq!(raw.execute(own, u64::MAX, put).await.unwrap_err().code, Code::Invalid);
         raw.write(0, Write::Unregister(foreign)).await.unwrap();
         assert_eq!(raw.write(9, Write::Register).await.unwrap_err().code, Code::Invalid);
         pause(500).await;
         fleet.await_registrations(2).await;
         assert_eq!(fleet.nodes["a"].index(), before);
+    });
+}
+
+#[test]
+fn a_gateway_that_is_short_of_room_for_reads_refuses_those_of_its_largest_users() {
+    run(LAYOUTS[0], async |fleet| {
+        let [leader, gateway, _] = fleet.roles();
+        let mut raws = Vec::new();
+        for nonce in 1..=5 {
+            raws.push(Raw::connect_at(fleet, gateway, nonce).await);
+        }
+        // No read can finish, so each keeps its room.
+        fleet.network.hold(gateway, leader);
+        let body = Bytes::from(Read::Get { key: vec![b'k'; 60_000].into() }.encode());
+        let (counts, consistency) = ([200, 200, 200, 200, 10], Consistency::Linearizable as u8);
+        for (raw, count) in raws.iter_mut().zip(counts) {
+            for id in 0..count {
+                let query = Query { id, consistency, timeout_ms: 60_000, barrier: false, body: body.clone() };
+                raw.1.push(&Request::Read(query)).unwrap();
+            }
+            raw.1.flush().await.unwrap();
+            pause(1).await;
+        }
+        fleet.network.heal();
+        for (raw, count) in raws.iter_mut().zip(counts) {
+            let mut served = Vec::new();
+            while served.len() < count as usize {
+                if let Response::Read(_, outcome) = raw.0.next().await.unwrap() {
+                    served.push(outcome.map(Result::unwrap).is_some());
+                }
+            }
+            assert_eq!(served.contains(&false), count == 200);
+        }
     });
 }
 
