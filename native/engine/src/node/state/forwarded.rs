@@ -1,13 +1,13 @@
-//! Commands that followers forwarded, on their way to the proposer of the leader.
+//! Commands of other senders, on their way to the proposer.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::base::command::Command;
 use crate::base::error::{Code, Failure};
-use crate::base::limits::{BATCH_COMMANDS_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
+use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 
 /// Commands that another node forwarded, and where their result goes.
 pub struct Forwarded {
@@ -19,7 +19,11 @@ pub struct Forwarded {
 
 #[derive(Default)]
 struct Inbox {
-    waiting: VecDeque<Forwarded>,
+    /// By virtual finish time, then by arrival.
+    waiting: BTreeMap<(u64, u64), Forwarded>,
+    /// The finish time of the last group that was taken.
+    now: u64,
+    arrivals: u64,
     commands: usize,
     bytes: usize,
 }
@@ -28,41 +32,66 @@ struct Inbox {
 #[derive(Default)]
 pub struct ForwardQueue(Mutex<Inbox>);
 
+fn bytes_of(commands: &[Command]) -> usize {
+    commands.iter().map(|command| command.body.len()).sum()
+}
+
+fn overloaded() -> Failure {
+    Failure::new(Code::Overloaded, "The leader has too many forwarded commands waiting.")
+}
+
 impl ForwardQueue {
     /// Queues commands that another node forwarded. The receiver gets the result once they are committed or refused. Fails with
     /// `Overloaded`; then nothing is queued.
     pub fn push(&self, commands: Vec<Command>) -> Result<oneshot::Receiver<Result<(), Failure>>, Failure> {
-        let bytes: usize = commands.iter().map(|command| command.body.len()).sum();
+        self.insert(commands, 0)
+    }
+
+    /// As [`ForwardQueue::push`], for senders that have one group in flight each. Small groups overtake large ones, but
+    /// not for ever (self-clocked fair queueing), and displace them from a full queue.
+    pub fn push_fairly(&self, commands: Vec<Command>) -> Result<oneshot::Receiver<Result<(), Failure>>, Failure> {
+        let cost = bytes_of(&commands).max(commands.len() * (BATCH_BYTES_MAX / BATCH_COMMANDS_MAX));
+        self.insert(commands, cost as u64)
+    }
+
+    fn insert(&self, commands: Vec<Command>, cost: u64) -> Result<oneshot::Receiver<Result<(), Failure>>, Failure> {
+        let bytes = bytes_of(&commands);
         if commands.len() > BATCH_COMMANDS_MAX {
             return Err(Failure::invalid(format!("Too many commands were forwarded at once: {}.", commands.len())));
         }
         let mut inbox = self.0.lock();
-        if inbox.commands + commands.len() > IN_FLIGHT_MAX || inbox.bytes + bytes > IN_FLIGHT_BYTES_MAX {
-            return Err(Failure::new(Code::Overloaded, "The leader has too many forwarded commands waiting."));
+        let place = (inbox.now + cost, inbox.arrivals);
+        while inbox.commands + commands.len() > IN_FLIGHT_MAX || inbox.bytes + bytes > IN_FLIGHT_BYTES_MAX {
+            let last = inbox.waiting.last_entry().filter(|last| *last.key() > place).ok_or_else(overloaded)?.remove();
+            inbox.commands -= last.commands.len();
+            inbox.bytes -= bytes_of(&last.commands);
+            drop(last.reply.send(Err(overloaded())));
         }
+        inbox.arrivals += 1;
         inbox.commands += commands.len();
         inbox.bytes += bytes;
         let (reply, answer) = oneshot::channel();
-        inbox.waiting.push_back(Forwarded { commands, reply });
+        inbox.waiting.insert(place, Forwarded { commands, reply });
         Ok(answer)
     }
 
-    /// Removes the oldest group, if it fits into the room that is left.
+    /// Removes the next group, if it fits into the room that is left.
     pub fn pop(&self, room_commands: usize, room_bytes: usize) -> Option<Forwarded> {
         let mut inbox = self.0.lock();
         loop {
-            let next = inbox.waiting.front()?;
-            let bytes: usize = next.commands.iter().map(|command| command.body.len()).sum();
+            let first = inbox.waiting.first_entry()?;
+            let (count, bytes) = (first.get().commands.len(), bytes_of(&first.get().commands));
             // Its sender has given up and will resend. Proposing both copies would feed an overload.
-            let abandoned = next.reply.is_closed();
-            if !abandoned && (next.commands.len() > room_commands || bytes > room_bytes) {
+            let abandoned = first.get().reply.is_closed();
+            if !abandoned && (count > room_commands || bytes > room_bytes) {
                 return None;
             }
-            inbox.commands -= next.commands.len();
+            let ((finish, _), next) = first.remove_entry();
+            inbox.now = finish;
+            inbox.commands -= count;
             inbox.bytes -= bytes;
-            let next = inbox.waiting.pop_front();
             if !abandoned {
-                return next;
+                return Some(next);
             }
         }
     }
@@ -71,6 +100,34 @@ impl ForwardQueue {
     pub fn refuse_all(&self, failure: &Failure) {
         let waiting = std::mem::take(&mut *self.0.lock()).waiting;
         // If the receiver is gone, its connection broke, and the other node sends the commands again.
-        waiting.into_iter().for_each(|group| drop(group.reply.send(Err(failure.clone()))));
+        waiting.into_values().for_each(|group| drop(group.reply.send(Err(failure.clone()))));
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::base::command::CommandId;
+
+    fn group(node: u64, count: usize) -> Vec<Command> {
+        vec![Command { id: CommandId { node, incarnation: 1, sequence: 1 }, low_water: 1, body: "x".into() }; count]
+    }
+
+    fn next(queue: &ForwardQueue) -> u64 {
+        queue.pop(usize::MAX, usize::MAX).unwrap().commands[0].id.node
+    }
+
+    #[test]
+    fn a_small_group_displaces_the_last_large_one_and_overtakes_the_others_for_a_while() {
+        let (queue, full) = (ForwardQueue::default(), (IN_FLIGHT_MAX / BATCH_COMMANDS_MAX) as u64);
+        let mut large = Vec::from_iter((1..=full).map(|node| queue.push_fairly(group(node, BATCH_COMMANDS_MAX))));
+        assert_eq!(queue.push_fairly(group(99, BATCH_COMMANDS_MAX)).unwrap_err().code, Code::Overloaded);
+        let served = [(); 4].map(|()| {
+            let _small = queue.push_fairly(group(0, BATCH_COMMANDS_MAX / 4)).unwrap();
+            next(&queue)
+        });
+        assert_eq!(served, [0, 0, 0, 1]);
+        assert_eq!(large.pop().unwrap().unwrap().try_recv(), Ok(Err(overloaded())));
     }
 }

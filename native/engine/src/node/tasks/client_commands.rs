@@ -46,7 +46,7 @@ pub async fn commit(replica: &Core, commands: &[Command]) {
     loop {
         drop(leadership.wait_for(|view| view.leader.is_some()).await);
         let proposal = async {
-            let committed = replica.clients.relayed.push(commands.to_vec())?;
+            let committed = replica.clients.relayed.push_fairly(commands.to_vec())?;
             replica.pending.wake.notify_one();
             committed.await.map_err(|_| Failure::not_leader())?
         };
