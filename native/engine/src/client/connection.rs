@@ -10,6 +10,7 @@ use bytes::Bytes;
 use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::download::Download;
 use super::probes::is_probe;
 use super::reads::Reads;
 use super::state::State;
@@ -37,6 +38,7 @@ struct Connection<'a> {
 
 /// Returns when the client has closed in good order. Fails when it needs another gateway.
 pub async fn run(state: &State, inbound: Inbound, outbound: Outbound, idle_max: Duration) -> Result<(), Failure> {
+    *state.download.lock() = Download::new(inbound.received.clone());
     let queue = &Queue::default();
     let writers = state.for_each_window(|window| Writer { state, window, queue, idle_max }.run());
     let connection =
@@ -115,6 +117,7 @@ impl Connection<'_> {
         match response {
             Response::Heartbeat(description) => {
                 state.heartbeat.notify_waiters();
+                state.download.lock().heartbeat();
                 state.watches.lock().settle();
                 let (routes, watched) = (state.routes(), state.watches.lock().partitions());
                 let slow = state.reads.lock().waiting_for(&routes, SLOW);

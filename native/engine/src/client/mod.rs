@@ -4,11 +4,12 @@
 //! failover means connecting to another server and sending everything unanswered again.
 //!
 //! Dependencies point one way: `session` → `handle` → `run`, `coordinated` → `search` → `dial`, `connection` →
-//! `writer` → `state` → `probes`, `reads`, `renewals`, `watches`.
+//! `writer` → `state` → `download`, `probes`, `reads`, `renewals`, `watches`.
 
 mod connection;
 mod coordinated;
 mod dial;
+mod download;
 mod handle;
 mod probes;
 mod reads;

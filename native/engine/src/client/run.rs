@@ -30,6 +30,8 @@ use crate::transport::wire::Wire;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often deadlines are checked while there are any.
 const DEADLINES: Duration = Duration::from_millis(10);
+/// Unanswered commands of so many bytes take a second on a slow link.
+const UPLOAD_BUSY_BYTES: usize = 256 << 10;
 /// A connection that lasted this long resets the backoff.
 const STABLE: Duration = Duration::from_secs(2);
 
@@ -165,20 +167,35 @@ async fn deadlines(state: &State) {
 }
 
 fn expire(state: &State, now: Instant) {
+    let advice =
+        "The connection to the server is busy with this client's data. Allow more time, or transfer less at once.";
+    let busy = is_busy(state).then_some(advice);
     for window in state.windows() {
         let (mut due, problem) = (window.pending.expire(now, |_| None), window.problem.lock().clone());
-        explain(state, &mut due, problem);
+        explain(state, &mut due, problem.as_deref().or(busy));
         state.answer(due);
     }
     let mut due = state.requests.expire(now, no_quorum);
     due.iter().for_each(|(ticket, ..)| state.reads.lock().expired(*ticket));
-    explain(state, &mut due, None);
+    explain(state, &mut due, busy);
     deliver(due, state.observer.as_ref());
 }
 
+/// Whether the cluster works as far as the client knows, but much data is on its way in either direction.
+fn is_busy(state: &State) -> bool {
+    let uploads =
+        |window: &Window| window.pending.in_flight().1 >= UPLOAD_BUSY_BYTES && window.problem.lock().is_none();
+    let led = state.view.borrow().gateway().is_some_and(|welcome| welcome.description.leader.is_some());
+    let downloads = state.download.lock().is_busy();
+    led && (downloads || state.windows().any(uploads))
+}
+
 /// Adds the cause to the errors of requests that ran out of time.
-fn explain(state: &State, due: &mut [Due], problem: Option<String>) {
-    let Some(problem) = state.view.borrow().problem.clone().or(problem) else { return };
+fn explain(state: &State, due: &mut [Due], problem: Option<&str>) {
+    if due.is_empty() {
+        return;
+    }
+    let Some(problem) = state.view.borrow().problem.clone().or(problem.map(String::from)) else { return };
     for failure in due.iter_mut().filter_map(|(_, _, outcome)| outcome.as_mut().err()) {
         *failure = match (failure.code, state.failure.get()) {
             (Code::Timeout, _) => Failure::new(Code::Timeout, format!("{failure} {problem}")),

@@ -7,6 +7,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::download::Download;
 use super::probes::Probes;
 use super::reads::Reads;
 use super::renewals::Renewals;
@@ -96,6 +97,7 @@ pub struct State {
     pub watches: Mutex<Watches>,
     pub probes: Mutex<Probes>,
     pub renewals: Renewals,
+    pub download: Mutex<Download>,
     pub session: OwnSession,
     pub leaderless: Leaderless,
     /// Why the client has failed permanently.
@@ -135,6 +137,7 @@ impl State {
             watches: Mutex::default(),
             probes: Mutex::default(),
             renewals: Renewals::default(),
+            download: Mutex::default(),
             leaderless: Leaderless::default(),
             failure: OnceLock::new(),
             closing: watch::channel(false).0,

@@ -3,11 +3,15 @@
 //! The layout is that of `transport::frame`, with the protocol version in place of the group. The frame kinds differ
 //! from those of the Raft port, so each side can tell when it has reached the wrong one.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use bytes::Bytes;
 use futures_util::FutureExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
+use tokio_util::io::InspectReader;
 
 use super::{Hello, Opening, VERSION, VERSION_MIN};
 use crate::base::error::{Code, Failure};
@@ -24,6 +28,8 @@ pub struct Inbound {
     frames: FrameReader,
     /// Set by the peer's first message.
     version: Option<u16>,
+    /// Grows with every byte that arrives, even in the middle of a message.
+    pub received: Arc<AtomicUsize>,
 }
 
 /// The sending half of a connection.
@@ -38,7 +44,12 @@ pub fn open(connection: Duplex, max: usize) -> (Inbound, Outbound) {
     let Duplex { reader, writer, remote } = connection;
     let frames = FrameSink::new(writer, VERSION_MIN, FRAME_BYTES_MAX, remote.clone());
     let outbound = Outbound { frames, version: VERSION_MIN };
-    (Inbound { frames: FrameReader::new(reader, max, remote), version: None }, outbound)
+    let received = Arc::new(AtomicUsize::new(0));
+    let counter = received.clone();
+    let reader = InspectReader::new(reader, move |bytes: &[u8]| {
+        counter.fetch_add(bytes.len(), Ordering::Relaxed);
+    });
+    (Inbound { frames: FrameReader::new(Box::new(reader), max, remote), version: None, received }, outbound)
 }
 
 impl Inbound {
