@@ -12,6 +12,7 @@ use crate::kv::op::{Read, Txn};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::state::messages::{About, Accept, Ballot, Change, Invite, Prepare, Promise, Stage, decode, encode};
 use crate::node::tasks::forming::Acceptor;
+use crate::node::tasks::renewals::{Owner, Renewal};
 use crate::raft_types::Member;
 use crate::session::{Kind, Op, Queue};
 
@@ -40,6 +41,7 @@ fn fuzz_messages_between_nodes() {
         encode(&Invite { cluster: [7; 16], name: "a".into() }).unwrap().to_vec(),
         encode(&Change::JoinReplica { id: 7, member: replica, if_member: true, applied: None }).unwrap().to_vec(),
         encode(&Change::Join { id: 7, member }).unwrap().to_vec(),
+        encode(&Renewal { partition: 2, owner: Owner::Client(7), ttl_ms: 10_000 }).unwrap().to_vec(),
     ];
     fuzz("messages between nodes", &samples, &[], ALLOWED, |input| {
         drop(decode::<About>(&input));
@@ -49,6 +51,7 @@ fn fuzz_messages_between_nodes() {
         drop(decode::<Invite>(&input));
         drop(decode::<Change>(&input));
         drop(decode::<Acceptor>(&input));
+        drop(decode::<Renewal>(&input));
     });
 }
 

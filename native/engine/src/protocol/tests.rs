@@ -64,6 +64,17 @@ impl Random {
         }
     }
 
+    fn renew(&mut self) -> Renew {
+        Renew { partition: self.number() as u16, ttl_ms: self.number() }
+    }
+
+    fn renewal_response(&mut self) -> RenewalResponse {
+        match self.flag() {
+            true => RenewalResponse::Heartbeat,
+            false => RenewalResponse::Renewed(self.number() as u16, self.outcome().map(|_| self.number())),
+        }
+    }
+
     fn response(&mut self) -> Response {
         let (partition, id) = (self.number() as u16, self.number());
         let events = self.list(|random| (random.number(), random.bytes()));
@@ -139,6 +150,8 @@ async fn random_messages_survive_any_fragmentation() {
         let random = &mut Random(0x9e37_79b9_7f4a_7c15_u64.wrapping_mul(seed as u64));
         round_trip(random.list(Random::request), seed).await;
         round_trip(random.list(Random::response), seed).await;
+        round_trip(random.list(Random::renew), seed).await;
+        round_trip(random.list(Random::renewal_response), seed).await;
     }
     round_trip(vec![welcome()], 3).await;
 }
@@ -193,7 +206,9 @@ fn fuzz_messages<T: Serialize + DeserializeOwned>(name: &str, messages: &[T], ch
 fn fuzz_the_messages_of_a_client() {
     let (random, token, group) = (&mut Random(2), Some("secret".into()), Some("orders".into()));
     let hello = Hello { name: "app".into(), token, nonce: [1; 16], group, hosted: true, cluster: Some([2; 16]) };
+    fuzz_messages("client opening", &[Opening::Main(hello.clone()), Opening::Renewals(hello.clone())], drop);
     fuzz_messages("client hello", &[hello], drop);
+    fuzz_messages("client renewals", &[(); 8].map(|()| random.renew()), drop);
     fuzz_messages("client requests", &[(); 40].map(|()| random.request()), drop);
 }
 
@@ -201,5 +216,6 @@ fn fuzz_the_messages_of_a_client() {
 fn fuzz_the_messages_of_a_gateway() {
     let random = &mut Random(3);
     fuzz_messages("gateway welcome", &[welcome()], |welcome| drop(welcome.rights.check_watch(false, b"key")));
+    fuzz_messages("gateway renewals", &[(); 8].map(|()| random.renewal_response()), drop);
     fuzz_messages("gateway responses", &[(); 40].map(|()| random.response()), drop);
 }

@@ -176,6 +176,11 @@ impl Books {
             return verdict;
         }
         let node = command.id.node;
+        // A tick that the leader has added to its batch (`tasks::ticker`). It is never sent twice.
+        if node == CONTROL_NODE && command.id.incarnation > 0 {
+            self.applied.index += 1;
+            return Verdict::New;
+        }
         if node == CONTROL_NODE {
             self.control(&command.body);
             return Verdict::Repeated;
@@ -366,6 +371,25 @@ mod tests {
         let refused = Books::default().raise(newer).unwrap_err();
         assert!(refused.message.contains("use a newer one"), "{refused}");
         assert_eq!(Books::from_notes(&[(LEVEL_KEY.to_vec(), encode(&newer).unwrap())]).unwrap_err(), refused);
+    }
+
+    #[test]
+    fn an_unnumbered_renewal_passes_over_no_command_and_needs_a_current_sender() {
+        let mut books = Books::default();
+        books.raise(UNNUMBERED_VERSION).unwrap();
+        books.enter_membership(log_id(1), members(&[1]));
+        books.admit(&crate::base::registrations::Control::Register.command(7));
+        let body = Upkeep::Renew { last_ms: 1 }.encode();
+        let mut admit = |node, incarnation, sequence| {
+            books.admit(&Command { id: CommandId { node, incarnation, sequence }, low_water: 0, body: body.clone() })
+        };
+        for (node, incarnation) in [(1, 2), (7, crate::base::command::CLIENT_INCARNATIONS + 1)] {
+            for sequence in [1, UNNUMBERED, UNNUMBERED, 2] {
+                assert_eq!(admit(node, incarnation, sequence), Verdict::New);
+            }
+            assert_eq!(admit(node + 1, incarnation, UNNUMBERED), Verdict::Stale);
+            assert_eq!(admit(node, incarnation - 1, UNNUMBERED), Verdict::Stale);
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! An in-memory network on which traffic can be delayed or held and connections cut.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +33,8 @@ struct Conditions {
     latency: Option<fn(&str) -> Duration>,
     server_delay: Duration,
     bulk_delay: Duration,
+    /// A host, and the bytes per second of its link.
+    throttled: Option<(String, u32)>,
 }
 
 struct Connection {
@@ -46,6 +48,8 @@ pub struct Network {
     memory: Memory,
     conditions: watch::Sender<Conditions>,
     connections: Arc<Mutex<Vec<Connection>>>,
+    /// When the throttled link is free again, by whether the direction is outward.
+    free_at: Arc<Mutex<BTreeMap<bool, Instant>>>,
 }
 
 impl Network {
@@ -102,6 +106,20 @@ impl Network {
         self.conditions.send_modify(|now| now.bulk_delay = delay);
     }
 
+    /// Limits each direction of the link of `host`. All its connections share that, and take turns chunk by chunk.
+    pub fn throttle(&self, host: &str, bytes_per_second: u32) {
+        self.conditions.send_modify(|now| now.throttled = Some((host.into(), bytes_per_second)));
+    }
+
+    /// When `bytes` will have passed the throttled link, if that is on their `way`.
+    fn passed_at(&self, way: &(String, String), bytes: usize) -> Option<Instant> {
+        let (host, rate) = self.conditions.borrow().throttled.clone().filter(|(at, _)| *at == way.0 || *at == way.1)?;
+        let (mut all, now) = (self.free_at.lock(), Instant::now());
+        let free_at = all.entry(host == way.0).or_insert(now);
+        *free_at = now.max(*free_at) + Duration::from_secs(bytes as u64) / rate;
+        Some(*free_at)
+    }
+
     fn end(&self, these: impl Fn(&Connection) -> bool) {
         self.connections.lock().extract_if(.., |one| these(one)).for_each(|one| one.relay.abort());
     }
@@ -117,6 +135,9 @@ impl Network {
             };
             if !delay.is_zero() {
                 sleep(delay).await;
+            }
+            if let Some(passed) = self.passed_at(&way, length) {
+                sleep_until(passed).await;
             }
             if to.write_all(&buffer[..length]).await.is_err() {
                 break;
