@@ -6,7 +6,9 @@ interface Status {
   last_log_index?: number; applied_log_index?: number;
   members?: { name: string; address: string; voter: boolean }[];
   peers?: { address: string; connected: boolean; round_trip_us: number | null }[];
-  fsync?: { last_us: number };
+  stalled?: boolean; stalled_partitions?: number[]; host_pause_ms?: number; zone?: string;
+  snapshot_transfers?: { server: string; group: string | null; sent_bytes: number; total_bytes: number }[];
+  fsync?: { mean_us: number; recent_us?: number; pending_us?: number };
   disk?: { free_bytes: number; total_bytes: number };
   storage?: { keys: number; data_bytes: number; disk_bytes: number };
   certificates?: { expires_ms: number }[];
@@ -20,9 +22,10 @@ interface Partition {
 interface Split {
   partition: number; key: unknown; phase: string; copied_bytes: number; total_bytes: number; problem: string | null;
 }
+interface Zones { survives: boolean; voters: { name: string; zone: string | null }[]; advice: string | null }
 interface Cluster {
   name: string; leader: string | null; version: string; members: Member[]; operations_only?: boolean;
-  foreign?: { name: string; cluster_id: string }[]; join_flags?: string[];
+  foreign?: { name: string; cluster_id: string }[]; join_flags?: string[]; zones?: Zones;
   partitions?: Partition[]; draining?: string[]; split?: Split; unsplittable?: { partition: number; reason: string }[];
 }
 interface ServerEvent { time_ms: number; text: string }

@@ -45,16 +45,34 @@
     (and (following leader) (< (count voters) (* 2 (count (filter following voters))))
          (every? :leader partitions) (not (:writes-refused own)))))
 
+(defn- stalled-majority
+  "A sentence if stalls leave the cluster or a partition without a working majority. `/_health` misses that, because it
+  only reads."
+  [{:keys [members partitions]}]
+  (let [reachable (into {} (for [{:keys [name reachable status]} members :when reachable] [name status]))
+        blocked?  (fn [servers stalled?]
+                    (let [up (map reachable (filter #(contains? reachable %) servers))]
+                      (and (some stalled? up) (<= (* 2 (count (remove stalled? up))) (count servers)))))
+        voters    (distinct (map :name (filter :voter (:members (:status (first members))))))
+        blocked   (for [{number :partition, :keys [servers joining leaving]} partitions
+                        :when (blocked? (concat (remove (set joining) servers) leaving)
+                                        #(some #{number} (:stalled-partitions %)))]
+                    number)]
+    (cond (blocked? voters :stalled) "Too many voters have a stalled or failing disk."
+          (seq blocked)              (str "Too many replicas of these partitions are stalled or failing: "
+                                          (str/join ", " blocked) "."))))
+
 (defn status
   "Prints the cluster's status. Members may just be slow to report, so in case of doubt `/_health` decides."
   [context []]
   (let [found            (data context "/_cluster")
         [answer failure] (when-not (evidently-available? found)
                            (await-health (failover/only context @(:current context)) election-seconds))
-        found            (if answer (data context "/_cluster") found)]
-    (apply say context (assoc found :available (nil? failure)) (tables/cluster found))
-    (when failure
-      (stop 3 "No majority is available for writes. " (ex-message failure)))))
+        found            (if answer (data context "/_cluster") found)
+        reason           (if failure (ex-message failure) (stalled-majority found))]
+    (apply say context (assoc found :available (nil? reason)) (tables/cluster found))
+    (when reason
+      (stop 3 "No majority is available for writes. " reason))))
 
 (defn explain [context []]
   (show context "/_explain" tables/events))

@@ -117,7 +117,11 @@
    (for [{:keys [name status]} members
          problem [(text/distinct-sentences [(:problem status) (:waiting-for status)])]
          :when (seq problem)]
-     (str "\n" name ": " problem))))
+     (str "\n" name ": " problem))
+   (for [{:keys [name status]} members
+         {:keys [server group sent-bytes total-bytes]} (:snapshot-transfers status)]
+     (str "\n" name " is sending a snapshot" (some->> group (str " of ")) " to " server ": " (size sent-bytes) " of "
+          (size total-bytes) "."))))
 
 (defn- moves [{:keys [joining leaving pinned?]}]
   (concat (map #(str % " joins") joining) (map #(str % " leaves") leaving) (when pinned? ["pinned"])))
@@ -157,10 +161,18 @@
           (when (< (count logs) (long n))
             ["Run this again afterwards, with a token that may read all logs, to see the others."])))
 
+(defn- zone-lines [{:keys [voters advice]}]
+  (concat [""]
+          (table (into [["ZONE" "VOTERS"]]
+                       (for [[zone all] (sort-by key (group-by :zone voters))]
+                         [(or zone "-") (str/join "," (map :name all))])))
+          [(str "\n" (or advice "The cluster survives the loss of any one zone."))]))
+
 (defn cluster
-  "[[members]], and the partitions and unconfigured logs if there are any."
-  [{:keys [partitions split unsplittable unconfigured-logs] :as content}]
+  "[[members]], and the zones, partitions and unconfigured logs if there are any."
+  [{:keys [zones partitions split unsplittable unconfigured-logs] :as content}]
   (cond-> (members content)
+    zones             (concat (zone-lines zones))
     unconfigured-logs (concat (unconfigured unconfigured-logs))
     partitions (concat [""] (table (into [["SERVER" "REPLICAS" "LEADS" "DRAINING"]] (map #(share-row content (:name %)))
                                          (:members content)))

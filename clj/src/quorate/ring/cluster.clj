@@ -3,7 +3,8 @@
 
   Each server reports on itself at `/_node`, in EDN: `{:name :url :raft-port :process :version :status}`, and `:layout`
   if it has partitions."
-  (:require [quorate.common.address :as address]
+  (:require [clojure.string :as str]
+            [quorate.common.address :as address]
             [quorate.impl.futures :refer [then then-compose]]
             [quorate.ring.peers :as peers]
             [quorate.ring.split-keys :as split-keys]
@@ -135,7 +136,7 @@
 (defn- public
   "`status` without split keys, clients' identities and certificate paths."
   [status]
-  (cond-> (dissoc status :partitions :draining :split :unsplittable)
+  (cond-> (dissoc status :partitions :local-replicas :draining :split :unsplittable)
     (:clients status)      (update :clients dissoc :connections)
     (:certificates status) (update :certificates (partial mapv #(dissoc % :file)))))
 
@@ -160,14 +161,26 @@
        (keep address/base-url)
        distinct))
 
+(defn- with-problems
+  "`status`, whose `:problem` also names its stalls and a suspended JVM. The engine answers for the latter."
+  [{:keys [problem stalled stalled-partitions host-pause-ms] :as status}]
+  (let [more (cond-> []
+               ;; A failing disk seems to recover between retries.
+               (and stalled (not problem)) (conj "Its disk is stalled or failing.")
+               stalled-partitions (conj (str "Its replicas of these partitions are stalled or failing: "
+                                             (str/join ", " stalled-partitions) "."))
+               host-pause-ms (conj (str "Its JVM has not responded for " (quot (long host-pause-ms) 1000) " s: it is "
+                                        "suspended, or collecting garbage. Resume or restart it.")))]
+    (cond-> status (seq more) (assoc :problem (str/join " " (cond->> more problem (cons problem)))))))
+
 (defn- entry
   "A server's entry in `/_cluster`: its HTTP report, which includes disk space, or else what it reported over Raft."
   [reports {server :name, :keys [urls reachable status]}]
   (if-let [{:keys [url raft-port version status]} (first (filter #(= server (:name %)) (map reports urls)))]
     {:name server, :url (when (re-find #"^https?://" (str url)) url), :raft-port raft-port, :reachable true
-     :version version, :status status}
+     :version version, :status (with-problems status)}
     (cond status    {:name server, :url (first urls), :reachable true, :version (:version status)
-                     :status (public status)}
+                     :status (with-problems (public status))}
           reachable {:name server, :url nil, :reachable true}
           :else     {:name server, :url (first urls), :reachable false})))
 
@@ -198,9 +211,9 @@
   (cond-> (set raw-split-at) (seq raw-split-at) (conj inspection/hidden-key)))
 
 (defn- placement
-  "What `/_cluster` says about partitions, if there are any."
+  "What `/_cluster` says about partitions and zones, if there are any."
   [{:keys [layout]} {:keys [partitions] :as status}]
-  (cond-> (select-keys status [:partitions :draining :split :unsplittable])
+  (cond-> (select-keys status [:partitions :draining :split :unsplittable :zones])
     ;; The settings that a new server needs. Splits do not change them.
     (and partitions layout)
     (assoc :replicas (:replicas layout)

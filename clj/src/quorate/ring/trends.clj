@@ -12,6 +12,7 @@
 (def ^:private ^:const samples-max "Ten minutes." 300)
 
 (def ^:private ^:const sync-error-us "How far off the mean of the syncs in a sample may be." 100)
+(def ^:private ^:const stall-us "An unfinished sync of this age is plotted instead of the finished ones." 1000000)
 
 (defn- totals
   "What has been counted so far."
@@ -19,6 +20,7 @@
   (let [{:keys [index fsync term partitions]} (some-> store store/status)]
     (merge (metrics/work registry)
            {:at (System/nanoTime), :index index, :term term, :last-sync-us (:last-us fsync 0)
+            :pending-sync-us (:pending-us fsync 0)
             :revisions (mapv #(when (:leader %) (:revision %)) (sort-by :partition partitions))
             :syncs (:count fsync 0), :sync-us (* (long (:count fsync 0)) (long (:mean-us fsync 0)))})))
 
@@ -43,9 +45,13 @@
      :write-ms (mean-ms (more :write-nanos) (more :writes) 1e6)
      ;; The total comes from a mean in whole microseconds, so it is off by up to one for every sync since the start.
      ;; If that error would dominate, use the last sync instead.
-     :sync-ms  (if (< 0 (* sync-error-us (long (more :syncs))) (long (:syncs now)))
-                 (mean-ms (:last-sync-us now) 1 1e3)
-                 (mean-ms (more :sync-us) (more :syncs) 1e3))
+     :sync-ms  (cond (< stall-us (long (:pending-sync-us now 0)))
+                     (mean-ms (:pending-sync-us now) 1 1e3)
+
+                     (< 0 (* sync-error-us (long (more :syncs))) (long (:syncs now)))
+                     (mean-ms (:last-sync-us now) 1 1e3)
+
+                     :else (mean-ms (more :sync-us) (more :syncs) 1e3))
      :term     (:term now)}))
 
 (defn- columns

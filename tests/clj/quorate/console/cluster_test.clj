@@ -81,6 +81,32 @@
       (sees #"No quorum. No leader for (\d) of \1 partitions: their keys are unavailable")
       (run! #(sees-disabled % "no leader") ["Lead a" "Remove b" "Replace b" "Move partition 1" "Download backup"]))))
 
+(deftest a-stall-is-shown-while-it-lasts
+  (with-open [cluster (clusters/start 3 (assoc user/patient :replicas 3, :raw-split-at ["m"]))]
+    (let [server (api/serve (qt/node cluster "a") :admin-token api/admin)
+          more   (atom {:stalled-partitions [2], :fsync {:recent-us 900, :pending-us 7000000}
+                        :snapshot-transfers [{:server "<b>c", :sent-bytes 1024, :total-bytes 4096}]})
+          status spi/status]
+      ;; The engine's tests show that a stalled disk gives such a status.
+      (with-redefs [spi/status #(merge (status %) @more)]
+        (open! server "overview")
+        (sees "Health Disk stalled" "Failure tolerance 0" "partitions are stalled or failing: 2.")
+        (is (value "!text('body').includes('Healthy') && document.title.startsWith('(!)')"))
+        (go! "cluster")
+        (sees "7,000 ms" "a stalled" "a is sending a snapshot to <b>c: 1 KiB of 4 KiB.")
+        (reset! more {:fsync {:last-us 654000, :recent-us 900, :pending-us 0}})
+        (sees "0.9 ms")
+        (is (until "!text('body').includes('stalled')"))))))
+
+(deftest zones-are-shown-with-what-their-loss-would-stop
+  (with-open [cluster (qt/cluster 1 (assoc user/patient :zone "<b>east"))]
+    (open! (api/serve (qt/node cluster "a")) "overview")
+    (sees "The voters are in 1 zone: <b>east.")
+    (is (until "text('[aria-label=Zones] .notice')"))
+    (sees-no "survives the loss of any one")
+    (go! "cluster")
+    (sees "Role Zone" "leader <b>east")))
+
 (deftest an-admin-token-need-not-be-ascii
   (with-server [_ server :admin-token "пароль-администратора"]
     (open! server "cluster")

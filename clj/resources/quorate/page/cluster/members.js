@@ -2,7 +2,7 @@
 
 import { h } from '../core/dom.js';
 import { count, micros, none, size, time } from '../core/format.js';
-import { isMember, margin, membership, statusOf, voters } from '../core/health.js';
+import { isMember, isStalled, margin, membership, statusOf, voters } from '../core/health.js';
 import { needAdmin, needQuorum } from '../core/state.js';
 import { button, guardedButton, perform } from '../ui/actions.js';
 import { dialog } from '../ui/dialog.js';
@@ -49,8 +49,24 @@ function role(cluster, { name, reachable, status, url }) {
   if (!reachable) return badge('unreachable', 'bad');
   if (!isMember(cluster, name)) return badge('not a member', 'warn');
   return row(badge(status?.role ?? (url ? 'starting' : 'running'), name === cluster.leader ? 'good' : 'plain'),
+    isStalled(status) && badge('stalled', 'bad'), !!status?.host_pause_ms && badge('suspended', 'bad'),
     cluster.draining?.includes(name) && badge('draining', 'warn'));
 }
+
+/** Recent syncs, or the pending one if it is slower. Older releases have only a mean. @param {Member} member */
+function logSync({ status }) {
+  const { recent_us: recent, pending_us: pending = 0, mean_us: mean } = status?.fsync ?? {};
+  return micros(recent === undefined ? mean : Math.max(recent, pending));
+}
+
+/** @param {Member} member */
+const transfers = ({ name, status }) => (status?.snapshot_transfers ?? []).map(one =>
+  h('p', {}, `${name} is sending a snapshot${one.group ? ` of ${one.group}` : ''} to ${one.server}: `,
+    `${size(one.sent_bytes)} of ${size(one.total_bytes)}.`));
+
+/** @param {Cluster} cluster @param {Member} member */
+const zone = ({ zones }, { name, status }) =>
+  status?.zone ?? zones?.voters.find(voter => voter.name === name)?.zone ?? none;
 
 /** From the answering server to `member`. @param {Cluster} cluster @param {Member} member */
 function roundTrip(cluster, { name, reachable }) {
@@ -77,19 +93,23 @@ export function members(cluster) {
   const blocked = needAdmin() || needQuorum();
   const howToAdd = cluster.join_flags ? ['run ', code('quorate add NAME'), ', which prints its command line.']
     : ['start another instance of the application with ', code(':join? true'), '.'];
+  /** @type {[string, (member: Member) => string]} */
+  const zoneColumn = ['Zone', m => zone(cluster, m)];
   return [
     table(cluster.members.toSorted((a, b) => a.name.localeCompare(b.name)), m => m.name, 'No members.', [
       ['Server', m => m.name === cluster.name ? [m.name, muted(' (this one)')]
         : m.url ? h('a', { href: `${m.url}/` }, m.name) : m.name],
       ['Role', m => role(cluster, m)],
+      ...cluster.zones ? [zoneColumn] : [],
       ['Version', m => m.version ?? none],
       ['Lag', m => lag(cluster, m), 'number'],
       ['Store on disk', m => size(m.status?.storage?.disk_bytes), 'number'],
       ['Free disk', m => size(m.status?.disk?.free_bytes), 'number'],
-      ['Log sync', m => micros(m.status?.fsync?.last_us), 'number'],
+      ['Log sync', logSync, 'number'],
       ['Round trip', m => roundTrip(cluster, m), 'number'],
       ['Actions', m => actions(cluster, m), 'actions'],
     ]),
+    cluster.members.flatMap(transfers),
     h('p', { class: 'muted' }, blocked ? `Members cannot be changed. ${blocked}` : ['To add a server, ', howToAdd],
       certificates(cluster)),
   ];

@@ -2,6 +2,7 @@
 
 import { h } from '../core/dom.js';
 import { count, none, size } from '../core/format.js';
+import { isStalled } from '../core/health.js';
 import { needAdmin, needQuorum } from '../core/state.js';
 import { button, guardedButton, perform } from '../ui/actions.js';
 import { dialog } from '../ui/dialog.js';
@@ -44,6 +45,8 @@ export const partitions = cluster => !cluster.operations_only && card('Partition
     ['Before', p => bound(p.to, 'the end')],
     ['Leader', p => p.leader ?? badge('none', 'bad')],
     ['Servers', p => row(p.servers.join(', '), p.pinned && badge('pinned'),
+      cluster.members.filter(({ name, status }) => p.servers.includes(name) && isStalled(status, p.partition))
+        .map(({ name }) => badge(`${name} stalled`, 'bad')),
       p.joining.map(name => badge(`${name} joining`, 'warn')),
       p.leaving.map(name => badge(`${name} leaving`, 'warn')))],
     ['Keys', p => p.leader ? count(p.keys) : none, 'number'],

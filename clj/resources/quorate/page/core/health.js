@@ -23,14 +23,25 @@ export function margin(cluster, servers) {
   return up.length - Math.floor(servers.length / 2) - 1;
 }
 
-/** How many more servers may fail, whichever they are. @param {Cluster} cluster */
+/**
+ * Whether the log or store of a server, or of its replica of `partition`, is stalled.
+ * @param {Status | undefined} status @param {number} [partition]
+ */
+export const isStalled = (status, partition) =>
+  !!(status?.stalled || status?.stalled_partitions?.some(one => one === (partition ?? one)));
+
+/** How many more servers may fail, whichever they are. Stalled ones count as failed. @param {Cluster} cluster */
 export function failureTolerance(cluster) {
   if (!cluster.leader) return 0;
+  /** @param {number} partition 0 for the root group */
+  const working = partition =>
+    ({ ...cluster, members: cluster.members.filter(({ status }) => !isStalled(status, partition)) });
   return Math.max(0, Math.min(
-    margin(cluster, voters(cluster)),
+    margin(working(0), voters(cluster)),
     // A server may answer HTTP and yet be cut off from the leader.
     statusOf(cluster, cluster.leader)?.failure_tolerance ?? Infinity,
-    ...(cluster.partitions ?? []).map(({ leader, servers }) => leader ? margin(cluster, servers) : 0)));
+    ...(cluster.partitions ?? [])
+      .map(({ partition, leader, servers }) => leader ? margin(working(partition), servers) : 0)));
 }
 
 /** @param {Member} member */
@@ -73,6 +84,8 @@ export function health(cluster) {
   }
   const refused = statusOf(cluster, cluster.name)?.writes_refused;
   if (refused) return { tone: 'bad', label: 'Writes refused', detail: refused };
+  const stalled = cluster.members.filter(({ status }) => isStalled(status)).map(({ name }) => name);
+  if (stalled.length) return { tone: 'warn', label: 'Disk stalled', detail: `On ${stalled.join(', ')}` };
   const found = problems(cluster).length;
   return found ? { tone: 'warn', label: 'Degraded', detail: plural(found, 'problem') }
     : { tone: 'good', label: 'Healthy', detail: 'No problems' };

@@ -6,9 +6,17 @@ import { failureTolerance, health, isMember, problems, statusOf, voters } from '
 import { href } from '../core/route.js';
 import { state } from '../core/state.js';
 import { fromCluster } from '../ui/live.js';
-import { card, tiles } from '../ui/widgets.js';
+import { card, notice, tiles } from '../ui/widgets.js';
 import { events } from './events.js';
 import { plots } from './plots.js';
+
+/** @param {Zones} zones */
+function zoneSummary({ survives, advice, voters }) {
+  const names = [...new Set(voters.flatMap(({ zone }) => zone ?? []))].sort();
+  return card('Zones', [h('p', {}, `The voters are in ${plural(names.length, 'zone')}: ${names.join(', ')}. `,
+    survives && 'The store survives the loss of any one.'),
+  !survives && notice(advice ?? 'The store does not survive the loss of a zone.', 'warn')]);
+}
 
 /** @param {Cluster} cluster */
 function summary(cluster) {
@@ -31,6 +39,7 @@ function summary(cluster) {
       ['Version', versions.join(', '), `Cluster version ${level ?? none}`, versions.length > 1 ? 'warn' : undefined],
     ]),
     found.length > 0 && card('Problems', h('ul', { class: 'problems' }, found.map(text => h('li', {}, text)))),
+    cluster.zones && zoneSummary(cluster.zones),
   ];
 }
 
