@@ -42,3 +42,17 @@
       (is (true? (task-queues/stop! pool 5000))))
     (is (= [:error :warn] (map first @lines)))
     (is (str/starts-with? (second (second @lines)) ":error-fn is too slow"))))
+
+(deftest a-flood-of-one-kind-does-not-crowd-out-other-reports
+  (let [told (atom [])
+        gate (promise)
+        pool (task-queues/pool "test-lanes")
+        rt   (report/reporter {:error-fn (fn [{:keys [where]}] @gate (swap! told conj where))} pool)]
+    (with-redefs [log/log* (fn [_ _ _ _])]
+      (dotimes [_ 3000]
+        (report/report! rt :watch (Exception. "bug")))
+      (report/report! rt :client-failed (Exception. "revoked"))
+      (deliver gate true)
+      (is (true? (task-queues/stop! pool 60000))))
+    (is (= :client-failed (peek @told)))
+    (is (<= 1025 (count @told) 1026))))

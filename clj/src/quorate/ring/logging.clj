@@ -3,10 +3,11 @@
   This namespace configures logging when it is loaded, so it must be the first one that the main namespace requires."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
-            [quorate.common.text :as text])
+            [quorate.common.text :as text]
+            [quorate.impl.log-queue :as log-queue])
   (:import (java.io PrintWriter StringWriter)
            (java.time ZoneId ZonedDateTime)
-           (java.util.logging ConsoleHandler Formatter Level LogManager LogRecord Logger)))
+           (java.util.logging ConsoleHandler Formatter Handler Level LogManager LogRecord Logger)))
 
 (set! *warn-on-reflection* true)
 
@@ -41,6 +42,35 @@
       (.setEncoding "UTF-8")
       (.setFormatter (line)))))
 
+(def ^:private flush-ms "How long a stopping process waits for its last lines." 2000)
+
+(defn print-in-time
+  "Prints `text` on `out` after the waiting log lines. Gives up on a full pipe, so that the process can exit."
+  [out text]
+  (log-queue/later (binding [*out* out]
+                     (println text)
+                     (flush)))
+  (log-queue/flush! log-queue/shared flush-ms))
+
+(defn- queued
+  "A handler that does not wait for `handler`, which blocks while its pipe is full."
+  ^Handler [^Handler handler]
+  (proxy [Handler] []
+    (publish [^LogRecord record]
+      ;; It is inferred from the stack when it is first asked for.
+      (.getSourceClassName record)
+      (log-queue/offer! log-queue/shared (count (.getMessage record)) #(.publish handler record)))
+    (flush [])
+    (close [] (log-queue/flush! log-queue/shared flush-ms))))
+
+(defn- queue-console []
+  (let [root (Logger/getLogger "")]
+    (doseq [handler (.getHandlers root)
+            :when (instance? ConsoleHandler handler)]
+      (doto root
+        (.addHandler (queued handler))
+        (.removeHandler handler)))))
+
 (defn configure
   "Sets all logging properties that are not set yet."
   []
@@ -50,6 +80,7 @@
   (when-not (configured?)
     (with-open [settings (io/input-stream (io/resource "quorate/logging.properties"))]
       (.readConfiguration (LogManager/getLogManager) settings))
-    (plain-lines)))
+    (plain-lines))
+  (queue-console))
 
 (configure)

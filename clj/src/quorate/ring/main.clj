@@ -1,6 +1,6 @@
 (ns quorate.ring.main
   "The ring server: `lein ring server`. Its configuration is in the environment, see `quorate.ring.config`."
-  (:require [quorate.ring.logging] ; first: it decides where the log goes
+  (:require [quorate.ring.logging :as logging] ; first: it decides where the log goes
             [clojure.string :as str]
             [quorate.common.address :as address]
             [quorate.ring.app :as app]
@@ -133,19 +133,19 @@
 (defn- stop-in-time
   "`stop` for the shutdown hook: waits for a bounded time. Prints, because the JVM is already closing the log."
   [{:keys [delay-ms drain-ms] :as running}]
-  (println "Quorate is stopping.")
+  (logging/print-in-time *out* "Quorate is stopping.")
   (let [stopping (doto (Thread. ^Runnable #(stop running) "quorate-stop")
                    (.setDaemon true)
                    (.start))]
     (.join stopping (+ (long delay-ms) (long drain-ms) (long stop-ms)))
-    (println (if (.isAlive stopping) "Quorate did not stop in time; exiting anyway." "Quorate has stopped."))))
+    (logging/print-in-time *out* (if (.isAlive stopping)
+                                   "Quorate did not stop in time; exiting anyway."
+                                   "Quorate has stopped."))))
 
 (defn- give-up
   "Prints the sentence to stderr and exits with status 1."
   [sentence]
-  (binding [*out* *err*]
-    (println sentence)
-    (flush))
+  (logging/print-in-time *err* sentence)
   (System/exit 1))
 
 (defn- check-arguments [arguments]

@@ -3,6 +3,7 @@
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [all complete-after done otherwise then]]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.ring.access :as access]
             [quorate.ring.metrics :as metrics]
             [quorate.spi :as spi]
@@ -64,7 +65,8 @@
         in-time? #(< (- (System/nanoTime) began) (* ms 1000000))]
     (-> (spi/run-blocking! kv #(collect! found kv grant kind in-time?))
         (otherwise (fn [thrown]
-                     (log/warn (str "The metrics of " (name kind) " are incomplete: " (ex-message thrown)))
+                     (log-queue/later
+                      (log/warn (str "The metrics of " (name kind) " are incomplete: " (ex-message thrown))))
                      false))
         (complete-after false ms)
         (then (fn [complete?] {:kind kind, :text (families kind @found), :complete? complete?})))))

@@ -3,6 +3,7 @@
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [otherwise then]]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.ring.json :as json]
             [quorate.ring.request :as request])
   (:import (java.nio.channels Channels FileChannel)
@@ -122,7 +123,8 @@
           (= :raft/too-large error)        (sentence 413 (ex-message cause))
           (= :raft/cross-partition error)  (sentence 400 (ex-message cause))
           (= :raft/invalid error)          (sentence 400 (ex-message cause))
-          :else (do (log/error cause "A request failed:" (str (or (ex-message cause) (class cause))))
+          :else (do (log-queue/later
+                     (log/error cause "A request failed:" (str (or (ex-message cause) (class cause)))))
                     (sentence 500 "The request failed because of an internal error; see this server's log.")))))
 
 (defn partial-failure

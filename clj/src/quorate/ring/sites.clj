@@ -3,6 +3,7 @@
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.common.text :refer [lower]]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.ring.response :as response]))
 
 (set! *warn-on-reflection* true)
@@ -45,7 +46,8 @@
         now      (System/nanoTime)
         before   @warned]
     (when (and (or (nil? before) (< (long quiet-ns) (- now (long before)))) (compare-and-set! warned before now))
-      (log/warn sentence))
+      (log-queue/later
+       (log/warn sentence)))
     sentence))
 
 (defn host-refusal

@@ -5,6 +5,7 @@
             [clojure.tools.logging :as logging]
             [quorate.cli.support :as cli]
             [quorate.clusters :refer [eventually]]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.queues :as q]
             [quorate.ring :as ring]
@@ -75,6 +76,7 @@
         (is (answers #"^200 ok\nwarning: .*\"quorate.svc\".*ALLOWED_HOSTS" open "quorate.svc" "/_health" "probe=1"))
         (is (answers #"^403 " open "quorate.svc" "/metrics" nil))
         (is (answers #"^503 .*ALLOWED_HOSTS" open "quorate.svc" "/_health" "check_host=true"))
+        (log-queue/flush! log-queue/shared 60000)
         (is (= 1 (count (filter #(re-find #"quorate.svc.*ALLOWED_HOSTS" %) @logged)))))
       (testing "on an idle server, whose copy of the tokens has expired"
         (with-redefs [known-tokens/current (constantly :unknown)]

@@ -87,7 +87,7 @@
             (is (= 0 (first (run admin "revoke" "writer"))))
             (is (re-find #"last token.* --force" (last (run admin "revoke" "boss"))))
             (is (= 0 (first (run admin "revoke" "boss" "--force"))))
-            (is (str/includes? (process/err-text one) "The last token, boss, was revoked by force"))
+            (is (eventually #(str/includes? (process/err-text one) "The last token, boss, was revoked by force")))
             (is (= [0 "w" ""] (run nil "get" "app/k")))))
         (testing "a new certificate is used without a restart"
           (let [before (serial a)]

@@ -11,6 +11,7 @@
             [quorate.impl.config :as config]
             [quorate.impl.config.conventions :as conventions]
             [quorate.impl.lambdas :as lambdas]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.session :as session]
             [quorate.impl.reloadable :refer [deftype-once]]
@@ -94,7 +95,8 @@
   (let [n (.incrementAndGet ^AtomicLong (.-dropped c))]
     ;; Logs at 1, 2, 4, 8 ... dropped messages.
     (when (zero? (bit-and n (dec n)))
-      (log/warn (str "The :send-rpc-fn of " (:name (.-runtime c)) " is too slow: " n " messages dropped so far.")))))
+      (log-queue/later
+       (log/warn (str "The :send-rpc-fn of " (:name (.-runtime c)) " is too slow: " n " messages dropped so far."))))))
 
 (declare deliver!)
 

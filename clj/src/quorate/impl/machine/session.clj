@@ -37,6 +37,13 @@
     (NativeLibrary/load)
     (Native/open (codec/text-bytes config))))
 
+(defn take-log-lines
+  "Records with some of the engine's waiting log lines; empty if there are none."
+  ^bytes []
+  (translated
+    (NativeLibrary/load)
+    (Native/takeLogLines)))
+
 (defn attach!
   "Sets the direct `buffer` to which polls of `queue` write their records."
   [^long handle queue ^ByteBuffer buffer]

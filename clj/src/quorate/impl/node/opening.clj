@@ -12,6 +12,7 @@
             [quorate.impl.fluree.registered :as registered]
             [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.fluree.watches :as watches]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.digests :as digests]
             [quorate.impl.machine.session :as session]
@@ -28,6 +29,7 @@
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
             [quorate.impl.node.snapshot-types :as snapshot-types]
+            [quorate.impl.node.token-supplier :as token-supplier]
             [quorate.impl.per-node :as per-node]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.gate :as gate]
@@ -43,7 +45,7 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private ^:const watch-tasks-max
-  "Tasks that wait for the watches thread: one per watch, log lines up to a lower limit, and leader events."
+  "Tasks that wait for the watches thread: one per watch, one for log lines, and leader events."
   (* 2 abi/watches-max))
 
 (def ^:private ^:const client-ring-places "Fewer than a member's, since a JVM may have many clients." 1024)
@@ -89,7 +91,8 @@
   [{:keys [leader-watches watches] :as rt} text]
   (let [watchers @leader-watches]
     (when-not (runner/offer! watches (fn [] (leader-changed! rt watchers text)))
-      (log/warn "The watches of" (:name rt) "are too slow; a change of leader was not reported:" text))
+      (log-queue/later
+       (log/warn "The watches of" (:name rt) "are too slow; a change of leader was not reported:" text)))
     (when (:client? rt)
       (close-if-failed! rt))))
 
@@ -185,7 +188,7 @@
         runtime    (promise)
         callbacks  (runner/relay (str "quorate-callbacks-" text) Integer/MAX_VALUE #(pass-on-held! @runtime))
         pool       (task-queues/pool (str "quorate-lane-" text))
-        reports    {:config config, :last-error (atom nil), :error-lane (task-queues/lane pool)}]
+        reports    (report/reporter config pool)]
     (node/runtime
      (merge base
             reports
@@ -331,7 +334,7 @@
   [config]
   (user-snapshots/check! config)
   (restarts/await-previous! config)
-  (let [handle (session/open (config/for-engine config))
+  (let [handle (polling/logging-meanwhile #(session/open (config/for-engine config)))
         rt     (try
                  (with-hooks (assembled (client-port/redacted config) handle))
                  (catch Throwable t
@@ -349,13 +352,18 @@
   [[connecting/await!]]; then nothing of it is left."
   [config]
   (let [handle      (session/open (client-config/for-engine config))
+        supplier    (token-supplier/supplier config handle)
+        config      (dissoc config :token)
         [leader rt] (try
-                      [(connecting/await! handle (:connect-timeout-ms config))
-                       (with-hooks (assembled (dissoc config :token) handle))]
+                      [(connecting/await! handle (:connect-timeout-ms config) #(token-supplier/ask! supplier config))
+                       (with-hooks (assoc (assembled config handle) :token-supplier supplier))]
                       (catch Throwable t
+                        (token-supplier/close! supplier)
                         (connecting/abandon! handle)
                         (throw t)))]
     (try
+      (when supplier
+        (swap! (:at-close rt) conj #(token-supplier/close! supplier)))
       (when-let [f (:leader-change-fn config)]
         (watches/add! rt watches/default-key f nil))
       (reset! (:last-raft-state rt) (assoc (node/raft-state rt) :leader nil))

@@ -8,6 +8,7 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.records :as records]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.results :as results]
             [quorate.impl.machine.session :as session]
@@ -18,7 +19,7 @@
   (:import (java.nio ByteBuffer)
            (java.nio.file CopyOption Files Path StandardCopyOption)
            (java.util ArrayList)
-           (java.util.concurrent CountDownLatch)
+           (java.util.concurrent CountDownLatch TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean AtomicLong)
            (quorate.impl Records)
            (quorate.impl.machine Machine)
@@ -37,7 +38,7 @@
   1024)
 (def ^:private ^:const outcomes-wait-ns "Maximum age of a batch for the callbacks thread." 1000000)
 
-(def ^:private ^:const log-lines-max "Log lines are dropped while this many tasks wait for the watches thread." 4096)
+(def ^:private ^:const opening-log-ms "How often log lines are fetched while a node opens." 500)
 
 (defn fresh-buffer ^ByteBuffer [handle queue ^long bytes]
   (let [buffer (ByteBuffer/allocateDirect bytes)]
@@ -92,8 +93,30 @@
            (case (long level) 1 :error, 2 :warn, 3 :info, 4 :debug, :trace)
            nil message))
 
+(defn- log-waiting-lines! []
+  (let [records (session/take-log-lines)]
+    (when (pos? (alength records))
+      (records/dispatch-events! (ByteBuffer/wrap records) (alength records)
+                                (reify records/Events
+                                  (log! [_ level target message] (engine-log! level target message))))
+      (recur))))
+
+(defn logging-meanwhile
+  "Returns `(open)`, and logs the engine's lines if that takes long, as converting a store does. Otherwise they would
+  wait for the first poll."
+  [open]
+  (let [opened (CountDownLatch. 1)]
+    (.start (runner/daemon "quorate-opening"
+                           #(runner/guarded "Cannot fetch the engine's log."
+                              (while (not (.await opened opening-log-ms TimeUnit/MILLISECONDS))
+                                (log-waiting-lines!)))))
+    (try (open)
+         (finally (.countDown opened)))))
+
 (defn- event-sink [node outcomes]
-  (let [{:keys [watches on-leader on-routes on-watch on-notice on-datagram on-ask]} node]
+  (let [{:keys [watches on-leader on-routes on-watch on-notice on-datagram on-ask]} node
+        ;; As one task, a blocked logger holds up only one of the threads for watches.
+        lines (log-queue/queue #(runner/offer! watches %))]
     (reify records/Events
       (completion! [_ ticket status payload]
         (completed! node outcomes ticket status payload))
@@ -102,8 +125,7 @@
       (routes! [_ edn]
         (on-routes edn))
       (log! [_ level target message]
-        (when (< (runner/backlog watches) log-lines-max)
-          (runner/offer! watches (fn [] (engine-log! level target message)))))
+        (log-queue/offer! lines (count message) (fn [] (engine-log! level target message))))
       (watch! [_ watch event]
         (on-watch watch event))
       (notice! [_ notice]

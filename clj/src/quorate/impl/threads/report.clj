@@ -1,6 +1,7 @@
 (ns quorate.impl.threads.report
   "Reports errors in users' functions: to the log, to the user's `:error-fn`, and in the status."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.time Instant)))
@@ -43,10 +44,26 @@
     (catch Throwable t
       (log/error t ":error-fn threw."))))
 
+(defn reporter
+  "The part of a runtime that [[report!]] needs. Each `:where` has its own share of the lane, so that a flood of one
+  kind does not crowd out the others."
+  [config pool]
+  {:config config, :last-error (atom nil), :error-lane (task-queues/lane pool Integer/MAX_VALUE)
+   :errors-waiting (atom {})})
+
+(defn- offer! [{:keys [error-lane errors-waiting] :or {errors-waiting (atom {})}} where task]
+  (let [add!    (fn [n] (long (get (swap! errors-waiting update where (fnil + 0) n) where)))
+        outcome (if (< (long task-queues/lane-max) (long (add! 1)))
+                  :full
+                  (task-queues/offer! error-lane (fn [] (add! -1) (task))))]
+    (when-not (= :taken outcome)
+      (add! -1))
+    outcome))
+
 (defn- pass-on!
   "Calls `error-fn` on its own lane; on this thread before the node starts and after its end."
-  [{:keys [error-lane]} error-fn report full!]
-  (case (if error-lane (task-queues/offer! error-lane (fn [] (tell! error-fn report))) :ended)
+  [rt error-fn report full!]
+  (case (if (:error-lane rt) (offer! rt (:where report) (fn [] (tell! error-fn report))) :ended)
     :taken nil
     :full  (full! (str ":error-fn is too slow; it was not called for: " (:message report)))
     :ended (tell! error-fn report)))
@@ -93,18 +110,21 @@
 (defn often
   "A function `(fn [where error data])` like [[report!]], for failures that may happen with each entry: it logs one line
   every ten seconds, with the number of omitted ones, and `:last-error` has their `:count`. `data` has `:index` and
-  `:id`."
-  ([rt] (often rt (fn [] (System/nanoTime))))
-  ([rt clock]
+  `:id`. The apply thread calls it, so by default `(write f)` leaves logging to another thread."
+  ([rt] (often rt (fn [] (System/nanoTime)) #(log-queue/later (%))))
+  ([rt clock] (often rt clock (fn [f] (f))))
+  ([rt clock write]
    (let [failures (counter clock)
          unheard  (counter clock)]
      (fn [where ^Throwable error data]
        (let [message (sentence data where error)
              counts  (counted! failures)]
          (when-let [line (line message counts)]
-           (log/error error line))
+           (write #(log/error error line)))
          (tell-all! rt where error data message (select-keys counts [:count])
-                    (fn [message] (some-> (line message (counted! unheard)) warn!))))))))
+                    (fn [message]
+                      (when-let [line (line message (counted! unheard))]
+                        (write #(warn! line))))))))))
 
 (defmacro reported
   "Evaluates `body` and returns its value. If it throws, calls [[report!]] with `rt`, `where` and `data`, and returns

@@ -44,9 +44,9 @@
 (deftype-once Lane [^Pool pool ^LinkedBlockingQueue tasks ^AtomicBoolean running])
 
 (defn lane
-  "An empty lane of `pool`."
-  [pool]
-  (Lane. pool (LinkedBlockingQueue. (int lane-max)) (AtomicBoolean.)))
+  "An empty lane of `pool`, for `capacity` tasks or [[lane-max]]."
+  ([pool] (lane pool lane-max))
+  ([pool capacity] (Lane. pool (LinkedBlockingQueue. (int capacity)) (AtomicBoolean.))))
 
 (defn- drain! [^Lane lane]
   (let [^LinkedBlockingQueue tasks (.-tasks lane)

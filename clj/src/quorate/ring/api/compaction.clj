@@ -2,6 +2,7 @@
   "`/_compact`. A compaction can outlast any proxy's timeout, so clients start it and then poll."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [otherwise then]]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
             [quorate.ring.view-store :as view-store]
@@ -21,7 +22,8 @@
         (otherwise (then run #(reset! compaction %))
                    (fn [thrown]
                      (let [message (ex-message thrown)]
-                       (log/warn "The compaction failed:" message)
+                       (log-queue/later
+                        (log/warn "The compaction failed:" message))
                        (reset! compaction {:error message}))))))))
 
 (defn- report [{:keys [store compaction]} status]

@@ -2,6 +2,7 @@
   "Locks, below `/_locks`. HTTP clients have no session, so they hold and await a lock under a TTL."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [done otherwise then then-compose]]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.ring.admission :as admission]
             [quorate.ring.api.catalog :as catalog]
             [quorate.ring.api.links :as links]
@@ -131,8 +132,9 @@
           (fn [found?]
             (when-not found?
               (request/refuse 404 "The lock has no holder or waiter with this fencing token; list them again."))
-            (log/info (str "The holder or waiter of a lock with the fencing token " token " was evicted"
-                           (some->> (:name grant) (str " by ")) "."))
+            (log-queue/later
+             (log/info (str "The holder or waiter of a lock with the fencing token " token " was evicted"
+                            (some->> (:name grant) (str " by ")) ".")))
             (response/empty-body 204)))))
 
 ;; --- inspection

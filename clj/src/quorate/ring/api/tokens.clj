@@ -4,6 +4,7 @@
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [complete-after done then then-compose]]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.ring.access :as access]
             [quorate.ring.json :as json]
             [quorate.ring.payloads :as payloads]
@@ -141,7 +142,8 @@
     {:guards [[:absent (token-key token-name)]]
      :write  [:put (token-key token-name) value]
      :finish (fn []
-               (log/info (str "The token " token-name " was created" (some->> (:name caller) (str " by ")) "."))
+               (log-queue/later
+                (log/info (str "The token " token-name " was created" (some->> (:name caller) (str " by ")) ".")))
                (after-leases answer))}))
 
 (defn- revocation [{:keys [tokens] caller :grant} token-name force? {:keys [grants unchanged]}]
@@ -163,10 +165,12 @@
                (and heir (not safe?)) (conj (still-there heir)))
      :write  [:delete (tokens/stored-key target)]
      :finish (fn []
-               (if (empty? others)
-                 (log/warn (str "The last token, " token-name ", was revoked by force: servers without ADMIN_TOKEN now "
-                                "serve anonymous clients. To protect the cluster, run quorate token NAME --admin."))
-                 (log/info (str "The token " token-name " was revoked by " (:name caller) ".")))
+               (log-queue/later
+                (if (empty? others)
+                  (log/warn (str "The last token, " token-name ", was revoked by force: servers without ADMIN_TOKEN "
+                                 "now serve anonymous clients. To protect the cluster, run quorate token NAME "
+                                 "--admin."))
+                  (log/info (str "The token " token-name " was revoked by " (:name caller) "."))))
                (after-leases (response/empty-body 204)))}))
 
 (defn listing

@@ -2,6 +2,7 @@
   "The part of `/_cluster` about logs without stored options. They date from 0.3.0, and are never trimmed."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [done fail-after otherwise]]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.ring.access :as access]
             [quorate.spi :as spi]
             [quorate.spi.inspection :as inspection]))
@@ -27,5 +28,6 @@
   (if (and kv (not operations-only?))
     (-> (spi/run-blocking! kv #(describe kv grant))
         (fail-after wait-ms)
-        (otherwise #(log/warn (str "The status omits any logs that are never trimmed: " %))))
+        (otherwise #(log-queue/later
+                     (log/warn (str "The status omits any logs that are never trimmed: " %)))))
     (done nil)))
