@@ -259,7 +259,7 @@
 (defn changes
   "Returns a change feed of `[old new]` pairs for `ref`, starting from what `@ref` shows now, like a watch. Reducing or
   iterating blocks for the next change until the feed or the store is closed. Not thread-safe. Changes are coalesced for
-  a consumer more than 1,024 changes or 32 MiB behind."
+  a consumer more than 1,024 changes behind, or if memory is short; see `:listener-backlog-bytes`."
   ^java.io.Closeable [ref]
   (apply feed/feed (ref/handle-of ref)))
 

@@ -54,8 +54,8 @@
    {:key :log-directory, :in #{:node}, :valid ["the path of a directory" path?], :default "raftlog/"
     :doc "The data directory. Each node needs its own"}
    {:key :clients, :in #{:node}, :type :any ; Checked separately, so that its tokens are never printed.
-    :doc "`{:listen \"host:port\"}` opens the client port. Optional: [`:tokens`](security.md), and `:max` connections
-          (4096)"}
+    :doc "`{:listen \"host:port\"}` opens the client port. Optional: [`:tokens`](security.md), `:max` connections
+          (4096), and the address to [`:advertise`](clients.md#server-discovery)"}
    {:key :transport, :in #{:node}, :inherited? true, :type [:native :user], :default-text "by `:send-rpc-fn`"
     :doc "The engine's TCP transport, or your `:send-rpc-fn`. With the latter, heartbeats pass through the JVM, so a
           long garbage collection can trigger an election"}
@@ -82,6 +82,9 @@
    {:key :client-listen, :in #{:server}, :variable "CLIENT_LISTEN", :plain-name :ignored, :type :host
     :default-text "loopback"
     :doc "The address that the client port binds. Others than loopback, such as 0.0.0.0, require TLS or `INSECURE`"}
+   {:key :client-advertise, :in #{:server}, :variable "QUORATE_CLIENT_ADVERTISE", :type :text, :placeholder "HOST:PORT"
+    :default-text "automatic"
+    :doc "The address for clients that [discover servers](clients.md#server-discovery). Set it behind NAT"}
    {:key :data-dir, :in #{:server}, :variable "DATA_DIR", :type :directory, :default-text "`data/PORT`"
     :doc "The data directory. A non-ASCII path needs a suitable locale, such as `LC_ALL=C.UTF-8`"}
    {:key :cluster, :in #{:server}, :variable "CLUSTER", :type :list, :placeholder "NAME=URL,..."
@@ -93,6 +96,10 @@
     :variable "JOIN"
     :doc "Only join an existing cluster, never bootstrap one. Set it on added and replacement servers. An empty server
           retries until a member responds; one with data starts normally"}
+   {:key :zone, :in #{:node :server}, :type :text, :valid ["the name of a zone, a string" text?], :engine true
+    :variable "QUORATE_ZONE", :placeholder "NAME"
+    :doc "This server's [zone](operations.md#zones), such as a data centre. Replicas of partitions are spread over zones
+          once every voter has one"}
    {:key :read-replica?, :in #{:node :server}, :type :flag, :default false, :engine :read-replica
     :variable "READ_REPLICA", :plain-name :ignored
     :doc "Join as a non-voting member that leaves when it stops. It never bootstraps a cluster"}
@@ -185,6 +192,8 @@
    {:key :transaction-consistency, :in #{:node :group :client}, :inherited? true
     :type [:prefer-linearizable :linearizable :lease :local], :default :prefer-linearizable
     :doc "The default level of [transactions that write nothing](distributed-data.md#transactions-that-write-nothing)"}
+   {:key :catch-up, :in #{:node :client}, :type [:before-grant :before-read], :default :before-grant
+    :doc "Whether locks and jobs [wait](locks.md#visibility) for a structure whose partition is down, or its reads do"}
    {:key :timeout-ms, :in #{:node :server}, :inherited? true, :type :ms, :range [10 600000], :engine-checks-range? true
     :default 500, :engine :election-timeout-ms
     :variable "ELECTION_TIMEOUT_MS", :plain-name :refused, :same-on-all? true
@@ -238,6 +247,9 @@
    {:key :error-fn, :in #{:node :group :client}, :type :function
     :doc "`(fn [{:keys [where error message instant]}])`, called when a callback throws or [watches](clojure.md#watch)
           lose contact with the cluster"}
+   {:key :listener-backlog-bytes, :in #{:node :group :client}, :inherited? true, :type :bytes
+    :default-text "shared by the process"
+    :doc "A fixed bound on the data that waits for each [slow listener](clojure.md#slow-listeners)"}
    {:key :close-fn, :in #{:node :group :client}, :type :function
     :doc "Called without arguments at the end of `close`"}
    {:key :log-level, :in #{:node :client}, :inherited? true, :default :info, :engine true
@@ -272,11 +284,18 @@
 (def ^:private clients
   [{:key :servers, :in #{:client}, :default-text "required", :engine true
     :valid ["a vector of client port addresses, \"host:port\"" (every-pred (sequence-of string?) seq)]
-    :doc "Client ports, as `[\"host:port\" \"[::1]:port\" ...]`. List several: the client fails over only among these.
-          Names are resolved on every attempt"}
+    :doc "Client ports, as `[\"host:port\" \"[::1]:port\" ...]`. List several: the client fails over only among these,
+          unless it has `:discover?`. Names are resolved on every attempt"}
+   {:key :discover?, :in #{:client}, :type :flag, :default false, :engine :discover
+    :doc "Also fail over to the cluster's [current servers](clients.md#server-discovery)"}
+   {:key :rejoin?, :in #{:client}, :type :flag, :default false, :engine :rejoin
+    :doc "Continue with a [restored or recovered](clients.md#rejoining-a-restored-cluster) cluster instead of failing"}
    {:key :token, :in #{:client}, :type :any, :engine true ; Checked separately, so that it is never printed.
-    :doc "A [token](security.md#tokens). Ordinary keys need the [grants](security.md#grants) `--read-edn` and
-          `--write-edn`. A cluster without tokens accepts only loopback clients"}
+    :doc "A [token](security.md#tokens), or a [function](clients.md#rotating-tokens) that returns the current one.
+          Ordinary keys need the [grants](security.md#grants) `--read-edn` and `--write-edn`. A cluster without tokens
+          accepts only loopback clients"}
+   {:key :token-file, :in #{:client}, :valid ["the path of a file" path?]
+    :doc "In place of `:token`, a file that is [read again](clients.md#rotating-tokens) for each connection"}
    {:key :tls, :in #{:client}, :valid ["{:ca file}, since a client has no certificate of its own" (files :ca)]
     :doc "`{:ca file}`, required if the servers use TLS. A client has no certificate"}
    {:key :connect-timeout-ms, :in #{:client}, :type :ms, :default 10000

@@ -49,8 +49,9 @@
 (deftype-once Event [source entry cell ^long revision load])
 
 ;; `states` maps sources to states, `sources` maps ids to sources, and `arrived` holds each partition's incomplete
-;; batch. Writes to all three require the cache's monitor. `numbers` allocates source numbers.
-(deftype-once Cache [rt decode encode ^AtomicLong numbers ^Volatile states ^Volatile sources arrived])
+;; batch. Writes to all three require the cache's monitor. `numbers` allocates source numbers. `lagging` belongs to
+;; `quorate.impl.data.lagging`.
+(deftype-once Cache [rt decode encode ^AtomicLong numbers ^Volatile states ^Volatile sources arrived lagging])
 
 (defstate of
   "The cache of the node `rt`."
@@ -64,7 +65,8 @@
                   (throw (errors/undecodable e (keys/decode (view/key-bytes view entry)))))))
             (fn [value] (codec/encode types value))
             (AtomicLong.) (volatile! {}) (volatile! {})
-            (vec (repeatedly (inc abi/partitions-max) #(ArrayList.))))))
+            (vec (repeatedly (inc abi/partitions-max) #(ArrayList.)))
+            (volatile! {}))))
 
 (defn part
   "The state `k` of the cache's node; see [[per-node/state]]."
@@ -309,7 +311,7 @@
   "Registers and returns an observer of future changes to `source`. See [[observer/observer]] for `arrived`."
   [^Cache cache ^Source source arrived]
   (locking cache
-    (let [o (observer/observer (state source) arrived)]
+    (let [o (observer/observer (.-rt cache) source (state source) arrived)]
       (vswap! (.-observers source) conj o)
       o)))
 

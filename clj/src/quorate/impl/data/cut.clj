@@ -10,7 +10,8 @@
             [quorate.impl.data.confirmation :as confirmation]
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.view :as view]
-            [quorate.impl.node.partitions :as partitions])
+            [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.threads.backlogs :as backlogs])
   (:import (clojure.lang ExceptionInfo PersistentQueue)
            (quorate.impl.data.cache Cache Source State)))
 
@@ -42,13 +43,12 @@
 
 (def ^:private ^:const states-max "The most states of one structure that are retained while a cut is taken." 65536)
 
-(def ^:private ^:const bytes-max "The most bytes written between the first and the last of them." (* 64 1024 1024))
-
 (defn- with-state
   "Adds `state` to the queue `states`, and drops the oldest ones that exceed the bounds."
   [states ^State state]
   (loop [states (conj states state)]
-    (if (or (< states-max (count states)) (< bytes-max (- (.-written state) (.-written ^State (peek states)))))
+    (if (or (< states-max (count states))
+            (< (long backlogs/budget) (- (.-written state) (.-written ^State (peek states)))))
       (recur (pop states))
       states)))
 

@@ -1,27 +1,50 @@
 (ns quorate.impl.data.observer
   "An ordered backlog of states for one watch, feed or waiting thread, bounded in count and in bytes. The publisher
   never blocks: once the backlog is full, changes are coalesced."
-  (:require [quorate.impl.reloadable :refer [deftype-once]])
+  (:require [quorate.impl.reloadable :refer [deftype-once]]
+            [quorate.impl.threads.backlogs :as backlogs])
   (:import (java.util.concurrent LinkedBlockingDeque TimeUnit)
-           (java.util.concurrent.atomic AtomicLong AtomicReference)))
+           (java.util.concurrent.atomic AtomicLong AtomicReference)
+           (quorate.impl.threads.backlogs Backlog)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:const waiting-max "Maximum number of states in a backlog." 1024)
 
-(def ^:const bytes-max "Maximum bytes written between the oldest and the newest state of a backlog." (* 32 1024 1024))
+;; States share structure, so a backlog retains what was written from its first state to its last but one: the last is
+;; current anyway. `written` is the running total up to this state, and `before` that of the state ahead of it.
+(deftype-once Waiting [state ^long revision ^long written ^long before])
 
-;; States share structure, so what a backlog retains is what was written from its first state to its last.
-(deftype-once Waiting [state ^long revision ^long written])
+(defn- skip!
+  "Call this before removing `state`, so that a consumer that misses it knows."
+  [^AtomicLong skipped ^Waiting state]
+  (let [known (.get skipped)]
+    (when-not (or (<= known (.-revision state)) (.compareAndSet skipped known (.-revision state)))
+      (recur skipped state))))
 
-(deftype-once Observer [^LinkedBlockingDeque states ^AtomicReference seen ^AtomicLong skipped arrived])
+(defn- retained-from ^long [^LinkedBlockingDeque states ^Waiting oldest]
+  (let [^Waiting newest (when oldest (.peekLast states))]
+    (if newest (Math/max 0 (- (.-before newest) (.-written oldest))) 0)))
+
+(deftype-once Observer [^LinkedBlockingDeque states ^AtomicReference seen ^AtomicLong skipped arrived source bytes-max]
+  Backlog
+  (origin [_] source)
+  (retained [_] (retained-from states (.peekFirst states)))
+  (trim [_ bytes]
+    (let [oldest (.peekFirst states)]
+      (when (< bytes (retained-from states oldest))
+        (skip! skipped oldest)
+        ;; The consumer may have taken it meanwhile.
+        (.removeFirstOccurrence states oldest)
+        (recur bytes)))))
 
 (defn observer
-  "An observer starting at `state`. `(arrived observer)` runs on the publishing thread after each new state and must
-  not block."
-  [state arrived]
-  (Observer. (LinkedBlockingDeque.) (AtomicReference. state) (AtomicLong. Long/MAX_VALUE) arrived))
+  "An observer of `source`, any object, starting at `state`. `(arrived observer)` runs on the publishing thread after
+  each new state and must not block."
+  [rt source state arrived]
+  (Observer. (LinkedBlockingDeque.) (AtomicReference. state) (AtomicLong. Long/MAX_VALUE) arrived source
+             (backlogs/fixed-bound rt)))
 
 (defn seen
   "The last state the observer consumed."
@@ -33,23 +56,20 @@
   [^Observer o ^long revision]
   (< (.get ^AtomicLong (.-skipped o)) revision))
 
-(defn- full? [^LinkedBlockingDeque states ^Waiting newest]
-  (when-let [^Waiting oldest (.peekFirst states)]
-    (or (<= waiting-max (.size states))
-        (<= bytes-max (- (.-written newest) (.-written oldest))))))
-
 (defn offer!
-  "Enqueues `state`, replacing the newest one if the backlog is full. `written` is a running total of the bytes of all
+  "Enqueues `state`, replacing the newest one if there are too many. `written` is a running total of the bytes of all
   changes up to it. Single producer only."
   [^Observer o state ^long revision ^long written]
   (let [^LinkedBlockingDeque states (.-states o)
-        ^AtomicLong skipped         (.-skipped o)
-        ^Waiting newest             (.peekLast states)]
-    (when (and newest (full? states newest))
-      ;; First, so that a consumer that misses the state knows it.
-      (.set skipped (Math/min (.get skipped) (.-revision newest)))
+        ^Waiting newest             (.peekLast states)
+        full?                       (and newest (<= waiting-max (.size states)))
+        before                      (long (cond full? (.-before newest), newest (.-written newest), :else 0))]
+    (when full?
+      (skip! (.-skipped o) newest)
       (.pollLast states))
-    (.offerLast states (Waiting. state revision written))
+    (.offerLast states (Waiting. state revision written before))
+    (when (and newest (not full?))
+      (backlogs/grew! o (- written before) (.-bytes-max o)))
     ((.-arrived o) o)))
 
 (defn take!

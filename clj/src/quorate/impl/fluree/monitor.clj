@@ -4,19 +4,41 @@
   Events go to a bounded queue; its thread builds the states and calls the user's function. Without a monitor an event
   costs one volatile read."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.impl.reloadable :refer [deftype-once]]
+            [quorate.impl.threads.backlogs :as backlogs]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.util.concurrent.atomic AtomicLong AtomicReference)))
+  (:import (java.util ArrayDeque)
+           (java.util.concurrent.atomic AtomicLong AtomicReference)
+           (quorate.impl.threads.backlogs Backlog)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const events-max "Size of a monitor's queue; further events are dropped and counted." 4096)
-(def ^:private ^:const bytes-max "The same for the bytes of the entries in its events." (* 32 1024 1024))
 (def ^:private ^:const join-ms "How long [[stop!]] waits for the last events." 2000)
 
-(deftype-once Monitor [f runner last-state ^AtomicLong dropped ^AtomicLong waiting-bytes])
+(defn- drop! [^AtomicLong dropped]
+  (when (= 1 (.incrementAndGet dropped))
+    (log-queue/later
+     (log/warn "The monitor function is too slow and misses events; :monitor-dropped in the status counts them."))))
+
+;; `waiting` has each event with the size of its entry, and guards `waiting-bytes`. The runner has a task for each.
+(deftype-once Monitor [f runner last-state ^AtomicLong dropped ^ArrayDeque waiting ^AtomicLong waiting-bytes]
+  Backlog
+  (origin [this] this)
+  (retained [_] (long (locking waiting (- (.get waiting-bytes) (long (nth (.peekFirst waiting) 1 0))))))
+  (trim [this bytes]
+    (locking waiting
+      (let [newest-first (.descendingIterator waiting)]
+        (while (< bytes (.retained this))
+          (let [size (long (second (.next newest-first)))]
+            (when (pos? size)
+              (.remove newest-first)
+              (.addAndGet waiting-bytes (- size))
+              (drop! dropped))))))))
+
 (deftype-once Slot [^AtomicReference monitor ^AtomicLong applied])
 
 (defn slot
@@ -46,11 +68,19 @@
 (defn- without-config [state]
   (with-meta (dissoc state :config) nil))
 
-(defn- tell! [rt ^Monitor m state-now event]
-  (let [after (without-config (state-now))]
-    (report/reported [rt :monitor {:event (first (:event event))}]
-      ((.-f m) (assoc event :before @(.-last-state m), :after after)))
-    (reset! (.-last-state m) after)))
+(defn- next-event! [^Monitor m]
+  (let [^ArrayDeque waiting (.-waiting m)]
+    (locking waiting
+      (when-let [[event size] (.poll waiting)]
+        (.addAndGet ^AtomicLong (.-waiting-bytes m) (- (long size)))
+        event))))
+
+(defn- tell! [rt ^Monitor m state-now]
+  (when-let [event (next-event! m)]
+    (let [after (without-config (state-now))]
+      (report/reported [rt :monitor {:event (first (:event event))}]
+        ((.-f m) (assoc event :before @(.-last-state m), :after after)))
+      (reset! (.-last-state m) after))))
 
 (defn- took [^long started-ns]
   (format "%.3fms" (/ (double (- (System/nanoTime) started-ns)) 1e6)))
@@ -60,15 +90,14 @@
   is one. `state-now` makes a raft state; `bytes` is the size of the entry in `data`, if any. Never blocks."
   [^Slot slot rt state-now op data bytes started-ns]
   (when-let [m (monitor slot)]
-    (let [event {:time (took started-ns), :instant (System/currentTimeMillis), :event [op data]}
-          add!  (fn [^long n] (.addAndGet ^AtomicLong (.-waiting-bytes ^Monitor m) n))
-          left! (fn [] (add! (- (long bytes))))]
-      (when-not (and (or (<= (long (add! bytes)) (long bytes-max)) (zero? (long bytes)))
-                     (runner/offer! (.-runner ^Monitor m) (fn [] (left!) (tell! rt m state-now event))))
-        (left!)
-        (when (= 1 (.incrementAndGet ^AtomicLong (.-dropped ^Monitor m)))
-          (log/warn (str "The monitor function is too slow and misses events; :monitor-dropped in the status "
-                         "counts them.")))))))
+    (let [event               {:time (took started-ns), :instant (System/currentTimeMillis), :event [op data]}
+          ^ArrayDeque waiting (.-waiting m)]
+      (if (locking waiting
+            (when (runner/offer! (.-runner m) (fn [] (tell! rt m state-now)))
+              (.addAndGet ^AtomicLong (.-waiting-bytes m) (long bytes))
+              (.add waiting [event bytes])))
+        (backlogs/grew! m (long bytes) (backlogs/fixed-bound rt))
+        (drop! (.-dropped m))))))
 
 (defn progress!
   "Reports that a batch of entries up to `applied` was applied, as an event :append-entries on a follower and
@@ -91,7 +120,7 @@
   (let [started (System/nanoTime)
         next-m  (when f
                   (Monitor. f (runner/runner (str "quorate-monitor-" (:name rt)) events-max)
-                            (atom (without-config (state-now))) (AtomicLong.) (AtomicLong.)))]
+                            (atom (without-config (state-now))) (AtomicLong.) (ArrayDeque.) (AtomicLong.)))]
     (.set ^AtomicLong (.-applied slot) (long applied))
     (when-let [before (.getAndSet ^AtomicReference (.-monitor slot) next-m)]
       (runner/stop! (.-runner ^Monitor before) 0))

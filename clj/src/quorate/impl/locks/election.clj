@@ -130,7 +130,7 @@
                     (when (not= @leader @inner)
                       (report/reported [rt :watch] (reset! inner @leader)))))
         ;; A full lane already has a task for every queued leader.
-        backlog (observer/observer nil (fn [backlog] (task-queues/offer! lane #(tell! backlog))))]
+        backlog (observer/observer rt inner nil (fn [backlog] (task-queues/offer! lane #(tell! backlog))))]
     (fn [leader {:keys [token value]}]
       (observer/offer! backlog leader (or token 0) (.addAndGet written (count value))))))
 

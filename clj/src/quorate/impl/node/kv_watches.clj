@@ -2,9 +2,9 @@
   "Watches of the key-value store on the JVM side: each has a bounded queue, which the watches thread empties.
 
   The engine limits the events that wait for a poll, but the polling thread never stops polling; so the limit for a
-  watch with a slow function is here. When the queue is full, events are dropped and the watch gets
-  `{:type :compacted :oldest n}`, the same event as for a start revision that is too old. After that it continues with
-  the changes from `n`."
+  watch with a slow function is here. When the queue is full, or `quorate.impl.threads.backlogs` trims it, events are
+  dropped and the watch gets `{:type :compacted :oldest n}`, the same event as for a start revision that is too old.
+  After that it continues with the changes from `n`."
   (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-watch :as watch]
@@ -12,10 +12,12 @@
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]]
+            [quorate.impl.threads.backlogs :as backlogs]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.util ArrayDeque)))
+  (:import (java.util ArrayDeque)
+           (quorate.impl.threads.backlogs Backlog)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -32,6 +34,20 @@
                 ^:unsynchronized-mutable ^long size
                 ^:unsynchronized-mutable ^long lost-to
                 ^:unsynchronized-mutable busy]
+  Backlog
+  (origin [this] this)
+  (retained [this]
+    (locking this
+      (- size (count (.peekFirst events)))))
+  (trim [this most]
+    (locking this
+      (loop []
+        (when (< most (.retained this))
+          (let [^bytes event (.pollLast events)]
+            (set! size (- size (alength event)))
+            (set! lost-to (max lost-to (watch/revision-of event)))
+            (recur))))))
+
   Inbox
   (put! [this event]
     (locking this
@@ -73,10 +89,13 @@
   "The function that takes the events of one watch, on the events thread. `others` are those of its prefix, see
   [[kv-op/others]]."
   [rt watch coder others f]
-  (let [q (queue)]
-    (fn [event]
-      (when (and (watch/concerns? others event) (put! q event))
-        (runner/offer! (:watches rt) (fn [] (drain! rt watch q coder f)))))))
+  (let [q     (queue)
+        fixed (backlogs/fixed-bound rt)]
+    (fn [^bytes event]
+      (when (watch/concerns? others event)
+        (if (put! q event)
+          (runner/offer! (:watches rt) (fn [] (drain! rt watch q coder f)))
+          (backlogs/grew! q (alength event) fixed))))))
 
 (defn- merged
   "`f` for a watch of the encoded `prefix`. Once that spans partitions, no revision says which changes are lost."
