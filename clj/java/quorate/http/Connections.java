@@ -8,6 +8,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
 import org.eclipse.jetty.io.Connection;
 import org.eclipse.jetty.io.EndPoint;
 import org.eclipse.jetty.io.IdleTimeout;
@@ -19,6 +20,8 @@ import org.eclipse.jetty.io.IdleTimeout;
  *
  * <p>At the limit, the connections that have waited longest for a request are evicted. At twice the limit, new
  * connections are rejected. Long polls cannot be evicted, so they do not count, and have twice the limit to themselves.
+ *
+ * <p>Large responses share a memory budget. Beyond it, the clients that have held the most for longest are cut off.
  */
 final class Connections implements Connection.Listener {
     /** DRAINING: the response is sent, and the rest of the request body is being discarded. */
@@ -33,10 +36,13 @@ final class Connections implements Connection.Listener {
     private final Map<Connection, Client> open = new ConcurrentHashMap<>();
     /** Those of the open connections that are in a long poll. */
     private final Set<Connection> polls = ConcurrentHashMap.newKeySet();
+    private final long responseBytesMax;
+    private final AtomicLong responseBytes = new AtomicLong();
     private volatile boolean closing;
 
-    Connections(Limits limits) {
+    Connections(Limits limits, long responseBytesMax) {
         this.limits = limits;
+        this.responseBytesMax = responseBytesMax;
     }
 
     /** The state of one connection. */
@@ -50,6 +56,9 @@ final class Connections implements Connection.Listener {
         /** The body that the current request has asked for. */
         private volatile CompletableFuture<byte[]> upload;
         private volatile long uploadSince;
+        /** The size of the large response that is being sent from memory. */
+        private final AtomicLong held = new AtomicLong();
+        private volatile long heldSince;
 
         private Client(Connection connection) {
             this.connection = connection;
@@ -79,6 +88,27 @@ final class Connections implements Connection.Listener {
                 polls.remove(connection);
             }
             return true;
+        }
+
+        /** Counts a response against the budget until {@link #releaseResponse}. */
+        void holdResponse(long bytes) {
+            heldSince = System.nanoTime();
+            responseBytes.addAndGet(bytes - held.getAndSet(bytes));
+            while (responseBytes.get() > responseBytesMax) {
+                long now = System.nanoTime();
+                Client slowest = open.values().stream()
+                    .filter(other -> other != this && other.held.get() > 0)
+                    .max(Comparator.comparingDouble(other -> (double) other.held.get() * (now - other.heldSince)))
+                    .orElse(null);
+                if (slowest == null) {
+                    return;
+                }
+                slowest.close();
+            }
+        }
+
+        void releaseResponse() {
+            responseBytes.addAndGet(-held.getAndSet(0));
         }
 
         private synchronized boolean awaitsRequest() {
@@ -192,8 +222,11 @@ final class Connections implements Connection.Listener {
 
     @Override
     public void onClosed(Connection connection) {
-        open.remove(connection);
+        Client client = open.remove(connection);
         polls.remove(connection);
+        if (client != null) {
+            client.releaseResponse();
+        }
     }
 
     private int counted() {

@@ -126,7 +126,8 @@ final class Exchange {
             request.getComponents().getExecutor().execute(() -> stream(stream, sent));
         } else if (payload instanceof byte[] bytes && bytes.length > SLICE_BYTES) {
             fields.put(HttpHeader.CONTENT_LENGTH, bytes.length);
-            stream(new ByteArrayInputStream(bytes), sent);
+            client.holdResponse(bytes.length);
+            stream(new ByteArrayInputStream(bytes), Callback.from(client::releaseResponse, sent));
         } else if (status == 304) {
             // A single write would announce Content-Length: 0, which is not the value's length (RFC 9110, 8.6).
             response.write(false, null, sent);

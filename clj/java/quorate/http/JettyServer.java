@@ -35,14 +35,14 @@ public final class JettyServer {
     private final CompletableFuture<Throwable> ended = new CompletableFuture<>();
 
     /** A server that is not started yet. {@code context} is null for plain HTTP. */
-    public JettyServer(IFn handler, Limits limits, SSLContext context) {
+    public JettyServer(IFn handler, Limits limits, long responseBytesMax, SSLContext context) {
         int size = 1 + SELECTORS + WORKERS;
         QueuedThreadPool threads = new QueuedThreadPool(size, size);
         threads.setName("quorate-http");
         threads.setDaemon(true);
         threads.setReservedThreads(0);
         server = new Server(threads, new ScheduledExecutorScheduler("quorate-http-timeouts", true), null);
-        connections = new Connections(limits);
+        connections = new Connections(limits, responseBytesMax);
         HttpConnectionFactory http = new HttpConnectionFactory(configuration(limits));
         http.addEventListener(connections);
         connector = context == null ? new SupervisedConnector(http) : new SupervisedConnector(secure(context), http);

@@ -18,16 +18,17 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private threads "For requests that may take a while, such as listings and pages." 16)
+(def ^:private probe-threads 2)
 
 (defn- executor
   "Has room for a task from each connection and long poll in its queue. If tasks may block on a client, as in other
   Ring adapters, it has two threads per connection instead. When it is full or shut down, the caller runs the task, so
   every request ends."
-  ^ThreadPoolExecutor [connections-max blocking-io?]
+  ^ThreadPoolExecutor [threads thread-name connections-max blocking-io?]
   (let [room                 (* (if blocking-io? 2 4) (long connections-max))
         ^BlockingQueue queue (if blocking-io? (SynchronousQueue.) (ArrayBlockingQueue. room))]
     (doto (ThreadPoolExecutor. (int threads) (int (if blocking-io? room threads)) 30 TimeUnit/SECONDS queue
-                               (daemon-threads "answers")
+                               (daemon-threads thread-name)
                                (reify RejectedExecutionHandler (rejectedExecution [_ task _] (.run task))))
       (.allowCoreThreadTimeOut true))))
 
@@ -49,7 +50,8 @@
   (let [registry (metrics/registry)
         polls    (long-polls/registry)
         samples  (trends/start registry store-now)
-        pool     (executor (:connections-max http) (:blocking-io? config))
+        pool     (executor threads "answers" (:connections-max http) (:blocking-io? config))
+        probes   (executor probe-threads "probes" (:connections-max http) (:blocking-io? config))
         status   #(some-> (store-now) store/status (assoc :disk (disk data-dir)))]
     {:handler (handler/handler
                (merge (kv-store/access-options store-now config)
@@ -64,8 +66,10 @@
                        :anonymous-typed (if (:embedded? config) :all :loopback)
                        :sites     (sites/allowed config)
                        :polls     polls
-                       :executor  pool}))
+                       :executor  pool
+                       :probe-executor probes}))
      :drain   #(long-polls/end! polls)
      :stop    (fn []
                 ((:stop samples))
-                (.shutdown pool))}))
+                (.shutdown pool)
+                (.shutdown probes))}))

@@ -18,7 +18,7 @@
             [quorate.ring.uploads :as uploads]
             [quorate.ring.values :as values]
             [quorate.ring.views :as views])
-  (:import (java.util.concurrent CompletableFuture Executor Semaphore)))
+  (:import (java.util.concurrent CompletableFuture Executor)))
 
 (set! *warn-on-reflection* true)
 
@@ -146,15 +146,18 @@
     :body-bytes-max      largest body of a PUT, in bytes
     :body-ms             how long a client may take to send it
     :executor            with `quorate.ring.server`, whose threads must not block, it handles all requests but those for
-                         a key; with other adapters, it writes the responses to requests that waited"
-  [{:keys [^Executor executor] :as options}]
+                         a key; with other adapters, it writes the responses to requests that waited
+    :probe-executor      optional: the same for health probes"
+  [{:keys [probe-executor] :as options}]
   (let [options (map->Context (assoc options
-                                     :body-budget (Semaphore. (int body-budget-bytes))
+                                     :body-budget (uploads/budget body-budget-bytes)
                                      :compaction  (atom nil)
                                      :description description
-                                     :tokens-fn   (:tokens options)))]
+                                     :tokens-fn   (:tokens options)))
+        probing (cond-> options probe-executor (assoc :executor probe-executor))]
     (fn [request respond raise]
-      (let [{:keys [route query-string read-body] :as request} (routed request)]
+      (let [{:keys [route query-string read-body] :as request} (routed request)
+            options (if (:probe? route) probing options)]
         (if (or (nil? read-body) (and (:quick? route) (not (views/requested? query-string))))
           (handle options request respond raise)
-          (.execute executor #(handle options request respond raise)))))))
+          (.execute ^Executor (:executor options) #(handle options request respond raise)))))))

@@ -3,6 +3,7 @@
   (:require [clojure.tools.logging :as log]
             [quorate.common.address :as address]
             [quorate.impl.futures :refer [all done otherwise then then-compose]]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
@@ -39,10 +40,7 @@
 (defn confirm-root
   "Like `store/confirm`, but only for the root group."
   ^CompletableFuture [{:keys [kv known-tokens]} timeout-ms]
-  (if known-tokens
-    ;; Any linearizable read needs exactly this confirmation.
-    (kv/raw-get kv no-key {:consistency :linearizable, :timeout-ms timeout-ms})
-    (spi/barrier! kv timeout-ms)))
+  (health/confirm-root! kv (when known-tokens no-key) timeout-ms))
 
 (defrecord KvStore [kv timeout-ms known-tokens]
   store/Store
@@ -107,12 +105,14 @@
   [store]
   (-> (then-compose (done (:kv store)) #(spi/member-reports! % reports-ms))
       (otherwise (fn [thrown]
-                   (log/warn "The other members could not be queried over Raft:" (ex-message thrown))
+                   (log-queue/later
+                    (log/warn "The other members could not be queried over Raft:" (ex-message thrown)))
                    []))))
 
-(defn- client-port [{:keys [client-address admin-token]}]
-  {:listen client-address
-   :tokens (if admin-token [{:token (access/admin-secret admin-token), :name "ADMIN_TOKEN", :admin? true}] [])})
+(defn- client-port [{:keys [client-address client-advertise admin-token]}]
+  {:listen    client-address
+   :advertise client-advertise
+   :tokens    (if admin-token [{:token (access/admin-secret admin-token), :name "ADMIN_TOKEN", :admin? true}] [])})
 
 (defn open
   "Opens the node of the configuration; `:servers` maps names to raft addresses. Throws an ex-info with `:error` and a

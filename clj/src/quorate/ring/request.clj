@@ -202,7 +202,7 @@
     (when-not (re-matches #"(?i)\s*(identity)?\s*" encoding)
       (refuse 415 "Content-Encoding is not supported; send the body uncompressed, or omit the header."))))
 
-(defn- declared-length
+(defn declared-length
   "The Content-Length, or nil when there is none."
   [headers]
   (some-> (get headers "content-length") str/trim parse-long))

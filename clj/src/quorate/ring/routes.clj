@@ -161,14 +161,14 @@
               [:get "/metrics" :token pages/metrics "getMetrics" "Read the Prometheus metrics"
                {:starting :serve, :timed? true, :returns (ok :text)}])
         [:get "/_health" :public pages/health "checkHealth" "Check that this server can read and write"
-         {:takes [:check_host], :timed? true, :returns (ok :text)}]
+         {:takes [:check_host], :probe? true, :timed? true, :returns (ok :text)}]
         [:get "/_ready" :public pages/ready "checkReady" "Check that this server is ready for traffic"
-         {:takes [:check_host], :timed? true, :returns (ok :text)}]
+         {:takes [:check_host], :probe? true, :timed? true, :returns (ok :text)}]
         (with {:starting :serve}
               [:get "/_alive" :public pages/alive "checkAlive" "Check that this process responds"
                {:quick? true, :returns (ok :text)}]
               [:get "/_node" :public pages/own-report "getNode" "Read this server's release, storage and status"
-               {:returns (ok :edn)}]
+               {:probe? true, :returns (ok :edn)}]
               [:get "/_openapi.json" :public pages/description "getDescription" "Read this description"
                {:returns (ok :json)}]
               [:get "/" :public console/index {:when console/browser?}]

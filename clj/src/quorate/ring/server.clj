@@ -15,6 +15,10 @@
 
 (def defaults "See `quorate.ring.limits/defaults`." limits/defaults)
 
+(def response-budget-bytes
+  "How many bytes of large responses a server holds for slow readers. More would soon exhaust the heap."
+  (quot (.maxMemory (Runtime/getRuntime)) 2))
+
 (def ^:private stop-ms "How long requests may continue when the server stops." 1500)
 (def ^:private certificates-ms "How often to check for new certificates." 2000)
 (def ^:private sweep-ms "How often to check the connections' deadlines." 200)
@@ -94,7 +98,7 @@
         loaded    (when (= "https" scheme) (certificates/changed tls))
         served    (when loaded (atom (certificates/own tls)))
         jetty     (JettyServer. handler (Limits. connections-max header-bytes-max idle-ms header-ms send-ms)
-                                (some-> served deref :context))
+                                (long response-budget-bytes) (some-> served deref :context))
         port      (listen jetty address port)
         scheduler (Executors/newSingleThreadScheduledExecutor (daemon-threads "http-limits"))]
     (every scheduler sweep-ms #(.sweep jetty))

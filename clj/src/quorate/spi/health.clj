@@ -1,12 +1,13 @@
 (ns quorate.spi.health
-  "What a front end needs for its health checks. `node` is a member, or a member's store."
+  "What a front end needs for its health checks. `node` is a member, or a member's store.
+
+  The futures do not wait behind the application's callbacks. They complete on the thread that polls the engine, so what
+  depends on them must not block."
   (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
-            [quorate.impl.codec.split-keys :as split-keys]
-            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
-            [quorate.impl.node.partitions :as partitions])
+            [quorate.impl.node.barriers :as barriers])
   (:import (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
@@ -16,25 +17,17 @@
   [node]
   (:timeout-ms (:config (:quorate.raft/runtime node))))
 
-(def ^:private unused-suffix "In hex. Appended to the start of a range, it gives a key that no program writes."
-  "0000005f6865616c7468")
-
-(defn- probe-key
-  "A key in the range of partition `number` that starts at `from`, in hex."
-  ^bytes [rt [from number]]
-  (let [k (split-keys/stored (str from unused-suffix))]
-    (if (and (<= (alength k) abi/key-bytes-max) (= number (partitions/owner rt k)))
-      k
-      (split-keys/stored from))))
+(defn confirm-root!
+  "A future that completes once `node` has caught up with a leader of the root group that a majority confirms. With
+  `raw-key`, which that group holds, it reads that instead of waiting for a barrier, which covers the partitions too."
+  ^CompletableFuture [node raw-key timeout-ms]
+  (let [rt (:quorate.raft/runtime node)]
+    (if raw-key
+      (node/immediate-read! rt abi/kind-read (read/get-request kv-op/raw (node/consistency-of nil) raw-key) timeout-ms)
+      (node/immediate-barrier! rt {:timeout-ms timeout-ms} nil))))
 
 (defn confirm-partitions!
-  "A future that completes once a majority of every partition has confirmed its leader. It reads an unused key in
-  each, because a barrier would also wait for all unfinished transactions."
+  "A future that completes once a majority of every partition has confirmed its leader. It waits for no transaction."
   ^CompletableFuture [store timeout-ms]
   (let [rt (node/store-runtime store)]
-    (futures/all
-     ;; A partition's first range is the one that a split cannot take away.
-     (vec (for [[number [first-range]] (group-by val (partitions/routes rt))
-                :when (pos? (long number))
-                :let  [body (read/get-request kv-op/encoded (node/consistency-of nil) (probe-key rt first-range))]]
-            (node/request! rt abi/kind-read :get body timeout-ms (constantly nil)))))))
+    (node/immediate-barrier! rt {:timeout-ms timeout-ms} (barriers/scoped rt (byte-array 0) []))))

@@ -2,6 +2,7 @@
   "Health, status, metrics and backups."
   (:require [quorate.common.text :as text]
             [quorate.impl.futures :refer [done fail-after handle otherwise then then-compose]]
+            [quorate.impl.lambdas :as lambdas]
             [quorate.ring.access :as access]
             [quorate.ring.api.unconfigured-logs :as unconfigured-logs]
             [quorate.ring.kv-store :as kv-store]
@@ -15,7 +16,7 @@
             [quorate.spi.inspection :as inspection])
   (:import (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
-           (java.util.concurrent CompletableFuture)))
+           (java.util.concurrent CompletableFuture Executor)))
 
 (set! *warn-on-reflection* true)
 
@@ -69,7 +70,7 @@
 (defn- probe
   "A future of 200 if the future `(confirm-fn ms)` succeeds in time, and `(problem-fn)` then returns nil.
   A refused `Host` is only a warning by default, because probes may use a name that no client does."
-  [{:keys [store command-timeout-ms] :as context} request confirm-fn problem-fn]
+  [{:keys [store command-timeout-ms ^Executor executor] :as context} request confirm-fn problem-fn]
   (let [ms      (min (long health-ms) (long command-timeout-ms))
         strict? (check-host? request)
         host    (host-problem context request (+ ms 100))
@@ -79,7 +80,9 @@
                         :else                       (unhealthy context ms)))]
     (-> (.copy ^CompletableFuture (confirm-fn ms))
         (fail-after (+ ms 100))
-        (handle (fn [_ failure] (if failure (unhealthy context ms) (some-> (problem-fn) response/unavailable))))
+        (handle (fn [_ failure] failure))
+        (.thenApplyAsync (lambdas/function #(if % (unhealthy context ms) (some-> (problem-fn) response/unavailable)))
+                         executor)
         (then-compose #(if % (done %) (then host answer))))))
 
 (defn health

@@ -30,6 +30,7 @@
 
   Execution
     :quick?       never blocks, so it runs on the server's I/O threads
+    :probe?       has threads of its own, so that it never waits behind other requests
     :timed?       fails if the store exceeds the command timeout
     :long-poll?   may wait, and ends when the server stops
     :events?      an EventSource gets failures as events
@@ -56,7 +57,8 @@
 (def ^:private choices
   "The details, with their values if those are few."
   (merge (zipmap [:method :path :right :handler :id :summary :subject :any-node? :when :where :loose-root? :check :takes
-                  :body :reads-body? :open :quick? :timed? :long-poll? :events? :data? :tag :returns :errors]
+                  :body :reads-body? :open :quick? :probe? :timed? :long-poll? :events? :data? :tag :returns
+                  :errors]
                  (repeat any?))
          {:offline  #{:diagnosis :local-read}
           :views    #{:keys :names :rights}

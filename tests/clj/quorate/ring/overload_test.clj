@@ -1,0 +1,64 @@
+(ns quorate.ring.overload-test
+  "Probes do not wait behind other work, and whoever holds the most of a server's memory makes way."
+  (:require [clojure.test :refer [deftest is]]
+            [quorate.clusters :refer [eventually]]
+            [quorate.impl.threads.runner :as runner]
+            [quorate.ring.api :as api]
+            [quorate.ring.raw :as raw]
+            [quorate.ring.server :as server]
+            [quorate.ring.trends :as trends]
+            [quorate.ring.uploads :as uploads])
+  (:import (java.io Closeable)
+           (java.util.concurrent CountDownLatch Semaphore TimeUnit)
+           (quorate.impl Runner)))
+
+(set! *warn-on-reflection* true)
+
+(defn- probes-pass? [http]
+  (every? (fn [path] (eventually #(= 200 (deref (future (api/status http (str "GET " path))) 10000 nil))))
+          ["/_ready" "/_health" "/_node" "/_alive"]))
+
+(deftest probes-pass-while-all-threads-for-requests-are-busy
+  (api/with-server [_ http]
+    (let [gate (promise)
+          busy (CountDownLatch. 16)]
+      (with-redefs [trends/columns (fn [_] (.countDown busy) @gate {})]
+        (let [requests (mapv (fn [_] (future (raw/ask http "GET /_trends"))) (range 20))]
+          (try (is (.await busy 60 TimeUnit/SECONDS))
+               (is (probes-pass? http))
+               (finally (deliver gate true)))
+          (is (= #{200} (set (map (comp raw/status deref) requests)))))))))
+
+(deftest probes-pass-while-the-applications-callbacks-are-blocked
+  (api/with-server [store http {:replicas 1, :raw-split-at ["m"]}]
+    (let [gate (promise)]
+      (try (dotimes [_ (* 2 Runner/HELD_UP_MAX)]
+             (runner/offer! (:callbacks (:quorate.raft/runtime store)) #(deref gate)))
+           (is (probes-pass? http))
+           (finally (deliver gate true))))))
+
+(defn- text [n] (.repeat "x" (int n)))
+
+(deftest a-large-unfinished-upload-makes-way-for-a-small-one-only
+  (let [budget (uploads/budget 1000000)]
+    (with-redefs [uploads/budget (constantly budget)]
+      (api/with-server [_ http]
+        (with-open [large (raw/connect http)]
+          (raw/send! large (str (raw/head "PUT /large" "Content-Length: 1000000") (text 990000)))
+          (is (eventually #(= 10000 (.availablePermits ^Semaphore (:room budget)))))
+          (is (= 503 (api/status http "PUT /similar" :body (text 500000))))
+          (is (= 201 (api/status http "PUT /small" :body (text 50000))))
+          (is (= 503 (raw/status (raw/receive large 12)))))
+        (is (eventually #(= 1000000 (.availablePermits ^Semaphore (:room budget)))))
+        (is (empty? (:reading budget)))))))
+
+(deftest the-slowest-reader-is-cut-off-when-responses-fill-their-budget
+  (with-redefs [server/response-budget-bytes 20000000]
+    (api/with-server [_ http]
+      (is (= 201 (api/status http "PUT /large" :body (text 8000000))))
+      (let [begin   (fn [_] (doto (raw/connect http) (raw/send! (raw/head "GET /large")) (raw/receive 1)))
+            ;; Finished responses do not count.
+            _       (dotimes [_ 3] (raw/ask http "GET /large"))
+            readers (mapv begin (range 3))]
+        (try (is (= [false true true] (mapv #(= 8000000 (count (raw/body (raw/receive %)))) readers)))
+             (finally (run! #(.close ^Closeable %) readers)))))))
