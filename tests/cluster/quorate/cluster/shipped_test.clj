@@ -209,3 +209,9 @@ tests:
             (finally
               (.destroy process)
               (is (.waitFor process 20 TimeUnit/SECONDS)))))))))
+
+;; With /_health, one partition without a leader took every server out of service. The systemd unit has no probe.
+(deftest the-deployments-probe-one-servers-readiness
+  (doseq [file ["Dockerfile" "compose.yaml" "kubernetes.yaml"]
+          :let [paths (set (re-seq #"/_\w+" (str/replace (shipped file) #"(?m)^\s*#.*" "")))]]
+    (is (= #{"/_ready"} (disj paths "/_alive")) file)))
