@@ -61,6 +61,8 @@ pub struct Report {
     pub bank_cases: BTreeMap<String, u64>,
     /// The longest wait of a write or read under permanent faults, in tenths of an election timeout.
     pub outage: Option<u64>,
+    /// How many probes of each kind were served under permanent faults.
+    pub probes: BTreeMap<&'static str, u64>,
     /// Panics, all of them caught.
     pub panics: u64,
     /// Histories that were too hard to decide.

@@ -49,7 +49,7 @@ pub struct Life {
     /// The names and addresses that it was started with.
     pub servers: BTreeMap<String, String>,
     /// The groups beside the node, each with its state.
-    groups: Vec<(Node, State)>,
+    pub(crate) groups: Vec<(Arc<Node>, State)>,
     /// The host process with the state machine, if there is one.
     process: Option<Process>,
     runtime: Runtime,
@@ -216,7 +216,7 @@ impl Host {
             servers: self.config.servers.clone(),
             locks: Locks::new(|notices| node.coordinator(notices)),
             node: Arc::new(node),
-            groups,
+            groups: groups.into_iter().map(|(group, state)| (Arc::new(group), state)).collect(),
             delays,
             state,
             process,
@@ -436,7 +436,10 @@ fn config(plan: &Plan, index: usize, directory: &Path) -> NodeConfig {
         config.snapshot_timeout_ms = hosting.timeout_ms;
     }
     if let Some(partitioning) = &plan.partitioning {
-        config.partitions = Some(partitioning.layout());
+        let mut layout = partitioning.layout();
+        // The probes use queues, which are in the root group by default.
+        layout.everywhere.extend(plan.liveness.as_ref().map(|_| vec![crate::queues::PREFIX]));
+        config.partitions = Some(layout);
         config.replace_after_ms = partitioning.replace_after_ms;
     }
     if let Some(bank) = plan.bank {
@@ -448,5 +451,7 @@ fn config(plan: &Plan, index: usize, directory: &Path) -> NodeConfig {
     config.read_replica_ttl_ms = crate::operator::read_replicas::TTL_MS;
     config.join_only = index >= plan.founders;
     config.insecure = true;
+    // A staged race needs a single link to stay broken.
+    config.relay = !plan.faults.iter().any(|fault| matches!(fault.kind, crate::plan::Kind::Races(..)));
     config
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::liveness::LastingFault;
+use crate::liveness::{Flood, LastingFault};
 use crate::plan::{CONNECTED, ELASTIC, Focus, LIVENESS, OPERATED, PARTITIONED, Plan, QUEUED};
 #[cfg(feature = "planted")]
 use crate::runner;
@@ -19,7 +19,7 @@ pub struct Mutant {
 }
 
 /// All defects. Two in five ordinary seeds have a focus, too, so they would find the same defects.
-pub const ALL: [Mutant; 89] = [
+pub const ALL: &[Mutant] = &[
     Mutant { number: 1, name: "write acknowledged before it is synced", focus: Focus::PowerCuts },
     Mutant { number: 2, name: "vote not durable", focus: Focus::Elections },
     Mutant { number: 3, name: "vote and append are reordered", focus: Focus::Elections },
@@ -113,6 +113,13 @@ pub const ALL: [Mutant; 89] = [
     Mutant { number: 87, name: "a waiter overtakes the holder of a lock", focus: Focus::Expiry },
     Mutant { number: 88, name: "a leader without a quorum blocks elections", focus: Focus::Liveness },
     Mutant { number: 89, name: "a leader with a full or stalled disk keeps leading", focus: Focus::Liveness },
+    Mutant { number: 93, name: "a client's keepalives wait behind its data", focus: Focus::Liveness },
+    Mutant { number: 94, name: "a numbered keepalive overtakes writes", focus: Focus::Liveness },
+    Mutant { number: 96, name: "a TTL counts from the last tick", focus: Focus::Expiry },
+    Mutant { number: 97, name: "a tick counts a whole outage", focus: Focus::Expiry },
+    Mutant { number: 98, name: "sessions get no grace period", focus: Focus::Expiry },
+    Mutant { number: 100, name: "no server relays around a broken link", focus: Focus::Liveness },
+    Mutant { number: 101, name: "a slow leader keeps leading", focus: Focus::Liveness },
 ];
 
 /// How a defect was found.
@@ -144,21 +151,25 @@ pub fn plan(mutant: &Mutant, seed: u64) -> Plan {
         return Plan::new(ELASTIC.start - 1 + seed);
     }
     if mutant.focus == Focus::Liveness {
-        let mut plans = LIVENESS.map(Plan::new).filter(disables_leader);
+        let mut plans = LIVENESS.map(Plan::new).filter(|plan| can_show(mutant.number, plan));
         return plans.nth(seed.saturating_sub(1) as usize).unwrap_or_else(|| Plan::new(LIVENESS.start));
     }
     if seed.is_multiple_of(2) { Plan::new(seed) } else { Plan::focused(seed, mutant.focus) }
 }
 
-/// Whether the only fault of `plan` is a permanent one that takes the leader's quorum or its disk.
-fn disables_leader(plan: &Plan) -> bool {
-    let Some(liveness) = plan.liveness.as_ref().filter(|liveness| liveness.hits_leader) else { return false };
-    plan.faults.is_empty()
-        && plan.founders > 3
-        && matches!(
-            liveness.faults[..],
-            [LastingFault::ReachesOne | LastingFault::StalledDisk | LastingFault::FullDisk]
-        )
+/// Whether the liveness `plan` has no ordinary faults, and what the defect `number` needs.
+fn can_show(number: u8, plan: &Plan) -> bool {
+    let Some(liveness) = plan.liveness.as_ref().filter(|_| plan.faults.is_empty()) else { return false };
+    let on_leader = if liveness.hits_leader { &liveness.faults[..] } else { &[] };
+    match number {
+        88 => plan.founders > 3 && on_leader == [LastingFault::ReachesOne],
+        89 => plan.store.is_some() && matches!(on_leader, [LastingFault::StalledDisk | LastingFault::FullDisk]),
+        93 => matches!(liveness.flood, Some(Flood::Upload | Flood::Download)),
+        94 => liveness.flood == Some(Flood::Upload),
+        100 => matches!(on_leader, [LastingFault::Bridged | LastingFault::OneWay]),
+        101 => on_leader == [LastingFault::SlowLinks],
+        _ => true,
+    }
 }
 
 /// Runs at most `budget` seeds with `mutant` planted, for at most `limit`. Fails as the file system does, without the
@@ -225,7 +236,7 @@ mod tests {
 
     #[test]
     fn every_number_is_there_once() {
-        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=89));
+        assert!(ALL.is_sorted_by(|one, next| one.number < next.number));
         assert_eq!(plan(&ALL[0], 2), Plan::new(2));
         assert_ne!(plan(&ALL[0], 3), Plan::new(3));
     }

@@ -68,6 +68,8 @@ pub struct Sum {
     pub bank_cases: BTreeMap<String, u64>,
     /// The outage of each liveness seed that held, in tenths of an election timeout, with the seed.
     pub outages: BTreeSet<(u64, u64)>,
+    /// How many probes of each kind were served under permanent faults.
+    pub probes: BTreeMap<&'static str, u64>,
     /// Panics that were caught.
     pub panics: u64,
     /// Histories that were too hard to decide.
@@ -97,6 +99,7 @@ impl Sum {
         report.client_cases.iter().for_each(|(case, count)| *self.client_cases.entry(case).or_default() += count);
         report.bank_cases.iter().for_each(|(case, count)| *self.bank_cases.entry(case.clone()).or_default() += count);
         self.outages.extend(report.outage.map(|outage| (outage, seed)));
+        report.probes.iter().for_each(|(kind, count)| *self.probes.entry(kind).or_default() += count);
         self.panics += report.panics;
         self.too_hard += report.too_hard;
         self.virtual_ms += report.virtual_ms;
@@ -129,6 +132,7 @@ impl Sum {
         {
             let (median, most) = (*median as f64 / 10.0, *most as f64 / 10.0);
             println!("outage in election timeouts: median {median:.1}, maximum {most:.1} (seed {seed})");
+            println!("probes served: {:?}", self.probes);
         }
         if !self.queue_cases.is_empty() {
             println!("queues and logs: {:?}", self.queue_cases);

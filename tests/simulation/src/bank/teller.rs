@@ -4,13 +4,9 @@ use std::fmt::Display;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use quorate_engine::client::Client;
-use quorate_engine::kv::WatchSink;
 use quorate_engine::kv::op::{Entry, Read, ScanAnswer, ScanEntry, Txn, TxnOutcome};
 use quorate_engine::machine::Outcome;
-use quorate_engine::node::Node;
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
 use tokio::time::timeout;
@@ -21,51 +17,11 @@ use crate::invariants::serializable::{Access, Transaction};
 use crate::invariants::{Holds, ensure};
 use crate::partitioned::operations::number;
 use crate::plan::Plan;
+use crate::store::api::Store;
 use crate::world::Shared;
 
 /// How long after its deadline a request must have an answer.
 const GRACE: Duration = Duration::from_secs(1);
-
-/// What members and clients have in common.
-pub trait Store: Send + Sync {
-    fn write(&self, body: Bytes, timeout: Duration) -> BoxFuture<'static, Outcome>;
-    fn read(&self, consistency: Consistency, body: Bytes, timeout: Duration) -> BoxFuture<'static, Outcome>;
-    fn watch(&self, from: u64, key: &[u8], sink: Arc<dyn WatchSink>) -> Result<(), Failure>;
-    /// What the JVM does after it has acquired a lock or a job.
-    fn catch_up(&self) {}
-}
-
-impl Store for Node {
-    fn write(&self, body: Bytes, timeout: Duration) -> BoxFuture<'static, Outcome> {
-        Node::write(self, body, timeout)
-    }
-
-    fn read(&self, consistency: Consistency, body: Bytes, timeout: Duration) -> BoxFuture<'static, Outcome> {
-        Node::read(self, consistency, body, timeout)
-    }
-
-    fn watch(&self, from: u64, key: &[u8], sink: Arc<dyn WatchSink>) -> Result<(), Failure> {
-        Node::watch(self, from, false, key, sink).map(drop)
-    }
-
-    fn catch_up(&self) {
-        Node::catch_up(self);
-    }
-}
-
-impl Store for Client {
-    fn write(&self, body: Bytes, timeout: Duration) -> BoxFuture<'static, Outcome> {
-        Client::write(self, body, timeout)
-    }
-
-    fn read(&self, consistency: Consistency, body: Bytes, timeout: Duration) -> BoxFuture<'static, Outcome> {
-        Client::read(self, consistency, body, timeout)
-    }
-
-    fn watch(&self, from: u64, key: &[u8], sink: Arc<dyn WatchSink>) -> Result<(), Failure> {
-        Client::watch(self, from, false, key, sink).map(drop)
-    }
-}
 
 #[derive(Clone)]
 pub struct Teller {

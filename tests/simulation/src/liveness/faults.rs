@@ -71,7 +71,7 @@ impl Run<'_> {
     pub(super) fn afflict(&mut self, host: usize, fault: LastingFault, peer: usize) -> io::Result<()> {
         self.shared.lock().note(format_args!("n{host}"), format_args!("is {fault:?} from now on, peer n{peer}"));
         for (_, name) in LastingFault::ALL.into_iter().filter(|(one, _)| *one == fault) {
-            *self.report.faults.entry(name).or_default() += 1;
+            self.count(name);
         }
         let (who, ms) = (Who::Exactly(host), FOREVER_MS);
         let others = (0..self.hosts.len()).filter(move |other| *other != host);
@@ -119,8 +119,9 @@ impl Run<'_> {
 
     /// Gives every link the plan's bandwidth again. Recovery ends the other faults.
     pub(super) fn restore_bandwidth(&self) {
-        for from in 0..self.hosts.len() {
-            (0..self.hosts.len()).for_each(|to| self.network.limit(from, to, self.plan.bandwidth));
+        let endpoints = 0..self.hosts.len() + self.applications.len();
+        for from in endpoints.clone() {
+            endpoints.clone().for_each(|to| self.network.limit(from, to, self.plan.bandwidth));
         }
     }
 }

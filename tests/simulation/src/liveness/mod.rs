@@ -1,21 +1,30 @@
-//! The liveness mode: a healthy majority must serve its clients while the other servers' faults last.
+//! The liveness mode: a healthy majority must serve its users while the other servers' faults last.
 //!
 //! After a plan's ordinary faults, the `phase` heals a majority and gives every other server a permanent fault
-//! (`faults`). The `probes` then use each service on each healthy server, and the `waits` check their time limits.
+//! (`faults`). The `cast` then starts a `probe` for each of the `services` on each healthy server and remote client,
+//! and the `floods` that compete with them. The `waits` check their time limits.
 
+mod cast;
 mod faults;
+mod floods;
 mod phase;
-mod probes;
+mod probe;
+mod services;
 mod waits;
 
 pub use faults::LastingFault;
+pub use floods::Flood;
 pub use waits::BOUND;
 
 /// The permanent faults of a plan.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Liveness {
     /// One for each server outside the healthy majority.
     pub faults: Vec<LastingFault>,
-    /// Whether the first one hits the leader. Otherwise the leader is in the healthy majority.
+    /// Whether the first one hits the leader. Otherwise the leader is spared, if possible.
     pub hits_leader: bool,
+    /// A partition whose voters get the faults before any other server.
+    pub partition: Option<u16>,
+    /// The load that competes with the probes. All but a backlog need a third remote client.
+    pub flood: Option<Flood>,
 }

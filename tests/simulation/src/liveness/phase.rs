@@ -1,11 +1,12 @@
 //! The phase between a plan's ordinary faults and its recovery.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use super::Liveness;
 use super::faults::FOREVER_MS;
-use super::probes::Probes;
-use super::waits::{BOUND, Service};
+use super::probe::Probes;
+use super::waits::{BOUND, Group, Id, Promise, Service, User};
 use crate::driver::Run;
 use crate::invariants::{Violation, ensure};
 
@@ -13,42 +14,91 @@ use crate::invariants::{Violation, ensure};
 const LENGTH: u64 = 30;
 /// Elections after the bound. A slow disk may reach the engine's limit at any time, so there may be one.
 const LATE_ELECTIONS: u64 = 1;
+/// The longest time for which transactions run before a partition fails, in ms.
+const ENTANGLE_MS: u64 = 500;
+/// How long a leader must have been in office before its timers are punctual, in ms.
+const STEADY_MS: u64 = 2_500;
 
 impl Run<'_> {
     /// Requires a healthy majority to serve while the faults of all other servers last.
     pub(crate) fn check_liveness(&mut self, liveness: &Liveness) -> io::Result<()> {
         let probes = Probes::new(self.shared.clone(), self.plan.election_ms);
         probes.waits.lock().now = self.now;
+        let everything = self.promise((0..self.hosts.len()).collect());
         // Ordinary faults may end any session, so only without them must a session from before survive.
         let calm = self.plan.faults.is_empty();
         if calm {
-            self.hosts.iter().for_each(|host| probes.start(Service::Session, host, host.index));
-            self.finish_rounds(&probes, &(0..self.hosts.len()).collect::<Vec<_>>())?;
+            self.start_sessions(&probes, &everything.servers);
+            self.finish_rounds(&probes, &everything)?;
         }
-        let mut faulty = self.order_hosts(liveness.hits_leader);
-        let healthy = faulty.split_off(liveness.faults.len());
-        self.heal_only(&healthy)?;
-        for (host, fault) in faulty.into_iter().zip(&liveness.faults) {
-            self.afflict(host, *fault, healthy[0])?;
-        }
-        let services = [Service::Write, Service::Read, Service::Watch, Service::Expiry, Service::Lock, Service::Job];
-        for (place, host) in healthy.iter().enumerate() {
-            for service in services.into_iter().chain((!calm).then_some(Service::Session)) {
-                probes.start(service, &self.hosts[*host], healthy[(place + 1) % healthy.len()]);
+        if let Some(partition) = liveness.partition {
+            self.start_entangling(&probes, &everything.servers, partition);
+            let until = self.now + self.rng.below(ENTANGLE_MS);
+            while self.holds() && self.now < until {
+                self.step_probes(&probes, &everything)?;
             }
         }
-        self.serve(&probes, &healthy)?;
+        let mut faulty = self.order_hosts(liveness);
+        let promise = self.promise(faulty.split_off(liveness.faults.len()));
+        self.count_cases(&promise, &faulty);
+        self.heal_only(&promise.servers)?;
+        for (host, fault) in faulty.into_iter().zip(&liveness.faults) {
+            self.afflict(host, *fault, promise.servers[0])?;
+        }
+        if !calm {
+            self.start_sessions(&probes, &promise.servers);
+        }
+        self.start_probes(&probes, &promise);
+        if let Some(flood) = liveness.flood {
+            self.start_flood(&probes, flood, promise.servers[0]);
+        }
+        self.serve(&probes, &promise)?;
         probes.stop();
         self.restore_bandwidth();
         Ok(())
     }
 
-    /// All hosts in random order, with the leader first or last.
-    fn order_hosts(&mut self, leader_first: bool) -> Vec<usize> {
-        let leader = self.agenda.leader();
+    /// What must work if these `servers` are healthy.
+    fn promise(&self, servers: Vec<usize>) -> Promise {
+        let has_majority = |partition: &u16| {
+            let voters = self.voters_of(*partition);
+            2 * voters.iter().filter(|host| servers.contains(host)).count() > voters.len()
+        };
+        let partitions = self.plan.partitions().filter(has_majority).map(Group::Partition);
+        let groups = [Group::Root].into_iter().chain(partitions).chain((0..self.plan.groups).map(Group::Named));
+        let (groups, has_clients) = (groups.collect(), self.plan.fleet.is_some());
+        Promise { election_ms: self.plan.election_ms, servers, groups, has_clients }
+    }
+
+    /// All hosts, in the order in which they get faults. Gateways come early, so that clients have to leave them.
+    fn order_hosts(&mut self, liveness: &Liveness) -> Vec<usize> {
+        let (leader, gateways) = (self.agenda.leader(), self.gateways());
+        let voters = liveness.partition.map(|partition| self.voters_of(partition)).unwrap_or_default();
         let mut hosts: Vec<usize> = (0..self.hosts.len()).collect();
-        hosts.sort_by_cached_key(|host| ((Some(*host) == leader) != leader_first, self.rng.next_u64()));
+        hosts.sort_by_cached_key(|host| {
+            let is_spared = (Some(*host) == leader) != liveness.hits_leader;
+            (!voters.contains(host), is_spared, !gateways.contains(host), self.rng.next_u64())
+        });
         hosts
+    }
+
+    fn gateways(&self) -> Vec<usize> {
+        let names = self.applications.iter().filter_map(|application| application.client()?.gateway());
+        names.filter_map(|name| self.hosts.iter().position(|host| host.name == name)).collect()
+    }
+
+    fn count_cases(&mut self, promise: &Promise, faulty: &[usize]) {
+        if self.gateways().iter().any(|gateway| faulty.contains(gateway)) {
+            self.count("lasting: at a client's gateway");
+        }
+        if self.plan.partitions().any(|partition| !promise.groups.contains(&Group::Partition(partition))) {
+            self.count("lasting: in a partition's majority");
+        }
+    }
+
+    /// Counts a fault for the summary.
+    pub(super) fn count(&mut self, name: &'static str) {
+        *self.report.faults.entry(name).or_default() += 1;
     }
 
     /// Ends the faults of the `healthy` servers and of the links between them, and makes all others permanent.
@@ -68,43 +118,88 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn serve(&mut self, probes: &Probes, healthy: &[usize]) -> io::Result<()> {
+    fn serve(&mut self, probes: &Probes, promise: &Promise) -> io::Result<()> {
         let (begun, election_ms) = (self.now, self.plan.election_ms);
         while self.holds() && self.now < begun + BOUND * election_ms {
-            self.step_probes(probes, healthy)?;
+            self.step_probes(probes, promise)?;
         }
-        let settled = self.shared.lock().judge.leaders.count();
-        while self.holds() && self.now < begun + LENGTH * election_ms {
-            self.step_probes(probes, healthy)?;
+        let settled: BTreeMap<Group, u64> = promise.groups.iter().map(|one| (*one, self.elections(*one))).collect();
+        let (end, mut elections) = (begun + LENGTH * election_ms, settled.clone());
+        let has_healthy_leader =
+            |group: &&Group| self.leader_in(**group).is_some_and(|it| promise.servers.contains(&it));
+        let steady = promise.groups.iter().filter(has_healthy_leader).map(|group| (*group, self.now + STEADY_MS));
+        probes.waits.lock().steady = steady.collect();
+        while self.holds() && (self.now < end || !probes.waits.lock().are_done(promise, end)) {
+            self.step_probes(probes, promise)?;
+            for (group, count) in &mut elections {
+                if std::mem::replace(count, self.elections(*group)) != *count {
+                    probes.waits.lock().steady.remove(group);
+                }
+            }
         }
-        self.finish_rounds(probes, healthy)?;
         if self.holds() {
-            self.report.outage = Some(probes.waits.lock().outage * 10 / election_ms);
+            let waits = probes.waits.lock();
+            self.report.outage = Some(waits.outage(promise) * 10 / election_ms);
+            waits.served(promise).for_each(|id| *self.report.probes.entry(case(id)).or_default() += 1);
         }
-        let judge = &mut self.shared.lock().judge;
-        let late = judge.leaders.count() - settled;
-        let what = || format!("{late} leaders were elected more than {BOUND} election timeouts after {begun} ms");
-        judge.note(ensure(late <= LATE_ELECTIONS, "settles", what));
+        for (group, count) in elections {
+            let late = count - settled[&group];
+            let what = || format!("{group:?} elected {late} leaders more than {BOUND} T after {begun} ms");
+            self.shared.lock().judge.note(ensure(late <= LATE_ELECTIONS, "settles", what));
+        }
         Ok(())
+    }
+
+    /// The number of terms in which `group` has had a leader.
+    fn elections(&self, group: Group) -> u64 {
+        match group {
+            Group::Root => self.shared.lock().judge.leaders.count(),
+            Group::Partition(partition) => self.replicas.elections(partition),
+            Group::Named(group) => self.besides[group].shared.lock().judge.leaders.count(),
+        }
+    }
+
+    /// The leader of a group of the store.
+    fn leader_in(&self, group: Group) -> Option<usize> {
+        match group {
+            Group::Root => self.agenda.leader(),
+            Group::Partition(partition) => self.leader_of(partition),
+            Group::Named(_) => None,
+        }
     }
 
     /// Runs until the rounds that have begun are finished, or late.
-    fn finish_rounds(&mut self, probes: &Probes, healthy: &[usize]) -> io::Result<()> {
+    fn finish_rounds(&mut self, probes: &Probes, promise: &Promise) -> io::Result<()> {
         let next = self.now + 1;
-        while self.holds() && !probes.waits.lock().are_done(healthy, next) {
-            self.step_probes(probes, healthy)?;
+        while self.holds() && !probes.waits.lock().are_done(promise, next) {
+            self.step_probes(probes, promise)?;
         }
         Ok(())
     }
 
-    fn step_probes(&mut self, probes: &Probes, healthy: &[usize]) -> io::Result<()> {
+    fn step_probes(&mut self, probes: &Probes, promise: &Promise) -> io::Result<()> {
         self.tick(true)?;
         let mut waits = probes.waits.lock();
         waits.now = self.now;
-        if let Err(Violation { invariant, what }) = waits.judge(healthy, self.plan.election_ms) {
-            let what = format!("{what}; healthy: {healthy:?}, leader: {:?}", self.agenda.leader());
+        if let Err(Violation { invariant, what }) = waits.judge(promise) {
+            let leaders: Vec<_> = promise.groups.iter().map(|group| (group, self.leader_in(*group))).collect();
+            let (healthy, gateways) = (&promise.servers, self.gateways());
+            let what = format!("{what}; healthy: {healthy:?}, leaders: {leaders:?}, gateways: {gateways:?}");
             self.shared.lock().judge.note(Err(Violation::new(invariant, what)));
         }
         Ok(())
+    }
+}
+
+/// The kind of a probe, for the summary.
+fn case(id: &Id) -> &'static str {
+    match (id.service, id.user, id.group) {
+        (Service::Flood, ..) => "flood",
+        (Service::Transaction, ..) => "across partitions",
+        (_, User::Member(_), Group::Root) => "member",
+        (_, User::Member(_), Group::Partition(_)) => "member, partition",
+        (_, User::Member(_), Group::Named(_)) => "member, named group",
+        (_, User::Client(_), Group::Partition(_)) => "client, partition",
+        (_, User::Client(_), _) => "client",
     }
 }

@@ -39,6 +39,11 @@ impl Replicas {
         self.places.retain(|(number, _), _| *number != partition);
     }
 
+    /// The number of terms in which `partition` has had a leader.
+    pub fn elections(&self, partition: u16) -> u64 {
+        self.newest.get(&partition).and_then(|seen| self.leaders.get(&seen.cluster)).map_or(0, OneLeader::count)
+    }
+
     fn remember(&mut self, partition: u16, place: (usize, u64), seen: Inspection) {
         self.places.insert((partition, seen.node), place);
         if self.newest.get(&partition).is_none_or(|newest| newest.membership < seen.membership) {
@@ -75,6 +80,13 @@ impl Run<'_> {
     pub(crate) fn replicas_of(&self, partition: u16) -> BTreeMap<usize, Inspection> {
         let seen = self.hosts.iter().map(|host| host.with(|life| life.node.inspect_partition(partition)).flatten());
         seen.enumerate().filter_map(|(host, seen)| Some((host, seen?))).collect()
+    }
+
+    /// The hosts that vote in `partition`, running or not; none before its first command.
+    pub(crate) fn voters_of(&self, partition: u16) -> Vec<usize> {
+        let members = self.replicas.newest.get(&partition).map_or(&[][..], |seen| &seen.members);
+        let votes = |name: &str| members.iter().any(|(_, member, votes)| *votes && member.name == name);
+        self.hosts.iter().filter(|host| votes(&host.name)).map(|host| host.index).collect()
     }
 
     /// Checks the leaders, and notes what has changed.

@@ -30,7 +30,8 @@ impl Run<'_> {
         let (Some(_), Some(store)) = (self.plan.partitioning, self.plan.store) else { return Ok(()) };
         self.await_that(ORDER_MS, Run::rests)?;
         self.everywhere(Operation::PutEphemeral)?;
-        let outlasted = self.now + store.session_ms * 3 / 2;
+        // The liveness mode has already outlasted its sessions.
+        let outlasted = self.now + if self.plan.liveness.is_some() { 0 } else { store.session_ms * 3 / 2 };
         self.everywhere(Operation::Add(0))?;
         self.everywhere(Operation::Get(quorate_engine::session::Consistency::Linearizable))?;
         self.everywhere(Operation::Audit)?;

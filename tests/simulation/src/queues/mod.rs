@@ -11,6 +11,8 @@ mod queue_model;
 use bytes::Bytes;
 use quorate_linear::rng::Rng;
 
+/// The first byte of the keys of all queues and logs.
+pub const PREFIX: u8 = 1;
 /// The names of the queues, as key elements.
 const QUEUES: [&[u8]; 2] = [b"\x20a\0", b"\x20ab\0"];
 /// The names of the logs. One is a byte prefix of the other: "a" and "a\0b".
@@ -27,7 +29,7 @@ pub struct Workload {
 
 /// Whether `key` belongs to a queue or log. The keys of all other clients are text.
 pub fn owns(key: &[u8]) -> bool {
-    key.first() == Some(&1)
+    key.first() == Some(&PREFIX)
 }
 
 /// An EDN map with a random half of `fields`, each with a value from its range.

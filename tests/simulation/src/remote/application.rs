@@ -74,7 +74,8 @@ impl Application {
             process: None,
             down_until: 0,
             paused_until: 0,
-            idle_until: 0,
+            // The other clients of the liveness mode do only what their probes do.
+            idle_until: if plan.liveness.is_some() && number > 0 { u64::MAX } else { 0 },
             flapping_until: 0,
             rng: Rng::new(plan.seed).split(2_000 + number as u64),
         };
@@ -90,7 +91,11 @@ impl Application {
         recorder.note(format_args!("starts as application {}", self.endpoint - plan.hosts.len()));
         let servers: Vec<String> = (0..plan.hosts.len()).map(super::address).collect();
         let mut config = ClientConfig::new(format!("c{}", recorder.process), servers);
-        (config.token, config.insecure, config.session_ms) = (Some(super::TOKEN.into()), true, SESSION_MS);
+        (config.token, config.insecure) = (Some(super::TOKEN.into()), true);
+        // The promise of the liveness mode is about the default sessions.
+        if plan.liveness.is_none() {
+            config.session_ms = SESSION_MS;
+        }
         if plan.hosting.is_some() {
             config.machine = MachineKind::Hosted;
         }
@@ -108,6 +113,11 @@ impl Application {
     pub fn teller(&self, plan: &Plan) -> Option<Teller> {
         let Process { client, recorder, .. } = self.process.as_ref()?;
         Teller::new(plan, self.endpoint, client, recorder.shared.clone(), recorder.power.clone())
+    }
+
+    /// The client of its process, if that runs.
+    pub fn client(&self) -> Option<Arc<Client>> {
+        Some(self.process.as_ref()?.client.clone())
     }
 
     /// Starts `work` in its process, if that runs.

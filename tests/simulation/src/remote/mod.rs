@@ -13,6 +13,7 @@ mod workload;
 use quorate_engine::config::ClientPort;
 
 pub(crate) use application::Application;
+pub(crate) use calls::entry;
 pub use faults::ClientFault;
 pub use records::Records;
 

@@ -45,7 +45,7 @@ impl Run<'_> {
             self.end_applications()?;
         } else {
             self.on_every_client(Action::Announce)?;
-            let outlasted = self.now + OUTLAST_MS;
+            let outlasted = self.now + if self.plan.liveness.is_some() { 0 } else { OUTLAST_MS };
             self.on_every_client(Action::Add)?;
             self.on_every_client(Action::Count(Linearizable))?;
             self.await_that(POLL_MS, |run| require(run.now >= outlasted, String::new))?;
@@ -84,7 +84,10 @@ impl Run<'_> {
 
     /// Kills one application, closes the others, and waits until no replica has a registration.
     fn end_applications(&mut self) -> io::Result<()> {
-        self.applications[0].kill(&self.network, true);
+        // The registrations of the liveness mode would take long to expire.
+        if self.plan.liveness.is_none() {
+            self.applications[0].kill(&self.network, true);
+        }
         for application in &mut self.applications {
             application.down_until = u64::MAX;
             application.process.iter_mut().for_each(Process::close);

@@ -3,6 +3,7 @@
 //! [`observed`] reports applied commands and watch events to the checkers. [`operations`] encodes the ordinary clients'
 //! commands. [`owners`] use TTLs, sessions and locks, and [`work`] has their queue and log.
 
+pub(crate) mod api;
 pub mod files;
 pub mod locks;
 pub mod observed;

@@ -1,7 +1,7 @@
-//! Each permanent fault, and a few liveness seeds. `make sim LIVENESS=1` runs more.
+//! Each permanent fault, flood and kind of cluster, and a few liveness seeds. `make sim LIVENESS=1` runs more.
 
 use quorate_simulation::driver::Report;
-use quorate_simulation::liveness::{LastingFault, Liveness};
+use quorate_simulation::liveness::{Flood, LastingFault, Liveness};
 use quorate_simulation::plan::{LIVENESS, Plan};
 use quorate_simulation::runner;
 
@@ -12,10 +12,13 @@ fn hold(plan: &Plan) -> Report {
     report
 }
 
+fn lasting(faults: &[LastingFault], hits_leader: bool) -> Liveness {
+    Liveness { faults: faults.into(), hits_leader, ..Liveness::default() }
+}
+
 fn on_leader(fault: LastingFault, servers: usize) -> Report {
     let seed = fault as u64;
-    let plan = Plan::lasting(seed, servers, Liveness { faults: vec![fault], hits_leader: true });
-    hold(&Plan { datagrams: seed.is_multiple_of(2), ..plan })
+    hold(&Plan { datagrams: seed.is_multiple_of(2), ..Plan::lasting(seed, servers, lasting(&[fault], true)) })
 }
 
 macro_rules! leader_is_replaced {
@@ -55,17 +58,75 @@ fn the_majority_is_served_when_the_leader_has_slow_links() {
     on_leader(LastingFault::SlowLinks, 3);
 }
 
-// On the leader, these two faults leave a healthy server unserved; see "Known failures" in the README.
+#[test]
+fn the_majority_is_served_when_the_leader_is_cut_off_from_one_server() {
+    on_leader(LastingFault::Bridged, 3);
+    on_leader(LastingFault::OneWay, 3);
+}
+
 #[test]
 fn a_follower_that_is_cut_off_from_one_server_disturbs_nobody() {
     for fault in [LastingFault::Bridged, LastingFault::OneWay] {
-        hold(&Plan::lasting(100, 3, Liveness { faults: vec![fault], hits_leader: false }));
+        hold(&Plan::lasting(100, 3, lasting(&[fault], false)));
     }
 }
 
 #[test]
+fn clients_leave_gateways_that_cannot_serve_them() {
+    let faults = [LastingFault::Isolated, LastingFault::StuckMachine];
+    let report = hold(&Plan::lasting(101, 5, lasting(&faults, false)).with_clients());
+    assert!(report.faults.contains_key("lasting: at a client's gateway") && report.probes.contains_key("client"));
+}
+
+fn flood(seed: u64, flood: Flood) {
+    let plan = Plan::lasting(seed, 3, Liveness { flood: Some(flood), ..Liveness::default() });
+    assert!(hold(&if flood == Flood::Backlog { plan } else { plan.with_clients() }).probes.contains_key("flood"));
+}
+
+#[test]
+fn a_client_keeps_its_lock_while_it_uploads_over_a_thin_link() {
+    flood(102, Flood::Upload);
+}
+
+#[test]
+fn a_client_keeps_its_lock_while_it_watches_a_busy_prefix_over_a_thin_link() {
+    flood(103, Flood::Download);
+}
+
+#[test]
+fn a_greedy_client_disturbs_nobody() {
+    flood(104, Flood::Greedy);
+}
+
+#[test]
+fn timers_are_punctual_beside_a_backlog() {
+    flood(105, Flood::Backlog);
+}
+
+#[test]
+fn a_dead_partition_disturbs_no_other() {
+    let liveness = Liveness { partition: Some(1), ..lasting(&[LastingFault::Crashed, LastingFault::Paused], true) };
+    let report = hold(&Plan::lasting(106, 5, liveness).with_partitions().with_clients());
+    assert!(report.faults.contains_key("lasting: in a partition's majority"));
+    assert!(report.probes.contains_key("member, partition") && report.probes.contains_key("client, partition"));
+}
+
+// The engine gives a hosted machine a minute, because it may be a JVM that is merely paused.
+#[test]
+fn a_leader_whose_hosted_machine_is_stuck_keeps_serving_the_others() {
+    let report = hold(&Plan::lasting(107, 3, lasting(&[LastingFault::StuckMachine], true)).with_host().with_clients());
+    assert_eq!(report.elections, 1);
+}
+
+#[test]
+fn a_named_group_outlives_a_stalled_disk() {
+    let report = hold(&Plan { groups: 1, ..Plan::lasting(108, 3, lasting(&[LastingFault::StalledDisk], true)) });
+    assert!(report.probes.contains_key("member, named group"));
+}
+
+#[test]
 fn liveness_seeds_hold() {
-    for number in [4, 10, 38] {
+    for number in [1, 5, 15] {
         hold(&Plan::new(LIVENESS.start - 1 + number));
     }
 }
