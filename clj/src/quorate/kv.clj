@@ -102,7 +102,10 @@
   failover.
 
       :servers              the client ports of one or more servers, [\"host:port\" ...] (required)
-      :token                required if the cluster has tokens
+      :discover?            true: also fail over to the servers that the cluster has now
+      :token                required if the cluster has tokens. A function is called for each connection
+      :token-file           a file with the token, which is read for each connection
+      :rejoin?              true: continue with a restored or recovered cluster
       :tls                  {:ca file}: use TLS, and trust the CA in this PEM file
       :insecure             true allows plaintext beyond loopback
       :connect-timeout-ms   10000; raise it to wait for a cluster that is still starting
@@ -114,8 +117,9 @@
   `(doc quorate.raft.configuration)` lists all keys.
 
   Throws ex-info `:raft/config`, `:raft/denied` (token), `:raft/refused` (wrong port, certificate or state machine) or
-  `:raft/unavailable` (timeout). If its token is revoked later, or the cluster is replaced, the client closes itself:
-  `:error-fn` gets `:where :client-failed`, and further calls throw that error with `:closed? true`."
+  `:raft/unavailable` (timeout). If a fixed token is revoked later, or the cluster is replaced without `:rejoin?`, the
+  client closes itself: `:error-fn` gets `:where :client-failed`, and further calls throw that error with
+  `:closed? true`."
   ^java.io.Closeable [config]
   (assoc (attach (raft/connect (cond-> config (instance? Map config) (-> config/from-java (assoc :machine :kv)))))
          :own? true))
@@ -179,7 +183,7 @@
                            :ephemeral-keys-lost` and the `:keys`
 
   With `:keep-ttl? true` an existing key keeps its expiry, and these three apply only to a new key. A key never expires
-  early, and usually within two seconds, with an ordinary :delete event. See [[ttl]]. These options fail with
+  early, and usually within 50 ms, with an ordinary :delete event. See [[ttl]]. These options fail with
   `:raft/unavailable` until all members support them.
 
   `:while grant` fences this or any other write with the fencing token of a `quorate.locks` grant: it fails with

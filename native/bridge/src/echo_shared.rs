@@ -161,6 +161,7 @@ pub(crate) fn committed(asked: &Asked) -> Option<Committed> {
         index: asked.ticket,
         term: 1,
         time_ms: since_1970.as_millis() as u64,
+        stamp_ms: None,
         seed: asked.ticket,
         body: asked.body.clone(),
     })

@@ -215,6 +215,7 @@ mod tests {
                 index: 4,
                 term: 5,
                 time_ms: 6,
+                stamp_ms: None,
                 seed: 7,
                 body: Bytes::from_static(b"body"),
             },

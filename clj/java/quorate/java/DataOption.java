@@ -10,7 +10,7 @@ public final class DataOption extends Option {
     }
 
     /**
-     * Gives each entry a TTL, counted from its last write. Expiry may be a few seconds late.
+     * Gives each entry a TTL, counted from its last write. Expiry is usually less than 50 ms late.
      *
      * @param ttl must be positive
      * @return the option

@@ -54,7 +54,7 @@ public final class PutOption extends Option {
     }
 
     /**
-     * Gives the key a TTL. Expiry may be a few seconds late.
+     * Gives the key a TTL. Expiry is usually less than 50 ms late.
      *
      * @param ttl must be positive
      * @return the option

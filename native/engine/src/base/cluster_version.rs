@@ -6,4 +6,5 @@
 /// Version 1 adds cluster versions themselves, control commands and the partition map.
 /// Version 2 adds the commands on queues and logs, wall-clock expiry, writes that keep a TTL, and undeclaring.
 /// Version 3 adds snapshots of a host's state machine that use the application's own types.
+/// It also adds stamped batches, in which deadlines have no slack, and ticks that bypass the submission window.
 pub const CLUSTER_VERSION: u16 = 3;

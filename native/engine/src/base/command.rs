@@ -5,7 +5,7 @@
 //! follower and to the state machine.
 //!
 //! ```text
-//! batch := time_ms u64 (highest bit set) · seed u64 · commands u32 · run*
+//! batch := time_ms u64 (highest bit set) · seed u64 · commands u32 · run* · [stamp_ms u64]
 //! run   := node u64 · incarnation u64 · sequence u64 · low_water u64 · commands u32 · (body: u32 length, bytes)*
 //! ```
 //!
@@ -15,7 +15,9 @@
 //! clear; their logs are still read.
 //!
 //! A batch without commands raises the level of the cluster ([`crate::node::tasks::cluster_version`]), which is stored in bits
-//! 48 to 62 of the time. Releases without levels see a batch that does nothing.
+//! 48 to 61 of the time. Releases without levels see a batch that does nothing.
+//!
+//! From cluster version 3 on, the leader of a store ends each batch with its monotonic time, and sets bit 62.
 
 use std::fmt;
 
@@ -80,6 +82,8 @@ pub struct Batch(pub Bytes);
 pub struct Decoded<Commands = Vec<Command>> {
     /// Wall-clock time of the leader when it made the batch, in milliseconds since 1970.
     pub time_ms: u64,
+    /// The leader's monotonic time, if it has stamped the batch. Only differences within a term have a meaning.
+    pub stamp_ms: Option<u64>,
     /// The level of the cluster from here on, unless it is already higher; 0 in batches of commands.
     pub level: u16,
     /// A random number that the leader drew for the batch: machines can use randomness and still be equal on all
@@ -94,7 +98,10 @@ const RUN_HEADER_BYTES: usize = 8 * 4 + 4;
 const BODY_HEADER_BYTES: usize = 4;
 /// Flag in the time of a batch: its commands are in runs.
 const IN_RUNS: u64 = 1 << 63;
-/// Position of the level in the time of a batch, below [`IN_RUNS`]. Milliseconds will need these bits in some 9,000
+/// Flag in the time of a batch: it ends with a stamp.
+const STAMPED: u64 = 1 << 62;
+const STAMP_BYTES: usize = 8;
+/// Position of the level in the time of a batch, below [`STAMPED`]. Milliseconds will need these bits in some 9,000
 /// years.
 const LEVEL_AT: u32 = 48;
 
@@ -150,7 +157,7 @@ impl BatchBuilder {
     /// Reserves room for `count` more commands with bodies of `body_bytes` bytes in total.
     pub fn reserve(&mut self, count: usize, body_bytes: usize) {
         let header = if self.encoded.is_empty() { BATCH_HEADER_BYTES } else { 0 };
-        self.encoded.reserve_exact(header + RUN_HEADER_BYTES + count * BODY_HEADER_BYTES + body_bytes);
+        self.encoded.reserve_exact(header + RUN_HEADER_BYTES + count * BODY_HEADER_BYTES + body_bytes + STAMP_BYTES);
     }
 
     /// Adds a command.
@@ -202,6 +209,13 @@ impl BatchBuilder {
         header.put_u32_le(self.count);
         Batch(Bytes::from(self.encoded))
     }
+
+    /// [`BatchBuilder::finish`] with the leader's monotonic time. Needs cluster version 3.
+    pub fn finish_stamped(mut self, time_ms: u64, seed: u64, stamp_ms: u64) -> Batch {
+        self.encoded.resize(self.encoded.len().max(BATCH_HEADER_BYTES), 0);
+        self.encoded.put_u64_le(stamp_ms);
+        self.finish(time_ms | STAMPED, seed)
+    }
 }
 
 /// The id before each body, as releases up to 0.2.0 wrote it.
@@ -211,7 +225,7 @@ fn single(reader: &mut Reader) -> Result<Run, Failure> {
 }
 
 impl Batch {
-    /// The batch that raises the cluster to `level`, below 2^15, at `time_ms`.
+    /// The batch that raises the cluster to `level`, below 2^14, at `time_ms`.
     pub fn raise(time_ms: u64, level: u16) -> Batch {
         BatchBuilder::default().finish(time_ms | u64::from(level) << LEVEL_AT, 0)
     }
@@ -226,10 +240,10 @@ impl Batch {
 
     /// Decodes the batch; bodies share its memory. Fails with `Corrupt` on malformed input.
     pub fn decode(&self) -> Result<Decoded, Failure> {
-        let Decoded { time_ms, level, seed, commands: unread } = self.decode_header()?;
+        let Decoded { time_ms, stamp_ms, level, seed, commands: unread } = self.decode_header()?;
         let mut commands = Vec::with_capacity(unread.count());
         unread.for_each(|command| commands.push(command))?;
-        Ok(Decoded { time_ms, level, seed, commands })
+        Ok(Decoded { time_ms, stamp_ms, level, seed, commands })
     }
 
     /// Like [`Batch::decode`], for a caller that needs no list of the commands.
@@ -242,8 +256,14 @@ impl Batch {
             let message = format!("The batch has {count} commands; at most {BATCH_COMMANDS_MAX} are allowed.");
             return Err(Failure::new(Code::Corrupt, message));
         }
-        let (level, time_ms) = ((time_ms & !IN_RUNS) >> LEVEL_AT, time_ms & ((1 << LEVEL_AT) - 1));
-        Ok(Decoded { time_ms, level: level as u16, seed, commands: Unread { reader, count, in_runs } })
+        let mut stamp_ms = None;
+        if time_ms & STAMPED != 0 {
+            let runs = reader.take(reader.remaining().saturating_sub(STAMP_BYTES))?;
+            stamp_ms = Some(reader.u64()?);
+            reader = Reader::new(runs);
+        }
+        let (level, time_ms) = ((time_ms & !(IN_RUNS | STAMPED)) >> LEVEL_AT, time_ms & ((1 << LEVEL_AT) - 1));
+        Ok(Decoded { time_ms, stamp_ms, level: level as u16, seed, commands: Unread { reader, count, in_runs } })
     }
 }
 
@@ -299,13 +319,19 @@ mod tests {
     fn a_batch_comes_back_as_it_went() {
         let commands = vec![command(1, b""), command(2, b"two"), command(3, &[0xff; 300])];
         let decoded = Batch::encode(11, 12, &commands).decode().unwrap();
-        assert_eq!(decoded, Decoded { time_ms: 11, level: 0, seed: 12, commands });
+        assert_eq!(decoded, Decoded { time_ms: 11, stamp_ms: None, level: 0, seed: 12, commands: commands.clone() });
+        let mut stamped = BatchBuilder::default();
+        commands.iter().for_each(|command| stamped.push(&command.id, command.low_water, &command.body));
+        assert_eq!(stamped.finish_stamped(11, 12, 13).decode().unwrap(), Decoded { stamp_ms: Some(13), ..decoded });
     }
 
     #[test]
     fn a_level_is_a_batch_that_does_nothing_to_release_31e8860() {
         let batch = Batch::raise(11, 7);
-        assert_eq!(batch.decode().unwrap(), Decoded { time_ms: 11, level: 7, seed: 0, commands: Vec::new() });
+        assert_eq!(
+            batch.decode().unwrap(),
+            Decoded { time_ms: 11, stamp_ms: None, level: 7, seed: 0, commands: Vec::new() }
+        );
         // What that release reads: a time that it has no use for, a seed, no command, and nothing after it.
         let mut reader = Reader::new(batch.0);
         assert_ne!(reader.u64().unwrap() & IN_RUNS, 0);
@@ -339,7 +365,10 @@ mod tests {
             [id.node, id.incarnation, id.sequence, *low_water].into_iter().for_each(|number| raw.put_u64_le(number));
             put_bytes(&mut raw, body);
         }
-        assert_eq!(Batch(raw.into()).decode().unwrap(), Decoded { time_ms: 11, level: 0, seed: 12, commands });
+        assert_eq!(
+            Batch(raw.into()).decode().unwrap(),
+            Decoded { time_ms: 11, stamp_ms: None, level: 0, seed: 12, commands }
+        );
     }
 
     #[test]

@@ -187,6 +187,16 @@ pub enum Defect {
     RenewalWaitsBehindData = 93,
     /// A client's renewal takes a sequence number, and overtakes its earlier writes.
     RenewalNumberedOvertakes = 94,
+    /// A TTL counts from the last tick, not from its own stamp, although it has no slack.
+    DeadlineFromLastTick = 96,
+    /// A tick counts all the time that its leader was without a quorum.
+    OutageCounts = 97,
+    /// Sessions expire right after an election or an outage.
+    NoGracePeriod = 98,
+    /// No server relays around a broken link.
+    NoRelay = 100,
+    /// A leader with a slow disk or slow links keeps leading.
+    SlowLeaderPersists = 101,
 }
 
 #[cfg(feature = "planted")]

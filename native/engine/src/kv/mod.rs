@@ -36,6 +36,7 @@ pub use reader::KvReader;
 pub use record::mark::SessionId;
 pub(crate) use reshape::{Shape, empty_snapshot, reshape_snapshot};
 pub(crate) use snapshot::renumber_snapshot;
+pub(crate) use state::agenda::NextTick;
 pub use state::shared::Usage;
 pub use storage::{Progress, StoreOptions, storage_of};
 pub(crate) use watch::hub::Watch;

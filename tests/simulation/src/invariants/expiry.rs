@@ -1,8 +1,8 @@
 //! No key expires early, and every overdue key expires while there is a leader.
 //!
-//! A TTL starts when the first node applies the write, and must last its full length on the cluster's fastest clock.
-//! The key must be gone once the leaders' ticks cover the TTL plus the engine's one-second margin, and in any case soon
-//! after the faults end.
+//! A TTL starts when the write is sent, and must last its full length on the cluster's fastest clock. The key must go
+//! with exactly the tick at which the model of the replicated clock reaches its deadline, and in any case soon after
+//! the faults end. No session expires in a grace period.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,18 +12,14 @@ use quorate_engine::kv::layout::{Queue, State};
 use quorate_engine::kv::op::{Event, Life, QueueOp, Upkeep, Write};
 use quorate_engine::limits::SESSION_MS;
 
+use super::clock::{Clock, TICK_MAX_MS, Tick};
 use super::{Holds, Stored, Violation, What};
 use crate::queues;
 
 const NAME: &str = "expiry";
-/// How long after its time an entry may still be there, in ms: the engine adds a second to each time, and the first
-/// ticks of a leader expire nothing.
+/// How long after its time an entry may still be there, in ms: sessions have a second of slack, and a grace period
+/// after an election.
 const LATE_MS: u64 = 4_500;
-
-/// The engine adds this to each time, in ms, and no tick counts more.
-const TICK_MAX_MS: u64 = 1_000;
-/// These ticks of a leader expire nothing.
-const TICKS_OF_GRACE: u64 = 2;
 
 /// When something ends.
 #[derive(Clone, Copy, Debug)]
@@ -51,10 +47,9 @@ pub struct Expiry {
     step_ms: u64,
     terms: BTreeMap<Bytes, Term>,
     sessions: BTreeMap<SessionId, End>,
-    /// What the leaders' ticks have counted, in ms.
-    counted: u64,
-    /// The last leader's term, and how often it has ticked.
-    ticks: (u64, u64),
+    clock: Clock,
+    /// When commands were submitted, by their hash.
+    sent: BTreeMap<u64, u64>,
     /// Entries that have expired.
     pub ended: u64,
 }
@@ -67,10 +62,23 @@ impl Expiry {
         Expiry { fastest, step_ms: 2 * step_ms + 1, ..Expiry::default() }
     }
 
-    /// The end of what lasts for `ms` from `at` on.
-    fn end(&self, at: u64, ms: u64) -> End {
-        let earliest = (at + ms * 1_000 / self.fastest.max(1)).saturating_sub(self.step_ms);
-        End { earliest, due: self.counted + ms + TICK_MAX_MS }
+    /// Notes that the command with the hash `body` was submitted at `now`.
+    pub fn sent(&mut self, body: u64, now: u64) {
+        self.sent.entry(body).or_insert(now);
+    }
+
+    /// The end of what `stored` makes last for `ms`, and is `due` then.
+    fn end(&self, stored: &Stored, ms: u64, due: u64) -> End {
+        let real = |ms: u64| ms * 1_000 / self.fastest.max(1);
+        // At most two ticks count time from before a command was first applied, and unstamped deadlines cover it.
+        let counted = if stored.stamp_ms.is_some() { 2 * TICK_MAX_MS } else { 0 };
+        let applied = stored.at + real((due - self.clock.now(stored)).saturating_sub(counted).min(ms));
+        let sent = self.sent.get(&stored.body).map_or(0, |sent| sent + real(ms));
+        End { earliest: applied.max(sent).saturating_sub(self.step_ms), due }
+    }
+
+    fn session_end(&self, stored: &Stored, ms: u64) -> End {
+        self.end(stored, ms, self.clock.now(stored) + ms + TICK_MAX_MS)
     }
 
     /// Checks a command.
@@ -83,38 +91,29 @@ impl Expiry {
                 Ok(())
             }
             What::Upkeep { upkeep, began } => {
-                let holds = self.ended(*upkeep, stored);
+                let tick = self.clock.tick(stored).unwrap_or_default();
+                let holds = self.ended(*upkeep, tick, stored);
                 if let Upkeep::Renew { last_ms } = upkeep
                     && *began > 0
                 {
-                    self.sessions.insert(stored.by, self.end(stored.at, *last_ms));
+                    self.sessions.insert(stored.by, self.session_end(stored, *last_ms));
                 }
                 self.forget(stored);
-                match upkeep {
-                    Upkeep::Tick { term, elapsed_ms } if *term == stored.term => {
-                        holds.and_then(|()| self.ticked(*term, *elapsed_ms, stored.index))
-                    }
-                    _ => holds,
-                }
+                holds.and_then(|()| self.ticked(tick, stored.index))
             }
         }
     }
 
     /// Checks that a tick has ended everything that was due.
-    fn ticked(&mut self, term: u64, elapsed_ms: u64, index: u64) -> Holds {
-        self.ticks = (term, if self.ticks.0 == term { self.ticks.1 + 1 } else { 1 });
-        self.counted += elapsed_ms.min(TICK_MAX_MS);
-        if self.ticks.1 <= TICKS_OF_GRACE {
-            return Ok(());
-        }
+    fn ticked(&self, tick: Tick, index: u64) -> Holds {
         for (key, lasts) in &self.terms {
             let end = match lasts {
-                Term::Lasts(end, ..) => Some(*end),
-                Term::With(session) => self.sessions.get(session).copied(),
+                Term::Lasts(end, ..) if tick.ttls => Some(*end),
+                Term::With(session) if tick.sessions => self.sessions.get(session).copied(),
+                _ => continue,
             };
-            if end.is_none_or(|end| end.due <= self.counted) {
-                let what =
-                    format!("{key:?} outlives the tick at {index}: {lasts:?}, {end:?}, {} counted", self.counted);
+            if end.is_none_or(|end| end.due <= self.clock.ms) {
+                let what = format!("{key:?} outlives the tick at {index}: {lasts:?}, {end:?}, {:?}", self.clock);
                 return Err(Violation::new(NAME, what));
             }
         }
@@ -132,7 +131,8 @@ impl Expiry {
     fn wrote(&mut self, write: &Write, stored: &Stored) {
         match write {
             Write::PutFor { key, life: Life::Ttl(ms), .. } => {
-                self.terms.insert(key.clone(), Term::Lasts(self.end(stored.at, *ms), stored.at, *ms));
+                let end = self.end(stored, *ms, self.clock.start(stored) + ms);
+                self.terms.insert(key.clone(), Term::Lasts(end, stored.at, *ms));
             }
             Write::PutFor { key, life: Life::Session, .. } => self.of_session(key, stored),
             Write::Take { aside, .. } => self.taken(aside, stored),
@@ -159,14 +159,14 @@ impl Expiry {
 
     /// The entry `key` lasts as long as the session that wrote it.
     fn of_session(&mut self, key: &Bytes, stored: &Stored) {
-        let end = self.end(stored.at, SESSION_MS);
+        let end = self.session_end(stored, SESSION_MS);
         let session = self.sessions.entry(stored.by).or_insert(end);
         *session = End { earliest: end.earliest.max(session.earliest), due: end.due.max(session.due) };
         self.terms.insert(key.clone(), Term::With(stored.by));
     }
 
     /// Checks that all entries that `upkeep` has ended were due.
-    fn ended(&mut self, upkeep: Upkeep, stored: &Stored) -> Holds {
+    fn ended(&mut self, upkeep: Upkeep, tick: Tick, stored: &Stored) -> Holds {
         for change in stored.changes {
             let Event::Delete { key, .. } = change else { continue };
             self.ended += 1;
@@ -175,8 +175,12 @@ impl Expiry {
                 // Delays, leases and retention are checked by the models of queues and logs.
                 (_, None) if queues::owns(key) => continue,
                 (_, None) => None,
-                (Upkeep::Tick { .. }, Some(Term::Lasts(end, ..))) => Some(end.earliest),
-                (Upkeep::Tick { .. }, Some(Term::With(session))) => self.sessions.get(session).map(|end| end.earliest),
+                (Upkeep::Tick { .. }, Some(Term::Lasts(end, ..))) => {
+                    (tick.ttls && end.due <= self.clock.ms).then_some(end.earliest)
+                }
+                (Upkeep::Tick { .. }, Some(Term::With(session))) => {
+                    self.sessions.get(session).filter(|_| tick.sessions).map(|end| end.earliest)
+                }
                 (Upkeep::Renew { .. }, Some(Term::With(session))) => {
                     (session.node == stored.by.node && session.incarnation < stored.by.incarnation).then_some(0)
                 }
@@ -209,7 +213,7 @@ impl Expiry {
                 Term::With(session) if running.contains(session) => continue,
                 Term::With(_) => (0, SESSION_MS),
             };
-            // The leader's clock may be slow, and does not count how long a tick takes.
+            // The leader's clock may be slow, and loses time when a tick takes long.
             if now > since.max(calm) + ms * 3 / 2 + LATE_MS {
                 let what = format!("{key:?} is still there at {now} ms: {term:?}, with a leader since {calm}");
                 return Err(Violation::new(NAME, what));
@@ -227,7 +231,7 @@ mod tests {
     const TICK: Upkeep = Upkeep::Tick { term: 1, elapsed_ms: 500 };
 
     fn stored(at: u64, by: SessionId, what: What, changes: &[Event]) -> Stored<'_> {
-        Stored { at, index: 1, term: 1, by, body: 0, what, changes }
+        Stored { at, index: 1, term: 1, stamp_ms: None, by, body: 0, what, changes }
     }
 
     fn with(life: Life) -> Expiry {
@@ -237,7 +241,9 @@ mod tests {
         expiry
     }
 
+    /// Whether `upkeep` may end the entry at `at`, after the grace period and a second of ticks.
     fn ends(mut expiry: Expiry, at: u64, by: SessionId, upkeep: Upkeep) -> bool {
+        (0..2).for_each(|_| drop(expiry.stored(&stored(at, by, What::Upkeep { upkeep: TICK, began: 0 }, &[]))));
         let ended = [Event::Delete { revision: 1, key: "k".into() }];
         expiry.stored(&stored(at, by, What::Upkeep { upkeep, began: 0 }, &ended)).is_ok()
     }
@@ -273,6 +279,24 @@ mod tests {
         assert!(tick(0, 1_000) && tick(0, 1_000) && tick(0, 1_000));
         assert!(tick(1, 0) && tick(1, 1_000) && tick(1, 499));
         assert!(!tick(1, 1));
+    }
+
+    #[test]
+    fn a_stamped_ttl_ends_with_exactly_the_tick_that_passes_its_deadline() {
+        let ended = [Event::Delete { revision: 1, key: "k".into() }];
+        let holds = |at, stamp_ms, changes: &[Event]| {
+            let stamped =
+                |at, stamp_ms, what, changes| Stored { stamp_ms: Some(stamp_ms), ..stored(at, ME, what, changes) };
+            let (mut expiry, tick) = (Expiry::new(1_000, 0), || What::Upkeep { upkeep: TICK, began: 0 });
+            let writes = vec![Write::PutFor { key: "k".into(), value: "v".into(), life: Life::Ttl(100) }];
+            expiry.stored(&stamped(0, 0, tick(), &[])).unwrap();
+            expiry.sent(0, 300);
+            expiry.stored(&stamped(310, 300, What::Written { guards: Vec::new(), writes }, &[])).unwrap();
+            expiry.stored(&stamped(at, stamp_ms, tick(), changes)).is_ok()
+        };
+        assert!(holds(410, 400, &[]) && holds(410, 401, &ended));
+        assert!(!holds(410, 400, &ended) && !holds(410, 401, &[]));
+        assert!(!holds(390, 401, &ended), "the stamps ran ahead of the real time");
     }
 
     #[test]

@@ -102,7 +102,7 @@ mod tests {
         commands.iter().try_for_each(|(node, changes)| {
             let what = What::Written { guards: Vec::new(), writes: Vec::new() };
             let by = SessionId { node: *node, incarnation: 1 };
-            jobs.stored(&Stored { at: 0, index: 1, term: 1, by, body: 0, what, changes })
+            jobs.stored(&Stored { at: 0, index: 1, term: 1, stamp_ms: None, by, body: 0, what, changes })
         })
     }
 

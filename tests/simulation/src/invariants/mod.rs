@@ -5,6 +5,7 @@ pub mod answered_once;
 pub mod atomic_watch;
 pub mod client_history;
 pub mod client_watch;
+pub mod clock;
 pub mod completeness;
 pub mod counted;
 pub mod expiry;
@@ -86,6 +87,8 @@ pub struct Stored<'a> {
     pub index: u64,
     /// The term of its entry in the log.
     pub term: u64,
+    /// The leader's monotonic time for that entry, from cluster version 3 on.
+    pub stamp_ms: Option<u64>,
     /// The session of the node that submitted it.
     pub by: SessionId,
     /// Hash of its body.

@@ -109,7 +109,16 @@ mod tests {
     fn written(index: u64, token: u64, writes: Vec<Write>, changes: &[Event]) -> Stored<'_> {
         let guards = vec![Guard { key: "line".into(), condition: Condition::CreateRevision(token) }];
         let by = SessionId { node: 1, incarnation: 1 };
-        Stored { at: 0, index, term: 1, by, body: index, what: What::Written { guards, writes }, changes }
+        Stored {
+            at: 0,
+            index,
+            term: 1,
+            stamp_ms: None,
+            by,
+            body: index,
+            what: What::Written { guards, writes },
+            changes,
+        }
     }
 
     #[test]

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use quorate_engine::kv::layout::{Log, Place};
 use quorate_engine::kv::op::{LogOp, Write};
 
-use super::observation::{HEADER_BYTES, MARGIN_MS, Observation, Rejection, ensure, field};
+use super::observation::{HEADER_BYTES, Observation, Rejection, ensure, field};
+use crate::invariants::clock::TICK_MAX_MS;
 
 /// Running totals of count, bytes and weight.
 type Sums = [u64; 3];
@@ -139,7 +140,7 @@ impl LogModel {
             self.trimmed = entry.sums;
         }
         // Ages are known only from checkpoints, which start when the option is set.
-        let slack_ms = self.option(":keep-ms").map_or(MARGIN_MS, |ms| ms + 3 * MARGIN_MS);
+        let slack_ms = self.option(":keep-ms").map_or(TICK_MAX_MS, |ms| ms + 3 * TICK_MAX_MS);
         for entry in &mut self.entries {
             entry.expendable_ms = why_expendable(entry).map(|_| entry.expendable_ms.unwrap_or(seen.clock_ms));
             let in_time = entry.expendable_ms.is_none_or(|since| seen.clock_ms <= since + slack_ms);

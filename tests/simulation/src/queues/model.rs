@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_engine::kv::op::{Event, Txn, TxnOutcome, Upkeep, Write};
+use quorate_engine::kv::op::{Event, Txn, TxnOutcome, Write};
 use quorate_engine::machine::{Committed, Outcome};
 
 use super::log_model::LogModel;
-use super::observation::{MARGIN_MS, Observation, Rejection, ensure};
+use super::observation::{Observation, Rejection, ensure};
 use super::queue_model::QueueModel;
 use super::{LOGS, QUEUES, owns};
+use crate::invariants::clock::Clock;
 use crate::invariants::{Holds, Stored, Violation, What};
 
 const NAME: &str = "queues";
@@ -21,9 +22,7 @@ const CORRECTION_MS: u64 = 3 * 3_600_000;
 pub struct Model {
     expected: Expected,
     keys: BTreeMap<Vec<u8>, Bytes>,
-    clock_ms: u64,
-    /// The last leader's term, and how often it has ticked.
-    ticks: (u64, u64),
+    clock: Clock,
     /// How often each case occurred.
     pub cases: BTreeMap<&'static str, u64>,
 }
@@ -52,9 +51,9 @@ impl Model {
                 _ => {}
             }
         }
-        let tick = self.tick(stored);
-        let (keys, wall_ms, clock_ms) = (&self.keys, command.time_ms, self.clock_ms);
-        let mut seen = Observation { stored, keys, wall_ms, clock_ms, tick, cases: Vec::new() };
+        let (tick, start_ms) = (self.clock.tick(stored), self.clock.start(stored));
+        let (keys, wall_ms, clock_ms) = (&self.keys, command.time_ms, self.clock.ms);
+        let mut seen = Observation { stored, keys, wall_ms, clock_ms, start_ms, tick, cases: Vec::new() };
         let checked = self.expected.advance(&mut seen, command, outcome);
         seen.cases.into_iter().for_each(|case| *self.cases.entry(case).or_default() += 1);
         checked.map_err(|rejection| {
@@ -64,16 +63,6 @@ impl Model {
             };
             Violation::new(NAME, format!("{what}, at {}: {:?}", stored.index, stored.what))
         })
-    }
-
-    fn tick(&mut self, stored: &Stored) -> Option<u64> {
-        let What::Upkeep { upkeep: Upkeep::Tick { term, elapsed_ms }, .. } = stored.what else { return None };
-        if term != stored.term {
-            return Some(0);
-        }
-        self.clock_ms += elapsed_ms.min(MARGIN_MS);
-        self.ticks = (term, if self.ticks.0 == term { self.ticks.1 + 1 } else { 1 });
-        Some(self.ticks.1)
     }
 
     /// Whether no delay or trimming is outstanding.

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::invariants::Stored;
+use crate::invariants::clock::Tick;
 
 /// The size of the header of a job or log entry.
 pub const HEADER_BYTES: usize = 29;
-/// The engine adds this to every delay, and no tick counts for more.
-pub const MARGIN_MS: u64 = 1_000;
 
 /// Why a model does not accept a write.
 pub enum Rejection {
@@ -32,8 +31,10 @@ pub struct Observation<'a> {
     pub wall_ms: u64,
     /// The replicated clock.
     pub clock_ms: u64,
-    /// For a tick: its number in the term, or 0 if it is from a deposed leader.
-    pub tick: Option<u64>,
+    /// The time of that clock from which the command's delays count.
+    pub start_ms: u64,
+    /// What the command expires, if it is a tick.
+    pub tick: Option<Tick>,
     /// The cases that the command exercised.
     pub cases: Vec<&'static str>,
 }

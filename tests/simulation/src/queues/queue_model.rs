@@ -10,13 +10,11 @@ use quorate_engine::kv::SessionId;
 use quorate_engine::kv::layout::{Place, Queue, State, integer, pair};
 use quorate_engine::kv::op::{Due, Enqueue, Event, JobRef, QueueOp, Schedule, Settlement, Write, Written};
 
-use super::observation::{HEADER_BYTES, MARGIN_MS, Observation, Rejection, ensure, field};
+use super::observation::{HEADER_BYTES, Observation, Rejection, ensure, field};
 use super::queue_client::{SCHEDULE, interval_ms};
 
 const DEFAULT_ATTEMPTS: u64 = 5;
 const DEFAULT_RETRY_MS: u64 = 1_000;
-/// A leader's first ticks end no delay.
-const GRACE_TICKS: u64 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Status {
@@ -33,7 +31,7 @@ enum Status {
 impl Status {
     fn of(due: Due, seen: &Observation) -> Status {
         match due {
-            Due::After(ms @ 1..) => Status::Delayed(seen.clock_ms + ms + MARGIN_MS),
+            Due::After(ms @ 1..) => Status::Delayed(seen.start_ms + ms),
             Due::At(wall_ms) if wall_ms > seen.wall_ms => Status::DueAt(wall_ms),
             _ => Status::Ready,
         }
@@ -239,7 +237,7 @@ impl QueueModel {
                 return Ok(2);
             }
             Settlement::Release => (job.status, job.attempts) = (Status::Ready, job.attempts - 1),
-            Settlement::Lease(ms) => job.status = Status::Leased(seen.clock_ms + ms + MARGIN_MS),
+            Settlement::Lease(ms) => job.status = Status::Leased(seen.start_ms + ms),
         }
         self.jobs.insert(place.clone(), job);
         Ok(1)
@@ -271,13 +269,13 @@ impl QueueModel {
 
     /// Applies a tick or a session command.
     pub fn pass_time(&mut self, seen: &mut Observation) -> Result<(), Rejection> {
-        let (queue, tick) = (Queue(self.name), seen.tick.unwrap_or(0));
+        let (queue, tick) = (Queue(self.name), seen.tick.unwrap_or_default());
         for (place, job) in &mut self.jobs {
             seen.cases.push(match job.status {
                 Status::Held(_) if !seen.keys.contains_key(&queue.job(State::Held, place)) => "holder lost",
-                Status::Leased(until) if tick > GRACE_TICKS && until <= seen.clock_ms => "lease expired",
-                Status::Delayed(until) if tick > GRACE_TICKS && until <= seen.clock_ms => "due after a delay",
-                Status::DueAt(time) if tick > 0 && time <= seen.wall_ms => "due by the wall clock",
+                Status::Leased(until) if tick.ttls && until <= seen.clock_ms => "lease expired",
+                Status::Delayed(until) if tick.ttls && until <= seen.clock_ms => "due after a delay",
+                Status::DueAt(time) if tick.counts && time <= seen.wall_ms => "due by the wall clock",
                 _ => continue,
             });
             job.status = Status::Ready;

@@ -166,7 +166,9 @@ impl Owners {
             _ => (Errand::Other, Vec::new(), vec![Write::Put { key: key(rng), value: text(id) }]),
         };
         let txn = Txn { guards, writes, else_writes: Vec::new() };
-        self.submit(Some(number), errand, &txn, now, host, shared);
+        if let Some(body) = self.submit(Some(number), errand, &txn, now, host, shared) {
+            shared.lock().judge.expiry.sent(body, now);
+        }
     }
 
     /// An owner without a lock does something with the queue or the log.

@@ -45,7 +45,8 @@ pub fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut Outcom
     if let Some(upkeep) = Upkeep::decode(&command.body) {
         let outcome = expiry::execute(overlay, &upkeep, command)?;
         if matches!(upkeep, Upkeep::Tick { .. }) {
-            queues::on_tick(&mut Step::new(overlay, command, 0))?;
+            let backlog = queues::on_tick(&mut Step::new(overlay, command, 0))?;
+            expiry::plan_next_tick(overlay, command, backlog)?;
         }
         return Ok(Ok(outcome));
     }

@@ -144,6 +144,9 @@ impl<'a> Overlay<'a> {
 
     /// Stores the machine's own data: neither watches nor totals see it.
     pub fn set(&mut self, space: u8, key: &[u8], stored: Option<SharedBytes>) -> Result<(), Failure> {
+        if let (EXPIRY, Some(stored)) = (space, &stored) {
+            self.coordination.agenda.note(key, stored);
+        }
         let (full, slot) = self.slot(space, key)?;
         let former = slot.set(stored);
         self.former.push((full, former));

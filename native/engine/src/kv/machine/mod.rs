@@ -88,6 +88,8 @@ impl KvMachine {
         effects.changed.extend(self.take_notes(notes, &mut meta));
         self.commit(&mut effects, meta)?;
         self.spent = effects.spent();
+        let next = self.coordination.agenda.next;
+        self.reader.next_tick.send_if_modified(|shown| std::mem::replace(shown, next) != next);
         summary.publish(&self.reader.lives);
         Ok(Applied::Now(outcomes))
     }

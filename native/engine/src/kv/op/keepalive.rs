@@ -21,7 +21,7 @@ pub enum Upkeep {
     Tick {
         /// The term of the leader that measured it; in another term the tick has no effect.
         term: u64,
-        /// How long, in milliseconds; at most 1,000 count.
+        /// How long, in milliseconds; at most 1,000 count. In a stamped batch, the stamp counts instead.
         elapsed_ms: u64,
     },
     /// The sender's process is alive.

@@ -24,6 +24,7 @@ use crate::kv::record::coordination::{Bounds, bounds};
 use crate::kv::record::mark::SessionId;
 use crate::kv::record::totals::{self, Total};
 use crate::kv::record::{DATA, Record, TOTAL, just_after, key_in};
+use crate::kv::state::agenda::NextTick;
 use crate::kv::state::behind::{Behind, guarded_read};
 use crate::kv::state::coordination::Unsettled;
 use crate::kv::state::shared::{Shared, Usage, Visible};
@@ -45,6 +46,7 @@ pub struct KvReader {
     pub(super) watches: Arc<Watches>,
     /// What ends by itself in the present state.
     pub(super) lives: Arc<watch::Sender<Lives>>,
+    pub(super) next_tick: watch::Sender<NextTick>,
     pub(super) unsettled: watch::Sender<Unsettled>,
     /// The writer of the current machine.
     pub(super) behind: Arc<Mutex<Weak<Behind>>>,
@@ -60,6 +62,7 @@ impl KvReader {
             shared: Arc::new(Shared::new(shares)),
             watches: Arc::new(Watches::new(revision, shares)),
             lives: Arc::new(watch::channel(Lives::default()).0),
+            next_tick: watch::channel(NextTick::default()).0,
             unsettled: watch::channel(Unsettled::default()).0,
             behind: Arc::default(),
             cursors: Arc::default(),
@@ -110,6 +113,11 @@ impl KvReader {
     /// What ends by itself, as far as this node has applied.
     pub fn lives(&self) -> watch::Receiver<Lives> {
         self.lives.subscribe()
+    }
+
+    /// When the next tick is needed, as far as this node has applied.
+    pub(crate) fn next_tick(&self) -> watch::Receiver<NextTick> {
+        self.next_tick.subscribe()
     }
 
     /// Number of entries in the store.

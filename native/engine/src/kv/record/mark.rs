@@ -14,7 +14,9 @@ const FLAG: u8 = 0x80;
 
 pub const AT: u8 = 1;
 pub const WITH: u8 = 2;
+pub const SESSION: u8 = 3;
 pub const UNTIL: u8 = 5;
+pub const SCHEDULE: u8 = 7;
 
 /// The record header that snapshots expect at the start of every value.
 pub const PRESENT: [u8; 16] = [0; 16];
@@ -58,6 +60,16 @@ impl Mark {
     /// Its kind and its first number, such as the deadline.
     pub fn parts(&self) -> (u8, u64) {
         (self.0[0], (&self.0[1..]).get_u64())
+    }
+
+    /// Expires at `deadline`, which has no slack, after a TTL of `ttl_ms`.
+    pub fn exactly_at(deadline: u64, ttl_ms: u64) -> Mark {
+        Mark::new(AT, deadline, ttl_ms.saturating_add(1))
+    }
+
+    /// The TTL of a mark from [`Mark::exactly_at`].
+    pub fn exact_ttl(&self) -> Option<u64> {
+        (&self.0[9..]).get_u64().checked_sub(1).filter(|_| self.0[0] == AT)
     }
 
     /// The session with which it expires, if any.

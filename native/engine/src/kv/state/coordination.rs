@@ -1,10 +1,12 @@
 //! The in-memory copy of the records of splits and of transactions across partitions, which every command consults.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
+use super::agenda::Agenda;
 use super::shared::View;
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
@@ -13,6 +15,7 @@ use crate::kv::record::EXPIRY;
 use crate::kv::record::coordination::{
     CHILD, COMMIT, Child, Commit, FENCE, Fence, INTENT, SEAL, StoredIntent, TRACKING, Tracking, WAITERS, Waiter, parse,
 };
+use crate::kv::record::mark::SESSION;
 
 /// Which keys a partition has given up, is giving up, or is receiving.
 #[derive(Clone, Debug, Default)]
@@ -70,6 +73,8 @@ pub struct Intent {
     pub bytes: usize,
     /// How many prefixes it may declare.
     pub declares: usize,
+    /// When a read on this replica first had to wait for it.
+    pub awaited: OnceLock<Instant>,
 }
 
 impl Intent {
@@ -78,7 +83,8 @@ impl Intent {
         let writes = part.writes.iter().chain(&part.else_writes);
         let declares = writes.filter(|write| matches!(write, Write::Declare { .. })).count();
         let footprint = part.footprint();
-        Intent { bytes: stored_bytes + footprint.all.bytes() + footprint.written.bytes(), stored, footprint, declares }
+        let bytes = stored_bytes + footprint.all.bytes() + footprint.written.bytes();
+        Intent { stored, footprint, bytes, declares, awaited: OnceLock::new() }
     }
 }
 
@@ -115,6 +121,7 @@ pub struct Coordination {
     pub unsettled: Unsettled,
     pub fences: BTreeMap<u64, Fence>,
     pub waiters: Vec<Waiter>,
+    pub agenda: Agenda,
     /// The transactions that changed since readers were last told; `None` for all.
     pub unpublished: Option<BTreeSet<TxnId>>,
 }
@@ -133,7 +140,13 @@ impl Coordination {
             intents.insert(intent.stored.prepare.id, Arc::new(intent));
         }
         let commits = all(view, COMMIT)?.into_iter().map(|commit: Commit| (commit.id, commit)).collect();
+        let mut agenda = Agenda::default();
+        for item in view.range(&[EXPIRY, SESSION], &[EXPIRY, SESSION + 1]) {
+            let (key, stored) = item?;
+            agenda.note(&key[1..], &stored);
+        }
         Ok(Coordination {
+            agenda,
             ownership: Arc::new(ownership),
             unsettled: Unsettled { intents, commits },
             fences: all(view, FENCE)?.into_iter().map(|fence: Fence| (fence.node, fence)).collect(),
@@ -150,6 +163,9 @@ impl Coordination {
     pub fn unsettled_mut(&mut self, id: TxnId) -> &mut Unsettled {
         if let Some(unpublished) = &mut self.unpublished {
             unpublished.insert(id);
+        }
+        if self.agenda.locked {
+            self.agenda.hurry();
         }
         &mut self.unsettled
     }

@@ -3,6 +3,7 @@
 //! [`behind`] writes the layers to the storage and runs its [`compaction`]. A [`walk`] or a [`frozen`] state reads one
 //! revision while commands are applied.
 
+pub mod agenda;
 pub mod behind;
 mod checks;
 pub mod compaction;

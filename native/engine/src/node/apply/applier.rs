@@ -77,6 +77,7 @@ impl Applier {
         let mut applier =
             Applier { machine, books, former, shared, revival: None, taken, failures: 0, clock, commands };
         // Before the snapshot counts: nobody may read what is not installed yet.
+        applier.shared.lineage.stored.lock().clone_from(&applier.books.lineage);
         applier.shared.clients.reset(applier.next_log_index(), &applier.books.clients);
         applier.publish();
         if let Some(snapshot) = snapshot {
@@ -278,6 +279,7 @@ impl Applier {
                             index: self.books.applied.index,
                             term: entry.log_id.leader_id.term,
                             time_ms: decoded.time_ms,
+                            stamp_ms: decoded.stamp_ms,
                             seed: decoded.seed,
                             body: command.body,
                         }),
@@ -403,6 +405,7 @@ impl Applier {
         self.books = books;
         self.shared.divergence.own.forget();
         self.shared.has_snapshot(snapshot);
+        self.shared.lineage.stored.lock().clone_from(&self.books.lineage);
         self.shared.clients.reset(self.next_log_index(), &self.books.clients);
         let due = self.skip();
         self.publish();
@@ -446,6 +449,7 @@ impl Applier {
     }
 
     fn freeze(&mut self) -> Result<FrozenState, Failure> {
+        self.books.belong_to(*self.shared.lineage.own.lock());
         let old = planted::is(Defect::SnapshotOldMembership);
         let last_membership = if old { self.former.clone() } else { self.books.membership.clone() };
         let meta = SnapshotMeta { last_log_id: self.books.applied.log_id, last_membership };

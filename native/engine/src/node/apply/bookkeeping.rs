@@ -25,8 +25,14 @@ const LEVEL_KEY: &[u8] = b"level";
 const PLACED_KEY: &[u8] = b"partitions";
 const SPLITS_KEY: &[u8] = b"splits";
 const CLIENTS_KEY: &[u8] = b"clients";
+const LINEAGE_KEY: &[u8] = b"lineage";
 const CLIENT_PREFIX: &[u8] = b"client/";
 const WINDOW_PREFIX: &[u8] = b"window/";
+
+/// The cluster version from which members know [`LINEAGE_KEY`].
+const LINEAGE_VERSION: u16 = 3;
+/// The most clusters in a lineage: the first and the latest.
+const LINEAGE_MAX: usize = 16;
 
 /// How far the machine has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +56,8 @@ pub struct Books {
     pub clients: Registrations,
     /// What concerns partitions; stored only if there are any.
     pub placed: Placed,
+    /// The clusters that the state has belonged to, oldest first. Only snapshots store a change of it.
+    pub lineage: Vec<[u8; 16]>,
     /// The cluster's level, see `node::tasks::cluster_version`; stored from level 1 on, because releases without levels do not know this
     /// note.
     level: u16,
@@ -72,6 +80,7 @@ impl Books {
                 PLACED_KEY => (map, users) = decode(value)?,
                 SPLITS_KEY => splits = decode(value)?,
                 LEVEL_KEY => books.level = known(decode(value)?)?,
+                LINEAGE_KEY => books.lineage = decode(value)?,
                 CLIENTS_KEY => books.clients.counters = decode(value)?,
                 key if key.starts_with(CLIENT_PREFIX) => {
                     books.clients.all.insert(id_in(key, CLIENT_PREFIX)?, decode(value)?);
@@ -95,6 +104,9 @@ impl Books {
         }
         if self.level > 0 {
             notes.push((LEVEL_KEY.to_vec(), encode(&self.level)?));
+        }
+        if !self.lineage.is_empty() {
+            notes.push((LINEAGE_KEY.to_vec(), encode(&self.lineage)?));
         }
         if self.clients.counters != Default::default() {
             notes.push((CLIENTS_KEY.to_vec(), encode(&self.clients.counters)?));
@@ -148,6 +160,15 @@ impl Books {
         let changed =
             self.sessions.enter_members(index, |node| members.get_node(&node).is_some() || users.contains(&node));
         changed.into_iter().for_each(|node| self.touch(node));
+    }
+
+    /// Adds `cluster` to the lineage, so that a cluster that is restored from a snapshot of this state knows of it.
+    pub fn belong_to(&mut self, cluster: Option<[u8; 16]>) {
+        let new = cluster.filter(|id| self.level >= LINEAGE_VERSION && !self.lineage.contains(id));
+        self.lineage.extend(new);
+        if self.lineage.len() > LINEAGE_MAX {
+            self.lineage.remove(1);
+        }
     }
 
     /// The cluster's level.

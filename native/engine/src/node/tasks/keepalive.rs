@@ -1,4 +1,5 @@
-//! Sends clock ticks and session keepalives while the store has TTLs or ephemeral keys (`kv::expiry`).
+//! Sends session keepalives while the store has ephemeral keys (`kv::expiry`), and the ticks of cluster versions 1
+//! and 2. Later ones come from [`super::ticker`].
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -15,11 +16,10 @@ use crate::node::core::Core;
 use crate::node::state::pending::{Pending, Reply};
 use crate::node::state::view::{Leader, View};
 use crate::node::tasks::renewals::{self, Owner};
+use crate::node::tasks::ticker::{self, TICK};
 use crate::partitions::ROOT_GROUP;
 use crate::runtime::watch;
 
-/// The pause between two ticks.
-const TICK: Duration = Duration::from_millis(500);
 /// The longest time between two ticks that counts.
 const TICK_MAX: Duration = Duration::from_secs(1);
 /// How long one command of this module may take.
@@ -40,7 +40,7 @@ pub async fn run(core: &Core) {
     std::future::pending().await
 }
 
-/// Tells the machine how much time has passed, while this node leads.
+/// Tells the machine how much time has passed, while this node leads and does not stamp its batches.
 async fn run_ticks(core: &Core, mut lives: watch::Receiver<Lives>) {
     let mut leadership = core.leadership.subscribe();
     loop {
@@ -52,6 +52,9 @@ async fn run_ticks(core: &Core, mut lives: watch::Receiver<Lives>) {
         // Time from before the first tick may have been counted by the leader before.
         let mut since: Option<Instant> = None;
         while is_led(&core.leadership.borrow(), term) && lives.borrow().need_time() {
+            if ticker::stamps(core) {
+                return;
+            }
             let elapsed = since.map_or(Duration::ZERO, |since| since.elapsed().min(TICK_MAX));
             let told = submit(core, Upkeep::Tick { term, elapsed_ms: elapsed.as_millis() as u64 }, TIMEOUT).await;
             if let Err(failure) = told {

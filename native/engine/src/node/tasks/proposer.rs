@@ -25,6 +25,7 @@ use crate::node::state::view::{Leader, View};
 use crate::node::tasks::foreign;
 use crate::node::tasks::pace::Pace;
 use crate::node::tasks::send_order::{SendOrder, Sent};
+use crate::node::tasks::ticker::Ticker;
 use crate::runtime::chance::{random_u64, wall_ms};
 
 /// Commands without an answer are sent again after this many election timeouts.
@@ -57,6 +58,7 @@ struct Proposer {
     pace: Pace,
     order: SendOrder,
     seed: u64,
+    ticker: Ticker,
 }
 
 /// Runs until the node closes; `raft` is the consensus core that is proposed to.
@@ -66,7 +68,9 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
     let seed = random_u64().unwrap_or_else(|_| wall_ms()) | 1;
     let sources = [Source::Own, Source::Members, Source::Clients];
     let (flights, order) = (FuturesUnordered::new(), SendOrder::default());
-    let mut proposer = Proposer { sources, renewed: false, core, raft, flights, pace: Pace::new(), order, seed };
+    let ticker = Ticker::new(&core);
+    let mut proposer =
+        Proposer { ticker, sources, renewed: false, core, raft, flights, pace: Pace::new(), order, seed };
     let mut leadership = proposer.core.leadership.subscribe();
     let mut office = (0, None);
     let mut tick = tokio::time::interval(Duration::from_millis(proposer.core.config.heartbeat_ms));
@@ -87,6 +91,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
         tokio::select! {
             biased;
             changed = leadership.changed() => if changed.is_err() { return },
+            () = proposer.ticker.due(&proposer.core, known.term), if known.leader == Some(Leader::Me) => {}
             // A leader's own proposals are in its log: they commit or fail, and a stale one is no reason to log it twice.
             _ = tick.tick(), if forwarding => {
                 proposer.core.pending.rewind_stale(Instant::now(), proposer.forward_timeout(0));
@@ -116,7 +121,7 @@ impl Proposer {
             return self.core.refuse_unsent(&failure);
         }
         match &view.leader {
-            Some(Leader::Me) => self.propose().await,
+            Some(Leader::Me) => self.propose(view.term).await,
             Some(Leader::Other { id, address, .. }) => {
                 self.core.forwarded.refuse_all(&Failure::not_leader());
                 if !self.core.config.forward {
@@ -134,14 +139,20 @@ impl Proposer {
         }
     }
 
-    async fn propose(&mut self) {
+    async fn propose(&mut self, term: u64) {
         while self.core.gate.is_open() && self.pace.may_go(self.flights.len()) {
-            let (batch, own, replies) = self.next_batch(true);
+            let (mut batch, stamp) = (BatchBuilder::default(), self.ticker.stamp(&self.core));
+            let tick = stamp.and_then(|stamp_ms| self.ticker.add_to(&mut batch, term, stamp_ms, self.seed));
+            let (batch, own, mut replies) = self.next_batch(batch, true);
+            replies.extend(tick);
             if batch.is_empty() {
                 return;
             }
             self.pace.gone(&batch);
-            let batch = batch.finish(wall_ms(), self.next_seed());
+            let batch = match stamp {
+                Some(stamp_ms) => batch.finish_stamped(wall_ms(), self.next_seed(), stamp_ms),
+                None => batch.finish(wall_ms(), self.next_seed()),
+            };
             let timer = self.core.diagnostics.commit_latency.start();
             let (responder, answer) = ProgressResponder::complete_only();
             let accepted = self.raft.write(batch).responder(responder).await;
@@ -160,9 +171,9 @@ impl Proposer {
         }
     }
 
-    /// The next batch, this node's own commands in it, and the senders of the others.
-    fn next_batch(&mut self, leads: bool) -> (BatchBuilder, Option<Sent>, Vec<Committed>) {
-        let (mut batch, mut own, mut replies) = (BatchBuilder::default(), None, Vec::new());
+    /// Fills `batch`. Returns it, this node's own commands in it, and the senders of the others.
+    fn next_batch(&mut self, mut batch: BatchBuilder, leads: bool) -> (BatchBuilder, Option<Sent>, Vec<Committed>) {
+        let (mut own, mut replies) = (None, Vec::new());
         // Unnumbered renewals go first, but not twice in a row while other commands wait.
         if leads && !std::mem::take(&mut self.renewed) && self.add_renewals(&mut batch, &mut replies) {
             return (batch, own, replies);
@@ -197,7 +208,7 @@ impl Proposer {
 
     fn forward(&mut self, leader: u64, address: &str) {
         while self.pace.may_go(self.flights.len()) {
-            let (batch, own, replies) = self.next_batch(false);
+            let (batch, own, replies) = self.next_batch(BatchBuilder::default(), false);
             if batch.is_empty() {
                 return;
             }

@@ -1,16 +1,18 @@
 //! Key expiry: TTLs, and ephemeral keys, which are deleted when the session of their writer ends.
 //!
 //! Time is replicated state: the sum of the leader's ticks ([`clock`]). A session is one incarnation of a node, as in
-//! `dedup`. It ends when its node fails to renew it, closes, restarts or is removed ([`sessions`]).
+//! `dedup`. It ends when its node fails to renew it, closes, restarts or is removed ([`sessions`]). Commands in stamped
+//! batches (cluster version 3) get exact deadlines, and their ticks share the budget fairly ([`backlog`]).
 //!
 //! An entry's [`Mark`] says when it expires. The index has its own keyspace, so that snapshots, digests and the
 //! journal cover it:
 //!
 //! ```text
-//! 'f' 1 deadline u64 · 0 u64 · key       := 16 zero bytes · requeue key    a TTL
+//! 'f' 1 deadline u64 · ttl u64 · key     := 16 zero bytes · requeue key    a TTL; ttl is 0, or 1 + an exact TTL
 //! 'f' 2 node u64 · incarnation u64 · key := 16 zero bytes · requeue key    an ephemeral key
 //! 'f' 3 node u64 · incarnation u64       := deadline u64 · began u64       a session and its first revision
 //! 'f' 4                                  := clock u64 · term u64 · ticks in this term u64 · deadlines u64
+//!                                           · [stamp u64 · end of the grace period u64]
 //! 'f' 5 epoch ms u64 · 0 u64 · key       := 16 zero bytes · requeue key    an expiry by the leader's wall clock
 //! 'f' 6 | 7 deadline u64 · set u64 · key := 16 zero bytes                  a [`Timer`]
 //! 'f' 8 name                             := ...                            see `queues::retention`
@@ -21,6 +23,7 @@
 //! An expired entry moves to its requeue key, or is deleted if that is empty. Integers in keys are big-endian, so keys
 //! sort by deadline. Times are in milliseconds.
 
+mod backlog;
 mod clock;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -50,12 +53,13 @@ use crate::kv::record::mark::{self, MARK_BYTES, Mark, PRESENT, SessionId};
 use crate::kv::record::{EXPIRY, Record, end_of_prefix, key_in};
 use crate::kv::state::shared::View;
 
+pub use clock::plan_next_tick;
 pub use sessions::{ALL as SESSIONS, export_sessions, import_sessions, session_start};
 pub use summary::Lives;
 pub use summary::SummaryUpdate;
 pub use timers::Timer;
 
-/// Added to each deadline: a tick may count time from before the write.
+/// No tick counts for more. Added to the deadline of an unstamped write, as a tick may count time from before it.
 pub const TICK_MAX_MS: u64 = 1_000;
 
 /// The first key byte of a log's retention state.
@@ -69,20 +73,27 @@ pub fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committed) -> R
         revision: command.index,
         left: LIVES_ENDED_MAX,
         bytes_left: LIVES_MOVED_BYTES,
+        moved_bytes: 0,
+        exhausted: false,
         locked: Vec::new(),
     };
     match upkeep {
         // Sessions cannot be renewed in a new partition before its split is published.
         Upkeep::Tick { .. } if overlay.coordination.ownership.phase() != ImportPhase::Active => {}
         Upkeep::Tick { term, elapsed_ms } if *term == command.term || planted::is(Defect::LateTickCounts) => {
-            clock::tick(overlay, command, *elapsed_ms, &mut budget)?;
+            match command.stamp_ms {
+                Some(stamp_ms) => clock::stamped_tick(overlay, command, stamp_ms, &mut budget)?,
+                None => clock::tick(overlay, command, *elapsed_ms, &mut budget)?,
+            }
+            let agenda = &mut overlay.coordination.agenda;
+            (agenda.next.backlog, agenda.locked) = (budget.exhausted, !budget.locked.is_empty());
             let queue = if budget.locked.is_empty() { waiters::leave } else { waiters::join };
             queue(overlay, Waiting::Expiry, Footprint::exclusive(budget.locked.into()), command.time_ms)?;
         }
         // A stale tick: the new leader's ticks account for the time.
         Upkeep::Tick { .. } => {}
         Upkeep::Renew { last_ms } => {
-            let began = sessions::renew(overlay, session(&command.id), *last_ms, &mut budget)?;
+            let began = sessions::renew(overlay, command, *last_ms, &mut budget)?;
             return Ok(Bytes::copy_from_slice(&began.to_le_bytes()));
         }
         Upkeep::End => sessions::end_up_to(overlay, session(&command.id), &mut budget)?,
@@ -93,11 +104,16 @@ pub fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committed) -> R
 /// The expiry mark of an entry that `writer` writes now with `life`. The inner error rejects the command.
 pub fn begin(overlay: &mut Overlay, life: Life, writer: &Committed) -> Result<Result<Mark, Failure>, Failure> {
     match life {
+        Life::Ttl(ms) if writer.stamp_ms.is_some() => {
+            // Stamps are rounded down.
+            let deadline = clock::now(overlay, writer)?.saturating_add(ms).saturating_add(1);
+            Ok(Ok(Mark::exactly_at(deadline, ms)))
+        }
         Life::Ttl(ms) => Ok(Ok(Mark::at(overlay.clock()?.ms.saturating_add(ms).saturating_add(TICK_MAX_MS)))),
         Life::Until(epoch_ms) => Ok(Ok(Mark::new(mark::UNTIL, epoch_ms, 0))),
         Life::Session => {
             let session = session(&writer.id);
-            if sessions::begin(overlay, session, writer.index)? || overlay.finishing {
+            if sessions::begin(overlay, writer)? || overlay.finishing {
                 return Ok(Ok(Mark::with(session)));
             }
             let message =
@@ -140,10 +156,16 @@ pub fn expires(stored: &[u8]) -> bool {
 
 /// When the entry `stored` expires, as an EDN value.
 pub fn describe(view: &View, stored: &[u8]) -> Result<Bytes, Failure> {
-    let fields = match Mark::of(stored).map(|mark| mark.parts()) {
+    let mark = Mark::of(stored);
+    let fields = match mark.map(|mark| mark.parts()) {
         Some((mark::AT, deadline)) => {
-            let now = Clock::of(&view.get(&key_in(EXPIRY, CLOCK))?)?.ms;
-            format!(":ttl-ms {}", deadline.saturating_sub(now + TICK_MAX_MS))
+            let left = deadline.saturating_sub(Clock::of(&view.get(&key_in(EXPIRY, CLOCK))?)?.ms);
+            let left = match mark.and_then(|mark| mark.exact_ttl()) {
+                // Until the next tick, the clock may be up to a second behind the write.
+                Some(ttl) => ttl.clamp(left.saturating_sub(1 + TICK_MAX_MS), left.saturating_sub(1)),
+                None => left.saturating_sub(TICK_MAX_MS),
+            };
+            format!(":ttl-ms {left}")
         }
         Some((mark::UNTIL, epoch_ms)) => format!(":expires-at {epoch_ms}"),
         Some((mark::WITH, _)) => ":ephemeral? true".into(),
@@ -162,6 +184,10 @@ struct ExpiryBudget {
     left: usize,
     /// How many more value bytes may be requeued; the last value may exceed this.
     bytes_left: usize,
+    /// How many value bytes were requeued.
+    moved_bytes: usize,
+    /// Something was left for lack of budget.
+    exhausted: bool,
     /// The overdue keys that intents have locked.
     locked: Vec<KeyRange>,
 }
@@ -172,12 +198,30 @@ impl ExpiryBudget {
         let locked = self.locked.len();
         for life in self.due(overlay, from, to)? {
             if self.left == 0 || self.bytes_left == 0 {
+                self.exhausted = true;
                 return Ok(false);
             }
             self.end(overlay, &life[1..])?;
             self.left -= 1;
         }
         Ok(self.locked.len() == locked)
+    }
+
+    /// Calls `expire` for each of `users` with an equal share of what those before it have left.
+    fn share<T>(
+        &mut self,
+        users: Vec<T>,
+        mut expire: impl FnMut(&mut ExpiryBudget, T) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        for (waiting, user) in (1..=users.len()).rev().zip(users) {
+            let (left, bytes_left, moved) = (self.left, self.bytes_left, self.moved_bytes);
+            let share = left.div_ceil(waiting);
+            (self.left, self.bytes_left) = (share, bytes_left.div_ceil(waiting));
+            expire(self, user)?;
+            self.left += left - share;
+            self.bytes_left = bytes_left.saturating_sub(self.moved_bytes - moved);
+        }
+        Ok(())
     }
 
     /// The first index keys of `from..to`, except those of entries that have moved to another partition or are locked.
@@ -211,6 +255,7 @@ impl ExpiryBudget {
         if let (Some(requeue_key), Some(stored)) = (requeue_key, overlay.get(key)?) {
             let value = Record::parse(&stored)?.value;
             self.bytes_left = self.bytes_left.saturating_sub(value.len());
+            self.moved_bytes += value.len();
             overlay.delete(key, self.revision)?;
             overlay.put(requeue_key, value, self.revision)?;
             return Ok(());

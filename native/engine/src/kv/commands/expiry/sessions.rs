@@ -2,17 +2,17 @@
 
 use bytes::Buf;
 
-use super::{ExpiryBudget, TICK_MAX_MS};
+use super::{ExpiryBudget, TICK_MAX_MS, clock};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::SESSION_MS;
+use crate::base::machine::Committed;
 use crate::kv::commands::overlay::Overlay;
 use crate::kv::op::{MovedSession, Span};
 use crate::kv::record::SharedBytes;
-use crate::kv::record::mark::{MARK_BYTES, Mark, SessionId, WITH};
+use crate::kv::record::mark::{MARK_BYTES, Mark, SESSION, SessionId, WITH};
 use crate::kv::record::{EXPIRY, end_of_prefix, just_after, key_in};
 use crate::kv::state::shared::View;
 
-const SESSION: u8 = 3;
 const OVER: u64 = 0;
 /// The keys of all sessions, with their keyspace byte, are in this range.
 pub const ALL: ([u8; 2], [u8; 2]) = ([EXPIRY, SESSION], [EXPIRY, SESSION + 1]);
@@ -24,10 +24,11 @@ struct Session {
     began: u64,
 }
 
-/// Extends `session` to at least [`SESSION_MS`] from now, for a write of an ephemeral key. False if it has expired and
-/// its keys are still being deleted.
-pub fn begin(overlay: &mut Overlay, session: SessionId, revision: u64) -> Result<bool, Failure> {
-    let until = deadline(overlay, SESSION_MS)?;
+/// Extends the session of `writer` to at least [`SESSION_MS`] from now, for a write of an ephemeral key. False if it
+/// has expired and its keys are still being deleted.
+pub fn begin(overlay: &mut Overlay, writer: &Committed) -> Result<bool, Failure> {
+    let (session, revision) = (super::session(&writer.id), writer.index);
+    let until = deadline(clock::now(overlay, writer)?, SESSION_MS);
     let began = match read(overlay, session)? {
         Some(present) if present.deadline == OVER => return Ok(false),
         Some(present) if present.deadline >= until => return Ok(true),
@@ -37,20 +38,21 @@ pub fn begin(overlay: &mut Overlay, session: SessionId, revision: u64) -> Result
     Ok(true)
 }
 
-/// Extends `session` to `last_ms` from now if it has entries, and returns its first revision. Ends its node's earlier
-/// sessions.
+/// Extends the session of `command` to `last_ms` from now if it has entries, and returns its first revision. Ends its
+/// node's earlier sessions.
 pub fn renew(
     overlay: &mut Overlay,
-    session: SessionId,
+    command: &Committed,
     last_ms: u64,
     budget: &mut ExpiryBudget,
 ) -> Result<u64, Failure> {
+    let session = super::session(&command.id);
     if let Some(earlier) = session.incarnation.checked_sub(1) {
         end_up_to(overlay, SessionId { incarnation: earlier, ..session }, budget)?;
     }
     let present = read(overlay, session)?.filter(|session| session.deadline != OVER);
     let Some(Session { began, .. }) = present else { return Ok(0) };
-    let deadline = deadline(overlay, last_ms)?;
+    let deadline = deadline(clock::now(overlay, command)?, last_ms);
     write(overlay, session, Some(Session { deadline, began }))?;
     Ok(began)
 }
@@ -64,23 +66,23 @@ pub fn end_up_to(overlay: &mut Overlay, session: SessionId, budget: &mut ExpiryB
     Ok(())
 }
 
-/// Ends the sessions that were not renewed until `now`.
-pub fn end_overdue(overlay: &mut Overlay, now: u64, budget: &mut ExpiryBudget) -> Result<(), Failure> {
-    // One sequential pass. An index by deadline would change the replicated state, and cost each renewal two writes.
+/// The sessions that were not renewed until `now`, in order. Reads each session about once per TTL.
+pub fn overdue(overlay: &mut Overlay, now: u64) -> Result<Vec<SessionId>, Failure> {
     let mut overdue = Vec::new();
-    overlay.scan(&ALL.0, &ALL.1, |sessions| {
-        for item in sessions {
-            let (key, stored) = item?;
-            if parse(Some(stored))?.is_some_and(|session| session.deadline <= now) {
-                overdue.push(parse_key(&key)?);
-            }
+    // Looking ahead replaces outdated bounds before the leader would tick for them.
+    for session in overlay.coordination.agenda.take_sessions(now + TICK_MAX_MS) {
+        let Some(Session { deadline, .. }) = read(overlay, session)? else { continue };
+        overlay.coordination.agenda.note_session(session, deadline);
+        if deadline <= now {
+            overdue.push(session);
         }
-        Ok::<_, Failure>(())
-    })?;
-    overdue.into_iter().try_for_each(|session| end(overlay, session, budget))
+    }
+    overdue.sort();
+    Ok(overdue)
 }
 
-fn end(overlay: &mut Overlay, session: SessionId, budget: &mut ExpiryBudget) -> Result<(), Failure> {
+/// Ends `session`, or marks it as over if the budget does not cover its keys.
+pub fn end(overlay: &mut Overlay, session: SessionId, budget: &mut ExpiryBudget) -> Result<(), Failure> {
     let from = key_in(EXPIRY, &Mark::with(session).key(b""));
     let all = budget.remove(overlay, &from, &end_of_prefix(&from))?;
     // The next tick ends what is left.
@@ -125,7 +127,7 @@ pub fn import_sessions(overlay: &mut Overlay, live: &[MovedSession], revision: u
     for owner in owners {
         write(overlay, owner, Some(Session { deadline: OVER, began: revision }))?;
     }
-    let grace = deadline(overlay, SESSION_MS)?;
+    let grace = deadline(overlay.clock()?.ms, SESSION_MS);
     live.iter().try_for_each(|&MovedSession { node, incarnation, deadline, began }| {
         write(overlay, SessionId { node, incarnation }, Some(Session { deadline: deadline.max(grace), began }))
     })
@@ -140,8 +142,10 @@ pub fn parse_key(key: &[u8]) -> Result<SessionId, Failure> {
     Ok(SessionId { node: numbers.get_u64(), incarnation: numbers.get_u64() })
 }
 
-fn deadline(overlay: &mut Overlay, last_ms: u64) -> Result<u64, Failure> {
-    Ok(overlay.clock()?.ms.saturating_add(last_ms).saturating_add(TICK_MAX_MS))
+/// Sessions keep their slack in stamped batches too. It covers what an outage adds to the clock, and an owner whose
+/// clock is slower than the leader's.
+fn deadline(now: u64, last_ms: u64) -> u64 {
+    now.saturating_add(last_ms).saturating_add(TICK_MAX_MS)
 }
 
 fn key(session: SessionId) -> Vec<u8> {

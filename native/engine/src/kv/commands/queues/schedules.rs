@@ -108,13 +108,17 @@ fn follow_correction(step: &mut Step) -> Result<(), Failure> {
     set_latest(step, now)
 }
 
-pub fn fire_due(step: &mut Step) -> Result<(), Failure> {
+/// Returns whether the budget ran out, so that more may be due.
+pub fn fire_due(step: &mut Step) -> Result<bool, Failure> {
     follow_correction(step)?;
     let (mut waiting, mut waiting_bytes) = (0, 0);
     // Half of the budget is left for retention.
-    for key in Timer::Schedule.due(step.overlay, step.command.time_ms, step.budget.removals / 2)? {
+    let max = step.budget.removals / 2;
+    let due = Timer::Schedule.due(step.overlay, step.command.time_ms, max)?;
+    let backlog = due.len() == max;
+    for key in due {
         if step.budget.is_spent() {
-            break;
+            return Ok(true);
         }
         match fire(step, &key)? {
             Fired::Enqueued(schedule) => schedule.write(step, &key, schedule.next)?,
@@ -129,7 +133,7 @@ pub fn fire_due(step: &mut Step) -> Result<(), Failure> {
             Fired::Ended => step.delete(&key).map(drop)?,
         }
     }
-    Ok(())
+    Ok(backlog)
 }
 
 enum Fired {

@@ -106,6 +106,7 @@ pub fn activate(overlay: &mut Overlay) -> Result<(), Abort> {
     overlay.coordination.ownership.check_open().map_err(Abort::Refused)?;
     if overlay.coordination.ownership.phase() == ImportPhase::Open {
         set_state(overlay, ImportState { phase: ImportPhase::Active, ..current(overlay) })?;
+        overlay.coordination.agenda.hurry();
     }
     Ok(())
 }

@@ -1,0 +1,141 @@
+//! Stamps the batches of a store's leader with its monotonic time, and adds a tick when one is due.
+//!
+//! Ticks come twice a second while the store has deadlines, when the earliest one is due, and without a pause under a
+//! backlog. They bypass the submission window and are never resent, since the next one covers the same time. Only one
+//! is on its way, so the clock stops soon when nothing commits or applies, and sessions cannot be renewed either.
+
+use std::future::pending;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until};
+
+use crate::base::command::{BatchBuilder, CommandId};
+use crate::base::error::Failure;
+use crate::kv::op::Upkeep;
+use crate::kv::{Lives, NextTick};
+use crate::node::core::Core;
+use crate::partitions::map::CONTROL_NODE;
+use crate::runtime::chance::wall_ms;
+use crate::runtime::watch;
+
+/// The first cluster version with stamps.
+const STAMPED_VERSION: u16 = 3;
+/// The pause between two regular ticks.
+pub const TICK: Duration = Duration::from_millis(500);
+/// The pause shrinks so that stamps are no further apart than this. The clock would lose what exceeds a second.
+const GAP_MAX: Duration = Duration::from_millis(900);
+/// Deadlines that are closer together share a tick.
+const GAP_MIN: Duration = Duration::from_millis(20);
+/// How long to wait for a committed tick to be applied. A snapshot may have replaced it.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Whether this node stamps its batches when it leads.
+pub fn stamps(core: &Core) -> bool {
+    core.reader.is_some() && core.applier.progress.borrow().level >= STAMPED_VERSION
+}
+
+/// The last tick that was proposed.
+struct Last {
+    term: u64,
+    stamp_ms: u64,
+    progress: Progress,
+}
+
+enum Progress {
+    Proposed(oneshot::Receiver<Result<(), Failure>>),
+    Committed(Instant),
+    /// Applied, or given up, at this time.
+    Done(Instant),
+}
+
+/// The ticks of one proposer.
+pub struct Ticker {
+    /// Stamps count from here, so they never include time from before this proposer.
+    origin: Instant,
+    /// `None` without a store.
+    store: Option<(watch::Receiver<Lives>, watch::Receiver<NextTick>)>,
+    last: Option<Last>,
+    /// The next batch gets a tick.
+    wanted: bool,
+}
+
+impl Ticker {
+    pub fn new(core: &Core) -> Ticker {
+        let store = core.reader.as_ref().map(|reader| (reader.lives(), reader.next_tick()));
+        Ticker { origin: Instant::now(), store, last: None, wanted: false }
+    }
+
+    /// The stamp for a batch that is made now, if the cluster uses them.
+    pub fn stamp(&self, core: &Core) -> Option<u64> {
+        stamps(core).then(|| self.origin.elapsed().as_millis() as u64)
+    }
+
+    /// Adds a tick to `batch` if one is due, and returns where to report whether the batch was committed. Ticks have
+    /// the term as their incarnation, and a `random` sequence number.
+    pub fn add_to(
+        &mut self,
+        batch: &mut BatchBuilder,
+        term: u64,
+        stamp_ms: u64,
+        random: u64,
+    ) -> Option<oneshot::Sender<Result<(), Failure>>> {
+        if !std::mem::take(&mut self.wanted) {
+            return None;
+        }
+        let last = self.last.as_ref().filter(|last| last.term == term);
+        let elapsed_ms = last.map_or(0, |last| stamp_ms - last.stamp_ms);
+        let id = CommandId { node: CONTROL_NODE, incarnation: term, sequence: random >> 1 };
+        batch.push(&id, 0, &Upkeep::Tick { term, elapsed_ms }.encode());
+        let (report, committed) = oneshot::channel();
+        self.last = Some(Last { term, stamp_ms, progress: Progress::Proposed(committed) });
+        Some(report)
+    }
+
+    /// Resolves when the leader of `term` should tick, and then not again before [`Ticker::add_to`]. Cancel-safe.
+    pub async fn due(&mut self, core: &Core, term: u64) {
+        let Some((lives, next_tick)) = self.store.as_mut().filter(|_| !self.wanted) else { return pending().await };
+        if !stamps(core) {
+            let mut progress = core.applier.progress.subscribe();
+            // `core` keeps this channel open, and those of the store.
+            drop(progress.wait_for(|progress| progress.level >= STAMPED_VERSION).await);
+        }
+        loop {
+            drop(lives.wait_for(Lives::need_time).await);
+            let Some(last) = self.last.as_mut().filter(|last| last.term == term) else { break };
+            let next = *next_tick.borrow_and_update();
+            let (now, applied) = (Instant::now(), next.term == term && next.stamp_ms >= last.stamp_ms);
+            let stamped = self.origin + Duration::from_millis(next.stamp_ms);
+            let wake = match &mut last.progress {
+                Progress::Proposed(committed) => {
+                    let committed = matches!(committed.await, Ok(Ok(())));
+                    last.progress = (if committed { Progress::Committed } else { Progress::Done })(Instant::now());
+                    continue;
+                }
+                Progress::Committed(at) if !applied && now < *at + APPLY_TIMEOUT => *at + APPLY_TIMEOUT,
+                Progress::Committed(_) => {
+                    last.progress = Progress::Done(now);
+                    continue;
+                }
+                Progress::Done(at) if applied => wake_time(&next, stamped, *at, now),
+                // A new leader refuses proposals until a quorum has confirmed it.
+                Progress::Done(at) => *at + GAP_MIN,
+            };
+            if wake <= now {
+                break;
+            }
+            tokio::select! { biased; _ = next_tick.changed() => {}, () = sleep_until(wake) => {} }
+        }
+        self.wanted = true;
+    }
+}
+
+/// When to follow a tick that was `stamped` and `applied` at these times.
+fn wake_time(next: &NextTick, stamped: Instant, applied: Instant, now: Instant) -> Instant {
+    if next.backlog {
+        return now;
+    }
+    let until = |deadline: u64, from: u64| Duration::from_millis(deadline.saturating_sub(from)).min(GAP_MAX);
+    let deadline = (stamped + until(next.deadline_ms, next.clock_ms)).min(now + until(next.epoch_ms, wall_ms()));
+    deadline.min(applied + TICK).max(stamped + GAP_MIN)
+}
