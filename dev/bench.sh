@@ -30,6 +30,7 @@ data          no     7  bench.data
 queues        no    14  bench.queues
 java          no     7  bench.java
 waiting       no     7  bench.waiting
+timers        no     7  bench.timers
 starts        no     7  bench.starts
 writers       no     7  -
 compare       no    20  -
