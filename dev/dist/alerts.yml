@@ -64,6 +64,10 @@ groups:
         expr: quorate_failure_tolerance{group!~"partition-.*"} == 0 and quorate_leader == 1 and quorate_voters > 1
         for: 5m
         annotations: {summary: "The cluster of {{ $labels.instance }} loses its quorum if one more voter fails"}
+      - alert: QuorateZoneLossNotSurvivable
+        expr: quorate_survives_zone_loss == 0
+        for: 15m
+        annotations: {summary: "The cluster of {{ $labels.instance }} may not survive the loss of a zone; see quorate status"}
       - alert: QuorateCertificateExpiring
         expr: quorate_certificate_expiring == 1
         for: 1m

@@ -71,6 +71,13 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: {app.kubernetes.io/name: quorate}
+      # A preference, so that pods also start on nodes without zones. quorate status says whether it was met.
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: quorate}
       containers:
         - name: quorate
           image: registry.example/quorate:0.5.0
@@ -82,6 +89,10 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
+            # Kubernetes 1.35 and later copy this label from the node. If it is missing, the server has no zone.
+            - name: QUORATE_ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
             - {name: HOST, value: $(NAME).quorate-peers.$(NAMESPACE).svc}
             - name: CLUSTER
               value: >-

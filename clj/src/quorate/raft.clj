@@ -350,6 +350,7 @@
       :election                             the last election that it saw: {:cause :term :ms-ago}
       :fsync                                {:count :entries :bytes :last-us :mean-us :max-us :recent-us :pending-us}
       :voters :failure-tolerance            the number of voters, and how many more may fail (nil on a follower)
+      :zone :zones                          with zones: its own; {:survives? :critical :advice :voters [{:name :zone}]}
       :storage                              of a store: {:engine :keys :data-bytes :disk-bytes :compactions :compaction}
       :disk                                 {:free-bytes :total-bytes} of the data directory's file system
       :certificates                         with TLS: [{:kind :file :expires-ms :expiring} ...]

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use edn_rs::Edn;
-use quorate_engine::config::{ClientConfig, ClientPort, MachineKind, NodeConfig, TlsFiles, TransportKind};
+use quorate_engine::config::{ClientConfig, ClientPort, MachineKind, NodeConfig, TlsFiles, TokenSource, TransportKind};
 use quorate_engine::partitions::Layout;
 use quorate_engine::{Failure, Storage};
 use tracing::level_filters::LevelFilter;
@@ -146,6 +146,7 @@ fn read_node(fields: &mut Fields) -> Result<NodeConfig, Failure> {
     set(&mut config.read_replica, fields.flag("read-replica")?);
     set(&mut config.read_replica_ttl_ms, fields.number("read-replica-ttl-ms")?);
     set(&mut config.client_ttl_ms, fields.number("client-ttl-ms")?);
+    config.zone = fields.string("zone")?;
     config.split_bytes = fields.number("split-bytes")?;
     config.clients = fields.client_port()?;
     let (borders, everywhere) = (fields.keys("split-at")?, fields.keys("everywhere")?);
@@ -168,6 +169,10 @@ fn read_client(fields: &mut Fields) -> Result<ClientConfig, Failure> {
     let mut config = ClientConfig::new(name, fields.strings("servers")?.ok_or_else(|| missing("servers"))?);
     // The usual error would quote the secret.
     config.token = fields.string("token").map_err(|_| Failure::invalid(":token must be a string."))?;
+    let supplier = fields.flag("token-supplier")?.and_then(|given| given.then_some(TokenSource::Host));
+    config.token_source = fields.string("token-file")?.map(|path| TokenSource::File(path.into())).or(supplier);
+    set(&mut config.discover, fields.flag("discover")?);
+    set(&mut config.rejoin, fields.flag("rejoin")?);
     config.ca = fields.string("ca")?.map(PathBuf::from);
     config.group = fields.string("group")?;
     set(&mut config.insecure, fields.flag("insecure")?);
@@ -295,6 +300,7 @@ impl Fields {
         };
         let mut port = ClientPort::new(fields.string("listen")?.ok_or_else(|| missing("listen in :clients"))?);
         set(&mut port.tokens, fields.strings("tokens")?);
+        port.advertise = fields.string("advertise")?;
         set(&mut port.max, fields.number("max")?.map(|max| max as usize));
         fields.refuse_unknown()?;
         Ok(Some(port))

@@ -14,8 +14,11 @@ use crate::base::storage::Storage;
 use crate::datadir::group_dir;
 use crate::partitions::{GROUP_PREFIX, Layout, group_name};
 
-pub use client::{CLIENT_SESSION_MS_MAX, CLIENT_TTL_MS, CLIENTS_MAX, ClientConfig, ClientPort, TOKEN_BYTES_MAX};
-pub(crate) use validation::{check_address, plain_text_refused};
+pub use client::{
+    CLIENT_SESSION_MS_MAX, CLIENT_TTL_MS, CLIENTS_MAX, ClientConfig, ClientPort, TOKEN_BYTES_MAX, TokenSource,
+};
+pub(crate) use client::{check_advertised, names_loopback};
+pub(crate) use validation::{check_address, check_zone, plain_text_refused};
 
 /// Which state machine a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,6 +142,8 @@ pub struct NodeConfig {
     pub split_bytes: Option<u64>,
     /// After how long without an answer other servers get the partitions of one.
     pub replace_after_ms: u64,
+    /// The servers of one zone can fail together, so a partition's replicas are spread over zones.
+    pub zone: Option<String>,
     /// The port for clients; always `None` in groups and partitions, which the node's port serves.
     pub clients: Option<ClientPort>,
     /// How long an idle client stays registered; tests shorten it.
@@ -151,6 +156,9 @@ pub struct NodeConfig {
     /// The level that the node claims, see [`crate::node::tasks::cluster_version`]; tests claim that of an earlier release.
     #[doc(hidden)]
     pub level: u16,
+    /// Whether it uses and offers relays around broken links; tests that need a single link to stay broken turn it off.
+    #[doc(hidden)]
+    pub relay: bool,
 }
 
 /// Default of [`NodeConfig::heartbeat_ms`].
@@ -232,11 +240,13 @@ impl NodeConfig {
             partitions: None,
             split_bytes: None,
             replace_after_ms: REPLACE_AFTER_MS,
+            zone: None,
             clients: None,
             client_ttl_ms: CLIENT_TTL_MS,
             read_replica: false,
             read_replica_ttl_ms: READ_REPLICA_TTL_MS,
             level: CLUSTER_VERSION,
+            relay: true,
         }
     }
 

@@ -8,10 +8,12 @@ import java.io.OutputStream;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
+import java.util.stream.Collectors;
 
 /**
  * Monitors and administers a cluster. See {@link KvStore#cluster}. Membership changes and backups need a member; a
@@ -38,6 +40,25 @@ public final class Cluster {
     public record Server(String name, String address, boolean voter) {
         static Server of(Object member) {
             return new Server(Clj.text(member, "name"), Clj.text(member, "address"), Clj.truth(member, "voter"));
+        }
+    }
+
+    /**
+     * Whether the cluster survives the loss of a zone.
+     *
+     * @param survives true if the cluster and all partitions keep their quorums if any one zone fails now
+     * @param voters the zone of each voter that has reported one
+     * @param critical the zones that the cluster or a partition cannot do without
+     * @param advice what would stop and what to do, or null if it survives
+     */
+    public record Zones(boolean survives, Map<String, String> voters, List<String> critical, String advice) {
+        static Zones of(Object zones) {
+            Map<String, String> voters = Clj.list(Clj.get(zones, "voters"), voter -> voter).stream()
+                    .filter(voter -> Clj.get(voter, "zone") != null)
+                    .collect(Collectors.toUnmodifiableMap(
+                            voter -> Clj.text(voter, "name"), voter -> Clj.text(voter, "zone")));
+            List<String> critical = Clj.list(Clj.get(zones, "critical"), String.class::cast);
+            return new Zones(Clj.truth(zones, "survives?"), voters, critical, Clj.text(zones, "advice"));
         }
     }
 
@@ -75,6 +96,15 @@ public final class Cluster {
      */
     public List<Server> members() {
         return Clj.list(Clj.get(status(), "members"), Server::of);
+    }
+
+    /**
+     * Tells whether the cluster survives the loss of a {@link ServerOptions#zone zone}.
+     *
+     * @return this server's view; empty on a client, and if no voter has a zone
+     */
+    public Optional<Zones> zones() {
+        return Optional.ofNullable(Clj.get(status(), "zones")).map(Zones::of);
     }
 
     /**

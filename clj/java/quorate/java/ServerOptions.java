@@ -134,6 +134,18 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     }
 
     /**
+     * Names the zone of this server, such as its data centre. Once every voter has one, the replicas of partitions are
+     * spread over zones. See {@link Cluster#zones}.
+     *
+     * @param name without spaces
+     * @return this object
+     */
+    public B zone(String name) {
+        Args.given(name, "name");
+        return set("zone", name);
+    }
+
+    /**
      * Opens the client port, for {@link Quorate#connect}. Beyond loopback it requires {@link #tls} and a token.
      *
      * @param listen {@code host:port}; for port 0, see {@link Cluster#clientAddress}
@@ -165,6 +177,18 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
      */
     public B maxClients(int connections) {
         return setForClients("max", Args.atLeast(1, connections, "connections"));
+    }
+
+    /**
+     * Sets the address that clients are told when they {@link ClientOptions#discoverServers discover servers}.
+     *
+     * @param address {@code host:port}; defaults to that of the {@link #clients client port}, with the host of the Raft
+     *     address in place of a wildcard
+     * @return this object
+     */
+    public B advertiseClients(String address) {
+        Args.given(address, "address");
+        return setForClients("advertise", address);
     }
 
     private B setForClients(String name, Object value) {

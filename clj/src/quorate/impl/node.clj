@@ -210,6 +210,7 @@
                     :callbacks-waiting (pending/waiting (:pending rt)))
        (:client? rt)  (-> (dissoc :voted-for :foreign-peers :diverged) (update :failed abi/error-keywords))
        (:partitions raw) (partitions/readable (partial server rt))
+       (:zones raw)   (update-in [:zones :voters] (partial mapv #(update % :name (partial server rt))))
        (:split raw)   (update :split partitions/readable-split)
        (:unsplittable raw) (update :unsplittable partitions/readable-reasons)
        @(:last-error rt) (assoc :last-error @(:last-error rt))

@@ -9,10 +9,19 @@ use super::{
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{GROUP_NAME_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX};
 
+/// Fails with `Invalid` unless `zone` can name a zone.
+pub(crate) fn check_zone(zone: &str) -> Result<(), Failure> {
+    if (1..=NAME_BYTES_MAX).contains(&zone.len()) && !zone.contains(|c: char| c.is_whitespace() || c.is_control()) {
+        return Ok(());
+    }
+    Err(Failure::invalid(format!(":zone must have 1 to {NAME_BYTES_MAX} bytes, and no space or control character.")))
+}
+
 impl NodeConfig {
     /// Checks everything that can be checked before the node touches disk or network. Fails with `Invalid`.
     pub fn validate(&self) -> Result<(), Failure> {
         self.validate_names()?;
+        self.zone.as_deref().map_or(Ok(()), check_zone)?;
         match self.transport {
             TransportKind::Either if self.listen.is_some() || self.tls.is_some() || !self.address().is_empty() => {
                 return Err(Failure::invalid(

@@ -31,6 +31,7 @@ use crate::node::state::problems::Problem;
 use crate::node::state::view::View;
 use crate::node::tasks::addresses;
 use crate::node::tasks::bootstrap;
+use crate::node::tasks::bottleneck;
 use crate::node::tasks::client_expiry;
 use crate::node::tasks::cluster_version;
 use crate::node::tasks::digest_exchange;
@@ -45,12 +46,14 @@ use crate::node::tasks::membership::departure::Departure;
 use crate::node::tasks::membership::{self, read_replica, replica_registry};
 use crate::node::tasks::proposer;
 use crate::node::tasks::reads;
+use crate::node::tasks::relays;
 use crate::node::tasks::removal_check;
 use crate::node::tasks::resources;
 use crate::node::tasks::single_voter;
 use crate::node::tasks::step_down;
 use crate::node::tasks::tokens;
 use crate::node::tasks::watchdog;
+use crate::node::tasks::zones;
 use crate::raft_types::{LogId, Member, MemberKind, Membership};
 use crate::runtime::aligned;
 use crate::runtime::durable::blocking;
@@ -97,9 +100,11 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
             foreign::watch(&core).boxed(),
             resources::watch(&core).boxed(),
             watchdog::run(&core).boxed(),
+            relays::run(&core).boxed(),
             watch_deadlines(core.clone()).boxed(),
             reads::run(core.clone()).boxed(),
             tokens::run(&core).boxed(),
+            zones::run(&core).boxed(),
             carry(&core).boxed(),
         ]);
         tokio::select! {
@@ -219,6 +224,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(keepalive::run(core).boxed(), "Time and sessions ended."),
         ends(client_expiry::run(core).boxed(), "Client expiry ended."),
         ends(step_down::when_unfit(core, raft).boxed(), "The fitness check ended."),
+        ends(bottleneck::run(core, raft).boxed(), "The speed check ended."),
         ends(step_down::without_quorum(core, raft).boxed(), "The quorum check ended."),
         ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The host monitor ended."),
     ])

@@ -217,7 +217,8 @@ mod tests {
     /// The payload of a backup with one part.
     fn packed(dir: &SnapshotDir, mut state: &[u8]) -> Vec<u8> {
         let partitioned = Layout { replicas: 3, borders: vec![b"m".into()], everywhere: Vec::new() };
-        let mut writer = Writer::begin(dir, &crate::partitions::placement::first(&partitioned, &["a".into()])).unwrap();
+        let mut writer =
+            Writer::begin(dir, &crate::partitions::placement::first(&partitioned, &["a".into()], &[].into())).unwrap();
         writer.head(&Head { meta: SnapshotMeta::default(), index: 7, notes: vec![(vec![1], vec![2])] }).unwrap();
         while !state.is_empty() {
             writer.piece(&cut_piece(&mut state).unwrap()).unwrap();

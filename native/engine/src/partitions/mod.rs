@@ -1,5 +1,5 @@
 //! The data model of a partitioned store: key ranges ([`Layout`]), their assignment to servers (`map`), balancing
-//! (`placement`) and the `backup` format. `node::partitions` acts on it.
+//! (`placement`, `zones`) and the `backup` format. `node::partitions` acts on it.
 
 pub(crate) mod backup;
 mod layout;
@@ -8,10 +8,12 @@ pub(crate) mod placement;
 pub(crate) mod recovery;
 pub(crate) mod split_keys;
 pub(crate) mod splits;
+pub(crate) mod zones;
 
 pub use layout::Layout;
 pub(crate) use layout::{Piece, ROOT_GROUP, Routes, Split, end_of, hex};
 pub use recovery::{RECOVERY_WARNING, RecoverFrom, Survivor, Survivors};
+pub use zones::ZoneStatus;
 
 /// What the names of the partitions' groups begin with.
 pub(crate) const GROUP_PREFIX: &str = "partition-";

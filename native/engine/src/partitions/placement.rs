@@ -1,7 +1,9 @@
-//! Where replicas and leaders should be: a function of the map and of which servers answer.
+//! Where replicas and leaders should be: a function of the map, of which servers answer, and of their zones.
 //!
-//! Repairs come first, then replica balance, then leader balance. A server receives one replica at a time. Rebalancing
-//! pauses while a server is temporarily down, and during a split.
+//! Repairs come first, then the spread over zones, then replica balance, then leader balance. A server receives one
+//! replica at a time. Rebalancing pauses while a server is temporarily down, and during a split.
+//!
+//! It always ends: a move either leaves fewer pairs of replicas in one zone, or as many and a more even load.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,46 +22,66 @@ pub enum Health {
 /// The voters of the cluster.
 pub type Servers = BTreeMap<String, Health>;
 
+/// The zones of the servers that have one. Any other server shares its zone with nobody.
+pub type Zones = BTreeMap<String, String>;
+
 /// New servers for a partition.
 type Move = (u16, Vec<String>);
 
 /// The first map of a store on `servers`, of which there is at least one.
-pub fn first(layout: &Layout, servers: &[String]) -> Map {
+pub fn first(layout: &Layout, servers: &[String], zones: &Zones) -> Map {
     let (mut in_turn, replicas) = (servers.iter().cloned().cycle(), layout.replicas.min(servers.len()));
     let partition = |_| Partition { servers: in_turn.by_ref().take(replicas).collect(), ..Partition::default() };
     let partitions = (0..layout.partitions()).map(partition).collect();
     let mut map = Map { epoch: 0, layout: layout.clone(), partitions, draining: [].into(), splits: Default::default() };
     let servers: Servers = servers.iter().map(|server| (server.clone(), Health::Up)).collect();
-    while let Some(moves) = Planner::new(&map, &servers).spread_leaders() {
+    // Nothing has to be copied yet, so the partitions count as running, and moves as finished at once.
+    map.partitions.iter_mut().for_each(|partition| partition.cluster = Some([0; 16]));
+    let better = |planner: Planner| planner.spread_over_zones().or_else(|| planner.spread_replicas());
+    while let Some((number, chosen)) = better(Planner::new(&map, &servers, zones)) {
+        map.partitions[usize::from(number) - 1].servers = chosen;
+    }
+    map.partitions.iter_mut().for_each(|partition| partition.cluster = None);
+    while let Some(moves) = Planner::new(&map, &servers, zones).spread_leaders() {
         map.apply(Control::Place { epoch: map.epoch, moves });
     }
     map
 }
 
 /// The next change of `map`, if one is due.
-pub fn next(map: &Map, servers: &Servers) -> Option<Control> {
-    let planner = Planner::new(map, servers);
-    let calm = map.splits.current.is_none()
-        && map.draining.is_empty()
-        && servers.values().all(|health| *health != Health::Down);
+pub fn next(map: &Map, servers: &Servers, zones: &Zones) -> Option<Control> {
+    let planner = Planner::new(map, servers, zones);
+    let calm = planner.is_calm();
     let repair = map.numbered().find_map(|(number, partition)| Some((number, planner.repair(partition)?)));
-    let moves = match repair.or_else(|| planner.spread_replicas().filter(|_| calm)) {
+    let improvement = || {
+        let allowed = calm && !planner.lacks_zones();
+        allowed.then(|| planner.spread_over_zones().or_else(|| planner.spread_replicas()))?
+    };
+    let moves = match repair.or_else(improvement) {
         Some(one) => vec![one],
-        None if calm && map.partitions.iter().all(Partition::is_settled) => planner.spread_leaders()?,
+        None if calm && map.partitions.iter().all(|one| one.is_settled() || planner.is_dead(one)) => {
+            planner.spread_leaders()?
+        }
         None => return None,
     };
     Some(Control::Place { epoch: map.epoch, moves })
 }
 
-/// The servers for a new partition: those with the fewest replicas, and unreachable ones only for lack of others.
-pub fn for_child(map: &Map, servers: &Servers) -> Vec<String> {
-    let planner = Planner::new(map, servers);
-    let (is_down, led) = (|server: &str| servers[server] != Health::Up, |server| planner.led_by(server).count());
-    let mut chosen: Vec<&str> = servers.keys().map(String::as_str).collect();
-    chosen.sort_by_key(|server| (map.draining.contains(*server), is_down(server), map.held_by(server), led(*server)));
-    chosen.truncate(replicas(map, servers));
-    chosen.sort_by_key(|server| (is_down(server), led(*server)));
-    chosen.into_iter().map(String::from).collect()
+/// The servers for a new partition: in different zones, with the fewest replicas, and unreachable ones only for lack of
+/// others.
+pub fn for_child(map: &Map, servers: &Servers, zones: &Zones) -> Vec<String> {
+    let planner = Planner::new(map, servers, zones);
+    let is_down = |server: &str| servers[server] != Health::Up;
+    let mut chosen: Vec<String> = Vec::new();
+    for _ in 0..replicas(map, servers) {
+        let best = servers.keys().filter(|server| !chosen.contains(server)).min_by_key(|server| {
+            let load = (map.held_by(server), planner.led_by(server).count());
+            (map.draining.contains(*server), is_down(server), planner.neighbours(server, &chosen), load)
+        });
+        chosen.extend(best.cloned());
+    }
+    chosen.sort_by_key(|server| (is_down(server), planner.led_by(server).count()));
+    chosen
 }
 
 /// How many servers should have each partition.
@@ -70,17 +92,47 @@ pub fn replicas(map: &Map, servers: &Servers) -> usize {
 struct Planner<'a> {
     map: &'a Map,
     servers: &'a Servers,
+    zones: &'a Zones,
     /// The servers that can accept replicas, with their replica counts, ascending.
     takers: Vec<(usize, &'a str)>,
 }
 
 impl<'a> Planner<'a> {
-    fn new(map: &'a Map, servers: &'a Servers) -> Planner<'a> {
+    fn new(map: &'a Map, servers: &'a Servers, zones: &'a Zones) -> Planner<'a> {
         let able = servers.iter().filter(|(server, health)| **health == Health::Up && !map.draining.contains(*server));
         let load = |server: &str| map.partitions.iter().filter(|partition| partition.is_on(server)).count();
         let mut takers: Vec<_> = able.map(|(server, _)| (load(server), server.as_str())).collect();
         takers.sort_unstable();
-        Planner { map, servers, takers }
+        Planner { map, servers, zones, takers }
+    }
+
+    /// Whether the loads will stay as they are. A split or a drain that waits for a dead partition changes nothing.
+    fn is_calm(&self) -> bool {
+        let is_dead = |number| self.map.partition(number).is_some_and(|partition| self.is_dead(partition));
+        let is_stuck = |server: &String| {
+            let mut held = self.map.partitions.iter().filter(|partition| partition.is_held_by(server)).peekable();
+            held.peek().is_some() && held.all(|partition| self.is_dead(partition))
+        };
+        self.map.splits.current.as_ref().is_none_or(|plan| is_dead(plan.parent) || is_dead(plan.child))
+            && self.map.draining.iter().all(is_stuck)
+            && self.servers.values().all(|health| *health != Health::Down)
+    }
+
+    /// Whether only some servers have a zone. A move could then undo the spread, or be undone soon.
+    fn lacks_zones(&self) -> bool {
+        let zoned = self.takers.iter().filter(|(_, server)| self.zones.contains_key(*server)).count();
+        0 < zoned && zoned < self.takers.len()
+    }
+
+    /// How many of `others` are in the zone of `server`.
+    fn neighbours(&self, server: &str, others: &[String]) -> usize {
+        let Some(zone) = self.zones.get(server) else { return 0 };
+        others.iter().filter(|other| *other != server && self.zones.get(*other) == Some(zone)).count()
+    }
+
+    /// Twice the pairs of `servers` that share a zone. It is lowest when they are spread most evenly.
+    fn crowding(&self, servers: &[String]) -> usize {
+        servers.iter().map(|server| self.neighbours(server, servers)).sum()
     }
 
     fn is_receiving(&self, server: &str) -> bool {
@@ -92,6 +144,15 @@ impl<'a> Planner<'a> {
         let members = || partition.servers.iter().filter(|server| !partition.joining.contains(*server));
         let up = members().chain(&partition.leaving).filter(|server| self.servers.get(*server) == Some(&Health::Up));
         partition.cluster.is_some() && up.count() * 2 > members().count() + partition.leaving.len().min(1)
+    }
+
+    fn is_dead(&self, partition: &Partition) -> bool {
+        partition.cluster.is_some() && !self.can_move(partition)
+    }
+
+    /// The partitions that rebalancing may move.
+    fn movable(&self) -> impl Iterator<Item = (u16, &'a Partition)> {
+        self.map.numbered().filter(|(_, one)| one.is_settled() && !one.pinned && self.can_move(one))
     }
 
     fn must_leave(&self, partition: &Partition, server: &str) -> bool {
@@ -115,26 +176,60 @@ impl<'a> Planner<'a> {
         if servers.len() >= replicas(self.map, self.servers) {
             return out.map(|_| servers);
         }
-        let (_, taker) = self.takers.iter().find(|(_, server)| !partition.is_on(server))?;
+        let taker = self.best_taker(partition, &servers)?;
+        // A replica that still works is not moved into a fuller zone because a better server is restarting.
+        if let Some(out) = out.filter(|out| self.servers.get(*out) == Some(&Health::Up)) {
+            let neighbours = |server: &str| self.neighbours(server, &servers);
+            let mut down = self.servers.iter().filter(|(_, health)| **health == Health::Down).map(|(server, _)| server);
+            let is_better = |server: &String| {
+                !partition.is_on(server)
+                    && !self.map.draining.contains(server)
+                    && neighbours(server) < neighbours(taker)
+            };
+            if neighbours(taker) > neighbours(out) && down.any(is_better) {
+                return None;
+            }
+        }
         servers.push(taker.to_string());
         (!self.is_receiving(taker)).then_some(servers)
     }
 
-    /// A move from a server to one that has at least two replicas fewer. Only the emptiest receive, so nothing moves
-    /// twice.
-    fn spread_replicas(&self) -> Option<Move> {
-        let fewest = self.takers.first()?.0;
-        let (_, to) = self.takers.iter().find(|(load, server)| *load == fewest && !self.is_receiving(server))?;
-        let mut givers = self.takers.iter().rev().take_while(|(load, _)| *load >= fewest + 2);
-        givers.find_map(|(_, from)| {
-            let fits = |one: &Partition| one.is_settled() && !one.pinned && one.is_on(from) && !one.is_on(to);
-            let (number, partition) = self.map.numbered().find(|(_, one)| fits(one) && self.can_move(one))?;
-            let servers = partition.servers.iter().map(|one| if one == from { to.to_string() } else { one.clone() });
-            Some((number, servers.collect()))
+    /// The emptiest server that can join `staying` in the zone with the fewest of them.
+    fn best_taker(&self, partition: &Partition, staying: &[String]) -> Option<&'a str> {
+        let takers = self.takers.iter().map(|(_, server)| *server).filter(|server| !partition.is_on(server));
+        takers.min_by_key(|server| self.neighbours(server, staying))
+    }
+
+    /// A move out of a partition's fullest zone, into one with at least two of its replicas fewer.
+    fn spread_over_zones(&self) -> Option<Move> {
+        self.movable().find_map(|(number, partition)| {
+            let present = &partition.servers;
+            let from = present.iter().max_by_key(|one| (self.neighbours(one, present), self.map.held_by(one)))?;
+            let to = self.best_taker(partition, present).filter(|to| !self.is_receiving(to))?;
+            let servers = replaced(partition, from, to);
+            (self.crowding(&servers) < self.crowding(present)).then_some((number, servers))
         })
     }
 
-    fn led_by(&self, server: &'a str) -> impl Iterator<Item = (u16, &'a Partition)> {
+    /// A move from a server to one that has at least two replicas fewer, unless it crowds a zone. Only the emptiest of
+    /// a zone receive, so nothing moves twice.
+    fn spread_replicas(&self) -> Option<Move> {
+        let is_emptiest = |load: usize, server: &str| {
+            self.takers.iter().all(|(less, other)| *less >= load || self.zones.get(*other) != self.zones.get(server))
+        };
+        let mut receivers = self.takers.iter().filter(|(load, to)| is_emptiest(*load, to) && !self.is_receiving(to));
+        receivers.find_map(|(fewest, to)| {
+            let mut givers = self.takers.iter().rev().take_while(|(load, _)| *load >= fewest + 2);
+            givers.find_map(|(_, from)| {
+                self.movable().filter(|(_, one)| one.is_on(from) && !one.is_on(to)).find_map(|(number, partition)| {
+                    let servers = replaced(partition, from, to);
+                    (self.crowding(&servers) <= self.crowding(&partition.servers)).then_some((number, servers))
+                })
+            })
+        })
+    }
+
+    fn led_by(&self, server: &str) -> impl Iterator<Item = (u16, &'a Partition)> {
         self.map.numbered().filter(move |(_, partition)| partition.servers.first().is_some_and(|one| one == server))
     }
 
@@ -164,95 +259,11 @@ impl<'a> Planner<'a> {
     }
 }
 
+/// The servers of `partition`, with `to` in the place of `from`.
+fn replaced(partition: &Partition, from: &str, to: &str) -> Vec<String> {
+    partition.servers.iter().map(|server| if server == from { to } else { server }.to_owned()).collect()
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-
-    fn bootstrapped(partitions: u8, replicas: usize, servers: usize) -> (Map, Servers) {
-        let layout = Layout { replicas, borders: (1..partitions).map(|at| vec![at]).collect(), everywhere: vec![] };
-        let names: Vec<String> = (0..servers).map(|at| format!("s{at}")).collect();
-        let mut map = first(&layout, &names);
-        (1..=partitions.into()).for_each(|partition| map.apply(Control::Bootstrapped { partition, cluster: [1; 16] }));
-        (map, names.into_iter().map(|name| (name, Health::Up)).collect())
-    }
-
-    /// Plans until nothing is due; returns how many replicas were copied.
-    fn rest(map: &mut Map, servers: &Servers) -> usize {
-        let mut copies = 0;
-        for _ in 0..2_000 {
-            if let Some(control) = next(map, servers) {
-                map.apply(control);
-                let receives = |server| map.partitions.iter().filter(|one| one.joining.contains(server)).count();
-                assert!(servers.keys().all(|server| receives(server) <= 1));
-                continue;
-            }
-            let Some((partition, moving)) = map.numbered().find(|(_, one)| !one.is_settled()) else { return copies };
-            copies += moving.joining.len();
-            map.apply(Control::Settled { partition, changed: moving.changed });
-        }
-        panic!("placement does not end: {map:?}");
-    }
-
-    fn assert_even(map: &Map, servers: &Servers) {
-        let planner = Planner::new(map, servers);
-        assert!(planner.takers.last().unwrap().0 - planner.takers[0].0 <= 1, "{map:?}");
-        let leads = || servers.keys().map(|server| planner.led_by(server).count());
-        assert!(leads().max().unwrap() - leads().min().unwrap() <= 1, "{map:?}");
-        for partition in &map.partitions {
-            assert_eq!(servers.keys().filter(|server| partition.is_on(server)).count(), replicas(map, servers));
-            assert_eq!(partition.servers.len(), replicas(map, servers));
-        }
-    }
-
-    #[test]
-    fn servers_come_and_go_and_only_the_newcomers_share_is_copied() {
-        for partitions in [1, 2, 5, 7, 16, 32] {
-            for (replicas, count) in (1..=3).flat_map(|replicas| (1..=7).map(move |count| (replicas, count))) {
-                let (mut map, mut servers) = bootstrapped(partitions, replicas, count);
-                assert_eq!(next(&map, &servers), None);
-                assert_even(&map, &servers);
-                servers.insert("new".into(), Health::Up);
-                assert_eq!(rest(&mut map, &servers), map.held_by("new"));
-                assert_even(&map, &servers);
-
-                let held = map.held_by("s0");
-                map.apply(Control::Drain { server: "s0".into(), drains: true });
-                assert!(rest(&mut map, &servers) <= held);
-                assert_eq!(map.held_by("s0"), 0);
-                servers.remove("s0");
-                map.apply(Control::Drain { server: "s0".into(), drains: false });
-                rest(&mut map, &servers);
-                assert_even(&map, &servers);
-            }
-        }
-    }
-
-    #[test]
-    fn a_server_that_is_down_keeps_its_replicas_until_it_is_gone_and_another_can_take_them() {
-        for (count, left) in [(3, 8), (5, 0)] {
-            let (mut map, mut servers) = bootstrapped(8, 3, count);
-            servers.insert("s1".into(), Health::Down);
-            assert_eq!(next(&map, &servers), None);
-            servers.insert("s1".into(), Health::Gone);
-            rest(&mut map, &servers);
-            assert_eq!(map.held_by("s1"), left);
-        }
-    }
-
-    #[test]
-    fn a_move_by_hand_stays_unless_its_receiver_dies_and_late_news_frees_nobody() {
-        let (mut map, mut servers) = bootstrapped(4, 3, 4);
-        let wanted = ["s3", "s1", "s2"].map(String::from).to_vec();
-        map.apply(Control::Pin { partition: 1, servers: wanted.clone() });
-        let mut arrived = map.clone();
-        rest(&mut arrived, &servers);
-        assert_eq!(arrived.partitions[0].servers, wanted);
-
-        let changed = map.partitions[0].changed;
-        servers.insert("s3".into(), Health::Down);
-        map.apply(next(&map, &servers).unwrap());
-        map.apply(Control::Settled { partition: 1, changed });
-        assert!(map.partitions[0].is_on("s0") && map.partitions[0].leaving.contains("s3"));
-    }
-}
+mod tests;

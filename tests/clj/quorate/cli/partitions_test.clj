@@ -34,6 +34,15 @@
       (is (str/starts-with? (failure url "split") "2 "))
       (is (str/starts-with? (failure url "split" "_tokens" "--force") "1 ")))))
 
+(deftest the-status-says-whether-the-loss-of-a-zone-is-survived
+  (with-open [cluster (qt/cluster 3 #(assoc api/patient :zone (str "zone-" %)))]
+    (let [{:keys [url]} (api/serve (qt/node cluster "a"))]
+      (is (eventually #(re-find #"(?s)zone-c +c.*survives the loss of any one zone" (output url "status"))))
+      (qt/kill! cluster "c")
+      (is (eventually 120 #(str/includes? (output url "status") "Losing zone \"zone-b\" would leave the cluster")))
+      (is (= {:survives false, :critical ["zone-a" "zone-b"]}
+             (select-keys (:zones (first (objects url "status"))) [:survives :critical]))))))
+
 (deftest splits-and-recoveries-need-an-admin-token
   (with-open [cluster (qt/cluster 1 (assoc api/patient :replicas 1))]
     (let [server (api/serve (qt/node cluster "a") :admin-token api/admin)

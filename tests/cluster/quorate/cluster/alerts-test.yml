@@ -110,6 +110,17 @@ tests:
         exp_alerts:
           - exp_labels: {instance: a}
             exp_annotations: {summary: "The cluster of a loses its quorum if one more voter fails"}
+  - name: ZoneLossNotSurvivable fires for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_survives_zone_loss{instance="a"}', values: '0x20'}
+      - {series: 'quorate_survives_zone_loss{instance="b"}', values: '1x15 0x5'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateZoneLossNotSurvivable
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "The cluster of a may not survive the loss of a zone; see quorate status"}
   - name: CertificateExpiring fires for a, not for b
     interval: 1m
     input_series:

@@ -78,6 +78,9 @@
                               nil (str/replace value #"\$\((\w+)\)" (fn [[all variable]] (env variable all)))
                               {"fieldRef" {"fieldPath" "metadata.name"}}               pod
                               {"fieldRef" {"fieldPath" "metadata.namespace"}}          space
+                              ;; The first pod's node has no such label.
+                              {"fieldRef" {"fieldPath" "metadata.labels['topology.kubernetes.io/zone']"}}
+                              (if (= "quorate-0" pod) "" (str "zone-of-" pod))
                               {"secretKeyRef" {"name" "quorate-admin", "key" "token"}} (str token "\n"))))
           {} variables))
 

@@ -163,6 +163,15 @@ class ClusterTest {
     }
 
     @Test
+    void aSingleZoneIsCritical() {
+        try (KvStore store = member("a", Map.of("a", freeAddress())).zone("east").open()) {
+            Cluster.Zones zones = store.cluster().zones().orElseThrow();
+            assertEquals(new Cluster.Zones(false, Map.of("a", "east"), List.of("east"), zones.advice()), zones);
+            assertTrue(zones.advice().endsWith("at least three zones."));
+        }
+    }
+
+    @Test
     void aReadReplicaNeverVotesAndLeavesOnClose() throws Exception {
         Map<String, String> servers = Map.of("a", freeAddress(), "r", freeAddress());
         try (KvStore voter = member("a", Map.of("a", servers.get("a"))).open()) {

@@ -169,11 +169,14 @@
      :Cluster    (object {:name string, :leader text, :version string, :members (arrays-of :Member)
                           :foreign (arrays-of :Foreigner)}
                          {:partitions (arrays-of :Partition), :draining strings, :replicas positive, :split_at string
-                          :operations_only flag, :join_flags strings, :split (named :Split)
+                          :operations_only flag, :join_flags strings, :split (named :Split), :zones (named :Zones)
                           :unsplittable (arrays-of :Oversized), :unconfigured_logs (named :Unconfigured)})
      :Unconfigured (doc (object {:count positive, :logs (array (object {:edn string} {:name string}))})
                         "Logs without stored options, which are never trimmed. Names up to 20 readable ones.")
      :Split      (partial-object {:partition natural, :phase string, :copied_bytes natural, :total_bytes natural})
+     :Zones      (doc (object {:survives flag, :critical strings, :advice text
+                               :voters (array (object {:name string, :zone text}))})
+                      "Whether the cluster and all partitions keep their quorums if any one zone fails now.")
      :Oversized  (object {:partition natural, :reason string})
      :SplitPreview (object {:differences strings, :exists (doc flag "A partition already starts at this key.")})
      :Cancelled  (object {:cancelled flag})

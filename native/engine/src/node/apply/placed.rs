@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn a_map_never_hides_keys_of_the_own_group() {
         let layout = Layout { replicas: 1, borders: Vec::new(), everywhere: vec![b"own".into()] };
-        let found = Control::Bootstrap(placement::first(&layout, &["a".into()]));
+        let found = Control::Bootstrap(placement::first(&layout, &["a".into()], &[].into()));
         let put = |key: &'static str| Bytes::from(Txn::put(key, "").encode().unwrap());
         let mut placed = Placed::default();
         placed.apply(found.clone(), true);

@@ -9,9 +9,9 @@ use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::state::links::Links;
 use crate::node::state::messages::Change;
-use crate::node::tasks::membership;
+use crate::node::tasks::{membership, zones};
 use crate::partitions::map::{Control, Map};
-use crate::partitions::placement::{self, Health, Servers};
+use crate::partitions::placement::{self, Health, Servers, Zones};
 
 /// Runs until dropped.
 pub async fn run(core: &Arc<Core>, links: &Links) {
@@ -27,9 +27,10 @@ pub async fn run(core: &Arc<Core>, links: &Links) {
         if since.elapsed() < core.call_timeout() && servers.values().any(|health| *health != Health::Up) {
             continue;
         }
+        let Some(zones) = zones::current(core, &servers) else { continue };
         let done = match core.map() {
-            Some(map) => place(core, &map, &servers).await,
-            None => bootstrap(core, &servers).await,
+            Some(map) => place(core, &map, &servers, &zones).await,
+            None => bootstrap(core, &servers, &zones).await,
         };
         if let Err(failure) = done {
             tracing::debug!("The partition map could not be updated: {failure}");
@@ -37,15 +38,15 @@ pub async fn run(core: &Arc<Core>, links: &Links) {
     }
 }
 
-async fn bootstrap(core: &Arc<Core>, servers: &Servers) -> Result<(), Failure> {
+async fn bootstrap(core: &Arc<Core>, servers: &Servers, zones: &Zones) -> Result<(), Failure> {
     let up: Vec<String> = servers.keys().filter(|server| servers[*server] == Health::Up).cloned().collect();
     let Some(layout) = core.config.partitions.as_ref().filter(|_| up.len() * 2 > servers.len()) else { return Ok(()) };
     let founders = if up.len() >= layout.replicas { up } else { servers.keys().cloned().collect() };
-    calls::control(core, Control::Bootstrap(placement::first(layout, &founders))).await.map(drop)
+    calls::control(core, Control::Bootstrap(placement::first(layout, &founders, zones))).await.map(drop)
 }
 
-async fn place(core: &Arc<Core>, map: &Map, servers: &Servers) -> Result<(), Failure> {
-    if let Some(control) = placement::next(map, servers) {
+async fn place(core: &Arc<Core>, map: &Map, servers: &Servers, zones: &Zones) -> Result<(), Failure> {
+    if let Some(control) = placement::next(map, servers, zones) {
         return calls::control(core, control).await.map(drop);
     }
     let Some(server) = map.draining.iter().find(|server| map.held_by(server) == 0).cloned() else { return Ok(()) };

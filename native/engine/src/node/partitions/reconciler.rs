@@ -14,8 +14,8 @@ use crate::node::core::Core;
 use crate::node::report::partitions::reports;
 use crate::node::state::links::{Links, Report};
 use crate::node::state::messages::Change;
-use crate::node::tasks::membership;
 use crate::node::tasks::partition_service::{self, READY_ENTRIES};
+use crate::node::tasks::{membership, zones};
 use crate::partitions::group_name;
 use crate::partitions::map::{Control, Partition, Users, user};
 use crate::raft_types::{Member, StoredMembership};
@@ -148,10 +148,24 @@ impl<'a> Group<'a> {
         let id = self.reports.get(server).map(|report| report.id).filter(|id| *id != 0)?;
         let (name, address) = (server.to_owned(), calls::address(self.core, server).ok()?);
         match self.members.get_node(&id).filter(|_| self.votes(id)) {
-            None => Some(Change::Add { name, address, voter: true }),
+            None => Some(self.replacement(server, &address).unwrap_or(Change::Add { name, address, voter: true })),
             Some(known) if self.core.config.reach(server, &known.address) == address => None,
             Some(_) => Some(Change::Readdress { id, member: Member::new(name, address) }),
         }
+    }
+
+    /// The next step towards giving `server` the vote of a server that leaves its zone, if there is one. With both
+    /// voting, even for a moment, that zone could hold half of the votes.
+    fn replacement(&self, server: &str, address: &str) -> Option<Change> {
+        let zones = zones::known(self.core);
+        let zone = zones.get(server).filter(|_| self.wanted.joining.contains(server))?;
+        let (former, leaver) = self.members.nodes().find(|(id, member)| {
+            self.votes(**id) && !self.wanted.is_on(&member.name) && zones.get(&member.name) == Some(zone)
+        })?;
+        if leaver.name != self.core.config.name {
+            return Some(Change::Replace { member: Member::new(server.into(), address.into()), former: *former });
+        }
+        self.wanted.servers.iter().find(|heir| self.is_ready(heir)).map(|heir| Change::Transfer { name: heir.clone() })
     }
 
     fn votes(&self, id: u64) -> bool {

@@ -9,7 +9,7 @@ use crate::node::report::families::Families;
 use crate::node::report::usage::usage;
 use crate::node::report::{partitions, splits};
 use crate::node::state::observer::Role;
-use crate::node::tasks::{quorum, resources, watchdog};
+use crate::node::tasks::{quorum, resources, watchdog, zones};
 use crate::runtime::chance::wall_ms;
 
 /// All metrics; times in seconds, sizes in bytes, as Prometheus wants it. A node's text has those of its groups, too, with a label.
@@ -141,6 +141,10 @@ fn shared(core: &Core, out: &mut String) {
             "Syncs of the WAL shared by all groups.",
             core.shared_wal.syncs() as f64,
         );
+    }
+    if let Some(status) = zones::status(core) {
+        let help = "1 if the cluster and all partitions survive the loss of any one zone.";
+        gauge(out, "quorate_survives_zone_loss", help, f64::from(status.survives));
     }
     let all = partitions::all(core);
     if !all.is_empty() {

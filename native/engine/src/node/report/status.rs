@@ -21,7 +21,7 @@ use crate::node::report::{partitions, splits};
 use crate::node::state::observer::{LeaderEvent, Role};
 use crate::node::state::view::Leader;
 use crate::node::tasks::bootstrap::short;
-use crate::node::tasks::{foreign, quorum, resources, transfers, watchdog};
+use crate::node::tasks::{foreign, quorum, resources, transfers, watchdog, zones};
 use crate::partitions::{GROUP_PREFIX, group_name};
 use crate::raft_types::TypeConfig;
 use crate::runtime::chance::wall_ms;
@@ -96,6 +96,8 @@ pub fn status(core: &Core) -> Status {
         peers: core.network.peers.stats(),
         voters: core.raft().map_or(0, |raft| raft.voter_ids().count()),
         failure_tolerance: quorum::failure_tolerance(core),
+        zone: core.config.zone.clone(),
+        zones: zones::status(core),
         storage: usage(core),
         disk,
         certificates: certificates(core),

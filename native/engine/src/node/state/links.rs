@@ -48,6 +48,8 @@ pub struct Link {
     pub read_floor: AtomicU64,
     /// The last of [`Links::catch_ups`] that `read_floor` reflects.
     pub caught_up: AtomicU64,
+    /// When the barrier for `caught_up` last failed.
+    pub catch_up_failed: Mutex<Option<Instant>>,
     /// This node's watches.
     pub watches: watch::Sender<RemoteWatches>,
     /// The newest of them that the current request for changes covers.
@@ -134,6 +136,8 @@ pub struct Links {
     created: AtomicUsize,
     /// By the name of the server, this one included.
     pub heard: Mutex<BTreeMap<String, Heard>>,
+    /// The other servers' zones, and when each was reported. Also kept while the store is undivided.
+    pub zones: watch::Sender<BTreeMap<String, (Option<String>, Instant)>>,
     /// For the commands to all partitions.
     pub batch_limit: BatchLimit,
     /// What this server's split tasks report.

@@ -53,8 +53,16 @@ pub const MEMBER_REPORT: u8 = 44;
 pub const CAN_LEAD: u8 = 45;
 /// How fit a voter is, see `tasks::fitness`. Releases before 0.5.0 reject it with `Invalid`.
 pub const FITNESS: u8 = 46;
+/// The address that a member advertises to clients, if any. Releases before 0.5.0 reject it with `Invalid`.
+pub const CLIENT_ADDRESS: u8 = 56;
+/// From a slow leader: would this voter do better? See `tasks::bottleneck`. Releases before 0.5.0 reject it.
+pub const TRIAL: u8 = 47;
+/// Padding → the longest that this replica has lately waited for its disk, a `Duration`. Part of a [`TRIAL`].
+pub const DELAY: u8 = 48;
 /// To a leader: a `tasks::renewals::Renewal` → the revision at which the session began, or 0. Needs level 3.
 pub const RENEW: u8 = 52;
+/// The caller's zone → the responder's, both an `Option<String>`. Releases before 0.5.0 reject it with `Invalid`.
+pub const ZONE: u8 = 50;
 
 /// How far a node has come in joining a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -229,6 +237,13 @@ pub enum Change {
     EvictReplica {
         /// Its raft id.
         id: u64,
+    },
+    /// Add a voter and remove another in one change. Only a partition's leader asks for it, of itself.
+    Replace {
+        /// The new voter.
+        member: Member,
+        /// The raft id of the former one, which must not be the leader.
+        former: u64,
     },
 }
 

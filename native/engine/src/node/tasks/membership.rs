@@ -5,6 +5,7 @@
 
 pub mod completion;
 pub mod departure;
+mod misnamed;
 pub mod read_replica;
 pub mod replica_registry;
 mod waits;
@@ -85,7 +86,14 @@ async fn carry_out(core: &Arc<Core>, raft: &RaftNode, change: Change) -> Result<
         {
             Ok(())
         }
-        Change::Join { id, member } => join(core, raft, id, member, true).await,
+        Change::Join { id, member } => {
+            misnamed::check(core, &membership(raft), id, &member).await?;
+            join(core, raft, id, member, true).await
+        }
+        Change::Replace { member, former } => {
+            let id = identify(core, &member).await?;
+            join_replacing(core, raft, id, member, true, Some(former)).await
+        }
         Change::Readdress { id, member } => readdress(raft, id, member).await,
         Change::Remove { name } => remove(core, raft, &name).await,
         Change::Transfer { name } => transfer(core, raft, &name).await,
@@ -200,6 +208,18 @@ async fn identify(core: &Arc<Core>, member: &Member) -> Result<u64, Failure> {
 }
 
 async fn join(core: &Arc<Core>, raft: &RaftNode, id: u64, member: Member, voter: bool) -> Result<(), Failure> {
+    join_replacing(core, raft, id, member, voter, None).await
+}
+
+/// The member `replaced` leaves in the change that gives the newcomer its vote.
+async fn join_replacing(
+    core: &Arc<Core>,
+    raft: &RaftNode,
+    id: u64,
+    member: Member,
+    voter: bool,
+    replaced: Option<u64>,
+) -> Result<(), Failure> {
     replica_registry::free_address(core, raft, &member).await?;
     let present = membership(raft);
     // A new leader may not have applied the cluster version yet, but a recorded kind proves it.
@@ -247,7 +267,7 @@ async fn join(core: &Arc<Core>, raft: &RaftNode, id: u64, member: Member, voter:
             caught_up = catch_up(core, raft, id, &member) => caught_up?,
             failure = superseded(core, id, &member) => return Err(failure),
         }
-        promote(raft, id, voter, namesakes().map(|(former, _)| *former).collect(), changes).await
+        promote(raft, id, voter, namesakes().map(|(former, _)| *former).chain(replaced).collect(), changes).await
     };
     let outcome = finish.await;
     log_join(core, &format!("{} ({id:x})", member.name), voter, &outcome);

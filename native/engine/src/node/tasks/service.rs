@@ -18,9 +18,9 @@ use crate::base::machine::Outcome;
 use crate::consensus::network::is_consensus_call;
 use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
-    ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, Change, DIGESTS, FITNESS, FORWARD, Facts, GIVE_STATE,
-    INVITE, Invite, JOIN, LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE, READ_INDEX, READ_REPLICA, REMEMBERED, RENEW,
-    Remembered, Stage, decode, encode,
+    ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, CLIENT_ADDRESS, Change, DELAY, DIGESTS, FITNESS, FORWARD,
+    Facts, GIVE_STATE, INVITE, Invite, JOIN, LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE, READ_INDEX, READ_REPLICA,
+    REMEMBERED, RENEW, Remembered, Stage, TRIAL, ZONE, decode, encode,
 };
 use crate::node::tasks::partition_service;
 use crate::partitions::map::CONTROL_NODE;
@@ -28,6 +28,7 @@ use crate::raft_types::MemberKind;
 
 use crate::node::tasks::asking;
 use crate::node::tasks::bootstrap;
+use crate::node::tasks::bottleneck;
 use crate::node::tasks::digest_exchange;
 use crate::node::tasks::fitness;
 use crate::node::tasks::forming;
@@ -38,8 +39,11 @@ use crate::node::tasks::membership;
 use crate::node::tasks::peer_validation::IncarnationValidator;
 use crate::node::tasks::reads;
 use crate::node::tasks::rebuild;
+use crate::node::tasks::relays;
 use crate::node::tasks::renewals;
 use crate::node::tasks::transfers;
+use crate::node::tasks::zones;
+use crate::transport::relay::Onward;
 use crate::transport::{Identity, Life, Peer, PeerValidator, Service};
 
 /// How long an append stream stays open while the consensus core does not run: the leader opens the next one as soon as it
@@ -93,6 +97,11 @@ impl Service for NodeService {
 
     fn validator(&self) -> Arc<dyn PeerValidator> {
         Arc::new(IncarnationValidator(self.core.clone()))
+    }
+
+    fn relay(&self, from: Peer, address: String) -> BoxFuture<'static, Result<Onward, Failure>> {
+        let core = self.core();
+        Box::pin(async move { relays::serve(core?, from, address).await })
     }
 
     fn call(&self, from: Peer, kind: u8, body: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>> {
@@ -213,8 +222,13 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
             Ok(Bytes::copy_from_slice(&index.to_le_bytes()))
         }
         READ_INDEX => Err(Failure::not_leader()),
+        CLIENT_ADDRESS => encode(&core.clients.advertised(&core.config)?),
         CAN_LEAD => handover::can_lead(&core),
-        FITNESS => fitness::answer(&core, from.node, &body).await,
+        // A node that claims the version of an earlier release rejects these as that release does.
+        FITNESS if core.config.level >= 3 => fitness::answer(&core, from.node, &body).await,
+        TRIAL if core.config.level >= 3 => bottleneck::answer_trial(&core, from.node, &body).await,
+        DELAY if core.config.level >= 3 => bottleneck::answer_delay(&core),
+        ZONE => zones::answer(&core, &from.name, &body),
         ASK => asking::receive(&core, &from.name, body).await,
         DIGESTS => digest_exchange::hear(&core, from.node, &body),
         GIVE_STATE => rebuild::give(&core, from.node, &body).await,

@@ -15,7 +15,7 @@ use crate::kv::op::{Export, ImportPhase, ImportState, Opening, SpanSize, SplitOp
 use crate::node::core::Core;
 use crate::node::partitions::{calls, recovery, survey};
 use crate::node::state::split_report::SplitProgress;
-use crate::node::tasks::partition_service;
+use crate::node::tasks::{partition_service, zones};
 use crate::partitions::map::{Control, Map};
 use crate::partitions::splits::{Phase, Plan, Step};
 use crate::partitions::{ROOT_GROUP, placement};
@@ -241,7 +241,8 @@ impl Driver<'_> {
             return Ok(Step::Finish);
         }
         let map = calls::confirmed_map(self.core).await?;
-        let servers = placement::for_child(&map, &survey::servers(self.core, &self.core.applier.links));
+        let voters = survey::servers(self.core, &self.core.applier.links);
+        let servers = placement::for_child(&map, &voters, &zones::known(self.core));
         Ok(Step::Continue { epoch: map.epoch, servers })
     }
 

@@ -13,6 +13,7 @@ use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::node::core::Core;
 use crate::node::partitions::calls;
+use crate::node::tasks::zones;
 use crate::partitions::map::{Control, Map};
 use crate::partitions::placement::{self, Servers};
 use crate::partitions::splits::{Begin, Phase, REQUIRED_VERSION, Step};
@@ -64,7 +65,7 @@ pub async fn serve(core: &Arc<Core>, request: SplitRequest, deadline: Instant) -
 
 /// Proposes a split at `key`, which takes effect unless `map` has changed.
 pub(super) async fn begin(core: &Arc<Core>, map: &Map, key: &[u8], voters: &Servers) -> Result<Arc<Map>, Failure> {
-    let (layout, servers) = (map.layout.clone(), placement::for_child(map, voters));
+    let (layout, servers) = (map.layout.clone(), placement::for_child(map, voters, &zones::known(core)));
     let begin = Begin { epoch: map.epoch, time_ms: wall_ms(), key: key.to_vec(), layout, servers };
     calls::control(core, Control::BeginSplit(begin)).await
 }

@@ -6,7 +6,7 @@ use super::types::{ClientPortStatus, MemberStatus, PlacedPartition, Status};
 use crate::base::edn::{Edn, vector};
 use crate::consensus::log::LogStats;
 use crate::kv::Usage;
-use crate::partitions::{SplitStatus, hex};
+use crate::partitions::{SplitStatus, ZoneStatus, hex};
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -123,9 +123,20 @@ fn health(edn: Edn, status: &Status) -> Edn {
         .when(!status.snapshot_transfers.is_empty(), |edn| edn.maps("snapshot-transfers", transfers))
         .raw("voters", status.voters)
         .number_or_nil("failure-tolerance", status.failure_tolerance)
+        .with(status.zone.as_ref(), |edn, zone| edn.text("zone", zone))
+        .with(status.zones.as_ref(), |edn, status| edn.raw("zones", zones(status).end()))
         .with(status.storage, |edn, usage| edn.raw("storage", storage(usage).end()))
         .map_or_nil("disk", disk)
         .when(!status.certificates.is_empty(), |edn| edn.maps("certificates", certificates))
+}
+
+fn zones(status: &ZoneStatus) -> Edn {
+    let voters = status.voters.iter();
+    Edn::map()
+        .raw("survives?", status.survives)
+        .maps("voters", voters.map(|(name, zone)| Edn::map().text("name", name).text_or_nil("zone", zone.as_deref())))
+        .texts("critical", &status.critical)
+        .text_or_nil("advice", status.advice.as_deref())
 }
 
 fn client_port(port: &ClientPortStatus) -> Edn {

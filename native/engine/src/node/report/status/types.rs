@@ -11,7 +11,7 @@ use crate::node::state::client_port::ClientConnection;
 use crate::node::state::divergence::Diverged;
 use crate::node::state::observer::Role;
 use crate::node::tasks::transfers::SnapshotTransfer;
-use crate::partitions::{PartitionStatus, SplitStatus};
+use crate::partitions::{PartitionStatus, SplitStatus, ZoneStatus};
 use crate::transport::PeerStats;
 
 /// A node's role, progress and problems. It is displayed as the EDN map of [`crate::node::Node::status`].
@@ -106,6 +106,10 @@ pub struct Status {
     pub voters: usize,
     /// How many more voters may fail. Only the leader knows.
     pub failure_tolerance: Option<u64>,
+    /// Its zone.
+    pub zone: Option<String>,
+    /// Whether the cluster survives the loss of a zone, if a voter has one.
+    pub zones: Option<ZoneStatus>,
     /// The size of its key-value store.
     pub storage: Option<Usage>,
     /// The space on the disk of its data directory.

@@ -173,6 +173,8 @@ fn full() -> Status {
         }],
         voters: 41,
         failure_tolerance: Some(42),
+        zone: None,
+        zones: None,
         storage: Some(Usage {
             storage: crate::Storage::Sled,
             keys: 43,
