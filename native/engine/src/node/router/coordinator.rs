@@ -67,7 +67,7 @@ impl Coordinator {
 
     /// Its partitions as a bit set.
     pub fn lane(&self) -> u128 {
-        self.plan.parts.iter().map(|part| 1 << part.partition).sum()
+        self.plan.partitions()
     }
 
     pub fn is_committed(&self) -> bool {

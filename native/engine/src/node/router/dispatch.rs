@@ -54,33 +54,36 @@ impl Dispatch<'_> {
         let direct = route.clone().ok().filter(|partition| {
             !self.state.holds.contains_key(partition) && self.state.queue.blocker(command.origin.order, &txn).is_none()
         });
+        let partitions = match route {
+            Ok(partition) => 1 << partition,
+            Err(_) => Plan::of(&txn, self.routes())?.partitions(),
+        };
         // Any other request may come back from its window.
         if undivided || direct != Some(ROOT_GROUP) {
-            self.state.queue.check_room()?;
+            self.state.queue.check_room(command.origin.order, &txn, partitions)?;
         }
         if let Some(partition) = direct {
             return self.send(partition, command, Some(&txn)).map_err(|(failure, _)| failure);
         }
         check_size(&command.body)?;
-        if let Err(failure) = route {
-            Plan::of(&txn, self.routes())?;
-            if self.sender.is_outdated() {
-                let message = format!("{failure} Transactions can span partitions once all servers run 0.4.0.");
-                return Err(Failure::new(failure.code, message));
-            }
+        if let Err(failure) = route
+            && self.sender.is_outdated()
+        {
+            let message = format!("{failure} Transactions can span partitions once all servers run 0.4.0.");
+            return Err(Failure::new(failure.code, message));
         }
         self.state.tickets += 1;
         let ticket = ticket_of(QUEUED, self.state.tickets);
         command.origin.ticket = ticket;
-        let request = self.enqueue(command, txn);
+        let request = self.enqueue(command, txn, partitions);
         self.state.queue.put(request, None);
         self.wake.notify_one();
         Ok(ticket)
     }
 
-    fn enqueue(&mut self, command: Routed, txn: Txn) -> Request {
+    fn enqueue(&mut self, command: Routed, txn: Txn, partitions: u128) -> Request {
         self.state.note(command.origin.ticket, Trail::Fate(Fate::Pending));
-        self.state.queue.add(command, txn)
+        self.state.queue.add(command, txn, partitions)
     }
 
     /// Puts `command`, which carries `txn`, into a window.
@@ -154,7 +157,7 @@ impl Dispatch<'_> {
         let mut request = match self.state.queue.take(command.origin.order) {
             Some(request) => request,
             None => match Txn::decode(command.body.clone()) {
-                Ok(txn) => self.enqueue(command, txn),
+                Ok(txn) => self.enqueue(command, txn, 1 << partition),
                 Err(failure) => return self.state.due.push((command.origin.ticket, command.reply, Err(failure))),
             },
         };

@@ -54,6 +54,11 @@ impl Plan {
         Ok(Plan { parts, guards: txn.guards.len() })
     }
 
+    /// Its partitions as a bit set.
+    pub fn partitions(&self) -> u128 {
+        self.parts.iter().map(|part| 1 << part.partition).sum()
+    }
+
     /// Renumbers the failed guard of a part, or its full queue in `branch`, for the whole transaction.
     pub fn renumber(&self, part: usize, branch: usize, failed: FailedGuard) -> Result<FailedGuard, Failure> {
         let part = &self.parts[part];

@@ -13,6 +13,9 @@ use crate::base::planted::{self, Defect};
 use crate::kv::op::Txn;
 use crate::node::state::pending::Routed;
 
+/// Once the queue is full, a set of partitions may still have one part in so many of its limits.
+const SHARES: usize = 16;
+
 /// What a request waits for. Timers sort first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Wait {
@@ -48,6 +51,7 @@ struct Entry {
     accesses: Vec<Access>,
     deadline: Instant,
     bytes: usize,
+    partitions: u128,
     wait: Option<Wait>,
 }
 
@@ -61,6 +65,8 @@ pub struct Queue {
     waiting: BTreeSet<(Wait, u64)>,
     deadlines: BTreeSet<(Instant, u64)>,
     bytes: usize,
+    /// The requests and their bytes, by the set of partitions that they were queued for.
+    shares: BTreeMap<u128, (usize, usize)>,
 }
 
 impl Queue {
@@ -78,10 +84,16 @@ impl Queue {
         self.ready.is_empty() && self.requests.len() == self.entries.len() && self.waiting.len() == self.entries.len()
     }
 
-    /// Fails with `Overloaded` when the queue is full.
-    pub fn check_room(&self) -> Result<(), Failure> {
+    /// Fails with `Overloaded` when the queue is full. The requests for a dead partition can fill it, so it grows up to
+    /// twice its size for those that wait for none of them, and whose `partitions` have little in it.
+    pub fn check_room(&self, order: u64, txn: &Txn, partitions: u128) -> Result<(), Failure> {
+        let fits = |count: usize, bytes: usize| count < IN_FLIGHT_MAX && bytes < IN_FLIGHT_BYTES_MAX;
+        let is_bystander = || {
+            let (count, bytes) = self.shares.get(&partitions).copied().unwrap_or_default();
+            fits(count * SHARES, bytes * SHARES) && self.blocker(order, txn).is_none()
+        };
         let (count, bytes) = self.size();
-        if count < IN_FLIGHT_MAX && bytes < IN_FLIGHT_BYTES_MAX {
+        if fits(count, bytes) || (fits(count / 2, bytes / 2) && is_bystander()) {
             return Ok(());
         }
         let message =
@@ -90,14 +102,16 @@ impl Queue {
     }
 
     /// Reserves the place of a request, and returns it as if taken.
-    pub fn add(&mut self, command: Routed, txn: Txn) -> Request {
+    pub fn add(&mut self, command: Routed, txn: Txn, partitions: u128) -> Request {
         let (order, deadline, bytes) = (command.origin.order, command.deadline, command.body.len());
         debug_assert!(!self.entries.contains_key(&order), "a request is queued once");
         let accesses = accesses(&txn);
         self.conflicts.add(order, &accesses);
         self.deadlines.insert((deadline, order));
         self.bytes += bytes;
-        self.entries.insert(order, Entry { accesses, deadline, bytes, wait: None });
+        let share = self.shares.entry(partitions).or_default();
+        *share = (share.0 + 1, share.1 + bytes);
+        self.entries.insert(order, Entry { accesses, deadline, bytes, partitions, wait: None });
         Request { command, txn, coordinator: None, last_attempt: Duration::ZERO, lane: None, setback: None }
     }
 
@@ -134,6 +148,9 @@ impl Queue {
         self.conflicts.remove(order, &entry.accesses);
         self.deadlines.remove(&(entry.deadline, order));
         self.bytes -= entry.bytes;
+        if let Some((count @ 2.., bytes)) = self.shares.remove(&entry.partitions) {
+            self.shares.insert(entry.partitions, (count - 1, bytes - entry.bytes));
+        }
         self.wake(Wait::Request(order));
     }
 
