@@ -114,9 +114,9 @@
     (let [store    (qt/node cluster "a")
           before   (now-ms)
           [asked ignored] (mapv #(d/atom store %) ["a" "z"])
-          barrier! subscription/barrier!
+          barrier! subscription/shared-barrier!
           sent     (atom [])]
-      (with-redefs [subscription/barrier! #(do (swap! sent conj %2) (barrier! %1 %2 %3))]
+      (with-redefs [subscription/shared-barrier! #(do (swap! sent into %2) (barrier! %1 %2 %3))]
         (is (<= (d/staleness asked) (+ 2 (- (now-ms) before))) "the load counts")
         (is (and (confirmed? asked) (confirmed? asked)))
         (is (= #{(second (ref/inside asked))} (set @sent)))

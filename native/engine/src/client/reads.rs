@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::base::limits::{CLIENT_READS_MAX, PARTITIONS_MAX};
-use crate::kv::op::Read;
+use crate::kv::op::{Barrier, Read};
 use crate::node::router::reads::partitions_of;
 use crate::node::state::requests::Requests;
 use crate::partitions::Routes;
@@ -28,8 +28,10 @@ const MARGIN: Duration = Duration::from_millis(20);
 fn lane_of(routes: &Routes, query: &Query) -> u128 {
     match query.barrier {
         _ if routes.partitions() == 0 => 1,
-        true if query.body.is_empty() => (2 << routes.partitions()) - 1,
-        true => 1 << routes.owner(&query.body),
+        true => match &Barrier::decode(&query.body).key[..] {
+            [] => (2 << routes.partitions()) - 1,
+            key => 1 << routes.owner(key),
+        },
         false => Read::decode(&query.body).map_or(0, |read| partitions_of(routes, &read)),
     }
 }

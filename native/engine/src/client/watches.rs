@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
+use crate::access::Rights;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{CLIENT_WATCH_BYTES_MAX, WATCHES_MAX};
 use crate::base::planted::{self, Defect};
-use crate::kv::op::{Event, Read};
+use crate::kv::op::{Barrier, Event, Read};
 use crate::kv::{self, WatchSink};
 use crate::node::state::routed_watches::{RoutedWatches, Subscriptions};
 use crate::partitions::{Routes, end_of};
@@ -26,6 +27,8 @@ struct Partition {
     watches: BTreeMap<u64, Watch>,
     /// Watches whose sink refused an event, and that have not been told yet.
     lagging: BTreeSet<u64>,
+    /// Watches that the current token does not permit. The gateway is not told of them.
+    denied: BTreeSet<u64>,
     /// From the last [`Changes`].
     revision: u64,
     covered: u64,
@@ -52,6 +55,8 @@ struct Subscribed {
     /// Of those, the ones that have ended since.
     ended: Vec<Request>,
     cost: usize,
+    /// Those of the latest connection.
+    rights: Option<Rights>,
 }
 
 impl Watches {
@@ -64,6 +69,53 @@ impl Watches {
             (partition.revision, partition.covered, partition.upto) = (partition.revision.max(*revision), 0, 0);
         }
         (self.subscribed.sent, self.subscribed.ended) = (0, Vec::new());
+    }
+
+    /// Suspends the watches that `rights` do not permit, and resumes those that they permit again. Both get a gap.
+    pub fn permit(&mut self, rights: &Rights) {
+        if self.subscribed.rights.replace(rights.clone()).as_ref() == Some(rights) {
+            return;
+        }
+        for Partition { watches, lagging, denied, revision, .. } in &mut self.subscribed.partitions {
+            for (id, watch) in watches {
+                let permitted = rights.check_watch(watch.subscription.exact, &watch.subscription.key).is_ok();
+                let changed = if permitted { denied.remove(id) } else { denied.insert(*id) };
+                if changed {
+                    watch.upto = watch.upto.max(*revision);
+                    watch.subscription = watch.resumed();
+                    lagging.insert(*id);
+                }
+            }
+        }
+        if let Some(problem) = self.problem() {
+            tracing::warn!("{problem}");
+        }
+        self.settle();
+    }
+
+    /// Says so if watches are suspended.
+    pub fn problem(&self) -> Option<String> {
+        self.subscribed.partitions.iter().any(|partition| !partition.denied.is_empty()).then(|| {
+            "The current token may not read what some watches, structures or locks follow, so they receive no changes. \
+             Close them, or supply a token with the former rights."
+                .into()
+        })
+    }
+
+    /// Continues all watches, after a gap, in a restored cluster that has these `routes` and `revisions`.
+    pub fn start_over(&mut self, routes: &Routes, revisions: &[u64]) {
+        let partition = |(number, revision): (u16, &u64)| Partition {
+            revision: routes.valid_from(number).max(*revision),
+            ..Partition::default()
+        };
+        let partitions = (0..).zip(revisions).map(partition).collect();
+        self.subscribed = Subscribed { partitions, last_id: self.subscribed.last_id, ..Subscribed::default() };
+        (self.routes, self.moved) = (routes.clone(), true);
+        self.routed.start_over(routes, &mut self.subscribed);
+        for partition in &mut self.subscribed.partitions {
+            partition.lagging = partition.watches.keys().copied().collect();
+        }
+        self.settle();
     }
 
     /// Whether `routes` are the known ones, or result from splitting those.
@@ -102,7 +154,10 @@ impl Watches {
             return false;
         }
         let (from, to) = match (!query.barrier).then(|| Read::decode(&query.body)) {
-            None => (query.body.clone(), end_of(&query.body)),
+            None => {
+                let key = Barrier::decode(&query.body).key;
+                (key.clone(), end_of(&key))
+            }
             Some(Ok(Read::Get { key } | Read::Expiry { key } | Read::Session { key, .. })) => {
                 return self.is_expected_in(self.routes.owner(&key));
             }
@@ -148,7 +203,8 @@ impl Watches {
         let mut requests = mem::take(ended);
         if sent < last_id {
             for (number, partition) in (0..).zip(partitions) {
-                let new: Vec<_> = partition.watches.range(*sent + 1..).map(|(_, watch)| watch.resumed()).collect();
+                let new = partition.watches.range(*sent + 1..).filter(|(id, _)| !partition.denied.contains(id));
+                let new: Vec<_> = new.map(|(_, watch)| watch.resumed()).collect();
                 requests.extend((!new.is_empty()).then_some(Request::Watch(number, new)));
             }
             *sent = *last_id;
@@ -190,6 +246,10 @@ impl Subscriptions for Subscribed {
             return Err(overloaded(self.partitions.iter().map(|partition| partition.watches.len()).sum()));
         }
         (self.last_id, self.cost) = (id, self.cost + subscription.cost());
+        if self.rights.as_ref().is_some_and(|rights| rights.check_watch(exact, &subscription.key).is_err()) {
+            partition.denied.insert(id);
+            partition.lagging.insert(id);
+        }
         partition.watches.insert(id, Watch { subscription, upto: from - 1, sink });
         Ok(id)
     }
@@ -198,6 +258,7 @@ impl Subscriptions for Subscribed {
         let partition = &mut self.partitions[usize::from(number)];
         let Some(watch) = partition.watches.remove(&id) else { return };
         partition.lagging.remove(&id);
+        partition.denied.remove(&id);
         self.cost -= watch.subscription.cost();
         self.ended.extend((id <= self.sent).then_some(Request::Unwatch(number, id)));
     }
@@ -205,7 +266,12 @@ impl Subscriptions for Subscribed {
     /// Ignores the watch's own events, so that all watches of a partition leave it together.
     fn position(&self, partition: u16, id: u64) -> Option<(u64, bool)> {
         let partition = &self.partitions[usize::from(partition)];
-        let common = if id <= partition.covered { partition.upto } else { 0 };
+        let common = match id <= partition.covered {
+            // It waits for nothing, and must not hold up a split.
+            _ if partition.denied.contains(&id) => u64::MAX,
+            true => partition.upto,
+            false => 0,
+        };
         Some((partition.watches.get(&id)?.upto.max(common), partition.lagging.contains(&id)))
     }
 }

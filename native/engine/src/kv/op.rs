@@ -105,6 +105,7 @@
 //!   without `more`, which may be empty, it has ended by itself.
 //! - A watch that gets a *compacted* event goes on by itself with the changes of revision `oldest` and later.
 
+mod barrier;
 mod envelope;
 mod event;
 mod keepalive;
@@ -123,7 +124,8 @@ pub(in crate::kv) use packed::pack;
 pub(in crate::kv) use span::{Keys, QUEUES};
 #[doc(hidden)]
 pub use {
-    envelope::{open_envelope, revision_read, with_splits},
+    barrier::Barrier,
+    envelope::{open_envelope, revision_read, scoped_revision_read, with_splits},
     packed::unpack,
     span::{Footprint, KeyRange, Span},
     split::{Cursor, Export, Import, ImportPhase, ImportState, MovedSession, Opening, Seal},

@@ -12,6 +12,7 @@
             [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
+            [quorate.impl.node.barriers :as barriers]
             [quorate.impl.node.coordination :as coordination]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.background :as background]
@@ -34,8 +35,8 @@
 (defn- now-ms ^long []
   (quot (System/nanoTime) 1000000))
 
-(defn- barrier! ^CompletableFuture [^Cache cache ^Source source opts]
-  (node/immediate-barrier! (.-rt cache) opts (view/location (.-view source))))
+(defn- barrier! ^CompletableFuture [^Cache cache sources opts]
+  (node/immediate-barrier! (.-rt cache) opts (subscription/scope cache sources)))
 
 (defn- waiting
   "Calls `f`, which waits for the cluster. Callbacks that do so one after the other would hold up all others for a round
@@ -70,7 +71,7 @@
   [^Cache cache sources {:keys [timeout-ms] :as opts}]
   (let [rt       (.-rt cache)
         routes   (partitions/routes rt)
-        barriers (mapv #(barrier! cache (first %) opts) (vals (group-by #(cache/owner cache %) sources)))]
+        barriers (mapv #(barrier! cache % opts) (vals (group-by #(cache/owner cache %) sources)))]
     (waiting cache (fn [] (run! #(await! % Long/MAX_VALUE) barriers)))
     (run! #(subscription/await! % timeout-ms) sources)
     ;; Closing ends the wait for a reload without its result.
@@ -82,41 +83,48 @@
 ;; -------------------------------------------------------------------------------------------------------- outages
 
 (defn- outages
-  "An atom of the partitions that did not answer, each with its [[coordination/leader]] at that time. While a partition
-  is listed, callers do not wait for it, and one barrier keeps probing it."
+  "An atom of what did not answer, each with the partition's [[coordination/leader]] at that time: `[partition]`, and
+  `[partition sources]`, which outlasts it if a transaction is stuck on their keys. While one is listed, callers do not
+  wait for it, and one barrier keeps probing it."
   [cache]
   (cache/part cache ::outages (fn [_] (atom {}))))
 
 (defn- down?
-  "True during an outage of `partition`. A new leader ends that at once, even if the probe has yet to return."
-  [^Cache cache partition]
-  (when-let [[_ then] (find @(outages cache) partition)]
-    (let [now (coordination/leader (.-rt cache) partition)]
-      (or (nil? now) (= then now)))))
+  "True during an outage of `sources` in `partition`. A new leader ends that at once, even before the probe returns."
+  [^Cache cache partition sources]
+  (when-let [all (not-empty @(outages cache))]
+    (when-let [[_ then] (or (find all [partition]) (find all [partition (set sources)]))]
+      (let [now (coordination/leader (.-rt cache) partition)]
+        (or (nil? now) (= then now))))))
 
 (defn- transient? [failure]
   (and (contains? #{:raft/unavailable :raft/command-timeout :raft/overloaded} (:error (ex-data failure)))
        (not (errors/closed? failure))))
 
-(defn- probe! [^Cache cache partition source]
+(defn- probe! [^Cache cache outage scope]
   (let [rt     (.-rt cache)
         ended! (fn [failure]
                  (if (and (transient? failure) (not (node/closed? rt)))
-                   (background/later! rt poll-ms #(probe! cache partition source))
-                   (swap! (outages cache) dissoc partition)))]
+                   (background/later! rt poll-ms #(probe! cache outage scope))
+                   (swap! (outages cache) dissoc outage)))]
     (try
-      (futures/on-complete! (barrier! cache source nil) (fn [_ failure] (ended! failure)))
+      (futures/on-complete! (node/immediate-barrier! rt nil scope) (fn [_ failure] (ended! failure)))
       (catch ExceptionInfo e
         (ended! e)))))
 
-(defn- begin-outage! [^Cache cache partition source]
-  (let [rt         (.-rt cache)
-        [before _] (swap-vals! (outages cache) assoc partition (coordination/leader rt partition))]
-    (when-not (contains? before partition)
+(defn- begin-outage! [^Cache cache partition sources]
+  (let [rt     (.-rt cache)
+        begin! (fn [outage scope]
+                 (let [[before _] (swap-vals! (outages cache) assoc outage (coordination/leader rt partition))]
+                   (when-not (contains? before outage)
+                     (probe! cache outage scope)
+                     true)))]
+    (when (pos? (long partition))
+      (begin! [partition (set sources)] (subscription/scope cache sources)))
+    (when (begin! [partition] (barriers/scoped rt (view/location (.-view ^Source (first sources))) []))
       (log/warn (str (:name rt) " cannot reach a leader" (when (pos? (long partition)) (str " of partition " partition))
                      ", so transactions that write nothing are answered from its cache, which may be stale. To have "
-                     "them fail instead, pass {:consistency :linearizable} or set :transaction-consistency."))
-      (probe! cache partition source))))
+                     "them fail instead, pass {:consistency :linearizable} or set :transaction-consistency.")))))
 
 (defn- poll!
   "Waits up to `ms` for `future`. Returns `:done`, `:pending`, or `:failed` if it is worth repeating."
@@ -129,9 +137,9 @@
       (Thread/sleep ms)
       :failed)))
 
-(defn- try-barrier! [cache source timeout-ms]
+(defn- try-barrier! [cache sources timeout-ms]
   (try
-    (barrier! cache source {:timeout-ms timeout-ms})
+    (barrier! cache sources {:timeout-ms timeout-ms})
     (catch ExceptionInfo e
       (CompletableFuture/failedFuture e))))
 
@@ -142,10 +150,10 @@
   (let [rt        (.-rt cache)
         partition (cache/owner cache (first sources))]
     (loop [barrier nil, passed? false, waited-ms 0, leaderless-ms 0]
-      (if (or (node/closed? rt) (down? cache partition))
+      (if (or (node/closed? rt) (down? cache partition sources))
         :outage
         (let [ms      (min poll-ms (- timeout-ms waited-ms))
-              barrier (or barrier (try-barrier! cache (first sources) (- timeout-ms waited-ms)))
+              barrier (or barrier (try-barrier! cache sources (- timeout-ms waited-ms)))
               result  (interrupts/uninterrupted
                        #(poll! (if passed?
                                  (CompletableFuture/allOf (into-array CompletableFuture (map cache/ready sources)))
@@ -168,7 +176,7 @@
                 :else
                 ;; One caller's short timeout says nothing about the cluster.
                 (do (when (and (not (node/closed? rt)) (or (not led?) (<= (long election-ms) timeout-ms)))
-                      (begin-outage! cache partition (first sources)))
+                      (begin-outage! cache partition sources))
                     :outage)))))))))
 
 (defn- attempt-sync! [cache sources timeout-ms]

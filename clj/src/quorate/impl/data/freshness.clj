@@ -84,7 +84,7 @@
                        (.remove waiting number))]
     (when (.add waiting number)
       (try
-        (futures/on-complete! (subscription/barrier! cache (first sources) (node/timeout-of rt nil))
+        (futures/on-complete! (subscription/shared-barrier! cache sources (node/timeout-of rt nil))
                               (fn [_ failure] (finish! failure)))
         (catch ExceptionInfo refusal
           (finish! refusal))))))

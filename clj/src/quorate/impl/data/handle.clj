@@ -9,6 +9,7 @@
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.freshness :as freshness]
             [quorate.impl.data.history :as history]
+            [quorate.impl.data.lagging :as lagging]
             [quorate.impl.data.pipeline :as pipeline]
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.turns :as turns]
@@ -279,12 +280,13 @@
 
 (defn source!
   "The current source of `h`. If that was evicted, blocks and throws like [[open!]]. Also throws like
-  [[node/check-not-failed]]."
+  [[node/check-not-failed]] and [[lagging/await!]]."
   ^Source [^Handle h timeout-ms]
   (node/check-not-failed (.-rt ^Cache (.-cache h)))
-  (let [source (last-source h)]
-    (if (cache/evicted? source)
-      (:source (doto (open! h timeout-ms) release!))
+  (let [source (last-source h)
+        source (if (cache/evicted? source) (:source (doto (open! h timeout-ms) release!)) source)]
+    (if (and (lagging/await! (.-cache h) source timeout-ms) (cache/evicted? source))
+      (recur h timeout-ms)
       source)))
 
 (defn pin!

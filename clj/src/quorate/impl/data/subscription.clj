@@ -15,6 +15,7 @@
             [quorate.impl.data.view :as view]
             [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
+            [quorate.impl.node.barriers :as barriers]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.threads.background :as background]
@@ -82,11 +83,22 @@
         found (assoc view/only
                      (Cell. (long (:mod-revision found)) (view/location view) view/only (:value found) decode))))))
 
+(defn scope
+  "The key of a read barrier for `sources`, which are in one partition. It ignores transactions on other keys."
+  ^bytes [^Cache cache sources]
+  (let [location (fn [^Source source] (view/location (.-view source)))]
+    (barriers/scoped (.-rt cache) (location (first sources)) (map location sources))))
+
+(defn shared-barrier!
+  "A read barrier for `sources`, which are in one partition. Returns a CompletableFuture of its current revision,
+  completed once all events up to that revision have arrived."
+  ^Answer [^Cache cache sources timeout-ms]
+  (node/barrier! (.-rt cache) {:timeout-ms timeout-ms} (scope cache sources)))
+
 (defn barrier!
-  "A read barrier for the partition of `source`. Returns a CompletableFuture of its current revision, completed once
-  all events up to that revision have arrived."
-  ^Answer [^Cache cache ^Source source timeout-ms]
-  (node/barrier! (.-rt cache) {:timeout-ms timeout-ms} (view/location (.-view source))))
+  "A [[shared-barrier!]] for `source` alone."
+  ^Answer [cache source timeout-ms]
+  (shared-barrier! cache [source] timeout-ms))
 
 (defn not-loaded []
   (errors/error :raft/unavailable

@@ -5,10 +5,11 @@
   the barrier, which needs no further check, so writers cannot starve it. Across partitions it runs again on a cut.
 
   Such a snapshot is the *basis* of the next attempt: either the `:states` that are current for a `:partition` under
-  some `:routes`, or a `:cut`."
+  some `:routes`, or a `:cut`. Outside the root group, a barrier vouches only for the `:sources` in its scope."
   (:require [quorate.impl.data.cache :as cache]
             [quorate.impl.data.confirmation :as confirmation]
             [quorate.impl.data.cut :as cut]
+            [quorate.impl.data.lagging :as lagging]
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.turns :as turns]
             [quorate.impl.data.view :as view]
@@ -38,12 +39,15 @@
   older snapshot or, where there is none, the end of their reloads."
   [^Cache cache {:keys [states cut]} needed timeout-ms]
   (or states
-      (let [needed (remove cache/evicted? needed)]
-        (cond-> (or (cache/snapshot cache needed)
-                    (do (run! #(subscription/await! % timeout-ms) needed)
-                        (when (node/closed? (.-rt cache))
-                          (throw (node/closed-error (.-rt cache))))
-                        (or (cache/snapshot cache needed) (cache/states cache))))
+      (let [needed (remove cache/evicted? needed)
+            ;; Taken first, since a source can catch up just after the snapshot.
+            behind (lagging/sources cache)
+            states (or (cache/snapshot cache needed)
+                       (do (run! #(subscription/await! % timeout-ms) needed)
+                           (when (node/closed? (.-rt cache))
+                             (throw (node/closed-error (.-rt cache))))
+                           (or (cache/snapshot cache needed) (cache/states cache))))]
+        (cond-> (reduce dissoc states behind)
           cut (into cut)))))
 
 (defn- scalar? [x]
@@ -68,11 +72,14 @@
                   (and (detached? outcome) (every? #(entries-unchanged? state %) notes)))))
           reads))
 
-(defn- covers? [^Cache cache {:keys [cut partition routes states]} sources]
+(defn- confirmed
+  "Those of `sources` for which `basis` needs no further check."
+  [^Cache cache {:keys [cut partition routes states] :as basis} sources]
   (cond
-    cut    (every? #(contains? cut %) sources)
-    states (and (every? #(= partition (cache/owner cache %)) sources)
-                (identical? routes (partitions/routes (.-rt cache))))))
+    cut    (when (every? #(contains? cut %) sources) sources)
+    states (when (and (every? #(= partition (cache/owner cache %)) sources)
+                      (identical? routes (partitions/routes (.-rt cache))))
+             (if (zero? (long partition)) sources (filter (:sources basis) sources)))))
 
 (defn- read-options [{:keys [consistency timeout-ms]}]
   {:consistency (if (= :lease consistency) :lease :linearizable), :timeout-ms timeout-ms})
@@ -97,24 +104,26 @@
   it read to their Notes. Returns nil if the outcome stands, and otherwise the reason to `:retry`, perhaps with a new
   `:basis`. Blocks, and throws like a read if the `:consistency` demands an answer that the cluster does not give."
   [^Cache cache basis states reads outcome {:keys [consistency] :as opts}]
-  (let [sources (keys reads)
-        routes  (partitions/routes (.-rt cache))]
+  (let [sources   (keys reads)
+        routes    (partitions/routes (.-rt cache))
+        unchecked (reduce dissoc reads (confirmed cache basis sources))]
     (cond
-      (or (nil? sources) (= :local consistency) (covers? cache basis sources))
+      (or (empty? unchecked) (= :local consistency))
       nil
 
       ;; A cut is older than the rest of the snapshot, even within one partition.
       (or (:cut basis) (cut/spanning? cache sources))
       (across-partitions! cache basis states reads outcome opts)
 
-      (not (confirmation/confirm! cache sources opts))
-      nil
-
       :else
-      (let [now (cache/snapshot cache sources)]
-        (cond
-          (not (identical? routes (partitions/routes (.-rt cache)))) (recur cache basis states reads outcome opts)
-          (unchanged? states now reads outcome)                      nil
-          :else
-          {:retry :stale
-           :basis (when now {:states now, :partition (cache/owner cache (first sources)), :routes routes})})))))
+      (let [partition (cache/owner cache (first sources))
+            ;; Scopes only grow, like cuts.
+            scope     (into (set sources) (filter #(= partition (cache/owner cache %))) (:sources basis))]
+        (when (confirmation/confirm! cache (vec scope) opts)
+          (let [now (cache/snapshot cache sources)]
+            (cond
+              (not (identical? routes (partitions/routes (.-rt cache)))) (recur cache basis states reads outcome opts)
+              (unchanged? states now unchecked outcome)                  nil
+              :else
+              {:retry :stale
+               :basis (when now {:states now, :sources scope, :partition partition, :routes routes})})))))))

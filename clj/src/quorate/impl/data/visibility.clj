@@ -8,6 +8,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.handle :as handle]
+            [quorate.impl.data.lagging :as lagging]
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
@@ -20,6 +21,8 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private timeout-ms "How long a process that cannot catch up may keep a lock or job from others." 5000)
+
+(def ^:private deferral-ms "With `:catch-up :before-read`, how long a handover waits before reads wait instead." 1000)
 
 (def ^:private ^:const check-ms "How often a wait checks whether it is still needed." 200)
 
@@ -63,19 +66,39 @@
                    :else                          (.completeExceptionally out (behind (cache/of rt) number)))]
     (runner/cancel-with! out (background/later! rt check-ms check))))
 
+(defn transient-failure?
+  "True if a [[catch-up!]] that ended with `failure` is worth repeating."
+  [failure]
+  (and (contains? #{:raft/unavailable :raft/command-timeout :raft/overloaded} (:error (ex-data failure)))
+       (not (errors/closed? failure))))
+
 (defn- catch-up-partition!
   "The root group needs no quorum, since what is handed over came through it. `root-barrier!` waits for its events."
-  [rt [number sources :as group] root-barrier! wanted?]
-  (let [out      (Answer.)
-        cache    (cache/of rt)
-        barrier! (if (zero? (long number)) root-barrier! subscription/barrier!)]
-    (-> (barrier! cache (first sources) timeout-ms)
+  [rt [number sources :as group] root-barrier! wanted? within-ms]
+  (let [out   (Answer.)
+        cache (cache/of rt)]
+    (-> (if (zero? (long number))
+          (root-barrier! cache (first sources) within-ms)
+          (subscription/shared-barrier! cache sources within-ms))
         ;; A first load merges the events that have now arrived, but a reload serves the old state until it ends.
         (futures/then (fn [_] (futures/all (mapv cache/ready (reloading-in cache number)))))
         (futures/on-complete! #(if %2 (.completeExceptionally out %2) (.complete out nil))))
     (when-not (.isDone out)
-      (supervise! rt out group wanted? timeout-ms))
+      (supervise! rt out group wanted? within-ms))
     out))
+
+(defn- catch-up-or-defer!
+  "Like [[catch-up-partition!]], but with `:catch-up :before-read` it leaves a longer wait to the reads."
+  [rt [number sources :as group] root-barrier! wanted?]
+  (if (and (pos? (long number)) (= :before-read (:catch-up (:config rt))))
+    (let [cache (cache/of rt)
+          {failing true, others false} (group-by #(boolean (lagging/failing? cache %)) sources)]
+      (lagging/defer! cache failing)
+      (if others
+        (futures/otherwise (catch-up-partition! rt [number others] root-barrier! wanted? deferral-ms)
+                           #(if (transient-failure? %) (lagging/defer! cache others) (throw %)))
+        (futures/done nil)))
+    (catch-up-partition! rt group root-barrier! wanted? timeout-ms)))
 
 (defn- catch-up-with! [rt root-barrier! wanted?]
   (let [routes (partitions/routes rt)
@@ -88,7 +111,7 @@
          (vreset! (promised cache) true))
        (when-let [sources (vals (cache/sources cache))]
          (let [groups (if routes (group-by #(cache/owner cache %) sources) {0 sources})]
-           (futures/then (futures/all (mapv #(catch-up-partition! rt % root-barrier! wanted?) groups))
+           (futures/then (futures/all (mapv #(catch-up-or-defer! rt % root-barrier! wanted?) groups))
                          (fn [_]
                            (when-not (identical? routes (partitions/routes rt))
                              (catch-up-with! rt root-barrier! wanted?))))))))))
@@ -105,9 +128,3 @@
   [rt wanted?]
   (when (or (partitions/partitioned? rt) (seq (cache/reloading (cache/of rt))))
     (catch-up-with! rt (fn [_ _ _] (futures/done nil)) wanted?)))
-
-(defn transient-failure?
-  "True if a [[catch-up!]] that ended with `failure` is worth repeating."
-  [failure]
-  (and (contains? #{:raft/unavailable :raft/command-timeout :raft/overloaded} (:error (ex-data failure)))
-       (not (errors/closed? failure))))

@@ -5,6 +5,7 @@
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
+            [quorate.impl.node.barriers :as barriers]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.background :as background]
@@ -72,6 +73,9 @@
                             (kv-watches/unwatch! rt watch)))
     out))
 
+(defn- barrier! [rt stored timeout-ms]
+  (node/barrier! rt {:timeout-ms timeout-ms} (barriers/scoped rt stored [stored])))
+
 (defn- require-quorum
   "Confirms an empty `answer` with a read barrier for the key `stored`, because an isolated node also sees no changes."
   ^CompletableFuture [answer rt stored timeout-ms]
@@ -79,7 +83,7 @@
                         (fn [{:keys [changes compacted?] :as found}]
                           (if (or compacted? (seq changes))
                             (futures/done found)
-                            (futures/then (node/barrier! rt {:timeout-ms timeout-ms} stored) (constantly found))))))
+                            (futures/then (barrier! rt stored timeout-ms) (constantly found))))))
 
 (defn since!
   "Returns a CompletableFuture of `{:changes [..] :next n}`: the changes (see [[kv-watch/event]]) under
@@ -99,7 +103,7 @@
                    (require-quorum wait rt stored timeout-ms)))
         result (if (and index (<= (long after) (long index)))
                  (watch! index)
-                 (futures/then-compose (node/barrier! rt {:timeout-ms timeout-ms} stored)
+                 (futures/then-compose (barrier! rt stored timeout-ms)
                                        (fn [index]
                                          (if (<= (long after) (long index))
                                            (watch! index)

@@ -1,11 +1,13 @@
 //! What servers add to the reads that they route. It needs cluster version 2.
 //!
 //! ```text
-//! routed := [11 u8 · splits u16] · (read | 12 u8 · exact u8 · key)
+//! routed := [11 u8 · splits u16] · (read | 12 u8 · exact u8 · key | 12 u8 · 2 u8 · barrier)
 //! ```
 
-use super::span::Keys;
-use super::{Read, SplitQuery};
+use bytes::Bytes;
+
+use super::span::{Keys, Span};
+use super::{Barrier, Read, SplitQuery};
 use crate::base::error::Failure;
 
 const ENVELOPE: u8 = 11;
@@ -31,6 +33,12 @@ pub fn revision_read(exact: bool, key: &[u8]) -> Vec<u8> {
     [&[REVISION, exact.into()], key].concat()
 }
 
+/// The [`revision_read`] of all keys, but it waits only for the transactions in the scope of `barrier`. It needs
+/// [`Barrier::SCOPE_VERSION`].
+pub fn scoped_revision_read(barrier: &Barrier) -> Vec<u8> {
+    [&[REVISION, 2], &barrier.encode()[..]].concat()
+}
+
 /// Anything that a store can be asked.
 pub(in crate::kv) enum Routed<'a> {
     Read(Read),
@@ -46,12 +54,24 @@ impl Routed<'_> {
             [REVISION, 1] => Routed::Revision(None),
             [REVISION, 1, key @ ..] => Routed::Revision(Some(Keys::One(key))),
             [REVISION, 0, prefix @ ..] => Routed::Revision(Some(Keys::Prefix(prefix))),
+            [REVISION, 2, ..] => Routed::Revision(Some(Keys::Prefix(b""))),
             _ => match SplitQuery::decode(read) {
                 Some(query) => Routed::Split(query),
                 None => Routed::Read(Read::decode(read)?),
             },
         };
         Ok((known, routed))
+    }
+
+    /// The keys on which `operation` waits for prepared transactions. A revision read without a scope waits for all.
+    pub fn awaited(operation: &[u8]) -> Option<Span> {
+        if let [REVISION, 2, barrier @ ..] = open_envelope(operation).1 {
+            return Some(Barrier::decode(&Bytes::copy_from_slice(barrier)).span());
+        }
+        // The read itself reports a malformed operation.
+        let (_, read) = Routed::decode(operation).ok()?;
+        let keys = if matches!(read, Routed::Revision(_)) { Keys::Prefix(b"") } else { read.keys()? };
+        Some(vec![keys.range()].into())
     }
 
     /// The keys whose current state the answer shows.

@@ -1,9 +1,10 @@
 //! The intents and commit records of a store. Nothing here waits for the disk.
 
 use futures_util::future::{BoxFuture, FutureExt};
+use tokio::time::Instant;
 
 use super::KvReader;
-use crate::kv::op::{Keys, Routed, TxnId, Verdict};
+use crate::kv::op::{Routed, TxnId, Verdict};
 use crate::kv::state::coordination::Unsettled;
 
 #[doc(hidden)]
@@ -22,18 +23,18 @@ impl KvReader {
     }
 
     /// Completes when the present intents that may write what `operation` reads are finished, and their changes are
-    /// visible; `None` if there are none. Later intents do not delay it. A revision read counts as reading every key.
-    pub fn intents_blocking(&self, operation: &[u8]) -> Option<BoxFuture<'static, ()>> {
+    /// visible; `None` if there are none. Later intents do not delay it. Also gives the time of their first such wait.
+    pub fn intents_blocking(&self, operation: &[u8]) -> Option<(BoxFuture<'static, ()>, Instant)> {
         let unsettled = self.unsettled.borrow();
         if unsettled.intents.is_empty() {
             return None;
         }
-        // The read itself reports a malformed operation.
-        let (_, read) = Routed::decode(operation).ok()?;
-        let keys = if matches!(read, Routed::Revision(_)) { Keys::Prefix(b"") } else { read.keys()? };
-        let blocking = unsettled.intents.iter().filter(|(_, intent)| intent.footprint.written.touches(keys));
-        let ids: Vec<TxnId> = blocking.map(|(id, _)| *id).collect();
-        (!ids.is_empty()).then(|| self.await_unsettled(move |now| !ids.iter().any(|id| now.intents.contains_key(id))))
+        let keys = Routed::awaited(operation)?;
+        let blocking = unsettled.intents.iter().filter(|(_, intent)| intent.footprint.written.overlaps(&keys));
+        let (ids, times): (Vec<TxnId>, Vec<Instant>) =
+            blocking.map(|(id, intent)| (*id, *intent.awaited.get_or_init(Instant::now))).unzip();
+        let since = times.into_iter().min()?;
+        Some((self.await_unsettled(move |now| !ids.iter().any(|id| now.intents.contains_key(id))), since))
     }
 
     fn await_unsettled(&self, holds: impl Fn(&Unsettled) -> bool + Send + 'static) -> BoxFuture<'static, ()> {

@@ -164,7 +164,7 @@ fn a_reader_waits_only_for_earlier_intents_that_write_its_keys() {
     let get = |key: &'static str| reader.intents_blocking(&with_splits(1, Read::Get { key: key.into() }.encode()));
     partition.prepare(1, writing([Write::Get { key: "read".into() }, Write::Delete { key: "a".into() }])).unwrap();
     assert!(get("read").is_none() && get("b").is_none());
-    let mut waits = [get("a").unwrap(), reader.intents_blocking(&revision_read(true, b"")).unwrap()];
+    let mut waits = [get("a").unwrap().0, reader.intents_blocking(&revision_read(true, b"")).unwrap().0];
     assert!(waits.iter_mut().all(|wait| wait.now_or_never().is_none()));
     partition.finish(1, Verdict::Then).unwrap();
     partition.prepare(2, Txn::delete("a")).unwrap();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -13,10 +14,12 @@ use super::{calls, scan, watching};
 use crate::base::codec::Reader;
 use crate::base::command::CLIENT_INCARNATIONS;
 use crate::base::error::{Code, Failure};
+use crate::base::limits::READS_MAX;
 use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
-use crate::kv::op::{CountAnswer, Read, ScanAnswer, revision_read, with_splits};
+use crate::kv::op::{Barrier, CountAnswer, Read, ScanAnswer, revision_read, scoped_revision_read, with_splits};
 use crate::node::core::Core;
+use crate::node::report::partitions::is_down;
 use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
 use crate::node::state::problems::Problem;
@@ -26,6 +29,9 @@ use crate::node::tasks::reads;
 use crate::partitions::map::user;
 use crate::partitions::{ROOT_GROUP, Routes, end_of};
 use crate::session::Consistency;
+
+/// The longest pause before a read of locked keys is repeated.
+const LOCKED_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// One request of a caller.
 pub struct ReadContext<'a> {
@@ -49,8 +55,8 @@ pub struct Answer {
 pub enum Question {
     /// An operation of [`crate::kv::op`].
     Read(Bytes),
-    /// The revision of the partition with this key. Without a key: that of the root group, after all partitions were
-    /// asked.
+    /// An encoded [`Barrier`]: the revision of the partition with its key. Without a key: that of the root group, after
+    /// all partitions were asked.
     Revision(Bytes),
 }
 
@@ -122,7 +128,7 @@ async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question:
             let context = ReadContext { core: &core, links, routes, ticket, consistency, deadline };
             let outcome = match &question {
                 Question::Read(operation) => context.read(Read::decode(operation)?).await,
-                Question::Revision(key) => context.revision(key).await,
+                Question::Revision(barrier) => context.revision(&Barrier::decode(barrier)).await,
             };
             match outcome {
                 Err(failure) if failure.code == Code::Moved => context.newer_routes().await?,
@@ -183,19 +189,22 @@ impl ReadContext<'_> {
         missing.filter(|_| failure.code == Code::Invalid).unwrap_or(failure)
     }
 
-    async fn revision(&self, key: &Bytes) -> Outcome {
-        let owners: Vec<u16> = match &key[..] {
+    async fn revision(&self, barrier: &Barrier) -> Outcome {
+        let owners: Vec<u16> = match &barrier.key[..] {
             [] => (ROOT_GROUP..=self.routes.partitions()).collect(),
             key => vec![self.routes.owner(key)],
         };
-        let revisions = try_join_all(owners.into_iter().map(|owner| self.barrier(owner, key))).await?;
+        let revisions = try_join_all(owners.into_iter().map(|owner| self.barrier(owner, barrier))).await?;
         Ok(Bytes::copy_from_slice(&revisions[0].to_le_bytes()))
     }
 
-    async fn barrier(&self, owner: u16, key: &Bytes) -> Result<u64, Failure> {
+    async fn barrier(&self, owner: u16, barrier: &Barrier) -> Result<u64, Failure> {
+        let key = &barrier.key;
         if let Some(link) = self.links.to(owner) {
-            watching::in_step(self.core, link).await;
-            return self.ask_encoded(owner, &self.barrier_read()).await?.revision();
+            if !barrier.scope.as_ref().is_some_and(Vec::is_empty) {
+                watching::in_step(self.core, link).await;
+            }
+            return self.ask_encoded(owner, &self.barrier_read(barrier)).await?.revision();
         }
         // The root group has no intents, and the keys that stay there need not wait for its split.
         let revision = self.ask_encoded(owner, &revision_read(!key.is_empty(), key)).await?.revision()?;
@@ -204,10 +213,14 @@ impl ReadContext<'_> {
         Ok(revision)
     }
 
-    /// A read that overlaps all keys of a partition without touching any.
-    fn barrier_read(&self) -> Vec<u8> {
-        match self.core.applier.progress.borrow().level {
-            ..2 => Read::Count { prefix: Bytes::new() }.encode(),
+    /// A read that overlaps the scope of `barrier` without touching a key. Older releases make it wider.
+    fn barrier_read(&self, barrier: &Barrier) -> Vec<u8> {
+        let version = self.core.applier.progress.borrow().level;
+        match barrier.scope.as_deref() {
+            _ if version < 2 => Read::Count { prefix: Bytes::new() }.encode(),
+            Some(_) if version >= Barrier::SCOPE_VERSION => scoped_revision_read(barrier),
+            // No transaction writes the empty key.
+            Some([]) => Read::Session { key: Bytes::new(), node: 0, incarnation: 0 }.encode(),
             _ => revision_read(false, &[]),
         }
     }
@@ -248,7 +261,7 @@ impl ReadContext<'_> {
         Reading { consistency: self.consistency as u8, operation, least, run, within_ms }
     }
 
-    fn left(&self) -> std::time::Duration {
+    fn left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
@@ -297,12 +310,17 @@ impl ReadContext<'_> {
     /// waiting for a transaction or a split that does not concern the caller's keys.
     async fn catch_up(&self, link: &Link) -> bool {
         let Some(due) = due_catch_up(self.links, link) else { return true };
+        // Otherwise every local read would wait in vain for as long as one transaction is stuck.
+        if link.catch_up_failed.lock().is_some_and(|at| at.elapsed() < self.core.call_timeout()) {
+            return false;
+        }
         let patience = self.core.partition_poll_interval().min(self.left() / 2);
-        let passed = timeout(patience, self.linearizable().ask_and_show(link, &self.barrier_read(), 0)).await;
-        let passed = matches!(passed, Ok(Ok(_)));
+        let read = self.barrier_read(&Barrier { key: Bytes::new(), scope: None });
+        let passed = matches!(timeout(patience, self.linearizable().ask_and_show(link, &read, 0)).await, Ok(Ok(_)));
         if passed {
             link.caught_up.fetch_max(due, Ordering::AcqRel);
         }
+        *link.catch_up_failed.lock() = (!passed).then(Instant::now);
         passed
     }
 
@@ -313,7 +331,13 @@ impl ReadContext<'_> {
     }
 
     async fn ask_leader(&self, link: &Link, read: &[u8], least: u64) -> Result<Answer, Failure> {
+        let mut pause = calls::RETRY;
         loop {
+            // Reads that wait for a dead partition must leave room for those of the others.
+            let is_crowded = self.core.requests.len() > READS_MAX / 4;
+            if is_crowded && link.leader.borrow().is_none() && is_down(self.core, self.links, link.number) {
+                return Err(calls::no_leader(link));
+            }
             // Just before the request's own deadline, whose failure would not name the partition.
             let leader = timeout_at(self.deadline - calls::RETRY, calls::leader(link)).await;
             let leader =
@@ -321,6 +345,10 @@ impl ReadContext<'_> {
             let request = Request::Read(link.number, self.reading(link.number, read, least, None));
             match calls::call_leader(self.core, link, &leader, request, self.left()).await {
                 Err(failure) if calls::is_retryable(&failure) => sleep(calls::RETRY).await,
+                Err(Failure { code: Code::Busy, .. }) if self.left() > calls::RETRY * 5 => {
+                    sleep(pause.min(self.left() / 2)).await;
+                    pause = (pause * 2).min(LOCKED_PAUSE_MAX);
+                }
                 answer => return Answer::of(&leader, &answer?),
             }
         }

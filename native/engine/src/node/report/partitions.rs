@@ -9,7 +9,11 @@ use crate::partitions::{PartitionStatus, group_name};
 
 /// Whether a server has answered lately.
 pub fn is_fresh(core: &Core, heard: &Heard) -> bool {
-    heard.replicas.is_some() && heard.at.elapsed() <= core.call_timeout() * 3 / 2
+    heard.replicas.is_some() && is_recent(core, heard)
+}
+
+fn is_recent(core: &Core, heard: &Heard) -> bool {
+    heard.at.elapsed() <= core.call_timeout() * 3 / 2
 }
 
 /// What the servers that answer say about their replica of partition `number`.
@@ -27,6 +31,16 @@ pub fn leader(core: &Core, links: &Links, number: u16) -> Option<(String, Report
     let holds = |server: &str| placed.is_none_or(|placed| placed.is_held_by(server));
     let leaders = reports(core, links, number).into_iter().filter(|(server, report)| report.leads && holds(server));
     leaders.max_by_key(|(_, report)| report.term)
+}
+
+/// Whether half of the servers of partition `number` have stopped answering, so that no election can bring it back.
+pub fn is_down(core: &Core, links: &Links, number: u16) -> bool {
+    let map = core.map();
+    let Some(placed) = map.as_ref().and_then(|map| map.partition(number)) else { return false };
+    let heard = links.heard.lock();
+    // A server that has only just been asked is not down.
+    let is_silent = |server: &&String| heard.get(*server).is_some_and(|heard| !is_recent(core, heard));
+    placed.is_settled() && placed.servers.iter().filter(is_silent).count() * 2 >= placed.servers.len()
 }
 
 /// All partitions in key order; none if the store is not partitioned.

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
 use crate::kv::KvReader;
-use crate::kv::op::{Read, open_envelope};
+use crate::kv::op::{Barrier, Read, open_envelope};
 use crate::node::core::Core;
 use crate::node::state::messages::READ_INDEX;
 use crate::node::state::problems::Problem;
@@ -219,10 +219,16 @@ fn await_intents(core: &Arc<Core>, one: Waiting) {
         }
         _ => None,
     };
-    let Some(finished) = finished else { return proceed(core, one) };
+    let Some((finished, since)) = finished else { return proceed(core, one) };
     let (core, Some(deadline)) = (core.clone(), core.requests.deadline(one.ticket)) else { return };
+    let mut limit = deadline - RETRY * 2;
+    // A connection serves few calls at a time, so reads of keys that stay locked wait at their senders, which try
+    // again. Older releases would not.
+    if core.applier.progress.borrow().level >= Barrier::SCOPE_VERSION {
+        limit = limit.min(since + core.call_timeout() / 2);
+    }
     let waiting = async move {
-        if tokio::time::timeout_at(deadline - RETRY * 2, finished).await.is_ok() {
+        if tokio::time::timeout_at(limit, finished).await.is_ok() {
             return proceed(&core, one);
         }
         let message = "The keys are held by a transaction that waits for another partition. Try again, or see \

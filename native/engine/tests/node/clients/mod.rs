@@ -1,5 +1,7 @@
 //! Clients of three nodes, in one runtime with paused time and on a network that the tests control.
 
+mod containment;
+mod discovery;
 mod failover;
 mod handover;
 mod limits;
@@ -8,10 +10,12 @@ mod ordering;
 mod outages;
 mod raw;
 mod renewals;
+mod rejoining;
 mod rerouting;
 mod routing;
 mod split_reads;
 pub mod support;
+mod tokens;
 pub mod transactions;
 mod versions;
 mod watches;

@@ -1,0 +1,43 @@
+(ns quorate.impl.node.barriers
+  "Narrows read barriers. In a partition, a barrier waits for the transactions that are prepared there, and those can
+  wait for another partition that is down. With a scope, it waits only for those that write the caller's keys."
+  (:require [quorate.impl.codec.wire :as wire]
+            [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.node.partitions :as partitions])
+  (:import (java.nio ByteBuffer)
+           (java.util Arrays)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(def ^:private marker "Begins a barrier with a scope; see the engine's `kv/op/barrier.rs`."
+  (byte-array (map unchecked-byte (concat [0xff 0] (map int "scope")))))
+
+(def ^:private ^:const bytes-max "A larger scope is made coarser, since every grant and job may send one." 8192)
+
+(defn- size ^long [encoded-keys]
+  (reduce (fn [^long sum ^bytes k] (+ sum 4 (alength k))) 0 encoded-keys))
+
+(defn- truncated [prefixes ^long length]
+  (->> prefixes
+       (into #{} (map (fn [^bytes k] (ByteBuffer/wrap (Arrays/copyOf k (int (min length (alength k))))))))
+       (mapv (fn [^ByteBuffer k] (.array k)))))
+
+(defn- bounded
+  "`prefixes`, or few enough shorter ones that cover them."
+  [prefixes]
+  (loop [prefixes prefixes, length 64]
+    (if (<= (size prefixes) bytes-max)
+      prefixes
+      (recur (truncated prefixes length) (quot (* 3 length) 4)))))
+
+(defn scoped
+  "What to pass to `node/barrier!` in place of the encoded key `k`, so that the barrier waits only for the transactions
+  that write under the encoded `prefixes`. Where the cluster cannot do that, it waits for all in the partition."
+  ^bytes [rt ^bytes k prefixes]
+  (if (and (partitions/partitioned? rt)
+           (<= (alength k) bytes-max)
+           ;; A member's own engine falls back, but a client's gateway may be too old to know scopes.
+           (or (not (:client? rt)) (cluster-version/at-least? rt 3)))
+    (wire/built (reduce wire/blob! (wire/raw! (wire/sink) marker) (cons k (bounded prefixes))))
+    k))
