@@ -38,6 +38,13 @@ pub const JOURNAL_EVENTS_MAX: usize = 256;
 pub const LOG_LINES_MAX: usize = 1_024;
 /// Inbound connections of one node.
 pub const CONNECTIONS_MAX: usize = 1_024;
+/// Of those, the ones that it relays to other members. A broken link takes up to five for each group.
+pub const RELAYED_CONNECTIONS_MAX: usize = 384;
+/// What a relay buffers for each direction of a connection.
+pub const RELAY_BUFFER_BYTES: usize = 32 << 10;
+/// The load with which a possible successor of a slow leader tests a link. A leader that sends more per election
+/// timeout counts as overloaded, not as badly connected.
+pub const TRIAL_BYTES_MAX: usize = 4 << 20;
 /// Largest frame before the handshake is done, in bytes.
 pub const HANDSHAKE_FRAME_BYTES_MAX: usize = 4 << 10;
 /// Largest frame of a connection that is open to introductions only, in bytes.

@@ -55,7 +55,7 @@ use crate::runtime::worker::Worker;
 use crate::surroundings::Surroundings;
 use crate::transport::Peers;
 use crate::transport::carried::Carried;
-use crate::transport::wire::Wire;
+use crate::transport::relay::Relayed;
 
 /// This node's identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,8 +91,8 @@ pub struct Workers {
 
 /// The connection pools and the transport below them.
 pub struct Network {
-    /// Opens connections.
-    pub wire: Arc<dyn Wire>,
+    /// Opens connections, directly or through a relay. All groups of a node share it.
+    pub wire: Relayed,
     /// Connections to other nodes.
     pub peers: Peers,
     /// Connections for questions between hosts and for the data of partitions, so that a large answer does not delay a vote.

@@ -58,6 +58,7 @@ use crate::snapshot::SnapshotDir;
 use crate::surroundings::Surroundings;
 use crate::transport::carried::Carried;
 use crate::transport::either::Either;
+use crate::transport::relay::Relayed;
 use crate::transport::tls::Tls;
 use crate::transport::wire::{LoopbackTcp, Tcp, Wire};
 use crate::transport::{Identity, Peers, Transport, TransportOptions};
@@ -154,6 +155,7 @@ pub fn open(
     if data.recovery().is_some() {
         kind::check_restored(applier.books(), &config)?;
     }
+    *shared.lineage.own.lock() = data.identity().map(|stored| stored.cluster);
     let core = assemble(config, data, identity, shared, sides, snapshots.clone(), within)?;
     core.check_layout()?;
     if core.shared_wal.exists()
@@ -242,6 +244,7 @@ fn open_applier(
         clients: Default::default(),
         renewals: Default::default(),
         kept: ResultCache::default(),
+        lineage: Default::default(),
     });
     let applier = Applier::open(machine, snapshots.latest()?, shared.clone())?.reviving(snapshots.clone());
     let books = applier.books();
@@ -261,7 +264,7 @@ fn assemble(
 ) -> Result<Arc<Core>, Failure> {
     let observer = shared.observer.clone();
     let (wire, carried) = network(&config, &shared, &within)?;
-    let possible = config.snapshots;
+    let (node, possible) = (within.parent().upgrade(), config.snapshots);
     // What others are told, so that none counts this node among the empty ones.
     let former = data.recovery().or_else(|| data.identity().map(|former| former.cluster));
     let memory = Memory::new(data.incarnations(), former.filter(|_| identity.cluster.is_none()));
@@ -302,14 +305,7 @@ fn assemble(
         silence: Silence::default(),
         host: sides.host,
         host_applied: watch::channel(0).0,
-        network: Network {
-            peers: peers(&wire, weak),
-            bulk: peers(&wire, weak),
-            forwarding: peers(&wire, weak),
-            probes: probes(&wire, weak),
-            wire,
-            carried,
-        },
+        network: pools(wire, carried, node, weak),
         diagnostics: Diagnostics::default(),
         shutdown: Shutdown::default(),
     }))
@@ -318,7 +314,7 @@ fn assemble(
 /// How a node reaches others, and the host's transport, if it is that. A group uses its node's.
 fn network(config: &NodeConfig, shared: &Shared, within: &Within) -> Result<(Arc<dyn Wire>, Option<Carried>), Failure> {
     let tcp = match within {
-        Within::Node(node) => return Ok((node.network.wire.clone(), None)),
+        Within::Node(node) => return Ok((Arc::new(node.network.wire.clone()), None)),
         _ if config.transport == TransportKind::Host => {
             let carried = carried(&config.name, shared.observer.clone());
             return Ok((Arc::new(carried.clone()), Some(carried)));
@@ -355,11 +351,17 @@ fn carried(name: &str, observer: Arc<dyn Observer>) -> Carried {
     Carried::new(name, Box::new(carrier))
 }
 
-fn peers(wire: &Arc<dyn Wire>, core: &Weak<Core>) -> Peers {
-    let (core, judge) = (core.clone(), Arc::new(IncarnationValidator(core.clone())));
-    // How the node introduces itself to those it connects to.
-    let identity = move || -> Identity { core.upgrade().map_or_else(service::nobody, |core| service::identity(&core)) };
-    Peers::among(wire.clone(), identity, judge)
+fn pools(wire: Arc<dyn Wire>, carried: Option<Carried>, node: Option<Arc<Core>>, core: &Weak<Core>) -> Network {
+    let relayed = node.map_or_else(|| Relayed::new(wire, introduction(core)), |node| node.network.wire.clone());
+    let wire: Arc<dyn Wire> = Arc::new(relayed.clone());
+    let peers = || Peers::among(wire.clone(), introduction(core), Arc::new(IncarnationValidator(core.clone())));
+    Network { peers: peers(), bulk: peers(), forwarding: peers(), probes: probes(&wire, core), wire: relayed, carried }
+}
+
+/// How the node introduces itself to those it connects to.
+fn introduction(core: &Weak<Core>) -> impl Fn() -> Identity + use<> {
+    let core = core.clone();
+    move || core.upgrade().map_or_else(service::nobody, |core| service::identity(&core))
 }
 
 fn probes(wire: &Arc<dyn Wire>, core: &Weak<Core>) -> Peers {
@@ -433,7 +435,7 @@ async fn live(core: Arc<Core>, parts: Parts) {
 async fn listen(core: &Arc<Core>) -> Result<Option<Transport>, Failure> {
     let Some(address) = core.config.listen_address() else { return Ok(None) };
     let service = Arc::new(NodeService::new(Arc::downgrade(core), members::local));
-    Transport::listen_on(&*core.network.wire, address, service, TransportOptions::default()).await.map(Some)
+    Transport::listen_on(&core.network.wire, address, service, TransportOptions::default()).await.map(Some)
 }
 
 /// After a panic of the node's main thread nothing would ever be answered. So this fails everything pending and refuses new

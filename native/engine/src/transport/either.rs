@@ -15,12 +15,26 @@ pub(crate) struct Either {
     pub(crate) carried: Carried,
 }
 
+impl Either {
+    fn to(&self, address: &str) -> &dyn Wire {
+        match check_address(address) {
+            Ok(()) => self.tcp.as_ref(),
+            Err(_) => &self.carried,
+        }
+    }
+}
+
 impl Wire for Either {
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
-        match check_address(address) {
-            Ok(()) => self.tcp.connect(address),
-            Err(_) => self.carried.connect(address),
-        }
+        self.to(address).connect(address)
+    }
+
+    fn connect_plain(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
+        self.to(address).connect_plain(address)
+    }
+
+    fn secure(&self, connection: Duplex, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
+        self.to(address).secure(connection, address)
     }
 
     fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {

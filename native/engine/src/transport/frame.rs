@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use futures_util::StreamExt;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::{Duration, Instant, timeout_at};
 use tokio_util::codec::{FramedRead, LengthDelimitedCodec};
 use tokio_util::io::poll_write_buf;
@@ -43,6 +43,7 @@ pub(crate) mod kind {
     pub const SNAPSHOT_END: u8 = 11;
     pub const SNAPSHOT_BUSY: u8 = 12;
     pub const SNAPSHOT_ANSWER: u8 = 13;
+    pub const RELAY: u8 = 14;
 }
 
 /// A write that makes no progress for this long ends its connection.
@@ -110,6 +111,12 @@ impl FrameReader {
     /// Bytes that have arrived and are not part of a returned frame.
     pub(crate) fn buffered(&self) -> &[u8] {
         self.frames.read_buffer()
+    }
+
+    /// The rest of the connection, as bytes.
+    pub(super) fn into_half(self) -> ReadHalf {
+        let buffered = io::Cursor::new(self.buffered().to_vec());
+        Box::new(AsyncReadExt::chain(buffered, self.frames.into_inner().half))
     }
 
     /// The sender, for log lines.
@@ -210,6 +217,11 @@ impl FrameSink {
         parts.iter().for_each(|part| self.queue.put_shared(part));
         self.unflushed = true;
         Ok(())
+    }
+
+    /// The connection, for other bytes than frames. Drops what has not been flushed.
+    pub(super) fn into_half(self) -> WriteHalf {
+        self.writer
     }
 
     /// Bytes queued and not yet handed to the operating system.

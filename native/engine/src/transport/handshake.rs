@@ -107,6 +107,8 @@ pub enum Purpose {
     Append = 2,
     /// One snapshot.
     Snapshot = 3,
+    /// A connection to another member, see [`super::relay`]. Releases before 0.5.0 refuse it.
+    Relay = 4,
 }
 
 /// The peer, as it introduced itself.
@@ -345,7 +347,7 @@ fn judge(hello: Hello, me: &Identity) -> Result<Hello, Failure> {
     }
     match hello.purpose {
         Purpose::Calls => Ok(hello),
-        Purpose::Append | Purpose::Snapshot => members_only(hello, me),
+        Purpose::Append | Purpose::Snapshot | Purpose::Relay => members_only(hello, me),
     }
 }
 
@@ -492,6 +494,7 @@ fn read_hello_rest(reader: &mut Reader, number: u16, max: u16) -> Result<Hello, 
         1 => Purpose::Calls,
         2 => Purpose::Append,
         3 => Purpose::Snapshot,
+        4 => Purpose::Relay,
         other => {
             return Err(Failure::new(Code::Corrupt, format!("Unknown purpose {other}.")));
         }

@@ -16,6 +16,7 @@ mod handshake;
 mod link;
 mod peer_validator;
 mod peers;
+pub mod relay;
 mod resolver;
 mod segments;
 mod serve;

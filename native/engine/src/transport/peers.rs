@@ -90,7 +90,16 @@ impl Peers {
                 _ => link.call(kind, body).await,
             }
         };
-        timeout(within, call).await.unwrap_or_else(|_| Err(no_answer(address, within)))
+        let outcome = timeout(within, call).await.unwrap_or_else(|_| Err(no_answer(address, within)));
+        slot.called(!matches!(&outcome, Err(Failure { code: Code::Timeout | Code::Unavailable, .. })));
+        outcome
+    }
+
+    /// The addresses whose last call failed with `Timeout` or `Unavailable`, `within` this time.
+    pub fn unanswered(&self, within: Duration) -> Vec<String> {
+        let slots = self.shared.slots.lock();
+        let unanswered = slots.iter().flatten().filter(|(_, slot)| slot.is_unanswered(within));
+        unanswered.map(|(address, _)| address.clone()).collect()
     }
 
     /// Sets the current addresses of nodes, by Raft id. They replace the address that a caller gives together with an id:
@@ -99,7 +108,8 @@ impl Peers {
         *self.shared.routes.lock() = routes;
     }
 
-    pub(super) fn route(&self, to: u64) -> Option<String> {
+    /// The address that [`Peers::set_routes`] has set for node `to`.
+    pub fn route(&self, to: u64) -> Option<String> {
         self.shared.routes.lock().get(&to).cloned()
     }
 

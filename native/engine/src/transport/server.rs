@@ -13,6 +13,7 @@ use crate::base::limits::{CONNECTIONS_MAX, HANDSHAKE_FRAME_BYTES_MAX};
 
 use super::frame::{FrameSink, OWN};
 use super::handshake::{Purpose, Received, receive, refuse};
+use super::relay::serve_relay;
 use super::serve::{Context, serve_append, serve_calls, serve_snapshot};
 use super::service::Service;
 use super::warnings::Warnings;
@@ -152,6 +153,7 @@ async fn serve(connection: Duplex, context: Arc<Context>, handshake: Duration) {
             Purpose::Calls => serve_calls(&context, me, peer, reader, sink).await,
             Purpose::Append => serve_append(&context, peer, reader, sink).await,
             Purpose::Snapshot => serve_snapshot(&context, peer, reader, sink).await,
+            Purpose::Relay => serve_relay(context.service.as_ref(), peer, reader, sink).await,
         }
     };
     let served = tokio::select! {

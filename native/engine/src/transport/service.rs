@@ -6,10 +6,11 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 
-use crate::base::error::Failure;
+use crate::base::error::{Code, Failure};
 
 use super::handshake::{Identity, Peer};
 use super::peer_validator::{AcceptAll, PeerValidator};
+use super::relay::Onward;
 
 /// Serves the peers that connect to a node. Futures and streams are dropped when their connection ends or the
 /// transport closes, at any await point.
@@ -31,6 +32,11 @@ pub trait Service: Send + Sync + 'static {
     /// Accepts or rejects the members that connect.
     fn validator(&self) -> Arc<dyn PeerValidator> {
         Arc::new(AcceptAll)
+    }
+
+    /// Connects to `address` on behalf of a member, or refuses to.
+    fn relay(&self, _from: Peer, _address: String) -> BoxFuture<'static, Result<Onward, Failure>> {
+        Box::pin(std::future::ready(Err(Failure::new(Code::Refused, "This server does not relay connections."))))
     }
 
     /// Answers one call. Strangers can only make calls of kinds below [`super::MEMBER_CALLS_FROM`]. The caller gets

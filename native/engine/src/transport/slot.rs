@@ -57,6 +57,8 @@ struct State {
     last_error: Option<String>,
     host: Option<Host>,
     snapshot: Option<(u64, u64)>,
+    /// When the last call ended, if it got no answer.
+    unanswered: Option<Instant>,
 }
 
 /// One address.
@@ -90,7 +92,7 @@ impl Drop for OpenStream {
 impl Slot {
     pub(super) fn new(address: &str) -> Slot {
         let calls = Calls::Down { until: Instant::now() };
-        let state = State { calls, failures: 0, last_error: None, host: None, snapshot: None };
+        let state = State { calls, failures: 0, last_error: None, host: None, snapshot: None, unanswered: None };
         let (streams, round_trip_us) = (AtomicUsize::new(0), AtomicU64::new(0));
         Slot { address: address.to_owned(), state: Mutex::new(state), streams, round_trip_us }
     }
@@ -204,6 +206,16 @@ impl Slot {
     /// Records an error of this address.
     pub(super) fn failed(&self, message: &str) {
         self.state.lock().last_error = Some(message.to_owned());
+    }
+
+    /// Records whether a call was answered.
+    pub(super) fn called(&self, answered: bool) {
+        self.state.lock().unanswered = (!answered).then(Instant::now);
+    }
+
+    /// Whether the last call got no answer, and ended `within` this time.
+    pub(super) fn is_unanswered(&self, within: Duration) -> bool {
+        self.state.lock().unanswered.is_some_and(|at| at.elapsed() < within)
     }
 
     /// Records the progress of a snapshot, `(bytes sent, total bytes)`; `None` when none is being sent.

@@ -51,6 +51,16 @@ pub trait Wire: Send + Sync + 'static {
     /// taken.
     fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>>;
 
+    /// Like [`Wire::connect`], but without TLS. A relay connects this way, because the two ends secure the connection.
+    fn connect_plain(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
+        self.connect(address)
+    }
+
+    /// Adds what [`Wire::connect_plain`] leaves out to a relayed `connection` to `address`.
+    fn secure(&self, connection: Duplex, _address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
+        Box::pin(std::future::ready(Ok(connection)))
+    }
+
     /// The validity of the certificates that new connections use.
     fn certificates(&self) -> Vec<Validity> {
         Vec::new()

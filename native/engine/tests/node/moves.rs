@@ -14,7 +14,7 @@ async fn start<const ROUND_TRIP_MS: u64, const ELECTION_TIMEOUT_MS: u64>(fleet: 
     fleet.tune = |config| {
         let defaults = NodeConfig::new(&config.name, config.servers.clone(), &config.data_dir);
         let partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
-        *config = NodeConfig { partitions, join_only: config.join_only, insecure: true, ..defaults };
+        *config = NodeConfig { partitions, join_only: config.join_only, insecure: true, relay: false, ..defaults };
         (config.election_timeout_ms, config.log_bytes) = (ELECTION_TIMEOUT_MS, 8 << 20);
     };
     fleet.start_voters().await;

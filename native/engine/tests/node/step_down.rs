@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_engine::NodeConfig;
 use quorate_engine::kv::op::Txn;
+use quorate_engine::partitions::Layout;
 use quorate_engine::surroundings::{Delays, Stage};
 use tokio::time::Instant;
 
-use crate::support::fleet::{Fleet, logged, pass, pause, put, simulate};
+use crate::support::fleet::{Fleet, await_node, logged, members, pass, pause, put, simulate};
 
 /// The default election timeout.
 const T: Duration = Duration::from_millis(500);
@@ -50,6 +52,15 @@ impl Scene {
         self.fleet.node(name).write(Txn::put("k", "v").encode().unwrap().into(), T).await.is_ok()
     }
 
+    /// Writes through `name` for `seconds`, whatever the outcome.
+    async fn load(&self, name: &str, seconds: u64) {
+        let end = Instant::now() + Duration::from_secs(seconds);
+        while Instant::now() < end {
+            self.writes(name).await;
+            pause(200).await;
+        }
+    }
+
     /// Writes through `name` until that succeeds under another leader than a.
     async fn await_successor(&self, name: &str, timeouts: u32) {
         let (node, deadline) = (self.fleet.node(name), Instant::now() + T * timeouts);
@@ -62,9 +73,14 @@ impl Scene {
 
 /// Runs `test` on a cluster that a leads.
 fn led_by_a(voters: &'static str, test: impl AsyncFnOnce(&mut Scene)) {
+    tuned(voters, |_| {}, test);
+}
+
+fn tuned(voters: &'static str, tune: fn(&mut NodeConfig), test: impl AsyncFnOnce(&mut Scene)) {
     simulate(async {
         let disks = voters.chars().map(|name| (name, Disk::default())).collect();
         let mut scene = Scene { fleet: Fleet::new(voters, |config| config.log_bytes = 1 << 20), disks };
+        scene.fleet.tune = tune;
         for (name, disk) in &scene.disks {
             let config = scene.fleet.config(&name.to_string());
             scene.fleet.start_delayed(config, Arc::new(disk.clone())).await;
@@ -127,14 +143,17 @@ fn a_stalled_leader_stays_unless_a_quorum_of_the_others_is_fit() {
 
 #[test]
 fn slow_disks_everywhere_cause_no_election() {
-    for (stage, ms) in [(Stage::LogSynced, 1_400), (Stage::LogSynced, 3_000), (Stage::Apply, 3_000)] {
+    for (stage, ms) in [
+        (Stage::LogSynced, 300),
+        (Stage::LogSynced, 1_400),
+        (Stage::LogSynced, 3_000),
+        (Stage::Apply, 900),
+        (Stage::Apply, 3_000),
+    ] {
         led_by_a("abc", async |scene| {
             let term = scene.term("a");
             scene.slow("abc", Some((stage, Duration::from_millis(ms))));
-            for _ in 0..30 {
-                scene.writes("b").await;
-                pause(200).await;
-            }
+            scene.load("b", 20).await;
             scene.slow("abc", None);
             put(scene.fleet.node("b")).await;
             assert_eq!(scene.term("b"), term, "{stage:?} takes {ms} ms");
@@ -225,4 +244,115 @@ fn a_stall_is_reported_while_it_lasts_and_logged_once() {
             assert_eq!((stalled.report().problem, leader.report().failure_tolerance), (None, Some(1)));
         });
     }
+}
+
+#[test]
+fn a_leader_that_is_slow_but_never_stalled_hands_over_once() {
+    for stage in [Stage::LogSynced, Stage::Apply] {
+        led_by_a("abc", async |scene| {
+            let term = scene.term("a");
+            scene.slow("a", Some((stage, Duration::from_millis(1_800))));
+            scene.load("b", 5).await;
+            let successor = scene.fleet.node("b").leader().unwrap();
+            assert_ne!(successor, "a", "{stage:?}");
+            assert!(scene.fleet.a().report().problem.unwrap().contains("a was slow as the leader. Check its disk."));
+            // The slowness follows the leadership, as that of a load would.
+            scene.slow("a", None);
+            scene.slow(&successor, Some((stage, Duration::from_millis(1_800))));
+            scene.load("a", 15).await;
+            scene.slow(&successor, None);
+            pass(20).await;
+            assert_eq!((scene.term("b"), scene.fleet.a().report().problem), (term + 1, None), "{stage:?}");
+        });
+    }
+}
+
+#[test]
+fn a_hiccup_causes_no_election_however_short_the_election_timeout_is() {
+    let tune = |config: &mut NodeConfig| (config.election_timeout_ms, config.heartbeat_ms) = (150, 30);
+    tuned("abc", tune, async |scene| {
+        let term = scene.term("a");
+        scene.slow("a", Some((Stage::Apply, Duration::from_millis(1_900))));
+        scene.load("b", 1).await;
+        pause(600).await;
+        scene.slow("a", None);
+        scene.load("b", 3).await;
+        assert_eq!(scene.term("b"), term);
+        scene.slow("a", Some((Stage::Apply, FOREVER)));
+        scene.await_successor("b", 7).await;
+    });
+}
+
+#[test]
+fn a_leader_that_lacks_one_of_the_two_quorums_of_a_change_makes_way() {
+    led_by_a("abcd", async |scene| {
+        // With b alone, a has a quorum of the new voters, but not of the old.
+        scene.slow("cd", Some((Stage::LogWrite, FOREVER)));
+        drop(scene.fleet.a().remove_member("d", T * 40));
+        pause(1_200).await;
+        scene.fleet.network.separate("a", &["c", "d"]);
+        scene.slow("cd", None);
+        scene.await_successor("c", 8).await;
+        await_node(scene.fleet.node("c"), |node| members(node) == "a b c").await;
+    });
+}
+
+#[test]
+fn a_leader_makes_way_for_followers_of_an_older_release() {
+    let tune = |config: &mut NodeConfig| config.level = if config.name == "a" { config.level } else { 2 };
+    tuned("abc", tune, async |scene| {
+        scene.slow("a", Some((Stage::Apply, FOREVER)));
+        scene.await_successor("b", 7).await;
+    });
+    tuned("abcd", tune, async |scene| {
+        scene.fleet.network.separate("a", &["c", "d"]);
+        scene.await_successor("c", 7).await;
+    });
+    // They call themselves fit on a stalled disk.
+    tuned("abc", tune, async |scene| {
+        let term = scene.term("a");
+        scene.slow("abc", Some((Stage::LogSynced, Duration::from_millis(3_000))));
+        scene.load("b", 15).await;
+        assert_eq!(scene.term("b"), term);
+    });
+}
+
+#[test]
+fn a_partition_leaves_a_stalled_or_slow_leader_and_does_not_return_to_it() {
+    let tune = |config: &mut NodeConfig| {
+        config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
+    };
+    for takes in [FOREVER, Duration::from_millis(1_800)] {
+        tuned("abc", tune, async |scene| {
+            let (node, leader) = (scene.fleet.a(), || scene.fleet.a().partitions()[0].leader.clone());
+            node.move_partition(1, ["b", "a", "c"].map(String::from).into(), T * 40).await.unwrap();
+            await_node(node, |_| leader().as_deref() == Some("b")).await;
+            scene.slow("b", Some((Stage::Apply, takes)));
+            scene.load("a", 5).await;
+            for _ in 0..20 {
+                assert!(scene.writes("a").await && leader().is_some_and(|leader| leader != "b"), "{takes:?}");
+                pause(500).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn a_leader_whose_link_carries_heartbeats_but_not_the_load_hands_over() {
+    led_by_a("abc", async |scene| {
+        let (node, term) = (scene.fleet.node("b"), scene.term("b"));
+        scene.fleet.network.throttle("a", 200_000);
+        let mut writes = Vec::new();
+        for _ in 0..60 {
+            let write = node.write(Txn::put("k", vec![7_u8; 20_000]).encode().unwrap().into(), T * 12);
+            writes.push(write);
+            pause(100).await;
+        }
+        for write in writes {
+            write.await.unwrap();
+        }
+        assert_eq!(scene.term("b"), term + 1);
+        let problem = scene.fleet.a().report().problem.unwrap();
+        assert!(problem.contains("a was slow as the leader. Check its network."), "{problem}");
+    });
 }

@@ -9,6 +9,9 @@ use crate::support::status::has_problem;
 use crate::support::{Cluster, Events, LONG, block_on, code, eventually};
 use quorate_engine::Code;
 use quorate_engine::node::Node;
+use quorate_engine::transport::relay::{Relay, Relayed};
+use quorate_engine::transport::tls::Tls;
+use quorate_engine::transport::wire::Wire;
 
 fn start(cluster: &mut Cluster, name: &str, authority: &Authority, directory: &Path) {
     let mut config = cluster.config(name);
@@ -44,6 +47,31 @@ fn a_cluster_on_tls_changes_its_certificates_under_way_and_says_what_is_wrong_wi
     // "a" may notice its new files up to two seconds after "b". Until then it refuses "c", which keeps dialing.
     start(&mut cluster, "c", &successor, directory.path());
     cluster.sees("c", "k", "3");
+}
+
+#[test]
+fn tls_runs_end_to_end_through_a_relay() {
+    let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let mut cluster = Cluster::new(&["a", "b", "c"]);
+    for name in ["a", "b", "c"] {
+        start(&mut cluster, name, &authority, directory.path());
+    }
+    cluster.settle();
+    cluster.put("b", "k", "1").unwrap();
+    cluster.sees("c", "k", "1");
+    let me = crate::relays::successor(cluster.node("c"));
+    cluster.stop("c");
+    let files = authority.issue(&directory.path().join("x"), &["127.0.0.1"]);
+    let wire = Relayed::new(Arc::new(Tls::new(files, Box::new(|_| ())).unwrap()), move || me.clone());
+    let relay =
+        Relay { node: cluster.node("b").inspect().node, name: "b".into(), address: cluster.servers["b"].clone() };
+    assert!(block_on(wire.probe(&cluster.servers["a"], Some(&relay), LONG)));
+    // The relay does not vouch for the target.
+    cluster.stop("a");
+    start(&mut cluster, "a", &Authority::new(), directory.path());
+    wire.set_relay(&cluster.servers["a"], Some(relay));
+    let refusal = block_on(wire.connect(&cluster.servers["a"])).err().unwrap().to_string();
+    assert!(refusal.starts_with(&format!("The server at {} is not trusted", cluster.servers["a"])), "{refusal}");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 mod clients;
 mod determinism;
+mod leaders;
 mod links;
 mod liveness;
 mod operator_regressions;

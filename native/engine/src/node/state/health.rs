@@ -1,6 +1,6 @@
 //! Whether this replica's disk and state machine let it do a leader's job, and what other members say about theirs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -27,6 +27,8 @@ pub enum Fitness {
 pub struct Health {
     own: Mutex<Fitness>,
     replaceable: AtomicBool,
+    /// Recent delays, longest and oldest first, and until when each counts.
+    delays: Mutex<VecDeque<(Duration, Instant)>>,
     /// The members that have reported themselves unfit, and until when that counts.
     unfit: Mutex<BTreeMap<u64, Instant>>,
 }
@@ -45,6 +47,18 @@ impl Health {
     /// Sets this replica's fitness.
     pub fn set(&self, fitness: Fitness) {
         *self.own.lock() = fitness;
+    }
+
+    /// Notes how long this replica has waited for its disk or its processor, which counts for `ttl`.
+    pub fn note_delay(&self, delay: Duration, ttl: Duration) {
+        let (mut delays, now) = (self.delays.lock(), Instant::now());
+        delays.retain(|(earlier, until)| *earlier > delay && *until > now);
+        delays.push_back((delay, now + ttl));
+    }
+
+    /// The longest delay that still counts.
+    pub fn recent_delay(&self) -> Duration {
+        self.delays.lock().front().map_or(Duration::ZERO, |(delay, _)| *delay)
     }
 
     /// Notes whether a quorum of the other voters is fit while this replica is not.

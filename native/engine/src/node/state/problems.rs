@@ -48,6 +48,10 @@ pub enum Problem {
     Certificate,
     /// A log sync or an apply has been pending for several election timeouts.
     Stall,
+    /// This server reaches another only through a relay.
+    Relay,
+    /// This replica has lately handed over its leadership, because its disk or its links were slow.
+    Slow,
 }
 
 #[derive(Default)]

@@ -130,7 +130,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
         // A core that stopped is reported by its own watch.
         let Some(seen) = look(&raft, started).await else { return std::future::pending().await };
         let now = Instant::now();
-        timer.unfit = core.health.is_unfit();
+        timer.unfit = core.health.is_unfit() || core.problems.has(Problem::Slow);
         // The only voter needs no pre-vote.
         if timer.is_due(seen, now) && raft.trigger().elect(!seen.alone).await.is_err() {
             return std::future::pending().await;

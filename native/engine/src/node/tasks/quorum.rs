@@ -78,7 +78,11 @@ impl Voters {
 
 /// The members that have not answered this leader for two election timeouts.
 pub fn silent(core: &Core, raft: &RaftNode) -> BTreeSet<u64> {
-    let limit = Duration::from_millis(core.config.election_timeout_ms) * 2;
+    silent_for(core, raft, Duration::from_millis(core.config.election_timeout_ms) * 2)
+}
+
+/// The members that have not answered this leader for longer than `limit`.
+pub fn silent_for(core: &Core, raft: &RaftNode, limit: Duration) -> BTreeSet<u64> {
     let elected = core.diagnostics.last_election.lock().map(|(_, _, at)| at);
     let others = acknowledged(raft).into_iter().flatten().filter(|(id, _)| id != raft.node_id());
     others.filter(|(_, at)| at.or(elected).is_none_or(|at| at.elapsed() > limit)).map(|(id, _)| id).collect()

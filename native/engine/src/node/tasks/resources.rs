@@ -10,6 +10,7 @@ use crate::node::state::problems::Problem;
 use crate::runtime::chance::wall_ms;
 use crate::runtime::durable::blocking;
 use crate::transport::validity::Validity;
+use crate::transport::wire::Wire;
 
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(1);
 const DISK_INTERVAL: Duration = Duration::from_secs(5);
@@ -25,7 +26,7 @@ pub async fn watch(core: &Core) {
 
 /// The certificates in use. Both ports read the same files, but a single server may have no Raft port to reload them.
 pub fn certificates(core: &Core) -> Vec<Validity> {
-    core.clients.wire.get().unwrap_or(&core.network.wire).certificates()
+    core.clients.wire.get().map_or_else(|| core.network.wire.certificates(), |wire| wire.certificates())
 }
 
 async fn watch_certificates(core: &Core) {

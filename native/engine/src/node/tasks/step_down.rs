@@ -86,7 +86,7 @@ pub async fn when_unfit(core: &Core, raft: &RaftNode) {
             && !planted::is(Defect::UnfitLeaderPersists)
             && transferred.replace(term) != Some(term)
         {
-            transfer(core, raft, successor, term).await;
+            transfer(core, raft, successor, term, "its disk is stalled or failing").await;
         }
     }
 }
@@ -109,8 +109,9 @@ async fn successor(core: &Core, raft: &RaftNode) -> Option<u64> {
     voters.surplus(|id| fit.contains(&id)).map(|_| successor)
 }
 
-async fn transfer(core: &Core, raft: &RaftNode, successor: u64, term: u64) {
-    let line = format!("{} transfers its leadership, because its disk is stalled or failing.", core.config.name);
+/// Transfers the leadership of `term` to `successor`, and logs the `reason`.
+pub async fn transfer(core: &Core, raft: &RaftNode, successor: u64, term: u64, reason: &str) {
+    let line = format!("{} transfers its leadership, because {reason}.", core.config.name);
     tracing::warn!("{}{line}", core.config.of_group());
     core.diagnostics.events.note(Kind::Election, term, line);
     // A core that is blocked or has stopped sends no heartbeats either, so an election follows anyway.
@@ -125,7 +126,7 @@ fn election_timeout(core: &Core) -> Duration {
 }
 
 /// The term in which this node leads, with or without a quorum.
-fn led_term(raft: &RaftNode) -> Option<u64> {
+pub fn led_term(raft: &RaftNode) -> Option<u64> {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
     (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)

@@ -17,6 +17,17 @@ use crate::runtime::aligned;
 const STALL_TIMEOUTS: u32 = 3;
 /// However short the election timeout is, a busy disk may take a second.
 const STALL_MIN: Duration = Duration::from_secs(2);
+/// Ordinary hiccups do not get shorter with the election timeout.
+const PERIOD_MIN: Duration = Duration::from_millis(500);
+/// A delay counts against a replica for this many periods.
+const DELAY_PERIODS: u32 = 4;
+/// The cool-down of a replica that was slow as the leader, in periods.
+const SLOW_PERIODS: u32 = 60;
+
+/// The unit in which disks and links are judged: the election timeout, but at least 500 ms.
+pub fn period(core: &Core) -> Duration {
+    Duration::from_millis(core.config.election_timeout_ms).max(PERIOD_MIN)
+}
 
 /// The age of the log sync in progress.
 pub fn pending_sync(core: &Core) -> Duration {
@@ -38,14 +49,16 @@ pub async fn run(core: &Core) {
     let mut judge = Judge::new((timeout * STALL_TIMEOUTS).max(STALL_MIN));
     let mut paused = false;
     loop {
-        let slept = Instant::now();
-        aligned::tick(timeout / 2).await;
+        let (slept, due) = (Instant::now(), aligned::next(timeout / 2));
+        tokio::time::sleep_until(due).await;
+        let pending = pending_sync(core).max(pending_apply(core));
+        core.health.note_delay(pending.max(due.elapsed()), period(core) * DELAY_PERIODS);
+        core.problems.settle(Problem::Slow, period(core) * SLOW_PERIODS);
         // After a pause of the whole process, the workers get a moment to finish what they had begun.
         paused = !paused && slept.elapsed() > timeout;
         if paused {
             continue;
         }
-        let pending = pending_sync(core).max(pending_apply(core));
         core.health.set(judge.fitness(pending, is_failing(core), Instant::now()));
         // A failure has its own, more precise report.
         report(core, pending >= judge.limit && !is_failing(core));

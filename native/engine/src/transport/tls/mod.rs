@@ -39,9 +39,9 @@ use crate::config::TlsFiles;
 
 pub use self::client::ClientTls;
 use self::material::Material;
-use self::stream::duplex;
+use self::stream::{Stream, duplex};
 use super::validity::Validity;
-use super::wire::{Duplex, Listener, Wire, accept_tcp, connect_tcp, listen_tcp};
+use super::wire::{Duplex, Listener, Tcp, Wire, accept_tcp, connect_tcp, listen_tcp};
 
 /// Interval between checks of the files.
 pub const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -95,11 +95,21 @@ impl Wire for Tls {
         let (material, address) = (self.material(), address.to_owned());
         Box::pin(async move {
             let host = host_of(&address)?;
-            let stream = connect_tcp(&address).await?;
-            let secured = TlsConnector::from(material.client.clone()).connect(host, stream).await;
-            let secured = secured.map_err(|error| sentence::of_dialled(&address, &error))?;
-            Ok(duplex(Box::pin(std::future::ready(Ok(secured.into()))), address, true))
+            dial(material, host, connect_tcp(&address).await?, address).await
         })
+    }
+
+    fn connect_plain(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
+        Tcp.connect(address)
+    }
+
+    fn secure(&self, connection: Duplex, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
+        let (material, address) = (self.material(), address.to_owned());
+        let stream = tokio::io::join(connection.reader, connection.writer);
+        match host_of(&address) {
+            Ok(host) => Box::pin(dial(material, host, stream, address)),
+            Err(error) => Box::pin(std::future::ready(Err(error))),
+        }
     }
 
     fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
@@ -110,6 +120,18 @@ impl Wire for Tls {
             Ok(Box::new(TlsListener { tcp, tls, looking }) as Box<dyn Listener>)
         })
     }
+}
+
+/// Performs the client's handshake with the server at `address`.
+async fn dial<S: Stream>(
+    material: Arc<Material>,
+    host: ServerName<'static>,
+    stream: S,
+    address: String,
+) -> io::Result<Duplex> {
+    let secured = TlsConnector::from(material.client.clone()).connect(host, stream).await;
+    let secured = secured.map_err(|error| sentence::of_dialled(&address, &error))?;
+    Ok(duplex::<S>(Box::pin(std::future::ready(Ok(secured.into()))), address, true))
 }
 
 /// The name that the certificate of the server at `address` must have.

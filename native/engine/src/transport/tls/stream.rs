@@ -5,35 +5,39 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, split};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
 use super::super::wire::Duplex;
 use super::sentence;
 
-type Handshake = Pin<Box<dyn Future<Output = io::Result<TlsStream<TcpStream>>> + Send + Sync>>;
+/// What TLS runs over: a socket, or a connection through a relay.
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static {}
 
-enum State {
-    Shaking(Handshake),
-    Open(Box<TlsStream<TcpStream>>),
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin + 'static> Stream for S {}
+
+type Handshake<S> = Pin<Box<dyn Future<Output = io::Result<TlsStream<S>>> + Send + Sync>>;
+
+enum State<S> {
+    Shaking(Handshake<S>),
+    Open(Box<TlsStream<S>>),
     Broken,
 }
 
-struct Secured {
-    state: State,
+struct Secured<S> {
+    state: State<S>,
     dialled: bool,
     heard: bool,
 }
 
 /// The two halves of a connection. `dialled`: this side opened it.
-pub(super) fn duplex(handshake: Handshake, remote: String, dialled: bool) -> Duplex {
+pub(super) fn duplex<S: Stream>(handshake: Handshake<S>, remote: String, dialled: bool) -> Duplex {
     let (reader, writer) = split(Secured { state: State::Shaking(handshake), dialled, heard: false });
     Duplex { reader: Box::new(reader), writer: Box::new(Writer(writer)), remote }
 }
 
-impl Secured {
+impl<S: Stream> Secured<S> {
     /// The open connection. No protocol data is sent before the handshake is done.
-    fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<TcpStream>>>> {
+    fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<S>>>> {
         if let State::Shaking(handshake) = &mut self.state {
             self.state = match ready!(handshake.as_mut().poll(context)) {
                 Ok(stream) => State::Open(Box::new(stream)),
@@ -50,7 +54,7 @@ impl Secured {
     }
 }
 
-impl AsyncRead for Secured {
+impl<S: Stream> AsyncRead for Secured<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = out.filled().len();
         let read = ready!(ready!(self.poll_open(context))?.poll_read(context, out));
@@ -64,7 +68,7 @@ impl AsyncRead for Secured {
     }
 }
 
-impl AsyncWrite for Secured {
+impl<S: Stream> AsyncWrite for Secured<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         ready!(self.poll_open(context))?.poll_write(context, data)
     }
@@ -94,16 +98,16 @@ impl AsyncWrite for Secured {
 }
 
 /// Ends its direction when dropped, like a half of a TCP connection.
-struct Writer(tokio::io::WriteHalf<Secured>);
+struct Writer<S: Stream>(tokio::io::WriteHalf<Secured<S>>);
 
-impl Drop for Writer {
+impl<S: Stream> Drop for Writer<S> {
     fn drop(&mut self) {
         // Does not wait for room in the socket; the connection ends with its other half at the latest.
         let _ = Pin::new(&mut self.0).poll_shutdown(&mut Context::from_waker(Waker::noop()));
     }
 }
 
-impl AsyncWrite for Writer {
+impl<S: Stream> AsyncWrite for Writer<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(context, data)
     }

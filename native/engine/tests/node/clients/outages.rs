@@ -25,6 +25,7 @@ fn run_apart(test: impl AsyncFnOnce(&mut Fleet)) {
         |config| {
             LAYOUTS[1](config);
             config.partitions.as_mut().unwrap().replicas = 1;
+            config.relay = false;
         },
         async |fleet| {
             fleet.lead("a").await;

@@ -9,7 +9,7 @@ use quorate_engine::partitions::{RecoverFrom, Survivors};
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
 
-use super::support::{LONG, assert_refused, forced, layout, running};
+use super::support::{LONG, assert_refused, forced, layout, running, stopped};
 use crate::clients::support::increment;
 use crate::support::fleet::{Fleet, pause, simulate, until};
 use crate::support::status::mentions;
@@ -17,7 +17,10 @@ use crate::support::store::{command, number};
 
 /// One partition, which loses its quorum with d and e while the cluster keeps its own.
 async fn five_servers() -> Fleet {
-    let fleet = running("abcde", layout(&[])).await;
+    let mut fleet = stopped("abcde", layout(&[]));
+    fleet.tune = |config| config.relay = false;
+    fleet.start_each("abcde").await;
+    fleet.settle().await;
     fleet.a().transfer_leader("b", LONG).await.unwrap();
     fleet.pin(1, "dec").await;
     fleet.settle().await;

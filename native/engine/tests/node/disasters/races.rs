@@ -13,7 +13,11 @@ const ELECTION_MS: u64 = 1_000;
 /// "b" leads the cluster, and `holder` has the only replica of the only partition.
 async fn one_replica_on(holder: &str) -> Fleet {
     let mut fleet = stopped("abcde", layout(&[]).map(|layout| Layout { replicas: 1, ..layout }));
-    fleet.tune = |config| (config.election_timeout_ms, config.heartbeat_ms) = (ELECTION_MS, ELECTION_MS / 4);
+    fleet.tune = |config| {
+        (config.election_timeout_ms, config.heartbeat_ms) = (ELECTION_MS, ELECTION_MS / 4);
+        // The races need single links to stay broken.
+        config.relay = false;
+    };
     fleet.start_each("abcde").await;
     fleet.settle().await;
     fleet.a().transfer_leader("b", LONG).await.unwrap();

@@ -1,0 +1,248 @@
+//! Connections through another member, around a broken link.
+//!
+//! [`Relayed`] is a [`Wire`] that knows, for each address, whether to connect directly or through a relay. The relay
+//! only copies bytes (`splice`): TLS and the handshake run end to end, and the target sees an ordinary connection.
+//! A relay always connects directly, so there is at most one hop.
+
+mod splice;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, ready};
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::Semaphore;
+use tokio::time::{Duration, timeout};
+
+use crate::base::error::{Code, Failure};
+use crate::base::limits::RELAYED_CONNECTIONS_MAX;
+use crate::runtime::watch;
+
+pub use self::splice::Onward;
+pub(super) use self::splice::serve_relay;
+use super::handshake::{Identity, Purpose, introduce};
+use super::validity::Validity;
+use super::wire::{Duplex, Listener, ReadHalf, Wire, WriteHalf};
+
+/// A member that can relay connections.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Relay {
+    /// Its Raft id in the root group.
+    pub node: u64,
+    /// Its name.
+    pub name: String,
+    /// Its address.
+    pub address: String,
+}
+
+/// The relay of each address that has one.
+pub type Relays = BTreeMap<String, Relay>;
+
+/// The wire of a server and all its groups. Clones share it.
+#[derive(Clone)]
+pub struct Relayed(Arc<Shared>);
+
+struct Shared {
+    direct: Arc<dyn Wire>,
+    identity: Box<dyn Fn() -> Identity + Send + Sync>,
+    relays: watch::Sender<Relays>,
+    /// Limits the connections that this server relays for others.
+    room: Arc<Semaphore>,
+    /// By address, while a connection to it is open.
+    counters: Mutex<BTreeMap<String, Weak<Counters>>>,
+}
+
+#[derive(Default)]
+struct Counters {
+    sent: AtomicU64,
+    received: AtomicU64,
+}
+
+/// The bytes on the connections that this server has opened to one address. They restart from 0 when all are closed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Handed to the operating system or the host.
+    pub sent: u64,
+    /// Read.
+    pub received: u64,
+}
+
+impl Relayed {
+    /// Connects over `direct`. It introduces itself to relays as `identity`, which must be the root group's.
+    pub fn new(direct: Arc<dyn Wire>, identity: impl Fn() -> Identity + Send + Sync + 'static) -> Relayed {
+        let (identity, room) = (Box::new(identity), Arc::new(Semaphore::new(RELAYED_CONNECTIONS_MAX)));
+        Relayed(Arc::new(Shared { direct, identity, relays: Default::default(), room, counters: Mutex::default() }))
+    }
+
+    /// The relays in use.
+    pub fn relays(&self) -> Relays {
+        self.0.relays.borrow().clone()
+    }
+
+    /// Reaches `address` through `relay` from now on, or directly. A change ends the connections to it, so that their
+    /// users reconnect. Returns whether it is a change.
+    pub fn set_relay(&self, address: &str, relay: Option<Relay>) -> bool {
+        self.0.relays.send_if_modified(|relays| match relay {
+            Some(relay) => relays.insert(address.to_owned(), relay.clone()) != Some(relay),
+            None => relays.remove(address).is_some(),
+        })
+    }
+
+    /// The traffic with `address`.
+    pub fn traffic(&self, address: &str) -> Traffic {
+        let counters = self.0.counters.lock().get(address).and_then(Weak::upgrade).unwrap_or_default();
+        Traffic { sent: counters.sent.load(Ordering::Relaxed), received: counters.received.load(Ordering::Relaxed) }
+    }
+
+    /// Whether a server at `address` completes a handshake `within` the timeout, through `relay` or directly.
+    pub async fn probe(&self, address: &str, relay: Option<&Relay>, within: Duration) -> bool {
+        // As a stranger, so that the answer does not wait for the server's disk.
+        let me = Identity { cluster: None, least: 0, ..(self.0.identity)() };
+        let handshake = async {
+            let connection = self.open(address, relay).await.ok()?;
+            introduce(connection, &me, None, Purpose::Calls, within).await.ok()
+        };
+        timeout(within, handshake).await.is_ok_and(|answer| answer.is_some())
+    }
+
+    /// Opens this relay's connection to `address`. Fails with `Overloaded`, `Unavailable`.
+    pub async fn onward(&self, address: &str) -> Result<Onward, Failure> {
+        let Ok(permit) = self.0.room.clone().try_acquire_owned() else {
+            let message = format!("The limit of {RELAYED_CONNECTIONS_MAX} relayed connections is reached.");
+            return Err(Failure::new(Code::Overloaded, message));
+        };
+        match self.0.direct.connect_plain(address).await {
+            Ok(connection) => Ok(Onward { connection, _permit: permit }),
+            Err(error) => Err(Failure::new(Code::Unavailable, format!("Cannot connect to {address}: {error}."))),
+        }
+    }
+
+    async fn open(&self, address: &str, relay: Option<&Relay>) -> io::Result<Duplex> {
+        let direct = &self.0.direct;
+        let Some(relay) = relay else { return direct.connect(address).await };
+        let spliced = async {
+            let hop = direct.connect(&relay.address).await.map_err(|error| error.to_string())?;
+            let me = (self.0.identity)();
+            splice::request(hop, &me, relay.node, address).await.map_err(|failure| failure.message)
+        };
+        // Not a `Failure`: the relay's refusal must not pass for the target's.
+        let failed = |why: String| io::Error::other(format!("via {}: {}", relay.name, why.trim_end_matches('.')));
+        direct.secure(spliced.await.map_err(failed)?, address).await
+    }
+
+    /// Completes when `address` no longer has `relay`.
+    fn changed(&self, address: &str, relay: Option<Relay>) -> BoxFuture<'static, ()> {
+        let (mut relays, address) = (self.0.relays.subscribe(), address.to_owned());
+        Box::pin(async move { drop(relays.wait_for(|relays| relays.get(&address) != relay.as_ref()).await) })
+    }
+
+    fn counters(&self, address: &str) -> Arc<Counters> {
+        let mut all = self.0.counters.lock();
+        all.get(address).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let counters = Arc::default();
+            all.retain(|_, counters| counters.strong_count() > 0);
+            all.insert(address.to_owned(), Arc::downgrade(&counters));
+            counters
+        })
+    }
+}
+
+impl Wire for Relayed {
+    fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
+        let (wire, address) = (self.clone(), address.to_owned());
+        Box::pin(async move {
+            loop {
+                let relay = wire.0.relays.borrow().get(&address).cloned();
+                let mut changed = wire.changed(&address, relay.clone());
+                let Duplex { reader, writer, remote } = tokio::select! {
+                    biased;
+                    () = &mut changed => continue,
+                    opened = wire.open(&address, relay.as_ref()) => opened?,
+                };
+                let counters = wire.counters(&address);
+                let reader = Reader { half: reader, counters: counters.clone(), changed: Mutex::new(Some(changed)) };
+                let writer = Writer { half: writer, counters };
+                return Ok(Duplex { reader: Box::new(reader), writer: Box::new(writer), remote });
+            }
+        })
+    }
+
+    fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
+        self.0.direct.listen(address)
+    }
+
+    fn certificates(&self) -> Vec<Validity> {
+        self.0.direct.certificates()
+    }
+}
+
+/// Counts bytes, and fails once its connection takes the wrong route.
+struct Reader {
+    half: ReadHalf,
+    counters: Arc<Counters>,
+    /// `None` once it has completed. The mutex only makes the reader `Sync`.
+    changed: Mutex<Option<BoxFuture<'static, ()>>>,
+}
+
+impl AsyncRead for Reader {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = out.filled().len();
+        if let Poll::Ready(read) = Pin::new(&mut self.half).poll_read(context, out) {
+            self.counters.received.fetch_add((out.filled().len() - before) as u64, Ordering::Relaxed);
+            return Poll::Ready(read);
+        }
+        if let Some(changed) = self.changed.get_mut() {
+            ready!(changed.as_mut().poll(context));
+        }
+        *self.changed.get_mut() = None;
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, "its route has changed")))
+    }
+}
+
+/// Counts bytes.
+struct Writer {
+    half: WriteHalf,
+    counters: Arc<Counters>,
+}
+
+impl Writer {
+    fn count(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(bytes)) = written {
+            self.counters.sent.fetch_add(bytes as u64, Ordering::Relaxed);
+        }
+        written
+    }
+}
+
+impl AsyncWrite for Writer {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.half).poll_write(context, data);
+        self.count(written)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        pieces: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.half).poll_write_vectored(context, pieces);
+        self.count(written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.half.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.half).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.half).poll_shutdown(context)
+    }
+}
