@@ -151,9 +151,7 @@ impl Probe {
             let writes = try_join_all((0..WRITES).map(|number| self.write(Txn::put(self.key(number), "greedy"))));
             let gets = (0..READS).map(|number| Read::Get { key: self.key(number) });
             let reads = gets.chain([&scan; SCANS].map(Read::clone)).map(|read| self.read(Linearizable, read));
-            try_join(writes, try_join_all(reads)).await?;
-            sleep(self.all.election * 3).await;
-            Ok::<(), Failure>(())
+            try_join(writes, try_join_all(reads)).await
         };
         self.repeat(burst).await
     }

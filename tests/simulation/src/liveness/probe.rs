@@ -73,9 +73,12 @@ impl Probe {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        // Only writes and reads measure the outage, so the others may rest for longer.
-        let measures = matches!(self.id.service, Service::Write | Service::Read);
-        let pause = if measures { self.all.election / 2 } else { self.all.election * 2 };
+        // Writes and reads measure the outage, and timers must coincide with a backlog. The others may rest for longer.
+        let pause = match (self.id.service, self.id.group) {
+            (Service::Write | Service::Read, Group::Root) => self.all.election / 2,
+            (Service::Write | Service::Read, _) | (Service::SetTimer, Group::Root) => self.all.election * 2,
+            _ => self.all.election * 4,
+        };
         loop {
             round().await?;
             self.all.waits.lock().end(self.id);

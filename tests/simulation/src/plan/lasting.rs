@@ -66,8 +66,8 @@ impl Plan {
     }
 }
 
-/// The seeds take turns with the 15 first permanent faults, and with 16 settings, so any 240 have all pairs. Half of them
-/// have ordinary faults before.
+/// The seeds take turns with the 15 first permanent faults, and with 16 settings, so any 240 have all pairs. Half of
+/// them have ordinary faults before.
 pub(super) fn plan(seed: u64) -> Plan {
     let (rng, setting) = (&mut Rng::new(seed).split(50), seed % 16);
     let fault = |number: u64| LastingFault::ALL[number as usize % LastingFault::ALL.len()].0;
@@ -83,7 +83,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     let servers = match (partition, flood) {
         (Some(_), _) => rng.range(5, 7),
         (_, Some(_)) => rng.range(3, 6),
-        _ => rng.range(3, 8),
+        _ => *rng.pick(&[3, 3, 3, 4, 4, 5, 5, 5, 6, 7]).unwrap_or(&3),
     };
     let most = (servers - 1) / 2;
     let faulty = if rng.chance(70) || partition.is_some() { most } else { rng.range(1, most + 1) };

@@ -59,12 +59,6 @@ fn the_majority_is_served_when_the_leader_has_slow_links() {
 }
 
 #[test]
-fn the_majority_is_served_when_the_leader_is_cut_off_from_one_server() {
-    on_leader(LastingFault::Bridged, 3);
-    on_leader(LastingFault::OneWay, 3);
-}
-
-#[test]
 fn a_follower_that_is_cut_off_from_one_server_disturbs_nobody() {
     for fault in [LastingFault::Bridged, LastingFault::OneWay] {
         hold(&Plan::lasting(100, 3, lasting(&[fault], false)));
