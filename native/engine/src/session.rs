@@ -234,6 +234,8 @@ numbered! {
         Contact = 67,
         /// `Coordinator::usage` as an EDN map. Empty body.
         CoordinationUsage = 68,
+        /// `Client::supply_token`: `ok u8 · the token, or why there is none, in UTF-8`. Empty answer.
+        SupplyToken = 69,
     }
 }
 

@@ -251,7 +251,7 @@ fn client_ports_and_read_replicas_are_read() {
     let port = r#":clients {:listen "h:1" :tokens ["{:read [\"ä\\\"]\"]}" "b"] :max 7} :client-ttl-ms 5"#;
     let config = node(&with(&format!("{port} :read-replica true :read-replica-ttl-ms 9")));
     let tokens = vec![r#"{:read ["ä\"]"]}"#.into(), "b".into()];
-    assert_eq!(config.clients, Some(ClientPort { listen: "h:1".into(), tokens, max: 7 }));
+    assert_eq!(config.clients, Some(ClientPort { listen: "h:1".into(), tokens, max: 7, advertise: None }));
     assert_eq!((config.client_ttl_ms, config.read_replica, config.read_replica_ttl_ms), (5, true, 9));
     assert_eq!(node(&with(r#":clients {:listen "h:1" :tokens []}"#)).clients, Some(ClientPort::new("h:1")));
     assert!(refusal(&with(":clients {}")).contains(":listen in :clients"));

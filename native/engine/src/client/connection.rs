@@ -21,8 +21,8 @@ use crate::node::apply::applier::deliver;
 use crate::node::state::pending::Due;
 use crate::protocol::{Inbound, Outbound, PING, Request, Response, Written};
 
-/// A gateway that sends nothing for this long is abandoned, well before the default session TTL.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// A gateway that sends nothing for this long is abandoned, so that the client has another within three seconds.
+const SILENCE_MAX: Duration = Duration::from_millis(2_500);
 /// A read that has waited for this long has its partitions probed.
 const SLOW: Duration = Duration::from_secs(1);
 
@@ -159,6 +159,10 @@ impl Connection<'_> {
                 }
                 state.watches.lock().follow(&routes);
                 state.set_routes(routes);
+            }
+            Response::Roster(roster) => {
+                state.lineage.lock().learn(&roster.ancestors);
+                state.discovered.lock().update(&state.config, roster.servers);
             }
             Response::Events(events) => self.events.extend(events),
             Response::Changes(partition, mut changes) => {

@@ -137,6 +137,12 @@ impl Client {
         })
     }
 
+    /// Answers [`Observer::token_wanted`] with a token, or with the reason why there is none. That completes "The token
+    /// supplier", and is logged.
+    pub fn supply_token(&self, supplied: Result<&str, &str>) {
+        self.state.token.supply(supplied.map(str::as_bytes));
+    }
+
     /// The `node` in the ids of its commands.
     pub fn id(&self) -> u64 {
         self.state.id

@@ -3,16 +3,19 @@
 //! It keeps one connection to any server, its gateway. Command ids and watch positions belong to the client, so a
 //! failover means connecting to another server and sending everything unanswered again.
 //!
-//! Dependencies point one way: `session` → `handle` → `run`, `coordinated` → `search` → `dial`, `connection` →
-//! `writer` → `state` → `download`, `probes`, `reads`, `renewals`, `watches`.
+//! Dependencies point one way: `session` → `handle` → `run`, `coordinated` → `search`, `rejoin` → `dial`,
+//! `connection` → `writer` → `state` → the others.
 
 mod connection;
 mod coordinated;
 mod dial;
+mod discovery;
 mod download;
 mod handle;
+mod lineage;
 mod probes;
 mod reads;
+mod rejoin;
 mod renewals;
 mod routing;
 mod run;
@@ -20,6 +23,7 @@ mod search;
 mod session;
 mod state;
 mod status;
+mod token;
 mod watches;
 mod writer;
 

@@ -10,10 +10,10 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::connection;
 use super::dial::Dialer;
 use super::search::better_gateway;
 use super::state::{State, Window};
+use super::{connection, rejoin};
 use crate::base::command::UNNUMBERED_VERSION;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::TIMEOUT_MAX;
@@ -43,6 +43,7 @@ pub async fn run(state: Arc<State>, wire: Arc<dyn Wire>) {
         deadlines(&state).boxed(),
         sessions(&state).boxed(),
         route(&state).boxed(),
+        state.token.run(state.observer.as_ref()).boxed(),
     ]);
     let life = async {
         tokio::select! {
@@ -70,6 +71,7 @@ async fn stay_connected(state: &State, wire: Arc<dyn Wire>) -> Result<(), Failur
         let (inbound, outbound, welcome) = dialer.connect().await?;
         let (server, idle_max) = (welcome.server.clone(), Duration::from_millis(welcome.registration_ttl_ms / 10));
         tracing::info!("{name} is connected to {server:?}.");
+        rejoin::follow(state, &welcome);
         state.connected(welcome);
         let began = Instant::now();
         let (failure, better) = tokio::select! {
@@ -117,8 +119,14 @@ async fn closed(state: &State) {
 }
 
 async fn sessions(state: &State) {
-    let Ok(()) = state.for_each_window(|window| renew_session(state, window).never_error()).await;
-    pending().await
+    loop {
+        tokio::select! {
+            biased;
+            // The sessions of the former cluster are over.
+            () = state.rejoined.notified() => {}
+            _ = state.for_each_window(|window| renew_session(state, window).never_error()) => return pending().await,
+        }
+    }
 }
 
 /// Runs on the client's own thread, so that a paused JVM keeps its locks.

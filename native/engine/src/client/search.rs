@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use tokio::time::{sleep, timeout};
 
 use super::dial::{Dialer, Dialled};
@@ -18,7 +20,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Returns the address of a better gateway, once the client needs one and there is one.
-pub async fn better_gateway<'a>(state: &State, dialer: &Dialer<'a>) -> &'a str {
+pub async fn better_gateway(state: &State, dialer: &Dialer<'_>) -> String {
     let mut pause = PAUSE_MIN;
     loop {
         if unreachable(state) == 0 {
@@ -29,10 +31,15 @@ pub async fn better_gateway<'a>(state: &State, dialer: &Dialer<'a>) -> &'a str {
         // One address may stand for all members.
         let members = state.view.borrow().gateway().map_or(0, |welcome| welcome.description.members.len());
         let addresses = dialer.addresses();
+        // All at once, so that silent servers do not delay the others.
+        let mut trials = FuturesUnordered::new();
         for turn in 0..addresses.len().max(members) {
-            let address = addresses[turn % addresses.len()];
-            if unreachable(state) != 0 && is_better(state, dialer, address).await {
-                return address;
+            let index = turn % addresses.len();
+            trials.push(is_better(state, dialer, &addresses[index]).map(move |better| better.then_some(index)));
+        }
+        while let Some(found) = trials.next().await {
+            if let Some(index) = found {
+                return addresses[index].clone();
             }
         }
         sleep(pause).await;

@@ -72,6 +72,11 @@ impl Session for ClientSession {
             }
             // Its local reads of a partitioned store are linearizable, so it has nothing to catch up with.
             Op::TryRead | Op::CatchUp => Ok(Vec::new()),
+            Op::SupplyToken => {
+                let (ok, text) = (Reader::new(body.clone()).u8()? == 1, String::from_utf8_lossy(&body[1..]));
+                client.supply_token(if ok { Ok(&*text) } else { Err(&*text) });
+                Ok(Vec::new())
+            }
             Op::Gather => self.gather(body),
             Op::SubmitAll => self.submit_all(body),
             Op::Parameters => Ok(parameters(state.partitioned()?.as_deref()).into_bytes()),

@@ -7,10 +7,13 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::discovery::Discovered;
 use super::download::Download;
+use super::lineage::Lineage;
 use super::probes::Probes;
 use super::reads::Reads;
 use super::renewals::Renewals;
+use super::token::Token;
 use super::watches::Watches;
 use crate::access::client_id;
 use crate::base::command::CLIENT_INCARNATIONS;
@@ -46,9 +49,15 @@ pub struct Window {
     pub problem: Mutex<Option<String>>,
 }
 
-/// What the first connection revealed. It never changes.
+/// What the first connection revealed. It changes only when the client rejoins a restored cluster.
 pub struct Cluster {
-    pub id: [u8; 16],
+    pub id: Mutex<[u8; 16]>,
+}
+
+impl Cluster {
+    pub fn id(&self) -> [u8; 16] {
+        *self.id.lock()
+    }
 }
 
 /// The state of the connection.
@@ -87,7 +96,10 @@ pub struct State {
     pub nonce: [u8; 16],
     pub id: u64,
     pub observer: Arc<dyn Observer>,
+    pub token: Token,
     pub cluster: OnceLock<Cluster>,
+    pub lineage: Mutex<Lineage>,
+    pub discovered: Mutex<Discovered>,
     pub routes: watch::Sender<Arc<Routes>>,
     pub router: Router,
     windows: [OnceLock<Box<Window>>; PARTITIONS_MAX + 1],
@@ -113,6 +125,8 @@ pub struct State {
     pub heartbeat: Notify,
     /// Notified when a probe has been answered.
     pub probed: Notify,
+    /// Notified when the client has joined a restored cluster.
+    pub rejoined: Notify,
 }
 
 impl State {
@@ -124,10 +138,13 @@ impl State {
         Ok(State {
             id: client_id(config.token.as_deref(), &nonce),
             session: OwnSession::new(config.session_ms, config.pause_ms),
+            token: Token::new(&config),
             config,
             nonce,
             observer,
             cluster: OnceLock::new(),
+            lineage: Mutex::default(),
+            discovered: Mutex::default(),
             routes: watch::Sender::default(),
             router: Router::default(),
             windows: [const { OnceLock::new() }; PARTITIONS_MAX + 1],
@@ -146,6 +163,7 @@ impl State {
             submitted: Notify::new(),
             heartbeat: Notify::new(),
             probed: Notify::new(),
+            rejoined: Notify::new(),
         })
     }
 
@@ -235,10 +253,12 @@ impl State {
     /// Prepares to send everything unanswered to a new gateway.
     pub fn connected(&self, welcome: Welcome) {
         self.watches.lock().restart(&welcome.routes, &welcome.revisions);
+        self.watches.lock().permit(&welcome.rights);
         self.reads.lock().restart();
         *self.probes.lock() = Probes::default();
         self.set_routes(welcome.routes.clone());
-        self.cluster.get_or_init(|| Cluster { id: welcome.cluster });
+        self.cluster.get_or_init(|| Cluster { id: Mutex::new(welcome.cluster) });
+        self.lineage.lock().learn(&[welcome.cluster]);
         self.announce("connected", |view| {
             *view = View { welcome: Some(welcome), connected: true, connections: view.connections + 1, problem: None };
         });

@@ -44,6 +44,8 @@ pub struct Status {
     pub reconnects: u64,
     /// What is wrong now.
     pub problem: Option<String>,
+    /// The addresses that it has discovered, if it discovers servers.
+    pub discovered: Option<Vec<String>>,
     /// Why it has failed permanently.
     pub failed: Option<Code>,
 }
@@ -72,6 +74,7 @@ impl fmt::Display for Status {
             .raw("reconnects", self.reconnects)
             .text_or_nil("problem", self.problem.as_deref())
             .number_or_nil("failed", self.failed.map(|code| code as u64));
+        let edn = edn.with(self.discovered.as_ref(), |edn, addresses| edn.texts("discovered", addresses));
         f.write_str(&edn.end())
     }
 }
@@ -81,6 +84,7 @@ pub fn status(state: &State) -> Status {
     let (index, in_flight) = (state.watches.lock().revision(), state.in_flight());
     let writing = state.windows().find_map(|window| window.problem.lock().clone());
     let reading = state.probes.lock().problem();
+    let reading = reading.or_else(|| state.watches.lock().problem());
     let view = state.view.borrow();
     let description = view.welcome.as_ref().map(|welcome| &welcome.description);
     Status {
@@ -92,7 +96,7 @@ pub fn status(state: &State) -> Status {
         gateway: view.gateway().map(|welcome| welcome.server.clone()),
         leader: view.leader(),
         term: view.term(),
-        cluster_id: state.cluster.get().map(|cluster| short(&cluster.id)),
+        cluster_id: state.cluster.get().map(|cluster| short(&cluster.id())),
         index,
         level: description.map_or(0, |description| description.version),
         machine: view.welcome.as_ref().and_then(|welcome| welcome.machine.clone()),
@@ -100,6 +104,7 @@ pub fn status(state: &State) -> Status {
         in_flight,
         reconnects: view.connections.saturating_sub(1),
         problem: view.problem.clone().or(writing.filter(|_| in_flight > 0)).or(reading),
+        discovered: state.config.discover.then(|| state.discovered.lock().addresses()),
         failed: state.failure.get().map(|failure| failure.code),
     }
 }

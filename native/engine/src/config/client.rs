@@ -1,6 +1,7 @@
 //! The configuration of a client, and of the port on which a server accepts clients.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use super::validation::{check_address, check_group, check_minimums, is_loopback};
@@ -27,17 +28,64 @@ pub struct ClientPort {
     pub tokens: Vec<String>,
     /// The most connections at a time.
     pub max: usize,
+    /// The `host:port` that clients are told when they discover servers, if it cannot be derived from `listen`.
+    pub advertise: Option<String>,
+}
+
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
+}
+
+fn ip_of(address: &str) -> Option<IpAddr> {
+    host_of(address).trim_matches(['[', ']']).parse().ok().map(|ip: IpAddr| ip.to_canonical())
+}
+
+/// Whether `address` is on loopback, as far as that shows without a DNS lookup.
+pub(crate) fn names_loopback(address: &str) -> bool {
+    ip_of(address).map_or(host_of(address).eq_ignore_ascii_case("localhost"), |ip| ip.is_loopback())
+}
+
+fn is_wildcard(address: &str) -> bool {
+    ip_of(address).is_some_and(|ip| ip.is_unspecified())
+}
+
+/// Fails with `Invalid` unless a client can dial `address`.
+pub(crate) fn check_advertised(address: &str) -> Result<(), Failure> {
+    let is_plain = address.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:[]%".contains(c));
+    let is_dialable = check_address(address).is_ok() && !is_wildcard(address) && !address.ends_with(":0");
+    if is_plain && is_dialable && host_of(address).len() <= NAME_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Failure::invalid(format!(
+        "Clients cannot connect to the advertised address {address:?}. Give the \"host:port\" at which they reach this \
+         server."
+    )))
 }
 
 impl ClientPort {
     /// A port with the defaults.
     pub fn new(listen: impl Into<String>) -> ClientPort {
-        ClientPort { listen: listen.into(), tokens: Vec::new(), max: CLIENTS_MAX }
+        ClientPort { listen: listen.into(), tokens: Vec::new(), max: CLIENTS_MAX, advertise: None }
+    }
+
+    /// The address for clients of this port, which is `bound` on a server with the Raft address `raft`.
+    pub(crate) fn advertised(&self, bound: &str, raft: &str) -> Option<String> {
+        let raft = Some(raft).filter(|raft| check_advertised(raft).is_ok());
+        let host = match &self.advertise {
+            Some(chosen) => return Some(chosen.clone()),
+            // With TLS, the certificate is valid for this name too.
+            None if is_wildcard(&self.listen) => host_of(raft?),
+            // The clients of other servers may be on other machines.
+            None if names_loopback(&self.listen) && raft.is_some_and(|raft| !names_loopback(raft)) => return None,
+            None => host_of(&self.listen),
+        };
+        Some(format!("{host}:{}", bound.rsplit_once(':')?.1))
     }
 
     pub(super) fn validate(&self, node: &NodeConfig) -> Result<(), Failure> {
         let listen = self.listen.as_str();
         check_address(listen)?;
+        self.advertise.as_deref().map_or(Ok(()), check_advertised)?;
         if self.max == 0 {
             return Err(Failure::invalid(":max in :clients must be at least 1. To accept no clients, omit :clients."));
         }
@@ -56,6 +104,15 @@ impl ClientPort {
     }
 }
 
+/// Where a client gets its token, whenever it connects and after a server has denied one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TokenSource {
+    /// A file with the token, and perhaps whitespace around it.
+    File(PathBuf),
+    /// The host: it hears of [`crate::node::Observer::token_wanted`], and calls `Client::supply_token`.
+    Host,
+}
+
 /// Everything a client needs to start.
 #[derive(Clone)]
 pub struct ClientConfig {
@@ -65,6 +122,12 @@ pub struct ClientConfig {
     pub servers: Vec<String>,
     /// The access token.
     pub token: Option<String>,
+    /// In place of `token`, a source of tokens that may change. Needs servers of release 0.5.0.
+    pub token_source: Option<TokenSource>,
+    /// Also fail over to the addresses that the cluster's current servers advertise.
+    pub discover: bool,
+    /// Continue with a cluster that was restored or recovered from this one's data, instead of failing.
+    pub rejoin: bool,
     /// Use TLS, and trust the CA certificates in this PEM file.
     pub ca: Option<PathBuf>,
     /// Without `ca`: allow plain text beyond loopback.
@@ -86,6 +149,9 @@ impl ClientConfig {
             name: name.into(),
             servers,
             token: None,
+            token_source: None,
+            discover: false,
+            rejoin: false,
             ca: None,
             insecure: false,
             group: None,
@@ -107,6 +173,9 @@ impl ClientConfig {
         self.servers.iter().try_for_each(|address| check_address(address))?;
         if self.token.as_ref().is_some_and(|token| token.is_empty() || token.len() > TOKEN_BYTES_MAX) {
             return refuse(format!(":token must have 1 to {TOKEN_BYTES_MAX} bytes."));
+        }
+        if self.token.is_some() && self.token_source.is_some() {
+            return refuse("Give either :token or :token-file, not both.".into());
         }
         self.group.iter().try_for_each(|group| check_group(group))?;
         if self.group.as_ref().is_some_and(|group| group.starts_with(GROUP_PREFIX)) {
@@ -150,6 +219,21 @@ mod tests {
         assert!(refusal(|c| c.token = Some("x".repeat(TOKEN_BYTES_MAX + 1))).contains(":token"));
         assert!(refusal(|c| c.group = Some(format!("{GROUP_PREFIX}1"))).contains("Omit :group"));
         assert!(refusal(|c| c.session_ms = CLIENT_SESSION_MS_MAX + 1).contains(":session-ms"));
+    }
+
+    #[test]
+    fn a_server_advertises_an_address_that_other_machines_can_use() {
+        let advertised = |listen: &str, raft: &str| ClientPort::new(listen).advertised("0.0.0.0:7", raft);
+        assert_eq!(advertised("0.0.0.0:0", "db1:1").as_deref(), Some("db1:7"));
+        assert_eq!(advertised("[::]:7", "[2001:db8::1]:1").as_deref(), Some("[2001:db8::1]:7"));
+        assert_eq!(advertised("front1:7", "db1:1").as_deref(), Some("front1:7"));
+        assert_eq!(advertised("localhost:0", "127.0.0.1:1").as_deref(), Some("localhost:7"));
+        assert_eq!((advertised("127.0.0.1:7", "db1:1"), advertised("0.0.0.0:7", "")), (None, None));
+        let mapped = ClientPort { advertise: Some("127.0.0.1:8".into()), ..ClientPort::new("0.0.0.0:7") };
+        assert_eq!(mapped.advertised("0.0.0.0:7", "db1:1"), mapped.advertise);
+        for unusable in ["0.0.0.0:7", "[::]:7", "db1:0", "db1", "http://db1:7", "db\n1:7"] {
+            assert!(check_advertised(unusable).is_err(), "{unusable}");
+        }
     }
 
     #[test]

@@ -45,6 +45,8 @@ struct State {
     routes: Arc<Routes>,
     partitions: BTreeMap<u16, Keys>,
     checking: bool,
+    /// Changes when a client joins a restored cluster, where it owns none of these keys.
+    floor: u64,
 }
 
 impl State {
@@ -120,8 +122,16 @@ impl Ephemerals {
 
     /// The state, with the keys that splits have moved under their new partitions.
     fn current(&self) -> MutexGuard<'_, State> {
-        let (routes, mut state) = (self.context.store.routes(), self.state.lock());
-        if state.routes.partitions() < routes.partitions() {
+        let (store, mut state) = (&self.context.store, self.state.lock());
+        let (floor, routes) = (store.session().floor(), store.routes());
+        if state.floor != floor {
+            (state.floor, state.routes) = (floor, routes);
+            for (partition, keys) in mem::take(&mut state.partitions) {
+                if !keys.listed.is_empty() {
+                    self.context.notices.send(Notice::KeysLost(partition, keys.listed.into_keys().collect()));
+                }
+            }
+        } else if state.routes.partitions() < routes.partitions() {
             state.routes = routes;
             let keys = mem::take(&mut state.partitions).into_values().flat_map(|keys| keys.listed);
             keys.for_each(|(key, revision)| state.list(key, revision));

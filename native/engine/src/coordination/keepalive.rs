@@ -123,6 +123,8 @@ impl Keepalive<'_> {
         }
         let (sent, ttl) = (Moment::now(), self.session.ttl);
         match timeout(TIMEOUT.min(ttl / 2), bypass(ttl.as_millis() as u64)).await.ok()? {
+            // It has overtaken the end of a session that came back with a restore.
+            Ok(began) if self.partition == ROOT_GROUP && began <= self.session.floor() => None,
             Ok(began) => (began > 0).then_some((sent, began)),
             Err(failure) => {
                 tracing::debug!("An unnumbered renewal in partition {} failed: {failure}", self.partition);

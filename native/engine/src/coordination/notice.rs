@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! notice := id u64 · kind u8 · fields         (the id is the host's for a claim, otherwise 0)
-//!   TURN, NOT_NOW, LOST := nothing
+//!   TURN, NOT_NOW, LOST, TOKEN_WANTED, REJOINED := nothing
 //!   HOLDER    := count u32 · (observer u64)* · (nothing if the lock is free | token u64 · value)
 //!   KEYS_LOST := partition u16 · (key: u32 length, bytes)*
 //!   OUTAGE    := partition u16 · code u8 · message (u32 length, UTF-8) · (watch u64)*
@@ -30,6 +30,10 @@ numbered! {
         KeysLost = 5,
         /// [`Notice::Outage`].
         Outage = 6,
+        /// `Observer::token_wanted`; the host answers with `Op::SupplyToken`.
+        TokenWanted = 7,
+        /// `Observer::rejoined`.
+        Rejoined = 8,
     }
 }
 

@@ -1,5 +1,6 @@
 //! What a process knows about its own session without asking the cluster.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -17,13 +18,26 @@ pub struct OwnSession {
     /// When the last renewal that took effect was sent, and the revision at which the session had begun.
     renewed: Mutex<Option<(Moment, u64)>>,
     given_up: Mutex<Option<Moment>>,
+    floor: AtomicU64,
 }
 
 impl OwnSession {
     /// For the settings `session_ms` and `pause_ms`.
     pub fn new(session_ms: u64, pause_ms: u64) -> OwnSession {
         let (ttl, pause) = (Duration::from_millis(session_ms), Duration::from_millis(pause_ms));
-        OwnSession { ttl, pause, polled: Mutex::default(), renewed: Mutex::default(), given_up: Mutex::default() }
+        let (polled, renewed, given_up, floor) = Default::default();
+        OwnSession { ttl, pause, polled, renewed, given_up, floor }
+    }
+
+    /// A client has joined a restored cluster at `revision`, and owns nothing that was written before.
+    pub fn restart(&self, revision: u64) {
+        self.floor.store(revision, Ordering::Release);
+        *self.renewed.lock() = None;
+    }
+
+    /// The revision of the last [`OwnSession::restart`], or 0.
+    pub(super) fn floor(&self) -> u64 {
+        self.floor.load(Ordering::Acquire)
     }
 
     /// The host polls.
@@ -63,6 +77,9 @@ impl OwnSession {
 
     /// See [`super::Coordinator::is_alive`].
     pub(super) fn covers(&self, revision: u64, age: Duration) -> bool {
+        if (1..=self.floor()).contains(&revision) {
+            return false;
+        }
         let (left, began) = self.left();
         // The write itself keeps its session alive for a while, which covers the time until the first renewal.
         age < self.ttl.min(Duration::from_millis(SESSION_MS)) || (!left.is_zero() && revision >= began)

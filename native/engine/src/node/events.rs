@@ -14,7 +14,7 @@ use crate::base::limits::{
     DATAGRAMS_BYTES_MAX, DATAGRAMS_MAX, EVENTS_BYTES_MAX, EVENTS_MAX, LEADER_EVENTS_MAX, WATCHES_MAX,
 };
 use crate::base::machine::Outcome;
-use crate::coordination::{Coordinator, Notice, Notices};
+use crate::coordination::{Coordinator, Notice, NoticeKind, Notices};
 use crate::kv::WatchSink;
 use crate::node::report::{parameters, status};
 use crate::node::state::observer::{LeaderEvent, Observer};
@@ -116,6 +116,13 @@ fn notice_record(notice: &Notice) -> Vec<u8> {
     encoded
 }
 
+/// A notice without an id or fields.
+fn bare_notice(kind: NoticeKind) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    records::notice(&mut encoded, |out| out.extend([0; 8].into_iter().chain([kind as u8])));
+    encoded
+}
+
 impl Observer for Events {
     fn completed(&self, outcomes: Vec<(u64, Outcome)>) {
         let mut encoded = Vec::new();
@@ -136,6 +143,16 @@ impl Observer for Events {
         let mut encoded = Vec::new();
         records::routes(&mut encoded, &parameters::routing(Some(routes)).end());
         self.queue.push(encoded);
+    }
+
+    /// If the queue is full, the client asks again later.
+    fn token_wanted(&self) {
+        self.queue.offer(bare_notice(NoticeKind::TokenWanted));
+    }
+
+    /// Never dropped; it takes a restore to cause one.
+    fn rejoined(&self) {
+        self.queue.push(bare_notice(NoticeKind::Rejoined));
     }
 
     fn datagram(&self, to: &str, datagram: &[u8]) -> bool {

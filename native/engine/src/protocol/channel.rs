@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use tokio_util::io::InspectReader;
 
-use super::{Hello, Opening, VERSION, VERSION_MIN};
+use super::{Hello, Opening, Options, VERSION, VERSION_MIN};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::FRAME_BYTES_MAX;
 use crate::transport::frame::{FrameReader, FrameSink, kind};
@@ -64,9 +64,12 @@ impl Inbound {
     }
 
     /// A client's first message, in any version. Fails as [`Inbound::next`].
-    pub async fn opening(&mut self) -> Result<Opening, Failure> {
+    pub async fn opening(&mut self) -> Result<(Opening, Options), Failure> {
         let body = self.next_body().await?;
-        if self.version == Some(VERSION_MIN) { decode::<Hello>(&body).map(Opening::Main) } else { decode(&body) }
+        if self.version == Some(VERSION_MIN) {
+            return decode::<Hello>(&body).map(|hello| (Opening::Main(hello), Options::default()));
+        }
+        decode(&body)
     }
 
     /// When bytes last arrived.
@@ -146,11 +149,21 @@ impl Outbound {
 
     /// Queues a client's first message, and chooses the `version`. Fails with `Refused` if that has no such opening.
     pub fn greet(&mut self, version: u16, opening: &Opening) -> Result<(), Failure> {
+        self.greet_with(version, opening, Options::default())
+    }
+
+    /// [`Outbound::greet`] with `options`. Version 1 ignores those that the client can do without.
+    pub fn greet_with(&mut self, version: u16, opening: &Opening, options: Options) -> Result<(), Failure> {
         self.speak(version);
         match opening {
+            // The server would take the client for another one.
+            _ if version == VERSION_MIN && options.changes_token => Err(Failure::new(
+                Code::Unavailable,
+                "A token supplier or file needs release 0.5.0 on the server. Upgrade it, or pass a fixed :token.",
+            )),
             Opening::Main(hello) if version == VERSION_MIN => self.push(hello),
             _ if version == VERSION_MIN => Err(Failure::new(Code::Refused, "The server is of an older release.")),
-            _ => self.push(opening),
+            _ => self.push(&(opening, options)),
         }
     }
 

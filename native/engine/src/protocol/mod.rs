@@ -62,6 +62,37 @@ pub enum Opening {
     Renewals(Hello),
 }
 
+/// What a client asks for. It follows the [`Opening`], in the same message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Options {
+    /// Its token may change, so its id is derived from the nonce alone.
+    pub changes_token: bool,
+    /// It wants the `servers` of a [`Roster`].
+    pub discovers: bool,
+    /// It wants the `ancestors` of a [`Roster`], as the first response.
+    pub rejoins: bool,
+}
+
+/// What a client needs to follow its cluster to other servers, or through a restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Roster {
+    /// Each member's name and client address.
+    pub servers: Vec<(String, Advertised)>,
+    /// The clusters from which this one was restored or recovered.
+    pub ancestors: Vec<[u8; 16]>,
+}
+
+/// A member's client address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Advertised {
+    /// The member has not answered the gateway yet.
+    Unknown,
+    /// It has no client port, none that other servers' clients can use, or is of an older release.
+    Nothing,
+    /// `host:port`.
+    At(String),
+}
+
 /// The gateway's first message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Welcome {
@@ -214,6 +245,8 @@ pub enum Response {
     Events(Vec<(u64, Bytes)>),
     /// The routes after a split. They precede all that the gateway has applied or read since.
     Routes(Routes),
+    /// Since version 2, if the [`Options`] ask for it: follows the [`Welcome`], and is sent again when it changes.
+    Roster(Roster),
 }
 
 /// Watch events in whole transactions, and the position from which to resume.

@@ -79,7 +79,11 @@ impl Random {
         let (partition, id) = (self.number() as u16, self.number());
         let events = self.list(|random| (random.number(), random.bytes()));
         let executed = self.list(|random| (random.number(), random.number(), random.outcome()));
-        match self.number() % 6 {
+        match self.number() % 7 {
+            6 => {
+                let servers = vec![("a".into(), Advertised::At("a:2".into())), ("b".into(), Advertised::Unknown)];
+                Response::Roster(Roster { servers, ancestors: self.list(|random| [random.number() as u8; 16]) })
+            }
             0 => Response::Heartbeat(self.flag().then(|| welcome().description)),
             1 => Response::Written(partition, self.outcome().map(|_| Written::Registered(id))),
             2 => Response::Written(partition, Ok(Written::Executed(executed))),

@@ -60,6 +60,7 @@
 (def ^:const op-probe 66)
 (def ^:const op-contact 67)
 (def ^:const op-coordination-usage 68)
+(def ^:const op-supply-token 69)
 
 ;; Consistency in session.rs
 (def ^:const consistency-linearizable 0)
@@ -110,6 +111,8 @@
 (def ^:const notice-holder 4)
 (def ^:const notice-keys-lost 5)
 (def ^:const notice-outage 6)
+(def ^:const notice-token-wanted 7)
+(def ^:const notice-rejoined 8)
 
 ;; Contact in coordination/contact.rs
 (def ^:const contact-leader 1)

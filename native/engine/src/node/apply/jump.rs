@@ -105,6 +105,7 @@ pub async fn run(
     let mut books = Books::from_notes(&former.notes)?;
     (books.applied.log_id, books.applied.index) = (Some(log_id), index);
     books.enter_membership(log_id, membership);
+    books.belong_to(*shared.lineage.own.lock());
     subject.renew(&mut books)?;
     let meta = SnapshotMeta { last_log_id: Some(log_id), last_membership: books.membership.clone() };
     let (notes, queue, subject) = (books.to_notes()?, shared.queue.clone(), subject.clone());

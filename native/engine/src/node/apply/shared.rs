@@ -11,6 +11,7 @@ use crate::node::apply::apply_queue::ApplyQueue;
 use crate::node::apply::placed::Placed;
 use crate::node::state::client_results::ClientResults;
 use crate::node::state::divergence::Divergence;
+use crate::node::state::lineage::Lineage;
 use crate::node::state::links::Links;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::Pending;
@@ -84,6 +85,8 @@ pub struct Shared {
     pub kept: ResultCache,
     /// Registrations and outcomes of clients.
     pub clients: ClientResults,
+    /// The clusters that the data has belonged to.
+    pub lineage: Lineage,
     /// Unnumbered renewals, while this node leads.
     pub renewals: Renewals,
 }

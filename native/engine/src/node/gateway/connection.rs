@@ -19,7 +19,7 @@ use super::writes::{self, Destination};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{CLIENT_READS_MAX, CLIENT_RESPONSE_BYTES_MAX, CLIENT_WATCH_BYTES_MAX};
 use crate::base::planted::{self, Defect};
-use crate::protocol::{Description, Inbound, Outbound, PING, Request, Response};
+use crate::protocol::{Description, Inbound, Outbound, PING, Request, Response, Roster};
 
 /// The client is sent away after this many heartbeats without a leader. The lease covers only the root group.
 const LEADERLESS_HEARTBEATS_MAX: u32 = 3;
@@ -40,6 +40,7 @@ struct Connection<'a> {
     heartbeat_due: bool,
     leaderless: u32,
     described: Description,
+    roster: Option<Roster>,
 }
 
 /// Runs until the connection has to end, and fails with the reason.
@@ -55,6 +56,7 @@ pub async fn serve(
     let mut connection = Connection::new(gateway, caller, &outbox, &reads);
     let (mut heartbeat, mut leadership) = (gateway.heartbeat.subscribe(), caller.target.leadership.subscribe());
     let mut routes = caller.target.applier.links.subscribe();
+    caller.roster(gateway).map_or(Ok(()), |roster| outbound.push(&Response::Roster(roster)))?;
     // A split may have been published since the handshake.
     outbox.wake.notify_one();
     loop {
@@ -101,6 +103,7 @@ impl<'a> Connection<'a> {
             heartbeat_due: false,
             leaderless: 0,
             described: Description::default(),
+            roster: None,
         }
     }
 
@@ -156,13 +159,16 @@ impl<'a> Connection<'a> {
             match response {
                 Response::Written(partition, _) => drop(self.writing.remove(&partition)),
                 Response::Read(..) => self.reading -= 1,
-                Response::Heartbeat(_) | Response::Changes(..) | Response::Events(_) | Response::Routes(_) => {}
+                _ => {}
             }
             outbound.push(&response)?;
         }
         if mem::take(&mut self.heartbeat_due) {
             let before = mem::replace(&mut self.described, self.caller.describe(self.gateway));
             outbound.push(&Response::Heartbeat((before != self.described).then(|| self.described.clone())))?;
+            if let Some(roster) = self.caller.roster(self.gateway).filter(|new| self.roster.as_ref() != Some(new)) {
+                outbound.push(&Response::Roster(self.roster.insert(roster).clone()))?;
+            }
         }
         Ok(())
     }

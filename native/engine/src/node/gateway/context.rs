@@ -9,6 +9,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::budget::Budget;
 use super::cursors::Cursors;
+use super::directory::Directory;
 use super::outbox::Outbox;
 use super::renewals::Connections;
 use super::users::Users;
@@ -16,7 +17,7 @@ use crate::access::Rights;
 use crate::base::error::Failure;
 use crate::config::ClientPort;
 use crate::node::core::Core;
-use crate::protocol::Description;
+use crate::protocol::{Description, Options, Roster};
 use crate::runtime::watch;
 use crate::transport::warnings::Warnings;
 
@@ -36,6 +37,7 @@ pub struct Gateway {
     pub cursors: Arc<Semaphore>,
     pub cursor_users: Arc<Users<Cursors>>,
     pub renewing: Connections,
+    pub directory: Directory,
     pub warnings: Warnings,
 }
 
@@ -62,6 +64,7 @@ pub struct Caller {
     pub target: Arc<Core>,
     /// Its rights in that group.
     pub rights: Arc<Rights>,
+    pub options: Options,
 }
 
 impl Caller {
@@ -71,6 +74,15 @@ impl Caller {
             return Ok(());
         }
         Err(Failure::invalid(format!("There is no partition {partition}.")))
+    }
+
+    /// The present roster of its group, if it wants one.
+    pub fn roster(&self, gateway: &Gateway) -> Option<Roster> {
+        let Options { discovers, rejoins, .. } = self.options;
+        (discovers || rejoins).then(|| Roster {
+            servers: if discovers { gateway.directory.servers(&gateway.core, &self.target) } else { Vec::new() },
+            ancestors: self.target.applier.lineage.ancestors(),
+        })
     }
 
     /// The present state of its group.

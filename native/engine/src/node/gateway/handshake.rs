@@ -10,7 +10,7 @@ use crate::access::{Rights, Tokens, client_id};
 use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::partitions::{GROUP_PREFIX, Routes};
-use crate::protocol::{Hello, REQUIRED_CLUSTER_VERSION, Welcome};
+use crate::protocol::{Hello, Options, REQUIRED_CLUSTER_VERSION, Welcome};
 
 /// A client's credentials, which are checked again whenever the tokens change.
 pub struct Credentials {
@@ -40,14 +40,20 @@ impl Credentials {
 }
 
 /// Authenticates the client at `remote`. The barrier also ensures that this server has all that the client has seen.
-pub async fn admit(gateway: &Gateway, hello: Hello, remote: &str) -> Result<(Caller, Credentials, Welcome), Failure> {
+pub async fn admit(
+    gateway: &Gateway,
+    hello: Hello,
+    options: Options,
+    remote: &str,
+) -> Result<(Caller, Credentials, Welcome), Failure> {
     let tokens = lease::fresh(&gateway.core).await?;
     let loopback = remote.parse::<SocketAddr>().is_ok_and(|remote| remote.ip().to_canonical().is_loopback());
     let credentials = Credentials { hello, loopback, tokens };
     let (rights, hello) = (credentials.rights()?, &credentials.hello);
     let target = target(gateway, hello).await?;
     let cluster = check(&target, hello)?;
-    let caller = Caller { id: client_id(hello.token.as_deref(), &hello.nonce), target, rights: Arc::new(rights) };
+    let id = client_id(hello.token.as_deref().filter(|_| !options.changes_token), &hello.nonce);
+    let caller = Caller { id, target, rights: Arc::new(rights), options };
     let target = &caller.target;
     let mut revisions = vec![target.applier.progress.borrow().index];
     let routes = Routes::clone(&target.routes());

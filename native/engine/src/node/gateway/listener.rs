@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::budget::Budget;
 use super::context::{Caller, Gateway};
+use super::directory::Directory;
 use super::users::Users;
 use super::{connection, handshake, renewals};
 use crate::access::Tokens;
@@ -85,6 +86,7 @@ async fn bind(core: &Arc<Core>, port: &ClientPort, handle: &Handle) -> Result<Bo
         cursors: Arc::new(Semaphore::new(GATEWAY_CURSORS_MAX)),
         cursor_users: Users::new(),
         renewing: renewals::Connections::default(),
+        directory: Directory::default(),
         warnings: Warnings::new(),
     });
     // Refuses malformed tokens now, not in every round of the lease.
@@ -100,6 +102,7 @@ async fn bind(core: &Arc<Core>, port: &ClientPort, handle: &Handle) -> Result<Bo
             biased;
             () = stop.wait_for(|stop| *stop).map(drop) => {}
             () = beat(&gateway) => {}
+            () = gateway.directory.run(&gateway.core, &gateway.handle) => {}
             () = accept(listener, &gateway) => {}
         }
     };
@@ -153,12 +156,12 @@ async fn serve(connection: Duplex, gateway: Arc<Gateway>, evicted: oneshot::Rece
         let handshake = async {
             let opening = timeout(HELLO_TIMEOUT, inbound.opening()).await.map_err(|_| slow())?;
             outbound.speak(inbound.version().unwrap_or(VERSION_MIN));
-            let opening = opening?;
+            let (opening, options) = opening?;
             for_renewals = matches!(opening, Opening::Renewals(_));
             let (Opening::Main(hello) | Opening::Renewals(hello)) = opening;
             tracing::debug!("The client {:?} connects from {remote}.", hello.name);
             let name: String = hello.name.chars().take(NAME_CHARS_MAX).collect();
-            handshake::admit(&gateway, hello, &remote).await.map(|admitted| (name, admitted))
+            handshake::admit(&gateway, hello, options, &remote).await.map(|admitted| (name, admitted))
         };
         let (name, (caller, credentials, welcome)) = tokio::select! {
             biased;

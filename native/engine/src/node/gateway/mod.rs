@@ -9,6 +9,7 @@ mod budget;
 mod connection;
 mod context;
 mod cursors;
+mod directory;
 mod handshake;
 mod lease;
 mod listener;

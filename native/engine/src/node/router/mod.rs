@@ -177,6 +177,28 @@ impl Router {
         state.queue.first().is_some_and(|first| first < count) || windows.any(|window| window.has_routed_before(count))
     }
 
+    /// Forgets all that it knew of a cluster that has been replaced. `clear` empties the windows and replaces the
+    /// routes while nobody can submit. Returns its answers, and fails the queued requests as `unknown` or `unsent`.
+    pub fn restart(
+        &self,
+        sender: &dyn Sender,
+        (unknown, unsent): (&Failure, &Failure),
+        clear: impl FnOnce() -> Vec<Due>,
+    ) -> Vec<Due> {
+        let mut state = self.state.lock();
+        let mut due = clear();
+        for request in mem::take(&mut state.queue).into_requests() {
+            let (fate, failure) =
+                if request.coordinator.is_some() { (Fate::Unknown, unknown) } else { (Fate::Discarded, unsent) };
+            let Routed { origin, reply, .. } = request.command;
+            state.note(origin.ticket, Trail::Fate(fate));
+            due.push((origin.ticket, reply, Err(failure.clone())));
+        }
+        (state.holds, state.transactions) = Default::default();
+        state.routes = Some(sender.routes());
+        due
+    }
+
     /// Refuses new requests and answers the queued ones with `Closed`. The resolvers settle what they leave behind.
     pub fn close(&self) -> Vec<Due> {
         let mut state = self.state.lock();

@@ -6,6 +6,8 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 
 use crate::access::TokenLease;
+use crate::base::error::{Code, Failure};
+use crate::config::NodeConfig;
 use crate::node::state::forwarded::ForwardQueue;
 use crate::runtime::watch;
 use crate::runtime::worker::Worker;
@@ -47,6 +49,13 @@ pub struct ClientPortState {
 }
 
 impl ClientPortState {
+    /// The address for clients that discover this node, if it has one. Fails with `Unavailable` before it is bound.
+    pub fn advertised(&self, config: &NodeConfig) -> Result<Option<String>, Failure> {
+        let Some(port) = &config.clients else { return Ok(None) };
+        let bound = self.address.get().ok_or_else(|| Failure::new(Code::Unavailable, "The server is starting."))?;
+        Ok(port.advertised(bound, config.address()))
+    }
+
     /// The number of authenticated connections.
     pub fn connected(&self) -> usize {
         self.connections.lock().len()

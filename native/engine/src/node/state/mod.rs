@@ -14,6 +14,7 @@ pub mod gate;
 pub mod groups;
 pub mod health;
 pub mod lease;
+pub mod lineage;
 pub mod links;
 pub mod loss;
 pub mod memory;

@@ -70,6 +70,13 @@ pub trait Observer: Send + Sync {
     #[doc(hidden)]
     fn routes(&self, _routes: &Routes) {}
 
+    /// A client with [`crate::config::TokenSource::Host`] needs a token. Repeated if none is supplied in three seconds.
+    fn token_wanted(&self) {}
+
+    /// A client has joined a restored or recovered cluster, whose routes may be older. Precedes the gaps of its watches
+    /// and the failures of its writes.
+    fn rejoined(&self) {}
+
     /// The host of `from` asks this one; its answer goes to [`crate::node::Node::answer`] under `ticket`. An error rejects the
     /// question and says why. By default, all questions are rejected.
     fn asked(&self, _ticket: u64, _from: &str, _question: Bytes) -> Result<(), Failure> {

@@ -95,6 +95,19 @@ impl RoutedWatches {
         expected
     }
 
+    /// Subscribes all watches anew, from now on, to a cluster with unrelated `routes`. `to` has no subscriptions.
+    pub fn start_over(&mut self, routes: &Routes, to: &mut dyn Subscriptions) {
+        (self.moving, self.version) = (BTreeSet::new(), routes.version());
+        for routed in self.watches.values_mut() {
+            (routed.subscriptions, routed.ahead, routed.version) = (BTreeMap::new(), Vec::new(), routes.version());
+            for partition in owners(routes, &routed.watch) {
+                if let Err(failure) = routed.subscribe(to, partition, 0) {
+                    tracing::error!("A watch receives no events from partition {partition} any more. {failure}");
+                }
+            }
+        }
+    }
+
     /// Whether any watch has a split ahead.
     pub fn is_moving(&self) -> bool {
         !self.moving.is_empty()

@@ -228,6 +228,7 @@ pub fn become_member(
     data.save_identity(stored)?;
     (identity.cluster, identity.node, identity.incarnation) = (Some(stored.cluster), stored.node, stored.incarnation);
     core.pending.identify(stored.node, stored.incarnation);
+    *core.applier.lineage.own.lock() = Some(stored.cluster);
     core.memory.decided();
     Ok(())
 }

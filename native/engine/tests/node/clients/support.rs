@@ -47,12 +47,24 @@ pub fn run(tune: fn(&mut NodeConfig), test: impl AsyncFnOnce(&mut Fleet)) {
     });
 }
 
+pub fn client_config(servers: &[&str]) -> ClientConfig {
+    let servers = servers.iter().map(|name| client_address(name)).collect();
+    ClientConfig { token: Some(TOKEN.into()), ..ClientConfig::new(APP, servers) }
+}
+
 impl Fleet {
     /// A client of `servers` that has yet to connect.
     pub fn client(&self, servers: &[&str]) -> Client {
-        let mut config = ClientConfig::new(APP, servers.iter().map(|name| client_address(name)).collect());
-        config.token = Some(TOKEN.into());
-        Client::start_inline(config, Arc::new(Events::default()), self.network.wire(APP)).unwrap()
+        Client::start_inline(client_config(servers), Arc::new(Events::default()), self.network.wire(APP)).unwrap()
+    }
+
+    /// A connected client of `servers` whose configuration `tune` has adjusted.
+    pub async fn connect_with(&self, servers: &[&str], tune: impl FnOnce(&mut ClientConfig)) -> Client {
+        let mut config = client_config(servers);
+        tune(&mut config);
+        let client = Client::start_inline(config, Arc::new(Events::default()), self.network.wire(APP)).unwrap();
+        client.barrier(Consistency::Linearizable, LONG).await.unwrap();
+        client
     }
 
     pub async fn connect(&self, servers: &[&str]) -> Client {

@@ -86,6 +86,7 @@ fn build(
         clients: Default::default(),
         renewals: Default::default(),
         kept: Default::default(),
+        lineage: Default::default(),
     });
     let thread = Applier::open(machine, None, shared.clone()).unwrap().spawn("suite").unwrap();
     let adapter = MachineAdapter::new(shared.clone(), snapshots);

@@ -81,6 +81,7 @@ fn shared() -> Arc<Shared> {
         clients: Default::default(),
         renewals: Default::default(),
         kept: Default::default(),
+        lineage: Default::default(),
     })
 }
 
