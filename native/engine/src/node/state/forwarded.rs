@@ -17,11 +17,14 @@ pub struct Forwarded {
     pub reply: oneshot::Sender<Result<(), Failure>>,
 }
 
+/// A waiting group counts as so many bytes smaller for each one that is taken before it.
+const AGEING_BYTES: u64 = 4 << 10;
+
 #[derive(Default)]
 struct Inbox {
-    /// By virtual finish time, then by arrival.
+    /// By cost plus `now` at their arrival, then by arrival.
     waiting: BTreeMap<(u64, u64), Forwarded>,
-    /// The finish time of the last group that was taken.
+    /// Grows by [`AGEING_BYTES`] with each group that is taken.
     now: u64,
     arrivals: u64,
     commands: usize,
@@ -48,7 +51,7 @@ impl ForwardQueue {
     }
 
     /// As [`ForwardQueue::push`], for senders that have one group in flight each. Small groups overtake large ones, but
-    /// not for ever (self-clocked fair queueing), and displace them from a full queue.
+    /// not for ever, and displace them from a full queue.
     pub fn push_fairly(&self, commands: Vec<Command>) -> Result<oneshot::Receiver<Result<(), Failure>>, Failure> {
         let cost = bytes_of(&commands).max(commands.len() * (BATCH_BYTES_MAX / BATCH_COMMANDS_MAX));
         self.insert(commands, cost as u64)
@@ -86,8 +89,8 @@ impl ForwardQueue {
             if !abandoned && (count > room_commands || bytes > room_bytes) {
                 return None;
             }
-            let ((finish, _), next) = first.remove_entry();
-            inbox.now = finish;
+            let next = first.remove();
+            inbox.now += AGEING_BYTES;
             inbox.commands -= count;
             inbox.bytes -= bytes;
             if !abandoned {
@@ -123,11 +126,11 @@ mod tests {
         let (queue, full) = (ForwardQueue::default(), (IN_FLIGHT_MAX / BATCH_COMMANDS_MAX) as u64);
         let mut large = Vec::from_iter((1..=full).map(|node| queue.push_fairly(group(node, BATCH_COMMANDS_MAX))));
         assert_eq!(queue.push_fairly(group(99, BATCH_COMMANDS_MAX)).unwrap_err().code, Code::Overloaded);
-        let served = [(); 4].map(|()| {
+        let overtaken = (0..1_000).position(|_| {
             let _small = queue.push_fairly(group(0, BATCH_COMMANDS_MAX / 4)).unwrap();
-            next(&queue)
+            next(&queue) != 0
         });
-        assert_eq!(served, [0, 0, 0, 1]);
+        assert_eq!(overtaken, Some(BATCH_BYTES_MAX / 4 * 3 / AGEING_BYTES as usize));
         assert_eq!(large.pop().unwrap().unwrap().try_recv(), Ok(Err(overloaded())));
     }
 }
