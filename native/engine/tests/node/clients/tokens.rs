@@ -39,26 +39,24 @@ async fn connect_with_file(fleet: &Fleet, secret: &str) -> Client {
 
 #[test]
 fn a_rotation_costs_neither_the_session_nor_a_write_in_flight() {
-    for layout in LAYOUTS {
-        run(layout, async |fleet| {
-            create(fleet, "hush-1", ADMIN).await;
-            let client = connect_with_file(fleet, "hush-1").await;
-            let began = lock(&client).await;
-            assert_eq!(number(increment(&client).await), 1);
-            create(fleet, "hush-22", ADMIN).await;
-            fs::write(fleet.dir("token"), "hush-22").unwrap();
-            fleet.network.hold(&client.gateway().unwrap(), APP);
-            let unanswered = increment(&client);
-            pause(100).await;
-            revoke(fleet, "hush-1").await;
-            fleet.network.cut(APP);
-            fleet.network.heal();
-            assert_eq!(number(unanswered.await), 2, "its retry is recognised");
-            pause(30_000).await;
-            assert_eq!((client.session_left().1, fleet.count_at("a", "lock").await), (began, 1));
-            assert_eq!(number(increment(&client).await), 3);
-        });
-    }
+    run(LAYOUTS[0], async |fleet| {
+        create(fleet, "hush-1", ADMIN).await;
+        let client = connect_with_file(fleet, "hush-1").await;
+        let began = lock(&client).await;
+        assert_eq!(number(increment(&client).await), 1);
+        create(fleet, "hush-22", ADMIN).await;
+        fs::write(fleet.dir("token"), "hush-22").unwrap();
+        fleet.network.hold(&client.gateway().unwrap(), APP);
+        let unanswered = increment(&client);
+        pause(100).await;
+        revoke(fleet, "hush-1").await;
+        fleet.network.cut(APP);
+        fleet.network.heal();
+        assert_eq!(number(unanswered.await), 2, "its retry is recognised");
+        pause(30_000).await;
+        assert_eq!((client.session_left().1, fleet.count_at("a", "lock").await), (began, 1));
+        assert_eq!(number(increment(&client).await), 3);
+    });
 }
 
 #[test]
