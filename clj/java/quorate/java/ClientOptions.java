@@ -5,6 +5,7 @@ import clojure.lang.IPersistentMap;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
 
 /** Configures a client, which has no disk, port or vote and fails over by itself. See {@link Quorate#connect}. */
 public final class ClientOptions {
@@ -33,6 +34,51 @@ public final class ClientOptions {
     public ClientOptions token(String secret) {
         Args.given(secret, "secret");
         return with("token", secret);
+    }
+
+    /**
+     * Authenticates with a token that may change. The client asks for it when it connects and after a server has denied
+     * one, and keeps its locks across a rotation. Failures go to {@link #onError}, and are retried.
+     *
+     * @param secret returns the current token; it must be thread-safe, since a slow call is repeated on another thread
+     * @return this object
+     */
+    public ClientOptions tokenSupplier(Supplier<String> secret) {
+        Args.given(secret, "secret");
+        return with("token", secret);
+    }
+
+    /**
+     * Like {@link #tokenSupplier}, with a token that is read from a file.
+     *
+     * @param file contains the token; whitespace around it is ignored
+     * @return this object
+     */
+    public ClientOptions tokenFile(Path file) {
+        Args.given(file, "file");
+        return with("token-file", file.toString());
+    }
+
+    /**
+     * Also fails over to the addresses that the cluster's current servers advertise, so that the client survives the
+     * replacement of all configured ones.
+     *
+     * @return this object
+     * @see ServerOptions#advertiseClients
+     */
+    public ClientOptions discoverServers() {
+        return with("discover?", true);
+    }
+
+    /**
+     * Continues with a cluster that was restored or recovered from this one's data, instead of failing. All handles
+     * keep working. Caches are reloaded, watches are told of a gap, pending writes fail, and locks, jobs and ephemeral
+     * keys are lost. {@link #onError} is told.
+     *
+     * @return this object
+     */
+    public ClientOptions rejoin() {
+        return with("rejoin?", true);
     }
 
     /**

@@ -211,6 +211,7 @@
              `:storage` would convert an existing store
     :tls    {:cert :key :ca}, files, or nil
     :client-address  host:port, or nil
+    :client-advertise  host:port, only if it is set
     :admin-token  a text, or nil
     :allowed-hosts  the entries of ALLOWED_HOSTS
     :layout {:replicas :raw-split-at :replace-after-ms}, or nil without partitions
@@ -258,4 +259,8 @@
             :layout              (layout values)
             :http                (merge limits/defaults (settings/applying-in values :http))
             :tuning              (dissoc (settings/applying-in values :node :store) :join? :replicas)
-            :peers               found})))
+            :peers               found}
+           (when-let [advertised (:client-advertise values)]
+             (when-not (:client-port values)
+               (refuse "QUORATE_CLIENT_ADVERTISE has no effect without CLIENT_PORT; set that too, or remove it."))
+             {:client-advertise advertised}))))

@@ -22,6 +22,11 @@
           :assume-no-tokens? false :layout nil :tls nil :http server/defaults :command-timeout-ms 4000 :peers []}
          (config/from-env {}))))
 
+(deftest an-advertised-client-address-needs-a-client-port
+  (let [env {"QUORATE_CLIENT_ADVERTISE" "db1.example:7"}]
+    (is (= "db1.example:7" (:client-advertise (config/from-env (assoc env "CLIENT_PORT" "23000")))))
+    (is (re-find #"without CLIENT_PORT" (refusal env)))))
+
 (deftest three-terminals-agree-on-names-and-addresses
   (let [envs [{"CLUSTER" "http://localhost:4000,http://localhost:5000"}
               {"CLUSTER" "http://127.0.0.1:3000/, http://LOCALHOST:5000" "PORT" "4000"}

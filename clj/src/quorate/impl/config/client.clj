@@ -7,7 +7,8 @@
             [quorate.impl.config.rules :as rules]
             [quorate.impl.config.settings :as settings]
             [quorate.impl.config.suggest :as suggest])
-  (:import (java.util Map)))
+  (:import (java.util Map)
+           (java.util.function Supplier)))
 
 (set! *warn-on-reflection* true)
 
@@ -32,6 +33,9 @@
       (config/refuse! :servers (str (if (str/includes? text "/") "A URL" (pr-str text))
                                     " is not a valid entry of :servers; use \"host:port\" with the client port."))))
 
+(defn- supplier? [token]
+  (or (fn? token) (var? token) (instance? Supplier token)))
+
 (defn checked
   "`given` with its defaults. Throws ex-info `:raft/config` with the `:key`."
   [given]
@@ -43,8 +47,11 @@
       (config/refuse! (when (keyword? k) k) (unknown-key k)))
     (when-not servers
       (config/refuse! :servers "The configuration needs :servers, the client port addresses of one or more servers."))
-    (when (and (some? token) (or (not (string? token)) (str/blank? token)))
-      (config/refuse! :token ":token must be a non-empty string; omit it if the cluster has no tokens."))
+    (when (and (some? token) (not (supplier? token)) (or (not (string? token)) (str/blank? token)))
+      (config/refuse! :token
+                      ":token must be a non-empty string, or a function; omit it if the cluster has no tokens."))
+    (when (and token (:token-file given))
+      (config/refuse! :token-file "Give either :token or :token-file, not both."))
     (config/check-values known given)
     (config/check-types given)
     (merge {:this-server (str "client-" (subs (str (random-uuid)) 24))}
@@ -54,10 +61,12 @@
 
 (defn for-engine
   "The engine's configuration for a [[checked]] one."
-  [{:keys [this-server machine tls group] :as checked}]
+  [{:keys [this-server machine tls group token token-file] :as checked}]
   (cond-> (assoc (rules/for-engine rows checked)
                  :engine  :client
                  :name    (config/server-text this-server)
                  :machine (or machine :hosted))
-    tls   (assoc :ca (.getAbsolutePath (io/file (:ca tls))))
-    group (assoc :group (config/server-text group))))
+    (supplier? token) (-> (dissoc :token) (assoc :token-supplier true))
+    token-file        (assoc :token-file (.getAbsolutePath (io/file token-file)))
+    tls               (assoc :ca (.getAbsolutePath (io/file (:ca tls))))
+    group             (assoc :group (config/server-text group))))

@@ -22,17 +22,21 @@
   [clients]
   (when-not (instance? Map clients)
     (refuse! ":clients must be a map, such as {:listen \"127.0.0.1:23000\"}."))
-  (let [{:keys [listen tokens], limit :max, :as clients} (from-java/clojure-map clients)]
-    (when-let [[k] (keys (dissoc clients :listen :tokens :max))]
-      (refuse! (str ":clients takes only :listen, :tokens and :max" (when (keyword? k) (str ", not " k)) ".")))
+  (let [{:keys [listen tokens advertise], limit :max, :as clients} (from-java/clojure-map clients)]
+    (when-let [[k] (keys (dissoc clients :listen :tokens :max :advertise))]
+      (refuse! (str ":clients takes only :listen, :advertise, :tokens and :max"
+                    (when (keyword? k) (str ", not " k)) ".")))
     (when (or (not (string? listen)) (str/blank? listen))
       (refuse! ":clients needs :listen, the address of the client port as \"host:port\"."))
     (when-not (or (nil? tokens) (and (instance? List tokens) (every? #(instance? Map %) tokens)))
       (refuse! "The :tokens of :clients must be a vector of maps, such as [{:token secret, :admin? true}]."))
     (when-not (or (nil? limit) (pos-int? limit))
       (refuse! "The :max of :clients must be a positive integer."))
+    (when-not (or (nil? advertise) (string? advertise))
+      (refuse! "The :advertise of :clients must be an address, \"host:port\"."))
     (cond-> {:listen listen, :tokens (vec (map-indexed token-record tokens))}
-      limit (assoc :max limit))))
+      limit     (assoc :max limit)
+      advertise (assoc :advertise advertise))))
 
 (defn redacted
   "A member's `config` without its tokens. A node's configuration is visible in raft states and leader events."

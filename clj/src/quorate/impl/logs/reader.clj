@@ -23,7 +23,7 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-;; What the other namespaces call `reader`. `key` holds the position and was `created` at that revision. The atom
+;; What the other namespaces call `reader`. `key` holds the position; see `ownership/register!` for `created`. The atom
 ;; `state` is :open, :closed or :deleted. The volatile `lease` has the latest lease, which may have ended, and
 ;; `skipped` the numbers of skipped entries that no commit covers yet. The atom `warned` has the warnings it logged.
 (defrecord-once Inside [rt log name key created auto-commit? offsets? on-lost state lease skipped signal strict?
@@ -109,7 +109,7 @@
                          {:key :from})))
   (let [k    (reads/reader-key log (codec/check-key (:types log) reader-name))
         self (volatile! nil)]
-    (vreset! self (Reader. (->Inside (:rt log) log reader-name k (position/register! log k from) auto-commit? offsets?
+    (vreset! self (Reader. (->Inside (:rt log) log reader-name k (ownership/register! log k from) auto-commit? offsets?
                                      (when on-lost #(on-lost @self)) (atom :open) (volatile! nil) (volatile! #{})
                                      (Semaphore. 0) strict? (atom #{}))))))
 

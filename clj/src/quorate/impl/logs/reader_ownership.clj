@@ -13,6 +13,7 @@
             [quorate.impl.logs.reader-position :as position]
             [quorate.impl.logs.reads :as reads]
             [quorate.impl.node :as node]
+            [quorate.impl.node.notices :as notices]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.reloadable :refer [defrecord-once]]
@@ -39,8 +40,9 @@
 ;;     checked     when the session was last checked, in nanoseconds
 ;;     transaction the id of the last transaction that read or committed
 ;;     rewind      a function that undoes the deliveries of the running attempt
+;; `rejoins` is as in [[register!]].
 (defrecord-once Lease [grant watch state cursor current failed? consumed submitted proposed confirmed revision
-                       checked commit-scheduled transaction rewind])
+                       checked commit-scheduled transaction rewind rejoins])
 
 (defn describe
   "The start of a sentence about the reader."
@@ -103,11 +105,27 @@
     (when on-lost
       (call-on-lost! reader))))
 
+(defn register!
+  "Creates the position `k` unless it exists. Returns an atom of its create `:revision`, the client's `:rejoins` before
+  that was read, and where the reader starts `:from` if a restore removes the position. Blocks."
+  [{:keys [rt] :as log} k from]
+  (let [rejoins  @(notices/rejoins rt)
+        revision (position/register! log k from)]
+    (atom {:revision revision, :rejoins rejoins, :from (if (= :now from) revision from)})))
+
+(defn- restored? [rt registration]
+  (not= (:rejoins registration) @(notices/rejoins rt)))
+
 (defn check-exists!
-  "Ends the reader if its position has been deleted. Blocks for a local read."
-  [{:keys [log key created] :as reader}]
-  (when-not (= created (:create-revision @(reads/get! log :local key)))
-    (deleted! reader)))
+  "Ends the reader if its position has been deleted, and creates that again if it is newer than a restored backup.
+  Blocks for a local read, or a write."
+  [{:keys [rt log key created] :as reader}]
+  (let [{:keys [revision from] :as known} @created
+        stored (:create-revision @(reads/get! log :local key))]
+    (cond
+      (not= :open @(:state reader))                   nil
+      (restored? rt known)                            (reset! created @(register! log key from))
+      (and (not= revision stored) (= known @created)) (deleted! reader))))
 
 (defn held?
   "True while `lease`, which may be nil, is certain to be the only one."
@@ -131,13 +149,14 @@
 (defn guards
   "Guards that hold while the reader exists and `lease` has its lock."
   [{:keys [key created]} {:keys [grant]}]
-  [[:create-revision key created]
+  [[:create-revision key (:revision @created)]
    [:create-revision (entries/key-bytes (:entry grant)) (:token grant)]])
 
 (defn refused!
   "Handles the failure of the guard with this `index` in [[guards]]."
   [reader lease index]
-  (if (= 0 index)
+  ;; A position that a restore has removed is created again by the next lease.
+  (if (and (= 0 index) (= (:rejoins lease) @(notices/rejoins (:rt reader))))
     (deleted! reader)
     (lose! reader lease)))
 
@@ -172,6 +191,8 @@
   "The entry of the committed position, or nil if the reader has ended or the cluster is unreachable."
   [{:keys [log key] :as reader}]
   (try
+    (when (restored? (:rt reader) @(:created reader))
+      (check-exists! reader))
     (let [stored (await! reader (reads/get! log :linearizable key))]
       (check-exists! reader)
       (when (open? reader) stored))
@@ -186,7 +207,7 @@
     (->Lease grant (watch-deletion! reader) (atom :held) (cursor/cursor log start mod-revision) (volatile! nil)
              (volatile! false) (volatile! start) (volatile! n) (volatile! n) (volatile! n)
              (volatile! mod-revision) (volatile! (- (System/nanoTime) recheck-ns)) (AtomicBoolean.)
-             (volatile! nil) (volatile! nil))))
+             (volatile! nil) (volatile! nil) (:rejoins @(:created reader)))))
 
 (defn acquire!
   "Stands by until this reader has the lock, and starts a new lease. May return without one."

@@ -6,6 +6,7 @@
             [quorate.impl.codec.records :as records]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine.session :as session]
+            [quorate.impl.node.notices :as notices]
             [quorate.impl.node.polling :as polling])
   (:import (java.nio.charset StandardCharsets)))
 
@@ -16,7 +17,7 @@
 
 (defn- barrier!
   "Returns the `[code message]` of a read barrier. Stores the latest leader event in the volatile `leader`."
-  [handle timeout-ms leader]
+  [handle timeout-ms leader token-wanted!]
   (let [outcome (volatile! nil)
         sink    (reify records/Events
                   (completion! [_ _ code payload]
@@ -24,6 +25,7 @@
                   (leader! [_ text] (vreset! leader text))
                   ;; The runtime reads the table when it is created.
                   (routes! [_ _] nil)
+                  (notice! [_ notice] (when (notices/token-wanted? notice) (token-wanted!)))
                   (log! [_ level target message] (polling/engine-log! level target message)))
         buffer  (polling/fresh-buffer handle abi/queue-events abi/poll-buffer-bytes-min)]
     (session/submit! handle abi/kind-barrier (byte-array [(:linearizable wire/consistencies)]) timeout-ms)
@@ -41,13 +43,14 @@
 
 (defn await!
   "Blocks until the client `handle` is connected. Returns its latest leader event, or nil. Throws InterruptedException,
-  a permanent failure, or ex-info `:raft/unavailable` after `timeout-ms`."
-  [handle ^long timeout-ms]
+  a permanent failure, or ex-info `:raft/unavailable` after `timeout-ms`. Calls `token-wanted!` if the engine asks."
+  [handle ^long timeout-ms token-wanted!]
   (let [start   (System/nanoTime)
         left-ms #(- timeout-ms (quot (- (System/nanoTime) start) 1000000))
         leader  (volatile! nil)]
     (loop []
-      (let [[code message] (barrier! handle (-> (long (left-ms)) (min abi/timeout-ms-max) (max 1)) leader)]
+      (let [[code message] (barrier! handle (-> (long (left-ms)) (min abi/timeout-ms-max) (max 1)) leader
+                                     token-wanted!)]
         (cond
           (zero? (long code))
           @leader

@@ -1,9 +1,14 @@
 (ns quorate.impl.node.notices
-  "Receives the engine's notices about locks, ephemeral keys and watches; see `coordination/notice.rs`."
-  (:require [quorate.impl.codec.abi :as abi]
+  "Receives the engine's notices about locks, ephemeral keys, watches and a client's cluster and token; see
+  `coordination/notice.rs`."
+  (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.node.coordination :as coordination]
+            [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.node.token-supplier :as token-supplier]
             [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.report :as report]
@@ -57,6 +62,25 @@
     (report/report! rt :watch-outage (errors/error :raft/unavailable message nil cause)
                     {:watches (set (remaining in #(.getLong ^ByteBuffer %)))})))
 
+(defstate rejoins
+  "An atom that counts how often the client has joined a restored cluster. It changes before any answer from that one."
+  [_]
+  (atom 0))
+
+(defn- rejoined! [rt]
+  (swap! (rejoins rt) inc)
+  (when (= :kv (:machine (:config rt)))
+    (when-let [parameters (coordination/control rt abi/op-parameters (wire/sink))]
+      (partitions/replace! rt (:routes (codec/read-text parameters)))))
+  (let [message (str "This client has joined a restored or recovered cluster. Acknowledged writes may be gone, and its "
+                     "locks, jobs and ephemeral keys are lost.")]
+    (background/later! rt 0 #(report/warning! rt :rejoined (errors/error :raft/compacted message) nil))))
+
+(defn token-wanted?
+  "True if the encoded `notice` asks for a token."
+  [^bytes notice]
+  (== abi/notice-token-wanted (aget notice 8)))
+
 (defn dispatch!
   "Handles the encoded `notice`. A listener gets `:turn`, `:not-now`, `:lost`, or a lock's holder: nil, or its `:token`
   and encoded `:value`."
@@ -64,10 +88,12 @@
   (let [in (wire/buffer notice)
         id (.getLong in)]
     (condp == (long (.get in))
-      abi/notice-turn      (tell! rt id :turn)
-      abi/notice-not-now   (tell! rt id :not-now)
-      abi/notice-lost      (tell! rt id :lost)
-      abi/notice-holder    (holder! rt in)
+      abi/notice-turn         (tell! rt id :turn)
+      abi/notice-not-now      (tell! rt id :not-now)
+      abi/notice-lost         (tell! rt id :lost)
+      abi/notice-holder       (holder! rt in)
+      abi/notice-token-wanted (token-supplier/ask! (:token-supplier rt) rt)
+      abi/notice-rejoined     (rejoined! rt)
       ;; Decoding keys and logging take too long for the events thread.
-      abi/notice-keys-lost (background/later! rt 0 #(keys-lost! rt in))
-      abi/notice-outage    (background/later! rt 0 #(outage! rt in)))))
+      abi/notice-keys-lost    (background/later! rt 0 #(keys-lost! rt in))
+      abi/notice-outage       (background/later! rt 0 #(outage! rt in)))))

@@ -29,6 +29,11 @@
     (when (< (newest (routes rt)) (newest new))
       (reset! (:routes rt) new))))
 
+(defn replace!
+  "Adopts the `pairs` of a restored cluster, which may lack splits."
+  [rt pairs]
+  (reset! (:routes rt) (table pairs)))
+
 (defn on-split!
   "Calls `f` on the events thread after each change of the table. Replaces an earlier function with the key `k`."
   [rt k f]
