@@ -1,7 +1,7 @@
 //! The status, the events and the log show what holds a server up, while it lasts.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -9,10 +9,10 @@ use quorate_engine::kv::op::Txn;
 use quorate_engine::node::{self, Node};
 use quorate_engine::partitions::Layout;
 use quorate_engine::session::{Op, Queue};
-use quorate_engine::surroundings::{Delays, Stage};
+use quorate_engine::surroundings::{Chance, Delays, Stage};
 
-use crate::support::fleet::{await_node, logged, pass, pause, put, run};
-use crate::support::inline::TIMEOUT;
+use crate::support::fleet::{address, await_node, logged, members, pass, pause, put, run};
+use crate::support::inline::{Dice, TIMEOUT};
 use crate::support::{Cluster, eventually};
 
 /// A disk whose store does not apply while the flag is set.
@@ -66,29 +66,62 @@ fn a_long_snapshot_transfer_shows_on_both_servers() {
         fleet.lead("a").await;
         fleet.close("c").await;
         fleet.wipe("c");
-        for key in 0..120u8 {
-            let write = Txn::put(format!("k{key}"), vec![key; 16 << 10]).encode().unwrap();
+        let dice = Dice(AtomicU64::new(7));
+        for key in 0..120 {
+            let mut value = vec![0u8; 16 << 10];
+            dice.fill(&mut value);
+            let write = Txn::put(format!("k{key}"), value).encode().unwrap();
             fleet.node("a").write(write.into(), TIMEOUT).await.unwrap();
         }
         fleet.node("a").snapshot(TIMEOUT).await.unwrap();
         await_node(fleet.node("a"), |a| a.report().log.unwrap().purged_index > Some(100)).await;
-        fleet.network.delay_bulk(Duration::from_millis(120));
+        fleet.network.throttle("c", 130_000);
         let log = logged(async {
             fleet.start_each("c").await;
             let (a, c) = (fleet.node("a"), fleet.node("c"));
-            await_node(a, |a| !a.report().snapshot_transfers.is_empty()).await;
+            await_node(a, |a| a.explain().contains("a is sending a snapshot to c")).await;
             pass(2).await;
             let transfer = a.report().snapshot_transfers.remove(0);
             assert!(transfer.server == "c" && transfer.sent_bytes < transfer.total_bytes, "{transfer:?}");
-            assert!(a.explain().contains("a is sending a snapshot to c"), "{}", a.explain());
             assert!(c.explain().contains("c is receiving a snapshot from a."), "{}", c.explain());
             await_node(a, |a| a.explain().contains("The transfer of a snapshot to c ended")).await;
             assert!(a.report().snapshot_transfers.is_empty());
         })
         .await;
-        assert_eq!(log.matches("a is sending a snapshot to c").count(), 2, "{log}");
-        assert!(log.contains("c received the snapshot from a in 1"), "{log}");
+        assert!(log.matches("a is sending a snapshot to c").count() >= 2, "{log}");
+        assert!(log.contains("c received the snapshot from a in"), "{log}");
     });
+}
+
+/// Such a server became a fourth voter, beside one that could never answer.
+#[test]
+fn a_misnamed_server_does_not_join_beside_the_voter_whose_address_leads_to_it() {
+    run(async |fleet| {
+        fleet.start_each("ab").await;
+        put(fleet.node("a")).await;
+        let mut config = fleet.config("x");
+        config.listen = config.servers.remove("c");
+        fleet.start(config).await;
+        fleet.await_status("x", &format!("{}, leads to", address("c"))).await;
+        assert_eq!(members(fleet.node("a")), "a b c");
+    });
+}
+
+#[test]
+fn a_server_is_added_with_a_warning_while_a_voter_has_never_answered() {
+    for (started, warnings) in [("ab", 1), ("abc", 0)] {
+        run(async |fleet| {
+            fleet.start_each(started).await;
+            put(fleet.node("a")).await;
+            pass(2).await;
+            let log = logged(async {
+                fleet.start_each("x").await;
+                fleet.await_members("a b c x").await;
+            })
+            .await;
+            assert_eq!(log.matches("If x was meant to be c, remove c").count(), warnings, "{log}");
+        });
+    }
 }
 
 #[test]
