@@ -58,6 +58,15 @@
                       (str "This server's replicas of these partitions have failed: " (numbers failed)
                            ". See quorate status for the cause.")))))
 
+(defn- stalled?
+  "A follower whose disk hangs still passes a read barrier, and an idle root group does not notice the disk at all. A
+  partition counts only if another server leads it: one that fails everywhere must leave some server ready."
+  [{:keys [name stalled stalled-partitions partitions]}]
+  (or stalled
+      (some (fn [{number :partition, :keys [leader]}]
+              (and (some #{number} stalled-partitions) leader (not= name leader)))
+            partitions)))
+
 (defn initial
   "The state of a server that has just started, and has this election timeout."
   [election-timeout-ms]
@@ -67,7 +76,6 @@
   "`state` after a check at `now-ms`, with the `:problem` that keeps the server from being ready, or nil. `status` must
   be from after the root group confirmed a leader."
   [state status now-ms]
-  ;; A follower whose disk hangs still passes a read barrier if it has applied everything.
-  (cond (:stalled status) (assoc state :problem "This server's disk is stalled or failing; see its status.")
+  (cond (stalled? status) (assoc state :problem "This server's disk is stalled or failing; see its status.")
         (:started? state) (running state status now-ms)
         :else             (starting state status now-ms)))

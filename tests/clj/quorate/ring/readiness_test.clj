@@ -122,4 +122,10 @@
 (deftest a-stalled-disk-counts-but-other-problems-do-not
   (let [problem #(:problem (readiness/advance (readiness/initial 1000) % 0))]
     (is (re-find #"disk is stalled" (problem {:stalled true})))
-    (is (nil? (problem {:problem "Any."})))))
+    (is (nil? (problem {:problem "Any."})))
+    (testing "also under a partition that works elsewhere"
+      (is (= [true false false]
+             (for [leader ["b" "a" nil]]
+               (boolean (re-find #"disk is stalled"
+                                 (str (problem {:name       "a", :stalled-partitions [1]
+                                                :partitions [{:partition 1, :leader leader, :revision 0}]}))))))))))
