@@ -88,9 +88,10 @@ powercut:    # cut the power of real disks under load (root): CYCLES=100 LEVEL=1
 fuzz:    # feed malformed input to everything that parses bytes: SECONDS=60 for each parser, SEED=
 	@QUORATE_FUZZ_SECONDS=$(or $(SECONDS),60) $(if $(SEED),QUORATE_FUZZ_SEED=$(SEED)) cargo test --locked --profile checks \
 	  -p quorate-engine -p quorate-bridge --lib --test fuzz -- fuzz --show-output
-torture:    # kill, pause, isolate and wipe nodes and split the store, then check the histories: MINUTES=5 SEED= CLIENTS= KEYS= KILLS=percent SPLITS=percent
+torture:    # kill, pause, isolate and wipe nodes and split the store, then check the histories: MINUTES=5 SEED= CLIENTS= KEYS= KILLS=percent SPLITS=percent LASTING=bridge,...
 	@$(CRASH) torture --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED)) $(if $(CLIENTS),--clients $(CLIENTS)) \
-	    $(if $(KEYS),--keys $(KEYS)) $(if $(KILLS),--kills $(KILLS)) $(if $(SPLITS),--splits $(SPLITS))
+	    $(if $(KEYS),--keys $(KEYS)) $(if $(KILLS),--kills $(KILLS)) $(if $(SPLITS),--splits $(SPLITS)) \
+	    $(if $(LASTING),--lasting $(LASTING))
 eio:    # make a node's log, store and snapshots fail with I/O errors (strace): CYCLES=12 SEED=
 	@$(CRASH) eio --cycles $(or $(CYCLES),12) $(if $(SEED),--seed $(SEED))
 full:    # fill a node's disk and free it again (root): CYCLES=10 SEED=

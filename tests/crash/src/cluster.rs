@@ -167,6 +167,11 @@ impl Cluster {
         self.members[at].process.clone().ok_or_else(Failure::closed)
     }
 
+    /// The shortest election timeout of the members.
+    pub fn election_timeout(&self) -> Duration {
+        Duration::from_millis(self.tuning.times_ms.1)
+    }
+
     /// Positions of the running members.
     pub fn running(&self) -> Vec<usize> {
         (0..self.members.len()).filter(|at| self.members[*at].process.is_some()).collect()

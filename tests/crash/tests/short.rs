@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use clap::ValueEnum;
 use quorate_crash::cluster::{Cluster, Tuning, wait_for_writes};
 use quorate_crash::rng::Rng;
 use quorate_crash::{damage, disk, eio, full, powercut, soak, torture};
@@ -144,6 +145,10 @@ fn tortured(name: &str, clients: u64, splits_percent: u64) -> torture::Report {
         keys,
         kills_percent,
         splits_percent,
+        lasting: torture::Lasting::value_variants().into(),
+        lasting_per_round: 1,
+        // Other tests run at the same time, so this detects only outages that last as long as their fault.
+        slack: torture::faults::PROGRESS,
         seed,
         stop,
     };
@@ -151,7 +156,7 @@ fn tortured(name: &str, clients: u64, splits_percent: u64) -> torture::Report {
     assert_eq!(report.wrong, Vec::<String>::new());
     assert!(report.operations > report.unknown + report.failed, "{report}");
     assert!(report.connections > 0 && !report.faults.is_empty() && report.under_lock > 0, "{report}");
-    assert!(report.client_writes > 0 && report.transactions > 0, "{report}");
+    assert!(report.client_writes > 0 && report.transactions > 0 && report.lasting_faults > 0, "{report}");
     if !report.skipped.is_empty() {
         writeln!(std::io::stderr(), "skipped: {:?}", report.skipped).unwrap();
     }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use clap::{Parser, Subcommand, value_parser};
+use clap::{Parser, Subcommand, ValueEnum, value_parser};
 use quorate_crash::{damage, disk, eio, full, partitions, powercut, soak, torture, workdir};
 use quorate_engine::Failure;
 use quorate_engine::limits::PARTITIONS_MAX;
@@ -72,6 +72,9 @@ enum Test {
         /// The percentage of rounds that split the store.
         #[arg(long = "splits", default_value_t = 60)]
         splits_percent: u64,
+        /// The lasting faults to choose from; all by default.
+        #[arg(long, value_delimiter = ',')]
+        lasting: Vec<torture::Lasting>,
     },
     /// Corrupt the files of a stopped node, then restart it.
     Damage {
@@ -152,7 +155,7 @@ fn run(Options { test, dir: base, seed }: Options) -> Result<bool, Failure> {
             println!("{report}");
             Ok(report.wrong.is_empty())
         }
-        Test::Torture { minutes, clients, keys, kills_percent, splits_percent } => {
+        Test::Torture { minutes, clients, keys, kills_percent, splits_percent, lasting } => {
             let time = Duration::from_secs(60 * minutes);
             let round = torture::ROUND;
             let plan = torture::Plan {
@@ -166,6 +169,9 @@ fn run(Options { test, dir: base, seed }: Options) -> Result<bool, Failure> {
                 keys,
                 kills_percent,
                 splits_percent,
+                lasting: if lasting.is_empty() { torture::Lasting::value_variants().into() } else { lasting },
+                lasting_per_round: 2,
+                slack: Duration::ZERO,
                 seed,
                 stop,
             };

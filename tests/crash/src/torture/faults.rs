@@ -151,7 +151,7 @@ impl Victim {
     }
 
     /// Fills a node's disk until the next repair.
-    fn fill(&mut self, at: usize) -> Result<(), Failure> {
+    pub(super) fn fill(&mut self, at: usize) -> Result<(), Failure> {
         if let Some(disk) = self.disks.get(at) {
             disk.fill()?;
             self.count("disk full");
@@ -190,7 +190,7 @@ impl Victim {
         (0..count / 2 + 1).map(|step| (first + step) % count).collect()
     }
 
-    fn kill(&mut self, all: &[usize]) {
+    pub(super) fn kill(&mut self, all: &[usize]) {
         for at in all {
             if self.cluster.members[*at].process.is_some() {
                 self.count("kill -9");
@@ -205,20 +205,20 @@ impl Victim {
         self.cluster.kill(at);
     }
 
-    fn pause(&mut self, at: usize) -> Result<(), Failure> {
+    pub(super) fn pause(&mut self, at: usize) -> Result<(), Failure> {
         let Ok(process) = self.cluster.process(at) else { return Ok(()) };
         self.count("pause");
         self.paused.push(at);
         process.pause()
     }
 
-    fn shut(&self, from: usize, to: usize) {
+    pub(super) fn shut(&self, from: usize, to: usize) {
         if from != to {
             self.network.set(from, to, true);
         }
     }
 
-    fn isolate(&mut self, one: usize) {
+    pub(super) fn isolate(&mut self, one: usize) {
         self.count("partition, one node");
         for other in 0..self.cluster.members.len() {
             self.shut(one, other);
@@ -226,7 +226,7 @@ impl Victim {
         }
     }
 
-    fn halves(&mut self, rng: &mut Rng) {
+    pub(super) fn halves(&mut self, rng: &mut Rng) {
         self.count("partition, two parts");
         let majority = self.majority(rng);
         for one in 0..self.cluster.members.len() {
@@ -239,7 +239,7 @@ impl Victim {
     }
 
     /// Blocks either everything that a node sends, or everything that it receives.
-    fn one_way(&mut self, one: usize, rng: &mut Rng) {
+    pub(super) fn one_way(&mut self, one: usize, rng: &mut Rng) {
         self.count("partition, one way");
         let mute = rng.chance(50);
         for other in 0..self.cluster.members.len() {
@@ -248,7 +248,7 @@ impl Victim {
     }
 
     /// Splits the cluster into two parts that cannot reach each other. One node reaches both.
-    fn bridge(&mut self, rng: &mut Rng) {
+    pub(super) fn bridge(&mut self, rng: &mut Rng) {
         self.count("partition, bridge");
         let count = self.cluster.members.len();
         let bridge = rng.below(count as u64) as usize;

@@ -5,6 +5,7 @@
 //! same. Then the round's history is checked key by key.
 //! Part of the load goes through client processes (`applications`). Transactions over several keys (`bank`) have their
 //! own history and check (`serializable`). Some rounds also split the store (`splits`).
+//! The last faults of a round stay for longer, and require progress meanwhile (`lasting`).
 
 mod applications;
 mod bank;
@@ -12,6 +13,7 @@ pub mod clients;
 pub mod clock;
 pub mod faults;
 pub mod history;
+mod lasting;
 pub mod locked;
 mod porcupine;
 pub mod proxy;
@@ -38,6 +40,7 @@ use clients::Clients;
 use clock::Clock;
 use faults::Victim;
 use history::{Line, Status};
+pub use lasting::Lasting;
 use locked::Locked;
 use proxy::Network;
 
@@ -75,6 +78,12 @@ pub struct Plan {
     pub kills_percent: u64,
     /// Percentage of rounds that split the store.
     pub splits_percent: u64,
+    /// The lasting faults to choose from.
+    pub lasting: Vec<Lasting>,
+    /// How many lasting faults each round causes.
+    pub lasting_per_round: u64,
+    /// Added to the bound on progress during a lasting fault, for a busy machine.
+    pub slack: Duration,
     /// The seed of all random numbers.
     pub seed: u64,
     /// Ends the run early.
@@ -106,6 +115,10 @@ pub struct Report {
     pub elections: u64,
     /// The longest time without an acknowledged write, in milliseconds, faults included.
     pub longest_unavailability_ms: u64,
+    /// Lasting faults during which progress was checked.
+    pub lasting_faults: u64,
+    /// The longest that a write or read took during these, in milliseconds.
+    pub longest_wait_ms: u64,
     /// Connections that the network carried.
     pub connections: u64,
     /// Faults that are not possible on this machine, with the reason.
@@ -125,6 +138,7 @@ impl fmt::Display for Report {
         write!(f, "{} writes through client processes, ", self.client_writes)?;
         write!(f, "{} multi-key transactions, {} splits, ", self.transactions, self.splits)?;
         write!(f, "{} elections, longest outage {} ms, ", self.elections, self.longest_unavailability_ms)?;
+        write!(f, "progress during {} lasting faults within {} ms, ", self.lasting_faults, self.longest_wait_ms)?;
         write!(f, "faults: {}; {} errors", faults.join(", "), self.wrong.len())?;
         self.skipped.iter().try_for_each(|why| write!(f, "; skipped: {why}"))
     }
@@ -169,6 +183,11 @@ pub fn run(plan: &Plan, say: &dyn Fn(String)) -> Result<Report, Failure> {
         }
         say(total.to_string());
     }
+    if total.wrong.is_empty() && total.lasting_faults == 0 {
+        let sentence = "Progress during a lasting fault was never checked. Run for longer, or allow other faults.";
+        say(sentence.into());
+        total.wrong.push(sentence.into());
+    }
     Ok(total)
 }
 
@@ -185,6 +204,8 @@ impl Report {
         self.elections += one.elections;
         self.connections += one.connections;
         self.longest_unavailability_ms = self.longest_unavailability_ms.max(one.longest_unavailability_ms);
+        self.lasting_faults += one.lasting_faults;
+        self.longest_wait_ms = self.longest_wait_ms.max(one.longest_wait_ms);
         one.faults.iter().for_each(|(kind, count)| *self.faults.entry(kind.clone()).or_default() += count);
         self.skipped.extend(one.skipped.iter().cloned());
         self.wrong.extend(one.wrong.iter().cloned());
@@ -206,7 +227,10 @@ fn round(plan: &Plan, dir: &Path, nodes: usize, rng: &mut Rng) -> Result<Report,
     if !eventually(faults::PROGRESS, || clients.written_from(nodes) > 0) {
         report.wrong.push("No client process had a write acknowledged before the faults began.".into());
     }
-    let outcome = torment(plan, &mut victim, rng);
+    let outcome = torment(plan, &mut victim, rng).and_then(|()| {
+        let mut turns = (0..plan.lasting_per_round).take_while(|_| !plan.stop.load(Ordering::Relaxed));
+        turns.try_for_each(|_| victim.endure(plan, rng, &mut report))
+    });
     close_bank(&mut bank, dir, &mut report)?;
     report.splits = victim.splits.unwrap_or(0) as u64;
     let end_ns = clients.now_ns();

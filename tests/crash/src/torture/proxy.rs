@@ -98,7 +98,7 @@ impl Network {
         self.reset();
     }
 
-    fn is_shut(&self, from: usize, to: usize) -> bool {
+    pub(super) fn is_shut(&self, from: usize, to: usize) -> bool {
         self.shut[from * self.count + to].load(Ordering::Acquire)
     }
 

@@ -10,7 +10,7 @@ use crate::process::{Answer, PATIENCE};
 use crate::rng::Rng;
 
 /// They separate the bank's accounts, the registers, and the lock from the set that it guards.
-const KEYS: [&str; 7] = ["bank/5", "locked/m", "t/2", "bank/2", "t/15", "bank/8", "t/5"];
+pub(super) const KEYS: [&str; 7] = ["bank/5", "locked/m", "t/2", "bank/2", "t/15", "bank/8", "t/5"];
 /// The time limit for a split or for placement, without faults.
 const SETTLE: Duration = Duration::from_secs(300);
 
