@@ -66,7 +66,9 @@
        (doseq [[id store] {:member (on "a"), :client client}]
          (with-open [^Closeable users (d/map store :users)]
            (kv/put!! (on "b") [:users id] 1)
+           (.close ^Closeable (d/map store :visitors))
            (is (= [true 1] (lock-and-job! store id)))
+           (is (= {} (with-open [^Closeable again (d/map store :visitors)] @again)) "a member loads it locally")
            (is (= 1 (id @users) (id (deref users support/wait-ms nil))))
            (is (= 1 (d/transact store {:consistency :linearizable} #(id @users))))
            (is (= :raft/unavailable (:error (failure (d/map store :stock briefly)))))))

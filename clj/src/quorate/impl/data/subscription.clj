@@ -125,7 +125,7 @@
         out      (Answer.)]
     (letfn [(poll! [waited-ms]
               (futures/on-complete!
-               (futures/attempt #(futures/all [readable (node/immediate-barrier! rt opts k)]))
+               (futures/attempt #(futures/all [readable (node/immediate-barrier! rt opts (scope cache [source]))]))
                (fn [[readable applied] failure]
                  (cond
                    failure                                (.completeExceptionally out failure)
