@@ -52,6 +52,7 @@ use crate::node::tasks::resources;
 use crate::node::tasks::single_voter;
 use crate::node::tasks::step_down;
 use crate::node::tasks::tokens;
+use crate::node::tasks::unresponsive;
 use crate::node::tasks::watchdog;
 use crate::node::tasks::zones;
 use crate::raft_types::{LogId, Member, MemberKind, Membership};
@@ -224,6 +225,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(keepalive::run(core).boxed(), "Time and sessions ended."),
         ends(client_expiry::run(core).boxed(), "Client expiry ended."),
         ends(step_down::when_unfit(core, raft).boxed(), "The fitness check ended."),
+        ends(unresponsive::run(core, raft).boxed(), "The leader check ended."),
         ends(bottleneck::run(core, raft).boxed(), "The speed check ended."),
         ends(step_down::without_quorum(core, raft).boxed(), "The quorum check ended."),
         ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The host monitor ended."),

@@ -1,7 +1,7 @@
 //! Leaders with broken or thin links, on both transports, and troubles that must cause no election.
 
 use quorate_simulation::driver::Report;
-use quorate_simulation::liveness::{LastingFault, Liveness};
+use quorate_simulation::liveness::{Flood, LastingFault, Liveness};
 use quorate_simulation::network::Bandwidth;
 use quorate_simulation::plan::Plan;
 use quorate_simulation::process::Hosting;
@@ -31,6 +31,14 @@ fn a_leader_steps_down_on_the_host_transport() {
     for (seed, servers, fault) in [(3, 4, LastingFault::ReachesOne), (4, 3, LastingFault::StalledDisk)] {
         assert_eq!(on_leader(seed, servers, fault, true).elections, 2);
     }
+}
+
+/// The appends that were queued on its links kept the followers from voting, long after the leader had fallen silent.
+#[test]
+fn followers_depose_a_leader_whose_links_are_congested() {
+    let (faults, flood) = (vec![LastingFault::SlowLinks], Some(Flood::Download));
+    let liveness = Liveness { faults, hits_leader: true, flood, ..Liveness::default() };
+    assert_eq!(hold(&Plan::lasting(73, 3, liveness).with_clients()).elections, 2);
 }
 
 #[test]

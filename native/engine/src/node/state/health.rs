@@ -27,6 +27,10 @@ pub enum Fitness {
 pub struct Health {
     own: Mutex<Fitness>,
     replaceable: AtomicBool,
+    /// The term whose leader has not answered this replica, and until when that counts.
+    complaint: Mutex<Option<(u64, Instant)>>,
+    /// The leader whose appends this replica ignores, and until when.
+    ignored: Mutex<Option<(u64, Instant)>>,
     /// Recent delays, longest and oldest first, and until when each counts.
     delays: Mutex<VecDeque<(Duration, Instant)>>,
     /// The members that have reported themselves unfit, and until when that counts.
@@ -59,6 +63,26 @@ impl Health {
     /// The longest delay that still counts.
     pub fn recent_delay(&self) -> Duration {
         self.delays.lock().front().map_or(Duration::ZERO, |(delay, _)| *delay)
+    }
+
+    /// Notes that the leader of `term` has not answered, which counts for `ttl`.
+    pub fn complain(&self, term: u64, ttl: Duration) {
+        *self.complaint.lock() = Some((term, Instant::now() + ttl));
+    }
+
+    /// Whether the leader of `term` has not answered lately.
+    pub fn complains(&self, term: u64) -> bool {
+        self.complaint.lock().is_some_and(|(about, until)| about == term && Instant::now() < until)
+    }
+
+    /// Ignores the appends of `leader` for `ttl`.
+    pub fn ignore(&self, leader: u64, ttl: Duration) {
+        *self.ignored.lock() = Some((leader, Instant::now() + ttl));
+    }
+
+    /// Whether the appends of `node` are to be ignored.
+    pub fn ignores(&self, node: u64) -> bool {
+        self.ignored.lock().is_some_and(|(leader, until)| leader == node && Instant::now() < until)
     }
 
     /// Notes whether a quorum of the other voters is fit while this replica is not.

@@ -59,6 +59,8 @@ pub const CLIENT_ADDRESS: u8 = 56;
 pub const TRIAL: u8 = 47;
 /// Padding → the longest that this replica has lately waited for its disk, a `Duration`. Part of a [`TRIAL`].
 pub const DELAY: u8 = 48;
+/// A term, as a `u64` → whether its leader has not answered this voter lately. Releases before 0.5.0 reject it.
+pub const UNRESPONSIVE: u8 = 49;
 /// To a leader: a `tasks::renewals::Renewal` → the revision at which the session began, or 0. Needs level 3.
 pub const RENEW: u8 = 52;
 /// The caller's zone → the responder's, both an `Option<String>`. Releases before 0.5.0 reject it with `Invalid`.

@@ -48,5 +48,6 @@ pub mod survivor;
 pub mod ticker;
 pub mod tokens;
 pub mod transfers;
+pub mod unresponsive;
 pub mod watchdog;
 pub mod zones;

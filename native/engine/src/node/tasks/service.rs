@@ -15,12 +15,12 @@ use tokio::time::Instant;
 use crate::base::command::Batch;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
-use crate::consensus::network::is_consensus_call;
+use crate::consensus::network::{APPEND, is_consensus_call};
 use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
     ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, CLIENT_ADDRESS, Change, DELAY, DIGESTS, FITNESS, FORWARD,
     Facts, GIVE_STATE, INVITE, Invite, JOIN, LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE, READ_INDEX, READ_REPLICA,
-    REMEMBERED, RENEW, Remembered, Stage, TRIAL, ZONE, decode, encode,
+    REMEMBERED, RENEW, Remembered, Stage, TRIAL, UNRESPONSIVE, ZONE, decode, encode,
 };
 use crate::node::tasks::partition_service;
 use crate::partitions::map::CONTROL_NODE;
@@ -42,6 +42,7 @@ use crate::node::tasks::rebuild;
 use crate::node::tasks::relays;
 use crate::node::tasks::renewals;
 use crate::node::tasks::transfers;
+use crate::node::tasks::unresponsive;
 use crate::node::tasks::zones;
 use crate::transport::relay::Onward;
 use crate::transport::{Identity, Life, Peer, PeerValidator, Service};
@@ -107,6 +108,9 @@ impl Service for NodeService {
     fn call(&self, from: Peer, kind: u8, body: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>> {
         let (core, running, report) = (self.core(), self.running(), self.report);
         Box::pin(async move {
+            if kind == APPEND && core.as_ref().is_ok_and(|core| core.health.ignores(from.node)) {
+                return Err(Failure::new(Code::Unavailable, "A quorum gets no answers from this leader in time."));
+            }
             if is_consensus_call(kind) {
                 return running?.inbound.call(from, kind, body).await;
             }
@@ -120,11 +124,10 @@ impl Service for NodeService {
     fn append_stream(&self, from: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
         match self.running() {
             Ok(running) => {
-                let core = self.core.clone();
-                let noted = input.inspect(move |_| {
-                    if let Some(core) = core.upgrade() {
-                        core.diagnostics.arrivals.note();
-                    }
+                let (core, leader) = (self.core.clone(), from.node);
+                let noted = input.take_while(move |_| {
+                    let heeding = core.upgrade().filter(|core| !core.health.ignores(leader));
+                    std::future::ready(heeding.inspect(|core| core.diagnostics.arrivals.note()).is_some())
                 });
                 running.inbound.append_stream(from, noted.boxed())
             }
@@ -227,6 +230,7 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
         // A node that claims the version of an earlier release rejects these as that release does.
         FITNESS if core.config.level >= 3 => fitness::answer(&core, from.node, &body).await,
         TRIAL if core.config.level >= 3 => bottleneck::answer_trial(&core, from.node, &body).await,
+        UNRESPONSIVE if core.config.level >= 3 => unresponsive::answer(&core, &body),
         DELAY if core.config.level >= 3 => bottleneck::answer_delay(&core),
         ZONE => zones::answer(&core, &from.name, &body),
         ASK => asking::receive(&core, &from.name, body).await,
