@@ -6,7 +6,8 @@ set -uo pipefail
 cd "$(dirname "$0")/.." || exit 1
 
 # Each part, whether it runs without PARTS, its time limit in minutes, and its Clojure namespace, or - for a command of
-# quorate-bench. A part in Clojure may have benches/PART/pom.xml for its libraries and benches/PART/prepare.sh.
+# quorate-bench. A part in Clojure may have benches/PART/pom.xml for its libraries and benches/PART/prepare.sh, which
+# may set `launcher` to a command that runs the JVM.
 table='
 floor         yes    7  -
 engine        yes    7  -
@@ -24,6 +25,7 @@ coordination  yes   14  bench.coordination
 clients       no    30  bench.clients
 ycsb          no    60  bench.ycsb
 store         no   180  bench.store
+outages       no    30  bench.outages
 partitions    no    60  -
 drop-in       no     7  drop-in
 data          no     7  bench.data
@@ -58,7 +60,7 @@ build() { cargo build --locked --profile "$QUORATE_PROFILE" "$@"; }
 # launch PART MINUTES NAMESPACE: builds what the part needs, then becomes its process. Builds have no time limit.
 launch() {
     set -e
-    local part=$1 minutes=$2 namespace=$3 command libraries
+    local part=$1 minutes=$2 namespace=$3 command libraries launcher=()
     # The limits are for the usual sizes.
     [ -z "${LONG:-}" ] && [ ${#options[@]} -eq 0 ] || minutes=0
     if [ "$namespace" = - ]; then
@@ -69,7 +71,7 @@ launch() {
         [ -n "${QUORATE_LIBRARY:-}" ] || { build -p quorate-bridge; QUORATE_LIBRARY=$built/libquorate.so; }
         [ -n "${QUORATE_CLASSPATH:-}" ] || QUORATE_CLASSPATH=$(lein server-classes | tail -n 1)
         libraries=$(benches/classpath.sh "$part")
-        command=(java --enable-native-access=ALL-UNNAMED "-Dquorate.library=$QUORATE_LIBRARY"
+        command=("${launcher[@]}" java --enable-native-access=ALL-UNNAMED "-Dquorate.library=$QUORATE_LIBRARY"
             -cp "$QUORATE_CLASSPATH:$libraries" clojure.main -m bench.main "$namespace")
     fi
     exec timeout --kill-after 10 "${minutes}m" "${command[@]}" --out "$out" --dir "$data" ${QUICK:+--quick} "${options[@]}"

@@ -18,20 +18,21 @@
   (when (or (System/getenv "ETCD") (process/installed? etcd))
     (re-find #"\d\S+" (process/line! (process/start! "etcd" [etcd "--version"])))))
 
-(defn- url [port]
-  (str "http://127.0.0.1:" port))
+(defn- url [port-key server]
+  (str "http://" (:host server "127.0.0.1") ":" (port-key server)))
 
-(defn- quorate-command [{:keys [dir client http jvm] :as server} all]
+(defn- quorate-command [{:keys [dir host client http jvm launcher] :as server} all]
   (concat (process/java jvm) ["quorate.cli.Main" "serve" "--port" http "--client-port" client "--data-dir" dir]
-          (when (next all) ["--cluster" (str/join "," (map (comp url :http) (remove #{server} all)))])))
+          (when launcher ["--host" host])
+          (when (next all) ["--cluster" (str/join "," (map #(url :http %) (remove #{server} all)))])))
 
-(defn- etcd-command [{:keys [id dir client peer]} all]
+(defn- etcd-command [{:keys [id dir] :as server} all]
   (when-not (etcd-version)
     (throw (ex-info "etcd is missing. Install it, set ETCD to its path, or leave it out with SYSTEMS." {})))
   [etcd "--name" id "--data-dir" dir "--logger" "zap" "--log-level" "error"
-   "--listen-client-urls" (url client) "--advertise-client-urls" (url client)
-   "--listen-peer-urls" (url peer) "--initial-advertise-peer-urls" (url peer)
-   "--initial-cluster" (str/join "," (map #(str (:id %) "=" (url (:peer %))) all))])
+   "--listen-client-urls" (url :client server) "--advertise-client-urls" (url :client server)
+   "--listen-peer-urls" (url :peer server) "--initial-advertise-peer-urls" (url :peer server)
+   "--initial-cluster" (str/join "," (map #(str (:id %) "=" (url :peer %)) all))])
 
 (defn- zookeeper-command [{:keys [id dir client jvm]} all]
   (let [config (doto (io/file dir "zoo.cfg") io/make-parents)]
@@ -42,11 +43,11 @@
                                       all)))
     (conj (process/java jvm) "org.apache.zookeeper.server.quorum.QuorumPeerMain" config)))
 
-(defn- quorate-role [{:keys [http]}]
-  (#{:leader :follower} (keyword (second (re-find #":role :(\w+)" (slurp (str (url http) "/_node")))))))
+(defn- quorate-role [server]
+  (#{:leader :follower} (keyword (second (re-find #":role :(\w+)" (slurp (str (url :http server) "/_node")))))))
 
-(defn- etcd-role [{:keys [client]}]
-  (condp re-find (slurp (str (url client) "/metrics"))
+(defn- etcd-role [server]
+  (condp re-find (slurp (str (url :client server) "/metrics"))
     #"(?m)^etcd_server_is_leader 1"  :leader
     #"(?m)^etcd_server_has_leader 1" :follower
     nil))
@@ -70,7 +71,7 @@
   "Waits until a Quorate server can read and write."
   [server]
   (harness/wait-for (str "the server on port " (:http server))
-                    (fn [] (reachable #(slurp (str (url (:http %)) "/_health")) server))))
+                    (fn [] (reachable #(slurp (str (url :http %) "/_health")) server))))
 
 (defn by-role
   "Waits for one leader with all others following, and returns `{:leader [server], :follower [server ...]}`."
@@ -84,20 +85,27 @@
 (defn leader [servers]
   (first (:leader (by-role servers))))
 
+(defn launch!
+  "Starts the process of a server; also again, once it has ended."
+  [{:keys [name command environment] :as server}]
+  ;; Quorate and etcd would both take settings from the caller's environment.
+  (merge server (process/start! name command :server? true, :isolated? true, :environment environment)))
+
 (defn start!
-  "Starts `size` servers of `system`, and waits for their leader. Returns the processes, each with its `:dir`, its
-  `:client` port and that `:address`, and for Quorate its `:http` port."
-  [system & {:keys [size environment jvm], :or {size 3, jvm process/heap}}]
+  "Starts `size` servers of `system`, with additional `arguments`, and waits for their leader. Returns the processes,
+  each with its `:dir`, its `:client` port and that `:address`, and for Quorate its `:http` port. Servers of Quorate and
+  etcd can run on `hosts` from `bench.outages.hosts`."
+  [system & {:keys [size environment jvm arguments hosts], :or {size 3, jvm process/heap}}]
   (let [[command role] (systems system)
         parent (harness/temporary-directory)
-        all    (mapv #(merge {:id %, :dir (io/file parent (str %)), :jvm jvm, :http (harness/free-http-port)}
-                             (zipmap [:client :peer :election] (repeatedly harness/free-port)))
+        all    (mapv #(merge {:id %, :dir (io/file parent (str %)), :jvm jvm, :http (harness/free-http-port)
+                              :host "127.0.0.1"}
+                             (zipmap [:client :peer :election] (repeatedly harness/free-port))
+                             (get hosts (dec %)))
                      (range 1 (inc size)))
-        start! (fn [{:keys [id client] :as server}]
-                 ;; Quorate and etcd would both take settings from the caller's environment.
-                 (merge server {:address (str "127.0.0.1:" client), :role role}
-                        (process/start! (str (name system) " " id) (command server all) :server? true, :isolated? true
-                                        :environment environment)))]
+        start! (fn [{:keys [id host client launcher] :as server}]
+                 (launch! (assoc server :name (str (name system) " " id), :address (str host ":" client), :role role
+                                 :command (concat launcher (command server all) arguments), :environment environment)))]
     (doto (mapv start! all) by-role)))
 
 (defn check-storage!
