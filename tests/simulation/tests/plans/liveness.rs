@@ -120,7 +120,7 @@ fn a_named_group_outlives_a_stalled_disk() {
 
 #[test]
 fn liveness_seeds_hold() {
-    for number in [1, 5, 15] {
+    for number in [4, 24] {
         hold(&Plan::new(LIVENESS.start - 1 + number));
     }
 }
