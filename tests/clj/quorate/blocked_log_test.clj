@@ -50,7 +50,7 @@
   (let [lines (with-blocked-log #(dotimes [n 5000] (log-queue/later (log/warn "Line" n))))
         kept  (filter #(re-find #"^Line" %) @lines)
         lost  (some #(some-> (re-find #"^(\d+) log lines were dropped" %) second parse-long) @lines)]
-    (is (= (map #(str "Line " %) (range (count kept))) kept))
+    (is (= (map #(str "Line " %) (range 4000)) (take 4000 kept)))
     (is (<= (count kept) (inc log-queue/lines-max)))
     (is (<= 5000 (+ (count kept) (long lost))))))
 

@@ -13,7 +13,8 @@
             [quorate.raft :as raft]
             [quorate.test :as qt])
   (:import (clojure.lang PersistentQueue)
-           (java.io Closeable)))
+           (java.io Closeable)
+           (java.util WeakHashMap)))
 
 (set! *warn-on-reflection* true)
 
@@ -21,8 +22,12 @@
 
 (def ^:private mib (* 1024 1024))
 
-(defmacro ^:private with-budget [budget-mib & body]
-  `(with-redefs [backlogs/budget (* (long ~budget-mib) (long mib))] ~@body))
+(defmacro ^:private with-budget
+  "Evaluates `body` with a budget that no backlog of another test shares."
+  [budget-mib & body]
+  `(with-redefs [backlogs/budget  (* (long ~budget-mib) (long mib))
+                 backlogs/lagging (WeakHashMap.)]
+     ~@body))
 
 (defn- numbered
   "Two MiB that begin with `n`."
@@ -47,9 +52,10 @@
   (and (apply < heard) (<= 8 (count heard) 12)))
 
 (deftest watches-get-every-large-value-while-the-heap-has-room
-  (with-open [cluster (qt/cluster 1 config)]
-    (let [a (d/atom (qt/node cluster "a") :atom nil)]
-      (is (= (range 1 25) (heard-after-a-stall a first #(reset! a (numbered %))))))))
+  (with-budget (quot (long backlogs/budget) (long mib))
+    (with-open [cluster (qt/cluster 1 config)]
+      (let [a (d/atom (qt/node cluster "a") :atom nil)]
+        (is (= (range 1 25) (heard-after-a-stall a first #(reset! a (numbered %)))))))))
 
 (deftest watches-coalesce-large-values-beyond-the-budget-or-a-fixed-bound
   (doseq [[budget-mib options] [[16 {}] [1000 {:listener-backlog-bytes (* 16 mib)}]]]
