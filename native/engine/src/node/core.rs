@@ -137,6 +137,8 @@ pub struct Diagnostics {
     pub waiting_for: Mutex<Option<String>>,
     /// Why the leader or role changed last, and when.
     pub last_election: Mutex<Option<(&'static str, u64, Instant)>>,
+    /// The member that was last seen to have restarted, and when.
+    pub last_restart: Mutex<Option<(u64, Instant)>>,
     /// The URL of this node's HTTP API, if it advertises one.
     pub url: Mutex<Option<String>>,
     /// The last sample of the data directory's file system.

@@ -113,7 +113,12 @@ async fn transfer(core: &Core, raft: &RaftNode) -> Result<Option<String>, Failur
 /// one, the successor could commit nothing.
 async fn successor<'a>(core: &Core, raft: &RaftNode, voters: &'a Voters) -> Option<(u64, &'a str)> {
     core.network.reset_backoff();
-    let silent = quorum::silent(core, raft);
+    let mut silent = quorum::silent(core, raft);
+    // A server that has just restarted can serve requests before its first acknowledgement arrives here.
+    let restarted = *core.diagnostics.last_restart.lock();
+    if let Some((id, _)) = restarted.filter(|(_, at)| at.elapsed() < core.call_timeout() / 2) {
+        silent.remove(&id);
+    }
     let others = || voters.addresses().filter(|(id, _)| !silent.contains(id));
     let (mut possible, mut probes) = (BTreeSet::new(), FuturesUnordered::new());
     for (id, address) in others() {

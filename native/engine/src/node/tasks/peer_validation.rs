@@ -63,6 +63,7 @@ async fn validate(core: Arc<Core>, peer: Peer) -> Result<(), Failure> {
     }
     // The peer has restarted, and the next server of a rolling restart may be about to stop.
     core.network.reset_backoff();
+    *core.diagnostics.last_restart.lock() = Some((peer.node, tokio::time::Instant::now()));
     let writing = blocking(move || write(&core));
     match tokio::time::timeout(SAVE_TIMEOUT, writing).await {
         Ok(Ok(())) => {}
