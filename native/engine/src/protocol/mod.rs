@@ -144,15 +144,6 @@ pub enum Request {
     Unwatch(u16, u64),
 }
 
-impl Request {
-    /// The first version that has this request.
-    pub fn since(&self) -> u16 {
-        match self {
-            Request::Ping | Request::Write(..) | Request::Read(_) | Request::Watch(..) | Request::Unwatch(..) => 1,
-        }
-    }
-}
-
 /// A request that goes through a partition's log. All are idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Write {

@@ -75,9 +75,6 @@ pub async fn serve(
         // Takes what has already arrived, so that the reads share a barrier. This also keeps a stream of watch events
         // from starving the requests.
         inbound.drain(&mut requests)?;
-        if requests.iter().any(|request: &Request| request.since() > outbound.version()) {
-            return Err(Failure::invalid("The request is not part of this connection's protocol version."));
-        }
         credentials.confirm(&gateway.core, &caller.rights).await?;
         requests.into_iter().try_for_each(|request| connection.handle(request))?;
         while let Some(Some(())) = connection.work.next().now_or_never() {}
