@@ -34,12 +34,13 @@ impl Peers {
         let routed = self.route(to);
         let address = routed.as_deref().unwrap_or(address);
         let slot = self.slot(address)?;
-        let progress = Progress { slot: &slot, sent: 0, len: file.len };
         let sending = async {
             let me = self.identity();
             let dialled = self.dialer().connect(address, &me, Some(to), Purpose::Snapshot, stall).await;
             let (reader, mut sink, host) = dialled?;
             slot.met(&host);
+            // Only now, or failing attempts for a replaced member would hide the progress of its successor.
+            let progress = Progress { slot: &slot, sent: 0, len: file.len };
             let len = Bytes::copy_from_slice(&file.len.to_le_bytes());
             sink.push(kind::SNAPSHOT_HEAD, &[len, head])?;
             let chunks = ReadAhead::new(file);

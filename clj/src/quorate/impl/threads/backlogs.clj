@@ -1,5 +1,5 @@
 (ns quorate.impl.threads.backlogs
-  "One memory budget for all that waits for slow listeners in this process. Beyond it, the largest backlogs are trimmed."
+  "One memory budget for all that waits for slow listeners in this process. Beyond it, the largest are trimmed."
   (:require [quorate.impl.reloadable :refer [definterface-once]])
   (:import (java.util Map WeakHashMap)
            (java.util.concurrent.atomic AtomicLong)))
