@@ -149,6 +149,9 @@ impl<'a> Run<'a> {
             self.run_bank()?;
             return self.finish();
         }
+        if self.plan.liveness.is_some() {
+            self.await_formation()?;
+        }
         while (self.now < self.plan.duration_ms + self.agenda.delay || self.agenda.has_procedures()) && self.holds() {
             self.tick(true)?;
             self.operate()?;

@@ -8,7 +8,9 @@ use super::faults::FOREVER_MS;
 use super::probe::Probes;
 use super::waits::{BOUND, Group, Id, Promise, Service, User};
 use crate::driver::Run;
+use crate::host::Host;
 use crate::invariants::{Violation, ensure};
+use crate::partitioned::settling::require;
 
 /// The length of the phase in election timeouts: enough for a session to expire, and for elections to repeat.
 const LENGTH: u64 = 30;
@@ -20,6 +22,25 @@ const ENTANGLE_MS: u64 = 500;
 const STEADY_MS: u64 = 2_500;
 
 impl Run<'_> {
+    /// Postpones the plan until the cluster has formed. Only when all founders have answered does it get its version.
+    pub(crate) fn await_formation(&mut self) -> io::Result<()> {
+        while self.holds() && self.now < self.plan.formed_ms() {
+            self.tick(true)?;
+        }
+        self.agenda.frozen = true;
+        self.await_that(100, |run| {
+            let is_current = |host: &Host| {
+                let groups = (0..run.plan.groups).map(Some).chain([None]);
+                let lowest = host.with(|life| groups.map(|group| life.member(group).0.report().level).min());
+                lowest.flatten() == Some(host.config.level)
+            };
+            let have_voters = run.plan.partitions().all(|partition| !run.voters_of(partition).is_empty());
+            require(have_voters && run.hosts.iter().all(is_current), || "the cluster does not form".into())
+        })?;
+        self.agenda.frozen = false;
+        Ok(())
+    }
+
     /// Requires a healthy majority to serve while the faults of all other servers last.
     pub(crate) fn check_liveness(&mut self, liveness: &Liveness) -> io::Result<()> {
         let probes = Probes::new(self.shared.clone(), self.plan.election_ms);

@@ -18,7 +18,7 @@ pub const LIVENESS: Range<u64> = 400_000_001..500_000_000;
 /// The ordinary faults that come first: all but those that change the members, and shutdowns, which cannot be called
 /// off.
 const KINDS: [u64; 19] = [0, 1, 2, 3, 4, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19];
-/// The cluster has formed by this time, in ms.
+/// The cluster has usually formed by this time, in ms.
 const FORMED_MS: u64 = 2_000;
 /// Partitions take this much longer, in ms.
 const BOOTSTRAP_MS: u64 = 1_500;
@@ -42,6 +42,11 @@ impl Plan {
             think_ms: 500,
             ..Plan::calm(seed)
         }
+    }
+
+    /// When the cluster of a liveness plan has usually formed, in ms. No fault comes earlier.
+    pub fn formed_ms(&self) -> u64 {
+        FORMED_MS + self.partitioning.map_or(0, |_| BOOTSTRAP_MS)
     }
 
     /// Adds remote clients to a liveness plan: one that uses every service, one that only reads, and one for a flood.
@@ -113,7 +118,8 @@ pub(super) fn plan(seed: u64) -> Plan {
         // Their keys would be in different partitions.
         store.owners = 0;
     }
-    let formed_ms = std::mem::replace(&mut plan.duration_ms, rng.range(1_500, 4_000));
+    let formed_ms = plan.formed_ms();
+    plan.duration_ms = rng.range(1_500, 4_000);
     if rng.chance(50) {
         plan.faults = draw::faults(&plan, &KINDS, rng);
         plan.faults.iter_mut().for_each(|fault| fault.at += formed_ms);
