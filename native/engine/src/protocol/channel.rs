@@ -35,7 +35,6 @@ pub struct Inbound {
 /// The sending half of a connection.
 pub struct Outbound {
     frames: FrameSink,
-    version: u16,
 }
 
 /// Splits `connection`. Incoming messages may have up to `max` bytes. Outgoing ones are in [`VERSION_MIN`] until
@@ -43,7 +42,7 @@ pub struct Outbound {
 pub fn open(connection: Duplex, max: usize) -> (Inbound, Outbound) {
     let Duplex { reader, writer, remote } = connection;
     let frames = FrameSink::new(writer, VERSION_MIN, FRAME_BYTES_MAX, remote.clone());
-    let outbound = Outbound { frames, version: VERSION_MIN };
+    let outbound = Outbound { frames };
     let received = Arc::new(AtomicUsize::new(0));
     let counter = received.clone();
     let reader = InspectReader::new(reader, move |bytes: &[u8]| {
@@ -138,13 +137,7 @@ impl Inbound {
 impl Outbound {
     /// Sends all further messages in `version`.
     pub fn speak(&mut self, version: u16) {
-        self.version = version;
         self.frames.admit(version, FRAME_BYTES_MAX);
-    }
-
-    /// The version of the connection. No message of a later one may be sent.
-    pub fn version(&self) -> u16 {
-        self.version
     }
 
     /// Queues a client's first message, and chooses the `version`. Fails with `Refused` if that has no such opening.
