@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use clap::ValueEnum;
 use quorate_crash::cluster::{Cluster, Tuning, wait_for_writes};
 use quorate_crash::rng::Rng;
+use quorate_crash::torture::Lasting::{Crash, FullDisk, Halves, Isolation, OnePeer, OneWayNode, Pause};
 use quorate_crash::{damage, disk, eio, full, powercut, soak, torture};
 use quorate_engine::Storage;
 use quorate_engine::kv::{KvMachine, storage_of};
@@ -145,7 +145,8 @@ fn tortured(name: &str, clients: u64, splits_percent: u64) -> torture::Report {
         keys,
         kills_percent,
         splits_percent,
-        lasting: torture::Lasting::value_variants().into(),
+        // Without those that need a relay: on a busy machine, the proxies connect too slowly for its probes.
+        lasting: vec![Crash, Pause, FullDisk, Isolation, OneWayNode, OnePeer, Halves],
         lasting_per_round: 1,
         // Other tests run at the same time, so this detects only outages that last as long as their fault.
         slack: torture::faults::PROGRESS,

@@ -35,7 +35,7 @@ pub enum Lasting {
     Isolation,
     /// A node either only sends or only receives.
     OneWayNode,
-    /// A node reaches only one other.
+    /// One of five nodes reaches only one other. A third may be isolated, so that the majority needs that other.
     OnePeer,
     /// Two nodes do not reach each other.
     CutLink,
@@ -57,6 +57,7 @@ impl Victim {
         let possible = Vec::from_iter(plan.lasting.iter().copied().filter(|fault| match fault {
             Lasting::FullDisk => !self.disks.is_empty(),
             Lasting::Bridge | Lasting::Halves => quorum == nodes / 2 + 1,
+            Lasting::OnePeer => nodes > 3,
             _ => true,
         }));
         let Some(&fault) = rng.pick(&possible) else { return Ok(()) };
@@ -94,6 +95,10 @@ impl Victim {
             Lasting::OnePeer => {
                 self.count("partition, one peer left");
                 (0..nodes).filter(|other| *other != peer).for_each(|other| self.cut(one, other));
+                let third = (0..nodes).find(|at| *at != one && *at != peer);
+                if let Some(third) = third.filter(|_| self.splits.is_none() && rng.chance(50)) {
+                    self.isolate(third);
+                }
             }
             Lasting::CutLink => {
                 self.count("link cut");
