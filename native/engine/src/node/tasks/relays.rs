@@ -146,7 +146,7 @@ fn is_sending_snapshot(core: &Core, address: &str) -> bool {
 /// Chooses the relay that reaches `address` first, unless the direct link works as well.
 async fn reroute(core: &Core, address: &str) {
     let (wire, period, begun) = (&core.network.wire, watchdog::period(core), Instant::now());
-    let mut probes = FuturesUnordered::new();
+    let (received, mut probes) = (wire.traffic(address).received, FuturesUnordered::new());
     for relay in candidates(core, address) {
         probes.push(async move { wire.probe(address, Some(&relay), period * 3).await.then_some(relay) });
     }
@@ -154,10 +154,13 @@ async fn reroute(core: &Core, address: &str) {
         match probes.next().await {
             Some(Some(relay)) => break relay,
             Some(None) => {}
-            // The server is down, most likely.
             None => {
-                switch(core, address, None);
-                return tokio::time::sleep_until(begun + period * 2).await;
+                tokio::time::sleep_until(begun + period * 2).await;
+                // Unless only new connections are slow, the server or its relay is down.
+                if [0, received].contains(&wire.traffic(address).received) {
+                    switch(core, address, None);
+                }
+                return;
             }
         }
     };
@@ -167,6 +170,8 @@ async fn reroute(core: &Core, address: &str) {
             switch(core, address, None);
         } else if suspects(core).iter().any(|suspect| suspect == address) {
             switch(core, address, Some(relay));
+            // The address stays suspect until its users have reconnected.
+            sleep(period).await;
         }
     };
     // A server logs a warning about a handshake that is broken off.
