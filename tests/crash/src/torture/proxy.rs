@@ -4,13 +4,15 @@
 //! system (the process that owns the socket), so it does not depend on Quorate's protocol. Data in a blocked direction waits,
 //! as in a network that loses packets for a while. A reset closes every connection.
 
+use std::collections::HashMap;
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_engine::Failure;
@@ -37,8 +39,16 @@ pub struct Network {
     closed: AtomicBool,
     /// Number of connections so far.
     carried: AtomicU64,
-    /// Held while the owner of a connection is looked up.
-    lookup: Mutex<()>,
+    /// The latest look at the kernel's sockets.
+    sockets: Mutex<Option<Sockets>>,
+}
+
+struct Sockets {
+    /// When the look began.
+    begun: Instant,
+    table: String,
+    /// The node that has each open file, by the target of its link in /proc.
+    owners: HashMap<PathBuf, usize>,
 }
 
 impl Network {
@@ -53,7 +63,7 @@ impl Network {
             epoch: AtomicU64::new(0),
             closed: AtomicBool::new(false),
             carried: AtomicU64::new(0),
-            lookup: Mutex::new(()),
+            sockets: Mutex::new(None),
         });
         let failed = |error: std::io::Error| Failure::io("Starting the network", &error);
         let mut addresses = Vec::new();
@@ -174,24 +184,36 @@ impl Network {
 
     /// The node whose process has the socket that is connected from `peer` to `proxy`.
     fn owner(&self, peer: SocketAddr, proxy: SocketAddr) -> Option<usize> {
-        // Lookups are expensive. On a busy machine, retries would pile up until every one of them is too late.
-        let _turn = self.lookup.try_lock_for(CONNECT)?;
-        let inode = (0..TABLE_READS).find_map(|_| inode(peer, proxy))?;
-        let link = format!("socket:[{inode}]");
-        (0..self.count).find(|at| {
-            let pid = self.pids[*at].load(Ordering::Acquire);
-            let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-            let mut links = open.filter_map(|entry| fs::read_link(entry.path()).ok());
-            links.any(|found| found.as_os_str() == link.as_str())
+        // A look is expensive, so all waiting connections share one. Otherwise retries pile up on a busy machine.
+        let mut since = Instant::now();
+        (0..TABLE_READS).find_map(|_| {
+            let mut latest = self.sockets.lock();
+            latest.take_if(|sockets| sockets.begun <= since);
+            let sockets = latest.get_or_insert_with(|| self.look());
+            since = sockets.begun;
+            let link = format!("socket:[{}]", inode(&sockets.table, peer, proxy)?);
+            sockets.owners.get(&PathBuf::from(link)).copied()
         })
     }
+
+    fn look(&self) -> Sockets {
+        let (begun, table) = (Instant::now(), table());
+        let owners = self.pids.iter().enumerate().flat_map(|(at, pid)| {
+            let open = fs::read_dir(format!("/proc/{}/fd", pid.load(Ordering::Acquire)));
+            open.into_iter().flatten().flatten().filter_map(move |entry| Some((fs::read_link(entry.path()).ok()?, at)))
+        });
+        Sockets { begun, table, owners: owners.collect() }
+    }
+}
+
+fn table() -> String {
+    fs::read_to_string("/proc/net/tcp").unwrap_or_default()
 }
 
 /// The inode of the socket that is connected from `local` to `remote`, from the kernel's table. It takes both: connections to different
 /// places share local ports, also with closed ones that linger.
-fn inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
+fn inode(table: &str, local: SocketAddr, remote: SocketAddr) -> Option<u64> {
     let ends = format!(": {} {} ", as_in_table(local)?, as_in_table(remote)?);
-    let table = fs::read_to_string("/proc/net/tcp").ok()?;
     let line = table.lines().find(|line| line.contains(&ends))?;
     line.split_whitespace().nth(9)?.parse().ok()
 }
@@ -229,7 +251,7 @@ mod tests {
         let local = listener.local_addr().unwrap();
         let pairs = [(); 2].map(|()| (TcpStream::connect(local).unwrap(), accepted(&listener)));
         for (_, socket) in &pairs {
-            let found = (0..TABLE_READS).find_map(|_| inode(local, socket.peer_addr().unwrap())).unwrap();
+            let found = (0..TABLE_READS).find_map(|_| inode(&table(), local, socket.peer_addr().unwrap())).unwrap();
             let link = fs::read_link(format!("/proc/self/fd/{}", socket.as_raw_fd())).unwrap();
             assert_eq!(link.to_str().unwrap(), format!("socket:[{found}]"));
         }
