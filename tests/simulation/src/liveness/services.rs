@@ -5,10 +5,12 @@
 //! probe/USER/ttl        expires                     probe/USER/both       written in two partitions at once
 //! ```
 
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use futures_util::future::{Either, select};
 use quorate_engine::Failure;
 use quorate_engine::coordination::{Notice, lock_key};
 use quorate_engine::kv::WatchSink;
@@ -35,6 +37,19 @@ struct Changed(AtomicBool);
 impl WatchSink for Changed {
     fn event(&self, event: Vec<u8>) -> bool {
         self.0.fetch_or(matches!(Event::decode(event.into()), Ok(Event::Put { .. })), Ordering::Relaxed);
+        true
+    }
+}
+
+/// The revision of the last deletion that a watch has delivered.
+#[derive(Default)]
+struct Deleted(AtomicU64);
+
+impl WatchSink for Deleted {
+    fn event(&self, event: Vec<u8>) -> bool {
+        if let Ok(Event::Delete { revision, .. }) = Event::decode(event.into()) {
+            self.0.fetch_max(revision, Ordering::Relaxed);
+        }
         true
     }
 }
@@ -73,7 +88,7 @@ impl Probe {
                 self.watch(&key(group, peer, "write"), changed.clone()).await?;
                 self.repeat(|| self.await_change(&changed)).await
             }
-            Service::SetTimer => self.repeat(|| self.set_timers()).await,
+            Service::SetTimer => self.use_timers().await,
             Service::Lock => {
                 let locks = self.store.locks();
                 self.repeat(|| self.lock(&locks, &partitions)).await
@@ -112,28 +127,49 @@ impl Probe {
     }
 
     /// Sees a key expire and, in the root group, a delayed job become ready.
-    async fn set_timers(&self) -> Result<(), Failure> {
-        let put = Txn::put_for(self.key("ttl"), "", Life::Ttl(TIMER_MS));
-        self.await_timer(Service::Expiry, put, self.key("ttl")).await?;
-        if self.id.group != Group::Root {
-            return Ok(());
+    async fn use_timers(&self) -> Result<(), Failure> {
+        let (key, name) = (self.key("ttl"), text(format_args!("\x20{:?}\0", self.id.user)));
+        let mut timers = vec![(Service::Expiry, Txn::put_for(key.clone(), "", Life::Ttl(TIMER_MS)), key)];
+        if self.id.group == Group::Root {
+            let delay = on_queue(&name, [enqueue("only", Due::After(TIMER_MS))]);
+            timers.push((Service::Delay, delay, Bytes::from(Queue(&name).jobs(State::Later))));
         }
-        self.all.waits.lock().begin(self.id);
-        let name = text(format_args!("\x20{:?}\0", self.id.user));
-        let delay = on_queue(&name, [enqueue("only", Due::After(TIMER_MS))]);
-        self.await_timer(Service::Delay, delay, Queue(&name).jobs(State::Later).into()).await
+        let deleted = Arc::new(Deleted::default());
+        if matches!(self.id.user, User::Member(_)) {
+            for (_, _, prefix) in &timers {
+                self.watch(prefix, deleted.clone()).await?;
+            }
+        }
+        self.repeat(|| self.await_timers(&timers, &deleted)).await
     }
 
-    /// Writes `txn`, and waits until its timer has removed the keys under `prefix`.
-    async fn await_timer(&self, service: Service, txn: Txn, prefix: Bytes) -> Result<(), Failure> {
-        self.write(txn).await?;
-        let timer = Id { service, ..self.id };
-        self.all.waits.lock().end(self.id);
-        self.all.waits.lock().begin(timer);
+    /// Writes each transaction, and waits until its timer has removed the keys under its prefix.
+    async fn await_timers(&self, timers: &[(Service, Txn, Bytes)], deleted: &Deleted) -> Result<(), Failure> {
+        for (service, txn, prefix) in timers {
+            self.all.waits.lock().begin(self.id);
+            let revision = self.write(txn.clone()).await?.revision;
+            let timer = Id { service: *service, ..self.id };
+            self.all.waits.lock().end(self.id);
+            self.all.waits.lock().begin(timer);
+            // A read may wait behind other users' reads, and a watch may have a gap after a snapshot.
+            let watched = pin!(async {
+                while deleted.0.load(Ordering::Relaxed) <= revision {
+                    sleep(POLL).await;
+                }
+            });
+            let read = pin!(self.await_absence(prefix));
+            if let Either::Right((outcome, _)) = select(watched, read).await {
+                outcome?;
+            }
+            self.all.waits.lock().end(timer);
+        }
+        Ok(())
+    }
+
+    async fn await_absence(&self, prefix: &Bytes) -> Result<(), Failure> {
         while CountAnswer::decode(self.read(Local, Read::Count { prefix: prefix.clone() }).await?)?.count > 0 {
             sleep(POLL * 2).await;
         }
-        self.all.waits.lock().end(timer);
         Ok(())
     }
 
