@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154  # dev/bench.sh reads this file
-# Builds a current etcd from its Go module, unless ETCD names one or it is not measured. Distributions have old releases.
+# Builds a current etcd from source, unless ETCD names one or it is not measured. Distributions have old releases.
 etcd_version=v3.7.5
 if [ -z "${ETCD:-}" ] && [[ ${options[*]} != *--systems* || ${options[*]} == *etcd* ]]; then
     export ETCD=$PWD/target/etcd-$etcd_version/etcd

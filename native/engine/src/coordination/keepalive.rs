@@ -1,7 +1,7 @@
 //! The loop that renews a session. Members and clients run one for the root group and one for each partition.
 //!
-//! A renewal first queues behind its sender's other commands. That is cheap, follows the write that creates the session,
-//! and works in every cluster version. If it is late, an unnumbered copy bypasses the queues.
+//! A renewal first queues behind its sender's other commands. That is cheap, follows the write that creates the
+//! session, and works in every cluster version. If it is late, an unnumbered copy bypasses the queues.
 
 use std::time::Duration;
 

@@ -60,8 +60,8 @@ impl Share {
         fits
     }
 
-    /// As [`Share::try_take`], but leaves twice as much free as this share has already. So the largest users are refused
-    /// first, while there is still room for the others (Choudhury and Hahne's dynamic threshold).
+    /// As [`Share::try_take`], but leaves twice as much free as this share has already. So the largest users are
+    /// refused first, while there is still room for the others (Choudhury and Hahne's dynamic threshold).
     pub fn try_take_fairly(&mut self, bytes: usize) -> bool {
         let fair = self.budget.used.load(Ordering::Relaxed) + bytes + 2 * self.used <= self.budget.max;
         (fair || self.used + bytes <= GUARANTEED_BYTES) && self.try_take(bytes)
