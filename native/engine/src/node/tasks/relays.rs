@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -29,6 +30,9 @@ const VERSION: u16 = 3;
 const HEALED_PROBES: u32 = 8;
 /// An unanswered call makes its address suspect for this many election timeouts.
 const SUSPECT_TIMEOUTS: u32 = 4;
+/// A route that is silent may still be delivering what it was given. It is allowed this speed, for at most this long.
+const DRAIN_BYTES_PER_SECOND: u32 = 32 << 10;
+const DRAIN_MAX: Duration = Duration::from_secs(30);
 
 /// Runs until dropped.
 pub async fn run(core: &Core) {
@@ -115,18 +119,26 @@ fn suspects(core: &Core) -> Vec<String> {
 /// Looks after `address` until it is neither suspect nor relayed, and returns it.
 async fn tend(core: &Core, address: String) -> String {
     let (wire, period) = (&core.network.wire, watchdog::period(core));
-    let mut healthy_probes = 0;
+    let (mut healthy_probes, mut sent, mut drained_at) = (0, 0, Instant::now());
     while name_at(core, &members(core), &address).is_some() {
         let (relay, suspect) = (wire.relays().remove(&address), suspects(core).contains(&address));
         if relay.is_none() && !suspect {
             break;
         }
+        // A congested route looks like a broken one. Each switch sends the backlog again, so it might never arrive.
+        let (now, total) = (Instant::now(), if relay.is_some() { wire.traffic(&address).sent } else { 0 });
+        let added = total.checked_sub(std::mem::replace(&mut sent, total)).unwrap_or(total);
+        drained_at = (drained_at.max(now) + Duration::from_secs(added) / DRAIN_BYTES_PER_SECOND).min(now + DRAIN_MAX);
+        let draining = match &relay {
+            Some(relay) if suspect && drained_at > now + period => wire.probe(&relay.address, None, period).await,
+            _ => false,
+        };
         let repair = async {
-            if suspect && !wire.probe(&address, relay.as_ref(), period / 2).await {
+            if suspect && !draining && !wire.probe(&address, relay.as_ref(), period / 2).await {
                 reroute(core, &address).await;
             }
         };
-        let direct = async { relay.is_some() && wire.probe(&address, None, period).await };
+        let direct = async { relay.is_some() && !draining && wire.probe(&address, None, period).await };
         let ((), healthy, ()) = tokio::join!(biased; repair, direct, sleep(period));
         healthy_probes = if healthy { healthy_probes + 1 } else { 0 };
         // Otherwise a snapshot that is too much for the direct link would start over for ever.
