@@ -92,7 +92,8 @@
   (#'tls-test/with-certificates
    (fn [_ certificates]
      (let [tls #(update-vals (#'tls-test/files certificates %) str)]
-       (clusters/with-nodes ["a" "b"] #(kv/open (merge % api/patient {:replicas 1, :tls (tls (:this-server %))}))
+       (clusters/with-nodes ["a" "b"]
+         #(kv/open (merge % api/patient {:replicas 1, :zone "east", :tls (tls (:this-server %))}))
          kv/close
          (fn [{:strs [a b]}]
            (fill! a)
