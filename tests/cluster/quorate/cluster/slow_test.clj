@@ -22,7 +22,8 @@
         (let [[port] (clusters/server-ports 1)]
           (binding [*server* (first (nodes/start (assoc (nodes/variables folder [port] port)
                                                         "HTTP_CONNECTIONS" connections, "HTTP_IDLE_MS" 15000, "HTTP_BODY_BYTES" 4000000
-                                                        "HTTP_HEADER_MS" 1500, "HTTP_BODY_MS" 1500, "HTTP_SEND_MS" 12000)))]
+                                                        "HTTP_HEADER_MS" 1500, "HTTP_BODY_MS" 1500, "HTTP_SEND_MS" 12000
+                                                        "COMMAND_TIMEOUT_MS" 10000)))]
             (run)))))))
 
 (defn- open ^Socket []
