@@ -20,6 +20,8 @@ const LATE_ELECTIONS: u64 = 1;
 const ENTANGLE_MS: u64 = 500;
 /// How long a leader must have been in office before its timers are punctual, in ms.
 const STEADY_MS: u64 = 2_500;
+/// Every partition must have had a command by this time, in ms.
+const FIRST_COMMANDS_MS: u64 = 60_000;
 
 impl Run<'_> {
     /// Postpones the plan until the cluster has formed. Only when all founders have answered does it get its version.
@@ -28,14 +30,18 @@ impl Run<'_> {
             self.tick(true)?;
         }
         self.agenda.frozen = true;
+        // A partition's voters are known only after its first command, so the users have to keep writing.
+        let have_voters = |run: &Self| run.plan.partitions().all(|partition| !run.voters_of(partition).is_empty());
+        while self.holds() && self.now < FIRST_COMMANDS_MS && !have_voters(self) {
+            self.tick(true)?;
+        }
         self.await_that(100, |run| {
             let is_current = |host: &Host| {
                 let groups = (0..run.plan.groups).map(Some).chain([None]);
                 let lowest = host.with(|life| groups.map(|group| life.member(group).0.report().level).min());
                 lowest.flatten() == Some(host.config.level)
             };
-            let have_voters = run.plan.partitions().all(|partition| !run.voters_of(partition).is_empty());
-            require(have_voters && run.hosts.iter().all(is_current), || "the cluster does not form".into())
+            require(have_voters(run) && run.hosts.iter().all(is_current), || "the cluster does not form".into())
         })?;
         self.agenda.frozen = false;
         Ok(())
