@@ -317,6 +317,7 @@ impl Host {
             return;
         }
         let Some(life) = &mut self.life else { return };
+        crate::engine_log::enter(now, self.index);
         life.chance.set_wall_ms(wall_ms);
         let _entered = enter(life.chance.clone());
         let still = std::mem::take(&mut self.stood_still_ms);

@@ -13,6 +13,7 @@ pub mod command;
 pub mod damage;
 pub mod disk;
 pub mod driver;
+pub mod engine_log;
 mod faults;
 pub mod host;
 pub mod invariants;

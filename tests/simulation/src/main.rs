@@ -116,8 +116,11 @@ struct MutantOptions {
 }
 
 fn main() -> ExitCode {
-    if let Some(level) = std::env::var("QUORATE_LOG").ok().and_then(|level| level.parse::<tracing::Level>().ok()) {
-        tracing_subscriber::fmt().with_max_level(level).without_time().init();
+    if let Ok(filter) = std::env::var("QUORATE_LOG")
+        && let Err(error) = quorate_simulation::engine_log::print(&filter)
+    {
+        eprintln!("QUORATE_LOG is invalid: {error}. Try debug, or quorate_engine::node=debug.");
+        return ExitCode::FAILURE;
     }
     let outcome = match Task::try_parse() {
         Ok(Task::Run(options)) => run(options),

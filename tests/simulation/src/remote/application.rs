@@ -178,6 +178,7 @@ impl Run<'_> {
                 (0..self.hosts.len()).for_each(|host| self.network.reset(application.endpoint, host));
             }
             let Some(process) = &mut application.process else { continue };
+            crate::engine_log::enter(now, application.endpoint);
             process.step(now, ms, drift);
             match process.closing.as_ref().map(JoinHandle::is_finished) {
                 Some(true) => {
