@@ -67,6 +67,18 @@
           (is (coalesced? (heard-after-a-stall a first #(reset! a (numbered %)))))
           (is (coalesced? (heard-after-a-stall m (comp first :k) #(kv/put!! store [:map :k] (numbered %))))))))))
 
+(deftest a-feed-keeps-its-changes-unless-it-has-a-bound-or-the-heap-runs-out
+  (doseq [[heap-mib options complete?] [[1000 {} true] [16 {} false] [1000 {:listener-backlog-bytes (* 16 mib)} false]]]
+    (with-budget 16
+      (with-redefs [backlogs/last-resort (* (long heap-mib) (long mib))]
+        (with-open [cluster (qt/cluster 1 (merge config options))]
+          (let [a (d/atom (qt/node cluster "a") :atom nil)]
+            (with-open [feed (d/changes a)]
+              (run! #(reset! a (numbered %)) (range 1 25))
+              (d/await a)
+              (let [heard (reduce (fn [heard [_ [n]]] (cond-> (conj heard n) (= 24 n) reduced)) [] feed)]
+                (is (if complete? (= (range 1 25) heard) (coalesced? heard)))))))))))
+
 (defn- revisions
   "Empties the observer `o`, whose states are their revisions."
   [o]

@@ -55,6 +55,7 @@
   ;; The flag owns the pin, because seqs and iterators refer to it but not to the feed.
   (let [closed (AtomicBoolean.)
         {:keys [cache observer] :as pin} (handle/pin! h closed (fn [_]) timeout-ms)]
+    (observer/for-feed! observer (.-rt ^Cache cache))
     (Feed. cache pin observer closed)))
 
 (defn pipe!

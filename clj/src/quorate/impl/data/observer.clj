@@ -44,7 +44,12 @@
   each new state and must not block."
   [rt source state arrived]
   (Observer. (LinkedBlockingDeque.) (AtomicReference. state) (AtomicLong. Long/MAX_VALUE) arrived source
-             (backlogs/fixed-bound rt)))
+             (volatile! (backlogs/fixed-bound rt))))
+
+(defn for-feed!
+  "Takes `o`, an observer on the node `rt`, out of the budget that listeners share."
+  [^Observer o rt]
+  (vreset! (.-bytes-max o) (backlogs/generous-bound rt)))
 
 (defn seen
   "The last state the observer consumed."
@@ -69,7 +74,7 @@
       (.pollLast states))
     (.offerLast states (Waiting. state revision written before))
     (when (and newest (not full?))
-      (backlogs/grew! o (- written before) (.-bytes-max o)))
+      (backlogs/grew! o (- written before) @(.-bytes-max o)))
     ((.-arrived o) o)))
 
 (defn take!

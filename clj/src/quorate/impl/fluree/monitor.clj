@@ -96,7 +96,7 @@
             (when (runner/offer! (.-runner m) (fn [] (tell! rt m state-now)))
               (.addAndGet ^AtomicLong (.-waiting-bytes m) (long bytes))
               (.add waiting [event bytes])))
-        (backlogs/grew! m (long bytes) (backlogs/fixed-bound rt))
+        (backlogs/grew! m (long bytes) (backlogs/generous-bound rt))
         (drop! (.-dropped m))))))
 
 (defn progress!

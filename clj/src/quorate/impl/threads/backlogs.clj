@@ -18,6 +18,10 @@
   "In bytes. Decoded values take more room than the encoded ones that are counted, so it is only a part of the heap."
   (max (* 64 1024 1024) (quot (.maxMemory (Runtime/getRuntime)) 5)))
 
+(def last-resort
+  "In bytes. Feeds and monitors promise a number of changes, so they give up none until the heap is about to run out."
+  (* 3 (quot (.maxMemory (Runtime/getRuntime)) 4)))
+
 (def ^:private ^:const small-bytes "Smaller backlogs are not counted, so listeners that keep up take no lock." 16384)
 (def ^:private ^:const reviews-per-budget "Limits by how much the backlogs can exceed the budget." 32)
 
@@ -61,3 +65,8 @@
   "The `fixed` of [[grew!]] for the node `rt`."
   [rt]
   (:listener-backlog-bytes (:config rt)))
+
+(defn generous-bound
+  "The `fixed` of [[grew!]] for a feed or a monitor of the node `rt`."
+  [rt]
+  (or (fixed-bound rt) last-resort))
