@@ -130,11 +130,18 @@
             (is (received entries #{:lost}))
             (kv/watch! client :k nil (into! events))
             (qt/kill! cluster "a")
-            (let [in-flight (kv/put! client :in-flight 1)]
+            (let [in-flight (kv/put! client :in-flight 1)
+                  sending   (promise)
+                  sent      (d/send flag (fn [_] (deliver sending true) :sent))
+                  _         (awaited sending)
+                  queued    [(d/send flag (constantly :queued)) (future (reset! flag :waiting))]]
               (clusters/delete-tree data)
               (backup/restore! file data)
               (qt/restart! cluster "a")
-              (is (#{:raft/unavailable :raft/command-timeout} (:error (failure (awaited in-flight))))))
+              (doseq [write (list* in-flight sent queued)
+                      :let  [thrown (try (awaited write) (catch Exception e e))]]
+                (is (some (comp #{:raft/unavailable :raft/command-timeout} :error ex-data)
+                          (take-while some? (iterate ex-cause thrown))))))
             (is (= :rejoined (:where (awaited rejoined))))
             (is (nil? (kv/get!! client :in-flight)))
             (testing "shared data goes back in time, and can be updated"

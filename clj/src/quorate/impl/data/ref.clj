@@ -14,6 +14,7 @@
             [quorate.impl.data.visibility :as visibility]
             [quorate.impl.data.watches :as watches]
             [quorate.impl.node :as node]
+            [quorate.impl.node.notices :as notices]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
   (:import (clojure.lang IAtom2 IBlockingDeref IReference IRef)
            (java.io Closeable)
@@ -78,7 +79,9 @@
 (defn- changed
   "Applies an update and returns `[old new]`; see `quorate.impl.data.change/change`."
   [cache view source! f check timeout-ms]
-  (let [made (pipeline/change! cache source! f check timeout-ms)]
+  (let [check-cluster (notices/same-cluster (.-rt ^Cache cache))
+        source!       #(let [source (source!)] (check-cluster) source)
+        made          (pipeline/change! cache source! f check timeout-ms)]
     (if (= :whole made)
       (mapv #(view/plain view %)
             (transaction/transact! cache #(transaction/change! (transaction/running-here) (source!) f check)
@@ -131,7 +134,7 @@
   (send! [this f]
     (transaction/check-outside "d/send")
     (io!
-      (sends/send! sent f
+      (sends/send! sent f (notices/same-cluster (.-rt ^Cache cache))
                    (fn [f] (change! this f))
                    (fn [value] (validate @validator (view/plain view value))))))
   (add! [this n]

@@ -16,7 +16,7 @@
 
 (deftype-once Sends [lane callbacks ^LinkedBlockingQueue waiting])
 
-(deftype-once ^:private Sent [f ^Answer answer])
+(deftype-once ^:private Sent [f precondition ^Answer answer])
 
 (defn sends
   "An empty update queue that runs on the node's pool."
@@ -44,6 +44,7 @@
   [all check value]
   (reduce (fn [[value results] ^Sent sent]
             (try
+              ((.-precondition sent))
               (let [new ((.-f sent) (argument (.-f sent) value))]
                 (check new)
                 [new (conj results [new nil])])
@@ -89,11 +90,12 @@
       (commit! sends (vec (.toArray all)) change! check))))
 
 (defn send!
-  "Queues `f`, a function of the current value, and returns a CompletableFuture of the new value. See [[commit!]] for
-  the other arguments. Throws ex-info `:raft/overloaded` or `:raft/shutdown`."
-  ^Answer [^Sends sends f change! check]
+  "Queues `f`, a function of the current value, and returns a CompletableFuture of the new value. It fails if
+  `(precondition)` throws when its turn comes. See [[commit!]] for the other arguments. Throws ex-info
+  `:raft/overloaded` or `:raft/shutdown`."
+  ^Answer [^Sends sends f precondition change! check]
   (let [answer (Answer.)]
-    (when-not (.offer ^LinkedBlockingQueue (.-waiting sends) (Sent. f answer))
+    (when-not (.offer ^LinkedBlockingQueue (.-waiting sends) (Sent. f precondition answer))
       (throw (errors/error :raft/overloaded
                            (str waiting-max
                                 " updates are already queued for this reference. Wait for some to finish, then retry.")

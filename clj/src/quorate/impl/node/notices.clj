@@ -67,6 +67,16 @@
   [_]
   (atom 0))
 
+(defn same-cluster
+  "Returns a function that throws ex-info `:raft/unavailable` if the client has rejoined since this call."
+  [rt]
+  (let [count* (rejoins rt)
+        before @count*]
+    #(when (not= before @count*)
+       (throw (errors/error :raft/unavailable
+                            (str "The cluster was restored or recovered before the update was sent, so it has no "
+                                 "effect. Read the data again, then retry."))))))
+
 (defn- rejoined! [rt]
   (swap! (rejoins rt) inc)
   (when (= :kv (:machine (:config rt)))
