@@ -10,7 +10,7 @@
 
 (set! *warn-on-reflection* true)
 
-(def defaults {:samples 150, :jobs 100000, :lead-seconds 15})
+(def defaults {:samples 150, :jobs 100000, :lead-seconds 60})
 
 (def quick {:samples 10, :jobs 5000, :lead-seconds 5})
 
