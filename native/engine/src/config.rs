@@ -156,7 +156,7 @@ pub struct NodeConfig {
     /// The level that the node claims, see [`crate::node::tasks::cluster_version`]; tests claim that of an earlier release.
     #[doc(hidden)]
     pub level: u16,
-    /// Whether it uses and offers relays around broken links; tests that need a single link to stay broken turn it off.
+    /// Whether it works around broken links through other servers. Tests that need a link to stay broken turn it off.
     #[doc(hidden)]
     pub relay: bool,
 }

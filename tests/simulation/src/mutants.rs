@@ -120,6 +120,7 @@ pub const ALL: &[Mutant] = &[
     Mutant { number: 98, name: "sessions get no grace period", focus: Focus::Expiry },
     Mutant { number: 100, name: "no server relays around a broken link", focus: Focus::Liveness },
     Mutant { number: 101, name: "a slow leader keeps leading", focus: Focus::Liveness },
+    Mutant { number: 102, name: "a congested link to the leader is not reported", focus: Focus::Liveness },
 ];
 
 /// How a defect was found.
@@ -168,6 +169,7 @@ fn can_show(number: u8, plan: &Plan) -> bool {
         94 => liveness.flood == Some(Flood::Upload),
         100 => matches!(on_leader, [LastingFault::Bridged | LastingFault::OneWay]),
         101 => on_leader == [LastingFault::SlowLinks],
+        102 => on_leader.contains(&LastingFault::SlowLinks) && liveness.flood == Some(Flood::Backlog),
         _ => true,
     }
 }

@@ -213,6 +213,10 @@ pub const CLIENT_HANDSHAKES_MAX: usize = 1_024;
 pub const CLIENT_REQUEST_BYTES_MAX: usize = ENTRY_BYTES_MAX + (64 << 10);
 /// Reads that one client has sent to its gateway; further ones wait in the client.
 pub const CLIENT_READS_MAX: usize = 1_024;
+/// Lock keys that one renewal of a client has looked up.
+pub const RENEWAL_KEYS_MAX: usize = 256;
+/// Their total size. It has room for a key of any size.
+pub const RENEWAL_KEY_BYTES_MAX: usize = KEY_BYTES_MAX;
 /// Memory for the reads of all clients of a gateway, at 1 KiB plus the size of each.
 pub const GATEWAY_READ_BYTES_MAX: usize = 32 << 20;
 /// Bytes of the commands that a gateway has received and not yet answered.

@@ -197,6 +197,8 @@ pub enum Defect {
     NoRelay = 100,
     /// A leader with a slow disk or slow links keeps leading.
     SlowLeaderPersists = 101,
+    /// No server reports a congested link to a leader.
+    CongestionUnreported = 102,
 }
 
 #[cfg(feature = "planted")]

@@ -17,7 +17,6 @@ use super::state::State;
 use super::watches::Watches;
 use super::writer::{Queue, Reply, Writer};
 use crate::base::error::{Code, Failure};
-use crate::node::apply::applier::deliver;
 use crate::node::state::pending::Due;
 use crate::protocol::{Inbound, Outbound, PING, Request, Response, Written};
 
@@ -74,7 +73,7 @@ impl Connection<'_> {
             }
             let (drained, mut due) = (inbound.drain(&mut responses), Vec::new());
             let received = responses.into_iter().try_for_each(|response| self.receive(response, &mut due));
-            deliver(due, self.state.observer.as_ref());
+            self.state.answer(due);
             received.and(drained)?;
             tokio::task::consume_budget().await;
         }
@@ -119,6 +118,9 @@ impl Connection<'_> {
                 state.heartbeat.notify_waiters();
                 state.download.lock().heartbeat();
                 state.watches.lock().settle();
+                if state.watches.lock().problem().is_some() {
+                    state.token.lacks_right();
+                }
                 let (routes, watched) = (state.routes(), state.watches.lock().partitions());
                 let slow = state.reads.lock().waiting_for(&routes, SLOW);
                 state.probes.lock().heartbeat(slow, watched);

@@ -62,7 +62,7 @@ impl State {
         }
         self.cluster()?;
         if let Some(welcome) = &self.view.borrow().welcome {
-            welcome.rights.check_watch(watch.exact, &watch.key)?;
+            welcome.rights.check_watch(watch.exact, &watch.key).inspect_err(|_| self.token.lacks_right())?;
             if welcome.description.watches_full {
                 return Err(too_many_watches());
             }

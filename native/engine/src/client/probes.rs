@@ -20,7 +20,7 @@ use crate::session::Consistency;
 /// How long a gateway has to reach a partition.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A watched partition is probed after this long without a sign of life.
-const QUIET: Duration = Duration::from_secs(5);
+const QUIET: Duration = Duration::from_secs(3);
 /// A transaction relies on a sign of life from its decider for this long.
 const RECENT: Duration = Duration::from_secs(2);
 /// An unreachable partition is no longer probed when nothing has needed it for this long.

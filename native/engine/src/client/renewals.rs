@@ -13,28 +13,28 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::base::error::{Code, Failure};
-use crate::protocol::{HEARTBEAT, Inbound, Outbound, PING, Renew, RenewalResponse, Welcome};
+use crate::protocol::{HEARTBEAT, Inbound, Outbound, PING, Renew, RenewalResponse, Renewed, Welcome};
 
 /// The connection is closed after this long without a renewal, before the gateway would close it.
 const IDLE_MAX: Duration = PING.saturating_mul(2);
 /// It counts as broken after this long without a message.
 const SILENCE_MAX: Duration = HEARTBEAT.saturating_mul(3);
 
-type Reply = oneshot::Sender<Result<u64, Failure>>;
+type Reply = oneshot::Sender<Result<Renewed, Failure>>;
 
 /// Renewals that wait for the connection.
 #[derive(Default)]
 pub struct Renewals {
-    /// The newest of each partition, with its TTL in milliseconds.
-    waiting: Mutex<BTreeMap<u16, (u64, Reply)>>,
+    /// The newest of each partition.
+    waiting: Mutex<BTreeMap<u16, (Renew, Reply)>>,
     wanted: Notify,
 }
 
 impl Renewals {
-    /// Renews the session in `partition`. Returns the revision at which it began, or 0 if there is none.
-    pub async fn renew(&self, partition: u16, ttl_ms: u64) -> Result<u64, Failure> {
+    /// Sends `renewal`, and waits for its answer.
+    pub async fn renew(&self, renewal: Renew) -> Result<Renewed, Failure> {
         let (reply, answer) = oneshot::channel();
-        self.waiting.lock().insert(partition, (ttl_ms, reply));
+        self.waiting.lock().insert(renewal.partition, (renewal, reply));
         self.wanted.notify_one();
         answer.await.map_err(|_| Failure::new(Code::Unavailable, "The connection for renewals has failed."))?
     }
@@ -66,8 +66,8 @@ impl Renewals {
                 *waiting = held;
                 ready
             };
-            for (partition, (ttl_ms, reply)) in ready.into_iter().filter(|(_, (_, reply))| !reply.is_closed()) {
-                outbound.push(&Renew { partition, ttl_ms })?;
+            for (partition, (renewal, reply)) in ready.into_iter().filter(|(_, (_, reply))| !reply.is_closed()) {
+                outbound.push(&renewal)?;
                 sent.insert(partition, reply);
                 last_sent = Instant::now();
             }
@@ -78,10 +78,10 @@ impl Renewals {
                 () = self.wanted.notified() => continue,
             };
             let silent = |_| Failure::new(Code::Unavailable, "The server stopped sending heartbeats.");
-            if let RenewalResponse::Renewed(partition, began) = response.map_err(silent)??
+            if let RenewalResponse::Renewed(partition, renewed) = response.map_err(silent)??
                 && let Some(reply) = sent.remove(&partition)
             {
-                drop(reply.send(began));
+                drop(reply.send(renewed));
             }
         }
         Ok(())

@@ -22,7 +22,8 @@ use crate::kv::op::Upkeep;
 use crate::node::apply::applier::deliver;
 use crate::node::state::pending::{Due, Reply, later};
 use crate::node::state::requests::no_quorum;
-use crate::protocol::Description;
+use crate::partitions::ROOT_GROUP;
+use crate::protocol::{Description, Renew};
 use crate::transport::backoff::backoff;
 use crate::transport::wire::Wire;
 
@@ -81,6 +82,7 @@ async fn stay_connected(state: &State, wire: Arc<dyn Wire>) -> Result<(), Failur
                 Ok(()) => return Ok(()),
                 Err(failure) => (failure, None),
             },
+            () = state.token.replaced() => (Failure::new(Code::Denied, "It has a new token."), None),
             address = better_gateway(state, &dialer) => {
                 let problem = state.probes.lock().problem().unwrap_or_default();
                 (Failure::new(Code::Unavailable, problem), Some(address))
@@ -145,7 +147,13 @@ async fn renew_session(state: &State, window: &Window) {
         if !state.view.borrow().gateway().is_some_and(|welcome| helps(&welcome.description)) {
             return Err(Failure::new(Code::Unavailable, "There is no leader that accepts it."));
         }
-        state.renewals.renew(window.partition, ttl_ms).await
+        let claims = if window.partition == ROOT_GROUP { state.session.claims.select() } else { Vec::new() };
+        let keys = claims.iter().map(|(key, _)| key.clone()).collect();
+        let renewed = state.renewals.renew(Renew { partition: window.partition, ttl_ms, keys }).await?;
+        for ((key, token), _) in claims.iter().zip(renewed.tokens).filter(|((_, token), found)| token != found) {
+            state.session.claims.revoke(key, *token);
+        }
+        Ok(renewed.began)
     };
     let next_leader = || {
         let (mut view, term) = (state.view.subscribe(), state.view.borrow().term());

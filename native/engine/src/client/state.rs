@@ -247,6 +247,9 @@ impl State {
 
     /// Delivers answers.
     pub fn answer(&self, due: Vec<Due>) {
+        if due.iter().any(|(.., outcome)| matches!(outcome, Err(Failure { code: Code::Denied, .. }))) {
+            self.token.lacks_right();
+        }
         deliver(due, self.observer.as_ref());
     }
 

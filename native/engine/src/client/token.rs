@@ -44,12 +44,13 @@ pub struct Token {
     source: Option<TokenSource>,
     known: watch::Sender<Known>,
     wanted: Notify,
+    insufficient: Notify,
 }
 
 impl Token {
     pub fn new(config: &ClientConfig) -> Token {
         let known = watch::channel(Known { latest: config.token.clone(), ..Known::default() }).0;
-        Token { source: config.token_source.clone(), known, wanted: Notify::new() }
+        Token { source: config.token_source.clone(), known, wanted: Notify::new(), insufficient: Notify::new() }
     }
 
     /// The token to present next.
@@ -91,6 +92,25 @@ impl Token {
             known.accepted.take_if(|accepted| Some(accepted.as_str()) == token);
         });
         self.wanted.notify_one();
+    }
+
+    /// The token in use lacks a right that the client needs.
+    pub fn lacks_right(&self) {
+        self.insufficient.notify_one();
+    }
+
+    /// Waits until the token that was accepted last has proved insufficient, and the source has another.
+    pub async fn replaced(&self) {
+        let presented = self.known.borrow().accepted.clone();
+        loop {
+            self.insufficient.notified().await;
+            let read = self.next_read();
+            self.wanted.notify_one();
+            read.await;
+            if self.current() != presented {
+                return;
+            }
+        }
     }
 
     /// Takes the source's text, or the reason why it has none. Without a usable token, the previous one stays.

@@ -88,12 +88,16 @@ impl Locks {
 
     pub fn claim(&self, id: u64, claim: Claim) {
         if let Some((tracker, key, _)) = self.registry.lock().users.get(&id) {
+            if self.context.store.is_client() {
+                self.context.store.session().claims.insert(key.clone(), claim.token);
+            }
             tracker.state.lock().queues.claim(id, key.clone(), claim);
         }
     }
 
     pub fn forget(&self, id: u64) {
-        if let Some((tracker, _, lock)) = self.registry.lock().users.remove(&id) {
+        if let Some((tracker, key, lock)) = self.registry.lock().users.remove(&id) {
+            self.context.store.session().claims.remove(&key);
             let mut state = tracker.state.lock();
             state.users -= 1;
             state.queues.forget(id, lock);
@@ -134,7 +138,7 @@ impl Locks {
         self.context.spawn(async move {
             tokio::select! {
                 biased;
-                () = running.keep_loaded(&locks.context) => {}
+                () = locks.keep_loaded(&running) => {}
                 () = locks.end_when_idle(&running) => {}
             }
             locks.context.store.unwatch(watch);
@@ -152,27 +156,39 @@ impl Locks {
             let is_idle = state.users == 0 && state.queues.len() <= PAGE_KEYS as usize;
             state.idle_ticks = if is_idle { state.idle_ticks + 1 } else { 0 };
             if state.idle_ticks >= LINGER_TICKS {
-                registry.trackers.remove(&tracker.prefix);
-                return;
+                return registry.retire(tracker);
             }
+        }
+    }
+
+    /// Runs until dropped.
+    async fn keep_loaded(&self, tracker: &Tracker) {
+        loop {
+            let Err(failure) = tracker.load(&self.context).await else {
+                tracker.gap.notified().await;
+                continue;
+            };
+            // The token has lost its rights, so nobody would hear of a turn or a loss. New claims check theirs.
+            if failure.code == Code::Denied {
+                self.registry.lock().retire(tracker);
+                tracker.state.lock().queues.dismiss_all();
+            }
+            tracing::debug!("Failed to read the locks' wait queues; retrying. {failure}");
+            sleep(RETRY).await;
+        }
+    }
+}
+
+impl Registry {
+    /// Gives `tracker` no new users.
+    fn retire(&mut self, tracker: &Tracker) {
+        if self.trackers.get(&tracker.prefix).is_some_and(|current| std::ptr::eq(&**current, tracker)) {
+            self.trackers.remove(&tracker.prefix);
         }
     }
 }
 
 impl Tracker {
-    /// Runs until dropped.
-    async fn keep_loaded(&self, context: &Context) {
-        loop {
-            match self.load(context).await {
-                Ok(()) => self.gap.notified().await,
-                Err(failure) => {
-                    tracing::debug!("Failed to read the locks' wait queues; retrying. {failure}");
-                    sleep(RETRY).await;
-                }
-            }
-        }
-    }
-
     /// Returns early if there is a gap meanwhile.
     async fn load(&self, context: &Context) -> Result<(), Failure> {
         let gaps = {

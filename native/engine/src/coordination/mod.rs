@@ -3,6 +3,7 @@
 //!
 //! The host writes and deletes keys itself. It tells its [`Coordinator`] what it waits for, and receives [`Notice`]s.
 
+mod claims;
 mod contact;
 mod ephemerals;
 pub(crate) mod keepalive;

@@ -44,7 +44,7 @@ pub enum Notice {
     Turn(u64),
     /// The claim would have had to wait, and has ended. Its key is still there.
     NotNow(u64),
-    /// The claim's key is gone.
+    /// The claim's key is gone, or the client may no longer read it.
     Lost(u64),
     /// For the observers with these ids: the fencing token and value of their lock's first key, if it has any.
     Holder(Vec<u64>, Option<(u64, Bytes)>),

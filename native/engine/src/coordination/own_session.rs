@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::claims::Claims;
 use crate::base::limits::SESSION_MS;
 use crate::runtime::chance::Moment;
 
@@ -19,14 +20,16 @@ pub struct OwnSession {
     renewed: Mutex<Option<(Moment, u64)>>,
     given_up: Mutex<Option<Moment>>,
     floor: AtomicU64,
+    /// Empty on a member.
+    pub claims: Claims,
 }
 
 impl OwnSession {
     /// For the settings `session_ms` and `pause_ms`.
     pub fn new(session_ms: u64, pause_ms: u64) -> OwnSession {
         let (ttl, pause) = (Duration::from_millis(session_ms), Duration::from_millis(pause_ms));
-        let (polled, renewed, given_up, floor) = Default::default();
-        OwnSession { ttl, pause, polled, renewed, given_up, floor }
+        let (polled, renewed, given_up, floor, claims) = Default::default();
+        OwnSession { ttl, pause, polled, renewed, given_up, floor, claims }
     }
 
     /// A client has joined a restored cluster at `revision`, and owns nothing that was written before.
@@ -77,7 +80,7 @@ impl OwnSession {
 
     /// See [`super::Coordinator::is_alive`].
     pub(super) fn covers(&self, revision: u64, age: Duration) -> bool {
-        if (1..=self.floor()).contains(&revision) {
+        if (1..=self.floor()).contains(&revision) || self.claims.is_revoked(revision) {
             return false;
         }
         let (left, began) = self.left();

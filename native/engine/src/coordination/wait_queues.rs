@@ -100,6 +100,11 @@ impl WaitQueues {
         self.observers.remove(&(lock, id));
     }
 
+    /// Ends all claims as lost.
+    pub fn dismiss_all(&mut self) {
+        Vec::from_iter(self.claims.keys().copied()).into_iter().for_each(|id| self.dismiss(id, Notice::Lost));
+    }
+
     /// Applies the event that `key`, created at `token`, was written.
     pub fn put(&mut self, key: Bytes, token: u64, value: Bytes) {
         if self.scanned < token {

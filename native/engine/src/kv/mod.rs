@@ -32,7 +32,7 @@ pub use commands::expiry::Lives;
 pub(crate) use commands::queues::dead_letter_queue;
 pub use commands::queues::layout;
 pub use machine::KvMachine;
-pub use reader::KvReader;
+pub use reader::{Counting, KvReader};
 pub use record::mark::SessionId;
 pub(crate) use reshape::{Shape, empty_snapshot, reshape_snapshot};
 pub(crate) use snapshot::renumber_snapshot;

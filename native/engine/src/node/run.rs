@@ -34,6 +34,7 @@ use crate::node::tasks::bootstrap;
 use crate::node::tasks::bottleneck;
 use crate::node::tasks::client_expiry;
 use crate::node::tasks::cluster_version;
+use crate::node::tasks::congestion;
 use crate::node::tasks::digest_exchange;
 use crate::node::tasks::elections;
 use crate::node::tasks::event_recorder;
@@ -48,6 +49,7 @@ use crate::node::tasks::proposer;
 use crate::node::tasks::reads;
 use crate::node::tasks::relays;
 use crate::node::tasks::removal_check;
+use crate::node::tasks::replication_lag;
 use crate::node::tasks::resources;
 use crate::node::tasks::single_voter;
 use crate::node::tasks::step_down;
@@ -102,6 +104,7 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
             resources::watch(&core).boxed(),
             watchdog::run(&core).boxed(),
             relays::run(&core).boxed(),
+            congestion::run(&core).boxed(),
             watch_deadlines(core.clone()).boxed(),
             reads::run(core.clone()).boxed(),
             tokens::run(&core).boxed(),
@@ -227,6 +230,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(step_down::when_unfit(core, raft).boxed(), "The fitness check ended."),
         ends(unresponsive::run(core, raft).boxed(), "The leader check ended."),
         ends(bottleneck::run(core, raft).boxed(), "The speed check ended."),
+        ends(replication_lag::run(core, raft).boxed(), "The replication check ended."),
         ends(step_down::without_quorum(core, raft).boxed(), "The quorum check ended."),
         ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The host monitor ended."),
     ])

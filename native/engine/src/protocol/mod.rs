@@ -23,7 +23,7 @@ use crate::base::machine::Outcome;
 use crate::partitions::Routes;
 
 pub use channel::{Inbound, Outbound, open};
-pub use renewals::{Renew, RenewalResponse};
+pub use renewals::{Renew, RenewalResponse, Renewed};
 
 /// The newest version of this protocol.
 pub const VERSION: u16 = 2;

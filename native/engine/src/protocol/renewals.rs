@@ -1,16 +1,28 @@
 //! The messages that follow the welcome on a connection for renewals, from version 2 on.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::base::error::Failure;
 
 /// Renews the client's own session in a partition. The partition's next one must wait for the answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renew {
     /// The partition; 0 for the root group.
     pub partition: u16,
     /// How long the session lasts from now on.
     pub ttl_ms: u64,
+    /// Lock keys to look up first.
+    pub keys: Vec<Bytes>,
+}
+
+/// The result of a [`Renew`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Renewed {
+    /// The revision at which the session began, or 0 if there is none.
+    pub began: u64,
+    /// The creation revision of each key; 0 if it does not exist, or if the client may not read it.
+    pub tokens: Vec<u64>,
 }
 
 /// A message to the client.
@@ -18,6 +30,6 @@ pub struct Renew {
 pub enum RenewalResponse {
     /// The connection is alive.
     Heartbeat,
-    /// The revision at which the session in this partition began, or 0 if there is none.
-    Renewed(u16, Result<u64, Failure>),
+    /// The answer for this partition.
+    Renewed(u16, Result<Renewed, Failure>),
 }

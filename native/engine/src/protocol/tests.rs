@@ -65,13 +65,16 @@ impl Random {
     }
 
     fn renew(&mut self) -> Renew {
-        Renew { partition: self.number() as u16, ttl_ms: self.number() }
+        Renew { partition: self.number() as u16, ttl_ms: self.number(), keys: self.list(Random::bytes) }
     }
 
     fn renewal_response(&mut self) -> RenewalResponse {
         match self.flag() {
             true => RenewalResponse::Heartbeat,
-            false => RenewalResponse::Renewed(self.number() as u16, self.outcome().map(|_| self.number())),
+            false => {
+                let renewed = Renewed { began: self.number(), tokens: self.list(Random::number) };
+                RenewalResponse::Renewed(self.number() as u16, self.outcome().map(|_| renewed))
+            }
         }
     }
 

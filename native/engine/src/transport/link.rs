@@ -108,7 +108,7 @@ impl Link {
         let waiting = Arc::new(Waiting(Mutex::new(Ok(BTreeMap::new()))));
         let (requests, queue) = mpsc::channel(CALLS_QUEUED_MAX);
         let end = End { waiting: waiting.clone(), slot: Arc::downgrade(slot), reason: None };
-        let run = Run { reader, sink, queue, pinged: None, wrote: Instant::now(), end };
+        let run = Run { reader, sink, queue, pinged: None, awaits_pong: false, wrote: Instant::now(), end };
         Link {
             requests,
             waiting,
@@ -174,7 +174,10 @@ struct Run {
     reader: FrameReader,
     sink: FrameSink,
     queue: mpsc::Receiver<Request>,
+    /// Since when an answer of any kind is due.
     pinged: Option<Instant>,
+    /// One ping is in flight at a time, so that its round trip shows how long the connection's queues are.
+    awaits_pong: bool,
     /// When a write that had to wait for the peer last made progress.
     wrote: Instant,
     end: End,
@@ -212,8 +215,10 @@ impl Run {
     fn take(&mut self, frame: Frame) -> Result<(), Failure> {
         match frame.kind {
             kind::PONG => {
-                if let (Some(pinged), Some(slot)) = (self.pinged, self.end.slot.upgrade()) {
-                    slot.round_trip(pinged.elapsed());
+                self.awaits_pong = false;
+                if let Some(slot) = self.end.slot.upgrade() {
+                    slot.ponged();
+                    self.pinged.into_iter().for_each(|pinged| slot.round_trip(pinged.elapsed()));
                 }
             }
             kind::ANSWER => {
@@ -244,6 +249,10 @@ impl Run {
         match self.pinged {
             None => {
                 self.pinged = Some(Instant::now());
+                if std::mem::replace(&mut self.awaits_pong, true) {
+                    return Ok(());
+                }
+                self.end.slot.upgrade().into_iter().for_each(|slot| slot.pinged());
                 self.sink.push(kind::PING, &[])
             }
             // The ping may wait behind a large request or answer: progress with either counts as a response.

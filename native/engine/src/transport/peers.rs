@@ -102,6 +102,13 @@ impl Peers {
         unanswered.map(|(address, _)| address.clone()).collect()
     }
 
+    /// How long the latest ping or connection attempt to `address` took, or has taken so far. Unlike a call, it waits
+    /// only for the data ahead of it.
+    pub fn delay(&self, address: &str) -> Duration {
+        let slots = self.shared.slots.lock();
+        slots.as_ref().and_then(|slots| slots.get(address)).map_or(Duration::ZERO, |slot| slot.delay())
+    }
+
     /// Sets the current addresses of nodes, by Raft id. They replace the address that a caller gives together with an id:
     /// openraft keeps using the one that it started replication with.
     pub fn set_routes(&self, routes: BTreeMap<u64, String>) {

@@ -59,6 +59,18 @@ struct State {
     snapshot: Option<(u64, u64)>,
     /// When the last call ended, if it got no answer.
     unanswered: Option<Instant>,
+    /// When the ping or the connection attempt that is under way began.
+    probing_since: Option<Instant>,
+    /// How long the last one took, and when it ended.
+    probed: Option<(Duration, Instant)>,
+}
+
+impl State {
+    fn end_probe(&mut self) {
+        if let Some(since) = self.probing_since.take() {
+            self.probed = Some((since.elapsed(), Instant::now()));
+        }
+    }
 }
 
 /// One address.
@@ -92,7 +104,8 @@ impl Drop for OpenStream {
 impl Slot {
     pub(super) fn new(address: &str) -> Slot {
         let calls = Calls::Down { until: Instant::now() };
-        let state = State { calls, failures: 0, last_error: None, host: None, snapshot: None, unanswered: None };
+        let (last_error, host, snapshot, unanswered, probing_since, probed) = Default::default();
+        let state = State { calls, failures: 0, last_error, host, snapshot, unanswered, probing_since, probed };
         let (streams, round_trip_us) = (AtomicUsize::new(0), AtomicU64::new(0));
         Slot { address: address.to_owned(), state: Mutex::new(state), streams, round_trip_us }
     }
@@ -117,7 +130,7 @@ impl Slot {
                 }
                 _ => {
                     let attempt = self.dial(dialer);
-                    state.calls = Calls::Dialing(attempt.clone());
+                    (state.calls, state.probing_since) = (Calls::Dialing(attempt.clone()), Some(Instant::now()));
                     attempt
                 }
             }
@@ -161,6 +174,7 @@ impl Slot {
         match link {
             Ok(link) => {
                 state.failures = 0;
+                state.end_probe();
                 state.calls = Calls::Up(link.clone());
             }
             Err(failure) => down(&mut state, &failure.message),
@@ -180,6 +194,7 @@ impl Slot {
     pub(super) fn close(&self) {
         let calls = std::mem::replace(&mut self.state.lock().calls, Calls::Down { until: Instant::now() });
         drop(calls);
+        self.state.lock().probing_since = None;
     }
 
     pub(super) fn reset_backoff(&self) {
@@ -216,6 +231,26 @@ impl Slot {
     /// Whether the last call got no answer, and ended `within` this time.
     pub(super) fn is_unanswered(&self, within: Duration) -> bool {
         self.state.lock().unanswered.is_some_and(|at| at.elapsed() < within)
+    }
+
+    /// Records that a ping was sent.
+    pub(super) fn pinged(&self) {
+        self.state.lock().probing_since.get_or_insert_with(Instant::now);
+    }
+
+    /// Records its answer.
+    pub(super) fn ponged(&self) {
+        let mut state = self.state.lock();
+        if matches!(state.calls, Calls::Up(_)) {
+            state.end_probe();
+        }
+    }
+
+    /// See [`super::Peers::delay`].
+    pub(super) fn delay(&self) -> Duration {
+        let state = self.state.lock();
+        let last = state.probed.filter(|(_, ended)| ended.elapsed() < DIAL).map(|(took, _)| took);
+        last.max(state.probing_since.map(|since| since.elapsed())).unwrap_or_default()
     }
 
     /// Records the progress of a snapshot, `(bytes sent, total bytes)`; `None` when none is being sent.
@@ -257,6 +292,7 @@ impl Slot {
 }
 
 fn down(state: &mut State, reason: &str) {
+    state.end_probe();
     state.failures = state.failures.saturating_add(1);
     state.last_error = Some(reason.to_owned());
     state.calls = Calls::Down { until: Instant::now() + backoff(state.failures) };

@@ -4,30 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use quorate_engine::Code;
-use quorate_engine::coordination::{Claim, Contact, Coordinator, Notice, Notices, Usage, lock_key};
+use quorate_engine::coordination::{Claim, Contact, Coordinator, Notice, Usage, lock_key};
 use quorate_engine::kv::op::{Life, Txn, TxnOutcome, Write};
 use quorate_engine::node::Node;
 use quorate_engine::partitions::Layout;
 
 use crate::support::fleet::{self, pass};
+use crate::support::inbox::Inbox;
 use crate::support::inline::TIMEOUT;
-
-#[derive(Default)]
-struct Inbox(Mutex<Vec<Notice>>);
-
-impl Notices for Inbox {
-    fn send(&self, notice: Notice) {
-        self.0.lock().push(notice);
-    }
-}
-
-impl Inbox {
-    fn take(&self) -> Vec<Notice> {
-        std::mem::take(&mut self.0.lock())
-    }
-}
 
 fn coordinate(node: &Node) -> (Coordinator, Arc<Inbox>) {
     let inbox = Arc::new(Inbox::default());

@@ -122,7 +122,8 @@ fn a_partition_is_served_across_a_broken_link_that_the_root_group_does_not_use()
         fleet.a().move_partition(1, ["b", "a", "c"].map(String::from).into(), TIMEOUT).await.unwrap();
         pass(3).await;
         fleet.network.separate("b", &["c", "d"]);
-        // The second has no replica.
+        // So that no other leader would help. The second has no replica.
+        fleet.network.separate("c", &["d"]);
         tokio::join!(biased; assert_served(fleet.node("c"), 12), assert_served(fleet.node("d"), 12));
         assert_eq!(fleet.a().partitions()[0].leader.as_deref(), Some("b"));
     });

@@ -6,12 +6,15 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_engine::NodeConfig;
-use quorate_engine::kv::op::Txn;
+use quorate_engine::kv::op::{Life, Txn};
+use quorate_engine::node::Node;
 use quorate_engine::partitions::Layout;
 use quorate_engine::surroundings::{Delays, Stage};
 use tokio::time::Instant;
 
 use crate::support::fleet::{Fleet, await_node, logged, members, pass, pause, put, simulate};
+use crate::support::inbox::Inbox;
+use crate::support::store::outcome;
 
 /// The default election timeout.
 const T: Duration = Duration::from_millis(500);
@@ -335,6 +338,71 @@ fn a_partition_leaves_a_stalled_or_slow_leader_and_does_not_return_to_it() {
             }
         });
     }
+}
+
+/// Writes 400 kB per second through `name`.
+async fn write_heavily(scene: &Scene, name: &str, seconds: u64) {
+    for _ in 0..seconds * 10 {
+        let value = Txn::put("k", vec![7_u8; 40_000]).encode().unwrap().into();
+        let (written, ()) = tokio::join!(scene.fleet.node(name).write(value, T * 12), pause(100));
+        written.unwrap();
+    }
+}
+
+#[test]
+fn a_leader_with_one_slow_link_hands_over_to_a_third_server() {
+    led_by_a("abc", async |scene| {
+        let term = scene.term("b");
+        scene.fleet.network.throttle_between("a", "b", 150_000);
+        write_heavily(scene, "a", 15).await;
+        assert_eq!((scene.fleet.roles()[0], scene.term("b")), ("c", term + 1));
+        assert!(scene.writes("b").await);
+    });
+}
+
+#[test]
+fn a_follower_whose_links_are_all_slow_causes_no_election_and_counts_as_failed() {
+    led_by_a("abc", async |scene| {
+        let term = scene.term("a");
+        scene.fleet.network.throttle("b", 150_000);
+        write_heavily(scene, "a", 15).await;
+        let status = scene.fleet.a().report();
+        assert_eq!((status.term, status.failure_tolerance), (term, Some(0)));
+        await_node(scene.fleet.a(), |node| node.report().failure_tolerance == Some(1)).await;
+    });
+}
+
+#[test]
+fn commits_that_are_stuck_behind_a_large_value_are_reported() {
+    led_by_a("abc", async |scene| {
+        // Slow for the third server as well, so that there is no better leader.
+        scene.fleet.network.delay_bulk(Duration::from_millis(150));
+        let large = scene.fleet.a().write(Txn::put("k", vec![7_u8; 900_000]).encode().unwrap().into(), T * 60);
+        let is_reported = |node: &Node| node.report().problem.is_some_and(|problem| problem.contains("take seconds"));
+        await_node(scene.fleet.a(), is_reported).await;
+        large.await.unwrap();
+        await_node(scene.fleet.a(), |node| !is_reported(node)).await;
+    });
+}
+
+#[test]
+fn a_member_that_applies_nothing_stops_renewing_its_session() {
+    tuned(
+        "abc",
+        |config| config.session_ms = 2_000,
+        async |scene| {
+            let owned = Txn::put_for("owned", "", Life::Session).encode().unwrap().into();
+            let revision = outcome(scene.fleet.node("b").write(owned, T).await).revision;
+            let coordinator = scene.fleet.node("b").coordinator(Arc::new(Inbox::default()));
+            pass(1).await;
+            assert!(coordinator.is_alive(revision, FOREVER));
+            scene.slow("b", Some((Stage::Apply, FOREVER)));
+            pass(6).await;
+            assert!(!coordinator.is_alive(revision, FOREVER));
+            pass(2).await;
+            assert_eq!(scene.fleet.get("owned").await, None);
+        },
+    );
 }
 
 #[test]

@@ -118,6 +118,12 @@ fn a_named_group_outlives_a_stalled_disk() {
     assert!(report.probes.contains_key("member, named group"));
 }
 
+// The leader commits quickly through one follower, while the other fills its link with forwarded writes.
+#[test]
+fn a_leader_makes_way_when_one_follower_finds_its_link_congested() {
+    assert!(hold(&Plan::new(LIVENESS.start - 1 + 148)).elections >= 2, "the leader stayed");
+}
+
 #[test]
 fn liveness_seeds_hold() {
     for number in [4, 24] {

@@ -190,6 +190,11 @@ impl Read {
         out
     }
 
+    /// Whether the encoded `read` is a count.
+    pub fn is_count(read: &[u8]) -> bool {
+        read.first() == Some(&3)
+    }
+
     /// Decodes a read. Fails with `Invalid` on malformed input and on invalid keys.
     pub fn decode(read: &[u8]) -> Result<Read, Failure> {
         decode_read(Reader::new(Bytes::copy_from_slice(read))).map_err(|reason| malformed("read", &reason))

@@ -1,5 +1,6 @@
 //! Reads and watches, from any thread.
 
+mod counts;
 mod cursors;
 mod export;
 mod splits;
@@ -10,11 +11,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+pub use counts::Counting;
 use cursors::Cursors;
 use parking_lot::{Mutex, RwLockReadGuard};
 
 use crate::base::error::{Code, Failure};
-use crate::base::limits::{COUNTS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
+use crate::base::limits::{SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
 use crate::base::planted::{self, Defect};
 use crate::kv::commands::execute::entry;
 use crate::kv::commands::expiry::{self, Lives};
@@ -22,7 +24,7 @@ use crate::kv::commands::queues;
 use crate::kv::op::{CountAnswer, Entry, GetAnswer, Keys, Read, Routed, ScanWriter};
 use crate::kv::record::coordination::{Bounds, bounds};
 use crate::kv::record::mark::SessionId;
-use crate::kv::record::totals::{self, Total};
+use crate::kv::record::totals;
 use crate::kv::record::{DATA, Record, TOTAL, just_after, key_in};
 use crate::kv::state::agenda::NextTick;
 use crate::kv::state::behind::{Behind, guarded_read};
@@ -101,7 +103,7 @@ impl KvReader {
         self.behind.lock().upgrade()
     }
 
-    fn guarded(&self, read: impl FnOnce() -> Result<Vec<u8>, Failure>) -> Result<Vec<u8>, Failure> {
+    fn guarded<T>(&self, read: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
         guarded_read(read, || self.writer())
     }
 
@@ -129,7 +131,7 @@ impl KvReader {
     /// exactly the revision with which it begins. A get or a scan blocks applies while it runs, which its caps keep
     /// short; a count does not. Blocks on the disk.
     ///
-    /// Fails with `Invalid` when the operation is malformed, `Overloaded` when [`COUNTS_MAX`] counts are running or
+    /// Fails with `Invalid` when the operation is malformed, `Overloaded` when too many counts are running or
     /// [`WALKS_MAX`](crate::base::limits::WALKS_MAX) walks are open, `Compacted` when a walk has ended,
     /// `Unavailable` while a snapshot is being installed, `Corrupt`, `Io` or `Internal` when the storage fails,
     /// `StateMachine` when the
@@ -171,7 +173,7 @@ impl KvReader {
             Routed::Read(Read::Declared { prefix, after, limit }) => {
                 scan(&visible, self.owned(TOTAL, Keys::Prefix(prefix)), after.as_deref(), *limit, false)
             }
-            Routed::Read(Read::Count { prefix }) => self.count(visible, prefix),
+            Routed::Read(Read::Count { prefix }) => self.count(visible, prefix)?.finish(),
             Routed::Read(Read::Walk { from, to, descending }) => self.walk(visible, from, to, *descending),
             Routed::Read(Read::Total { prefix }) => total(&visible, prefix),
             Routed::Read(Read::Expiry { key }) => expiry(&visible, key),
@@ -204,28 +206,6 @@ impl KvReader {
             return bounds(space, &[keys.range()]);
         }
         bounds(space, &self.shared.ownership.read().moved.remove_from(keys.range()))
-    }
-
-    fn count(&self, visible: Locked, prefix: &[u8]) -> Result<Vec<u8>, Failure> {
-        let (revision, keys) = (visible.revision, Keys::Prefix(prefix));
-        // The running counts include moved keys until these are purged.
-        let counted = self.shared.ownership.read().seals.iter().all(|seal| seal.purged || !seal.span.touches(keys));
-        if counted && prefix.is_empty() {
-            return Ok(CountAnswer { revision, count: visible.entries }.encode());
-        }
-        if counted && let Some(total) = visible.view()?.get(&key_in(TOTAL, prefix))? {
-            let count = Total::of(&Record::parse(&total)?)?.count;
-            return Ok(CountAnswer { revision, count }.encode());
-        }
-        // Counting all keys never fails with `Overloaded`, so a split must not make it.
-        let _turn = if prefix.is_empty() { None } else { Some(Turn::take(&self.counts)?) };
-        let mut walk = ChainedWalk::begin(&self.shared, self.owned(DATA, keys), Order::Ascending);
-        drop(visible);
-        let mut count = 0;
-        while let Some(chunk) = walk.next_chunk()? {
-            count += chunk.len() as u64;
-        }
-        Ok(CountAnswer { revision, count }.encode())
     }
 
     fn walk(&self, visible: Locked, from: &[u8], to: &[u8], descending: bool) -> Result<Vec<u8>, Failure> {
@@ -302,23 +282,4 @@ fn page(
         entries.push(&key[1..], create, modified, value);
     }
     Ok((entries, false))
-}
-
-/// One of the counts that may run concurrently.
-struct Turn<'a>(&'a AtomicUsize);
-
-impl<'a> Turn<'a> {
-    fn take(running: &'a AtomicUsize) -> Result<Turn<'a>, Failure> {
-        let more = |now: usize| (now < COUNTS_MAX).then_some(now + 1);
-        match running.fetch_update(Ordering::AcqRel, Ordering::Acquire, more) {
-            Ok(_) => Ok(Turn(running)),
-            Err(_) => Err(Failure::new(Code::Overloaded, format!("{COUNTS_MAX} counts are running; try again."))),
-        }
-    }
-}
-
-impl Drop for Turn<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::AcqRel);
-    }
 }

@@ -178,7 +178,7 @@ impl<'a> Reads<'a> {
         reply: impl FnOnce(Outcome) + Send + 'static,
     ) -> Result<(), Failure> {
         let (target, left) = (&self.caller.target, terms.deadline - Instant::now());
-        let ticket = target.requests.open_reserved(left, Reply::Call(Box::new(reply)), Effect::None)?;
+        let ticket = target.requests.open_reserved(self.caller.id, left, Reply::Call(Box::new(reply)), Effect::None)?;
         reading::begin(target, &self.gateway.handle, ticket, terms.consistency, question);
         Ok(())
     }

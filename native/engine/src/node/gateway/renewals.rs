@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
+use bytes::Bytes;
+use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
@@ -12,9 +14,18 @@ use super::context::{Caller, Gateway};
 use super::handshake::Credentials;
 use super::writes::check_session_ttl;
 use crate::base::error::{Code, Failure};
+use crate::base::limits::{RENEWAL_KEY_BYTES_MAX, RENEWAL_KEYS_MAX};
+use crate::base::machine::Outcome;
+use crate::coordination::LOCKS;
+use crate::coordination::keepalive::TIMEOUT;
+use crate::kv::op::{GetAnswer, Read};
+use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::writing;
+use crate::node::state::pending::Reply;
+use crate::node::state::requests::Effect;
 use crate::node::tasks::renewals::{self, Owner};
-use crate::protocol::{Inbound, Outbound, PING, Renew, RenewalResponse, Welcome};
+use crate::protocol::{Inbound, Outbound, PING, Renew, RenewalResponse, Renewed, Welcome};
+use crate::session::Consistency;
 
 /// The connections for renewals, at most one for each client. Dropping a sender ends its connection.
 #[derive(Default)]
@@ -50,6 +61,7 @@ pub async fn serve(
     welcome: &Welcome,
 ) -> Result<Infallible, Failure> {
     let mut evicted = gateway.renewing.admit(gateway, caller.id)?;
+    inbound.allow(2 * RENEWAL_KEY_BYTES_MAX);
     outbound.push(welcome)?;
     let (mut heartbeat, mut work) = (gateway.heartbeat.subscribe(), FuturesUnordered::new());
     let mut unanswered = BTreeSet::new();
@@ -58,9 +70,9 @@ pub async fn serve(
         tokio::select! {
             biased;
             _ = &mut evicted => return Err(Failure::new(Code::Unavailable, "Another connection has taken its place.")),
-            Some((partition, began)) = work.next() => {
+            Some((partition, renewed)) = work.next() => {
                 unanswered.remove(&partition);
-                outbound.push(&RenewalResponse::Renewed(partition, began))?;
+                outbound.push(&RenewalResponse::Renewed(partition, renewed))?;
             }
             _ = heartbeat.changed() => {
                 if inbound.heard_at().elapsed() > PING * 3 {
@@ -75,14 +87,24 @@ pub async fn serve(
                 if !unanswered.insert(request.partition) {
                     return Err(Failure::invalid("Too many requests are in flight."));
                 }
-                work.push(renew(gateway, caller, request).map(move |began| (request.partition, began)));
+                let partition = request.partition;
+                work.push(renew(gateway, caller, request).map(move |renewed| (partition, renewed)));
             }
         }
     }
 }
 
-async fn renew(gateway: &Gateway, caller: &Caller, Renew { partition, ttl_ms }: Renew) -> Result<u64, Failure> {
+async fn renew(gateway: &Gateway, caller: &Caller, request: Renew) -> Result<Renewed, Failure> {
+    let Renew { partition, ttl_ms, keys } = request;
     check_session_ttl(ttl_ms)?;
+    if keys.len() > RENEWAL_KEYS_MAX {
+        return Err(Failure::invalid(format!("A renewal may name at most {RENEWAL_KEYS_MAX} keys.")));
+    }
+    let mut lookups = Vec::new();
+    for key in keys {
+        lookups.push(token_of(gateway, caller, key));
+    }
+    let tokens = try_join_all(lookups).await?;
     let (core, owner) = (caller.target.clone(), Owner::Client(caller.id));
     let renewing = async move {
         match core.link(partition) {
@@ -90,5 +112,20 @@ async fn renew(gateway: &Gateway, caller: &Caller, Renew { partition, ttl_ms }: 
             None => renewals::renew(&core, owner, ttl_ms).await,
         }
     };
-    gateway.on_core(renewing.boxed()).await
+    Ok(Renewed { began: gateway.on_core(renewing.boxed()).await?, tokens })
+}
+
+/// The creation revision of the lock key `key`; 0 if it does not exist, or if the client may not read it.
+async fn token_of(gateway: &Gateway, caller: &Caller, key: Bytes) -> Result<u64, Failure> {
+    let (is_lock, read) = (key.starts_with(LOCKS), Read::Get { key });
+    if !is_lock || caller.target.reader.is_none() || caller.rights.check_read(&read).is_err() {
+        return Ok(0);
+    }
+    let (reply, answer) = oneshot::channel();
+    let token = |found: Outcome| Ok(GetAnswer::decode(found?)?.found.map_or(0, |entry| entry.create));
+    let reply = Reply::Call(Box::new(move |found| drop(reply.send(token(found)))));
+    // As a user of its own, so that it does not wait for the client's other reads.
+    let ticket = caller.target.requests.open_reserved(!caller.id, TIMEOUT, reply, Effect::None)?;
+    reading::begin(&caller.target, &gateway.handle, ticket, Consistency::Lease, Question::Read(read.encode().into()));
+    answer.await.map_err(|_| Failure::closed())?
 }

@@ -24,6 +24,7 @@ use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
 use crate::node::state::problems::Problem;
 use crate::node::state::read_queue::{Then, Waiting};
+use crate::node::state::requests::APPLICATION;
 use crate::node::tasks::partition_service::{self, Reading, Request};
 use crate::node::tasks::reads;
 use crate::partitions::map::user;
@@ -261,6 +262,19 @@ impl ReadContext<'_> {
         Reading { consistency: self.consistency as u8, operation, least, run, within_ms }
     }
 
+    fn request(&self, owner: u16, reading: Reading) -> Request {
+        match self.core.applier.progress.borrow().level {
+            ..3 => Request::Read(owner, reading),
+            _ => Request::ReadV3(owner, self.user(), reading),
+        }
+    }
+
+    /// Tells this server's application from those of the others.
+    fn user(&self) -> u64 {
+        let user = self.core.requests.user(self.ticket).filter(|user| *user != APPLICATION);
+        user.unwrap_or_else(|| self.core.identity.read().node)
+    }
+
     fn left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
@@ -268,8 +282,8 @@ impl ReadContext<'_> {
     /// Asks the replica of partition `owner` on `server`, once.
     pub async fn ask_at(&self, server: &str, owner: u16, reading: Reading) -> Result<Answer, Failure> {
         let answer = match owner {
-            ROOT_GROUP => partition_service::read(self.core, reading).await,
-            _ => calls::call(self.core, server, Request::Read(owner, reading), self.left()).await,
+            ROOT_GROUP => partition_service::read(self.core, self.user(), reading).await,
+            _ => calls::call(self.core, server, self.request(owner, reading), self.left()).await,
         };
         Answer::of(server, &answer?)
     }
@@ -342,7 +356,7 @@ impl ReadContext<'_> {
             let leader = timeout_at(self.deadline - calls::RETRY, calls::leader(link)).await;
             let leader =
                 leader.map_err(|_| self.core.check_layout().err().unwrap_or_else(|| calls::no_leader(link)))?;
-            let request = Request::Read(link.number, self.reading(link.number, read, least, None));
+            let request = self.request(link.number, self.reading(link.number, read, least, None));
             match calls::call_leader(self.core, link, &leader, request, self.left()).await {
                 Err(failure) if calls::is_retryable(&failure) => sleep(calls::RETRY).await,
                 Err(Failure { code: Code::Busy, .. }) if self.left() > calls::RETRY * 5 => {

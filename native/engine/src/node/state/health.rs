@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
+use crate::node::state::messages::Congestion;
 
 /// How well a replica could lead. Sent to other servers, so the order is fixed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +36,9 @@ pub struct Health {
     delays: Mutex<VecDeque<(Duration, Instant)>>,
     /// The members that have reported themselves unfit, and until when that counts.
     unfit: Mutex<BTreeMap<u64, Instant>>,
+    /// The last report of a congested link to this server, and until when it counts.
+    congestion: Mutex<Option<(Congestion, Instant)>>,
+    overdue_index: Mutex<Option<u64>>,
 }
 
 impl Health {
@@ -83,6 +87,26 @@ impl Health {
     /// Whether the appends of `node` are to be ignored.
     pub fn ignores(&self, node: u64) -> bool {
         self.ignored.lock().is_some_and(|(leader, until)| leader == node && Instant::now() < until)
+    }
+
+    /// Notes a `report` about this server, which counts for `ttl`.
+    pub fn note_congestion(&self, report: Congestion, ttl: Duration) {
+        *self.congestion.lock() = Some((report, Instant::now() + ttl));
+    }
+
+    /// Removes the last report, and returns it if it still counts.
+    pub fn take_congestion(&self) -> Option<Congestion> {
+        self.congestion.lock().take().filter(|(_, until)| Instant::now() < *until).map(|(report, _)| report)
+    }
+
+    /// On a leader: a log index that every working voter has had ample time to receive.
+    pub fn overdue_index(&self) -> Option<u64> {
+        *self.overdue_index.lock()
+    }
+
+    /// Sets that index.
+    pub fn set_overdue_index(&self, index: Option<u64>) {
+        *self.overdue_index.lock() = index;
     }
 
     /// Notes whether a quorum of the other voters is fit while this replica is not.

@@ -1,6 +1,7 @@
 //! The messages that nodes exchange besides Raft's own: the kinds of calls, and their bodies, encoded with postcard.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -55,7 +56,7 @@ pub const CAN_LEAD: u8 = 45;
 pub const FITNESS: u8 = 46;
 /// The address that a member advertises to clients, if any. Releases before 0.5.0 reject it with `Invalid`.
 pub const CLIENT_ADDRESS: u8 = 56;
-/// From a slow leader: would this voter do better? See `tasks::bottleneck`. Releases before 0.5.0 reject it.
+/// From a slow leader: a [`Trial`] → whether this voter would do better, a `bool`. Releases before 0.5.0 reject it.
 pub const TRIAL: u8 = 47;
 /// Padding → the longest that this replica has lately waited for its disk, a `Duration`. Part of a [`TRIAL`].
 pub const DELAY: u8 = 48;
@@ -65,6 +66,28 @@ pub const UNRESPONSIVE: u8 = 49;
 pub const RENEW: u8 = 52;
 /// The caller's zone → the responder's, both an `Option<String>`. Releases before 0.5.0 reject it with `Invalid`.
 pub const ZONE: u8 = 50;
+/// A [`Congestion`], for its target or to be passed on to it → empty. Releases before 0.5.0 reject it with `Invalid`.
+pub const CONGESTED: u8 = 51;
+
+/// What a quorum's disks and links must achieve, see `tasks::trial`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trial {
+    /// The limit for each voter's recent delays, and for the round trip to it.
+    pub delay: Duration,
+    /// What each link must carry in a quarter of an election timeout.
+    pub bytes: usize,
+}
+
+/// A member's report that its link to another one is congested, while those to a quorum are not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Congestion {
+    /// The Raft id of the other member.
+    pub target: u64,
+    /// Its own.
+    pub reporter: u64,
+    /// The trial that its other links have passed.
+    pub trial: Trial,
+}
 
 /// How far a node has come in joining a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -22,6 +22,7 @@ pub mod messages;
 pub mod observer;
 pub mod pending;
 pub mod problems;
+pub mod read_lanes;
 pub mod read_queue;
 pub mod renewals;
 pub mod requests;

@@ -52,6 +52,8 @@ pub enum Problem {
     Relay,
     /// This replica has lately handed over its leadership, because its disk or its links were slow.
     Slow,
+    /// This leader has a quorum, but its commits take many election timeouts.
+    Replication,
 }
 
 #[derive(Default)]

@@ -4,12 +4,14 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, oneshot};
 
 use crate::base::error::{Code, Failure};
 use crate::base::limits::READS_MAX;
+use crate::kv::Counting;
+use crate::kv::op::{Read, open_envelope};
 use crate::node::state::lease::LeaderLease;
+use crate::node::state::read_lanes::{Lane, ReadLanes};
 use crate::session::Consistency;
 
 /// What to do after the barrier.
@@ -50,7 +52,8 @@ pub type Asker = oneshot::Sender<Result<u64, Failure>>;
 pub struct ReadQueue {
     waiting: Mutex<Vec<Waiting>>,
     bell: Notify,
-    thread: Mutex<Option<mpsc::Sender<Waiting>>>,
+    /// The input of the reading thread. A count that has begun comes with its progress.
+    pub lanes: ReadLanes<(Waiting, Option<Counting>)>,
     /// Reads that ran into the first split.
     moved: Mutex<Vec<Waiting>>,
     has_moved: Notify,
@@ -62,7 +65,8 @@ pub struct ReadQueue {
     pub started: AtomicBool,
 }
 
-fn overloaded() -> Failure {
+/// The failure of a read for which there is no room.
+pub fn overloaded() -> Failure {
     Failure::new(Code::Overloaded, "Too many reads in flight. Wait for some to finish, then retry.")
 }
 
@@ -138,27 +142,15 @@ impl ReadQueue {
         *self.lease.lock() = Some(lease);
     }
 
-    /// The input of the reading thread, until [`ReadQueue::close`].
-    pub fn begin_reading(&self) -> mpsc::Receiver<Waiting> {
-        let (sender, receiver) = mpsc::channel(2 * READS_MAX);
-        *self.thread.lock() = Some(sender);
-        receiver
-    }
-
-    /// Passes `one` to the reading thread, which answers it. Fails with `Overloaded`, `Closed`.
-    pub fn hand_over(&self, one: Waiting) -> Result<(), Failure> {
-        match &*self.thread.lock() {
-            Some(thread) => thread.try_send(one).map_err(|error| match error {
-                TrySendError::Full(_) => overloaded(),
-                TrySendError::Closed(_) => Failure::closed(),
-            }),
-            None => Err(Failure::closed()),
-        }
+    /// Passes `read` of `user` to the reading thread, which answers it. Fails with `Overloaded`, `Closed`.
+    pub fn hand_over(&self, user: u64, read: Waiting) -> Result<(), Failure> {
+        let counts = Read::is_count(open_envelope(read.then.body()).1);
+        self.lanes.push(Lane { user, counts }, (read, None))
     }
 
     /// Ends the reading thread; callers that wait for a round get `Closed`.
     pub fn close(&self) {
-        self.thread.lock().take();
+        self.lanes.set_open(false);
         self.askers.lock().clear();
     }
 }

@@ -27,7 +27,12 @@ pub enum Effect {
     Possible,
 }
 
+/// The user of the requests that this node's own application opens.
+pub const APPLICATION: u64 = 1;
+
 struct Request {
+    /// See [`crate::node::state::read_lanes::Lane::user`].
+    user: u64,
     opened: Instant,
     deadline: Instant,
     reply: Reply,
@@ -52,15 +57,27 @@ impl Default for Requests {
 impl Requests {
     /// Registers a request. Fails with `Closed` or `Overloaded`; then nothing is registered.
     pub fn open(&self, timeout: Duration, reply: Reply, effect: Effect) -> Result<u64, Failure> {
-        self.open_below(READS_MAX, timeout, reply, effect)
+        self.open_for(APPLICATION, timeout, reply, effect)
     }
 
-    /// As [`Requests::open`], for callers with a budget of their own, whom this node's application must not crowd out.
-    pub fn open_reserved(&self, timeout: Duration, reply: Reply, effect: Effect) -> Result<u64, Failure> {
-        self.open_below(2 * READS_MAX, timeout, reply, effect)
+    /// As [`Requests::open`], for another `user`.
+    pub fn open_for(&self, user: u64, timeout: Duration, reply: Reply, effect: Effect) -> Result<u64, Failure> {
+        self.open_below(READS_MAX, user, timeout, reply, effect)
     }
 
-    fn open_below(&self, max: usize, timeout: Duration, reply: Reply, effect: Effect) -> Result<u64, Failure> {
+    /// As [`Requests::open_for`], for users with a budget of their own, whom the application must not crowd out.
+    pub fn open_reserved(&self, user: u64, timeout: Duration, reply: Reply, effect: Effect) -> Result<u64, Failure> {
+        self.open_below(2 * READS_MAX, user, timeout, reply, effect)
+    }
+
+    fn open_below(
+        &self,
+        max: usize,
+        user: u64,
+        timeout: Duration,
+        reply: Reply,
+        effect: Effect,
+    ) -> Result<u64, Failure> {
         let mut state = self.0.lock();
         if state.closed {
             return Err(Failure::closed());
@@ -72,13 +89,18 @@ impl Requests {
         let ticket = state.next;
         state.next += 1;
         let opened = Instant::now();
-        state.open.insert(ticket, Request { opened, deadline: opened + timeout, reply, effect });
+        state.open.insert(ticket, Request { user, opened, deadline: opened + timeout, reply, effect });
         Ok(ticket)
     }
 
     /// The deadline of `ticket`; `None` once answered.
     pub fn deadline(&self, ticket: u64) -> Option<Instant> {
         self.0.lock().open.get(&ticket).map(|request| request.deadline)
+    }
+
+    /// The user of `ticket`; `None` once answered.
+    pub fn user(&self, ticket: u64) -> Option<u64> {
+        self.0.lock().open.get(&ticket).map(|request| request.user)
     }
 
     /// Closes `ticket` with its answer; `None` if it was answered before.

@@ -1,4 +1,7 @@
-//! Hands over the leadership when this leader works, but its disk or its links slow everybody down.
+//! Hands over the leadership when this leader works, but its disk or its links slow others down.
+//!
+//! The leader either notices that itself, or learns that its link to one member is congested (`congestion`,
+//! `replication_lag`).
 //!
 //! A slow leader alone proves nothing, because its successor might be just as slow. So it asks the other voters for a
 //! trial: can one of them reach a quorum whose disks are much faster, over links that carry several times the leader's
@@ -7,48 +10,31 @@
 //!
 //! Times are in periods, see [`watchdog::period`].
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
 use crate::base::limits::TRIAL_BYTES_MAX;
-use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::health::Fitness;
-use crate::node::state::messages::{DELAY, TRIAL, decode, encode};
+use crate::node::state::messages::{TRIAL, Trial, decode, encode};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::quorum::Voters;
-use crate::node::tasks::{check_quorum, handover, step_down, watchdog};
+use crate::node::tasks::{check_quorum, step_down, trial, watchdog};
 use crate::runtime::aligned;
 use crate::transport::relay::Traffic;
 
 /// The leader takes two samples per period and keeps this many. It is slow if half of them are.
 const SAMPLES: usize = 20;
-/// The others must be this many times as fast.
-const MARGIN: u32 = 4;
-/// The least load of a trial. A leader's count leaves out its incoming connections and the packets' headers.
-const TRIAL_BYTES_MIN: usize = 8 << 10;
 /// The pause after a failed trial doubles up to this many periods.
 const PAUSE_MAX: u32 = 64;
-
-/// The body of [`TRIAL`]. The response is a `bool`.
-#[derive(Serialize, Deserialize)]
-struct Trial {
-    /// The limit for each voter's recent delays, and for the round trip to it.
-    delay: Duration,
-    /// What each link must carry in one [`MARGIN`]th of a period.
-    bytes: usize,
-}
 
 struct Sample {
     at: Instant,
@@ -104,26 +90,28 @@ async fn await_successor(core: &Core, raft: &RaftNode) -> (u64, &'static str) {
         if slow.is_empty() {
             (pause, next_trial) = (period, Instant::now());
         }
-        let Some(now) = samples.back().filter(|now| is_slow(now) && now.at >= next_trial) else { continue };
         // A stalled leader has its own rule.
-        if slow.len() < SAMPLES / 2 || core.health.is_unfit() || planted::is(Defect::SlowLeaderPersists) {
+        let Some(now) = samples.back().filter(|_| !core.health.is_unfit()) else { continue };
+        if planted::is(Defect::SlowLeaderPersists) {
             continue;
         }
-        slow.sort();
-        let by_disk = now.disk >= period * 2 / 5;
-        let sent = now.traffic.iter().map(|(id, now)| {
-            let before = baseline.1.get(id).map_or(0, |before: &Traffic| before.sent);
-            now.sent.checked_sub(before).unwrap_or(now.sent)
-        });
-        let per_period = sent.max().unwrap_or(0) as f64 * period.div_duration_f64(baseline.0.elapsed());
-        let bytes = if by_disk { 0 } else { (per_period as usize).max(TRIAL_BYTES_MIN) };
-        let trial = Trial { delay: slow[slow.len() / 2].min(period) / MARGIN, bytes };
-        if bytes <= TRIAL_BYTES_MAX
-            && let Some(successor) = ask_for_trials(core, raft, &trial).await
-        {
-            return (successor, if by_disk { "disk" } else { "network" });
+        let sent = now.traffic.iter().map(|(id, now)| now.since(baseline.1.get(id).copied().unwrap_or_default()).sent);
+        let per_period = (sent.max().unwrap_or(0) as f64 * period.div_duration_f64(baseline.0.elapsed())) as usize;
+        if let Some(report) = core.health.take_congestion() {
+            let trial = Trial { bytes: report.trial.bytes.max(per_period), ..report.trial };
+            if let Some(successor) = ask_for_trials(core, raft, trial, Some(report.reporter)).await {
+                return (successor, "network");
+            }
+        } else if is_slow(now) && now.at >= next_trial && slow.len() >= SAMPLES / 2 {
+            slow.sort();
+            let by_disk = now.disk >= period * 2 / 5;
+            let bytes = if by_disk { 0 } else { per_period.max(trial::BYTES_MIN) };
+            let trial = Trial { delay: slow[slow.len() / 2].min(period) / trial::MARGIN, bytes };
+            if let Some(successor) = ask_for_trials(core, raft, trial, None).await {
+                return (successor, if by_disk { "disk" } else { "network" });
+            }
+            (pause, next_trial) = ((pause * 2).min(period * PAUSE_MAX), Instant::now() + pause);
         }
-        (pause, next_trial) = ((pause * 2).min(period * PAUSE_MAX), Instant::now() + pause);
     }
 }
 
@@ -151,71 +139,32 @@ fn sample(core: &Core, raft: &RaftNode, earlier: &VecDeque<Sample>, late: bool) 
     Sample { at: Instant::now(), last_index: metrics.last_log.map(|log_id| log_id.index), traffic, disk, delay }
 }
 
-/// The first voter to pass the `trial`, of those that have all committed entries.
-async fn ask_for_trials(core: &Core, raft: &RaftNode, trial: &Trial) -> Option<u64> {
-    let (voters, body) = (Voters::of(core, raft), encode(trial).ok()?);
+/// The first voter to pass the `trial`, of those that have all committed entries. The `reporter` of a congested link
+/// is the last resort, because this server would then depend on that link.
+async fn ask_for_trials(core: &Core, raft: &RaftNode, trial: Trial, reporter: Option<u64>) -> Option<u64> {
+    if trial.bytes > TRIAL_BYTES_MAX {
+        return None;
+    }
+    tracing::debug!("{}{} looks for a successor with {trial:?}.", core.config.of_group(), core.config.name);
+    let (voters, body) = (Voters::of(core, raft), encode(&trial).ok()?);
     let metrics = raft.data_metrics().borrow_watched().clone();
     let matched = metrics.replication?;
     let mut trials = FuturesUnordered::new();
     for (id, address) in voters.addresses() {
         if matched.get(&id).copied().flatten() >= metrics.local_committed {
-            let call = core.network.peers.call(address, Some(id), TRIAL, body.clone(), watchdog::period(core) * 4);
+            let within = watchdog::period(core) * if reporter == Some(id) { 1 } else { 4 };
+            let call = core.network.peers.call(address, Some(id), TRIAL, body.clone(), within);
             trials.push(async move { (id, call.await.and_then(|passed| decode(&passed))) });
         }
     }
+    let mut last_resort = None;
     while let Some((id, passed)) = trials.next().await {
         // Older releases reject the call.
-        if passed == Ok(true) {
-            return Some(id);
+        match passed {
+            Ok(true) if reporter == Some(id) => last_resort = reporter,
+            Ok(true) => return Some(id),
+            Ok(false) | Err(_) => {}
         }
     }
-    None
-}
-
-/// Answers [`TRIAL`]: whether this replica would do clearly better than `leader`, without its help.
-pub async fn answer_trial(core: &Core, leader: u64, body: &[u8]) -> Outcome {
-    let (trial, raft): (Trial, _) = (decode(body)?, core.raft()?);
-    if trial.bytes > TRIAL_BYTES_MAX || recent_delay(core)? > trial.delay {
-        return encode(&false);
-    }
-    let (voters, load) = (Voters::of(core, &raft), Bytes::from(vec![0; trial.bytes]));
-    let (mut passed, mut links) = (BTreeSet::from([*raft.node_id()]), FuturesUnordered::new());
-    for (id, address) in voters.addresses().filter(|(id, _)| *id != leader) {
-        links.push(try_link(core, id, address, trial.delay, load.clone()));
-    }
-    while voters.surplus(|id| passed.contains(&id)).is_none() {
-        match links.next().await {
-            Some(outcome) => passed.extend(outcome),
-            None => return encode(&false),
-        }
-    }
-    encode(&true)
-}
-
-/// Returns `id` if that voter and the link to it are fast enough.
-async fn try_link(core: &Core, id: u64, address: &str, limit: Duration, load: Bytes) -> Option<u64> {
-    let period = watchdog::period(core);
-    let ask = |load: Bytes, within: Duration| async move {
-        let begun = Instant::now();
-        let delay: Duration =
-            decode(&core.network.bulk.call(address, Some(id), DELAY, load, within).await.ok()?).ok()?;
-        (delay <= limit).then(|| begun.elapsed())
-    };
-    // The first call may have to connect.
-    ask(Bytes::new(), period).await?;
-    let round_trip = ask(Bytes::new(), limit).await?;
-    ask(load, round_trip + period / MARGIN).await.map(|_| id)
-}
-
-/// Answers [`DELAY`].
-pub fn answer_delay(core: &Core) -> Outcome {
-    encode(&recent_delay(core)?)
-}
-
-/// The longest that this replica has lately waited for its disk or its processor. Fails unless it is fit to lead.
-fn recent_delay(core: &Core) -> Result<Duration, Failure> {
-    if !handover::is_eligible(core)? || core.health.fitness() != Fitness::Fit || core.problems.has(Problem::Slow) {
-        return Err(Failure::new(Code::Unavailable, format!("{} has been slow lately.", core.config.name)));
-    }
-    Ok(core.health.recent_delay())
+    last_resort
 }

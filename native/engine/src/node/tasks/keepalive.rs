@@ -1,10 +1,12 @@
 //! Sends session keepalives while the store has ephemeral keys (`kv::expiry`), and the ticks of cluster versions 1
 //! and 2. Later ones come from [`super::ticker`].
 
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
+use openraft::ReadPolicy;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::base::error::{Code, Failure};
@@ -15,6 +17,7 @@ use crate::kv::op::{QueueOp, Txn, Upkeep, Write};
 use crate::node::core::Core;
 use crate::node::state::pending::{Pending, Reply};
 use crate::node::state::view::{Leader, View};
+use crate::node::tasks::reads;
 use crate::node::tasks::renewals::{self, Owner};
 use crate::node::tasks::ticker::{self, TICK};
 use crate::partitions::ROOT_GROUP;
@@ -33,7 +36,7 @@ const DRAIN_POLL: Duration = Duration::from_millis(5);
 pub const REQUIRED_VERSION: u16 = 1;
 
 /// Runs until dropped.
-pub async fn run(core: &Core) {
+pub async fn run(core: &Arc<Core>) {
     if let Some(reader) = &core.reader {
         tokio::join!(run_ticks(core, reader.lives()), renew_session(core, reader.lives()));
     }
@@ -72,12 +75,14 @@ fn is_led(view: &View, term: u64) -> bool {
 }
 
 /// Renews this node's session while it has entries, and ends those of earlier incarnations.
-async fn renew_session(core: &Core, lives: watch::Receiver<Lives>) {
+async fn renew_session(core: &Arc<Core>, lives: watch::Receiver<Lives>) {
+    let lag = &Lag { core, target: Mutex::default() };
     let written = |_| {
         let mut lives = lives.clone();
         async move {
             // The store outlives this task.
             drop(lives.wait_for(|lives| has_session(core, lives)).await);
+            lag.await_recovery().await;
             0
         }
     };
@@ -86,10 +91,51 @@ async fn renew_session(core: &Core, lives: watch::Receiver<Lives>) {
         async move { drop(leadership.wait_for(|view| view.leader.is_some() && view.term != term).await) }
     };
     let submit = |command, timeout| core.pending.call(command, REQUIRED_VERSION, timeout);
-    let bypass = |ttl_ms| async move { renewals::renew(core, Owner::of(&core.pending)?, ttl_ms).await };
+    let bypass = |ttl_ms| async move {
+        lag.check().await?;
+        renewals::renew(core, Owner::of(&core.pending)?, ttl_ms).await
+    };
     Keepalive { session: &core.own_session, partition: ROOT_GROUP, heartbeat: None }
         .run(written, submit, bypass, next_leader)
         .await;
+}
+
+/// A member that is more than a TTL behind the log has failed: it would notice neither its turn for a lock nor the loss
+/// of one. So it stops renewing. Only late renewals need this check, since the others are answered by its own replica.
+struct Lag<'a> {
+    core: &'a Arc<Core>,
+    /// A log index, and a time at which it was committed.
+    target: Mutex<Option<(u64, Instant)>>,
+}
+
+impl Lag<'_> {
+    /// The target if it is not applied yet, and whether it is overdue.
+    fn missing(&self) -> Option<(u64, bool)> {
+        let (index, at) = (*self.target.lock())?;
+        let is_overdue = at.elapsed() > Duration::from_millis(self.core.config.session_ms);
+        (self.core.applier.progress.borrow().next_log_index <= index).then_some((index, is_overdue))
+    }
+
+    /// Fails with `Unavailable` if this member is too far behind, and as a read does.
+    async fn check(&self) -> Result<(), Failure> {
+        match self.missing() {
+            Some((_, true)) => {
+                return Err(Failure::new(Code::Unavailable, "This server is too far behind the leader."));
+            }
+            Some((_, false)) => {}
+            None => {
+                let index = reads::read_index(self.core, ReadPolicy::LeaseRead).await?;
+                *self.target.lock() = Some((index, Instant::now()));
+            }
+        }
+        Ok(())
+    }
+
+    async fn await_recovery(&self) {
+        if let Some((index, true)) = self.missing() {
+            drop(self.core.applier.progress.subscribe().wait_for(|progress| progress.next_log_index > index).await);
+        }
+    }
 }
 
 /// Whether this node has a session, of this start or an earlier one.

@@ -23,7 +23,7 @@ use crate::node::state::messages::{ClusterId, PARTITIONS, decode, encode};
 use crate::node::state::pending::Reply;
 use crate::node::state::problems::Problem;
 use crate::node::state::read_queue::Then;
-use crate::node::state::requests::Effect;
+use crate::node::state::requests::{APPLICATION, Effect};
 use crate::node::state::result_cache;
 use crate::node::tasks::{client_commands, reads, snapshot_export, split_service, staging};
 use crate::partitions::map::{CONTROL_NODE, Control};
@@ -74,6 +74,8 @@ pub enum Request {
     OpenAround(Vec<u8>),
     /// Replaces `Reports` from cluster version 2 on → its answer, and [`split_service::report`].
     ReportsV2,
+    /// Replaces `Read` from cluster version 3 on. It names the user, because users take turns.
+    ReadV3(u16, u64, Reading),
 }
 
 /// Sequence number, index, and the result or the code and message of the failure.
@@ -114,13 +116,8 @@ pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
             encode(&while_leading(&replica, client_commands::write(&replica, client, write)).await?)
         }
         Request::Changes(number, wanted) => changes(leading(core, number)?, wanted).await,
-        Request::Read(number, reading) if reading.consistency == Consistency::Local as u8 => {
-            read(&replica(core, number)?, reading).await
-        }
-        Request::Read(number, reading) => {
-            let replica = leading(core, number)?;
-            while_leading(&replica, read(&replica, reading)).await
-        }
+        Request::Read(number, reading) => read_partition(core, number, APPLICATION, reading).await,
+        Request::ReadV3(number, user, reading) => read_partition(core, number, user, reading).await,
         Request::Export(ROOT_GROUP) => snapshot_export::begin(&links(core)?.exports, core.clone()).await,
         Request::Export(number) => snapshot_export::begin(&links(core)?.exports, leading(core, number)?).await,
         Request::Backup(number, id, step) => {
@@ -213,8 +210,16 @@ async fn changes(replica: Arc<Core>, wanted: Wanted) -> Outcome {
     encode(&(reader.changes(&wanted), reader.sealed_ranges()))
 }
 
-/// Reads the store of `replica`: its run and the answer, encoded. Fails as the read does.
-pub async fn read(replica: &Arc<Core>, reading: Reading) -> Outcome {
+async fn read_partition(core: &Core, number: u16, user: u64, reading: Reading) -> Outcome {
+    if reading.consistency == Consistency::Local as u8 {
+        return read(&replica(core, number)?, user, reading).await;
+    }
+    let replica = leading(core, number)?;
+    while_leading(&replica, read(&replica, user, reading)).await
+}
+
+/// Reads the store of `replica` for `user`: its run and the answer, encoded. Fails as the read does.
+pub async fn read(replica: &Arc<Core>, user: u64, reading: Reading) -> Outcome {
     let (consistency, run) = (Consistency::try_from(reading.consistency)?, replica.identity.read().run);
     if reading.run.is_some_and(|wanted| wanted != run) {
         return Err(walk_lost());
@@ -225,7 +230,8 @@ pub async fn read(replica: &Arc<Core>, reading: Reading) -> Outcome {
     let (reply, answer) = oneshot::channel();
     // The receiver is dropped with the caller's connection.
     let reply = Reply::Call(Box::new(move |outcome| drop(reply.send(outcome))));
-    let ticket = replica.requests.open(Duration::from_millis(reading.within_ms.into()), reply, Effect::None)?;
+    let ticket =
+        replica.requests.open_for(user, Duration::from_millis(reading.within_ms.into()), reply, Effect::None)?;
     reads::submit(replica, ticket, consistency, Then::Read(reading.operation));
     encode(&(run, answer.await.map_err(|_| Failure::closed())??))
 }

@@ -88,8 +88,15 @@ pub fn silent_for(core: &Core, raft: &RaftNode, limit: Duration) -> BTreeSet<u64
     others.filter(|(_, at)| at.or(elected).is_none_or(|at| at.elapsed() > limit)).map(|(id, _)| id).collect()
 }
 
-/// How many more voters may fail; unfit ones count as failed. `None` on a follower, which does not hear from the
-/// others.
+/// On a leader: the last log index that each member is known to have, if any.
+pub fn matched(raft: &RaftNode) -> BTreeMap<u64, u64> {
+    let metrics = raft.data_metrics();
+    let metrics = metrics.borrow_watched();
+    metrics.replication.iter().flatten().filter_map(|(id, log_id)| Some((*id, log_id.as_ref()?.index))).collect()
+}
+
+/// How many more voters may fail; those that are unfit or far behind count as failed. `None` on a follower, which does
+/// not hear from the others.
 pub fn failure_tolerance(core: &Core) -> Option<u64> {
     let leader = core.leadership.borrow().leader.clone();
     match (leader, core.raft()) {
@@ -98,7 +105,9 @@ pub fn failure_tolerance(core: &Core) -> Option<u64> {
             let up = |id| id == *raft.node_id() || heard.get(&id).is_some_and(Option::is_some) && !silent.contains(&id);
             let mut unfit = core.health.unfit_members();
             unfit.extend(core.health.is_unfit().then_some(*raft.node_id()));
-            Some(Voters::of(core, &raft).surplus(|id| up(id) && !unfit.contains(&id)).unwrap_or(0) as u64)
+            let (matched, overdue) = (matched(&raft), core.health.overdue_index());
+            let works = |id| up(id) && !unfit.contains(&id) && matched.get(&id).copied() >= overdue;
+            Some(Voters::of(core, &raft).surplus(works).unwrap_or(0) as u64)
         }
         (Some(Leader::Other { .. }), _) => None,
         _ => Some(0),

@@ -3,6 +3,7 @@
 //! confirmation is under way share the next one ([`rounds`]).
 
 mod rounds;
+mod worker;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,19 +12,17 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
 use openraft::ReadPolicy;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
+pub use self::worker::spawn_reader;
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
-use crate::kv::KvReader;
-use crate::kv::op::{Barrier, Read, open_envelope};
+use crate::kv::op::Barrier;
 use crate::node::core::Core;
 use crate::node::state::messages::READ_INDEX;
 use crate::node::state::problems::Problem;
 use crate::node::state::read_queue::{Then, Waiting};
 use crate::node::state::view::Leader;
-use crate::runtime::delays::Stage;
-use crate::runtime::worker::{Worker, pause};
 use crate::session::Consistency;
 
 /// The wait before a failed barrier or read is tried again.
@@ -45,55 +44,6 @@ pub fn try_local(core: &Core, operation: &[u8]) -> Option<Vec<u8>> {
     }
     core.check_layout().ok()?;
     core.reader.as_ref()?.try_read(operation)?.ok()
-}
-
-/// Starts the worker that reads the key-value store, so that no disk access holds up the consensus core.
-pub fn spawn_reader(core: &Arc<Core>, reader: KvReader) -> Result<Worker, Failure> {
-    let mut receiver = core.reads.begin_reading();
-    let (owner, pace) = (core.clone(), core.applier.pace.clone());
-    Worker::start(&format!("quorate-read-{}", core.config.name), async move {
-        let mut started = false;
-        while let Some(one) = receiver.recv().await {
-            let (ticket, operation) = (one.ticket, one.then.body());
-            // Requests that were answered meanwhile (timed out, closed) need no disk access.
-            if owner.requests.deadline(ticket).is_none() {
-                continue;
-            }
-            pace.pass(Stage::Read).await;
-            // The reads in line behind this one need the same store, so they may as well wait there.
-            let outcome = loop {
-                started = started || has_started(&owner);
-                owner.reads.started.store(started, Ordering::Release);
-                let outcome = if started { reader.read(operation) } else { Err(still_loading()) };
-                let has_time = || owner.requests.deadline(ticket).is_some_and(|end| Instant::now() + RETRY * 2 < end);
-                match outcome {
-                    Err(failure) if is_transient(&failure, operation) && has_time() => pause(RETRY).await,
-                    outcome => break outcome,
-                }
-            };
-            match (outcome, &one.then) {
-                (Err(Failure { code: Code::Moved, .. }), Then::Unrouted(_)) => reroute(&owner, one),
-                (outcome, _) => owner.answer(ticket, outcome.map(Bytes::from)),
-            }
-        }
-    })
-}
-
-/// Whether the store has caught up with the snapshot on disk, and any restore or recovery is complete. Until then it
-/// may look empty, or show revisions of the former cluster.
-fn has_started(core: &Core) -> bool {
-    let progress = *core.applier.progress.borrow();
-    progress.snapshot_log_id.is_none_or(|snapshot| snapshot.index < progress.next_log_index)
-        && core.data.lock().recovery().is_none()
-}
-
-fn still_loading() -> Failure {
-    Failure::new(Code::Unavailable, "The store is still being loaded; try again, or see the node's status.")
-}
-
-/// A walk cannot resume once a snapshot has replaced the state that it shows.
-fn is_transient(failure: &Failure, operation: &[u8]) -> bool {
-    failure.code == Code::Unavailable && !matches!(Read::decode(open_envelope(operation).1), Ok(Read::Next { .. }))
 }
 
 /// Serves the queue until the node closes.
@@ -247,7 +197,9 @@ fn proceed(core: &Arc<Core>, one: Waiting) {
             return reroute(core, one);
         }
         core.answer(ticket, Ok(Bytes::copy_from_slice(&index.to_le_bytes())));
-    } else if let Err(failure) = core.check_layout().and_then(|()| core.reads.hand_over(one)) {
+    } else if let Some(user) = core.requests.user(ticket)
+        && let Err(failure) = core.check_layout().and_then(|()| core.reads.hand_over(user, one))
+    {
         core.answer(ticket, Err(failure));
     }
 }

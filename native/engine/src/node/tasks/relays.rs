@@ -68,7 +68,7 @@ pub async fn serve(core: Arc<Core>, from: Peer, address: String) -> Result<Onwar
 }
 
 /// The root group's members, if this server is one. Read replicas take no part: there may be many, and they expire.
-fn members(core: &Core) -> BTreeMap<u64, Member> {
+pub fn members(core: &Core) -> BTreeMap<u64, Member> {
     let membership = match core.raft() {
         Ok(raft) => raft.server_metrics().borrow_watched().membership_config.as_ref().clone(),
         // A server whose disk is full can still relay.
@@ -80,6 +80,11 @@ fn members(core: &Core) -> BTreeMap<u64, Member> {
     if is_member { members } else { BTreeMap::new() }
 }
 
+/// Where the member `id` is reached.
+pub fn address(core: &Core, id: u64, member: &Member) -> String {
+    core.network.peers.route(id).unwrap_or_else(|| core.config.reach(&member.name, &member.address).into())
+}
+
 /// The name of the other member at `address`.
 fn name_at(core: &Core, members: &BTreeMap<u64, Member>, address: &str) -> Option<String> {
     let me = core.identity.read().node;
@@ -89,7 +94,7 @@ fn name_at(core: &Core, members: &BTreeMap<u64, Member>, address: &str) -> Optio
 }
 
 /// Applies `look` to the server's root group and to each of its other groups.
-fn in_groups<T>(core: &Core, look: impl Fn(&Core) -> Vec<T>) -> Vec<T> {
+pub fn in_groups<T>(core: &Core, look: impl Fn(&Core) -> Vec<T>) -> Vec<T> {
     look(core).into_iter().chain(core.groups.all().iter().flat_map(|group| look(group))).collect()
 }
 
@@ -193,10 +198,8 @@ async fn reroute(core: &Core, address: &str) {
 /// The members that might relay to `target`.
 fn candidates(core: &Core, target: &str) -> Vec<Relay> {
     let (peers, me) = (&core.network.peers, core.identity.read().node);
-    let relays = members(core).into_iter().filter(|(node, _)| *node != me).map(|(node, member)| {
-        let address = peers.route(node).unwrap_or_else(|| core.config.reach(&member.name, &member.address).into());
-        Relay { node, name: member.name, address }
-    });
+    let others = members(core).into_iter().filter(|(node, _)| *node != me);
+    let relays = others.map(|(node, member)| Relay { node, address: address(core, node, &member), name: member.name });
     let life = |relay: &Relay| peers.stats_of(&relay.address, relay.node).filter(|stats| stats.connected)?.life;
     relays.filter(|relay| relay.address != target && life(relay).is_none_or(|life| life.level >= VERSION)).collect()
 }

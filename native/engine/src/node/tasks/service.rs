@@ -18,9 +18,9 @@ use crate::base::machine::Outcome;
 use crate::consensus::network::{APPEND, is_consensus_call};
 use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
-    ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, CLIENT_ADDRESS, Change, DELAY, DIGESTS, FITNESS, FORWARD,
-    Facts, GIVE_STATE, INVITE, Invite, JOIN, LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE, READ_INDEX, READ_REPLICA,
-    REMEMBERED, RENEW, Remembered, Stage, TRIAL, UNRESPONSIVE, ZONE, decode, encode,
+    ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, CLIENT_ADDRESS, CONGESTED, Change, DELAY, DIGESTS,
+    FITNESS, FORWARD, Facts, GIVE_STATE, INVITE, Invite, JOIN, LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE, READ_INDEX,
+    READ_REPLICA, REMEMBERED, RENEW, Remembered, Stage, TRIAL, UNRESPONSIVE, ZONE, decode, encode,
 };
 use crate::node::tasks::partition_service;
 use crate::partitions::map::CONTROL_NODE;
@@ -28,7 +28,7 @@ use crate::raft_types::MemberKind;
 
 use crate::node::tasks::asking;
 use crate::node::tasks::bootstrap;
-use crate::node::tasks::bottleneck;
+use crate::node::tasks::congestion;
 use crate::node::tasks::digest_exchange;
 use crate::node::tasks::fitness;
 use crate::node::tasks::forming;
@@ -42,6 +42,7 @@ use crate::node::tasks::rebuild;
 use crate::node::tasks::relays;
 use crate::node::tasks::renewals;
 use crate::node::tasks::transfers;
+use crate::node::tasks::trial;
 use crate::node::tasks::unresponsive;
 use crate::node::tasks::zones;
 use crate::transport::relay::Onward;
@@ -229,9 +230,10 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
         CAN_LEAD => handover::can_lead(&core),
         // A node that claims the version of an earlier release rejects these as that release does.
         FITNESS if core.config.level >= 3 => fitness::answer(&core, from.node, &body).await,
-        TRIAL if core.config.level >= 3 => bottleneck::answer_trial(&core, from.node, &body).await,
+        TRIAL if core.config.level >= 3 => trial::answer(&core, from.node, &body).await,
         UNRESPONSIVE if core.config.level >= 3 => unresponsive::answer(&core, &body),
-        DELAY if core.config.level >= 3 => bottleneck::answer_delay(&core),
+        DELAY if core.config.level >= 3 => trial::answer_delay(&core),
+        CONGESTED if core.config.level >= 3 => congestion::receive(&core, from.node, body).await,
         ZONE => zones::answer(&core, &from.name, &body),
         ASK => asking::receive(&core, &from.name, body).await,
         DIGESTS => digest_exchange::hear(&core, from.node, &body),

@@ -95,9 +95,9 @@ async fn read_stored(core: &Core) -> Result<Vec<ScanEntry>, Failure> {
         let scan = Read::Scan { prefix: Bytes::from_static(TOKENS_PREFIX), after, limit: 0, keys_only: false };
         let (reply, answer) = oneshot::channel();
         let reply = Reply::Call(Box::new(move |outcome| drop(reply.send(outcome))));
-        let ticket = core.requests.open_reserved(patience(core), reply, Effect::Report)?;
+        let ticket = core.requests.open_reserved(0, patience(core), reply, Effect::Report)?;
         let then = Then::Read(scan.encode().into());
-        core.reads.hand_over(Waiting { ticket, consistency: Consistency::Local, then })?;
+        core.reads.hand_over(0, Waiting { ticket, consistency: Consistency::Local, then })?;
         let page = ScanAnswer::decode(answer.await.map_err(|_| Failure::closed())??)?;
         stored.extend(page.entries);
         more = page.more;

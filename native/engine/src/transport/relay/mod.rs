@@ -5,17 +5,14 @@
 //! A relay always connects directly, so there is at most one hop.
 
 mod splice;
+mod traffic;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll, ready};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Semaphore;
 use tokio::time::{Duration, timeout};
 
@@ -25,9 +22,11 @@ use crate::runtime::watch;
 
 pub use self::splice::Onward;
 pub(super) use self::splice::serve_relay;
+pub use self::traffic::Traffic;
+use self::traffic::{Counters, CountingListener};
 use super::handshake::{Identity, Purpose, introduce};
 use super::validity::Validity;
-use super::wire::{Duplex, Listener, ReadHalf, Wire, WriteHalf};
+use super::wire::{Duplex, Listener, Wire};
 
 /// A member that can relay connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,28 +54,16 @@ struct Shared {
     room: Arc<Semaphore>,
     /// By address, while a connection to it is open.
     counters: Mutex<BTreeMap<String, Weak<Counters>>>,
-}
-
-#[derive(Default)]
-struct Counters {
-    sent: AtomicU64,
-    received: AtomicU64,
-}
-
-/// The bytes on the connections that this server has opened to one address. They restart from 0 when all are closed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Traffic {
-    /// Handed to the operating system or the host.
-    pub sent: u64,
-    /// Read.
-    pub received: u64,
+    /// For all accepted connections.
+    accepted: Arc<Counters>,
 }
 
 impl Relayed {
     /// Connects over `direct`. It introduces itself to relays as `identity`, which must be the root group's.
     pub fn new(direct: Arc<dyn Wire>, identity: impl Fn() -> Identity + Send + Sync + 'static) -> Relayed {
         let (identity, room) = (Box::new(identity), Arc::new(Semaphore::new(RELAYED_CONNECTIONS_MAX)));
-        Relayed(Arc::new(Shared { direct, identity, relays: Default::default(), room, counters: Mutex::default() }))
+        let (relays, counters, accepted) = Default::default();
+        Relayed(Arc::new(Shared { direct, identity, relays, room, counters, accepted }))
     }
 
     /// The relays in use.
@@ -93,10 +80,14 @@ impl Relayed {
         })
     }
 
-    /// The traffic with `address`.
+    /// The traffic on the connections that this server has opened to `address`. It restarts when all are closed.
     pub fn traffic(&self, address: &str) -> Traffic {
-        let counters = self.0.counters.lock().get(address).and_then(Weak::upgrade).unwrap_or_default();
-        Traffic { sent: counters.sent.load(Ordering::Relaxed), received: counters.received.load(Ordering::Relaxed) }
+        self.0.counters.lock().get(address).and_then(Weak::upgrade).map(|counters| counters.read()).unwrap_or_default()
+    }
+
+    /// The traffic on the connections that this server has accepted.
+    pub fn accepted(&self) -> Traffic {
+        self.0.accepted.read()
     }
 
     /// Whether a server at `address` completes a handshake `within` the timeout, through `relay` or directly.
@@ -159,90 +150,22 @@ impl Wire for Relayed {
             loop {
                 let relay = wire.0.relays.borrow().get(&address).cloned();
                 let mut changed = wire.changed(&address, relay.clone());
-                let Duplex { reader, writer, remote } = tokio::select! {
+                let connection = tokio::select! {
                     biased;
                     () = &mut changed => continue,
                     opened = wire.open(&address, relay.as_ref()) => opened?,
                 };
-                let counters = wire.counters(&address);
-                let reader = Reader { half: reader, counters: counters.clone(), changed: Mutex::new(Some(changed)) };
-                let writer = Writer { half: writer, counters };
-                return Ok(Duplex { reader: Box::new(reader), writer: Box::new(writer), remote });
+                return Ok(wire.counters(&address).wrap(connection, changed));
             }
         })
     }
 
     fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
-        self.0.direct.listen(address)
+        let (listening, counters) = (self.0.direct.listen(address), self.0.accepted.clone());
+        Box::pin(async move { Ok(Box::new(CountingListener(listening.await?, counters)) as Box<dyn Listener>) })
     }
 
     fn certificates(&self) -> Vec<Validity> {
         self.0.direct.certificates()
-    }
-}
-
-/// Counts bytes, and fails once its connection takes the wrong route.
-struct Reader {
-    half: ReadHalf,
-    counters: Arc<Counters>,
-    /// `None` once it has completed. The mutex only makes the reader `Sync`.
-    changed: Mutex<Option<BoxFuture<'static, ()>>>,
-}
-
-impl AsyncRead for Reader {
-    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let before = out.filled().len();
-        if let Poll::Ready(read) = Pin::new(&mut self.half).poll_read(context, out) {
-            self.counters.received.fetch_add((out.filled().len() - before) as u64, Ordering::Relaxed);
-            return Poll::Ready(read);
-        }
-        if let Some(changed) = self.changed.get_mut() {
-            ready!(changed.as_mut().poll(context));
-        }
-        *self.changed.get_mut() = None;
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, "its route has changed")))
-    }
-}
-
-/// Counts bytes.
-struct Writer {
-    half: WriteHalf,
-    counters: Arc<Counters>,
-}
-
-impl Writer {
-    fn count(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        if let Poll::Ready(Ok(bytes)) = written {
-            self.counters.sent.fetch_add(bytes as u64, Ordering::Relaxed);
-        }
-        written
-    }
-}
-
-impl AsyncWrite for Writer {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.half).poll_write(context, data);
-        self.count(written)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        pieces: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.half).poll_write_vectored(context, pieces);
-        self.count(written)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.half.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.half).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.half).poll_shutdown(context)
     }
 }

@@ -3,6 +3,7 @@
 mod containment;
 mod discovery;
 mod failover;
+mod fair_reads;
 mod handover;
 mod limits;
 mod monitoring;

@@ -78,12 +78,13 @@ fn a_client_that_only_reads_or_watches_leaves_a_gateway_that_cannot_reach_the_pa
         let seen = [Seen::watching(&watcher, &["b"]), Seen::watching(&other, &["x"])];
         pass(1).await;
         fleet.network.separate("b", &["c"]);
+        let promised = tokio::time::sleep(Duration::from_secs(9));
         let revision = fleet.put_at("a", "b").await;
         read(&hasty, get("b"), SOON).await.unwrap_err();
         read(&patient, get("b"), Duration::from_secs(10)).await.unwrap();
-        pass(8).await;
-        read(&hasty, get("b"), SOON).await.unwrap();
+        promised.await;
         assert_eq!(seen[0].changes(), [revision]);
+        read(&hasty, get("b"), SOON).await.unwrap();
         assert_eq!([patient, hasty, watcher, other].map(|client| client.report().reconnects), [1, 1, 1, 0]);
     });
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_engine::client::Client;
 use quorate_engine::config::ClientConfig;
+use quorate_engine::coordination::Notice;
 use quorate_engine::kv::WatchSink;
 use quorate_engine::kv::op::{Life, Txn};
 use quorate_engine::limits::{CLIENT_SESSION_MS_MAX, FRAME_BYTES_MAX, IN_FLIGHT_MAX};
@@ -16,9 +17,10 @@ use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
 use tokio::time::Instant;
 
-use super::support::{LAYOUTS, LONG, TOKEN, increment, lock, run};
+use super::support::{LAYOUTS, LONG, TOKEN, acquire, increment, lock, run};
 use crate::support::Events;
 use crate::support::fleet::{Fleet, client_address, pass, pause};
+use crate::support::inbox::Inbox;
 use crate::support::network::APP;
 use crate::support::store::{command, outcome};
 
@@ -116,6 +118,28 @@ fn a_client_keeps_its_sessions_while_it_watches_a_busy_key() {
             pause(1_000).await;
             assert_blames_the_link(&client).await;
             assert_held(fleet, &client).await;
+        });
+    }
+}
+
+#[test]
+fn a_client_that_is_far_behind_with_its_events_notices_that_a_lock_was_broken() {
+    for layout in LAYOUTS {
+        run(layout, async |fleet| {
+            let client = connect(fleet, fleet.roles()[1]).await;
+            let (coordinator, inbox) = Inbox::of(&client);
+            let (broken, kept) = (acquire(&client, &coordinator, 1).await, acquire(&client, &coordinator, 2).await);
+            client.watch(0, true, b"rows", Arc::new(Discard)).unwrap();
+            pause(1_000).await;
+            assert_eq!(inbox.take(), [Notice::Turn(1), Notice::Turn(2)]);
+            fleet.network.throttle(APP, RATES[0]);
+            join_all(bulk(RATES[0]).chain(bulk(RATES[0])).map(|write| fleet.a().write(write, LONG))).await;
+            pause(1_500).await;
+            let alive = || [broken.1, kept.1].map(|token| coordinator.is_alive(token, LONG));
+            assert_eq!(alive(), [true, true]);
+            fleet.write(Txn::delete(broken.0.clone())).await;
+            pause(TTL_MS).await;
+            assert_eq!((alive(), inbox.take()), ([false, true], vec![]), "the event has yet to arrive");
         });
     }
 }
@@ -248,11 +272,11 @@ impl Renewer {
     }
 
     async fn renew(&mut self, partition: u16, ttl_ms: u64) -> Result<u64, Failure> {
-        self.1.push(&Renew { partition, ttl_ms })?;
+        self.1.push(&Renew { partition, ttl_ms, keys: Vec::new() })?;
         self.1.flush().await?;
         loop {
-            if let RenewalResponse::Renewed(_, began) = self.0.next().await? {
-                return began;
+            if let RenewalResponse::Renewed(_, renewed) = self.0.next().await? {
+                return renewed.map(|renewed| renewed.began);
             }
         }
     }

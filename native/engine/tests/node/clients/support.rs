@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_engine::NodeConfig;
 use quorate_engine::client::Client;
 use quorate_engine::config::{ClientConfig, ClientPort};
+use quorate_engine::coordination::{Claim, Coordinator, LOCKS, lock_key};
 use quorate_engine::kv::op::{GetAnswer, Life, Read, Txn};
 use quorate_engine::machine::Outcome;
 use quorate_engine::partitions::Layout;
@@ -23,7 +25,8 @@ pub const LONG: Duration = Duration::from_secs(60);
 pub const LAYOUTS: [fn(&mut NodeConfig); 2] = [|_| {}, partitioned];
 
 fn partitioned(config: &mut NodeConfig) {
-    config.partitions = Some(Layout { replicas: 3, borders: vec![b"m".into()], everywhere: vec![b"lock".into()] });
+    let everywhere = vec![LOCKS.into(), b"lock".into()];
+    config.partitions = Some(Layout { replicas: 3, borders: vec![b"m".into()], everywhere });
 }
 
 pub fn accept_clients(config: &mut NodeConfig) {
@@ -99,6 +102,15 @@ pub fn increment(client: &Client) -> impl Future<Output = Outcome> + use<> {
 pub async fn lock(client: &Client) -> u64 {
     let txn = Txn::put_for(format!("lock/{}", client.id()), "", Life::Session);
     outcome(client.write(command(&txn), LONG).await).revision
+}
+
+/// Claims a lock of its own for `id`. Returns its key and its fencing token.
+pub async fn acquire(client: &Client, coordinator: &Coordinator, id: u8) -> (Bytes, u64) {
+    let key = lock_key(&[id], id.into());
+    coordinator.track(id.into(), key.clone()).unwrap();
+    let token = outcome(client.write(command(&Txn::put_for(key.clone(), "", Life::Session)), LONG).await).revision;
+    coordinator.claim(id.into(), Claim { token, permits: 1, now: false });
+    (key, token)
 }
 
 pub async fn get_locally(client: &Client, key: &'static str) -> GetAnswer {

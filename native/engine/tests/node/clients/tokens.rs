@@ -4,16 +4,19 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use quorate_engine::Code;
 use quorate_engine::client::Client;
 use quorate_engine::config::{ClientConfig, TokenSource};
+use quorate_engine::coordination::Notice;
 use quorate_engine::kv::op::{Txn, Write};
 use quorate_engine::machine::Outcome;
 use quorate_engine::node::{LeaderEvent, Observer};
 use ring::digest::{SHA256, digest};
 
-use super::support::{LAYOUTS, LONG, TOKEN, client_config, increment, lock, run};
+use super::support::{LAYOUTS, LONG, TOKEN, acquire, client_config, increment, lock, run};
 use super::watches::Seen;
 use crate::support::fleet::{Fleet, logged, pause, until};
+use crate::support::inbox::Inbox;
 use crate::support::inline::NAMES;
 use crate::support::network::APP;
 use crate::support::store::{command, number};
@@ -113,6 +116,32 @@ fn narrower_rights_suspend_the_watches_that_they_do_not_cover() {
         let later = fleet.put("\x02closed", "").await;
         pause(2_000).await;
         assert_eq!((closed.changes(), client.report().problem), (vec![0, 0, later], None));
+    });
+}
+
+#[test]
+fn a_lock_is_lost_with_the_right_to_read_it_and_a_corrected_token_is_picked_up() {
+    run(LAYOUTS[0], async |fleet| {
+        create(fleet, "hush-1", ADMIN).await;
+        create(fleet, "hush-22", r#":read ["open"]"#).await;
+        let client = connect_with_file(fleet, "hush-1").await;
+        let (coordinator, inbox) = Inbox::of(&client);
+        acquire(&client, &coordinator, 1).await;
+        pause(1_000).await;
+        fs::write(fleet.dir("token"), "hush-22").unwrap();
+        revoke(fleet, "hush-1").await;
+        pause(2_000).await;
+        assert_eq!(inbox.take(), [Notice::Turn(1), Notice::Lost(1)]);
+        coordinator.forget(1);
+        pause(10_000).await;
+        assert_eq!(client.report().reconnects, 1, "the source still has the same token");
+
+        fs::write(fleet.dir("token"), TOKEN).unwrap();
+        assert_eq!(increment(&client).await.unwrap_err().code, Code::Denied);
+        pause(3_000).await;
+        acquire(&client, &coordinator, 2).await;
+        pause(1_000).await;
+        assert_eq!((inbox.take(), client.report().reconnects), (vec![Notice::Turn(2)], 2));
     });
 }
 

@@ -5,6 +5,7 @@ pub mod certificates;
 pub mod fleet;
 pub mod hooked_disk;
 pub mod host;
+pub mod inbox;
 pub mod inline;
 pub mod network;
 pub mod status;

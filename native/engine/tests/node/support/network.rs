@@ -35,6 +35,8 @@ struct Conditions {
     bulk_delay: Duration,
     /// A host, and the bytes per second of its link.
     throttled: Option<(String, u32)>,
+    /// The only other host for which that limit holds, if any.
+    throttled_peer: Option<String>,
 }
 
 struct Connection {
@@ -111,9 +113,18 @@ impl Network {
         self.conditions.send_modify(|now| now.throttled = Some((host.into(), bytes_per_second)));
     }
 
+    /// As [`Network::throttle`], but only between `host` and `peer`.
+    pub fn throttle_between(&self, host: &str, peer: &str, bytes_per_second: u32) {
+        self.conditions.send_modify(|now| now.throttled_peer = Some(peer.into()));
+        self.throttle(host, bytes_per_second);
+    }
+
     /// When `bytes` will have passed the throttled link, if that is on their `way`.
     fn passed_at(&self, way: &(String, String), bytes: usize) -> Option<Instant> {
         let (host, rate) = self.conditions.borrow().throttled.clone().filter(|(at, _)| *at == way.0 || *at == way.1)?;
+        if self.conditions.borrow().throttled_peer.as_ref().is_some_and(|peer| *peer != way.0 && *peer != way.1) {
+            return None;
+        }
         let (mut all, now) = (self.free_at.lock(), Instant::now());
         let free_at = all.entry(host == way.0).or_insert(now);
         *free_at = now.max(*free_at) + Duration::from_secs(bytes as u64) / rate;

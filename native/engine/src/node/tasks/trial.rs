@@ -1,0 +1,82 @@
+//! Tests whether a server reaches a quorum whose disks and links are fast enough, without the help of a given one.
+//!
+//! Times are in periods, see [`watchdog::period`].
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::Instant;
+
+use crate::base::error::{Code, Failure};
+use crate::base::limits::TRIAL_BYTES_MAX;
+use crate::base::machine::Outcome;
+use crate::node::apply::adapter::RaftNode;
+use crate::node::core::Core;
+use crate::node::state::health::Fitness;
+use crate::node::state::messages::{DELAY, Trial, decode, encode};
+use crate::node::state::problems::Problem;
+use crate::node::tasks::quorum::Voters;
+use crate::node::tasks::{handover, watchdog};
+
+/// The others must be this many times as fast.
+pub const MARGIN: u32 = 4;
+/// The least load of a trial of links. Byte counts leave out the packets' headers and retransmissions.
+pub const BYTES_MIN: usize = 8 << 10;
+
+/// Answers [`TRIAL`](crate::node::state::messages::TRIAL): whether this replica would do clearly better than `leader`.
+pub async fn answer(core: &Core, leader: u64, body: &[u8]) -> Outcome {
+    let (trial, raft): (Trial, _) = (decode(body)?, core.raft()?);
+    if trial.bytes > TRIAL_BYTES_MAX || recent_delay(core)? > trial.delay {
+        return encode(&false);
+    }
+    encode(&fast_quorum(core, &raft, trial, |id| id != leader).await.is_some())
+}
+
+/// The other voters that have passed `trial`, once they form a quorum with this one. Only `candidates` are tried.
+pub async fn fast_quorum(
+    core: &Core,
+    raft: &RaftNode,
+    trial: Trial,
+    candidates: impl Fn(u64) -> bool,
+) -> Option<BTreeSet<u64>> {
+    let (voters, load) = (Voters::of(core, raft), Bytes::from(vec![0; trial.bytes]));
+    let (mut passed, mut links) = (BTreeSet::new(), FuturesUnordered::new());
+    for (id, address) in voters.addresses().filter(|(id, _)| candidates(*id)) {
+        links.push(try_link(core, id, address, trial.delay, load.clone()));
+    }
+    while voters.lacking(|id| passed.contains(&id)) > 0 {
+        passed.extend(links.next().await?);
+    }
+    Some(passed)
+}
+
+/// Returns `id` if that voter and the link to it are fast enough.
+pub async fn try_link(core: &Core, id: u64, address: &str, limit: Duration, load: Bytes) -> Option<u64> {
+    let period = watchdog::period(core);
+    let ask = |load: Bytes, within: Duration| async move {
+        let begun = Instant::now();
+        let delay: Duration =
+            decode(&core.network.bulk.call(address, Some(id), DELAY, load, within).await.ok()?).ok()?;
+        (delay <= limit).then(|| begun.elapsed())
+    };
+    // The first call may have to connect.
+    ask(Bytes::new(), period).await?;
+    let round_trip = ask(Bytes::new(), limit).await?;
+    ask(load, round_trip + period / MARGIN).await.map(|_| id)
+}
+
+/// Answers [`DELAY`].
+pub fn answer_delay(core: &Core) -> Outcome {
+    encode(&recent_delay(core)?)
+}
+
+/// The longest that this replica has lately waited for its disk or its processor. Fails unless it is fit to lead.
+fn recent_delay(core: &Core) -> Result<Duration, Failure> {
+    if !handover::is_eligible(core)? || core.health.fitness() != Fitness::Fit || core.problems.has(Problem::Slow) {
+        return Err(Failure::new(Code::Unavailable, format!("{} has been slow lately.", core.config.name)));
+    }
+    Ok(core.health.recent_delay())
+}
