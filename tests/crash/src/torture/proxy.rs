@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_engine::Failure;
 
 /// Interval at which a connection checks whether its direction is blocked.
@@ -186,14 +186,20 @@ impl Network {
     fn owner(&self, peer: SocketAddr, proxy: SocketAddr) -> Option<usize> {
         // A look is expensive, so all waiting connections share one. Otherwise retries pile up on a busy machine.
         let mut since = Instant::now();
-        (0..TABLE_READS).find_map(|_| {
+        for _ in 0..TABLE_READS {
             let mut latest = self.sockets.lock();
             latest.take_if(|sockets| sockets.begun <= since);
             let sockets = latest.get_or_insert_with(|| self.look());
             since = sockets.begun;
-            let link = format!("socket:[{}]", inode(&sockets.table, peer, proxy)?);
-            sockets.owners.get(&PathBuf::from(link)).copied()
-        })
+            let inode = inode(&sockets.table, peer, proxy);
+            let owner = inode.and_then(|inode| sockets.owners.get(&PathBuf::from(format!("socket:[{inode}]"))));
+            // A closed socket has inode 0. More looks for it would delay the next callers until they give up too.
+            if owner.is_some() || inode == Some(0) {
+                return owner.copied();
+            }
+            MutexGuard::unlock_fair(latest);
+        }
+        None
     }
 
     fn look(&self) -> Sockets {
@@ -255,6 +261,15 @@ mod tests {
             let link = fs::read_link(format!("/proc/self/fd/{}", socket.as_raw_fd())).unwrap();
             assert_eq!(link.to_str().unwrap(), format!("socket:[{found}]"));
         }
+    }
+
+    #[test]
+    fn a_caller_that_has_given_up_is_recognised_at_once() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let local = listener.local_addr().unwrap();
+        drop(TcpStream::connect(local).unwrap());
+        let socket = accepted(&listener);
+        assert_eq!((0..TABLE_READS).find_map(|_| inode(&table(), socket.peer_addr().unwrap(), local)), Some(0));
     }
 
     #[test]
