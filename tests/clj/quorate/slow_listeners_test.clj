@@ -102,9 +102,9 @@
       (is (= (range 9 31) (revisions large)))
       (is (= (range 1 51) (revisions fixed)) "a fixed bound replaces the budget"))))
 
-(deftest a-watch-of-keys-is-told-what-it-has-missed
-  (with-budget 16
-    (with-open [cluster (qt/cluster 1 config)]
+(deftest a-watch-of-keys-with-a-fixed-bound-is-told-what-it-has-missed
+  (with-budget 4
+    (with-open [cluster (qt/cluster 1 (assoc config :listener-backlog-bytes (* 16 mib)))]
       (let [store (qt/node cluster "a")
             gate  (promise)
             heard (atom [])
@@ -119,6 +119,17 @@
           (is (< 8 (count @heard) 13))
           (put! 25)
           (is (eventually #(= 25 (peek @heard)))))))))
+
+(deftest a-watch-of-keys-is-not-part-of-the-shared-budget
+  (with-budget 4
+    (with-open [cluster (qt/cluster 1 config)]
+      (let [store (qt/node cluster "a")
+            gate  (promise)
+            heard (atom [])]
+        (kv/watch! store :k {} (fn [{:keys [value]}] @gate (swap! heard conj (first value))))
+        (try (run! #(kv/put!! store :k (numbered %)) (range 1 25))
+             (finally (deliver gate true)))
+        (is (eventually #(= (range 1 25) @heard)))))))
 
 (deftest small-changes-of-a-large-map-are-not-coalesced
   (with-open [cluster (qt/cluster 1 config)]

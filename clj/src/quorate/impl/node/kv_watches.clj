@@ -90,7 +90,7 @@
   [[kv-op/others]]."
   [rt watch coder others f]
   (let [q     (queue)
-        fixed (backlogs/fixed-bound rt)]
+        fixed (backlogs/generous-bound rt)]
     (fn [^bytes event]
       (when (watch/concerns? others event)
         (if (put! q event)

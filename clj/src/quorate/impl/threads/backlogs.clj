@@ -19,7 +19,8 @@
   (max (* 64 1024 1024) (quot (.maxMemory (Runtime/getRuntime)) 5)))
 
 (def last-resort
-  "In bytes. Feeds and monitors promise a number of changes, so they give up none until the heap is about to run out."
+  "In bytes. Feeds, monitors and watches of keys promise their own limits, which hold until the heap is about to run
+  out."
   (* 3 (quot (.maxMemory (Runtime/getRuntime)) 4)))
 
 (def ^:private ^:const small-bytes "Smaller backlogs are not counted, so listeners that keep up take no lock." 16384)
@@ -67,6 +68,6 @@
   (:listener-backlog-bytes (:config rt)))
 
 (defn generous-bound
-  "The `fixed` of [[grew!]] for a feed or a monitor of the node `rt`."
+  "The `fixed` of [[grew!]] for a feed, a monitor or a watch of keys of the node `rt`."
   [rt]
   (or (fixed-bound rt) last-resort))
