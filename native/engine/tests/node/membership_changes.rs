@@ -92,3 +92,18 @@ fn only_the_voter_whose_close_costs_the_quorum_warns() {
         assert!(log.contains("Closing b leaves 1 of 3 voters") && log.contains("data directory: b, c."), "{log}");
     });
 }
+
+#[test]
+fn a_server_that_was_removed_under_a_later_leader_learns_of_it_when_it_returns() {
+    run(async |fleet| {
+        fleet.start_voters().await;
+        fleet.lead("a").await;
+        fleet.kill("c").await;
+        fleet.lead("b").await;
+        fleet.node("b").remove_member("c", TIMEOUT).await.unwrap();
+        fleet.start_each("c").await;
+        pass(4).await;
+        let problem = fleet.node("c").report().problem.unwrap();
+        assert!(problem.starts_with("This server was removed from the cluster"), "{problem}");
+    });
+}

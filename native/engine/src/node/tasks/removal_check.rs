@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{Instant as _, ServerState};
+use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
 use crate::node::apply::adapter::RaftNode;
@@ -27,11 +28,11 @@ const TWICE_LASTS: Duration = Duration::from_secs(15);
 
 /// Reports when this node was removed, and when it is a member again, until dropped.
 pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
-    let mut last_append = core.diagnostics.arrivals.last();
+    let (mut last_append, mut led_at) = (core.diagnostics.arrivals.last(), Instant::now());
     loop {
         aligned::tick(POLL_INTERVAL).await;
         core.problems.settle(Problem::Twice, TWICE_LASTS);
-        let Some(forgotten) = hears_nobody(core, raft).await else { return std::future::pending().await };
+        let Some(forgotten) = hears_nobody(core, raft, &mut led_at).await else { return std::future::pending().await };
         let before_asking = core.diagnostics.arrivals.last();
         let members = if forgotten { members_without(core, raft).await } else { None };
         match members {
@@ -92,14 +93,18 @@ pub fn removed_error(core: &Core, members: &str) -> Failure {
     Failure::new(Code::Unavailable, message)
 }
 
-/// True when a member should have heard of a leader by now; `None` when the core has stopped.
-async fn hears_nobody(core: &Core, raft: &RaftNode) -> Option<bool> {
-    let time_limit = Duration::from_millis(core.config.election_timeout_ms) * 2;
-    let quiet = raft.with_raft_state(move |state| {
-        let heard = state.vote_last_modified().is_some_and(|at| at.elapsed() < time_limit);
-        state.server_state != ServerState::Leader && !heard && state.membership_state.effective().log_id().is_some()
-    });
-    quiet.await.ok()
+/// True when a member should have heard of a leader by now; `None` when the core has stopped. `led_at` is when this node
+/// last led, or started.
+async fn hears_nobody(core: &Core, raft: &RaftNode, led_at: &mut Instant) -> Option<bool> {
+    let state =
+        raft.with_raft_state(|state| (state.server_state, state.membership_state.effective().log_id().is_some()));
+    let (role, has_membership) = state.await.ok()?;
+    if role == ServerState::Leader {
+        *led_at = Instant::now();
+    }
+    // Not the age of the vote: openraft also renews that when the follower of a newer leader rejects a pre-vote.
+    let heard_at = core.diagnostics.arrivals.last().map_or(*led_at, |last| last.max(*led_at));
+    Some(has_membership && heard_at.elapsed() >= Duration::from_millis(core.config.election_timeout_ms) * 2)
 }
 
 /// The members, if a majority of them reports that this node is not one. Requiring a majority rules out stale
