@@ -263,7 +263,8 @@ impl ReadContext<'_> {
     }
 
     fn request(&self, owner: u16, reading: Reading) -> Request {
-        match self.core.applier.progress.borrow().level {
+        let level = self.core.applier.progress.borrow().level;
+        match level {
             ..3 => Request::Read(owner, reading),
             _ => Request::ReadV3(owner, self.user(), reading),
         }
