@@ -5,6 +5,7 @@ mod connected;
 mod draw;
 mod elastic;
 mod focus;
+mod grace;
 mod kinds;
 mod lasting;
 mod operated;
@@ -274,6 +275,9 @@ impl Plan {
         plan.faults = draw::faults(&plan, &mix, rng);
         if focus == Some(Focus::Leases) && rng.chance(50) {
             stale::stage(&mut plan, rng);
+        }
+        if focus == Some(Focus::Expiry) && rng.chance(12) {
+            grace::stage(&mut plan);
         }
         if plan.groups > 0 {
             plan.faults.retain(|fault| !fault.kind.is_of_members());
