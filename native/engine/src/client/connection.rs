@@ -11,7 +11,7 @@ use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::download::Download;
-use super::probes::is_probe;
+use super::probes::{is_probe, probe};
 use super::reads::Reads;
 use super::state::State;
 use super::watches::Watches;
@@ -22,14 +22,14 @@ use crate::protocol::{Inbound, Outbound, PING, Request, Response, Written};
 
 /// A gateway that sends nothing for this long is abandoned, so that the client has another within three seconds.
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
-/// A read that has waited for this long has its partitions probed.
+/// A request that has waited for this long has its partitions probed.
 const SLOW: Duration = Duration::from_secs(1);
 
 struct Connection<'a> {
     state: &'a State,
     queue: &'a Queue,
-    /// The writes in flight, by partition.
-    writing: BTreeMap<u16, Reply>,
+    /// The writes in flight by partition, and when they were sent.
+    writing: BTreeMap<u16, (Reply, Instant)>,
     last_sent: Instant,
     /// Events that wait for the rest of their transactions. The gateway's budget bounds them.
     events: Vec<(u64, Bytes)>,
@@ -97,11 +97,12 @@ impl Connection<'_> {
         };
         self.queue.lock().extend(held);
         for (partition, write, reply) in writes {
-            self.writing.insert(partition, reply);
+            self.writing.insert(partition, (reply, Instant::now()));
             requests.push(Request::Write(partition, write));
         }
         requests.extend(reads.into_iter().map(Request::Read));
-        requests.extend(self.state.probes.lock().take(&routes, self.state.id).into_iter().map(Request::Read));
+        let probe = |partition| probe(&routes, self.state.config.machine, self.state.id, partition);
+        requests.extend(self.state.probes.lock().take(probe).into_iter().map(Request::Read));
         if self.last_sent.elapsed() >= PING {
             requests.push(Request::Ping);
         }
@@ -122,8 +123,10 @@ impl Connection<'_> {
                     state.token.lacks_right();
                 }
                 let (routes, watched) = (state.routes(), state.watches.lock().partitions());
-                let slow = state.reads.lock().waiting_for(&routes, SLOW);
-                state.probes.lock().heartbeat(slow, watched);
+                let writes = self.writing.iter().filter(|(_, (_, sent))| sent.elapsed() >= SLOW);
+                let reads = state.reads.lock().waiting_for(&routes, SLOW);
+                state.probes.lock().heartbeat(writes.fold(reads, |set, (number, _)| set | 1 << number), watched);
+                state.probed.notify_waiters();
                 if let Some(description) = description {
                     state.announce("election", |view| {
                         view.welcome.iter_mut().for_each(|welcome| welcome.description = description.clone());
@@ -131,7 +134,7 @@ impl Connection<'_> {
                 }
             }
             Response::Written(partition, result) => {
-                let reply = self.writing.remove(&partition);
+                let reply = self.writing.remove(&partition).map(|(reply, _)| reply);
                 if matches!(&result, Ok(Written::Executed(all)) if all.iter().any(|(_, index, _)| *index > 0)) {
                     state.probes.lock().written(partition);
                 }
@@ -140,7 +143,7 @@ impl Connection<'_> {
             }
             Response::Read(id, outcome) if is_probe(id) => {
                 state.probes.lock().answered(id, outcome);
-                state.probed.notify_one();
+                state.probed.notify_waiters();
             }
             Response::Read(id, None) => state.reads.lock().retry(id),
             Response::Read(id, Some(outcome)) => {

@@ -1,19 +1,22 @@
-//! Finds out which partitions the gateway cannot reach. The gateway itself vouches only for the root group.
+//! Finds out which partitions the gateway cannot reach, or serves slowly. The gateway itself vouches only for reaching
+//! the root group.
 //!
-//! A slow read proves nothing, since it may be waiting for a transaction, and neither does a quiet watch. Both lead to
+//! A slow request proves nothing, since it may be waiting for a transaction, and neither does a quiet watch. Both lead to
 //! a probe: a read that needs no rights and returns no data.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::base::command::CLIENT_INCARNATIONS;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::PARTITIONS_MAX;
 use crate::base::machine::Outcome;
+use crate::config::MachineKind;
 use crate::kv::op::Read;
-use crate::partitions::Routes;
+use crate::partitions::{ROOT_GROUP, Routes};
 use crate::protocol::Query;
 use crate::session::Consistency;
 
@@ -25,20 +28,25 @@ const QUIET: Duration = Duration::from_secs(3);
 const RECENT: Duration = Duration::from_secs(2);
 /// An unreachable partition is no longer probed when nothing has needed it for this long.
 const NEEDED_FOR: Duration = Duration::from_secs(60);
+/// A probe that takes this long is slow, and is followed by another.
+const SLOW_PROBE: Duration = Duration::from_millis(500);
+/// A partition is slow when all its probes have been slow for this long.
+const SLOW_FOR: Duration = Duration::from_millis(1_500);
+/// A slow partition is no longer probed when no request has had to wait for it for this long.
+const SLOW_NEEDED_FOR: Duration = Duration::from_secs(10);
 
 /// The probe of `partition` by the client with the id `node`. Its id is the partition's number, far below any ticket.
-pub fn probe(routes: &Routes, node: u64, partition: u16) -> Option<Query> {
-    // Preferably a key that nobody uses, because a read waits for the transactions on its key.
-    let mut keys =
-        routes.between(&[], None).iter().flat_map(|piece| [[&piece.from[..], &[0]].concat(), piece.from.clone()]);
-    let key = keys.find(|key| routes.owner(key) == partition)?;
-    Some(Query {
-        id: partition.into(),
-        consistency: Consistency::Linearizable as u8,
-        timeout_ms: PROBE_TIMEOUT.as_millis() as u32,
-        barrier: false,
-        body: Read::Session { key: key.into(), node, incarnation: CLIENT_INCARNATIONS }.encode().into(),
-    })
+pub fn probe(routes: &Routes, machine: MachineKind, node: u64, partition: u16) -> Option<Query> {
+    let (barrier, mut body) = (machine == MachineKind::Hosted, Bytes::new());
+    if !barrier {
+        // Preferably a key that nobody uses, because a read waits for the transactions on its key.
+        let pieces = routes.between(&[], None).iter();
+        let mut keys = pieces.flat_map(|piece| [[&piece.from[..], &[0]].concat(), piece.from.clone()]);
+        let key = keys.find(|key| routes.owner(key) == partition)?;
+        body = Read::Session { key: key.into(), node, incarnation: CLIENT_INCARNATIONS }.encode().into();
+    }
+    let (consistency, timeout_ms) = (Consistency::Linearizable as u8, PROBE_TIMEOUT.as_millis() as u32);
+    Some(Query { id: partition.into(), consistency, timeout_ms, barrier, body })
 }
 
 /// Whether the query with this id is a probe.
@@ -57,9 +65,21 @@ struct Partition {
     /// A read has failed since the last heartbeat.
     suspected: bool,
     due: bool,
-    in_flight: bool,
+    /// When the probe in flight was sent.
+    sent: Option<Instant>,
+    /// If the last probes were slow: when the first of them was sent, and how long the last one took.
+    slow: Option<(Instant, Duration)>,
     /// Why the last probe failed.
     failure: Option<Failure>,
+}
+
+impl Partition {
+    /// How long a probe takes, if the partition is slow but not unreachable.
+    fn latency(&self) -> Option<Duration> {
+        let (since, last) = self.slow.or(self.sent.map(|sent| (sent, Duration::ZERO)))?;
+        let is_slow = since.elapsed() >= SLOW_FOR && self.failure.is_none();
+        is_slow.then(|| self.sent.map_or(last, |sent| last.max(sent.elapsed())))
+    }
 }
 
 /// What is known about the partitions on the current connection. Sets of partitions are bit sets.
@@ -70,9 +90,9 @@ fn within(time: Option<Instant>, limit: Duration) -> bool {
     time.is_some_and(|time| time.elapsed() < limit)
 }
 
-/// The members of `set`, except for the root group.
+/// The members of `set`.
 pub fn numbers(set: u128) -> impl Iterator<Item = u16> {
-    (1..=PARTITIONS_MAX as u16).filter(move |number| set & (1 << number) != 0)
+    (0..=PARTITIONS_MAX as u16).filter(move |number| set & (1 << number) != 0)
 }
 
 impl Probes {
@@ -99,15 +119,15 @@ impl Probes {
         let partition = self.0.entry(number).or_default();
         let recent = within(partition.alive, RECENT);
         if !recent {
-            (partition.needed, partition.due) = (Some(Instant::now()), !partition.in_flight);
+            (partition.needed, partition.due) = (Some(Instant::now()), partition.sent.is_none());
         }
         recent
     }
 
-    /// Decides which probes are due, given the partitions with `slow` reads and those that are `watched`.
+    /// Decides which probes are due, given the partitions with `slow` requests and those that are `watched`.
     pub fn heartbeat(&mut self, slow: u128, watched: u128) {
         self.suspect(slow);
-        for number in numbers(watched) {
+        for number in numbers(watched).filter(|number| *number != ROOT_GROUP) {
             let partition = self.0.entry(number).or_default();
             partition.suspected |= !within(partition.alive, QUIET);
         }
@@ -117,17 +137,17 @@ impl Probes {
             } else if !within(partition.needed, NEEDED_FOR) {
                 partition.failure = None;
             }
-            partition.due |= !partition.in_flight && (partition.suspected || partition.failure.is_some());
+            partition.due |= partition.sent.is_none() && (partition.suspected || partition.failure.is_some());
             partition.suspected = false;
         }
     }
 
     /// The probes to send now, at most one in flight for each partition.
-    pub fn take(&mut self, routes: &Routes, node: u64) -> Vec<Query> {
+    pub fn take(&mut self, probe: impl Fn(u16) -> Option<Query>) -> Vec<Query> {
         let due = self.0.iter_mut().filter(|(_, partition)| partition.due);
         due.filter_map(|(number, partition)| {
-            let query = probe(routes, node, *number);
-            (partition.due, partition.in_flight) = (false, query.is_some());
+            let query = probe(*number);
+            (partition.due, partition.sent) = (false, query.as_ref().map(|_| Instant::now()));
             query
         })
         .collect()
@@ -136,12 +156,27 @@ impl Probes {
     /// Takes the answer to a probe; `None` if the gateway had no room for it.
     pub fn answered(&mut self, id: u64, outcome: Option<Outcome>) {
         let Some(partition) = self.0.get_mut(&(id as u16)) else { return };
-        partition.in_flight = false;
+        let slow = partition.sent.take().filter(|sent| sent.elapsed() >= SLOW_PROBE);
         match outcome {
-            Some(Err(failure)) if failure.code == Code::Unavailable => partition.failure = Some(failure),
+            Some(Err(failure)) if failure.code == Code::Unavailable => {
+                partition.failure = (id != u64::from(ROOT_GROUP)).then_some(failure);
+            }
             Some(_) => (partition.alive, partition.failure) = (Some(Instant::now()), None),
             None => {}
         }
+        let slow = slow.filter(|_| partition.failure.is_none() && within(partition.needed, SLOW_NEEDED_FOR));
+        partition.slow = slow.map(|sent| (partition.slow.map_or(sent, |(since, _)| since), sent.elapsed()));
+        partition.due |= partition.slow.is_some();
+    }
+
+    /// The partitions that the gateway serves slowly.
+    pub fn slow(&self) -> u128 {
+        self.0.iter().filter(|(_, partition)| partition.latency().is_some()).map(|(number, _)| 1u128 << number).sum()
+    }
+
+    /// How long a probe of the slowest one takes.
+    pub fn latency(&self) -> Duration {
+        self.0.values().filter_map(Partition::latency).max().unwrap_or_default()
     }
 
     /// The partitions whose last probe has failed.

@@ -31,8 +31,6 @@ use crate::transport::wire::Wire;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often deadlines are checked while there are any.
 const DEADLINES: Duration = Duration::from_millis(10);
-/// Unanswered commands of so many bytes take a second on a slow link.
-const UPLOAD_BUSY_BYTES: usize = 256 << 10;
 /// A connection that lasted this long resets the backoff.
 const STABLE: Duration = Duration::from_secs(2);
 
@@ -83,8 +81,7 @@ async fn stay_connected(state: &State, wire: Arc<dyn Wire>) -> Result<(), Failur
                 Err(failure) => (failure, None),
             },
             () = state.token.replaced() => (Failure::new(Code::Denied, "It has a new token."), None),
-            address = better_gateway(state, &dialer) => {
-                let problem = state.probes.lock().problem().unwrap_or_default();
+            (address, problem) = better_gateway(state, &dialer) => {
                 (Failure::new(Code::Unavailable, problem), Some(address))
             }
         };
@@ -185,7 +182,7 @@ async fn deadlines(state: &State) {
 fn expire(state: &State, now: Instant) {
     let advice =
         "The connection to the server is busy with this client's data. Allow more time, or transfer less at once.";
-    let busy = is_busy(state).then_some(advice);
+    let busy = state.is_busy().then_some(advice);
     for window in state.windows() {
         let (mut due, problem) = (window.pending.expire(now, |_| None), window.problem.lock().clone());
         explain(state, &mut due, problem.as_deref().or(busy));
@@ -195,15 +192,6 @@ fn expire(state: &State, now: Instant) {
     due.iter().for_each(|(ticket, ..)| state.reads.lock().expired(*ticket));
     explain(state, &mut due, busy);
     deliver(due, state.observer.as_ref());
-}
-
-/// Whether the cluster works as far as the client knows, but much data is on its way in either direction.
-fn is_busy(state: &State) -> bool {
-    let uploads =
-        |window: &Window| window.pending.in_flight().1 >= UPLOAD_BUSY_BYTES && window.problem.lock().is_none();
-    let led = state.view.borrow().gateway().is_some_and(|welcome| welcome.description.leader.is_some());
-    let downloads = state.download.lock().is_busy();
-    led && (downloads || state.windows().any(uploads))
 }
 
 /// Adds the cause to the errors of requests that ran out of time.

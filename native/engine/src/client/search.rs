@@ -1,13 +1,13 @@
-//! Looks for a gateway that reaches the partitions which the current one does not.
+//! Looks for a gateway that reaches the partitions which the current one does not, or that is much faster.
 //!
-//! Candidates are probed over a second connection while the first keeps working. A partition that is down everywhere
-//! therefore costs the client neither its connection nor its cursors.
+//! Candidates are probed over a second connection while the first keeps working. A partition that is down or slow
+//! everywhere therefore costs the client neither its connection nor its cursors.
 
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::dial::{Dialer, Dialled};
 use super::probes::{PROBE_TIMEOUT, numbers, probe};
@@ -18,15 +18,49 @@ use crate::protocol::{Request, Response};
 /// The pause after a search without a result doubles from the first of these to the second.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A candidate must be this many times as fast as a slow gateway.
+const MARGIN: u32 = 3;
 
-/// Returns the address of a better gateway, once the client needs one and there is one.
-pub async fn better_gateway(state: &State, dialer: &Dialer<'_>) -> String {
+/// What is wrong with some partitions at the current gateway.
+#[derive(Clone, Copy)]
+enum Symptom {
+    Unreachable,
+    Slow,
+}
+
+impl Symptom {
+    /// The partitions that have it.
+    fn partitions(self, state: &State) -> u128 {
+        match self {
+            Symptom::Unreachable => state.probes.lock().unreachable(),
+            // A client that is behind its own data would only have to transfer it again.
+            Symptom::Slow if state.is_busy() || !state.has_leader() => 0,
+            Symptom::Slow => state.probes.lock().slow(),
+        }
+    }
+}
+
+/// Returns the address of a better gateway and the reason to move, once the client needs one and there is one.
+pub async fn better_gateway(state: &State, dialer: &Dialer<'_>) -> (String, String) {
+    tokio::select! {
+        biased;
+        address = search(state, dialer, Symptom::Unreachable) => {
+            (address, state.probes.lock().problem().unwrap_or_default())
+        }
+        address = search(state, dialer, Symptom::Slow) => (address, "Another server answers much faster.".into()),
+    }
+}
+
+async fn search(state: &State, dialer: &Dialer<'_>, symptom: Symptom) -> String {
     let mut pause = PAUSE_MIN;
     loop {
-        if unreachable(state) == 0 {
-            pause = PAUSE_MIN;
+        let idle_since = Instant::now();
+        while symptom.partitions(state) == 0 {
             state.probed.notified().await;
-            continue;
+        }
+        // The symptoms of an overloaded cluster come and go, and all its clients have them.
+        if idle_since.elapsed() > pause {
+            pause = PAUSE_MIN;
         }
         // One address may stand for all members.
         let members = state.view.borrow().gateway().map_or(0, |welcome| welcome.description.members.len());
@@ -35,7 +69,8 @@ pub async fn better_gateway(state: &State, dialer: &Dialer<'_>) -> String {
         let mut trials = FuturesUnordered::new();
         for turn in 0..addresses.len().max(members) {
             let index = turn % addresses.len();
-            trials.push(is_better(state, dialer, &addresses[index]).map(move |better| better.then_some(index)));
+            let trial = is_better(state, dialer, &addresses[index], symptom);
+            trials.push(trial.map(move |better| better.then_some(index)));
         }
         while let Some(found) = trials.next().await {
             if let Some(index) = found {
@@ -47,10 +82,6 @@ pub async fn better_gateway(state: &State, dialer: &Dialer<'_>) -> String {
     }
 }
 
-fn unreachable(state: &State) -> u128 {
-    state.probes.lock().unreachable()
-}
-
 /// The partitions in which the client has watches, a session or requests.
 fn in_use(state: &State) -> u128 {
     let written = state.windows().filter(|one| *one.session_writes.borrow() > 0 || one.pending.in_flight().0 > 0);
@@ -60,19 +91,23 @@ fn in_use(state: &State) -> u128 {
 }
 
 /// A candidate must not lose a partition that works here, or the client would go back and forth.
-async fn is_better(state: &State, dialer: &Dialer<'_>, address: &str) -> bool {
+async fn is_better(state: &State, dialer: &Dialer<'_>, address: &str, symptom: Symptom) -> bool {
     let current = state.view.borrow().gateway().map(|welcome| welcome.server.clone());
     let trial = async {
         let candidate = dialer.dial(address).await?;
         if current.as_ref() == Some(&candidate.2.server) {
             return Ok(false);
         }
-        let asked = (unreachable(state) | in_use(state)) & !1;
-        let reached = reached(state, candidate, asked).await?;
+        let (asked, limit) = match symptom {
+            Symptom::Unreachable => ((symptom.partitions(state) | in_use(state)) & !1, PROBE_TIMEOUT * 2),
+            Symptom::Slow => (symptom.partitions(state) | in_use(state), state.probes.lock().latency() / MARGIN),
+        };
+        let reached = reached(state, candidate, asked, Instant::now() + limit).await?;
         // Looked up again, because a partition that has just elected a leader is no reason to move.
-        sleep(if reached & unreachable(state) == 0 { Duration::ZERO } else { PAUSE_MIN }).await;
-        let missing = unreachable(state);
-        Ok::<_, Failure>(reached & missing != 0 && asked & !missing & !reached == 0)
+        sleep(if reached & symptom.partitions(state) == 0 { Duration::ZERO } else { PAUSE_MIN }).await;
+        let affected = symptom.partitions(state);
+        let working = asked & !affected & !Symptom::Unreachable.partitions(state);
+        Ok::<_, Failure>(reached & affected != 0 && working & !reached == 0)
     };
     match timeout(PROBE_TIMEOUT * 2, trial).await {
         Ok(Ok(better)) => return better,
@@ -82,18 +117,19 @@ async fn is_better(state: &State, dialer: &Dialer<'_>, address: &str) -> bool {
     false
 }
 
-/// Those of the partitions `asked` that answer through `candidate`.
-async fn reached(state: &State, candidate: Dialled, asked: u128) -> Result<u128, Failure> {
+/// Those of the partitions `asked` that answer through `candidate` before `deadline`.
+async fn reached(state: &State, candidate: Dialled, asked: u128, deadline: Instant) -> Result<u128, Failure> {
     let (mut inbound, mut outbound, welcome) = candidate;
     let (mut open, mut reached) = (0, 0);
-    for query in numbers(asked).filter_map(|number| probe(&welcome.routes, state.id, number)) {
+    for query in numbers(asked).filter_map(|number| probe(&welcome.routes, state.config.machine, state.id, number)) {
         outbound.push(&Request::Read(query))?;
         open += 1;
     }
     outbound.flush().await?;
-    while open > 0 {
-        let response: Response = inbound.next().await?;
-        if let Response::Read(id, outcome) = response {
+    while open > 0
+        && let Ok(response) = timeout_at(deadline, inbound.next::<Response>()).await
+    {
+        if let Response::Read(id, outcome) = response? {
             open -= 1;
             let number = numbers(asked).find(|number| u64::from(*number) == id && matches!(outcome, Some(Ok(_))));
             reached |= number.map_or(0, |number| 1u128 << number);

@@ -32,6 +32,9 @@ use crate::protocol::{REQUIRED_CLUSTER_VERSION, Welcome};
 use crate::runtime::chance::{Moment, fill_random};
 use crate::runtime::watch;
 
+/// Unanswered commands of so many bytes take a second on a slow link.
+const UPLOAD_BUSY_BYTES: usize = 256 << 10;
+
 /// The client's commands for the root group or for one partition.
 #[derive(Default)]
 pub struct Window {
@@ -123,7 +126,7 @@ pub struct State {
     pub submitted: Notify,
     /// Wakes all waiters at each heartbeat.
     pub heartbeat: Notify,
-    /// Notified when a probe has been answered.
+    /// Notified when a probe has been answered, or has been waiting for another heartbeat.
     pub probed: Notify,
     /// Notified when the client has joined a restored cluster.
     pub rejoined: Notify,
@@ -243,6 +246,19 @@ impl State {
     pub fn in_flight(&self) -> usize {
         let commands: usize = self.windows().map(|window| window.pending.in_flight().0).sum();
         self.requests.len() + self.router.in_flight().0 + commands
+    }
+
+    /// Whether the client is connected, and its gateway knows a leader.
+    pub fn has_leader(&self) -> bool {
+        self.view.borrow().gateway().is_some_and(|welcome| welcome.description.leader.is_some())
+    }
+
+    /// Whether the cluster works as far as the client knows, but much data is on its way in either direction.
+    pub fn is_busy(&self) -> bool {
+        let uploads =
+            |window: &Window| window.pending.in_flight().1 >= UPLOAD_BUSY_BYTES && window.problem.lock().is_none();
+        let downloads = self.download.lock().is_busy();
+        self.has_leader() && (downloads || self.windows().any(uploads))
     }
 
     /// Delivers answers.

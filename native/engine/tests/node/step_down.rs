@@ -3,38 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use quorate_engine::NodeConfig;
 use quorate_engine::kv::op::{Life, Txn};
 use quorate_engine::node::Node;
 use quorate_engine::partitions::Layout;
-use quorate_engine::surroundings::{Delays, Stage};
+use quorate_engine::surroundings::Stage;
 use tokio::time::Instant;
 
 use crate::support::fleet::{Fleet, await_node, logged, members, pass, pause, put, simulate};
 use crate::support::inbox::Inbox;
+use crate::support::slow_disk::Disk;
 use crate::support::store::outcome;
 
 /// The default election timeout.
 const T: Duration = Duration::from_millis(500);
 const FOREVER: Duration = Duration::from_secs(3600);
-
-/// A disk on which one stage of work takes as long as the test says.
-#[derive(Clone, Default)]
-struct Disk(Arc<Mutex<Option<(Stage, Duration)>>>);
-
-impl Delays for Disk {
-    fn pass(&self, stage: Stage) -> BoxFuture<'static, ()> {
-        let (disk, begun) = (self.clone(), Instant::now());
-        let is_held = move || disk.0.lock().is_some_and(|(slow, takes)| slow == stage && begun.elapsed() < takes);
-        Box::pin(async move {
-            while is_held() {
-                pause(50).await;
-            }
-        })
-    }
-}
 
 struct Scene {
     fleet: Fleet,
@@ -43,7 +26,7 @@ struct Scene {
 
 impl Scene {
     fn slow(&self, names: &str, delay: Option<(Stage, Duration)>) {
-        self.disks.iter().filter(|(name, _)| names.contains(*name)).for_each(|(_, disk)| *disk.0.lock() = delay);
+        self.disks.iter().filter(|(name, _)| names.contains(*name)).for_each(|(_, disk)| disk.set(delay));
     }
 
     fn term(&self, name: &str) -> u64 {

@@ -14,6 +14,7 @@ mod rejoining;
 mod renewals;
 mod rerouting;
 mod routing;
+mod slow_gateways;
 mod split_reads;
 pub mod support;
 mod tokens;

@@ -8,6 +8,7 @@ pub mod host;
 pub mod inbox;
 pub mod inline;
 pub mod network;
+pub mod slow_disk;
 pub mod status;
 pub mod store;
 
