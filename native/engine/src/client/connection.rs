@@ -134,12 +134,16 @@ impl Connection<'_> {
                 }
             }
             Response::Written(partition, result) => {
-                let reply = self.writing.remove(&partition).map(|(reply, _)| reply);
+                let write = self.writing.remove(&partition);
+                let (reply, sent) = write.ok_or_else(|| Failure::invalid("The server answered an unknown write."))?;
+                if sent.elapsed() >= SLOW {
+                    state.probes.lock().suspect(1 << partition);
+                }
                 if matches!(&result, Ok(Written::Executed(all)) if all.iter().any(|(_, index, _)| *index > 0)) {
                     state.probes.lock().written(partition);
                 }
                 // The writer waits for as long as this connection lasts.
-                drop(reply.ok_or_else(|| Failure::invalid("The server answered an unknown write."))?.send(result));
+                drop(reply.send(result));
             }
             Response::Read(id, outcome) if is_probe(id) => {
                 state.probes.lock().answered(id, outcome);

@@ -1,8 +1,8 @@
 //! Finds out which partitions the gateway cannot reach, or serves slowly. The gateway itself vouches only for reaching
 //! the root group.
 //!
-//! A slow request proves nothing, since it may be waiting for a transaction, and neither does a quiet watch. Both lead to
-//! a probe: a read that needs no rights and returns no data.
+//! A slow request proves nothing, since it may be waiting for a transaction, and neither does a quiet watch. Both lead
+//! to a probe: a read that needs no rights and returns no data.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,7 +62,7 @@ struct Partition {
     needed: Option<Instant>,
     /// The position of its watches.
     upto: u64,
-    /// A read has failed since the last heartbeat.
+    /// A request has failed or was slow since the last heartbeat.
     suspected: bool,
     due: bool,
     /// When the probe in flight was sent.
@@ -96,7 +96,7 @@ pub fn numbers(set: u128) -> impl Iterator<Item = u16> {
 }
 
 impl Probes {
-    /// A read of these partitions has failed.
+    /// A request to these partitions has failed, or was slow.
     pub fn suspect(&mut self, set: u128) {
         numbers(set).for_each(|number| self.0.entry(number).or_default().suspected = true);
     }

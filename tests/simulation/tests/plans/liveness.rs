@@ -124,6 +124,12 @@ fn a_leader_makes_way_when_one_follower_finds_its_link_congested() {
     assert!(hold(&Plan::new(LIVENESS.start - 1 + 148)).elections >= 2, "the leader stayed");
 }
 
+// Each round of the connection waits for the lease on the tokens, and ends with something to send.
+#[test]
+fn a_client_leaves_a_gateway_that_stays_behind_but_never_falls_silent() {
+    hold(&Plan::new(LIVENESS.start - 1 + 741));
+}
+
 #[test]
 fn liveness_seeds_hold() {
     for number in [4, 24] {

@@ -72,6 +72,10 @@ pub async fn serve(
             _ = routes.changed() => {}
             () = connection.watches.advanced() => {}
         }
+        // If every round ends with something to flush, the select never gets as far as the heartbeat.
+        if heartbeat.changed().now_or_never().is_some() {
+            connection.check_health(inbound)?;
+        }
         // Takes what has already arrived, so that the reads share a barrier. This also keeps a stream of watch events
         // from starving the requests.
         inbound.drain(&mut requests)?;

@@ -93,8 +93,8 @@ pub fn removed_error(core: &Core, members: &str) -> Failure {
     Failure::new(Code::Unavailable, message)
 }
 
-/// True when a member should have heard of a leader by now; `None` when the core has stopped. `led_at` is when this node
-/// last led, or started.
+/// True when a member should have heard of a leader by now; `None` when the core has stopped. `led_at` is when this
+/// node last led, or started.
 async fn hears_nobody(core: &Core, raft: &RaftNode, led_at: &mut Instant) -> Option<bool> {
     let state =
         raft.with_raft_state(|state| (state.server_state, state.membership_state.effective().log_id().is_some()));

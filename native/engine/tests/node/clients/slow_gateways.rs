@@ -3,18 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use quorate_engine::client::Client;
 use quorate_engine::surroundings::Stage;
 use tokio::time::Instant;
 
 use super::support::{LAYOUTS, increment, run};
-use crate::support::fleet::{Fleet, pass, pause, put};
+use crate::support::fleet::{Fleet, logged, pass, pause, put};
 use crate::support::inline::NAMES;
 use crate::support::slow_disk::Disk;
 use crate::support::store::number;
 
-/// Below the limit of a stall.
-const SLOW: Option<(Stage, Duration)> = Some((Stage::Apply, Duration::from_millis(1_400)));
+/// Neither a stall, nor so slow that the gateway's lease on the tokens runs out.
+const SLOW: Option<(Stage, Duration)> = Some((Stage::Apply, Duration::from_millis(600)));
 
 /// Restarts the servers `names` on one disk whose speed the test controls, and lets a lead.
 async fn share_disk(fleet: &mut Fleet, names: &[&str]) -> Disk {
@@ -58,8 +59,9 @@ fn a_client_moves_once_from_a_gateway_that_stays_behind() {
         let client = fleet.connect_at("c", &NAMES).await;
         increment(&client).await.unwrap();
         disk.set(SLOW);
-        assert!(work(fleet, &client, 5).await < Duration::from_millis(100), "{}", client.status());
-        work(fleet, &client, 20).await;
+        let log = logged(work(fleet, &client, 8).map(drop)).await;
+        assert!(log.contains("Another server answers much faster."), "{log}");
+        assert!(work(fleet, &client, 10).await < Duration::from_millis(100), "{}", client.status());
         assert_eq!(client.report().reconnects, 1);
         assert!(!fleet.node("c").report().stalled);
         disk.set(None);
@@ -72,8 +74,8 @@ fn a_client_stays_when_it_knows_no_faster_gateway() {
         run(LAYOUTS[0], async |fleet| {
             let disk = share_disk(fleet, slow).await;
             let client = fleet.connect_at("c", known).await;
-            disk.set(Some((Stage::Apply, Duration::from_millis(900))));
-            assert!(work(fleet, &client, 40).await >= Duration::from_millis(900));
+            disk.set(SLOW);
+            assert!(work(fleet, &client, 20).await >= Duration::from_millis(600));
             assert_eq!(client.report().reconnects, 0);
             disk.set(None);
         });
