@@ -131,6 +131,11 @@ fn a_client_leaves_a_gateway_that_stays_behind_but_never_falls_silent() {
 }
 
 #[test]
+fn a_leader_with_slow_links_is_not_succeeded_by_another() {
+    hold(&Plan::new(LIVENESS.start - 1 + 73));
+}
+
+#[test]
 fn liveness_seeds_hold() {
     for number in [4, 24] {
         hold(&Plan::new(LIVENESS.start - 1 + number));

@@ -38,6 +38,8 @@ pub struct Health {
     unfit: Mutex<BTreeMap<u64, Instant>>,
     /// The last report of a congested link to this server, and until when it counts.
     congestion: Mutex<Option<(Congestion, Instant)>>,
+    /// Until when a failed trial of this server's links counts.
+    slow_links: Mutex<Option<Instant>>,
     overdue_index: Mutex<Option<u64>>,
 }
 
@@ -97,6 +99,16 @@ impl Health {
     /// Removes the last report, and returns it if it still counts.
     pub fn take_congestion(&self) -> Option<Congestion> {
         self.congestion.lock().take().filter(|(_, until)| Instant::now() < *until).map(|(report, _)| report)
+    }
+
+    /// Notes whether this server's links to a quorum have `passed` a trial. A failure counts for `ttl`.
+    pub fn note_link_trial(&self, passed: bool, ttl: Duration) {
+        *self.slow_links.lock() = (!passed).then(|| Instant::now() + ttl);
+    }
+
+    /// Whether this server's links have failed their last trial, lately.
+    pub fn has_slow_links(&self) -> bool {
+        self.slow_links.lock().is_some_and(|until| Instant::now() < until)
     }
 
     /// On a leader: a log index that every working voter has had ample time to receive.

@@ -1,7 +1,8 @@
 //! Tells a server that this one's link to it is congested, so that it gives up the groups that it leads (`bottleneck`).
 //!
 //! A leader that commits through other followers cannot notice that. The fault may as well be on this side, so this
-//! server first passes a trial of its other links. It then sends its report through those, too.
+//! server first passes a trial of its other links. It then sends its report through those, too. A server that fails the
+//! trial lets the others stand for election first.
 //!
 //! Times are in periods, see [`watchdog::period`].
 
@@ -148,6 +149,7 @@ async fn report(
     }
     let helpers = trial::fast_quorum(core, &raft, trial, |id| id != target && is_fast(id)).await;
     tracing::debug!("{} tried its links without {target:x}, with {trial:?}: {helpers:?}.", core.config.name);
+    core.health.note_link_trial(helpers.is_some(), period * PAUSE_MAX);
     let body = encode(&Congestion { target, reporter: *raft.node_id(), trial }).ok()?;
     let mut calls = Vec::new();
     for id in helpers? {

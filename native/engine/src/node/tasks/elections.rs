@@ -5,7 +5,8 @@
 //! in which it votes for nobody else. If no leader is known, or after a lost round, it asks again 1 to 2 election timeouts
 //! later: that leaves time for the answers and for the news of a winner, and a random part that separates the candidates.
 //!
-//! An unfit node waits two election timeouts longer, so that a fit one wins if it can. It still votes.
+//! An unfit node waits two election timeouts longer, so that a fit one wins if it can. It still votes. A node whose
+//! links have proved slow waits one longer.
 //!
 //! A restarted node may still be bound to its former leader by a promise. So it asks that leader: if it no longer leads, as
 //! after a restart of all nodes, this node stands at once; else after one election timeout at the earliest.
@@ -36,6 +37,8 @@ use crate::transport::PeerStats;
 const LOOKS: u32 = 8;
 /// An unfit node stands this many election timeouts later. Not never: it may have the only complete log.
 const UNFIT_DELAY: f64 = 2.0;
+/// A node with slow links stands just after the others. Their trials may have failed too, under a load that is over.
+const SLOW_LINKS_DELAY: f64 = 1.0;
 /// How often round trips are compared with the election timeout.
 const ROUND_TRIPS_LOOK: Duration = Duration::from_secs(1);
 /// The same advice on the election timeout is repeated only after round trips were fast for this long.
@@ -62,12 +65,13 @@ struct Timer {
     chance: f64,
     /// When it last asked for votes, unless a leader was heard of since.
     asked: Option<Instant>,
-    unfit: bool,
+    /// How much later than the others this node stands.
+    delay: f64,
 }
 
 impl Timer {
     fn new(timeout: Duration) -> Timer {
-        Timer { timeout, chance: chance(), asked: None, unfit: false }
+        Timer { timeout, chance: chance(), asked: None, delay: 0.0 }
     }
 
     /// Whether to ask for votes, now that it is `now`.
@@ -98,7 +102,7 @@ impl Timer {
 
     /// When to ask for votes; `None` for at once.
     fn due(&self, seen: Seen) -> Option<Instant> {
-        let delay = if self.unfit && !seen.alone { UNFIT_DELAY } else { 0.0 };
+        let delay = if seen.alone { 0.0 } else { self.delay };
         let wait = |least: f64, more: f64| self.timeout.mul_f64(delay + least + more * self.chance);
         let again = self.asked.map(|asked| asked + wait(1.0, 1.0));
         if seen.alone {
@@ -130,13 +134,25 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
         // A core that stopped is reported by its own watch.
         let Some(seen) = look(&raft, started).await else { return std::future::pending().await };
         let now = Instant::now();
-        timer.unfit = core.health.is_unfit() || core.problems.has(Problem::Slow);
+        timer.delay = delay(&core);
         // The only voter needs no pre-vote.
         if timer.is_due(seen, now) && raft.trigger().elect(!seen.alone).await.is_err() {
             return std::future::pending().await;
         }
         let changed = metrics.changed().then(|_| jitter());
         let _due_or_changed = tokio::time::timeout(timer.pause(seen, now), changed).await;
+    }
+}
+
+/// How much later than the others this node stands, in election timeouts.
+fn delay(core: &Core) -> f64 {
+    let server = core.parent.upgrade();
+    if core.health.is_unfit() || core.problems.has(Problem::Slow) {
+        UNFIT_DELAY
+    } else if server.as_deref().unwrap_or(core).health.has_slow_links() {
+        SLOW_LINKS_DELAY
+    } else {
+        0.0
     }
 }
 
@@ -272,7 +288,7 @@ mod tests {
     }
 
     fn timer(chance: f64) -> Timer {
-        Timer { timeout: TIMEOUT, chance, asked: None, unfit: false }
+        Timer { timeout: TIMEOUT, chance, asked: None, delay: 0.0 }
     }
 
     #[test]
@@ -295,7 +311,7 @@ mod tests {
     fn an_unfit_node_stands_after_all_fit_ones_unless_it_is_alone() {
         let begun = Instant::now();
         let led = Seen { may_stand: true, alone: false, led: true, heard: Some(begun) };
-        let unfit = || Timer { unfit: true, ..timer(0.0) };
+        let unfit = || Timer { delay: UNFIT_DELAY, ..timer(0.0) };
         assert!(!unfit().is_due(led, begun + ms(319)));
         assert!(unfit().is_due(led, begun + ms(321)));
         assert!(unfit().is_due(Seen { alone: true, ..led }, begun + ms(100)));
