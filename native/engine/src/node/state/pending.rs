@@ -505,6 +505,7 @@ impl Pending {
         let mut window = self.window.lock();
         window.closed = true;
         let base = window.base;
+        window.next_send = base;
         window.count = 0;
         window.bytes = 0;
         window.handed.clear();

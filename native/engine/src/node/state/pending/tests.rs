@@ -119,6 +119,15 @@ fn each_submission_is_answered_exactly_once() {
 }
 
 #[test]
+fn a_closed_window_has_nothing_to_send() {
+    let pending = pending();
+    submit(&pending, b"x");
+    assert_eq!(take(&pending, 9, 100).len(), 1);
+    assert_eq!(pending.close().len(), 1);
+    assert!(take(&pending, 9, 100).is_empty());
+}
+
+#[test]
 fn a_command_waits_for_its_level_and_holds_up_no_other() {
     let pending = pending();
     let new = |timeout| pending.submit(Bytes::new(), 1, timeout, Reply::Observer).unwrap();
