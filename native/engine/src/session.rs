@@ -194,6 +194,10 @@ numbered! {
         /// Confirms that the directory is an up-to-date copy, see [`crate::datadir::confirm_copy`]. Empty body → `copy
         /// u8`.
         ConfirmCopy = 23,
+        /// Reads a backup's keys, in order: `scratch text · prefix bytes` starts a scan and an empty body continues it
+        /// → `more u8 · (key bytes · value bytes · expiry bytes)*`, possibly with no entry. The expiry is that of
+        /// [`crate::kv::op::Read::Expiry`]. `scratch` is an empty directory that lasts as long as the session.
+        Export = 42,
         /// Empty body → an EDN map of limits, and `:routes`, from the first key of each range, in hex, to its
         /// partition. `:routes-version` grows with each of the `:splits`, which are maps of `:parent :child :sealed`.
         /// For a backup: the `:replicas` and `:split-keys`, in hex, that its store was created with, if any.

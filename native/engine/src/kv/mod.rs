@@ -7,7 +7,8 @@
 //! - `state`: the current state, which is a write buffer on top of the storage;
 //! - `watch`: recent changes and their subscribers;
 //! - `commands`: the rules of transactions, expiry, queues and logs;
-//! - `snapshot`, `reader` and `machine`: what the rest of the engine calls.
+//! - `snapshot`, `reader` and `machine`: what the rest of the engine calls;
+//! - `saved`: reading keys straight from snapshots.
 
 pub mod op;
 
@@ -19,6 +20,7 @@ mod reader;
 mod record;
 pub(crate) mod remote_watch;
 mod reshape;
+mod saved;
 mod snapshot;
 pub(crate) mod split_history;
 mod state;
@@ -35,6 +37,7 @@ pub use machine::KvMachine;
 pub use reader::{Counting, KvReader};
 pub use record::mark::SessionId;
 pub(crate) use reshape::{Shape, empty_snapshot, reshape_snapshot};
+pub(crate) use saved::{OpenPayload, SavedGroup, SavedStore};
 pub(crate) use snapshot::renumber_snapshot;
 pub(crate) use state::agenda::NextTick;
 pub use state::shared::Usage;

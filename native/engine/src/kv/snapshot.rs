@@ -112,15 +112,15 @@ pub struct Loaded {
 }
 
 /// Reads a payload. Allocates no more than the limits of keys and values allow.
-pub struct PayloadReader<'a> {
-    input: io::BufReader<&'a mut dyn io::Read>,
+pub struct PayloadReader<R> {
+    input: io::BufReader<R>,
     /// The revision of the state.
     pub revision: u64,
 }
 
-impl<'a> PayloadReader<'a> {
+impl<R: io::Read> PayloadReader<R> {
     /// Reads the header. Fails with `Corrupt` when it is invalid, `Io` when reading fails.
-    pub fn begin(input: &'a mut dyn io::Read) -> Result<PayloadReader<'a>, Failure> {
+    pub fn begin(input: R) -> Result<PayloadReader<R>, Failure> {
         let mut reader = PayloadReader { input: io::BufReader::new(input), revision: 0 };
         if reader.array::<4>()? != *MAGIC {
             return Err(Failure::new(

@@ -165,7 +165,7 @@ impl Session for NodeSession {
             Op::Parameters => {
                 Ok(parameters(self.node.core().links().map(|links| links.routes()).as_deref()).into_bytes())
             }
-            Op::Verify | Op::Describe | Op::Recover | Op::Restore | Op::ConfirmCopy => {
+            Op::Verify | Op::Describe | Op::Recover | Op::Restore | Op::ConfirmCopy | Op::Export => {
                 Err(Failure::invalid("This is only possible for the data directory of a stopped node."))
             }
             _ => self.coordinator.control(op, body)?.ok_or_else(|| Failure::invalid(format!("A node has no {op:?}."))),

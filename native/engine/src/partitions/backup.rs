@@ -21,7 +21,7 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::BACKUP_PIECE_BYTES_MAX;
 use crate::base::machine::Notes;
 use crate::raft_types::SnapshotMeta;
-use crate::snapshot::{OpenSnapshot, SnapshotDir, SnapshotWriter};
+use crate::snapshot::{OpenSnapshot, Payload, SnapshotDir, SnapshotWriter};
 
 const LAYOUT_KEY: &[u8] = b"backup of partitions";
 const SPLITS_KEY: &[u8] = b"splits";
@@ -122,13 +122,45 @@ pub fn part(backup: &OpenSnapshot, contents: &Contents, number: u16) -> Result<(
         copy_state(&mut payload, &mut io::sink())?;
     }
     let head = read_head(&mut payload)?;
-    Ok((head, State { piece: io::Cursor::new(read_piece(&mut payload)?), payload }))
+    Ok((head, State::begin(payload)?))
+}
+
+/// Where the state of one group begins in a backup.
+pub struct Part(Payload);
+
+impl Part {
+    /// The state, without reading the parts before it. Fails with `Corrupt`, `Io`.
+    pub fn state(&self) -> Result<impl Read + Send + use<>, Failure> {
+        State::begin(self.0.clone())
+    }
+}
+
+/// Calls `visit` with the number, the position and the state of each group in `backup`; it must read the state to its
+/// end. Fails as `visit` does, and with `Corrupt`, `Io`.
+pub fn each_part(
+    backup: &OpenSnapshot,
+    contents: &Contents,
+    mut visit: impl FnMut(u16, Part, &mut dyn Read) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut payload = backup.payload()?;
+    for number in (1..=contents.routes.partitions()).chain([ROOT_GROUP]) {
+        read_head(&mut payload)?;
+        let part = Part(payload.clone());
+        visit(number, part, &mut State::begin(&mut payload)?)?;
+    }
+    Ok(())
 }
 
 /// Reads the state of one part.
 struct State<R> {
     piece: io::Cursor<Vec<u8>>,
     payload: R,
+}
+
+impl<R: Read> State<R> {
+    fn begin(mut payload: R) -> Result<State<R>, Failure> {
+        Ok(State { piece: io::Cursor::new(read_piece(&mut payload)?), payload })
+    }
 }
 
 impl<R: Read> Read for State<R> {

@@ -151,7 +151,7 @@ fn damaged(file: &SnapshotFile, offset: u64, why: impl std::fmt::Display) -> Fai
 }
 
 /// Reads the payload of a snapshot; see [`OpenSnapshot::payload`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Payload {
     file: SnapshotFile,
     offset: u64,

@@ -15,13 +15,14 @@ use crate::base::error::Failure;
 use crate::base::meter::{Meter, Phase};
 use crate::consensus::log::OfflineLog;
 use crate::datadir::confirm_copy;
+use crate::kv::SavedStore;
 use crate::node::apply::history::{self, Source};
 use crate::partitions::{backup, hex};
 use crate::raft_types::Entry;
 use crate::session::{Kind, Op, Polled, Queue, Session};
 use crate::snapshot::{Older, open_metered};
 use crate::stopped::offline::{Offline, Part};
-use crate::stopped::{describe, recovery};
+use crate::stopped::{describe, export, recovery};
 
 /// A page ends with the first log entry that brings it to this size.
 const PAGE_BYTES: usize = 1 << 20;
@@ -29,6 +30,7 @@ const PAGE_BYTES: usize = 1 << 20;
 struct Archive {
     dir: PathBuf,
     opened: Mutex<Option<Arc<Opened>>>,
+    saved: Mutex<Option<SavedStore>>,
     meter: Meter,
 }
 
@@ -40,7 +42,8 @@ struct Opened {
 /// A session for the data directory `dir`. Its requests fail with `Locked` while a node uses the directory, `Invalid`
 /// when it is no data directory, `Corrupt` and `Io`.
 pub fn open(dir: &Path) -> Arc<dyn Session> {
-    Arc::new(Archive { dir: dir.to_path_buf(), opened: Mutex::default(), meter: Meter::default() })
+    let (opened, saved, meter) = Default::default();
+    Arc::new(Archive { dir: dir.to_path_buf(), opened, saved, meter })
 }
 
 impl Archive {
@@ -52,6 +55,22 @@ impl Archive {
         let offline = Offline::open(&self.dir)?;
         let log = offline.log()?;
         Ok(opened.insert(Arc::new(Opened { offline, log })).clone())
+    }
+
+    /// See [`Op::Export`].
+    fn export(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
+        let (mut saved, mut reader) = (self.saved.lock(), Reader::new(body));
+        // Taken, so that no page can follow a failure.
+        let mut store = saved.take();
+        if reader.remaining() > 0 {
+            let (scratch, prefix) = (reader.bytes()?, reader.bytes()?);
+            let opened = store.take().map_or_else(|| export::open(&self.dir, path(&scratch)?, &self.meter), Ok)?;
+            store.insert(opened).scan(&prefix, &self.meter);
+        }
+        let mut store = store.ok_or_else(|| Failure::invalid("No export is in progress."))?;
+        let page = store.page()?;
+        *saved = Some(store);
+        Ok(page)
     }
 }
 
@@ -174,6 +193,7 @@ impl Session for Archive {
                 let revision = revision(fields.next().unwrap_or_default())?;
                 Ok(recovery::restore_metered(backup, &self.dir, revision, &self.meter)?.to_le_bytes().to_vec())
             }
+            Op::Export => self.export(body),
             Op::Progress => Ok(Phase::edn(self.meter.read())),
             Op::ConfirmCopy => Ok(vec![confirm_copy(&self.dir)?.into()]),
             _ => Err(Failure::invalid(
@@ -184,5 +204,6 @@ impl Session for Archive {
 
     fn close(&self) {
         self.opened.lock().take();
+        self.saved.lock().take();
     }
 }

@@ -45,6 +45,7 @@
 (def ^:const op-recover 19)
 (def ^:const op-restore 20)
 (def ^:const op-confirm-copy 23)
+(def ^:const op-export 42)
 (def ^:const op-parameters 25)
 (def ^:const op-results 26)
 (def ^:const op-try-read 27)

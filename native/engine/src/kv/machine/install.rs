@@ -50,7 +50,7 @@ impl KvMachine {
         &mut self,
         store: &mut Store,
         index: u64,
-        payload: &mut PayloadReader,
+        payload: &mut PayloadReader<impl io::Read>,
         notes: &[Note],
     ) -> Result<(), Failure> {
         self.shared.visible.write().mode = Mode::Installing;

@@ -22,10 +22,11 @@ use crate::kv::commands::execute::entry;
 use crate::kv::commands::expiry::{self, Lives};
 use crate::kv::commands::queues;
 use crate::kv::op::{CountAnswer, Entry, GetAnswer, Keys, Read, Routed, ScanWriter};
+use crate::kv::record::clock::{CLOCK, Clock};
 use crate::kv::record::coordination::{Bounds, bounds};
 use crate::kv::record::mark::SessionId;
 use crate::kv::record::totals;
-use crate::kv::record::{DATA, Record, TOTAL, just_after, key_in};
+use crate::kv::record::{DATA, EXPIRY, Record, TOTAL, just_after, key_in};
 use crate::kv::state::agenda::NextTick;
 use crate::kv::state::behind::{Behind, guarded_read};
 use crate::kv::state::coordination::Unsettled;
@@ -227,7 +228,8 @@ fn expiry(visible: &Visible, key: &[u8]) -> Result<Vec<u8>, Failure> {
     let view = visible.view()?;
     let found = view.get(&key_in(DATA, key))?.map(|stored| {
         let Record { create, modified, .. } = Record::parse(&stored)?;
-        expiry::describe(&view, &stored).map(|value| Entry { create, modified, value })
+        let clock = || Clock::of(&view.get(&key_in(EXPIRY, CLOCK))?);
+        expiry::describe(&stored, clock).map(|value| Entry { create, modified, value })
     });
     Ok(GetAnswer { revision: visible.revision, found: found.transpose()? }.encode())
 }

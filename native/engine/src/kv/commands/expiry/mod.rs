@@ -47,11 +47,10 @@ use crate::kv::commands::split::change_log;
 use crate::kv::commands::waiters;
 use crate::kv::op::{Footprint, ImportPhase, KeyRange, Keys, Life, Upkeep};
 use crate::kv::record::SharedBytes;
-use crate::kv::record::clock::{CLOCK, Clock};
+use crate::kv::record::clock::Clock;
 use crate::kv::record::coordination::Waiting;
 use crate::kv::record::mark::{self, MARK_BYTES, Mark, PRESENT, SessionId};
 use crate::kv::record::{EXPIRY, Record, end_of_prefix, key_in};
-use crate::kv::state::shared::View;
 
 pub use clock::plan_next_tick;
 pub use sessions::{ALL as SESSIONS, export_sessions, import_sessions, session_start};
@@ -154,12 +153,12 @@ pub fn expires(stored: &[u8]) -> bool {
     Mark::of(stored).is_some()
 }
 
-/// When the entry `stored` expires, as an EDN value.
-pub fn describe(view: &View, stored: &[u8]) -> Result<Bytes, Failure> {
+/// When the entry `stored` expires by the `clock` of its group, as an EDN value.
+pub fn describe(stored: &[u8], clock: impl FnOnce() -> Result<Clock, Failure>) -> Result<Bytes, Failure> {
     let mark = Mark::of(stored);
     let fields = match mark.map(|mark| mark.parts()) {
         Some((mark::AT, deadline)) => {
-            let left = deadline.saturating_sub(Clock::of(&view.get(&key_in(EXPIRY, CLOCK))?)?.ms);
+            let left = deadline.saturating_sub(clock()?.ms);
             let left = match mark.and_then(|mark| mark.exact_ttl()) {
                 // Until the next tick, the clock may be up to a second behind the write.
                 Some(ttl) => ttl.clamp(left.saturating_sub(1 + TICK_MAX_MS), left.saturating_sub(1)),
