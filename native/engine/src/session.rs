@@ -240,6 +240,20 @@ numbered! {
         CoordinationUsage = 68,
         /// `Client::supply_token`: `ok u8 · the token, or why there is none, in UTF-8`. Empty answer.
         SupplyToken = 69,
+        /// Starts a resumable watch, until [`Op::Unwatch`]: `changes u32 · bytes u32 · exact u8 · key or prefix (u32
+        /// length, bytes) · start` → `watch u64`. The start is `0 u8` for now, `1 u8 · revision u64`, or `2 u8 · cursor
+        /// (u32 length, bytes)`. The answer is empty if this process does not know of that position; if it still is
+        /// after a barrier, the position is not in this cluster. The watch's only event, `6 u8 · 0 u64`, asks for
+        /// [`Op::TakeChanges`]. A batch ends with the transaction that reaches `changes` in one partition, or that
+        /// partition's share of `bytes`. Fails with `Invalid` for a damaged cursor, and `CrossPartition` for a revision
+        /// that does not identify a position.
+        WatchFrom = 70,
+        /// The next batch of such a watch: `watch u64 · mode u8` → `flags u8 · revision u64 · cursor · event*`, the
+        /// latter each with a `u32` length. Flags: 1 changes were lost, and the cursor is a new one; 2 take the next
+        /// batch without waiting for an event; 4 `revision` can stand for the position. The answer is empty for a watch
+        /// that has ended; in mode 1 also until it has the revisions that were known when it started, and mode 2 first
+        /// replaces those with the newest.
+        TakeChanges = 71,
     }
 }
 

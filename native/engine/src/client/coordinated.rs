@@ -18,6 +18,7 @@ use crate::kv::{Watch, WatchSink};
 use crate::node::Reply;
 use crate::node::state::pending::later;
 use crate::node::state::requests::Effect;
+use crate::node::state::routed_watches::{Standing, WatchSource};
 use crate::partitions::Routes;
 use crate::protocol::{Query, too_many_watches};
 use crate::session::Consistency;
@@ -70,6 +71,21 @@ impl State {
         let id = self.watches.lock().add(watch)?;
         self.outgoing.notify_one();
         Ok(id)
+    }
+}
+
+impl WatchSource for State {
+    fn add(&self, watch: Watch) -> Result<u64, Failure> {
+        self.add_watch(watch)
+    }
+
+    fn remove(&self, id: u64) {
+        self.unwatch(id);
+    }
+
+    fn standing(&self, watch: Option<u64>) -> Result<Standing, Failure> {
+        let cluster = self.cluster()?.id();
+        Ok(self.watches.lock().standing(cluster, watch))
     }
 }
 

@@ -21,7 +21,7 @@ use crate::session::{Consistency, Kind, Op, Polled, Queue, Session};
 struct ClientSession {
     client: Client,
     events: Arc<Events>,
-    watches: HostWatches<u64>,
+    watches: HostWatches,
     coordinator: Coordinator,
 }
 
@@ -29,7 +29,8 @@ struct ClientSession {
 pub fn start(config: ClientConfig) -> Result<Arc<dyn Session>, Failure> {
     let events = Arc::new(Events::new(config.name.clone()));
     let client = Client::start(config, events.clone())?;
-    let (watches, coordinator) = (HostWatches::new(events.clone()), client.coordinator(events.clone()));
+    let watches = HostWatches::new(events.clone(), client.state.clone());
+    let coordinator = client.coordinator(events.clone());
     Ok(Arc::new(ClientSession { client, events, watches, coordinator }))
 }
 
@@ -65,8 +66,10 @@ impl Session for ClientSession {
             Op::Status => Ok(client.status().into_bytes()),
             Op::Metrics => Ok(metrics(state).into_bytes()),
             Op::Outcome => self.outcome(body),
-            Op::Watch => self.watches.add(body, |from, exact, key, sink| client.watch(from, exact, key, sink)),
-            Op::Unwatch => self.watches.remove(body, &self.coordinator, |id| client.unwatch(id)),
+            Op::Watch => self.watches.add(body),
+            Op::WatchFrom => self.watches.add_resumable(body),
+            Op::TakeChanges => self.watches.take(body),
+            Op::Unwatch => self.watches.remove(body, &self.coordinator),
             Op::Identity => {
                 Ok([&state.id.to_le_bytes(), &CLIENT_INCARNATIONS.to_le_bytes(), state.config.name.as_bytes()].concat())
             }

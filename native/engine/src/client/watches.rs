@@ -10,7 +10,7 @@ use crate::base::limits::{CLIENT_WATCH_BYTES_MAX, WATCHES_MAX};
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{Barrier, Event, Read};
 use crate::kv::{self, WatchSink};
-use crate::node::state::routed_watches::{RoutedWatches, Subscriptions};
+use crate::node::state::routed_watches::{RoutedWatches, Standing, Subscriptions};
 use crate::partitions::{Routes, end_of};
 use crate::protocol::{Changes, Query, Request, Subscription};
 
@@ -182,6 +182,17 @@ impl Watches {
     /// The newest known revision of the root group.
     pub fn revision(&self) -> u64 {
         self.subscribed.partitions.first().map_or(0, |root| root.revision)
+    }
+
+    /// What the client knows of the store in `cluster`, and how far `watch` has got.
+    pub fn standing(&self, cluster: [u8; 16], watch: Option<u64>) -> Standing {
+        Standing {
+            cluster,
+            routes: Arc::new(self.routes.clone()),
+            newest: self.subscribed.partitions.iter().map(|partition| partition.revision).collect(),
+            positions: self.routed.positions(&self.subscribed, watch),
+            seals: BTreeMap::new(),
+        }
     }
 
     /// Starts a watch, and returns its id. Fails with `Invalid`, `CrossPartition`, `Overloaded`.

@@ -42,5 +42,5 @@ pub(crate) use snapshot::renumber_snapshot;
 pub(crate) use state::agenda::NextTick;
 pub use state::shared::Usage;
 pub use storage::{Progress, StoreOptions, storage_of};
-pub(crate) use watch::hub::Watch;
 pub use watch::hub::WatchSink;
+pub(crate) use watch::hub::{SealedRange, Watch};

@@ -80,6 +80,8 @@ pub struct RemoteWatches {
     owing: BTreeSet<u64>,
     /// Watches that started at a past revision; they get a progress event even without matching changes.
     past: BTreeSet<u64>,
+    /// From the last answer.
+    seals: Vec<SealedRange>,
     last_id: u64,
 }
 
@@ -114,6 +116,11 @@ impl RemoteWatches {
         self.watches.get(&id).map(|watch| (watch.from - 1, self.owing.contains(&id)))
     }
 
+    /// The ranges that have left the store, up to the revision that the watches have.
+    pub fn seals(&self) -> &[SealedRange] {
+        &self.seals
+    }
+
     /// See [`Watch::progress_prefix`].
     pub fn progress_prefixes(&self) -> impl Iterator<Item = Vec<u8>> {
         self.watches.values().filter_map(Watch::progress_prefix)
@@ -133,6 +140,7 @@ impl RemoteWatches {
     /// then gives none.
     pub fn deliver(&mut self, changes: Changes, seals: &[SealedRange], covered: u64) -> Result<(), Failure> {
         let events: Vec<Event> = changes.events.into_iter().map(Event::decode).collect::<Result<_, _>>()?;
+        self.seals = seals.to_vec();
         for (id, watch) in self.watches.range_mut(..=covered) {
             watch.observe(seals);
             let skips = watch.skip_to(changes.from);

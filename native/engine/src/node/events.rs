@@ -1,5 +1,7 @@
 //! The events queue of a session, and the watches that feed it.
 
+mod resumable;
+
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use self::resumable::Resumable;
 use crate::base::codec::Reader;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{
@@ -15,9 +18,10 @@ use crate::base::limits::{
 };
 use crate::base::machine::Outcome;
 use crate::coordination::{Coordinator, Notice, NoticeKind, Notices};
-use crate::kv::WatchSink;
+use crate::kv::{self, WatchSink};
 use crate::node::report::{parameters, status};
 use crate::node::state::observer::{LeaderEvent, Observer};
+use crate::node::state::routed_watches::WatchSource;
 use crate::partitions::Routes;
 use crate::records::{self, RecordQueue};
 use crate::session::Polled;
@@ -215,44 +219,74 @@ impl WatchSink for Watch {
     }
 }
 
-/// A host's watches. `W` identifies a watch in the node or client.
-pub struct HostWatches<W> {
-    events: Arc<Events>,
-    next: AtomicU64,
-    open: Mutex<HashMap<u64, W>>,
+/// One of a host's watches.
+#[derive(Clone)]
+enum Open {
+    /// Its id in the node or client.
+    Plain(u64),
+    /// Dropping it ends it.
+    Resumable(Arc<Mutex<Resumable>>),
 }
 
-impl<W> HostWatches<W> {
-    pub fn new(events: Arc<Events>) -> HostWatches<W> {
-        HostWatches { events, next: AtomicU64::new(1), open: Mutex::default() }
+/// A host's watches.
+pub struct HostWatches {
+    events: Arc<Events>,
+    source: Arc<dyn WatchSource>,
+    next: AtomicU64,
+    open: Mutex<HashMap<u64, Open>>,
+}
+
+impl HostWatches {
+    pub fn new(events: Arc<Events>, source: Arc<dyn WatchSource>) -> HostWatches {
+        HostWatches { events, source, next: AtomicU64::new(1), open: Mutex::default() }
     }
 
-    /// Answers [`crate::session::Op::Watch`]. `start` takes the arguments of `Node::watch`.
-    pub fn add(
-        &self,
-        body: Bytes,
-        start: impl FnOnce(u64, bool, &[u8], Arc<dyn WatchSink>) -> Result<W, Failure>,
-    ) -> Result<Vec<u8>, Failure> {
+    fn next_id(&self) -> Result<u64, Failure> {
         if self.open.lock().len() >= WATCHES_MAX {
             return Err(Failure::new(Code::Overloaded, format!("{WATCHES_MAX} watches are registered already.")));
         }
+        Ok(self.next.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Answers [`crate::session::Op::Watch`].
+    pub fn add(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
         let mut reader = Reader::new(body);
-        let (from, flags, key) = (reader.u64()?, reader.u8()?, reader.bytes()?);
+        let (id, from, flags, key) = (self.next_id()?, reader.u64()?, reader.u8()?, reader.bytes()?);
         reader.end()?;
         let (exact, progress) = (flags & WATCH_EXACT != 0, flags & WATCH_PROGRESS != 0);
-        let id = self.next.fetch_add(1, Ordering::Relaxed);
         let watch = Watch { events: self.events.clone(), id, progress, dropping: AtomicBool::new(false) };
-        let started = start(from, exact, &key, Arc::new(watch))?;
-        self.open.lock().insert(id, started);
+        let started = self.source.add(kv::Watch::new(from, exact, &key, Arc::new(watch)))?;
+        self.open.lock().insert(id, Open::Plain(started));
         Ok(id.to_le_bytes().to_vec())
     }
 
+    /// Answers [`crate::session::Op::WatchFrom`].
+    pub fn add_resumable(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
+        let id = self.next_id()?;
+        let Some(watch) = Resumable::start(self.source.clone(), self.events.clone(), id, body)? else {
+            return Ok(Vec::new());
+        };
+        self.open.lock().insert(id, Open::Resumable(Arc::new(Mutex::new(watch))));
+        Ok(id.to_le_bytes().to_vec())
+    }
+
+    /// Answers [`crate::session::Op::TakeChanges`].
+    pub fn take(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
+        let mut reader = Reader::new(body);
+        let (id, mode) = (reader.u64()?, reader.u8()?);
+        let open = self.open.lock().get(&id).cloned();
+        let Some(Open::Resumable(watch)) = open else { return Ok(Vec::new()) };
+        let mut watch = watch.lock();
+        watch.take(mode)
+    }
+
     /// Answers [`crate::session::Op::Unwatch`].
-    pub fn remove(&self, body: Bytes, coordinator: &Coordinator, end: impl FnOnce(W)) -> Result<Vec<u8>, Failure> {
+    pub fn remove(&self, body: Bytes, coordinator: &Coordinator) -> Result<Vec<u8>, Failure> {
         let id = Reader::new(body).u64()?;
         coordinator.unprobe(id);
-        if let Some(started) = self.open.lock().remove(&id) {
-            end(started);
+        let open = self.open.lock().remove(&id);
+        if let Some(Open::Plain(started)) = open {
+            self.source.remove(started);
         }
         Ok(Vec::new())
     }

@@ -19,7 +19,6 @@ use crate::node::closing;
 use crate::node::events::{Events, HostWatches};
 use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::split::requests::SplitRequest;
-use crate::node::partitions::watching::Watching;
 use crate::node::report::history::RetainedLog;
 use crate::node::report::members;
 use crate::node::report::parameters::parameters;
@@ -36,7 +35,7 @@ use crate::session::{Consistency, Kind, Op, Polled, Queue, Session};
 struct NodeSession {
     node: Node,
     events: Arc<Events>,
-    watches: HostWatches<Watching>,
+    watches: HostWatches,
     coordinator: Coordinator,
     /// Groups that were started, some of which may have ended.
     groups: Mutex<Vec<Weak<NodeSession>>>,
@@ -53,7 +52,8 @@ fn open(
 ) -> Result<Arc<NodeSession>, Failure> {
     let events = Arc::new(Events::new(name));
     let node = start(events.clone())?;
-    let (watches, coordinator) = (HostWatches::new(events.clone()), node.coordinator(events.clone()));
+    let watches = HostWatches::new(events.clone(), node.core().clone());
+    let coordinator = node.coordinator(events.clone());
     Ok(Arc::new(NodeSession { node, watches, coordinator, events, groups: Mutex::default() }))
 }
 
@@ -119,8 +119,10 @@ impl Session for NodeSession {
             Op::Metrics => Ok(self.node.metrics().into_bytes()),
             Op::Outcome => self.outcome(body),
             Op::SnapshotDone | Op::InstallDone => self.host_finished(body),
-            Op::Watch => self.watches.add(body, |from, exact, key, sink| self.node.watch(from, exact, key, sink)),
-            Op::Unwatch => self.watches.remove(body, &self.coordinator, |watch| self.node.unwatch(watch)),
+            Op::Watch => self.watches.add(body),
+            Op::WatchFrom => self.watches.add_resumable(body),
+            Op::TakeChanges => self.watches.take(body),
+            Op::Unwatch => self.watches.remove(body, &self.coordinator),
             Op::Results => self.results(body),
             Op::TryRead => Ok(self.try_read(&body).unwrap_or_default()),
             Op::CatchUp => {

@@ -2,6 +2,7 @@
 //! (`placement`, `zones`) and the `backup` format. `node::partitions` acts on it.
 
 pub(crate) mod backup;
+pub(crate) mod cursor;
 mod layout;
 pub(crate) mod map;
 pub(crate) mod placement;

@@ -62,6 +62,8 @@
 (def ^:const op-contact 67)
 (def ^:const op-coordination-usage 68)
 (def ^:const op-supply-token 69)
+(def ^:const op-watch-from 70)
+(def ^:const op-take-changes 71)
 
 ;; Consistency in session.rs
 (def ^:const consistency-linearizable 0)

@@ -1,6 +1,6 @@
 //! The registered watches, and which of them missed events.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -41,8 +41,8 @@ pub trait WatchSink: Send + Sync {
 /// A range of keys that left the store at `revision`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedRange {
-    revision: u64,
-    keys: KeyRange,
+    pub(crate) revision: u64,
+    pub(crate) keys: KeyRange,
 }
 
 /// One registered watch.
@@ -53,6 +53,8 @@ pub(crate) struct Watch {
     pub exact: bool,
     /// The key, or the prefix.
     pub key: Vec<u8>,
+    /// For a watch that resumes at a cursor: the partitions in which it starts, and after which revisions.
+    pub positions: BTreeMap<u16, u64>,
     /// The revision at which its keys left the store. It is told no later position, because resuming there would skip
     /// changes in their new partition.
     sealed: u64,
@@ -60,7 +62,7 @@ pub(crate) struct Watch {
 
 impl Watch {
     pub fn new(from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> Watch {
-        Watch { sink, from, exact, key: key.to_vec(), sealed: u64::MAX }
+        Watch { sink, from, exact, key: key.to_vec(), positions: BTreeMap::new(), sealed: u64::MAX }
     }
 
     /// Whether all its keys are in `from..to`.

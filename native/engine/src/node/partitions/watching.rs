@@ -12,7 +12,7 @@ use crate::kv::{Watch, WatchSink};
 use crate::node::core::Core;
 use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
-use crate::node::state::routed_watches::Subscriptions;
+use crate::node::state::routed_watches::{Standing, Subscriptions, WatchSource};
 use crate::node::tasks::partition_service::Request;
 
 /// A watch, for [`crate::node::Node::unwatch`].
@@ -56,17 +56,45 @@ impl Subscriptions for Sources<'_> {
     }
 }
 
+impl WatchSource for Core {
+    fn add(&self, watch: Watch) -> Result<u64, Failure> {
+        self.check_layout()?;
+        let (watches, mut added) = (&self.applier.links.watches, Ok(0));
+        watches.send_modify(|watches| added = watches.add(&self.routes(), &mut Sources(self), watch));
+        added
+    }
+
+    fn remove(&self, id: u64) {
+        self.applier.links.watches.send_if_modified(|watches| watches.remove(&mut Sources(self), id));
+    }
+
+    fn standing(&self, watch: Option<u64>) -> Result<Standing, Failure> {
+        let own = self.reader.as_ref().ok_or_else(|| Failure::invalid("This node has no key-value store to watch."))?;
+        let cluster = self.cluster().ok_or_else(|| self.not_ready())?;
+        let positions = self.applier.links.watches.borrow().positions(&Sources(self), watch);
+        let seals_of = |number: u16| match self.link(number) {
+            Some(link) => link.watches.borrow().seals().to_vec(),
+            None => own.sealed_ranges(),
+        };
+        let seals = positions.keys().map(|number| (*number, seals_of(*number))).collect();
+        let routes = self.routes();
+        let newest_of = |number: u16| match self.link(number) {
+            Some(link) => link.heard.load(Ordering::Acquire).max(routes.valid_from(number)),
+            None => own.between_transactions(|revision| revision),
+        };
+        let newest = (0..=routes.partitions()).map(newest_of).collect();
+        Ok(Standing { cluster, routes, newest, positions, seals })
+    }
+}
+
 /// See [`crate::node::Node::watch`].
 pub fn watch(core: &Core, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> Result<Watching, Failure> {
-    core.check_layout()?;
-    let (watch, mut added) = (Watch::new(from, exact, key, sink), Ok(0));
-    core.applier.links.watches.send_modify(|watches| added = watches.add(&core.routes(), &mut Sources(core), watch));
-    added.map(Watching)
+    WatchSource::add(core, Watch::new(from, exact, key, sink)).map(Watching)
 }
 
 /// Ends `watching`.
 pub fn unwatch(core: &Core, watching: Watching) {
-    core.applier.links.watches.send_if_modified(|watches| watches.remove(&mut Sources(core), watching.0));
+    WatchSource::remove(core, watching.0);
 }
 
 /// Moves watches on after each split. Runs until dropped.

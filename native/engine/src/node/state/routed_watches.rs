@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
-use crate::base::error::Failure;
+use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{check_key, check_prefix};
-use crate::kv::{Watch, WatchSink};
+use crate::kv::{SealedRange, Watch, WatchSink};
+use crate::partitions::cursor::{Positions, entered};
 use crate::partitions::{ROOT_GROUP, Routes, Split, end_of};
 
 /// Subscriptions to single partitions.
@@ -22,6 +23,31 @@ pub trait Subscriptions {
 
     /// The revision up to which it has been served, and whether it has yet to be told of dropped events.
     fn position(&self, partition: u16, id: u64) -> Option<(u64, bool)>;
+}
+
+/// A member or a client, as far as a host's watches need it.
+pub trait WatchSource: Send + Sync {
+    /// Starts a watch, and returns its id. Fails as [`RoutedWatches::add`], and on a client with `Denied`.
+    fn add(&self, watch: Watch) -> Result<u64, Failure>;
+
+    /// Ends a watch. No event arrives after this has returned.
+    fn remove(&self, id: u64);
+
+    /// Waits for deliveries that have begun. Fails with `Unavailable` until the cluster is known.
+    fn standing(&self, watch: Option<u64>) -> Result<Standing, Failure>;
+}
+
+/// What a process knows of its store, and how far one watch has got.
+pub struct Standing {
+    pub cluster: [u8; 16],
+    /// At least as new as `positions`.
+    pub routes: Arc<Routes>,
+    /// The newest known revision of the root group and of each partition.
+    pub newest: Vec<u64>,
+    /// See [`RoutedWatches::positions`].
+    pub positions: Positions,
+    /// The seals of those partitions. Only a member knows them.
+    pub seals: BTreeMap<u16, Vec<SealedRange>>,
 }
 
 /// Tells a sink which partition each event comes from.
@@ -60,24 +86,14 @@ pub struct RoutedWatches {
 }
 
 impl RoutedWatches {
-    /// Starts `watch` where its keys were at its first revision. Fails with `Invalid`, `CrossPartition`, and as `to`.
+    /// Starts `watch` at its positions, or else where its keys were at its first revision. Fails with `Invalid`,
+    /// `CrossPartition`, `Unavailable`, and as `to`.
     pub fn add(&mut self, routes: &Routes, to: &mut dyn Subscriptions, watch: Watch) -> Result<u64, Failure> {
         (if watch.exact { check_key(&watch.key) } else { check_prefix(&watch.key) })?;
-        let (mut partitions, mut ahead) = (owners(routes, &watch), Vec::new());
-        let is_cut = partitions.len() > 1;
-        for split in routes.splits().iter().rev() {
-            if (1..=split.sealed).contains(&watch.from) && partitions.remove(&split.child) {
-                partitions.insert(split.parent);
-                ahead.insert(0, split.child);
-            }
-        }
-        // Revisions of different partitions are not comparable.
-        if (watch.from > 0 && partitions.len() > 1) || (is_cut && watch.sink.wants_progress()) {
-            routes.of_prefix(&watch.key)?;
-        }
-        let (from, version) = (watch.from, routes.version());
+        let start = if watch.positions.is_empty() { start_at_revision } else { start_at_positions };
+        let ((starts, ahead), version) = (start(routes, &watch)?, routes.version());
         let mut routed = Routed { watch, subscriptions: BTreeMap::new(), ahead, version, warned: false };
-        if let Err(failure) = partitions.into_iter().try_for_each(|partition| routed.subscribe(to, partition, from)) {
+        if let Err(failure) = starts.into_iter().try_for_each(|(number, from)| routed.subscribe(to, number, from)) {
             routed.stop(to);
             return Err(failure);
         }
@@ -85,6 +101,12 @@ impl RoutedWatches {
         self.moving.extend((!routed.ahead.is_empty()).then_some(self.last_id));
         self.watches.insert(self.last_id, routed);
         Ok(self.last_id)
+    }
+
+    /// The partitions that the watch `id` is reading, and the revisions up to which it has been served.
+    pub fn positions(&self, to: &dyn Subscriptions, id: Option<u64>) -> Positions {
+        let subscriptions = id.and_then(|id| self.watches.get(&id)).into_iter().flat_map(|one| &one.subscriptions);
+        subscriptions.filter_map(|(partition, id)| Some((*partition, to.position(*partition, *id)?.0))).collect()
     }
 
     /// Ends a watch, if it exists. Returns whether `is_expected_in` may have changed.
@@ -196,6 +218,35 @@ impl Routed {
         }
         false
     }
+}
+
+/// The first revision in each partition in which a watch starts, and the children that it enters later.
+type Start = (Vec<(u16, u64)>, Vec<u16>);
+
+fn start_at_revision(routes: &Routes, watch: &Watch) -> Result<Start, Failure> {
+    let (mut partitions, mut ahead) = (owners(routes, watch), Vec::new());
+    let is_cut = partitions.len() > 1;
+    for split in routes.splits().iter().rev() {
+        if (1..=split.sealed).contains(&watch.from) && partitions.remove(&split.child) {
+            partitions.insert(split.parent);
+            ahead.insert(0, split.child);
+        }
+    }
+    // Revisions of different partitions are not comparable.
+    if (watch.from > 0 && partitions.len() > 1) || (is_cut && watch.sink.wants_progress()) {
+        routes.of_prefix(&watch.key)?;
+    }
+    Ok((partitions.into_iter().map(|partition| (partition, watch.from)).collect(), ahead))
+}
+
+fn start_at_positions(routes: &Routes, watch: &Watch) -> Result<Start, Failure> {
+    if watch.positions.keys().any(|partition| *partition > routes.partitions()) {
+        return Err(Failure::new(Code::Unavailable, "The cluster was restored while the watch started. Try again."));
+    }
+    let entered = entered(routes, &watch.positions);
+    let ahead = routes.splits().iter().filter(|split| overlaps(split, watch) && !entered.contains(&split.child));
+    let starts = watch.positions.iter().map(|(partition, position)| (*partition, position.saturating_add(1)));
+    Ok((starts.collect(), ahead.map(|split| split.child).collect()))
 }
 
 fn owners(routes: &Routes, watch: &Watch) -> BTreeSet<u16> {

@@ -24,7 +24,8 @@ const DIVIDING: [&str; 8] = [
     "History, replay and raft/snapshot! stop working. Backups keep working.",
     "Each partition counts its own revisions, so revisions of keys in different partitions cannot be compared.",
     "Scans, counts and watches are consistent and ordered only within each partition. A watch across partitions \
-     cannot start from a revision, and a prefix across partitions cannot be declared or guarded.",
+     cannot start from a revision, and a prefix across partitions cannot be declared or guarded. Such a watch \
+     resumes from a cursor, and the next field of /_changes becomes a string.",
     "Transactions across partitions, including writes with :while, stay atomic but take three commits instead of \
      one. Watches and local reads see each partition's part separately.",
     "A process's pipelined writes keep their order only within a partition. While transactions across partitions \
