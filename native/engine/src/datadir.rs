@@ -5,6 +5,7 @@
 //! DATA_DIR/node                 who the node is, and what the directory says of itself, as text; no such file: an empty directory
 //! DATA_DIR/forming              what the node promised while its cluster was being formed
 //! DATA_DIR/lives                which start of each other member was met last, as text
+//! DATA_DIR/last-backup          when the cluster was last backed up, as text
 //! DATA_DIR/recovery             the node is to found a new cluster from what is here, see `order`
 //! DATA_DIR/group-N/log/         the log
 //! DATA_DIR/group-N/log-aside-N/ the log of a former identity, which could not be trusted any more; may be deleted
@@ -18,6 +19,7 @@
 
 mod copies;
 mod incarnations;
+mod last_backup;
 mod metadata;
 mod recovery_marker;
 mod replica;
@@ -46,6 +48,7 @@ use crate::runtime::durable::{make_dir, wait_at_most};
 pub use self::size::bytes_in;
 pub use copies::confirm_copy;
 pub use incarnations::{Comparison, Incarnation, Incarnations};
+pub use last_backup::BackupRecord;
 pub use metadata::{FileId, Metadata};
 pub use recovery_marker::{order_recovery, ordered_in, ordered_revision};
 pub use replica::ReplicaDirs;

@@ -178,6 +178,8 @@ numbered! {
         Advertise = 24,
         /// Empty body → the current [`crate::Phase`] of a long operation as EDN, or `nil`. Also for a stopped node.
         Progress = 40,
+        /// [`crate::node::Node::record_backup`]: `time_ms u64`. Empty answer. Blocks while it writes.
+        RecordBackup = 41,
         /// Only for a stopped node's data directory, as all below; see [`crate::stopped::archive`]. Checks all files,
         /// or a backup: the path of an empty directory for copies → `parts u32`, for each `sound u8 · name text · what
         /// was found text`.

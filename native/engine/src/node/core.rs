@@ -38,6 +38,7 @@ use crate::node::state::forwarded::ForwardQueue;
 use crate::node::state::gate::Gate;
 use crate::node::state::groups::Groups;
 use crate::node::state::health::Health;
+use crate::node::state::last_backup::LastBackup;
 use crate::node::state::memory::Memory;
 use crate::node::state::messages::ClusterId;
 use crate::node::state::observer::Observer;
@@ -221,6 +222,8 @@ pub struct Core {
     pub reads: ReadQueue,
     /// Takes snapshots.
     pub snapshots: Snapshots,
+    /// When the cluster was last backed up.
+    pub last_backup: LastBackup,
     /// The configured servers that belong to other clusters.
     pub foreign: ForeignPeers,
     /// Questions between hosts.

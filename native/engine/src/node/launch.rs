@@ -35,6 +35,7 @@ use crate::node::state::foreign::ForeignPeers;
 use crate::node::state::forwarded::ForwardQueue;
 use crate::node::state::health::Health;
 use crate::node::state::links::Links;
+use crate::node::state::last_backup::LastBackup;
 use crate::node::state::memory::Memory;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::Pending;
@@ -270,6 +271,7 @@ fn assemble(
     let memory = Memory::new(data.incarnations(), former.filter(|_| identity.cluster.is_none()));
     Ok(Arc::new_cyclic(|weak| Core {
         foreign: ForeignPeers::default(),
+        last_backup: LastBackup::load(data.path()),
         parent: within.parent(),
         surroundings: within.surroundings(),
         groups: match &within {

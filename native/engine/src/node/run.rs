@@ -42,6 +42,7 @@ use crate::node::tasks::foreign;
 use crate::node::tasks::forming;
 use crate::node::tasks::heartbeats;
 use crate::node::tasks::keepalive;
+use crate::node::tasks::last_backup;
 use crate::node::tasks::leadership;
 use crate::node::tasks::membership::departure::Departure;
 use crate::node::tasks::membership::{self, read_replica, replica_registry};
@@ -109,6 +110,7 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
             reads::run(core.clone()).boxed(),
             tokens::run(&core).boxed(),
             zones::run(&core).boxed(),
+            last_backup::run(&core).boxed(),
             carry(&core).boxed(),
         ]);
         tokio::select! {

@@ -164,6 +164,7 @@ impl Session for NodeSession {
             }
             Op::Explain => Ok(self.node.explain().into_bytes()),
             Op::Progress => Ok(Phase::edn(self.node.progress())),
+            Op::RecordBackup => self.node.record_backup(Reader::new(body).u64()?).map(|()| Vec::new()),
             Op::Parameters => {
                 Ok(parameters(self.node.core().links().map(|links| links.routes()).as_deref()).into_bytes())
             }

@@ -39,6 +39,7 @@ use crate::node::tasks::asking;
 use crate::node::tasks::compaction;
 use crate::node::tasks::handover;
 use crate::node::tasks::keepalive;
+use crate::node::tasks::last_backup;
 use crate::node::tasks::rebuild;
 use crate::partitions::recovery::Order;
 use crate::partitions::{PartitionStatus, RecoverFrom, SplitOptions, SplitStatus, Survivors, group_name};
@@ -527,6 +528,14 @@ impl Node {
             }),
             _ => Fate::Unknown,
         }
+    }
+
+    /// Notes that a backup of this cluster, taken at `time_ms` since 1970, has been stored. All members then report the
+    /// latest such time. Waits for the disk, but needs no quorum. Fails with `Invalid` for a time in the future,
+    /// `Unavailable` before the node has a cluster, and `Closed`.
+    pub fn record_backup(&self, time_ms: u64) -> Result<(), Failure> {
+        let _clock = self.clock();
+        last_backup::record(&self.core, time_ms)
     }
 
     /// The status as an EDN map.

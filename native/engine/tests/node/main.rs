@@ -26,6 +26,7 @@ mod hosted_snapshots;
 mod inline;
 mod joining;
 mod keepalives;
+mod last_backup;
 mod layers;
 mod learners;
 mod lost_entries;

@@ -40,6 +40,7 @@
 (def ^:const op-hand-over 30)
 (def ^:const op-advertise 24)
 (def ^:const op-progress 40)
+(def ^:const op-record-backup 41)
 (def ^:const op-verify 17)
 (def ^:const op-describe 18)
 (def ^:const op-recover 19)

@@ -9,7 +9,7 @@ use crate::node::report::families::Families;
 use crate::node::report::usage::usage;
 use crate::node::report::{partitions, splits};
 use crate::node::state::observer::Role;
-use crate::node::tasks::{quorum, resources, watchdog, zones};
+use crate::node::tasks::{last_backup, quorum, resources, watchdog, zones};
 use crate::runtime::chance::wall_ms;
 
 /// All metrics; times in seconds, sizes in bytes, as Prometheus wants it. A node's text has those of its groups, too, with a label.
@@ -66,6 +66,11 @@ fn own(core: &Core) -> String {
     );
     if let Some(host) = &core.host {
         gauge(&mut out, "quorate_host_lag", "Commands that the host has yet to apply.", host.lag().1 as f64);
+    }
+    if last_backup::applies(core) {
+        let seconds = (last_backup::time_ms(core).unwrap_or(0) / 1000) as f64;
+        let help = "When the cluster's last backup was taken; 0 if it has none.";
+        gauge(&mut out, "quorate_last_backup_timestamp_seconds", help, seconds);
     }
     stalls(core, &mut out);
     latencies(core, &mut out);

@@ -21,7 +21,7 @@ use crate::node::report::{partitions, splits};
 use crate::node::state::observer::{LeaderEvent, Role};
 use crate::node::state::view::Leader;
 use crate::node::tasks::bootstrap::short;
-use crate::node::tasks::{foreign, quorum, resources, transfers, watchdog, zones};
+use crate::node::tasks::{foreign, last_backup, quorum, resources, transfers, watchdog, zones};
 use crate::partitions::{GROUP_PREFIX, group_name};
 use crate::raft_types::TypeConfig;
 use crate::runtime::chance::wall_ms;
@@ -101,6 +101,7 @@ pub fn status(core: &Core) -> Status {
         storage: usage(core),
         disk,
         certificates: certificates(core),
+        last_backup_ms: last_backup::time_ms(core),
     };
     add_consensus(core, &mut status);
     status

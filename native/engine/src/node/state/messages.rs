@@ -68,6 +68,8 @@ pub const RENEW: u8 = 52;
 pub const ZONE: u8 = 50;
 /// A [`Congestion`], for its target or to be passed on to it → empty. Releases before 0.5.0 reject it with `Invalid`.
 pub const CONGESTED: u8 = 51;
+/// When the last backup was taken, a `u64` of ms since 1970 → empty. Releases before 0.5.0 reject it with `Invalid`.
+pub const LAST_BACKUP: u8 = 53;
 
 /// What a quorum's disks and links must achieve, see `tasks::trial`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

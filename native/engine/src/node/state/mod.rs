@@ -13,6 +13,7 @@ pub mod forwarded;
 pub mod gate;
 pub mod groups;
 pub mod health;
+pub mod last_backup;
 pub mod lease;
 pub mod lineage;
 pub mod links;

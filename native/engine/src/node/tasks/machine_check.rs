@@ -14,7 +14,8 @@ pub const KEY_VALUE: &str = "key-value store";
 pub const HOSTED: &str = "hosted state machine";
 /// The names of the JVM's machines. A reducer always has snapshots; the other only if it names their format.
 const REDUCER: &str = "reducer";
-const STATE_MACHINE: &str = "state machine";
+/// The kind of machine that manages its own snapshots.
+pub(super) const STATE_MACHINE: &str = "state machine";
 /// The supported way to change the kind, for error messages.
 pub const HOW_TO_SWITCH: &str = "A cluster cannot change its kind of state machine one server at a time: start a new \
                                  cluster and submit the old state to it (see docs/changing-a-reducer.md).";

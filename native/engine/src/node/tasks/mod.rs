@@ -21,6 +21,7 @@ pub mod forming;
 pub mod handover;
 pub mod heartbeats;
 pub mod keepalive;
+pub mod last_backup;
 pub mod leadership;
 pub mod leaving;
 pub mod machine_check;

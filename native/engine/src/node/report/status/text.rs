@@ -128,6 +128,7 @@ fn health(edn: Edn, status: &Status) -> Edn {
         .with(status.storage, |edn, usage| edn.raw("storage", storage(usage).end()))
         .map_or_nil("disk", disk)
         .when(!status.certificates.is_empty(), |edn| edn.maps("certificates", certificates))
+        .with(status.last_backup_ms, |edn, time_ms| edn.raw("last-backup-ms", time_ms))
 }
 
 fn zones(status: &ZoneStatus) -> Edn {

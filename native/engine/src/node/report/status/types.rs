@@ -116,6 +116,8 @@ pub struct Status {
     pub disk: Option<DiskSpace>,
     /// Its TLS certificates.
     pub certificates: Vec<CertificateStatus>,
+    /// When the cluster's last backup was taken, in ms since 1970.
+    pub last_backup_ms: Option<u64>,
 }
 
 /// A node's client port.
