@@ -25,7 +25,7 @@ interface Split {
 interface Zones { survives: boolean; voters: { name: string; zone: string | null }[]; advice: string | null }
 interface Cluster {
   name: string; leader: string | null; version: string; members: Member[]; operations_only?: boolean;
-  foreign?: { name: string; cluster_id: string }[]; join_flags?: string[]; zones?: Zones;
+  foreign?: { name: string; cluster_id: string }[]; join_flags?: string[]; zones?: Zones; last_backup_ms?: number;
   partitions?: Partition[]; draining?: string[]; split?: Split; unsplittable?: { partition: number; reason: string }[];
 }
 interface ServerEvent { time_ms: number; text: string }

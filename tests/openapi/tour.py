@@ -100,7 +100,8 @@ def cluster() -> None:
     call("previewSplit", at="g")
     call("splitPartition", at="m")
     call("cancelSplit")
-    for operation_id in ["listTokens", "listClients", "downloadBackup", "getCluster", "listEvents", "getTrends",
+    call("recordBackup", id=call("downloadBackup").headers["backup-id"][0])
+    for operation_id in ["listTokens", "listClients", "getCluster", "listEvents", "getTrends",
                          "getMetrics", "checkAlive", "getNode", "getDescription", "startCompaction", "getCompaction",
                          "getProgress"]:
         call(operation_id)

@@ -16,17 +16,20 @@
 
   [[save!]], [[restore!]] and [[verify]] take the option `:progress-fn`. It is called on the caller's thread, about ten
   times a second, with `{:phase :done :total}`: the name of the current phase and its bytes. A total of 0 is unknown."
-  (:require [clojure.tools.logging :as log]
+  (:require [clojure.java.io :as io]
+            [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.config.options :as options]
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.backup-files :as backup-files]
+            [quorate.impl.machine.backup-format :as backup-format]
             [quorate.impl.machine.progress :as progress]
             [quorate.impl.node.backups :as backups]
             [quorate.impl.node.partitions :as partitions])
-  (:import (java.io OutputStream)
-           (java.nio.channels Channels FileChannel)))
+  (:import (clojure.lang ExceptionInfo)
+           (java.io InputStream OutputStream)
+           (java.time Instant)))
 
 (set! *warn-on-reflection* true)
 
@@ -49,10 +52,17 @@
       (progress/follow! (:handle rt) opened progress-fn))
     @opened))
 
+(defn- record!
+  "The backup is good even if this fails, for example because the node has closed meanwhile."
+  [rt time-ms]
+  (try (backups/record! rt time-ms)
+       (catch ExceptionInfo e
+         (log/warn "The backup is complete, but the cluster's status will not show it:" (ex-message e)))))
+
 (defn save!
   "Writes a consistent backup of the cluster to `target`, a file or an OutputStream. It includes every write
   acknowledged before the call. Blocks the caller; the node keeps serving. A file appears only after it has been
-  verified and synced.
+  verified and synced. Once the backup is complete, all members report its time as `:last-backup-ms` in their status.
 
   Returns `{:index :bytes}`, plus the names of the node's groups, if any, as `:groups-left-out`. A partitioned store is
   saved as of one moment, which pauses its writes briefly, through a temporary file in the node's data directory.
@@ -60,29 +70,42 @@
   `opts`: `:timeout-ms` for the snapshot (default 60000, or 600000 in total for a partitioned store).
 
   Throws ex-info `:raft/no-snapshots` for a `:state-machine`, which manages its own snapshots, `:raft/unavailable` if
-  this node has `:diverged`, and the errors of `quorate.raft/sync` and `quorate.raft/snapshot!`."
+  this node has `:diverged`, `:raft/corrupt` if its snapshot is damaged, and the errors of `quorate.raft/sync` and
+  `quorate.raft/snapshot!`."
   ([node target] (save! node target nil))
   ([node target opts]
    (let [opts (options/check! `save! #{:timeout-ms :progress-fn} opts)
          rt   (runtime node "A backup")
          f    (progress/guarded (:progress-fn opts))
-         {:keys [index ^FileChannel channel]} (open-snapshot rt (:timeout-ms opts) f)]
-     (with-open [channel channel]
-       (if (instance? OutputStream target)
-         (progress/copy! (Channels/newInputStream channel) target (.size channel) f)
-         (backup-files/write! (Channels/newInputStream channel) target {:progress-fn f, :total (.size channel)}))
-       (merge {:index index, :bytes (.size channel)} (left-out rt))))))
+         {:keys [index time-ms] :as opened} (open-snapshot rt (:timeout-ms opts) f)
+         {:keys [stream bytes]}             (backups/content opened)]
+     (with-open [^InputStream stream stream]
+       ((if (instance? OutputStream target) backup-files/copy! backup-files/write!)
+        stream target {:progress-fn f, :total bytes}))
+     (record! rt time-ms)
+     (merge {:index index, :bytes bytes} (left-out rt)))))
 
 (defn restore!
-  "Restores the file `backup` into `dir`, which may exist but must not contain data. Returns `{:index n}`. Changes
-  nothing and throws ex-info `:raft/corrupt` if the backup is damaged, or `:raft/invalid` if `dir` contains data.
+  "Restores `backup`, a file or an InputStream, into `dir`, which may exist but must not contain data. Returns
+  `{:index n}`. Changes nothing and throws ex-info `:raft/corrupt` if the backup is damaged, or `:raft/invalid` if `dir`
+  contains data. A stream is first copied to a temporary file on the disk of `dir`, and stays open.
 
   `opts`: `:revision`, the revision the new cluster continues from, for machines with a wrong clock. It must exceed
   every revision ever used. Throws `:raft/invalid` if it (or the clock) is behind the backup or too close to 2^53."
   ([backup dir] (restore! backup dir nil))
   ([backup dir opts]
-   (let [{:keys [revision progress-fn]} (options/check! `restore! #{:revision :progress-fn} opts)]
-     {:index (archive/restore! backup dir revision (progress/guarded progress-fn))})))
+   (let [{:keys [revision progress-fn]} (options/check! `restore! #{:revision :progress-fn} opts)
+         f    (progress/guarded progress-fn)
+         copy (when (instance? InputStream backup) (backup-files/spool! backup {:restore-into dir, :progress-fn f}))]
+     (try {:index (archive/restore! (or copy backup) dir revision f)}
+          (finally (some-> ^java.io.File copy .delete))))))
+
+(defn taken-at
+  "The Instant at which the file `backup` was taken: it has every write acknowledged before then. Nil if the file does
+  not record that, as before release 0.5.0. Reads only its header; throws ex-info `:raft/corrupt` if that is damaged."
+  [backup]
+  (with-open [in (io/input-stream (io/file backup))]
+    (some-> (backup-format/taken-ms in) Instant/ofEpochMilli)))
 
 (defn survey
   "A dry run of [[recover!]]. Describes what a cluster bootstrapped from the stopped server's `dir` would contain:

@@ -114,15 +114,17 @@
    "revoke"  ["NAME [--force]" "revoke a token; the last one needs --force and disables authentication" [1 1]
               tokens/revoke]
    "compact" ["" "reclaim disk space on each server in --server" [0 0] servers/compact]
-   "backup"  ["FILE" "back up the cluster" [1 1] (late 'quorate.cli.directories/backup)]
-   "restore" ["FILE DIR [--revision N]" "restore a backup into an empty directory, to bootstrap a new cluster" [2 2]
+   "backup"  ["FILE|-|DIR [--keep N]" "back up the cluster; with --keep, keep the last N backups in DIR" [1 1]
+              (late 'quorate.cli.backups/backup)]
+   "restore" ["FILE|- DIR [--revision N]" "restore a backup into an empty directory, to bootstrap a new cluster" [2 2]
               (late 'quorate.cli.directories/restore)]
    "recover" [(str "DIR|--partition N [--force] [--revision N] [--partial] [--lose-moved-keys] [--survivor SERVER] "
                    "[--from FILE] [--empty]")
               "recover a cluster or a partition after losing its quorum; a dry run without --force" [0 1] recover]
    "confirm-copy" ["DIR [--force]" "confirm that a copied directory is up to date; a dry run without --force" [1 1]
                    (late 'quorate.cli.directories/confirm-copy)]
-   "verify"  ["DIR" "check a stopped server's files, or a backup" [1 1] (late 'quorate.cli.directories/verify)]
+   "verify"  ["DIR|FILE|-" "check a stopped server's files, or a backup" [1 1]
+              (late 'quorate.cli.directories/verify)]
    "log"     ["DIR [--from N] [--to N]" "print a stopped server's Raft log" [1 1]
               (late 'quorate.cli.directories/log)]
    "replay"  ["FILE|DIR REDUCER [--to N] [--initial-state EDN]"

@@ -133,9 +133,20 @@
   (progress/current (:handle (node/member (runtime node) "report a server's progress"))))
 
 (defn open-backup!
-  "A future of `{:index :channel}`; the caller closes the channel. Fails like `quorate.backup/save!`."
+  "A future of `{:index :channel :cluster-id :time-ms}`; the caller closes the channel. Fails like
+  `quorate.backup/save!`."
   ^CompletableFuture [node timeout-ms]
   (backups/open! (runtime node) timeout-ms))
+
+(defn backup-content
+  "`{:stream :bytes}` for a result of [[open-backup!]], with its time in it. Closing the stream closes the channel."
+  [opened]
+  (backups/content opened))
+
+(defn record-backup!
+  "Tells the cluster that its backup of `time-ms` has been stored. Returns a future."
+  ^CompletableFuture [node time-ms]
+  (run-blocking! node #(backups/record! (runtime node) time-ms)))
 
 (defn recover-partition!
   "A future of `quorate.backup/recover-partition!` if `force?`, otherwise of `quorate.backup/survey-partition`."

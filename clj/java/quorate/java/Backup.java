@@ -1,8 +1,12 @@
 package quorate.java;
 
 import clojure.lang.IFn;
+import java.io.IOException;
+import java.io.InputStream;
 import java.nio.file.Path;
+import java.time.Instant;
 import java.util.List;
+import java.util.Optional;
 import java.util.Set;
 
 /**
@@ -15,6 +19,7 @@ import java.util.Set;
 public record Backup(long index, long bytes) {
     private static final IFn RESTORE = Clj.function("quorate.backup", "restore!");
     private static final IFn VERIFY = Clj.function("quorate.backup", "verify");
+    private static final IFn TAKEN_AT = Clj.function("quorate.backup", "taken-at");
     private static final IFn RECOVER = Clj.function("quorate.backup", "recover!");
     private static final IFn SURVEY_PARTITION = Clj.function("quorate.backup", "survey-partition");
     private static final IFn RECOVER_PARTITION = Clj.function("quorate.backup", "recover-partition!");
@@ -53,6 +58,31 @@ public record Backup(long index, long bytes) {
         Args.given(file, "file");
         Args.given(directory, "directory");
         Clj.call(() -> RESTORE.invoke(file.toFile(), directory.toFile()));
+    }
+
+    /**
+     * Like {@link #restore}, from a stream, which is first copied to a temporary file on the directory's disk.
+     *
+     * @param in the backup; it is read to its end, and stays open
+     * @param directory must not contain data
+     * @throws IOException if the stream does, or the copy cannot be written
+     */
+    public static void restoreFrom(InputStream in, Path directory) throws IOException {
+        Args.given(in, "in");
+        Args.given(directory, "directory");
+        Clj.call(() -> RESTORE.invoke(in, directory.toFile()));
+    }
+
+    /**
+     * Tells when a backup was taken. It has every write that was acknowledged before then.
+     *
+     * @param file the backup; only its header is read
+     * @return empty if the file does not record that, as before release 0.5.0
+     * @throws IOException if the file cannot be read
+     */
+    public static Optional<Instant> takenAt(Path file) throws IOException {
+        Args.given(file, "file");
+        return Optional.ofNullable((Instant) Clj.call(() -> TAKEN_AT.invoke(file.toFile())));
     }
 
     /**

@@ -7,6 +7,7 @@ import java.io.IOException;
 import java.io.OutputStream;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -180,6 +181,15 @@ public final class Cluster {
     public Backup backup(OutputStream out) throws IOException {
         Args.given(out, "out");
         return save(out);
+    }
+
+    /**
+     * Tells when the cluster's last complete backup was taken, on any member.
+     *
+     * @return empty on a client, and if there has been none since the cluster was bootstrapped or restored
+     */
+    public Optional<Instant> lastBackup() {
+        return Optional.ofNullable((Long) Clj.get(status(), "last-backup-ms")).map(Instant::ofEpochMilli);
     }
 
     private Backup save(Object target) {

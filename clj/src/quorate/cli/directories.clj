@@ -1,42 +1,43 @@
 (ns quorate.cli.directories
-  "Commands for backups, and for the data directory of a stopped server. They need the native library, so they start
+  "Commands that read a backup, or the data directory of a stopped server. They need the native library, so they start
   more slowly than the others."
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.backup :as backup]
-            [quorate.cli.failover :as failover]
+            [quorate.cli.backup-input :as backup-input]
             [quorate.cli.progress :as progress]
-            [quorate.cli.requests :as requests]
+            [quorate.cli.tables :as tables]
             [quorate.common.text :as text]
             [quorate.raft :as raft]
             [quorate.replay :as replay]
             [quorate.ring.split-keys :as split-keys]
             [quorate.spi :as spi]
             [quorate.spi.directories :as directories]
-            [quorate.tools.answers :refer [say stop]]
+            [quorate.tools.answers :refer [refusing say stop]]
             [quorate.tools.terminal :as terminal])
-  (:import (clojure.lang ExceptionInfo)
-           (java.io File IOException)
-           (java.time Instant)
-           (org.apache.commons.io.input TaggedInputStream)))
+  (:import (java.io File)
+           (java.time Instant)))
 
 (set! *warn-on-reflection* true)
 
-(defmacro ^:private refusing
-  "Runs `body`; an engine error ends the command."
-  [& body]
-  `(try ~@body
-        (catch ExceptionInfo e#
-          (if (:error (ex-data e#))
-            (stop 1 (ex-message e#))
-            (throw e#)))))
+(defn- taken-line [^Instant taken]
+  (if taken
+    (str "It was taken at " (tables/time-and-age (.toEpochMilli taken)) ".")
+    "It does not record when it was taken; releases before 0.5.0 did not."))
 
-(defn verify [context [path]]
-  (let [parts (refusing (progress/showing "Verifying" #(backup/verify path {:progress-fn (progress/wanted %)})))]
-    (apply say context parts (for [{:keys [part ok? found]} parts]
-                               (text/fmt "%-6s %-9s %s" (if ok? "ok" "WRONG") part found)))
+(defn- verify-path [context ^String path]
+  (let [parts   (refusing (progress/showing "Verifying" #(backup/verify path {:progress-fn (progress/wanted %)})))
+        backup? (and (.isFile (File. path)) (every? :ok? parts))
+        taken   (when backup? (refusing (backup/taken-at path)))]
+    (apply say context (cond-> parts backup? (assoc-in [0 :taken-at] (some-> taken str)))
+           (concat (for [{:keys [part ok? found]} parts]
+                     (text/fmt "%-6s %-9s %s" (if ok? "ok" "WRONG") part found))
+                   (when backup? [(taken-line taken)])))
     (when-not (every? :ok? parts)
       (stop 1 "Corruption was found."))))
+
+(defn verify [context [path]]
+  (backup-input/with-file path #(verify-path context %)))
 
 (defn- index [option value default]
   (cond (nil? value)                       default
@@ -46,41 +47,6 @@
 (defn log [{:keys [options]} [directory]]
   (refusing (directories/log-text! directory (index "--from" (options "--from") 0)
                                    (index "--to" (options "--to") Long/MAX_VALUE) (comp print terminal/safe-lines))))
-
-(def ^:private backup-ms "Longer than a server waits for its snapshot." 1260000)
-
-(defn- report-snapshot!
-  "Reports the progress of the server's snapshot until the download has `begun`. Older servers have none to report."
-  [{:keys [current] :as context} report! begun]
-  (while (not (deref begun 500 false))
-    (let [answer (some-> (some->> @current (failover/only context)) (failover/send! "GET" "/_progress" nil))]
-      (when (and (= 200 (:status answer)) (not (realized? begun)))
-        (report! (update-keys (requests/json-body answer) keyword))))))
-
-(defn- save!
-  "Only a failure of the connection is a reason to try another server."
-  [stream file options]
-  (let [tagged (TaggedInputStream. stream)]
-    (try (refusing (directories/write-backup! tagged file options))
-         (catch IOException e
-           (.throwIfCauseOf tagged e)
-           (stop 1 "Writing " file " failed: " (ex-message e) " (" (.getSimpleName (class e)) ").")))))
-
-(defn- download! [context file report!]
-  (let [begun (promise)]
-    (when report!
-      (future (report-snapshot! context report! begun)))
-    (try (requests/ask context "GET" "/_backup" {:slow-ms   backup-ms
-                                                 :read-body (fn [stream length]
-                                                              (deliver begun true)
-                                                              (save! stream file {:progress-fn report!
-                                                                                  :total       length}))})
-         (finally (deliver begun true)))))
-
-(defn backup [context [file]]
-  (progress/showing "Backing up" #(download! context file (progress/wanted %)))
-  (let [size (.length (File. ^String file))]
-    (say context {:file file, :bytes size} (str "Saved the backup to " file ", " size " bytes."))))
 
 (def ^:private bootstrap-advice
   (str "Start a server on this directory to bootstrap a new cluster. "
@@ -103,14 +69,17 @@
   (when-let [revision (index "--revision" (get options "--revision") nil)]
     {:revision revision}))
 
-(defn restore [context [file directory]]
-  (let [restore! #(backup/restore! file directory (assoc (chosen-revision context) :progress-fn (progress/wanted %)))
+(defn- restore-file [context opts directory file]
+  (let [restore! #(backup/restore! file directory (assoc opts :progress-fn (progress/wanted %)))
         restored (refusing (progress/showing "Restoring" restore!))
         notes    (remove nil? [bootstrap-advice
                                (some-> (refusing (spi/backup-layout file)) layout-advice)
                                (token-warning "the backup")])]
     (apply say context (assoc restored :notes notes)
            (str "Restored the backup into " directory ", at index " (:index restored) ".") notes)))
+
+(defn restore [context [path directory]]
+  (backup-input/with-file path directory (partial restore-file context (chosen-revision context) directory)))
 
 (defn- missing-advice [{number :partition, :keys [servers]}]
   (str "Partition " number " is missing" (some->> (seq servers) (str/join ", ") (str "; it was on "))

@@ -71,6 +71,8 @@
 (defn recover
   "Lists the survivors of `--partition`, and recovers it with `--force`."
   [{:keys [force? options] :as context}]
+  (when (= "-" (options "--from"))
+    (stop 2 "The server reads this backup itself: save it in the server's data directory, and give --from its name."))
   (let [number (arguments/whole context "--partition" 1 nil)
         path   (str "/_partitions/" number "/recover")
         source {:force true, :survivor (options "--survivor"), :backup (options "--from"), :empty (options "--empty")

@@ -83,6 +83,12 @@
   [ms]
   (text/lower (subs (str (Duration/ofSeconds (quot (long ms) 1000))) 2)))
 
+(defn time-and-age
+  "The time `ms` in UTC, and how long ago that was."
+  [ms]
+  (str (.truncatedTo (Instant/ofEpochMilli ms) ChronoUnit/SECONDS) ", "
+       (duration (max 0 (- (System/currentTimeMillis) (long ms)))) " ago"))
+
 (defn- ms [us]
   (if us (text/fmt "%.1f ms" (/ (double us) 1000.0)) "-"))
 
@@ -169,9 +175,10 @@
           [(str "\n" (or advice "The cluster survives the loss of any one zone."))]))
 
 (defn cluster
-  "[[members]], and the zones, partitions and unconfigured logs if there are any."
-  [{:keys [zones partitions split unsplittable unconfigured-logs] :as content}]
+  "[[members]], and the zones, partitions, unconfigured logs and last backup if there are any."
+  [{:keys [zones partitions split unsplittable unconfigured-logs last-backup-ms] :as content}]
   (cond-> (members content)
+    last-backup-ms    (concat [(str "\nLast backup: " (time-and-age last-backup-ms) ".")])
     zones             (concat (zone-lines zones))
     unconfigured-logs (concat (unconfigured unconfigured-logs))
     partitions (concat [""] (table (into [["SERVER" "REPLICAS" "LEADS" "DRAINING"]] (map #(share-row content (:name %)))

@@ -224,7 +224,8 @@
         strays  (foreign config status reports)
         reports (apply dissoc reports (map :url strays))
         known   (into #{(:name own)} (map :name) others)
-        all     (sort-by :name (concat others (strangers config reports known (seq (:members status)))))]
+        all     (sort-by :name (concat others (strangers config reports known (seq (:members status)))))
+        backups (keep :last-backup-ms (cons status (map :status others)))]
     (merge {:name    (:name own)
             :leader  (:leader status)
             :version spi/version
@@ -232,6 +233,7 @@
             :members (into [(entry {::own own} {:name (:name own), :urls [::own]})] (map #(entry reports %)) all)}
            (when (:operations-only? config) {:operations-only? true})
            (select-keys config [:join-flags])
+           (when (seq backups) {:last-backup-ms (apply max backups)})
            (placement config status))))
 
 (defn members

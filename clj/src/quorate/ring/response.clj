@@ -6,8 +6,7 @@
             [quorate.impl.log-queue :as log-queue]
             [quorate.ring.json :as json]
             [quorate.ring.request :as request])
-  (:import (java.nio.channels Channels FileChannel)
-           (java.nio.charset StandardCharsets)
+  (:import (java.nio.charset StandardCharsets)
            (java.util.concurrent CompletionException ExecutionException TimeoutException)))
 
 (set! *warn-on-reflection* true)
@@ -24,11 +23,11 @@
    :body    octets})
 
 (defn stream
-  "A response with the next `length` bytes of `channel`, which is closed afterwards."
-  [status content-type ^FileChannel channel length]
+  "A response with the next `length` bytes of the InputStream `in`, which is closed afterwards."
+  [status content-type in length]
   {:status  status
    :headers {"Content-Type" content-type, "Content-Length" (str length), "Cache-Control" "no-store"}
-   :body    (Channels/newInputStream channel)})
+   :body    in})
 
 (defn text
   "A response with plain text."

@@ -2,6 +2,7 @@
   "The route table. Dispatch, access control, the OpenAPI description and the reference in docs/http-api.md all follow
   from it. `quorate.ring.routes.table` explains a row."
   (:require [clojure.string :as str]
+            [quorate.ring.api.backups :as backups]
             [quorate.ring.api.callers :as callers]
             [quorate.ring.api.compaction :as compaction]
             [quorate.ring.api.console :as console]
@@ -142,8 +143,10 @@
         (with {:any-node? true}
               [:get "/_progress" :admin compaction/progress "getProgress" "Poll a running compaction or backup"
                {:query :none, :returns (ok :Progress)}]
-              [:get "/_backup" :admin pages/backup "downloadBackup" "Download a backup"
-               {:query :own, :returns {200 ["The backup" :bytes "Content-Disposition"]}, :errors [409]}]
+              [:get "/_backup" :admin backups/download "downloadBackup" "Download a backup"
+               {:query :own, :returns {200 ["The backup" :bytes "Content-Disposition" "Backup-Id"]}, :errors [409]}]
+              [:post "/_backup" :admin backups/record! "recordBackup" "Confirm that a backup has been stored"
+               {:takes [:backup/id], :errors [409]}]
               [:get "/_clients" :admin callers/clients "listClients" "List the connections to all client ports"
                {:query :none, :returns (ok :Connections)}])))
 

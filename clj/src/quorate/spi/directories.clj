@@ -18,3 +18,13 @@
   "Saves the backup in `stream` as `file`, and verifies it; see [[backup-files/write!]]."
   [stream file options]
   (backup-files/write! stream file options))
+
+(defn copy-backup!
+  "Copies the backup in `stream` to `out` while it verifies it, and returns its size; see [[backup-files/copy!]]."
+  [stream out options]
+  (backup-files/copy! stream out options))
+
+(defn spool-backup!
+  "A verified, temporary file with the backup in `stream`; see [[backup-files/spool!]]."
+  [stream options]
+  (backup-files/spool! stream options))

@@ -23,6 +23,15 @@
        (catch clojure.lang.ExceptionInfo e
          (stop (or (status-of e) (throw e)) (ex-message e) (some->> (note) (str "\n"))))))
 
+(defmacro refusing
+  "Runs `body`; an engine error ends the command."
+  [& body]
+  `(try ~@body
+        (catch clojure.lang.ExceptionInfo e#
+          (if (:error (ex-data e#))
+            (stop 1 (ex-message e#))
+            (throw e#)))))
+
 (defn flush!
   "Ends the command if what it has printed did not arrive; a PrintStream throws nothing."
   []

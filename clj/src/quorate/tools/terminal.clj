@@ -43,11 +43,12 @@
                   (if (re-matches #"(?!=)[\w.,:=/%-]+" word) word (str "'" (str/replace word "'" "'\\''") "'")))))
 
 (defn terminal?
-  "Whether standard output (1) or error (2) is a terminal. The JVM can only tell whether input and output both are."
+  "Whether standard input (0), output (1) or error (2) is a terminal. The JVM can only tell whether the first two are."
   [descriptor]
   (try
     (let [process (-> (ProcessBuilder. ^List (list "test" "-t" (str descriptor)))
-                      (cond-> (= 1 descriptor) (.redirectOutput ProcessBuilder$Redirect/INHERIT))
+                      (cond-> (= 0 descriptor) (.redirectInput ProcessBuilder$Redirect/INHERIT)
+                              (= 1 descriptor) (.redirectOutput ProcessBuilder$Redirect/INHERIT))
                       (.redirectError ProcessBuilder$Redirect/INHERIT)
                       .start)]
       (and (.waitFor process 10 TimeUnit/SECONDS) (zero? (.exitValue process))))

@@ -8,6 +8,9 @@
 //! ```
 //!
 //! Numbers are little-endian. The checksum of a chunk covers its number, so that swapped chunks are detected.
+//!
+//! Every release ignores bytes after the header's last field. The JVM puts the time of a backup there, and checks
+//! streams against this layout (`quorate.impl.machine.backup-format`).
 
 use std::io::{self, Read};
 

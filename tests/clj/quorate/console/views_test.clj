@@ -87,7 +87,9 @@
   (clusters/with-directory
     (fn [directory]
       (browser/devtools "Browser.setDownloadBehavior" {"behavior" "allow", "downloadPath" (str directory)})
+      (sees "No backup is on record")
       (press! "Download backup")
+      (sees "Last backup: ")
       (let [file (io/file directory (until "text('#toast').match(/quorate-\\d+.backup/)?.[0]"))]
         (is (clusters/eventually 120 #(= [true] (map :ok? (backup/verify (str file))))))))))
 

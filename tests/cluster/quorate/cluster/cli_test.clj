@@ -113,7 +113,6 @@
         (is (= [1 "" "There is no such key.\n"] (run "get" "colours/sky")))
         (for-scripts server run)
         (is (= 1 (status-without-a-reader port "get" "many/1")))
-        (backups folder run)
         (testing "the version"
           (is (= [0 (str "quorate " version/current "\n") ""] (run "version") (run "--version")))
           (is (= {"version" version/current} (json/read (second (run "version" "--json")))))
@@ -131,6 +130,7 @@
             (is (= [0 (str "localhost:" server " leads.\n") ""] (run "lead" (str "localhost:" server)))))
           (is (= 1 (first (run "lead" "nobody"))))
           (is (= 1 (first (run "remove" "nobody")))))
+        (backups folder run)
         (testing "wrong usage, and no server"
           (is (= 2 (first (run "gte" "x")) (first (run "get")) (first (run "keys" "--jsn"))))
           (is (= 3 (first (quorate (first (clusters/server-ports 1)) "get" "x"))))

@@ -12,6 +12,7 @@ import static quorate.java.Fixtures.freeAddress;
 import static quorate.java.Fixtures.server;
 import static quorate.java.Fixtures.until;
 
+import java.io.ByteArrayInputStream;
 import java.io.ByteArrayOutputStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -116,13 +117,15 @@ class ClusterTest {
         ByteArrayOutputStream stream = new ByteArrayOutputStream();
         try (var state = builder.directory(directory.resolve("old")).open()) {
             state.submit(7L).get();
+            assertTrue(state.cluster().lastBackup().isEmpty());
             assertEquals(state.cluster().backup(file).bytes(), Files.size(file));
+            assertEquals(Backup.takenAt(file).orElseThrow(), state.cluster().lastBackup().orElseThrow());
             assertEquals(state.cluster().backup(stream).bytes(), stream.size());
             state.submit(1L).get();
             assertFails(Reason.INVALID, "below-a-file", () -> state.cluster().backup(file.resolve("below-a-file")));
         }
         assertEquals(List.of(), Backup.verify(file));
-        Backup.restore(file, directory.resolve("new"));
+        Backup.restoreFrom(new ByteArrayInputStream(stream.toByteArray()), directory.resolve("new"));
         try (var state = builder.directory(directory.resolve("new")).open()) {
             assertEquals(new Total(7, Map.of("n", 7)), state.current());
         }

@@ -1,10 +1,12 @@
 (ns quorate.impl.machine.backup-files
-  "Writes backup files atomically."
+  "Writes backups: to files atomically, to streams, and to temporary files for the engine to read."
   (:require [clojure.java.io :as io]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine.archive :as archive]
+            [quorate.impl.machine.backup-format :as backup-format]
             [quorate.impl.machine.progress :as progress])
-  (:import (java.io File FileOutputStream InputStream)
+  (:import (clojure.lang ExceptionInfo)
+           (java.io File FileOutputStream IOException InputStream OutputStream)
            (java.nio.channels FileChannel)
            (java.nio.file CopyOption Files OpenOption StandardCopyOption)
            (java.nio.file.attribute FileAttribute)))
@@ -42,3 +44,43 @@
         (.force directory true))
       (finally
         (Files/deleteIfExists part)))))
+
+(defn copy!
+  "Copies the backup stream `from` to the stream `to`, and returns its size. A damaged backup is never copied to its
+  end. Throws ex-info `:raft/corrupt`, or IOException. The options are those of [[write!]]."
+  [from ^OutputStream to {:keys [progress-fn total]}]
+  (let [size (progress/copy! (backup-format/checked from) to total progress-fn)]
+    (.flush to)
+    size))
+
+(defn- check-empty
+  "The engine checks the directory before it opens the backup, so restoring an empty file asks only that."
+  [dir]
+  (try (archive/restore! "/dev/null" dir nil nil)
+       (catch ExceptionInfo e
+         (when-not (= :raft/corrupt (:error (ex-data e)))
+           (throw e)))))
+
+(defn- nearest-directory [dir]
+  (first (drop-while #(not (.isDirectory ^File %))
+                     (iterate #(.getParentFile ^File %) (.getAbsoluteFile (io/file dir))))))
+
+(defn spool!
+  "Copies the backup stream `from` to a private, temporary file, which the caller deletes. That is on the disk of the
+  directory `:restore-into`, which is checked first, or else in `:folder` or the JVM's temporary directory. Throws like
+  [[copy!]], and then leaves nothing behind."
+  ^File [from {:keys [restore-into folder] :as options}]
+  (some-> restore-into check-empty)
+  (let [folder (io/file (or (some-> restore-into nearest-directory) folder (System/getProperty "java.io.tmpdir")))
+        ;; It holds all data and tokens, so it must not outlive an interrupted process.
+        file   (doto (.toFile (Files/createTempFile (.toPath folder) "quorate" ".part" (make-array FileAttribute 0)))
+                 .deleteOnExit)]
+    (try
+      (with-open [out (FileOutputStream. file)]
+        (copy! from out options))
+      file
+      (catch Throwable e
+        (.delete file)
+        (throw (if (instance? IOException e)
+                 (IOException. (str "Copying the backup to " folder ": " (ex-message e)) e)
+                 e))))))

@@ -59,7 +59,8 @@
         (if (instance? Throwable answer) (throw answer) answer)))))
 
 (defn copy!
-  "Copies `in`, of `total` bytes or nil, to `out`. Calls `f`, unless it is nil, periodically and at the end."
+  "Copies `in`, of `total` bytes or nil, to `out`, and returns their number. Calls `f`, unless it is nil, periodically
+  and at the end."
   [^InputStream in ^OutputStream out total f]
   (let [buffer (byte-array 65536)]
     (loop [done 0, reported (System/nanoTime)]
@@ -68,6 +69,7 @@
             due? (or (neg? n) (< (* interval-ms 1000000) (- now reported)))]
         (when (and f due?)
           (f {:phase "copy", :done done, :total (or total 0), :part 1, :parts 1}))
-        (when-not (neg? n)
-          (.write out buffer 0 n)
-          (recur (+ done n) (if due? now reported)))))))
+        (if (neg? n)
+          done
+          (do (.write out buffer 0 n)
+              (recur (+ done n) (if due? now reported))))))))

@@ -6,11 +6,12 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.futures :as futures]
+            [quorate.impl.machine.backup-format :as backup-format]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions])
   (:import (java.io File)
            (java.nio ByteBuffer)
-           (java.nio.channels FileChannel)
+           (java.nio.channels Channels FileChannel)
            (java.nio.charset StandardCharsets)
            (java.nio.file NoSuchFileException OpenOption StandardOpenOption)
            (java.util.concurrent CompletableFuture)))
@@ -48,14 +49,7 @@
                            (str "The state of " name
                                 " differs from the majority's; take the backup from another server."))))))
 
-(defn open!
-  "A CompletableFuture of `{:index n :channel c}`, a snapshot of the whole cluster, open for reading. The caller closes
-  it. Throws like [[check-agreed!]]."
-  ^CompletableFuture [rt timeout-ms]
-  (node/member rt "take a backup" "Take it on a member, or with `quorate backup`.")
-  (when (get-in rt [:config :state-machine])
-    (throw (errors/error :raft/no-snapshots "A :state-machine manages its own snapshots; back those up instead.")))
-  (check-agreed! rt)
+(defn- open-snapshot! [rt timeout-ms]
   (let [of-partitions #(node/request! rt abi/kind-backup :backup (byte-array 0) (node/check-timeout timeout-ms)
                                       open-written)]
     (if (partitions/partitioned? rt)
@@ -71,6 +65,36 @@
                                   (of-partitions)
 
                                   :else (throw failure))))))))
+
+(defn open!
+  "A CompletableFuture of `{:index :channel :cluster-id :time-ms}`: a snapshot of the whole cluster, open for reading,
+  with every write that was acknowledged before that time. The caller closes it. Throws like [[check-agreed!]]."
+  ^CompletableFuture [rt timeout-ms]
+  (node/member rt "take a backup" "Take it on a member, or with `quorate backup`.")
+  (when (get-in rt [:config :state-machine])
+    (throw (errors/error :raft/no-snapshots "A :state-machine manages its own snapshots; back those up instead.")))
+  (check-agreed! rt)
+  (let [time-ms (System/currentTimeMillis)]
+    (futures/then (open-snapshot! rt timeout-ms)
+                  #(assoc % :time-ms time-ms, :cluster-id (:cluster-id (node/status rt))))))
+
+(defn content
+  "`{:stream :bytes}`, the backup for a result of [[open!]]. The stream takes over the channel. Without `:time-ms`, it
+  is the channel's bytes unchanged."
+  [{:keys [^FileChannel channel time-ms]}]
+  (try
+    (let [stream (Channels/newInputStream channel)]
+      (if time-ms
+        (backup-format/stamped stream (.size channel) time-ms)
+        {:stream stream, :bytes (.size channel)}))
+    (catch Throwable e
+      (.close channel)
+      (throw e))))
+
+(defn record!
+  "Tells the cluster that its backup of `time-ms` has been stored. Blocks, but needs no quorum."
+  [rt time-ms]
+  (node/control rt abi/op-record-backup (wire/built (wire/u64! (wire/sink) time-ms))))
 
 (defn- invalid! [& message]
   (throw (errors/error :raft/invalid (apply str message))))

@@ -1,5 +1,5 @@
 (ns quorate.ring.api.pages
-  "Health, status, metrics and backups."
+  "Health, status and metrics."
   (:require [quorate.common.text :as text]
             [quorate.impl.futures :refer [done fail-after handle otherwise then then-compose]]
             [quorate.impl.lambdas :as lambdas]
@@ -14,8 +14,7 @@
             [quorate.ring.sites :as sites]
             [quorate.ring.store :as store]
             [quorate.spi.inspection :as inspection])
-  (:import (java.nio.channels FileChannel)
-           (java.nio.charset StandardCharsets)
+  (:import (java.nio.charset StandardCharsets)
            (java.util.concurrent CompletableFuture Executor)))
 
 (set! *warn-on-reflection* true)
@@ -126,14 +125,6 @@
                                                 #(some-> store store/metrics)))]
     (then (queue-metrics/exposition context)
           #(response/answer 200 metrics/content-type (.getBytes (str page %) StandardCharsets/UTF_8)))))
-
-(defn backup
-  "The state of the cluster as a file, see `quorate.backup`."
-  [{:keys [store]} _]
-  (then (store/backup store)
-        (fn [{:keys [index ^FileChannel channel]}]
-          (-> (response/stream 200 "application/octet-stream" channel (.size channel))
-              (response/header "Content-Disposition" (str "attachment; filename=\"quorate-" index ".backup\""))))))
 
 (defn explain
   "The response with this node's recent events."

@@ -77,6 +77,7 @@
    :log/all          [flag "Delete the log with its readers and options."]
    :force            [flag "Proceed even if no quorum, or no token, would remain."]
    :check_host       [flag "Fail if other requests with this Host get 403, instead of adding a warning."]
+   :backup/id        [(matching "[0-9a-f]{8}-[0-9]{1,15}") "The Backup-Id header of the download." :required]
    :by               [nonempty "The name of the replacement." :required]
    :to               [(matching "[^,]+(,[^,]+)*") "Member names, comma-separated, leader first." :required]})
 
@@ -106,6 +107,7 @@
                 "Location"            [string "The absolute path of the job or ticket."]
                 "Content-Location"    [string "The same, relative to the request's URL."]
                 "Content-Disposition" [string "A file name."]
+                "Backup-Id"           [string "The id with which to confirm this backup."]
                 "Fencing-Token"       [natural "Grows with each holder of the lock."]
                 "Job-Status"          [(choice "added" "duplicate" "replaced") "What became of the job."]
                 "Job-Ticket"          [string "The job parameter for settling it."]

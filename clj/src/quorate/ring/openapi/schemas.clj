@@ -170,7 +170,8 @@
                           :foreign (arrays-of :Foreigner)}
                          {:partitions (arrays-of :Partition), :draining strings, :replicas positive, :split_at string
                           :operations_only flag, :join_flags strings, :split (named :Split), :zones (named :Zones)
-                          :unsplittable (arrays-of :Oversized), :unconfigured_logs (named :Unconfigured)})
+                          :unsplittable (arrays-of :Oversized), :unconfigured_logs (named :Unconfigured)
+                          :last_backup_ms (doc natural "When the last backup was taken, in epoch milliseconds.")})
      :Unconfigured (doc (object {:count positive, :logs (array (object {:edn string} {:name string}))})
                         "Logs without stored options, which are never trimmed. Names up to 20 readable ones.")
      :Split      (partial-object {:partition natural, :phase string, :copied_bytes natural, :total_bytes natural})

@@ -1,0 +1,116 @@
+(ns quorate.impl.machine.backup-format
+  "Backups as streams: their checksums, and the time at which they were taken. The engine reads only files; its
+  `snapshot/format.rs` has the layout.
+
+  A backup is a snapshot whose header ends with a *stamp*, `time_ms u64 · \"taken at\"`. Every release ignores that. It
+  is added when the snapshot is read, because an idle cluster serves the same snapshot for days."
+  (:require [quorate.impl.codec.errors :as errors])
+  (:import (clojure.lang SeqEnumeration)
+           (java.io ByteArrayInputStream InputStream SequenceInputStream)
+           (java.nio ByteBuffer ByteOrder)
+           (java.nio.charset StandardCharsets)
+           (java.util.zip CRC32)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(defn- ascii ^bytes [^String text] (.getBytes text StandardCharsets/US_ASCII))
+
+(def ^:private magic (ascii "quorsnap"))
+(def ^:private stamp-mark (ascii "taken at"))
+(def ^:private ^:const version 1)
+(def ^:private ^:const fixed-bytes "The magic, the version and the header's length." 16)
+(def ^:private ^:const stamp-bytes 16)
+(def ^:private ^:const header-bytes-max "The largest frame in which members can send it." (* 64 1024 1024))
+(def ^:private ^:const chunk-bytes-max (* 256 1024))
+
+(defn- buffer ^ByteBuffer [size]
+  (.order (ByteBuffer/allocate (int size)) ByteOrder/LITTLE_ENDIAN))
+
+(defn- damaged [why]
+  (errors/error :raft/corrupt (str "The backup is incomplete or damaged: " why ". Use another backup.")))
+
+(defn- extended
+  "`start`, followed by the next `n` bytes of `in`."
+  ^ByteBuffer [^ByteBuffer start ^InputStream in n]
+  (let [n     (long n)
+        from  (.capacity start)
+        whole (.put (buffer (+ from n)) (.array start))]
+    (when (< (.readNBytes in (.array whole) from n) n)
+      (throw (damaged "it ends too early")))
+    whole))
+
+(defn- has? [^ByteBuffer octets ^long offset ^bytes wanted]
+  (.equals (.slice octets offset (alength wanted)) (ByteBuffer/wrap wanted)))
+
+(defn- header-checksum [^ByteBuffer header]
+  (unchecked-int (.getValue (doto (CRC32.) (.update (.array header) 0 (- (.capacity header) 4))))))
+
+(defn- read-header
+  "Everything before the first chunk."
+  ^ByteBuffer [in]
+  (let [fixed  (extended (buffer 0) in fixed-bytes)
+        length (.getInt fixed 12)]
+    (cond (not (has? fixed 0 magic))            (throw (damaged "it does not begin like a backup"))
+          (not (<= 0 length header-bytes-max)) (throw (damaged "its header has an impossible length")))
+    (let [header (extended fixed in (+ length 4))]
+      (cond (not= (header-checksum header) (.getInt header (+ fixed-bytes length)))
+            (throw (damaged "its header's checksum is wrong"))
+
+            (not= version (.getInt header 8))
+            (throw (errors/error :raft/refused (str "The backup has format " (.getInt header 8) ", this version of "
+                                                    "Quorate knows " version ": use a newer one.")))
+
+            :else header))))
+
+(defn- read-chunk
+  "The chunk `number`, or the end record."
+  ^ByteBuffer [in number]
+  (let [head   (extended (buffer 0) in 8)
+        length (.getInt head 0)
+        _      (when-not (<= 0 length chunk-bytes-max) (throw (damaged "a chunk has an impossible length")))
+        chunk  (extended head in (if (zero? length) 8 length))
+        sum    (doto (CRC32.)
+                 (.update (.array (-> (buffer 12) (.putLong (long number)) (.putInt length))))
+                 (.update (.array chunk) 8 (- (.capacity chunk) 8)))]
+    (when-not (== (unchecked-int (.getValue sum)) (.getInt chunk 4))
+      (throw (damaged "a checksum is wrong")))
+    chunk))
+
+(defn- chunks [^InputStream in number total]
+  (lazy-seq
+   (let [chunk  (read-chunk in number)
+         length (.getInt chunk 0)]
+     (cond (pos? length) (cons chunk (chunks in (inc (long number)) (+ (long total) length)))
+           (and (== (long total) (.getLong chunk 8)) (neg? (.read in))) [chunk]
+           :else         (throw (damaged "its end record does not match"))))))
+
+(defn- stream-of ^InputStream [^ByteBuffer octets]
+  (ByteArrayInputStream. (.array octets)))
+
+(defn checked
+  "The backup in `in`, which the caller closes. Nothing is passed on before its checksum is verified. Throws, also while
+  it is read, ex-info `:raft/corrupt`, and `:raft/refused` for a newer format."
+  ^InputStream [in]
+  (SequenceInputStream. (SeqEnumeration. (map stream-of (cons (read-header in) (chunks in 0 0))))))
+
+(defn stamped
+  "`{:stream :bytes}` for the snapshot of `size` bytes in `in`, as a backup taken at `time-ms`. Closing the stream
+  closes `in`. Throws like [[checked]] for the header."
+  [^InputStream in ^long size ^long time-ms]
+  (let [header (read-header in)
+        longer (-> (buffer (+ (.capacity header) stamp-bytes))
+                   (.put (.array header) 0 (- (.capacity header) 4))
+                   (.putLong time-ms)
+                   (.put ^bytes stamp-mark)
+                   (.putInt 12 (+ (.getInt header 12) stamp-bytes)))]
+    {:stream (SequenceInputStream. (stream-of (.putInt longer (int (header-checksum longer)))) in)
+     :bytes  (+ size stamp-bytes)}))
+
+(defn taken-ms
+  "When the backup in `in` was taken, or nil if it has no stamp. Reads only the header, and throws like [[checked]]."
+  [in]
+  (let [header (read-header in)
+        offset (- (.capacity header) 4 stamp-bytes)]
+    (when (and (<= fixed-bytes offset) (has? header (+ offset 8) stamp-mark))
+      (.getLong header offset))))
