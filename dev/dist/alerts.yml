@@ -91,6 +91,15 @@ groups:
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_log_sync_seconds_bucket[5m]))) > 0.25
         for: 10m
         annotations: {summary: "Log syncs on {{ $labels.instance }} are slow, which delays writes"}
+      # Both allow for daily backups. Every server reports the cluster's last one, or 0 since its bootstrap or restore.
+      - alert: QuorateBackupOverdue
+        expr: time() - (max by (job, cluster, namespace) (quorate_last_backup_timestamp_seconds{group=""}) > 0) > 26 * 3600
+        for: 15m
+        annotations: {summary: "The last backup of the cluster of the job {{ $labels.job }} is more than 26 hours old"}
+      - alert: QuorateNeverBackedUp
+        expr: max by (job, cluster, namespace) (quorate_last_backup_timestamp_seconds{group=""}) == 0
+        for: 26h
+        annotations: {summary: "The cluster of the job {{ $labels.job }} has had no backup since it was bootstrapped or restored"}
       # Every server reports its own replica. These rules drop all labels that may differ between servers, such as pod.
       - alert: QuorateQueueStalled
         expr: min by (job, cluster, namespace, queue) (quorate_queue_oldest_job_age_seconds) > 900

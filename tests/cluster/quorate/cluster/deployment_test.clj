@@ -113,6 +113,13 @@
     (run! deref (:writers traffic))
     @(:writes traffic)))
 
+(defn- check-backup [folder cluster running job]
+  (let [{:keys [exit out err ^java.io.File directory]} (machines/run-job folder cluster job)]
+    (is (= [0 1] [exit (count (.list directory))]) (str out err))
+    (doseq [machine cluster]
+      (await! "the time of the backup" running
+              #(re-find #"\nquorate_last_backup_timestamp_seconds [1-9]" (:text (fetch machine "/metrics")))))))
+
 (deftest no-write-fails-in-a-rolling-restart
   (doseq [[platform deployment] (cond-> (deployments) (not all?) (select-keys ["Kubernetes"]))]
     (testing platform
@@ -128,6 +135,7 @@
                 longest  (fn [phase] (reduce max 0 (map :ms (filter #(= phase (:phase %)) writes))))]
             (is (empty? failed))
             (is (empty? (remove (stored-keys (first cluster)) (map :key writes))))
+            (some->> (:backup deployment) (check-backup folder cluster running))
             (println (str "    " platform ": " (count writes) " writes, " (count failed) " failed; longest "
                           (longest :stopping) " ms while a server stopped, " (longest :starting)
                           " ms while one started and warmed up"))))))))
@@ -153,6 +161,7 @@
     (doseq [[id {:strs [selector]}] resources]
       (is (= (get-in template ["metadata" "labels"]) (get selector "matchLabels" selector)) id))
     (is (= ["None" true] (map (resources ["Service" serviceName]) ["clusterIP" "publishNotReadyAddresses"])))
+    (is (not= (get-in template ["metadata" "labels"]) (get-in (manifests/backup-pod) [0 "metadata" "labels"])))
     (is (= "Parallel" podManagementPolicy))
     (is (str/includes? (manifests/shipped "Dockerfile")
                        (str "USER " (get-in template ["spec" "securityContext" "runAsUser"]))))))
@@ -168,5 +177,5 @@
         (is (= 0 exit) (str host ": " out err))))))
 
 (deftest the-images-are-those-of-this-release
-  (doseq [file ["compose.yaml" "kubernetes.yaml"]]
+  (doseq [file ["compose.yaml" "kubernetes.yaml" "kubernetes-backup.yaml"]]
     (is (= #{version/current} (set (map second (re-seq #"quorate:(\d\S+)" (manifests/shipped file))))))))

@@ -54,6 +54,14 @@
   (sh! "sh" "-c" (str "mkdir hosts && " setup) :dir folder)
   (vec (map-indexed (partial machine folder (clusters/server-ports 2)) servers)))
 
+(defn run-job
+  "Runs `job`, which is described like a server, on a machine of its own beside `cluster`. Returns the result of
+  `shell/sh`, and the job's first writable `:directory`."
+  [folder cluster job]
+  (let [{:keys [command env]} (machine folder [(:port (first cluster))] (count cluster) job)]
+    (assoc (apply shell/sh "timeout" "5m" (concat command [:env env]))
+           :directory (io/file (str folder "/" (:host job) (first (:writable job)))))))
+
 (defn publish!
   "Makes the machine's name resolve."
   [{:keys [host ip env]}]

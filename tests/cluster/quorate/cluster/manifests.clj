@@ -1,6 +1,6 @@
 (ns quorate.cluster.manifests
   "Interprets the shipped systemd, Compose and Kubernetes files. Each yields `:setup`, the command that creates the
-  certificates, and `:servers`, each with:
+  certificates, perhaps the scheduled `:backup`, and `:servers`, each with:
 
     :host           the name that the platform gives it
     :command :env   what the platform runs
@@ -37,20 +37,23 @@
   [scheme port path]
   (str "curl -fsk --noproxy '*' -m 30 " scheme "://$LISTEN:" port path))
 
-(defn systemd []
+(defn- service [file machine]
   (let [pairs    #(into {} (map (comp vec rest)) (re-seq #"(?m)^(\w+)=(.*)" %))
-        unit     (pairs (shipped "quorate.service"))
-        settings (-> (unit "EnvironmentFile") (str/replace "-/etc/quorate/" "") shipped
+        unit     (pairs (shipped file))
+        settings (-> (unit "EnvironmentFile") (str/replace #"-?/etc/quorate/" "") shipped
                      (str/replace "change-me" token))]
-    {:setup   (setup (slurp "docs/deployment.md"))
-     :servers (for [machine ["a" "b" "c"]]
-                {:host     (str machine ".example")
-                 :command  (str/split (unit "ExecStart") #" ")
-                 :env      (merge (pairs (-> (unit "Environment") (str/replace "%l" machine) (str/replace " " "\n")))
-                                  (pairs settings))
-                 :writable [(str "/var/lib/" (unit "StateDirectory")) (str "/var/cache/" (unit "CacheDirectory"))]
-                 :mounts   (tls-files "/etc/quorate/tls")
-                 :ready    (http-probe "https" 3000 "/_ready")})}))
+    {:host     (str machine ".example")
+     :command  (str/split (unit "ExecStart") #" ")
+     :env      (merge (pairs (-> (unit "Environment") (str/replace "%l" machine) (str/replace " " "\n")))
+                      (pairs settings))
+     :writable [(str "/var/lib/" (unit "StateDirectory")) (str "/var/cache/" (unit "CacheDirectory"))]
+     :mounts   (tls-files "/etc/quorate/tls")}))
+
+(defn systemd []
+  {:setup   (setup (slurp "docs/deployment.md"))
+   :backup  (service "quorate-backup.service" "backup")
+   :servers (for [machine ["a" "b" "c"]]
+              (assoc (service "quorate.service" machine) :ready (http-probe "https" 3000 "/_ready")))})
 
 (defn compose []
   (let [text (shipped "compose.yaml")
@@ -84,8 +87,24 @@
                               {"secretKeyRef" {"name" "quorate-admin", "key" "token"}} (str token "\n"))))
           {} variables))
 
+(defn backup-pod
+  "The template of the CronJob's pod, and the name of the volume claim beside it."
+  []
+  (let [[claim job] (yaml (shipped "kubernetes-backup.yaml"))]
+    [(get-in job ["spec" "jobTemplate" "spec" "template"]) (get-in claim ["metadata" "name"])]))
+
+(defn- backup-job [space]
+  (let [[{{[container] "containers", volumes "volumes"} "spec"} claim] (backup-pod)
+        mount (fn [volume] (some #(when (= (volume "name") (% "name")) (% "mountPath")) (container "volumeMounts")))]
+    {:host     "backup"
+     :command  (concat (entrypoint) (container "args"))
+     :env      (pod-env (container "env") "backup" space)
+     :writable (map mount (filter #(= claim (get-in % ["persistentVolumeClaim" "claimName"])) volumes))
+     :mounts   (into {} (for [volume volumes, {:strs [key path]} (get-in volume ["secret" "items"])]
+                          [(str (mount volume) "/" path) (str "tls/" key)]))}))
+
 (defn kubernetes
-  "The StatefulSet in the namespace `space`."
+  "The StatefulSet and the CronJob in the namespace `space`."
   [space]
   (let [{:strs [replicas serviceName template volumeClaimTemplates]} ((resources) ["StatefulSet" "quorate"])
         container (get-in template ["spec" "containers" 0])
@@ -94,6 +113,7 @@
         probe     #(let [{:strs [scheme port path]} (get-in container [% "httpGet"])]
                      (http-probe scheme (lookup "ports" port "containerPort") path))]
     {:setup   (str/replace (setup (shipped "kubernetes.yaml")) "$NAMESPACE" space)
+     :backup  (backup-job space)
      :servers (for [ordinal (range replicas), :let [pod (str "quorate-" ordinal)]]
                 {:host     (str pod "." serviceName "." space ".svc")
                  :command  (concat (entrypoint) (container "args"))

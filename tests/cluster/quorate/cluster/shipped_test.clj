@@ -91,10 +91,11 @@
   (nodes/with-folder
     (fn [folder]
       (archive! folder)
-      (spit (io/file folder "quorate.service") (str/replace (shipped "quorate.service") "/opt/quorate" folder))
-      (checked "systemd" folder "systemd-analyze" "verify" (str folder "/quorate.service"))
-      (checked "systemd" folder "systemd-analyze" "security" "--offline=true" "--threshold=20"
-               (str folder "/quorate.service")))))
+      (let [units (for [unit ["quorate.service" "quorate-backup.service" "quorate-backup.timer"]]
+                    (doto (str folder "/" unit) (spit (str/replace (shipped unit) "/opt/quorate" folder))))]
+        (apply checked "systemd" folder "systemd-analyze" "verify" units)
+        (doseq [service (take 2 units)]
+          (checked "systemd" folder "systemd-analyze" "security" "--offline=true" "--threshold=20" service))))))
 
 (deftest the-unit-says-how-to-upgrade-from-one-without-a-settings-file
   (nodes/with-folder
@@ -139,11 +140,12 @@ tests:
   (nodes/with-folder
     (fn [folder]
       (spit (io/file folder "alerts.yml") (shipped "alerts.yml"))
-      (doseq [file ["alerts-test.yml" "outages-test.yml"]]
+      (doseq [file ["alerts-test.yml" "outages-test.yml" "backups-test.yml"]]
         (io/copy (io/file "tests/cluster/quorate/cluster" file) (io/file folder file)))
       (checked "prometheus" folder "promtool" "check" "rules" "alerts.yml")
       (spit (io/file folder "all-gone.yml") all-gone)
-      (checked "prometheus" folder "promtool" "test" "rules" "alerts-test.yml" "outages-test.yml" "all-gone.yml"))))
+      (checked "prometheus" folder "promtool" "test" "rules" "alerts-test.yml" "outages-test.yml" "backups-test.yml"
+               "all-gone.yml"))))
 
 ;; --- the Dockerfile, without Docker
 
