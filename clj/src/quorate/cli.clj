@@ -51,9 +51,10 @@
    "watch"   ["[PREFIX] [--keys text|edn]" "stream changes" [0 1] keys/watch]
    "export"  ["[PREFIX] [--keys raw|text|edn] [--output FILE]" "print keys, values and TTLs as JSON Lines" [0 1]
               (late 'quorate.cli.transfer/export)]
-   "import"  [(str "[FILE] [--dry-run] [--format jsonl|csv] [--keys text|edn] [--separator TEXT] [--key-column NAME] "
-                   "[--value-column NAME] [--skip LINES]")
-              "write keys from JSON Lines or CSV" [0 1] (late 'quorate.cli.transfer/import-keys)]
+   "import"  [(str "[FILE] [--dry-run] [--format jsonl|csv|etcd|consul] [--keys text|edn] [--separator TEXT] "
+                   "[--key-column NAME] [--value-column NAME] [--skip LINES] [--lease-ttl SECONDS] [--empty-values]")
+              "write keys from JSON Lines, CSV, or a dump from etcd or Consul" [0 1]
+              (late 'quorate.cli.transfer/import-keys)]
    "queues list" ["[--keys edn]"
                   "list queues with their depth and workers" [0 0] (late 'quorate.cli.queues/list-queues)]
    "queues show" ["QUEUE [--keys edn]"

@@ -8,12 +8,14 @@
             [quorate.ring.json :as json]
             [quorate.tools.answers :as answers :refer [say stop]]
             [quorate.tools.chunks :as chunks]
+            [quorate.tools.dumps :as dumps]
             [quorate.tools.entries :as entries]
             [quorate.tools.formats :as formats]
             [quorate.tools.http :as http]
             [quorate.tools.input :as input]
             [quorate.tools.keys :as keys]
             [quorate.tools.separator :as separator]
+            [quorate.tools.servers :as servers]
             [quorate.tools.terminal :as terminal])
   (:import (java.io ByteArrayOutputStream FileInputStream FileOutputStream InputStream Writer)
            (java.nio.file CopyOption Files StandardCopyOption)
@@ -100,7 +102,7 @@
 (def ^:private ^:const linger-ms "How long a partial batch waits for a slow pipe." 200)
 
 (defn- format-options [{:keys [options keyspace] :as context}]
-  {:format       (arguments/choice context "--format" ["jsonl" "csv"])
+  {:format       (arguments/choice context "--format" ["jsonl" "csv" "etcd" "consul"])
    :separator    (when-let [text (options "--separator")]
                    (or (separator/of-text text) (stop 2 "--separator must not be empty.")))
    :key-column   (options "--key-column")
@@ -109,22 +111,72 @@
    :keyspace     keyspace
    :structured?  true})
 
-(defn- each-record!
-  "Calls `f` with each record of `file`, or of standard input, and `on-pause` while a pipe keeps it waiting. An invalid
-  record ends the command."
-  [context ^String file label f & [on-pause]]
+(defn- dump-options [{:keys [options keyspace] :as context}]
+  (when (= "edn" keyspace)
+    (stop 2 "The keys of a dump are not EDN; use --keys raw or --keys text."))
+  {:keyspace      keyspace
+   :lease-ttl     (arguments/whole context "--lease-ttl" 1 nil)
+   :empty-values? (options "--empty-values")})
+
+(defn- with-input
+  "Calls `f` with what `formats/open` makes of `file`, or of standard input, and its `:progress` function. Calls
+  `on-pause`, unless it is nil, while a pipe keeps it waiting."
+  [^String file options on-pause f]
   (with-open [^InputStream stream (if file (FileInputStream. file) System/in)]
     (let [[counted bytes-read] (input/counting (cond-> stream on-pause (chunks/on-pause linger-ms on-pause)))
-          total                (when file (.length (io/file file)))
-          {:keys [next-record]} (formats/open @(input/text counted) (format-options context))]
-      (progress/showing label (fn [report!]
-                                (loop [n 1]
-                                  (when-let [{:keys [number problem] :as record} (next-record)]
-                                    (when problem
-                                      (stop 1 "Line " number " " problem "."))
-                                    (report! {:done (bytes-read), :total total, :keys n})
-                                    (f record)
-                                    (recur (inc n)))))))))
+          total                (when file (.length (io/file file)))]
+      (f (assoc (formats/open @(input/text counted) options)
+                :progress (fn [n] {:done (bytes-read), :total total, :keys n}))))))
+
+(defn- each-record!
+  "Calls `f` with each record of the input, and returns the findings if it is a dump. An invalid record ends the
+  command."
+  [context label f {:keys [next-record dump stream progress]}]
+  (progress/showing label (fn [report!]
+                            (if dump
+                              (dumps/read! dump stream (dump-options context)
+                                           #(do (report! (progress (:number %)))
+                                                (f (assoc % :unit "entry"))))
+                              (loop [n 1]
+                                (when-let [{:keys [number problem] :as record} (next-record)]
+                                  (when problem
+                                    (stop 1 "Line " number " " problem "."))
+                                  (report! (progress n))
+                                  (f record)
+                                  (recur (inc n))))))))
+
+(defn- with-copy
+  "Calls `f` with the path of a private, temporary copy of the rest of the input."
+  [{:keys [stream]} f]
+  (let [folder (io/file (or (servers/variable "TMPDIR") (System/getProperty "java.io.tmpdir")))
+        file   (.toFile (Files/createTempFile (.toPath folder) "quorate" ".json" (make-array FileAttribute 0)))]
+    (try (with-open [out (FileOutputStream. (doto file .deleteOnExit))]
+           (progress/showing "Reading" (fn [report!]
+                                         (io/copy (first (input/counting stream #(report! {:done %}))) out
+                                                  :buffer-size 65536))))
+         (f (str file))
+         (finally (.delete file)))))
+
+(defn- read-input
+  "Returns `(f read!)`. `(read! label each)` calls `each` with the records of `file`, or of standard input, and returns
+  the findings if it is a dump.
+
+  A dump is validated first, and so is a regular file if `check?`. Only its end shows whether a dump is whole and has
+  values, so one from a pipe is saved for that."
+  [context file {:keys [check? on-pause]} f]
+  (let [options  (format-options context)
+        regular? (some-> file io/file .isFile)
+        checked  (fn [file options]
+                   (let [read! (fn [label each] (with-input file options nil #(each-record! context label each %)))]
+                     (answers/explaining (constantly "Nothing was imported.") #(read! "Checking" (constantly nil)))
+                     (f read!)))]
+    (with-input file options (when-not regular? on-pause)
+      (fn [{:keys [dump] :as opened}]
+        (when (and (not= "etcd" dump) (some (:options context) ["--lease-ttl" "--empty-values"]))
+          (stop 2 "--lease-ttl and --empty-values apply only to a dump from etcd."))
+        (cond (and regular? (or dump check?)) (checked file options)
+              dump                            (with-copy opened #(checked % {:format dump}))
+              :else                           (f #(each-record! context %1 %2 opened)))))))
 
 (defn- post [context records]
   (let [body (ByteArrayOutputStream.)]
@@ -151,9 +203,10 @@
 
 (defn- flush-batch! [context counts {:keys [records]}]
   (when (seq records)
-    (answers/explaining #(str "This concerns the batch from line " (:number (first records)) " to line "
-                              (:number (peek records)) ", which may be partly written.")
-                        #(write-batch! context records))
+    (let [position (fn [{:keys [unit number] :or {unit "line"}}] (str unit " " number))]
+      (answers/explaining #(str "This concerns the batch from " (position (first records)) " to "
+                                (position (peek records)) ", which may be partly written.")
+                          #(write-batch! context records)))
     (swap! counts update :imported + (count records)))
   empty-batch)
 
@@ -171,21 +224,24 @@
 (defn- import! [context file]
   (let [counts   (atom {:imported 0, :skipped 0})
         summary  #(str "Imported " (tables/amount (:imported @counts) "key"))
-        regular? (some-> file io/file .isFile)
         batch    (volatile! empty-batch)
         add!     #(vreset! batch (add-record! context counts @batch %))
-        flush!   #(vreset! batch (flush-batch! context counts @batch))]
-    (when regular?
-      (answers/explaining (constantly "Nothing was imported.")
-                          #(each-record! context file "Checking" (constantly nil))))
-    (answers/explaining #(str (summary) " before that.")
-                        #(do (each-record! context file "Importing" add! (when-not regular? flush!))
-                             (flush!)))
+        flush!   #(vreset! batch (flush-batch! context counts @batch))
+        write!   (fn [read!]
+                   (answers/explaining #(str (summary) " before that.")
+                                       #(let [findings (read! "Importing" add!)]
+                                          (flush!)
+                                          findings)))
+        findings (read-input context file {:check? true, :on-pause flush!} write!)]
     (warn-of-skipped @counts)
-    (say context @counts (str (summary) "."))))
+    (run! answers/warn (some-> findings dumps/report))
+    (say context (cond-> @counts
+                   findings (assoc :skipped (:skipped findings), :not-carried-over (dumps/counts findings)))
+         (str (summary) "."))))
+
+(defn- preview! [context file]
+  (let [show! (fn [{:keys [entry]}] (print (line entry)) (answers/flush!))]
+    (run! answers/warn (some-> (read-input context file nil #(% nil show!)) dumps/report))))
 
 (defn import-keys [{:keys [options] :as context} [file]]
-  (let [file (when-not (= "-" file) file)]
-    (if (options "--dry-run")
-      (each-record! context file nil (fn [{:keys [entry]}] (print (line entry)) (answers/flush!)))
-      (import! context file))))
+  ((if (options "--dry-run") preview! import!) context (when-not (= "-" file) file)))

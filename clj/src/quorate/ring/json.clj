@@ -9,7 +9,7 @@
                                        JsonToken StreamReadConstraints StreamReadFeature)
            (com.fasterxml.jackson.core.io CharacterEscapes SerializedString)
            (com.fasterxml.jackson.core.json JsonWriteFeature)
-           (java.io StringWriter)
+           (java.io Reader StringWriter)
            (java.nio.charset StandardCharsets)))
 
 (set! *warn-on-reflection* true)
@@ -93,7 +93,12 @@
       (long n)
       n)))
 
-(defn- value
+(defn parser
+  "A parser for a document that is too large to [[read]] at once."
+  ^JsonParser [^Reader from]
+  (.createParser ^JsonFactory @parsers from))
+
+(defn value
   "The value that begins with the parser's present token."
   [^JsonParser in]
   (condp identical? (.currentToken in)
@@ -113,7 +118,12 @@
     nil                    (request/refuse 400 "Invalid JSON: the body is empty.")
     (number in)))
 
-(defn- reason
+(defn cut-short?
+  "Whether a parser failed only because its input ended. Jackson has an exception class for just some of these cases."
+  [^JsonProcessingException e]
+  (str/starts-with? (.getOriginalMessage e) "Unexpected end-of-input"))
+
+(defn reason
   "Jackson's words without what it adds for its own programmers."
   [^JsonProcessingException e]
   (str (str/replace (.getOriginalMessage e)

@@ -23,13 +23,32 @@
   [& phrase]
   (throw (ex-info (apply str phrase) {::problem? true})))
 
+(defn problem
+  "The phrase for what [[reject]] or `quorate.ring.json` threw; nil for any other exception."
+  [e]
+  (let [{::keys [problem?], :keys [error]} (ex-data e)]
+    (when (or problem? error)
+      (str (when-not problem? "is invalid. ") (str/replace (ex-message e) #"\.$" "")))))
+
+(defn text-of
+  "`octets` as text; nil if they are not UTF-8."
+  [^bytes octets]
+  (try (str (.decode (.newDecoder StandardCharsets/UTF_8) (ByteBuffer/wrap octets)))
+       (catch CharacterCodingException _ nil)))
+
 (defn utf-8
   "Decodes `octets`, or [[reject]]s them."
-  ^String [^bytes octets]
-  (try (str (.decode (.newDecoder StandardCharsets/UTF_8) (ByteBuffer/wrap octets)))
-       (catch CharacterCodingException _ (reject "is not UTF-8; save the file in that encoding"))))
+  ^String [octets]
+  (or (text-of octets) (reject "is not UTF-8; save the file in that encoding")))
 
-(defn- decoded ^bytes [^String text]
+(defn binary?
+  "Whether `text` is binary data that happens to be UTF-8. It would grow sixfold as a JSON string."
+  [text]
+  (some? (re-find #"[\p{Cc}&&[^\t\r\n]]" text)))
+
+(defn decoded
+  "The bytes of the base64 `text`, or [[reject]]s it."
+  ^bytes [^String text]
   (try (.decode (Base64/getDecoder) text)
        (catch IllegalArgumentException _ (reject "has invalid base64: " (json/shown text)))))
 
@@ -61,8 +80,7 @@
   (try
     {:number number, :entry (checked (parse) default-keyspace)}
     (catch ExceptionInfo e
-      {:number  number
-       :problem (str (when-not (::problem? (ex-data e)) "is invalid. ") (str/replace (ex-message e) #"\.$" ""))})))
+      {:number number, :problem (or (problem e) (throw e))})))
 
 (defn put-request
   "The `:target`, `:type` and `:body` of the PUT for an entry that has a \"key\"."

@@ -1,8 +1,10 @@
 (ns quorate.tools.formats
-  "Detects whether input is JSON Lines, CSV with a header, or plain lines, and refuses input that it would misread."
+  "Detects whether input is JSON Lines, CSV with a header, plain lines, or a dump from etcd or Consul, and refuses input
+  that it would misread."
   (:require [clojure.string :as str]
             [quorate.ring.json :as json]
             [quorate.tools.csv :as csv]
+            [quorate.tools.dumps :as dumps]
             [quorate.tools.entries :as entries]
             [quorate.tools.line-reader :as line-reader]
             [quorate.tools.sample :as sample]
@@ -41,7 +43,15 @@
         "is not text; unpack the file, or save it as CSV in UTF-8"
 
         (re-find #"^\s*(?:\[\s*\{|[\[{][ \t]*[\r\n])" text)
-        "begins a JSON document; convert it to one object per line, for example with jq -c"))
+        (str "begins a JSON document; convert it to one object per line, for example with jq -c. If it is from Consul, "
+             "its values are base64, so use quorate import --format consul instead")))
+
+(defn- as-dump
+  "What `dumps/recognize` has found, for a reader that takes dumps only if it is `structured?`."
+  [{:keys [format problem empty?]} structured?]
+  (cond problem                   {:problem problem}
+        (and format structured?)  {:format format}
+        (and format (not empty?)) {:problem (str "begins a dump from " (dumps/sources format) "; use quorate import")}))
 
 (defn- detect
   "Returns the `:format`, or a `:problem`, with the `:number` of the line that shows it. The result is `:certain?` if no
@@ -51,16 +61,24 @@
                      (remove #(re-matches #"[\s,;]*" (second %)))
                      (take sample-lines))
         [number line] (first lines)
-        [start] (first (filter (fn [[n line]] (or (json-line? line) (header? options (= n number) line))) lines))
+        start?  (fn [[n line]]
+                  (or (json-line? line) (header? options (= n number) line) (and structured? (= "[" (str/trim line)))))
+        [start] (first (filter start? lines))
         format  (or format (when (or key-column value-column) "csv"))
+        found   (when-not format (dumps/recognize text))
+        dump    (as-dump found structured?)
         problem (when line (wrong-container text line))
         lf?     (str/includes? (str/trim text) "\n")]
     (merge {:number   number
             :line     line
             :certain? (or (= "lines" format)
-                          (and line (or problem format start))
-                          (and lf? (= sample-lines (count lines))))}
-           (cond (or (= "lines" format) (nil? line)) {:format (or format (if structured? "jsonl" "lines"))}
+                          dump
+                          (and (not (:undecided? found))
+                               (or (and line (or problem format start))
+                                   (and lf? (= sample-lines (count lines))))))}
+           (cond dump                                dump
+                 (dumps/sources format)              {:format format}
+                 (or (= "lines" format) (nil? line)) {:format (or format (if structured? "jsonl" "lines"))}
                  problem                             {:problem problem}
                  format                              {:format format}
                  (= start number)                    {:format (if (json-line? line) "jsonl" "csv")}
@@ -100,19 +118,20 @@
 
 (defn open
   "Begins to read a UTF-8 `stream`. Returns `{:next-record f}`, where `(f)` is the next record of
-  `quorate.tools.entries` or nil; or `{:lines stream}`, perhaps with a `:notice`. Refused input has a single record,
-  with the problem.
+  `quorate.tools.entries` or nil; or `{:lines stream}`, perhaps with a `:notice`; or `{:dump format :stream stream}` for
+  `dumps/read!`. Refused input has a single record, with the problem.
 
   `options`: `:format`, `:separator`, `:key-column`, `:value-column`, lines to `:skip`, the default `:keyspace`, and
-  `:structured?` to rule out plain lines."
+  `:structured?` to allow dumps and rule out plain lines."
   [stream options]
   (let [options           (update options :skip #(or % 0))
         [detected stream] (sample/examine (doto stream (skip-lines! (:skip options))) #(detect % options))
         opened            (case (:format detected)
-                            "lines" {:lines stream, :notice (:notice detected)}
-                            "jsonl" {:next-record (json-records stream options)}
-                            "csv"   (open-csv stream (:line detected) options)
-                            nil     detected)]
+                            "lines"           {:lines stream, :notice (:notice detected)}
+                            "jsonl"           {:next-record (json-records stream options)}
+                            "csv"             (open-csv stream (:line detected) options)
+                            ("etcd" "consul") {:dump (:format detected), :stream stream}
+                            nil               detected)]
     (if (:problem opened)
       (let [pending (atom (select-keys opened [:number :problem]))]
         {:next-record #(first (reset-vals! pending nil))})
