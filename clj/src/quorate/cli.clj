@@ -47,7 +47,8 @@
    "put"     ["KEY [VALUE] [--keys text|edn] [--ttl SECONDS] [--value bytes|edn] [--while TICKET]"
               "write a value, by default from standard input" [1 2] keys/put-key]
    "ttl"     ["KEY [--keys text|edn]" "print a key's remaining seconds or expiry time" [1 1] keys/ttl]
-   "delete"  ["KEY|--prefix PREFIX|--all [--keys text|edn] [--while TICKET]" "delete keys" [0 1] keys/delete-key]
+   "delete"  ["KEY|--prefix PREFIX|--all [--dry-run] [--keys text|edn] [--while TICKET]" "delete keys" [0 1]
+              keys/delete-key]
    "watch"   ["[PREFIX] [--keys text|edn]" "stream changes" [0 1] keys/watch]
    "export"  ["[PREFIX] [--keys raw|text|edn] [--output FILE]" "print keys, values and TTLs as JSON Lines" [0 1]
               (late 'quorate.cli.transfer/export)]

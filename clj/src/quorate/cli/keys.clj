@@ -64,13 +64,41 @@
                                          (recur report!))))))
     (say context {:deleted @deleted} (str (summary) "."))))
 
-(defn delete-key [{:keys [keyspace] {prefix "--prefix", all? "--all"} :options, :as context} [k]]
-  (cond (not= 1 (count (remove nil? [k prefix all?]))) (stop 2 "Specify one of KEY, --prefix PREFIX and --all.")
-        k                               (do (ask context "DELETE" (key-target context k))
-                                            (say context {:deleted k}))
-        all?                            (delete-range context {:all true})
-        (empty-prefix? keyspace prefix) (stop 2 "The prefix is empty; to delete every key, use --all.")
-        :else                           (delete-range context {:prefix prefix})))
+(def ^:private ^:const sample-size 5)
+
+(defn- say-would-delete [context n sample]
+  (apply say context {:would-delete n, :sample sample}
+         (str "Would delete " (tables/amount n "key") (if (seq sample) ":" "."))
+         (concat (map #(str "  " (shown-key context %)) sample) (when (< (count sample) (long n)) ["  ..."]))))
+
+(defn- preview-range
+  "It only lists the keys, which works with any server. One that ignored a parameter for dry runs would delete them."
+  [{:keys [keyspace] :as context} {:keys [prefix]}]
+  (let [pages (iteration #(data context (http/target "/_keys" {:prefix prefix, :keys keyspace, :limit 1000, :cursor %}))
+                         :kf :next)
+        add   (fn [report! [n sample] {found :keys, :as page}]
+                (let [n (+ (long n) (count found))]
+                  (report! {:keys n})
+                  [n (into sample (map #(dissoc % :revision)) (take (- sample-size (count sample)) found)) page]))
+        [n sample last-page] (progress/showing "Counting" #(reduce (partial add %) [0 []] pages))]
+    (say-would-delete context n sample)
+    (answers/hint context last-page)))
+
+(defn- delete-one [context k]
+  (ask context "DELETE" (key-target context k))
+  (say context {:deleted k}))
+
+(defn- preview-one [{:keys [keyspace] :as context} k]
+  (ask context "GET" (keys/key-target keyspace k nil))
+  (say-would-delete context 1 [{:key k}]))
+
+(defn delete-key [{:keys [keyspace] {prefix "--prefix", all? "--all", dry? "--dry-run"} :options, :as context} [k]]
+  (let [[one many] (if dry? [preview-one preview-range] [delete-one delete-range])]
+    (cond (not= 1 (count (remove nil? [k prefix all?]))) (stop 2 "Specify one of KEY, --prefix PREFIX and --all.")
+          k                               (one context k)
+          all?                            (many context {:all true})
+          (empty-prefix? keyspace prefix) (stop 2 "The prefix is empty; to delete every key, use --all.")
+          :else                           (many context {:prefix prefix}))))
 
 (defn watch
   "Prints changes, one in each line, until it is interrupted or nobody reads them. Ends with status 3 if all
