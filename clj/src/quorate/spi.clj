@@ -328,12 +328,14 @@
       checked)))
 
 (defn value-content
-  "A stored value as `{:bytes array}` or `{:edn array}`, in UTF-8."
+  "A stored value as `{:bytes array}` or `{:edn array}`, in UTF-8. `node` may be nil."
   [node ^bytes stored]
   (if (= codec/format-edn (first stored))
     {:edn (Arrays/copyOfRange stored 1 (alength stored))}
     (let [value (codec/decode stored)]
-      (if (bytes? value) {:bytes value} {:edn (wire/utf-8 (write-edn node value))}))))
+      (if (bytes? value)
+        {:bytes value}
+        {:edn (if node (wire/utf-8 (write-edn node value)) (codec/text-bytes value))}))))
 
 ;; --- locks under a TTL
 

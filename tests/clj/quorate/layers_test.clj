@@ -22,7 +22,7 @@
 
 (def ^:private formats-and-entry-points
   "All of `ring` that the layers above it may use."
-  '#{ring.json ring.times ring.values ring.split-keys ring.flags ring.main})
+  '#{ring.json ring.keyspaces ring.times ring.values ring.split-keys ring.flags ring.main})
 
 (def ^:private levels (zipmap (concat library server) (range)))
 

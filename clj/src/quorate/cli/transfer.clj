@@ -33,14 +33,13 @@
   (assoc (dissoc entry from) to (.encodeToString (Base64/getEncoder) (.getBytes (str (entry from)) "UTF-8"))))
 
 (defn- exported [keyspace {k "key", value "value", :as entry}]
-  (cond-> (dissoc entry "revision")
+  (cond-> (dissoc entry "revision" "expired")
     ;; Programs can write the raw key metrics, which a server accepts only in this form.
-    (and k (nil? keyspace) (keys/reserved? k))      (as-base64 "key" "key_base64")
-    ;; Binary data that happens to be UTF-8 would grow sixfold as a JSON string.
-    (some->> value (re-find #"[\p{Cc}&&[^\t\r\n]]"))  (as-base64 "value" "base64")
-    keyspace                                          (assoc "keys" keyspace)))
+    (and k (nil? keyspace) (keys/reserved? k)) (as-base64 "key" "key_base64")
+    (some-> value entries/binary?)             (as-base64 "value" "base64")
+    keyspace                                   (assoc "keys" keyspace)))
 
-(defn- pages [context keyspace prefix]
+(defn- live-pages [context keyspace prefix]
   (iteration #(let [target (http/target "/_keys" {:prefix prefix, :keys keyspace, :values true, :ttl true
                                                   :limit  1000, :cursor %})
                     answer (requests/ask context "GET" target {:also (when keyspace 403)})]
@@ -49,17 +48,18 @@
                 (requests/json-body answer))
              :kf #(% "next"), :vf #(% "keys")))
 
-(defn- write-entries! [{:keys [keyspace options] :as context} prefix ^Writer out report!]
+(defn- write-entries! [{:keys [keyspace options]} pages prefix ^Writer out report!]
   (let [counts (atom {:exported 0, :skipped 0})]
     (doseq [keyspace (if (options "--keys") [keyspace] [nil (if (seq prefix) "text" "edn")])]
       (run! (fn [page]
-              (doseq [{:strs [ephemeral] :as entry} page]
-                (when-not ephemeral
+              (doseq [{:strs [ephemeral expired] :as entry} page
+                      :let [fate (cond ephemeral :skipped, expired :expired, :else :exported)]]
+                (when (= :exported fate)
                   (.write out (line (exported keyspace entry))))
-                (swap! counts update (if ephemeral :skipped :exported) inc))
+                (swap! counts update fate (fnil inc 0)))
               (answers/flush!)
-              (report! {:keys (:exported @counts)}))
-            (pages context keyspace prefix)))
+              (report! (assoc (meta page) :keys (:exported @counts))))
+            (pages keyspace prefix)))
     @counts))
 
 (defn- replace-file!
@@ -80,13 +80,18 @@
         (finally
           (Files/deleteIfExists part))))))
 
-(defn- warn-of-skipped [{:keys [skipped]}]
+(defn- warn-of-skipped [{:keys [skipped expired]}]
   (when (pos? (long skipped))
-    (answers/warn (str "Skipped " (tables/amount skipped "ephemeral key") "."))))
+    (answers/warn (str "Skipped " (tables/amount skipped "ephemeral key") ".")))
+  (when expired
+    (answers/warn (str "Skipped " (tables/amount expired "key") " whose expiry time has passed."))))
 
-(defn export [{{file "--output"} :options, :as context} [prefix]]
-  (let [write! (fn [out] (progress/showing (when (or file (not (terminal/terminal? 1))) "Exporting")
-                                           #(write-entries! context prefix out %)))
+(defn- export! [{{file "--output"} :options, :as context} prefix reading]
+  (let [write! (fn [out]
+                 (progress/showing (when (or file (not (terminal/terminal? 1))) "Exporting")
+                                   (fn [report!]
+                                     (reading (progress/wanted report!)
+                                              #(write-entries! context % prefix out report!)))))
         counts (if file
                  (replace-file! file write!)
                  (answers/explaining (constantly "The export is incomplete.") #(write! *out*)))]
@@ -94,6 +99,24 @@
     (when file
       (say context (assoc counts :file file)
            (str "Exported " (tables/amount (:exported counts) "key") " to " file ".")))))
+
+(defn- export-backup!
+  "Its namespaces are loaded on demand, because they bring the native library with them."
+  [{{output "--output"} :options, :as context} prefix backup]
+  (cond (.isDirectory (io/file backup))
+        (stop 2 "--from needs a backup file, but " (pr-str backup) " is a directory.")
+
+        (and output (= (.getCanonicalFile (io/file output)) (.getCanonicalFile (io/file backup))))
+        (stop 2 "--output would overwrite the backup; choose another file."))
+  (let [[with-file reading] (locking clojure.lang.RT/REQUIRE_LOCK
+                              (mapv requiring-resolve
+                                    '[quorate.cli.backup-input/with-file quorate.cli.backup-keys/reading]))]
+    (with-file backup #(export! context prefix (partial reading %)))))
+
+(defn export [{{named "--prefix", backup "--from"} :options, :as context} [prefix]]
+  (cond (and prefix named) (stop 2 "Specify either PREFIX or --prefix PREFIX, not both.")
+        backup             (export-backup! context (or prefix named) backup)
+        :else              (export! context (or prefix named) (fn [_ f] (f (partial live-pages context))))))
 
 ;; --- import
 

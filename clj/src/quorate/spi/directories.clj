@@ -14,6 +14,11 @@
   [directory]
   (history/last-state (history/source directory nil)))
 
+(defn read-backup
+  "Returns `(f scan)`, which reads the keys in the backup `file`; see [[archive/read-backup]]."
+  [file options f]
+  (archive/read-backup file options f))
+
 (defn write-backup!
   "Saves the backup in `stream` as `file`, and verifies it; see [[backup-files/write!]]."
   [stream file options]

@@ -1,9 +1,10 @@
 (ns quorate.impl.machine.archive
-  "Offline operations on a stopped node's data directory: verify, inspect, recover and restore. The engine implements
-  them; see `native/engine/src/session.rs` for the wire formats."
+  "Offline operations on a stopped node's data directory: verify, inspect, recover and restore; and reading a backup.
+  The engine implements them; see `native/engine/src/session.rs` for the wire formats."
   (:require [clojure.java.io :as io]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine.progress :as progress]
@@ -11,7 +12,8 @@
   (:import (java.io File)
            (java.nio ByteBuffer)
            (java.nio.file Files)
-           (java.nio.file.attribute FileAttribute)))
+           (java.nio.file.attribute FileAttribute)
+           (java.time Instant)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -32,16 +34,55 @@
   (run! delete-tree! (.listFiles file))
   (.delete file))
 
+(defn- with-scratch
+  "Calls `f` with a private, temporary directory: in `folder`, unless that is nil."
+  [folder f]
+  (let [parent  (.toPath (io/file (or folder (System/getProperty "java.io.tmpdir"))))
+        scratch (.toFile (Files/createTempDirectory parent "quorate" (make-array FileAttribute 0)))]
+    (try
+      (f scratch)
+      (finally
+        (delete-tree! scratch)))))
+
 (defn verify
   "Verifies all files. Returns `[{:part :ok? :found} ..]`, where `:found` describes the result."
   [dir progress-fn]
-  (let [scratch (.toFile (Files/createTempDirectory "quorate" (make-array FileAttribute 0)))]
-    (try
+  (with-scratch nil
+    (fn [scratch]
       (let [in (wire/buffer (using dir #(progress/control % abi/op-verify (path-bytes scratch) progress-fn)))]
         (vec (repeatedly (.getInt in)
-                         (fn [] {:ok? (= 1 (.get in)), :part (wire/take-string in), :found (wire/take-string in)}))))
-      (finally
-        (delete-tree! scratch)))))
+                         (fn [] {:ok? (= 1 (.get in)), :part (wire/take-string in), :found (wire/take-string in)})))))))
+
+(defn- take-expiry [in]
+  (let [{:keys [expires-at] :as expiry} (codec/decode (wire/take-blob in))]
+    (cond-> expiry expires-at (assoc :expires-at (Instant/ofEpochMilli expires-at)))))
+
+(defn- backup-page [handle coder answer]
+  (let [in    (wire/buffer answer)
+        more? (kv-op/flag in)]
+    (loop [entries []]
+      (if (.hasRemaining in)
+        (recur (conj entries {:key    (kv-op/key-of coder (wire/take-blob in))
+                              :value  (wire/take-blob in)
+                              :expiry (take-expiry in)}))
+        {:entries entries, :more? more?, :progress (progress/current handle)}))))
+
+(defn- backup-pages [handle scratch progress-fn typed? prefix]
+  (let [coder (if typed? kv-op/encoded kv-op/raw)
+        start (-> (wire/sink) (wire/blob! (path-bytes scratch)) (wire/blob! (kv-op/prefix-bytes coder prefix)))]
+    (iteration #(backup-page handle coder (if %
+                                            (session/control handle abi/op-export (byte-array 0))
+                                            (progress/control handle abi/op-export (wire/built start) progress-fn)))
+               :kf #(when (:more? %) :more))))
+
+(defn read-backup
+  "Returns `(f scan)` for the backup `file` of a key-value store. `(scan typed? prefix)` is a reducible of pages,
+  `{:entries [{:key :value :expiry} ..] :progress}`, in key order; a new scan ends the one before it. Keys and values
+  are bytes, as in `quorate.spi/byte-view`.
+
+  The first page checks the whole file, calling `:progress-fn` meanwhile. Temporary files go into `:folder`."
+  [file {:keys [progress-fn folder]} f]
+  (with-scratch folder (fn [scratch] (using file #(f (partial backup-pages % scratch progress-fn))))))
 
 (defn layout
   "The `:replicas`, `:split-at` and `:raw-split-at` that the store in the file `backup` was created with, or nil."
