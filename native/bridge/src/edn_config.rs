@@ -149,6 +149,7 @@ fn read_node(fields: &mut Fields) -> Result<NodeConfig, Failure> {
     config.zone = fields.string("zone")?;
     config.split_bytes = fields.number("split-bytes")?;
     config.clients = fields.client_port()?;
+    set(&mut config.audit_writes, fields.flag("audit-writes")?);
     let (borders, everywhere) = (fields.keys("split-at")?, fields.keys("everywhere")?);
     config.partitions = match fields.number("replicas")? {
         None if !borders.is_empty() => return Err(missing("replicas")),

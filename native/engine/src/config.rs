@@ -146,6 +146,8 @@ pub struct NodeConfig {
     pub zone: Option<String>,
     /// The port for clients; always `None` in groups and partitions, which the node's port serves.
     pub clients: Option<ClientPort>,
+    /// The client port reports every write for the audit log, not only administrative and bulk operations.
+    pub audit_writes: bool,
     /// How long an idle client stays registered; tests shorten it.
     #[doc(hidden)]
     pub client_ttl_ms: u64,
@@ -241,6 +243,7 @@ impl NodeConfig {
             split_bytes: None,
             replace_after_ms: REPLACE_AFTER_MS,
             zone: None,
+            audit_writes: false,
             clients: None,
             client_ttl_ms: CLIENT_TTL_MS,
             read_replica: false,

@@ -12,6 +12,8 @@
 //!   COMPLETION 1 := ticket u64 · status u8 (0, or a Code) · payload (the result, or the message in UTF-8)
 //!   LEADER     2 := EDN map in UTF-8
 //!   LOG        3 := level u8 (1 error … 5 trace) · target (u16 length, UTF-8) · message in UTF-8
+//!                   With the target `audit`, the level is a node::AuditKind and the message an EDN map; level 1
+//!                   counts the entries that were :dropped or :suppressed
 //!   WATCH      4 := watch u64 · event (see kv::op) · partition u16 (only with progress events, and unless 0)
 //!   CLOSED     5 := nothing; the last record of the queue
 //!   DATAGRAM   6 := server (u16 length, UTF-8) · datagram: carry it to that server, where it goes into Op::Deliver.

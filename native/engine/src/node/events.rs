@@ -20,7 +20,7 @@ use crate::base::machine::Outcome;
 use crate::coordination::{Coordinator, Notice, NoticeKind, Notices};
 use crate::kv::{self, WatchSink};
 use crate::node::report::{parameters, status};
-use crate::node::state::observer::{LeaderEvent, Observer};
+use crate::node::state::observer::{AuditKind, LeaderEvent, Observer};
 use crate::node::state::routed_watches::WatchSource;
 use crate::partitions::Routes;
 use crate::records::{self, RecordQueue};
@@ -31,6 +31,8 @@ const WATCH_EXACT: u8 = 1;
 const WATCH_PROGRESS: u8 = 2;
 /// The event that opens a gap, see [`crate::session::Op::Watch`].
 const DROPPING: [u8; 9] = [5, 0, 0, 0, 0, 0, 0, 0, 0];
+/// The target of the LOG records that hold entries of the audit log.
+const AUDIT: &str = "audit";
 
 /// The events of a node, encoded for the host.
 pub struct Events {
@@ -40,12 +42,17 @@ pub struct Events {
     refused: AtomicBool,
     /// Leader events that wait for room in the queue, in order.
     late: Mutex<VecDeque<Vec<u8>>>,
+    /// Audit entries that found no room since the last poll, other than refusals.
+    dropped: AtomicU64,
+    /// Refusals that found none.
+    suppressed: AtomicU64,
 }
 
 impl Events {
     pub fn new(server: String) -> Events {
         let queue = RecordQueue::with_aside(EVENTS_MAX, DATAGRAMS_MAX, DATAGRAMS_BYTES_MAX);
-        Events { server, queue, refused: AtomicBool::new(false), late: Mutex::default() }
+        let (refused, late, dropped, suppressed) = Default::default();
+        Events { server, queue, refused, late, dropped, suppressed }
     }
 
     /// The queue takes every answer, so a host that does not poll may not submit more.
@@ -74,9 +81,20 @@ impl Events {
 
     /// Ends the queue with its CLOSED record.
     pub fn close(&self) {
+        self.report_audit_losses();
         let mut last = Vec::new();
         records::events_closed(&mut last);
         self.queue.close(last);
+    }
+
+    fn report_audit_losses(&self) {
+        let counters = [&self.dropped, &self.suppressed];
+        if counters.iter().any(|counter| counter.load(Ordering::Relaxed) > 0) {
+            let [dropped, suppressed] = counters.map(|counter| counter.swap(0, Ordering::Relaxed));
+            let mut encoded = Vec::new();
+            records::log(&mut encoded, 1, AUDIT, &format!("{{:dropped {dropped} :suppressed {suppressed}}}"));
+            self.queue.push(encoded);
+        }
     }
 
     /// Keeps leader events in order. They are dropped only if a host leaves too many unpolled.
@@ -100,6 +118,7 @@ impl Events {
             late.pop_front();
         }
         drop(late);
+        self.report_audit_losses();
         self.queue.poll(out, wait)
     }
 }
@@ -146,6 +165,22 @@ impl Observer for Events {
     fn routes(&self, routes: &Routes) {
         let mut encoded = Vec::new();
         records::routes(&mut encoded, &parameters::routing(Some(routes)).end());
+        self.queue.push(encoded);
+    }
+
+    /// Leaves room for other events, and the most for administrative entries.
+    fn audited(&self, kind: AuditKind, entry: &str) {
+        let (limit, lost) = match kind {
+            AuditKind::Refusal => (EVENTS_MAX / 16, &self.suppressed),
+            AuditKind::Write => (EVENTS_MAX / 4, &self.dropped),
+            AuditKind::Administrative => (EVENTS_MAX / 2, &self.dropped),
+        };
+        if self.queue.len() >= limit {
+            lost.fetch_add(1, Ordering::Relaxed);
+            return;
+        }
+        let mut encoded = Vec::new();
+        records::log(&mut encoded, kind as u8, AUDIT, entry);
         self.queue.push(encoded);
     }
 
@@ -366,6 +401,20 @@ mod tests {
         let Polled::Bytes(bytes) = events.poll(&mut out, Duration::ZERO) else { panic!("nothing came") };
         assert!(out[..bytes].ends_with(&notice_record(&Notice::Lost(2))));
         assert!(events.offer(Notice::Holder(vec![1], None)));
+    }
+
+    #[test]
+    fn audit_entries_that_no_host_polls_are_bounded_and_counted_and_administrative_ones_last_longest() {
+        let events = Events::new("a".into());
+        for kind in [AuditKind::Refusal, AuditKind::Write] {
+            (0..EVENTS_MAX).for_each(|_| events.audited(kind, "{}"));
+        }
+        events.audited(AuditKind::Administrative, "{}");
+        assert_eq!(events.queue.len(), EVENTS_MAX / 4 + 1);
+        let (mut out, kept) = (vec![0; 16 << 20], EVENTS_MAX / 16);
+        let Polled::Bytes(bytes) = events.poll(&mut out, Duration::ZERO) else { panic!("nothing came") };
+        let losses = format!("{{:dropped {} :suppressed {}}}", EVENTS_MAX / 4 * 3 + kept, EVENTS_MAX - kept);
+        assert!(out[..bytes].ends_with(losses.as_bytes()));
     }
 
     #[test]

@@ -40,6 +40,6 @@ pub use self::session::start;
 pub use self::start::Node;
 pub use self::state::client_port::ClientConnection;
 pub use self::state::divergence::Diverged;
-pub use self::state::observer::{LeaderEvent, Observer, Role};
+pub use self::state::observer::{AuditKind, LeaderEvent, Observer, Role};
 pub use self::state::pending::{Fate, Reply};
 pub use self::tasks::transfers::SnapshotTransfer;

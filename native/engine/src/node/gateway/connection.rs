@@ -79,7 +79,7 @@ pub async fn serve(
         // Takes what has already arrived, so that the reads share a barrier. This also keeps a stream of watch events
         // from starving the requests.
         inbound.drain(&mut requests)?;
-        credentials.confirm(&gateway.core, &caller.rights).await?;
+        credentials.confirm(&gateway.core, caller).await?;
         requests.into_iter().try_for_each(|request| connection.handle(request))?;
         while let Some(Some(())) = connection.work.next().now_or_never() {}
         if !outbound.unflushed() {

@@ -7,6 +7,7 @@ use futures_util::future::{BoxFuture, Either, select};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
+use super::audit::Trail;
 use super::budget::Budget;
 use super::cursors::Cursors;
 use super::directory::Directory;
@@ -65,6 +66,7 @@ pub struct Caller {
     /// Its rights in that group.
     pub rights: Arc<Rights>,
     pub options: Options,
+    pub trail: Trail,
 }
 
 impl Caller {

@@ -4,8 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use super::audit::Trail;
 use super::context::{Caller, Gateway};
 use super::lease;
+use super::operations::Target;
 use crate::access::{Rights, Tokens, client_id};
 use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
@@ -21,17 +23,22 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    fn rights(&self) -> Result<Rights, Failure> {
-        let Hello { token, group, hosted, .. } = &self.hello;
-        self.tokens.authenticate(token.as_deref(), self.loopback)?.for_target(group.as_deref(), *hosted)
+    fn authenticate(&self) -> Result<Arc<Rights>, Failure> {
+        self.tokens.authenticate(self.hello.token.as_deref(), self.loopback)
     }
 
-    /// Fails unless the client still has exactly these `rights`.
-    pub async fn confirm(&mut self, core: &Core, rights: &Rights) -> Result<(), Failure> {
+    /// The rights that `token` gives in the client's group. Logs a refusal.
+    fn rights(&self, token: Result<Arc<Rights>, Failure>, trail: &Trail) -> Result<Rights, Failure> {
+        let rights = token.and_then(|token| token.for_target(self.hello.group.as_deref(), self.hello.hosted));
+        rights.inspect_err(|failure| trail.refused("connect", Target::None, failure))
+    }
+
+    /// Fails unless the client still has exactly the rights of `caller`.
+    pub async fn confirm(&mut self, core: &Core, caller: &Caller) -> Result<(), Failure> {
         let tokens = lease::current(core).await?;
         if !Arc::ptr_eq(&tokens, &self.tokens) {
             self.tokens = tokens;
-            if self.rights()? != *rights {
+            if self.rights(self.authenticate(), &caller.trail)? != *caller.rights {
                 return Err(unavailable("The token's rights have changed."));
             }
         }
@@ -49,11 +56,16 @@ pub async fn admit(
     let tokens = lease::fresh(&gateway.core).await?;
     let loopback = remote.parse::<SocketAddr>().is_ok_and(|remote| remote.ip().to_canonical().is_loopback());
     let credentials = Credentials { hello, loopback, tokens };
-    let (rights, hello) = (credentials.rights()?, &credentials.hello);
+    let (token, hello) = (credentials.authenticate(), &credentials.hello);
+    let mut trail = Trail::new(&gateway.core, hello, remote);
+    if let Ok(token) = &token {
+        trail.authenticated(token.token_name());
+    }
+    let rights = credentials.rights(token, &trail)?;
     let target = target(gateway, hello).await?;
     let cluster = check(&target, hello)?;
     let id = client_id(hello.token.as_deref().filter(|_| !options.changes_token), &hello.nonce);
-    let caller = Caller { id, target, rights: Arc::new(rights), options };
+    let caller = Caller { id, target, rights: Arc::new(rights), options, trail };
     let target = &caller.target;
     let mut revisions = vec![target.applier.progress.borrow().index];
     let routes = Routes::clone(&target.routes());

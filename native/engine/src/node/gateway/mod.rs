@@ -3,8 +3,9 @@
 //! It has its own thread, so that handshakes cannot delay Raft heartbeats, and no route to the calls between members.
 //! `listener` accepts connections, `handshake` admits them, and `connection` passes their requests to `writes`, `reads`
 //! and `watches`, which answer through an `outbox`. Nothing is served without a current `lease`.
-//! A client's second connection goes to `renewals` instead.
+//! A client's second connection goes to `renewals` instead. `audit` reports the `operations` worth logging.
 
+mod audit;
 mod budget;
 mod connection;
 mod context;
@@ -13,6 +14,7 @@ mod directory;
 mod handshake;
 mod lease;
 mod listener;
+mod operations;
 mod outbox;
 mod reads;
 mod renewals;

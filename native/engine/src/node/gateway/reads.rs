@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::budget::{Allowance, Held};
 use super::context::{Caller, Gateway};
 use super::cursors::{self, Cursors};
+use super::operations;
 use super::outbox::Outbox;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::TIMEOUT_MAX;
@@ -101,11 +102,8 @@ impl<'a> Reads<'a> {
             return Err(Failure::invalid("There is no key-value store to read from."));
         }
         let read = Read::decode(&query.body)?;
-        self.caller.rights.check_read(&read)?;
+        self.check(&read).inspect_err(|failure| self.caller.trail.refused_read(&read, failure))?;
         match read {
-            Read::Session { node, .. } if node != self.caller.id => {
-                return Err(Failure::new(Code::Denied, "A client can only inspect its own session."));
-            }
             Read::Get { .. } | Read::Expiry { .. } | Read::Total { .. } | Read::Session { .. } => {
                 self.run(terms, Question::Read(query.body), reply)?;
             }
@@ -117,6 +115,13 @@ impl<'a> Reads<'a> {
             listing => return Ok(Some(self.list(terms, listing).map(move |()| drop(reply)).boxed())),
         }
         Ok(None)
+    }
+
+    fn check(&self, read: &Read) -> Result<(), Failure> {
+        if matches!(read, Read::Session { node, .. } if *node != self.caller.id) {
+            return Err(Failure::new(Code::Denied, "A client can only inspect its own session."));
+        }
+        self.caller.rights.check_read(read)
     }
 
     fn terms(&self, query: &Query) -> Result<Terms, Failure> {
@@ -147,7 +152,11 @@ impl<'a> Reads<'a> {
             shared = self.listings.acquire() => shared,
         };
         let cursor = if let Read::Next { walk } = read { walk } else { terms.id };
+        let export = operations::is_export(&read).then(|| read.clone());
         let outcome = self.caller.rights.read(read, |read| self.fetch(terms, cursor, read)).await;
+        if let Some(export) = export {
+            self.caller.trail.exported(&export, outcome.is_ok());
+        }
         if outcome.is_err() {
             self.cursors.close(cursor);
         }

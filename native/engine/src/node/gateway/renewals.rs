@@ -82,7 +82,7 @@ pub async fn serve(
             }
             request = inbound.next::<Renew>() => {
                 let request = request?;
-                credentials.confirm(&gateway.core, &caller.rights).await?;
+                credentials.confirm(&gateway.core, caller).await?;
                 caller.check_partition(request.partition)?;
                 if !unanswered.insert(request.partition) {
                     return Err(Failure::invalid("Too many requests are in flight."));

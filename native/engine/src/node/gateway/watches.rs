@@ -11,6 +11,7 @@ use futures_util::future::select_all;
 
 use super::budget::Share;
 use super::context::Caller;
+use super::operations::Target;
 use super::outbox::Outbox;
 use crate::access::Rights;
 use crate::base::error::Failure;
@@ -152,7 +153,8 @@ impl<'a> Watches<'a> {
         }
         *covered = one.id;
         check_prefix(&one.key)?;
-        self.caller.rights.check_watch(one.exact, &one.key)?;
+        let allowed = self.caller.rights.check_watch(one.exact, &one.key);
+        allowed.inspect_err(|failure| self.caller.trail.refused("watchKeys", Target::Key(&one.key), failure))?;
         self.share.try_take(one.cost()).then_some(()).ok_or_else(too_many_watches)
     }
 

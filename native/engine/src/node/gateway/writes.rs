@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use tokio::time::timeout;
 
+use super::audit::Batch;
 use super::context::{Caller, Gateway};
 use super::outbox::Outbox;
 use crate::base::command::UNNUMBERED;
@@ -16,6 +17,7 @@ use crate::kv::op::{Decide, GetAnswer, KeyRange, Prepare, Read, TwoPhase, Txn, T
 use crate::node::core::Core;
 use crate::node::partitions::{calls, watching};
 use crate::node::state::messages::decode;
+use crate::node::state::observer::AuditKind;
 use crate::node::state::pending::check_size;
 use crate::node::tasks::client_commands;
 use crate::node::tasks::partition_service::Request;
@@ -69,8 +71,19 @@ async fn execute(
         return Err(Failure::invalid("The batch has too many commands, or invalid sequence numbers."));
     }
     let mut refused: Vec<Executed> = Vec::new();
-    batch.bodies.retain_mut(|(sequence, body)| {
-        admit(caller, to.partition, body).map_err(|failure| refused.push((*sequence, 0, Err(failure)))).is_ok()
+    let mut audited = Batch::new(&caller.trail, &caller.target, caller.id, to.partition, batch.incarnation);
+    batch.bodies.retain_mut(|(sequence, body)| match admit(caller, to.partition, body) {
+        Ok(is_audited) => {
+            if is_audited {
+                audited.add(*sequence, body.clone());
+            }
+            true
+        }
+        Err(failure) => {
+            caller.trail.refused_command(body, &failure);
+            refused.push((*sequence, 0, Err(failure)));
+            false
+        }
     });
     if batch.bodies.is_empty() {
         return Ok(Written::Executed(refused));
@@ -80,19 +93,21 @@ async fn execute(
     let relaying = relay(caller.target.clone(), caller.id, to, Write::Execute(batch));
     let mut written = if to.partition == 0 { relaying.await } else { gateway.on_core(relaying.boxed()).await }?;
     if let Written::Executed(executed) = &mut written {
+        audited.finish(executed);
         executed.append(&mut refused);
     }
     Ok(written)
 }
 
-fn admit(caller: &Caller, partition: u16, body: &mut Bytes) -> Result<(), Failure> {
+/// Checks a command, and returns whether it belongs in the audit log.
+fn admit(caller: &Caller, partition: u16, body: &mut Bytes) -> Result<bool, Failure> {
     check_size(body)?;
     if caller.target.reader.is_none() {
-        return Ok(());
+        return Ok(caller.trail.wants(AuditKind::Write));
     }
     match Upkeep::decode(body) {
-        Some(Upkeep::End) => return Ok(()),
-        Some(Upkeep::Renew { last_ms }) => return check_session_ttl(last_ms),
+        Some(Upkeep::End) => return Ok(false),
+        Some(Upkeep::Renew { last_ms }) => return check_session_ttl(last_ms).map(|()| false),
         Some(Upkeep::Tick { .. }) => return Err(Failure::new(Code::Denied, "Only the leader advances the clock.")),
         None => {}
     }
@@ -101,6 +116,7 @@ fn admit(caller: &Caller, partition: u16, body: &mut Bytes) -> Result<(), Failur
             *body = step.encode()?;
         }
         check_step(caller, partition, &step)?;
+        let is_audited = caller.trail.wants_step(partition, &step);
         // The right to read a key must not keep its writers waiting beyond the usual grace period.
         if let TwoPhase::Prepare(prepare) = step
             && prepare.extension_ms > 0
@@ -108,13 +124,13 @@ fn admit(caller: &Caller, partition: u16, body: &mut Bytes) -> Result<(), Failur
         {
             *body = TwoPhase::Prepare(Prepare { extension_ms: 0, ..prepare }).encode()?;
         }
-        return Ok(());
+        return Ok(is_audited);
     }
     let mut txn = Txn::decode(body.clone())?;
     if caller.rights.remove_options(&mut txn) {
         *body = txn.encode()?.into();
     }
-    check_txn(caller, partition, &txn)
+    check_txn(caller, partition, &txn).map(|()| caller.trail.wants_txn(&txn))
 }
 
 /// Fails with `Invalid` unless a client's session may last so long.

@@ -58,6 +58,18 @@ impl Role {
     }
 }
 
+/// Why something is in the audit log. The number is the level of its LOG record.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuditKind {
+    /// Credentials or rights were refused.
+    Refusal = 2,
+    /// An administrative or bulk operation.
+    Administrative = 3,
+    /// Any other write, if [`crate::NodeConfig::audit_writes`] is set.
+    Write = 4,
+}
+
 /// Receives a node's events. Called on engine threads, so it must not block and must not call back into the node.
 pub trait Observer: Send + Sync {
     /// Answers of submissions, by ticket, in the order in which they were decided.
@@ -69,6 +81,10 @@ pub trait Observer: Send + Sync {
     /// The store was split. Precedes the answers and watch events that depend on the new routes, and may be repeated.
     #[doc(hidden)]
     fn routes(&self, _routes: &Routes) {}
+
+    /// The client port has an entry for the audit log, as an EDN map.
+    #[doc(hidden)]
+    fn audited(&self, _kind: AuditKind, _entry: &str) {}
 
     /// A client with [`crate::config::TokenSource::Host`] needs a token. Repeated if none is supplied in three seconds.
     fn token_wanted(&self) {}

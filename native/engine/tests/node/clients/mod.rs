@@ -1,5 +1,6 @@
 //! Clients of three nodes, in one runtime with paused time and on a network that the tests control.
 
+mod audit;
 mod containment;
 mod discovery;
 mod failover;

@@ -23,7 +23,7 @@ impl Raw {
         Raw::connect_at(fleet, "a", nonce).await
     }
 
-    async fn connect_at(fleet: &Fleet, gateway: &str, nonce: u8) -> Raw {
+    pub async fn connect_at(fleet: &Fleet, gateway: &str, nonce: u8) -> Raw {
         let connection = fleet.network.wire(APP).connect(&client_address(gateway)).await.unwrap();
         let (mut inbound, mut outbound) = protocol::open(connection, FRAME_BYTES_MAX);
         let (name, token, nonce) = (APP.into(), Some(TOKEN.into()), [nonce; 16]);
@@ -43,12 +43,12 @@ impl Raw {
         }
     }
 
-    async fn register(&mut self) -> u64 {
+    pub async fn register(&mut self) -> u64 {
         let Ok(Written::Registered(incarnation)) = self.write(0, Write::Register).await else { panic!("refused") };
         incarnation
     }
 
-    async fn execute(&mut self, incarnation: u64, sequence: u64, body: Bytes) -> Result<Written, Failure> {
+    pub async fn execute(&mut self, incarnation: u64, sequence: u64, body: Bytes) -> Result<Written, Failure> {
         self.write(0, Write::Execute(Commands { incarnation, bodies: vec![(sequence, body)] })).await
     }
 }

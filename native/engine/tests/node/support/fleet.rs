@@ -117,6 +117,8 @@ pub struct Fleet {
     /// The running ones.
     pub nodes: BTreeMap<String, Node>,
     pub network: Network,
+    /// Those of all nodes.
+    pub events: Arc<Events>,
     /// Has the last word on the configuration.
     pub tune: fn(&mut NodeConfig),
     base: Box<dyn Fn(&mut NodeConfig)>,
@@ -127,8 +129,8 @@ pub struct Fleet {
 impl Fleet {
     /// A cluster that `voters` will bootstrap, with a configuration that `base` adjusts.
     pub fn new(voters: &'static str, base: impl Fn(&mut NodeConfig) + 'static) -> Fleet {
-        let (root, base) = (tempfile::tempdir().unwrap(), Box::new(base));
-        Fleet { nodes: BTreeMap::new(), network: Network::default(), tune: |_| {}, base, voters, root }
+        let (root, base, events) = (tempfile::tempdir().unwrap(), Box::new(base), Arc::default());
+        Fleet { nodes: BTreeMap::new(), network: Network::default(), events, tune: |_| {}, base, voters, root }
     }
 
     /// Lists the first voters and `name`, which joins if it is not one of them.
@@ -153,7 +155,7 @@ impl Fleet {
     pub async fn start_delayed(&mut self, config: NodeConfig, delays: Arc<dyn Delays>) -> &Node {
         let (name, wire) = (config.name.clone(), self.network.wire(host_of(config.address())));
         let around = Surroundings { wire, disk: Arc::new(OsDisk), delays, host_bounds: Bounds::default() };
-        let node = Node::start_inline(config, Machine::KeyValue, Arc::new(Events::default()), around).await.unwrap();
+        let node = Node::start_inline(config, Machine::KeyValue, self.events.clone(), around).await.unwrap();
         self.nodes.insert(name.clone(), node);
         self.node(&name)
     }

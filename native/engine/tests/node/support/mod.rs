@@ -24,7 +24,7 @@ use quorate_engine::NodeConfig;
 use quorate_engine::error::{Code, Failure};
 use quorate_engine::kv::op::{Condition, GetAnswer, Read, Txn, TxnOutcome};
 use quorate_engine::machine::Outcome;
-use quorate_engine::node::{LeaderEvent, Node, Observer};
+use quorate_engine::node::{AuditKind, LeaderEvent, Node, Observer};
 use quorate_engine::session::Consistency;
 use quorate_fixtures::await_value;
 pub use quorate_fixtures::{eventually, free_address};
@@ -33,9 +33,9 @@ use tempfile::TempDir;
 /// Long enough for anything that works.
 pub const LONG: Duration = Duration::from_secs(30);
 
-/// Keeps the leader events of a node.
+/// Keeps the leader events and the audit entries of a node.
 #[derive(Default)]
-pub struct Events(pub Mutex<Vec<LeaderEvent>>);
+pub struct Events(pub Mutex<Vec<LeaderEvent>>, pub Mutex<Vec<(AuditKind, String)>>);
 
 impl Observer for Events {
     fn completed(&self, outcomes: Vec<(u64, Outcome)>) {
@@ -44,6 +44,10 @@ impl Observer for Events {
 
     fn leader(&self, event: &LeaderEvent) {
         self.0.lock().push(event.clone());
+    }
+
+    fn audited(&self, kind: AuditKind, entry: &str) {
+        self.1.lock().push((kind, entry.into()));
     }
 }
 
