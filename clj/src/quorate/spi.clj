@@ -55,8 +55,8 @@
   (boolean (partitions/partitioned? (runtime node))))
 
 (defn settings
-  "How `node` was started: `:name :address :data-dir :kv? :join? :timeout-ms`, and `:layout` if it was configured
-  with partitions. Throws `:raft/invalid` if it is not a node."
+  "How `node` was started: `:name :address :data-dir :kv? :join? :timeout-ms :audit-writes?`, and `:layout` if it
+  was configured with partitions. Throws `:raft/invalid` if it is not a node."
   [node]
   (let [{:keys [this-server] :as config} (:config (runtime node))]
     {:name       (config/server-text this-server)
@@ -65,6 +65,7 @@
      :kv?        (= :kv (:machine config))
      :join?      (:join? config)
      :timeout-ms (:default-command-timeout config)
+     :audit-writes? (:audit-writes? config)
      :layout     (when (some config [:replicas :split-at :raw-split-at])
                    {:replicas     (or (:replicas config) 3)
                     :raw-split-at (distinct (map (comp split-keys/readable split-keys/raw) (:raw-split-at config)))})}))

@@ -3,6 +3,7 @@
   (:require [clojure.test :refer [deftest is]]
             [clojure.tools.logging :as log]
             [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.impl.audit :as audit]
             [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine.session :as session]
             [quorate.kv :as kv]
@@ -22,6 +23,7 @@
     (with-redefs [log/log* (fn [_ _ _ message] @gate (swap! lines conj (str message)))]
       (try (is (not= :blocked (deref (future (f)) 60000 :blocked)))
            (finally (deliver gate true)
+                    (audit/flush! 60000)
                     (log-queue/flush! log-queue/shared 60000))))
     lines))
 
@@ -36,7 +38,8 @@
                     (api/with-token server {:name "app", :read [""]})
                     (is (= 204 (api/status server "DELETE /_tokens/app")))
                     (is (eventually #(= 200 (api/status server "GET /_ready"))))))]
-      (is (logged? lines #"The token app was revoked")))))
+      (is (logged? lines #"The token app was revoked"))
+      (is (logged? lines #"\"operation\":\"revokeToken\",\"target\":\"app\"")))))
 
 (deftest entries-are-applied-after-one-that-threw
   (with-open [cluster (qt/cluster 1 (assoc api/patient :reducer (fn [state entry _] [state (/ 1 (long entry))])))]

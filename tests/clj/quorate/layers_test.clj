@@ -11,7 +11,8 @@
 
 (def ^:private utilities
   "All of `impl` that the server may use."
-  '[jni impl impl.version impl.reloadable impl.optional impl.lambdas impl.futures impl.log-queue impl.per-node])
+  '[jni impl impl.version impl.reloadable impl.optional impl.lambdas impl.futures impl.log-queue impl.audit
+    impl.per-node])
 
 (def ^:private library
   (into utilities '[impl.codec impl.threads impl.tokens impl.config impl.machine impl.fluree impl.node impl.data

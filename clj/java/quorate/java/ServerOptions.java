@@ -146,6 +146,17 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     }
 
     /**
+     * Puts every write that arrives over HTTP or on the client port into the audit log, the logger
+     * {@code quorate.audit}. By default it has only administrative and bulk operations, and refusals.
+     *
+     * @param all whether to log all writes
+     * @return this object
+     */
+    public B auditWrites(boolean all) {
+        return set("audit-writes?", all);
+    }
+
+    /**
      * Opens the client port, for {@link Quorate#connect}. Beyond loopback it requires {@link #tls} and a token.
      *
      * @param listen {@code host:port}; for port 0, see {@link Cluster#clientAddress}

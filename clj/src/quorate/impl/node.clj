@@ -17,7 +17,8 @@
   The runtime is an immutable map with atoms and counters for mutable state. It is a record, so that the fields needed
   by each submission and answer are fast; `opening` adds further keys, and features keep their state in it with
   `quorate.impl.per-node`."
-  (:require [quorate.impl.codec :as codec]
+  (:require [quorate.impl.audit :as audit]
+            [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
@@ -465,15 +466,21 @@
   (when (partitions/partitioned? rt)
     (control rt abi/op-catch-up (byte-array 0))))
 
+(defn- counter [metric help value]
+  (str "# HELP " metric " " help "\n# TYPE " metric " counter\n" metric " " value "\n"))
+
 (defn metrics
   "The engine's metrics and the `:gauges` of this process, in Prometheus' text format."
   [rt]
   (apply str (String. (control rt abi/op-metrics (byte-array 0)) StandardCharsets/UTF_8)
          (when (= :kv (:machine (:config rt)))
-           (let [metric "quorate_unconfirmed_transactions_total"]
-             (str "# HELP " metric
-                  " Transactions that wrote nothing and were answered from the cache, because no leader answered.\n"
-                  "# TYPE " metric " counter\n" metric " " (.get (unconfirmed rt)) "\n")))
+           (counter "quorate_unconfirmed_transactions_total"
+                    "Transactions that wrote nothing and were answered from the cache, because no leader answered."
+                    (.get (unconfirmed rt))))
+         (when-not (or (:client? rt) (config/group (:config rt)))
+           (let [{:keys [dropped suppressed]} (audit/totals)]
+             (str (counter "quorate_audit_dropped_total" "Audit lines that this process could not write." dropped)
+                  (counter "quorate_audit_suppressed_total" "Refusals that this process did not log." suppressed))))
          (for [[[metric help] sample] (sort-by key @(:gauges rt))
                :let [samples (sample)]
                :when (seq samples)]

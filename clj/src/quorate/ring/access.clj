@@ -144,7 +144,9 @@
                              (str "There are no tokens yet, so only clients on this server's own machine are served; "
                                   "create the first one there with quorate token NAME --admin.")))))
 
-(defn- with-token [grant {:keys [route keyspace] :as request}]
+(defn- with-token [{:keys [notes]} grant {:keys [route keyspace] :as request}]
+  ;; For `quorate.ring.audit`, which also names the token of a refused request.
+  (some-> notes (swap! assoc :token (:name grant)))
   (let [{needed :right, :keys [subject]} route]
     (when (and subject (not keyspace))
       (check grant (right request) (subject request)))
@@ -166,6 +168,6 @@
           (= {} tokens)                                 {:refusal (without-token context request)}
           :else (let [token (bearer headers)
                       grant (when token (grant-of (if unknown? own-tokens tokens) token))]
-                  (cond grant    (with-token grant request)
+                  (cond grant    (with-token context grant request)
                         unknown? {:wait? true}
                         :else    {:refusal (if token token-unknown token-missing)})))))

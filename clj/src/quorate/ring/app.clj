@@ -59,6 +59,8 @@
                                            :command-timeout-ms :tls])
                       (select-keys http [:body-bytes-max :body-ms])
                       {:store-now store-now
+                       :server-name   (:name config)
+                       :audit-writes? (some :audit-writes? [config (:tuning config)])
                        :members   #(cluster/members client config (status) (kv-store/member-reports (store-now)))
                        :report    #(cluster/own-report config (status))
                        :registry  registry

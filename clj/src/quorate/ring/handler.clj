@@ -7,6 +7,7 @@
             [quorate.impl.futures :refer [then-compose]]
             [quorate.impl.lambdas :as lambdas]
             [quorate.ring.admission :as admission]
+            [quorate.ring.audit :as audit]
             [quorate.ring.limits :as limits]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.openapi :as openapi]
@@ -28,14 +29,14 @@
 
 ;; The options of [[handler]] and what one request adds. A record, since each request reads these.
 (defrecord ^:private Context [store tokens grant store-now registry executor anybody? command-timeout-ms
-                              body-budget body-bytes-max body-ms])
+                              body-budget body-bytes-max body-ms notes audit-writes?])
 
 (defn load-late
   "Does nothing. Kept because release 0.3.0 exported it."
   {:deprecated "0.4.0"}
   [])
 
-(def ^:private router (router/router routes/all))
+(def ^:private router (router/router (map audit/classified routes/all)))
 (def ^:private description (delay (openapi/document)))
 
 (defn- routed
@@ -63,6 +64,7 @@
 (defn- serve
   "A response to an admitted request, or a future of one."
   [{:keys [store operations-only?] :as context} {{:keys [any-node? starting timed?]} :route, :as request}]
+  (audit/admitted! context request)
   (cond (and operations-only? (not any-node?))
         (response/sentence 404
                            "This node runs its own state machine, so it has no keys, queues, logs or stored tokens.")
@@ -110,10 +112,11 @@
   "Answers one request."
   [{:keys [store-now registry executor] :as options} {:keys [request-method route read-body] :as request} respond raise]
   (let [began   (metrics/began! registry)
-        context (assoc options :store (store-now))
+        context (assoc options :store (store-now), :notes (atom nil))
         finish  (fn [answer]
                   (metrics/ended! registry request-method (:status answer) began (:data? route))
-                  (send-answer answer request respond raise))
+                  (try (audit/answered! context request answer)
+                       (finally (send-answer answer request respond raise))))
         answer  (try (if route
                        (admission/admit context (views/parse request) serve)
                        (response/failure (::malformed request)))
@@ -136,6 +139,8 @@
     :anybody?            whether clients on other machines need no token while there are none
     :anonymous-typed     optional: which admitted clients reach typed keys and locks without a token, `:all` or
                          `:loopback`
+    :server-name         optional: this server's name in the audit log
+    :audit-writes?       optional: whether that has all writes
     :operations-only?    optional: the node has no key-value store
     :members             a function: a CompletableFuture of the content of `/_cluster`
     :report              a function: the content of `/_node` for other servers, EDN

@@ -4,12 +4,15 @@
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [quorate.common.text :as text]
+            [quorate.impl.audit :as audit]
             [quorate.impl.log-queue :as log-queue])
   (:import (java.io PrintWriter StringWriter)
            (java.time ZoneId ZonedDateTime)
            (java.util.logging ConsoleHandler Formatter Handler Level LogManager LogRecord Logger)))
 
 (set! *warn-on-reflection* true)
+
+(def ^:private jul-factory "clojure.tools.logging.impl/jul-factory")
 
 (defn- configured? []
   (or (System/getProperty "java.util.logging.config.file")
@@ -63,8 +66,29 @@
     (flush [])
     (close [] (log-queue/flush! log-queue/shared flush-ms))))
 
+(defonce ^:private direct-handlers (atom []))
+
+(defn keep-audit-log
+  "Lets the audit log write to its handlers itself. Otherwise it would share the queue of other lines, and would end as
+  soon as the JVM begins to exit, which resets all loggers while the server still serves."
+  []
+  (when (= jul-factory (System/getProperty "clojure.tools.logging.factory"))
+    (let [logger   (Logger/getLogger audit/logger-name)
+          own      (vec (.getHandlers logger))
+          handlers (cond-> own (.getUseParentHandlers logger) (into @direct-handlers))
+          levels   (into {} (filter #(.isLoggable logger ^Level (val %))) {:info Level/INFO, :warn Level/WARNING})]
+      ;; The reset would close them.
+      (run! #(.removeHandler logger %) own)
+      (audit/write-with! (fn [level ^String text]
+                           (when-let [^Level level (levels level)]
+                             (let [record (doto (LogRecord. level text)
+                                            (.setLoggerName audit/logger-name)
+                                            (.setSourceClassName nil))]
+                               (run! #(.publish ^Handler % record) handlers))))))))
+
 (defn- queue-console []
   (let [root (Logger/getLogger "")]
+    (reset! direct-handlers (vec (.getHandlers root)))
     (doseq [handler (.getHandlers root)
             :when (instance? ConsoleHandler handler)]
       (doto root
@@ -76,7 +100,7 @@
   []
   ;; Jetty brings SLF4J's API, which tools.logging prefers even if it has no provider and discards every line.
   (when-not (System/getProperty "clojure.tools.logging.factory")
-    (System/setProperty "clojure.tools.logging.factory" "clojure.tools.logging.impl/jul-factory"))
+    (System/setProperty "clojure.tools.logging.factory" jul-factory))
   (when-not (configured?)
     (with-open [settings (io/input-stream (io/resource "quorate/logging.properties"))]
       (.readConfiguration (LogManager/getLogManager) settings))

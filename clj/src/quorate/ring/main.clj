@@ -192,6 +192,7 @@
   "Runs the server until the process is stopped. `(given)` returns the variables of its flags, or throws."
   [given]
   (text/write-utf-8!)
+  (logging/keep-audit-log)
   (shorten-dns-cache!)
   (let [running (try (start-with (given))
                      (catch Throwable thrown

@@ -19,8 +19,9 @@
 
 (defn wrap
   "Mounts the asynchronous `handler` at `prefix`, or at each request's `:context` if that is nil. No client counts as
-  local without `allow-local?`, because a proxy need not announce itself."
-  [handler {:keys [prefix allow-local?]}]
+  local without `allow-local?`, because a proxy need not announce itself. The audit log gets the peer's address, unless
+  an application's middleware may have copied it from a header."
+  [handler {:keys [prefix allow-local? blocking-io?]}]
   (fn [{:keys [uri headers context remote-addr] :as request} respond raise]
     (let [prefix (or prefix (when (string? context) context) "")]
       (cond (under? prefix uri)
@@ -30,6 +31,7 @@
                             :remote-addr (if (and allow-local? remote-addr (not (access/proxy-header headers)))
                                            remote-addr
                                            "unknown")
+                            :quorate.ring/peer (when-not (and blocking-io? (access/proxy-header headers)) remote-addr)
                             :body        (::body request (:body request)))
                      respond raise)
 

@@ -130,7 +130,9 @@
   "The [[failure]] of a request that has already done what the sentence `so-far` says."
   [so-far thrown]
   (let [{:keys [status headers] :as failed} (failure thrown)]
-    (update (sentence status (str so-far " " (:sentence failed))) :headers #(merge headers %))))
+    (-> (sentence status (str so-far " " (:sentence failed)))
+        (update :headers #(merge headers %))
+        (with-meta {:partial? true}))))
 
 (defn of-change
   "A future of the response to `change`, a future: 204 when it is done; 202 if the time is over and `(going-on)` returns

@@ -167,7 +167,7 @@ class ClusterTest {
 
     @Test
     void aSingleZoneIsCritical() {
-        try (KvStore store = member("a", Map.of("a", freeAddress())).zone("east").open()) {
+        try (KvStore store = member("a", Map.of("a", freeAddress())).zone("east").auditWrites(true).open()) {
             Cluster.Zones zones = store.cluster().zones().orElseThrow();
             assertEquals(new Cluster.Zones(false, Map.of("a", "east"), List.of("east"), zones.advice()), zones);
             assertTrue(zones.advice().endsWith("at least three zones."));

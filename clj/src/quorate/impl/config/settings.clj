@@ -113,6 +113,10 @@
     :doc "`{:cert file, :key file, :ca file}`: PEM files for [mutual TLS](security.md), reloaded when they change"}
    {:key :insecure, :in #{:node :client}, :inherited? true, :type :flag, :default false, :engine true
     :doc "Allow non-loopback addresses without `:tls`. For trusted networks only"}
+   {:key :audit-writes?, :in #{:node :server}, :inherited? true, :type :flag, :default false, :engine :audit-writes
+    :variable "QUORATE_AUDIT_WRITES"
+    :doc "Put every write of a client into the [audit log](security.md#audit-log). Otherwise it has only administrative
+          and bulk operations, and refusals"}
 
    {:key :tls-cert, :in #{:server}, :variable "TLS_CERT", :type :file
     :doc "This server's certificate chain, in PEM format"}

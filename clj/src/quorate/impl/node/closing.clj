@@ -1,6 +1,7 @@
 (ns quorate.impl.node.closing
   "Closes a node: its last snapshot, its engine, pending requests, and threads."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.audit :as audit]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.config :as config]
             [quorate.impl.fluree.channels :as channels]
@@ -28,6 +29,7 @@
 
 (def ^:private ^:const join-ms "How long close waits for each thread." 5000)
 (def ^:private ^:const grace-ms "How long close waits for queue workers before it interrupts them." 2000)
+(def ^:private ^:const audit-ms "How long close waits for the audit log, since the JVM may exit next." 1000)
 
 (defn- now-ms ^long []
   (quot (System/nanoTime) 1000000))
@@ -199,6 +201,8 @@
     (remember-last! rt))
   (close-engine! rt)
   (join-threads! rt)
+  (when-not (:client? rt)
+    (interrupts/uninterrupted #(audit/flush! audit-ms)))
   (user-transport/stop! (:courier rt) join-ms)
   (transfer/stop! rt join-ms)
   (answer-the-rest! rt)

@@ -13,6 +13,7 @@
             [quorate.impl.machine.results :as results]
             [quorate.impl.machine.session :as session]
             [quorate.impl.node.answers :as answers]
+            [quorate.impl.node.client-audit :as client-audit]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.runner :as runner])
@@ -125,7 +126,9 @@
       (routes! [_ edn]
         (on-routes edn))
       (log! [_ level target message]
-        (log-queue/offer! lines (count message) (fn [] (engine-log! level target message))))
+        (if (= client-audit/target target)
+          (client-audit/log! (:name node) level message)
+          (log-queue/offer! lines (count message) (fn [] (engine-log! level target message)))))
       (watch! [_ watch event]
         (on-watch watch event))
       (notice! [_ notice]

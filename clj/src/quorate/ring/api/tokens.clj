@@ -6,6 +6,7 @@
             [quorate.impl.futures :refer [complete-after done then then-compose]]
             [quorate.impl.log-queue :as log-queue]
             [quorate.ring.access :as access]
+            [quorate.ring.audit :as audit]
             [quorate.ring.json :as json]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
@@ -141,10 +142,7 @@
         answer (response/json 201 (assoc (select-keys made [:allows :warnings]) :name token-name, :token token))]
     {:guards [[:absent (token-key token-name)]]
      :write  [:put (token-key token-name) value]
-     :finish (fn []
-               (log-queue/later
-                (log/info (str "The token " token-name " was created" (some->> (:name caller) (str " by ")) ".")))
-               (after-leases answer))}))
+     :finish #(after-leases answer)}))
 
 (defn- revocation [{:keys [tokens] caller :grant} token-name force? {:keys [grants unchanged]}]
   (let [target (or (named grants token-name) (request/refuse 404 "There is no token " token-name "."))
@@ -185,7 +183,10 @@
 (defn create!
   "A future of the response with a new token."
   [{:keys [grant] :as context} {:keys [octets]}]
-  (change! context (partial creation grant (wanted octets)) attempts-max))
+  (let [{token-name :name, :keys [admin?] :as wanted} (wanted octets)]
+    (audit/note! context :target token-name)
+    (audit/note! context :parameters {"admin" (str admin?)})
+    (change! context (partial creation grant wanted) attempts-max)))
 
 (defn revoke!
   "A future of the response to a token's revocation."

@@ -2,6 +2,7 @@
   "Several keys in one request: `POST /_txn`, which is atomic, and `POST /_keys`, a bulk load in batches."
   (:require [clojure.string :as str]
             [quorate.impl.futures :refer [done otherwise then then-compose]]
+            [quorate.ring.audit :as audit]
             [quorate.ring.json :as json]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.request :as request]
@@ -113,10 +114,12 @@
 (defn transact
   "A future of the response with a transaction's outcome."
   [{:keys [store] :as context} {:keys [octets]}]
-  (let [content (json/read-object (values/body-text octets) #{"if" "then" "else"})]
-    (then (store/transact store {:if   (items #(guard context %) "if" content)
-                                 :then (items #(write context %) "then" content)
-                                 :else (items #(write context %) "else" content)})
+  (let [content (json/read-object (values/body-text octets) #{"if" "then" "else"})
+        txn     {:if   (items #(guard context %) "if" content)
+                 :then (items #(write context %) "then" content)
+                 :else (items #(write context %) "else" content)}]
+    (audit/note! context :writes txn)
+    (then (store/transact store txn)
           (fn [{:keys [succeeded? revision results failed-guard current]}]
             (response/json 200 (cond-> {:succeeded succeeded?, :revision revision
                                         :results   (mapv #(result context %) results)}
@@ -183,6 +186,7 @@
   (let [lines (remove (comp str/blank? second) (map-indexed vector (str/split-lines (values/body-text octets))))
         puts  (into [] (keep (fn [[n text]] (line context n text))) lines)
         parts (partition-all part-lines puts)]
+    (audit/note! context :writes {:then puts})
     (then (if (and (store/partitioned? store) (next (distinct (map #(store/partition-of store (second %)) puts))))
             (write-partitioned store parts 0)
             (write-parts store parts 0 nil))

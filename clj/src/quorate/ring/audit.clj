@@ -1,0 +1,171 @@
+(ns quorate.ring.audit
+  "Decides which requests go into the audit log, and describes them. Only listed parts of a request are ever logged,
+  because the others may hold values, tickets or tokens.
+
+  While a request is served, its context's `:notes` collect what the request itself does not say."
+  (:require [clojure.string :as str]
+            [quorate.impl.audit :as audit]
+            [quorate.ring.keyspaces :as keyspaces]
+            [quorate.ring.request :as request])
+  (:import (clojure.lang ExceptionInfo)
+           (java.util Arrays)))
+
+(set! *warn-on-reflection* true)
+
+(def operations
+  "The ids of all routes, by when they are logged. A refusal always is."
+  {:always  #{"loadKeys" "deleteKeys" "evictFromLock"
+              "createToken" "revokeToken" "removeMember" "replaceMember" "transferLeadership"
+              "movePartition" "unpinPartition" "recoverPartition" "splitPartition" "cancelSplit"
+              "startCompaction" "downloadBackup" "recordBackup"
+              "deleteQueue" "purgeJobs" "setQueueOptions" "putSchedule" "deleteSchedule"
+              "retryDeadLetters" "purgeDeadLetters" "retryFailedLetters" "purgeFailedLetters"
+              "deleteLog" "setLogOptions" "deleteReader"}
+   ;; These two are bulk operations in some forms.
+   :if-bulk #{"runTransaction" "listKeys"}
+   :writes  #{"putKey" "deleteKey" "acquireLock" "renewLock" "releaseLock" "appendEntry"
+              "enqueueJob" "cancelJob" "rescheduleJob" "cancelDeadLetter" "cancelFailedLetter"
+              "takeJob" "acknowledgeJob" "requeueJob" "releaseJob" "rejectJob"
+              "takeDeadLetter" "acknowledgeDeadLetter" "requeueDeadLetter" "releaseDeadLetter" "rejectDeadLetter"}
+   :never   #{"getKey" "getExpiry" "getChanges" "listLocks" "getLock"
+              "listSurvivors" "previewSplit" "listTokens" "getCompaction" "getProgress" "listClients"
+              "getCaller" "getCluster" "listEvents" "getTrends" "getMetrics" "getNode" "getDescription"
+              "checkHealth" "checkReady" "checkAlive"
+              "listQueues" "getQueue" "getQueueSummary" "getQueueOptions" "listJobs" "getJob" "listSchedules"
+              "listDeadLetters" "listFailedLetters"
+              "listLogs" "readLog" "getLogCounts" "getLogOptions" "listReaders"}})
+
+(defn classified
+  "`route` with the key of its [[operations]] as `:audit`."
+  [{:keys [id] :as route}]
+  (assoc route :audit (some (fn [[group ids]] (when (ids id) group)) operations)))
+
+(defn note!
+  "Adds to the request's notes: its `:target`, its `:parameters`, or its `:writes`, a transaction for the store."
+  [{:keys [notes]} k x]
+  (some-> notes (swap! assoc k x)))
+
+(defn- wanted? [{:keys [audit-writes?]} route]
+  (case (:audit route)
+    (:always :if-bulk) true
+    :writes            audit-writes?
+    false))
+
+(defn admitted!
+  "Notes that `request` has passed access control. Others have no effect, so only their refusal is logged."
+  [context request]
+  (when (wanted? context (:route request))
+    (note! context :admitted request)))
+
+;; --- describing a request
+
+(def ^:private shown-parameters
+  #{"prefix" "at" "keys" "edn" "all" "limit" "force" "to" "by" "replicas" "survivor" "backup" "empty" "revision"
+    "fencing_token" "ref" "upto" "every" "cron"})
+
+(defn- parameters
+  "The [[shown-parameters]] in `query`, as far as they can be decoded."
+  [query]
+  (into {} (for [pair  (str/split (or query "") #"&")
+                 :when (shown-parameters (re-find #"^[^=]*" pair))]
+             (try (request/parameters pair shown-parameters)
+                  (catch ExceptionInfo _ nil)))))
+
+(defn- outcome [{:keys [status] :as answer} {:keys [method]}]
+  (let [status (long status)]
+    (cond (contains? #{401 403} status)       "denied"
+          (= 202 status)                      "accepted"
+          (< status 400)                      "ok"
+          (:partial? (meta answer))           "unknown"
+          (or (< status 500) (= :get method)) "failed"
+          :else                               "unknown")))
+
+(defn- describe [{:keys [server-name]} {:keys [route path-params] :as request} notes {:keys [status data] :as answer}]
+  (let [{:strs [prefix at] :as given} (parameters (:query-string request))
+        split? (contains? #{"splitPartition" "previewSplit"} (:id route))]
+    {:server     server-name
+     :port       "http"
+     :token      (or (:token notes) (when (:admitted notes) "anonymous"))
+     :address    (or (:quorate.ring/peer request) (:remote-addr request))
+     :operation  (:id route "unknown")
+     :target     (or (:target notes) (some #(get path-params %) [:key :name :server :number]) prefix (when split? at))
+     :keys       (given "keys")
+     :parameters (not-empty (merge (dissoc given "prefix" "keys" (when split? "at"))
+                                   (update-keys (select-keys path-params [:schedule :reader]) name)
+                                   (:parameters notes)))
+     :outcome    (outcome answer route)
+     :status     status
+     :count      (when (map? data) (some data [:deleted :written :purged :retried]))}))
+
+;; --- transactions; the numbers are those of the engine's gateway/operations.rs
+
+(def ^:private ^:const many "So many writes are summarized, and so many deletes are a bulk operation." 100)
+(def ^:private ^:const bulk-writes 1000)
+
+(defn- bulk? [writes]
+  (and (<= many (count writes))
+       (or (<= bulk-writes (count writes)) (<= many (count (filter #(= :delete (first %)) writes))))))
+
+(defn- key-text [keyspace k]
+  (some (keyspaces/key-json {:keyspace keyspace} k) [:key :key-base64]))
+
+(defn- extent
+  "The least and the greatest key of `writes`."
+  [keyspace writes]
+  (when-let [ks (seq (map second writes))]
+    (let [least (fn [sign] (reduce #(if (sign (Arrays/compareUnsigned ^bytes %1 ^bytes %2)) %1 %2) ks))]
+      {:target (key-text keyspace (least neg?)), :last (key-text keyspace (least pos?))})))
+
+(defn- branch-entries [keyspace entry writes]
+  (if (<= many (count writes))
+    [(merge entry (extent keyspace writes) {:count (count writes)})]
+    (for [[kind k] writes]
+      (assoc entry
+             :operation (case kind :put "putKey", :delete "deleteKey", :add "addToKey")
+             :target    (key-text keyspace k)))))
+
+(defn- kind-of
+  "A request that fails is cheap to repeat, so it must not take the room of those that have an effect."
+  [{:keys [outcome]}]
+  (if (= "failed" outcome) :write :administrative))
+
+(defn- log-transaction! [{:keys [audit-writes?]} entry {:keys [admitted writes]} {:keys [succeeded revision]}]
+  (let [entry (assoc entry :id (str (random-uuid)), :revision revision)]
+    (doseq [[branch entry] (case succeeded
+                             true  {:then entry}
+                             false {:then (assoc entry :outcome "failed", :revision nil)
+                                    :else (assoc entry :else true)}
+                             nil   {:then entry, :else (assoc entry :else true)})
+            :let  [writes (filterv #(not= :get (first %)) (branch writes))
+                   bulk?  (bulk? writes)]
+            :when (or bulk? audit-writes?)
+            entry (branch-entries (:keyspace admitted) entry writes)]
+      (audit/log! (if bulk? (kind-of entry) :write) entry))))
+
+;; --- logging
+
+(defn- export?
+  "Only `quorate export` needs values together with their expiries."
+  [{:keys [query-string]}]
+  (and query-string (str/includes? query-string "values=true") (str/includes? query-string "ttl=true")))
+
+(defn- log-admitted! [{:keys [audit-writes?] :as context} {:keys [route] :as request} notes answer]
+  (let [{:keys [admitted writes]} notes
+        entry #(describe context request notes answer)
+        log!  #(audit/log! (kind-of %) %)]
+    (case (:id route)
+      "listKeys"       (when (export? request)
+                         (log! (assoc (entry) :operation "exportKeys", :count (some-> answer :data :keys count))))
+      "runTransaction" (when (or audit-writes? (some #(<= many (count (% writes))) [:then :else]))
+                         (log-transaction! context (entry) notes (:data answer)))
+      "loadKeys"       (log! (merge (entry) (extent (:keyspace admitted) (:then writes))))
+      (if (= :always (:audit route)) (log! (entry)) (audit/log! :write (entry))))))
+
+(defn answered!
+  "Logs `request`, if it belongs in the audit log. Never blocks."
+  [{:keys [notes] :as context} request {:keys [status sentence] :as answer}]
+  (cond (or (= 401 status) (= 403 status))
+        (audit/log! :refusal (assoc (describe context request @notes answer) :reason sentence))
+
+        (:admitted @notes)
+        (log-admitted! context request @notes answer)))

@@ -1,0 +1,51 @@
+(ns quorate.cluster.audit-test
+  "The audit log of real servers: in a file of its own, and into a pipe that nobody reads."
+  (:require [clojure.java.io :as io]
+            [clojure.java.shell :as shell]
+            [clojure.string :as str]
+            [clojure.test :refer [deftest is]]
+            [quorate.cluster.clients :as clients]
+            [quorate.cluster.http :as http]
+            [quorate.cluster.nodes :as nodes]
+            [quorate.cluster.process :as process]
+            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.kv :as kv]))
+
+(set! *warn-on-reflection* true)
+
+(defn- alone [folder]
+  (assoc (nodes/variables folder [] (first (clusters/server-ports 1))) "QUORATE_AUDIT_WRITES" true))
+
+(deftest the-manuals-configuration-routes-both-ports-to-a-file-until-the-server-has-stopped
+  (nodes/with-folder
+    (fn [folder]
+      (let [[_ settings] (re-find #"(?s)```properties\n(.*?)```" (slurp "docs/security.md"))
+            file         (doto (io/file folder "logging.properties")
+                           (spit (str/replace settings "/var/lib/quorate" folder)))
+            [server]     (nodes/start (assoc (clients/with-port (alone folder))
+                                             "JDK_JAVA_OPTIONS" (str "-Djava.util.logging.config.file=" file)
+                                             "SHUTDOWN_DELAY_MS" 60000))
+            logged?      (fn [pattern] (eventually #(re-find pattern (slurp (io/file folder "audit-0.log")))))]
+        (with-open [store (clients/connect [server])]
+          (kv/put!! store :k 1))
+        (is (logged? #"\"port\":\"client\".*\"operation\":\"putKey\",\"target\":\":k\""))
+        (.destroy ^Process (:process server))
+        (is (eventually #(= 503 (:status (http/ask server "GET" "/_ready")))))
+        (is (= 200 (:status (http/ask server "DELETE" "/_keys?prefix=late/"))))
+        (is (logged? #"\"port\":\"http\".*\"operation\":\"deleteKeys\",\"target\":\"late/\""))
+        (is (not (str/includes? (process/err-text server) "putKey")))))))
+
+(deftest a-full-pipe-holds-up-neither-requests-nor-the-exit
+  (nodes/with-folder
+    (fn [folder]
+      (let [pipe     (str folder "/pipe")
+            _        (is (= 0 (:exit (shell/sh "mkfifo" pipe))))
+            command  (into ["sh" "-c" "exec \"$@\" 2<>\"$0\"" pipe] (#'process/command))
+            [server] (nodes/wait-ready [(process/launch (alone folder) :command command)])
+            ;; Each of these writes has a line of 500 bytes, and a pipe holds 64 KiB.
+            writes   (str/join "," (for [n (range 99)] (str "{\"delete\":\"" n (.repeat "k" 290) "\"}")))]
+        (dotimes [_ 30]
+          (is (= 200 (:status (http/ask server "POST" "/_txn" :body (str "{\"then\":[" writes "]}"))))))
+        (is (= 200 (:status (http/ask server "DELETE" "/_keys?prefix=prod/"))))
+        (process/terminate server)
+        (is (not (process/alive? server)))))))
