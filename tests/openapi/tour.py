@@ -45,6 +45,7 @@ def keys() -> None:
         call(operation_id)
     call("deleteKeys", prefix="t")
     call("getChanges", prefix="t", after=after)
+    call("getChanges", prefix="t", after=call("listKeys", prefix="t", watch=True).json()["after"])
 
 
 def locks() -> None:

@@ -42,14 +42,14 @@
    "health"  ["[--wait SECONDS]" "check that the server can read and write" [0 0] servers/health]
    "members" ["" "same as status" [0 0] servers/status]
    "explain" ["" "show recent events on the server" [0 0] servers/explain]
-   "keys"    ["[PREFIX] [--keys text|edn]" "list keys" [0 1] keys/list-keys]
+   "keys"    ["[PREFIX] [--keys text|edn] [--cursor-file FILE]" "list keys" [0 1] keys/list-keys]
    "get"     ["KEY [--keys text|edn]" "print a value" [1 1] keys/get-key]
    "put"     ["KEY [VALUE] [--keys text|edn] [--ttl SECONDS] [--value bytes|edn] [--while TICKET]"
               "write a value, by default from standard input" [1 2] keys/put-key]
    "ttl"     ["KEY [--keys text|edn]" "print a key's remaining seconds or expiry time" [1 1] keys/ttl]
    "delete"  ["KEY|--prefix PREFIX|--all [--dry-run] [--keys text|edn] [--while TICKET]" "delete keys" [0 1]
               keys/delete-key]
-   "watch"   ["[PREFIX] [--keys text|edn]" "stream changes" [0 1] keys/watch]
+   "watch"   ["[PREFIX] [--keys text|edn] [--cursor-file FILE]" "stream changes" [0 1] keys/watch]
    "export"  ["[PREFIX] [--prefix PREFIX] [--from BACKUP|-] [--keys raw|text|edn] [--output FILE]"
               "print keys, values and TTLs as JSON Lines, also from a backup" [0 1]
               (late 'quorate.cli.transfer/export)]

@@ -45,10 +45,12 @@
             [quorate.impl.config :as config]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.options :as options]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.compaction :as compaction]
             [quorate.impl.node.coordination :as coordination]
-            [quorate.impl.node.kv-calls :refer [coder-of runtime]]
+            [quorate.impl.node.kv-calls :refer [coder-of deadline runtime until]]
+            [quorate.impl.node.kv-cursors :as kv-cursors]
             [quorate.impl.node.kv-entries :as kv-entries]
             [quorate.impl.node.kv-raw :as kv-raw]
             [quorate.impl.node.kv-reads :as reads]
@@ -149,10 +151,11 @@
 (def ^:private put-options (into delete-options write-options/expiry-keys))
 (def ^:private cas-options (into txn-options write-options/expiry-keys))
 (def ^:private read-options #{:timeout-ms :consistency})
-(def ^:private scan-options #{:timeout-ms :consistency :limit :after :keys-only?})
+(def ^:private scan-options #{:timeout-ms :consistency :limit :after :keys-only? :cursor?})
 (def ^:private range-options #{:timeout-ms :while :from :to})
 (def ^:private entries-options #{:timeout-ms :consistency :from :to :reverse?})
-(def ^:private watch-options #{:prefix? :from-revision})
+(def ^:private watch-options #{:prefix? :from-revision :cursor})
+(def ^:private cursor-options #{:prefix? :timeout-ms})
 
 (def ^:private deleted-keys "a deleted key has no expiry")
 (def ^:private per-write "pass it to each write, as in [:put k v {:ttl-ms n}]")
@@ -300,6 +303,16 @@
    (in-transaction/check-outside "kv/update!")
    (writes/update! store key f (options/check! `update! cas-options opts))))
 
+(defn- scan-with [store coder prefix opts]
+  (if (:cursor? opts)
+    (let [rt          (runtime store)
+          deadline-ns (deadline store opts)]
+      (futures/then (kv-cursors/present! rt (kv-cursors/selection coder prefix true) (node/timeout-of rt opts))
+                    (fn [cursor]
+                      (futures/then (reads/scan-with store coder prefix (until deadline-ns opts))
+                                    #(assoc % :cursor cursor)))))
+    (reads/scan-with store coder prefix opts)))
+
 (defn scan
   "Returns a CompletableFuture of the keys that begin with `prefix`, in order: for a string, strings that begin with it;
   for a vector, vectors that begin with its elements; for nil, all keys.
@@ -308,9 +321,12 @@
 
   `opts`: `:limit` (1000; a result may be shorter and still have `:more?`), `:after k` (only keys after k; pass the
   `:next` of the previous result), `:keys-only? true` (without `:value`), `:consistency`, `:timeout-ms`. Each result is
-  a consistent snapshot; two results may come from different revisions."
+  a consistent snapshot; two results may come from different revisions.
+
+  With `:cursor? true` the result has a [[cursor]] from just before the read. Ask for it with the first page: a
+  [[watch!]] from there gets every change that the pages may lack."
   ([store prefix] (scan store prefix nil))
-  ([store prefix opts] (reads/scan-with store (coder-of store) prefix (options/check! `scan scan-options opts))))
+  ([store prefix opts] (scan-with store (coder-of store) prefix (options/check! `scan scan-options opts))))
 
 (defn entries
   "The entries of all keys that begin with `prefix`, see [[scan]], in order, as maps
@@ -425,6 +441,20 @@
   [_]
   (atom {}))
 
+(defn cursor
+  "Returns a CompletableFuture of a cursor for [[watch!]]: the position of `key` after every write that was acknowledged
+  before the call. It is a short, URL-safe string that contains no keys, and is valid on every server and client of the
+  cluster, also after splits. `opts`: `:prefix? true` (`key` is a prefix, as for [[scan]]), `:timeout-ms`."
+  ([store key] (cursor store key nil))
+  ([store key opts]
+   (let [opts (options/check! `cursor cursor-options opts), rt (runtime store)]
+     (kv-cursors/present! rt (kv-cursors/selection (coder-of store) key (:prefix? opts)) (node/timeout-of rt opts)))))
+
+(defn cursor!!
+  "[[cursor]], and waits: returns the cursor, or throws."
+  ([store key] @(cursor store key))
+  ([store key opts] @(cursor store key opts)))
+
 (defn watch!
   "Calls `f` with each change of `key`, in order, on the node's watches thread. Returns the watch's number, for
   [[unwatch!]]. `f` gets maps:
@@ -433,12 +463,19 @@
       {:type :delete, :key k, :revision n}
       {:type :compacted, :oldest n}   changes before n are lost (too old, or `f` was too slow): read the keys again
       {:type :progress, :revision n}  every change up to n has been delivered
+      {:type :cursor, :cursor c}      only with `:cursor`: a watch from c gets exactly the changes after this event
 
   `opts`: `:prefix? true` (`key` is a prefix, as for [[scan]]), `:from-revision n` (changes from n on, including past
-  ones; 0, the default: from now on). Exceptions of `f` go to the log and to `:error-fn`. Throws ex-info
-  `:raft/invalid`, `:raft/overloaded` (too many watches), `:raft/shutdown`.
+  ones; 0, the default: from now on), `:cursor c` (changes after a [[cursor]] of the same key or prefix). Exceptions of
+  `f` go to the log and to `:error-fn`. Throws ex-info `:raft/invalid`, `:raft/overloaded` (too many watches),
+  `:raft/shutdown`.
 
-  Without `:from-revision`, `f` gets every write that begins after this call returns, and none that was acknowledged, to
+  A watch with `:cursor` can be resumed, also across partitions. It gets a `:cursor` event after each batch of whole
+  transactions, and every second while only other keys change. If the cursor is too old, or from another or a restored
+  cluster, `f` gets `:compacted` with `:oldest` 0, and the watch continues from the present. If this process is behind
+  the cursor, the call blocks for a linearizable read, and throws if that fails.
+
+  Without either option, `f` gets every write that begins after this call returns, and none that was acknowledged, to
   any process, before the call. That costs one linearizable read, for which the call blocks. It needs no quorum, though:
   without a leader, or after two seconds without an answer, the watch starts from the last revision that this process
   knows, and may get earlier writes.
@@ -447,15 +484,20 @@
   the numbers of the `:watches`, and an `:error` of `:raft/unavailable`. The watch stays, and resumes where it stopped.
 
   The changes of a prefix over several partitions are in order within each. Then `:oldest` is 0, and `:from-revision`
-  throws `:raft/cross-partition`."
+  throws `:raft/cross-partition` unless it precedes the split: use `:cursor`."
   [store key opts f]
-  (let [{:keys [prefix? from-revision] :or {from-revision 0}} (options/check! `watch! watch-options opts)
+  (let [{:keys [prefix? from-revision cursor] :or {from-revision 0}} (options/check! `watch! watch-options opts)
         stored ((if prefix? kv-op/prefix-bytes kv-op/key-bytes) (coder-of store) key)]
     (when-not (ifn? f)
       (throw (errors/error :raft/invalid (str "A watch must be a function, not " (pr-str f) "."))))
-    (when (zero? (long from-revision))
+    (when (and cursor (pos? (long from-revision)))
+      (throw (errors/error :raft/invalid "Pass either :cursor or :from-revision, not both." {:key :cursor})))
+    (when (and (nil? cursor) (zero? (long from-revision)))
       (kv-watch-start/catch-up! (runtime store) stored prefix?))
-    (let [watch (kv-watches/watch! (runtime store) (coder-of store) key prefix? from-revision f)]
+    (let [coder (coder-of store)
+          watch (if cursor
+                  (kv-cursors/watch! (runtime store) coder (kv-cursors/selection coder key prefix?) cursor f)
+                  (kv-watches/watch! (runtime store) coder key prefix? from-revision f))]
       (coordination/probe! (runtime store) watch stored prefix?)
       (swap! (user-watches (runtime store)) assoc watch {:watch watch, :key key, :prefix? (boolean prefix?)})
       watch)))
@@ -633,7 +675,7 @@
   "[[scan]] for a prefix that is a byte array, or nil; keys and values are byte arrays."
   ([store prefix-bytes] (raw-scan store prefix-bytes nil))
   ([store prefix-bytes opts]
-   (reads/scan-with store kv-op/raw prefix-bytes (options/check! `raw-scan scan-options opts))))
+   (scan-with store kv-op/raw prefix-bytes (options/check! `raw-scan scan-options opts))))
 
 ;; ----------------------------------------------------------------------------------------------------- printing
 

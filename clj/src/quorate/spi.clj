@@ -200,15 +200,10 @@
   [node k]
   (partitions/owner (runtime node) (kv-op/key-bytes (coder node) k)))
 
-(defn check-prefix
-  "Throws `:raft/cross-partition` if `prefix` spans several partitions."
-  [node prefix]
-  (changes/check-prefix (runtime node) (coder node) prefix))
-
 (defn changes!
-  "A future of `{:changes :next :compacted?}` for the keys under `prefix` since the revision `after`. Waits up to
-  `wait-ms` for the first change. An empty result needs a quorum within `timeout-ms`. Completing or cancelling the
-  future ends the wait."
+  "A future of `{:changes :next :compacted?}` for the keys under `prefix` after the revision or cursor `after`. Waits up
+  to `wait-ms` for the first change. For nil or `:now`, it has only the present revision or cursor. An empty result
+  needs a quorum within `timeout-ms`. Completing or cancelling the future ends the wait."
   ^CompletableFuture [node prefix after wait-ms timeout-ms]
   (changes/since! (runtime node) (coder node) prefix after wait-ms timeout-ms))
 

@@ -33,6 +33,7 @@ public final class KvStore implements AutoCloseable {
     private static final IFn DELETE = Clj.function("quorate.kv", "delete!");
     private static final IFn TXN = Clj.function("quorate.kv", "txn!");
     private static final IFn SCAN = Clj.function("quorate.kv", "scan");
+    private static final IFn CURSOR = Clj.function("quorate.kv", "cursor");
     private static final IFn WATCH = Clj.function("quorate.kv", "watch!");
     private static final IFn UNWATCH = Clj.function("quorate.kv", "unwatch!");
     private static final IFn PARTITIONS = Clj.function("quorate.kv", "partitions");
@@ -345,11 +346,11 @@ public final class KvStore implements AutoCloseable {
     public Watch watch(Prefix prefix, Consumer<Change> listener) {
         Args.given(prefix, "prefix");
         Args.given(listener, "listener");
-        return watchFrom(keys.prefix(prefix), true, 0, listener);
+        return watchChanges(keys.prefix(prefix), true, 0, listener);
     }
 
     /**
-     * Watches the keys with a prefix, starting after a revision. In a partitioned store they must be in one partition.
+     * Watches the keys with a prefix, starting after a revision. If they span partitions, use {@link #watchFrom}.
      *
      * @param prefix the prefix
      * @param revision the last revision seen, such as that of a scan's first {@link ScanPage}
@@ -359,7 +360,41 @@ public final class KvStore implements AutoCloseable {
     public Watch watchAfter(Prefix prefix, long revision, Consumer<Change> listener) {
         Args.given(prefix, "prefix");
         Args.given(listener, "listener");
-        return watchFrom(keys.prefix(prefix), true, Args.atLeast(0, revision, "revision") + 1, listener);
+        return watchChanges(keys.prefix(prefix), true, Args.atLeast(0, revision, "revision") + 1, listener);
+    }
+
+    /**
+     * Gets the position of a prefix after every acknowledged write. Take it before a {@link #scan}, and a watch from it
+     * receives every change that the pages may lack.
+     *
+     * @param prefix the prefix
+     * @return a short, URL-safe string that contains no keys, and is valid on every server and client of the cluster,
+     *     also after splits
+     */
+    public CompletableFuture<String> cursor(Prefix prefix) {
+        Args.given(prefix, "prefix");
+        Transactions.outside("KvStore.cursor");
+        return Clj.then(() -> CURSOR.invoke(view, keys.prefix(prefix), Clj.map("prefix?", true)), String.class::cast);
+    }
+
+    /**
+     * Watches the keys with a prefix, starting after a cursor. They may span partitions. If the cursor is too old, or
+     * from another or a restored cluster, a batch is {@link ChangeBatch#missed} and the watch continues from the
+     * present.
+     *
+     * @param prefix the prefix
+     * @param cursor from {@link #cursor} or a {@link ChangeBatch} for the same prefix
+     * @param listener receives the batches in order, on a thread shared by all watches
+     * @return the watch, which also ends when the store closes
+     * @throws QuorateException if the cursor is damaged or belongs to another prefix, or if this process is behind it
+     *     and cannot reach a quorum
+     */
+    public Watch watchFrom(Prefix prefix, String cursor, Consumer<ChangeBatch> listener) {
+        Args.given(prefix, "prefix");
+        Args.given(cursor, "cursor");
+        Args.given(listener, "listener");
+        return watchEvents(
+                keys.prefix(prefix), Clj.map("prefix?", true, "cursor", cursor), ChangeBatch.collector(keys, listener));
     }
 
     /**
@@ -372,19 +407,26 @@ public final class KvStore implements AutoCloseable {
     public Watch watchKey(String key, Consumer<Change> listener) {
         Args.given(key, "key");
         Args.given(listener, "listener");
-        return watchFrom(keys.key(key), false, 0, listener);
+        return watchChanges(keys.key(key), false, 0, listener);
     }
 
-    private Watch watchFrom(Object key, boolean prefix, long revision, Consumer<Change> listener) {
+    private Watch watchChanges(Object key, boolean prefix, long revision, Consumer<Change> listener) {
+        return watchEvents(key, Clj.map("prefix?", prefix, "from-revision", revision), event -> {
+            Change change = Change.of(keys, event);
+            if (change != null) {
+                listener.accept(change);
+            }
+        });
+    }
+
+    private Watch watchEvents(Object key, IPersistentMap options, Consumer<Object> receiver) {
         AtomicBoolean closed = new AtomicBoolean();
-        Object watch = Clj.call(() ->
-                WATCH.invoke(view, key, Clj.map("prefix?", prefix, "from-revision", revision), Clj.fn(event -> {
-                    Change change = Change.of(keys, event);
-                    if (change != null && !closed.get()) {
-                        listener.accept(change);
-                    }
-                    return null;
-                })));
+        Object watch = Clj.call(() -> WATCH.invoke(view, key, options, Clj.fn(event -> {
+            if (!closed.get()) {
+                receiver.accept(event);
+            }
+            return null;
+        })));
         return () -> {
             closed.set(true);
             try {

@@ -2,6 +2,7 @@
   "Commands that read and write keys. Each takes the context, see `quorate.cli.arguments`, and its arguments."
   (:require [clojure.edn :as edn]
             [quorate.cli.arguments :as arguments]
+            [quorate.cli.cursor-file :as cursor-file]
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :as requests :refer [ask data]]
             [quorate.cli.tables :as tables]
@@ -17,10 +18,24 @@
 (defn- shown-key [{:keys [keyspace]} entry]
   (tables/key-text keyspace (:key entry) (:key-base64 entry)))
 
+(defn- present-cursor [{:keys [keyspace] :as context} prefix]
+  (let [target #(http/target "/_changes" {:prefix prefix, :keys keyspace, :after %})
+        answer (ask context "GET" (target "now") {:also 400})]
+    (when (= 400 (:status answer))
+      ;; This fails, too, if the prefix is at fault.
+      (ask context "GET" (target nil))
+      (stop 1 "--cursor-file needs servers of release 0.5.0 or later."))
+    (get (requests/json-body answer) "next")))
+
 (defn list-keys
-  "Prints all keys; with `--json` one answer of the server in each line."
-  [context [prefix]]
-  (requests/show-pages context "/_keys" {:limit 1000, :prefix prefix} #(map (partial shown-key context) (:keys %))))
+  "Prints all keys; with `--json` one answer of the server in each line. Then saves the cursor from before the first."
+  [{{file "--cursor-file"} :options, :as context} [prefix]]
+  (let [cursor (when file
+                 (cursor-file/load! file)
+                 (present-cursor context prefix))]
+    (requests/show-pages context "/_keys" {:limit 1000, :prefix prefix} #(map (partial shown-key context) (:keys %)))
+    (when file
+      (cursor-file/save! file cursor))))
 
 (defn get-key [{:keys [json?] :as context} [k]]
   (let [answer (ask context "GET" (key-target context k))
@@ -102,14 +117,18 @@
 
 (defn watch
   "Prints changes, one in each line, until it is interrupted or nobody reads them. Ends with status 3 if all
-  servers are cut off."
-  [{:keys [keyspace] :as context} [prefix]]
+  servers are cut off. A cursor is saved only after the changes before it were printed."
+  [{:keys [keyspace] {file "--cursor-file"} :options, :as context} [prefix]]
   (let [selection {:prefix prefix, :keys keyspace}]
-    (loop [after (:next (data context (http/target "/_changes" selection)))]
+    (loop [after (if file
+                   (or (cursor-file/load! file) (doto (present-cursor context prefix) (->> (cursor-file/save! file))))
+                   (:next (data context (http/target "/_changes" selection))))]
       (let [{:keys [changes compacted next]} (requests/long-poll context "/_changes" (assoc selection :after after))]
         (when compacted
           (say context {:type "compacted"} "... some changes were missed"))
         (doseq [{:keys [type revision] :as change} changes]
           (say context change (str revision " " type " " (shown-key context change) " " (tables/payload change))))
         (flush!)
+        (when (and file (not= after next))
+          (cursor-file/save! file next))
         (recur next)))))

@@ -63,11 +63,7 @@
   (scan [_ prefix opts]
     (kv/raw-scan kv prefix (assoc opts :timeout-ms timeout-ms)))
   (changes [_ prefix after wait-ms]
-    (spi/check-prefix kv prefix)
-    (if after
-      (spi/changes! kv prefix after wait-ms timeout-ms)
-      (then (kv/raw-scan kv prefix {:limit 1, :keys-only? true, :timeout-ms timeout-ms})
-            (fn [{:keys [revision]}] {:changes [], :next revision}))))
+    (spi/changes! kv prefix after wait-ms timeout-ms))
   (queue [_ queue-name]
     (spi/run-blocking! kv #(spi/open-queue kv queue-name timeout-ms)))
   (log [_ log-name]

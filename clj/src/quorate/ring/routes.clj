@@ -25,7 +25,7 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private conditions [:If-Match :If-None-Match])
-(def ^:private listing [:prefix :delimiter :cursor :limit :values :listing/ttl :rights :consistency])
+(def ^:private listing [:prefix :delimiter :cursor :limit :values :listing/ttl :rights :consistency :watch])
 (def ^:private watching [:prefix :changes/after :wait :Last-Event-ID])
 
 (def ^:private path-key (comp :key :path-params))
@@ -52,7 +52,7 @@
                {:takes conditions, :query :none, :timed? true, :errors [409 410 412]}])
         [:get "/_ttl/{*key}" :read keys/ttl "getExpiry" "Read a key's expiry"
          {:subject path-key, :query :none, :returns (ok :Expiry)}]
-        [:get "/_changes" :read keys/changes "getChanges" "Wait for changes since a revision"
+        [:get "/_changes" :read keys/changes "getChanges" "Wait for changes since a revision or cursor"
          {:subject query-prefix, :takes watching, :long-poll? true, :events? true, :returns (ok [:Changes :events])}]
         (with {:data? true}
               [:get "/_keys" :read keys/listing "listKeys" "List keys, or one level of their tree"

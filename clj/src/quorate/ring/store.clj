@@ -34,7 +34,8 @@
     "A CompletableFuture of the changes of keys that begin with the bytes `prefix` since the revision `after`:
     `{:changes [{:type :key :value :revision} ..] :next n}`, where `:next` is the revision for the next call. Waits up
     to `wait-ms` for the first. `:compacted?` is true if older changes are no longer known: then read the keys again.
-    With nil as `after` there are no changes, only `:next`, the present revision.")
+    With nil as `after` there are no changes, only `:next`, the present revision. A store on `quorate.kv` also
+    takes and returns cursors, see `quorate.spi/changes!`.")
   (queue [store queue-name]
     "A CompletableFuture of the queue of `quorate.queues` with this name.")
   (log [store log-name]

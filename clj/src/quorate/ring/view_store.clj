@@ -31,11 +31,8 @@
     (then (if lease (fenced-txn! kv txn lease timeout-ms) (kv/txn! kv txn {:timeout-ms timeout-ms})) outcome))
   (scan [_ prefix opts]
     (kv/scan kv prefix (assoc opts :timeout-ms timeout-ms)))
-  (changes [this prefix after wait-ms]
-    (spi/check-prefix kv prefix)
-    (if after
-      (spi/changes! kv prefix after wait-ms timeout-ms)
-      (then (store/scan this prefix {:limit 1, :keys-only? true}) (fn [page] {:changes [], :next (:revision page)}))))
+  (changes [_ prefix after wait-ms]
+    (spi/changes! kv prefix after wait-ms timeout-ms))
   (ttl [_ k]
     (kv/ttl kv k {:timeout-ms timeout-ms}))
 

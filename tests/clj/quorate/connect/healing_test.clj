@@ -100,7 +100,7 @@
 (deftest all-handles-work-after-a-restore
   (with-open [cluster (qt/cluster 1 config)]
     (let [[file data] (map #(io/file (:directory cluster) %) ["backup" "a"])
-          [events jobs entries terms] (repeatedly inbox)
+          [events resumed jobs entries terms] (repeatedly inbox)
           into! (fn [^BlockingQueue to] #(.add to %))
           [lost rejoined keys-lost] (repeatedly promise)
           report! #(some-> ({:rejoined rejoined, :ephemeral-keys-lost keys-lost} (:where %)) (deliver %))]
@@ -129,6 +129,7 @@
             (q/append!! old-log :lost)
             (is (received entries #{:lost}))
             (kv/watch! client :k nil (into! events))
+            (kv/watch! client :k {:cursor (kv/cursor!! client :k)} (into! resumed))
             (qt/kill! cluster "a")
             (let [in-flight (kv/put! client :in-flight 1)
                   sending   (promise)
@@ -149,7 +150,9 @@
               (d/dosync client (reset! flag :new) (swap! users assoc 3 :new))
               (is (= [:new {1 :saved, 3 :new}] [@flag @users])))
             (testing "watches"
+              (is (received resumed #(= :compacted (:type %))))
               (kv/put!! client :k 1)
+              (is (received resumed #(= :put (:type %))))
               (is (= [:compacted :put] (map :type [(received events some?) (received events #(= :put (:type %)))]))))
             (testing "locks, claims and ephemeral keys are lost"
               (is (= grant (awaited lost)))

@@ -247,7 +247,7 @@
               :let [changes (str "GET /_changes?keys=text&prefix=" k), after (:next (data http changes))]]
         (kv/put!! store k 2)
         (is (= ["2"] (map :edn (:changes (data http (str changes "&wait=20&after=" after)))))))
-      (is (str/includes? (text http "GET /_changes?keys=edn&prefix=[:users]") "split key [:users 5]"))
+      (is (str/includes? (text http "GET /_changes?keys=edn&prefix=[:users]&after=1") "split key [:users 5]"))
       (is (= [{:sum 3} {:sum 3}] (:results (data http "POST /_txn?keys=text" :body {:then [{:add "a"} {:add "z"}]}))))
       (let [fenced (str "?keys=edn&while=" (:ticket (data http "POST /_locks/l?ttl=600")))]
         (is (nil? (l/acquire!! store "l" {:timeout-ms 0})))

@@ -216,8 +216,7 @@
 
 (deftest changes-that-are-no-longer-known-are-said-to-be-missing
   (dotimes [_ 3] (ask :put "/old" "x"))
-  (with-redefs [quorate.impl.node.kv-watches/watch! (fn [_ _ _ _ _ _ f] (f {:type :compacted, :oldest 7}) 0)
-                quorate.impl.node.kv-watches/unwatch! (fn [_ _] true)]
+  (with-redefs [quorate.impl.node.kv-cursors/take! (constantly {:lost? true, :more? true, :revision 6})]
     (is (= "{\"changes\":[],\"compacted\":true,\"next\":6}\n" (second (ask :get "/_changes?after=1"))))))
 
 (deftest a-revision-that-the-cluster-never-reached-is-not-waited-for

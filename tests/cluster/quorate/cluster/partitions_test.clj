@@ -3,6 +3,7 @@
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
+            [quorate.cli.requests :as requests]
             [quorate.cluster.conditions-test :as conditions]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
@@ -12,7 +13,8 @@
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.config :as config]
-            [quorate.ring.json :as json]))
+            [quorate.ring.json :as json]
+            [quorate.tools.answers :as answers]))
 
 (set! *warn-on-reflection* true)
 
@@ -70,8 +72,38 @@
     (is (re-find #"event: put"
                  (:text (http/fetch a path :headers {"Accept" "text/event-stream", "Last-Event-ID" (str start)}))))
     (is (get (data a (str path "&after=999999")) "compacted")))
-  (is (re-find #"^400 .* split key \"n/5\"" (said (http/fetch a "/_changes?prefix=n/"))))
-  (is (re-find #"need a prefix" (last (quorate (:port a) "watch")))))
+  (is (re-find #"^400 .* split key \"n/5\"" (said (http/fetch a "/_changes?prefix=n/&after=1"))))
+  (let [after (get (data a "/_changes") "next")]
+    (http/put a "/h/3" "v")
+    (is (= ["h/3"] (map #(get % "key") (get (data b (str "/_changes?wait=15&after=" after)) "changes"))))
+    (http/ask a "DELETE" "/h/3")))
+
+(defn- watch-until
+  "The output of `quorate watch`, which is stopped like a closed pipe once it has printed `lines` and saved its cursor."
+  [run arguments lines]
+  (let [printed? (atom false)
+        flush!   #(if @printed?
+                    (answers/stop 1 "The pipe was closed.")
+                    (reset! printed? (<= (long lines) (count (str/split-lines (str *out*))))))]
+    (with-redefs [answers/flush! flush!, requests/long-poll-seconds 1]
+      (second (apply run arguments)))))
+
+(defn- runbook
+  "Carries out the manual's commands for watching through a split."
+  [folder run]
+  (let [[_ block] (re-find #"(?s)### Watch through a split.*?```sh\n(.*?)```" (slurp "docs/partitions.md"))
+        file      (str folder "/users.cursor")
+        commands  (for [line (str/split-lines block)]
+                    (replace {"users.cursor" file} (rest (str/split (str/replace line #"\s+#.*" "") #" "))))
+        changes   #(set (map second (re-seq #"\d+ (.*)" (watch-until run (last commands) 2))))]
+    (doseq [command (butlast commands), :let [[status _ errors] (apply run command)]]
+      (is (= 0 status) errors))
+    (is (= #{"put users/1 Ada" "put users/7 Grace"} (changes)))
+    (run "delete" "--prefix" "users/")
+    (is (= #{"delete users/1" "delete users/7"} (into #{} (map str/trim) (changes))) "it resumes where it stopped")
+    (is (re-find #"another key or prefix" (last (run "watch" "orders/" "--cursor-file" file))))
+    (spit file "notes")
+    (is (= [2 "notes"] [(first (run "keys" "users/" "--cursor-file" file)) (slurp file)]))))
 
 (defn- queues [a b]
   (is (= 201 (:status (post a "/_queues/mail" 1)) (:status (post a "/_logs/events" 2))))
@@ -157,4 +189,5 @@
               (process/kill-9 c))
             (nodes/wait-ready [a b])
             (is (= before (keys-in (pages b))))))
+        (runbook folder run)
         (tokens a b)))))

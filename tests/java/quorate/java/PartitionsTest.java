@@ -10,6 +10,10 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 import quorate.java.QuorateException.Reason;
 
@@ -42,6 +46,41 @@ class PartitionsTest {
             assertEquals(Optional.empty(), store.splitProgress());
             assertEquals(false, store.cancelSplit().join());
             assertTrue(users.remove("ada"));
+        }
+    }
+
+    /** Watches until the keys in {@code expected} have changed, and returns the cursor after them. */
+    private static String expectChanges(KvStore store, String cursor, Set<String> expected) throws Exception {
+        BlockingQueue<ChangeBatch> batches = new LinkedBlockingQueue<>();
+        Watch watch = store.watchFrom(Prefix.of("k/"), cursor, batches::add);
+        Set<String> changed = new TreeSet<>();
+        ChangeBatch batch;
+        do {
+            batch = batches.poll(2, TimeUnit.MINUTES);
+            assertEquals(false, batch.missed());
+            batch.changes().forEach(change -> assertTrue(changed.add(change.key())));
+        } while (!changed.containsAll(expected));
+        watch.close();
+        assertEquals(expected, changed);
+        return batch.cursor();
+    }
+
+    @Test
+    void aWatchResumesAcrossASplit() throws Exception {
+        try (TestCluster<KvStore> cluster = TestCluster.start(1, Quorate::kv)) {
+            KvStore store = cluster.node("a");
+            String first = store.cursor(Prefix.of("k/")).join();
+            store.put("k/1", ONE).join();
+            store.split("k/5", SplitOption.force(), SplitOption.replicas(1)).join();
+            store.put("k/7", ONE).join();
+            String second = expectChanges(store, first, Set.of("k/1", "k/7"));
+            store.put("k/2", ONE).join();
+            store.put("k/8", ONE).join();
+            expectChanges(store, second, Set.of("k/2", "k/8"));
+            assertEquals(
+                    Reason.INVALID,
+                    assertThrows(QuorateException.class, () -> store.watchFrom(Prefix.of("j/"), second, batch -> {}))
+                            .reason());
         }
     }
 

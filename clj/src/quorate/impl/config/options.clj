@@ -53,6 +53,8 @@
    :prefix?       flag
    :reverse?      flag
    :from-revision revision
+   :cursor        ["a string from kv/cursor or a :cursor event" string?]
+   :cursor?       flag
    :revision      revision
    :seeds         ["a positive integer" pos-int?]
    :seed          ["an integer" int?]})

@@ -58,28 +58,41 @@
       folders (assoc :prefixes (mapv #(marked (:json %) (:prefix %)) folders))
       next    (assoc :next (cursors/encode next)))))
 
+(defn- cursor-start
+  "`start`, a cursor or `:now`. Rejects the request for an application's own store, which has only revisions."
+  [store start]
+  (view-store/node store)
+  start)
+
 (defn listing
   "The answer to `GET /_keys`, a future."
-  [context {:keys [params] :as request}]
-  (let [{:strs [prefix delimiter cursor limit values ttl rights consistency] :or {prefix ""}} params
-        ttl? (request/flag "ttl" ttl)
-        view {:prefix  (checked-prefix context prefix)
-              :values? (request/flag "values" values)
-              :rights? (request/flag "rights" rights)}
-        opts (cond-> {:limit       (request/whole "limit" limit 1 keys-max keys-default)
-                      :keys-only?  (not (:values? view))
-                      :consistency (request/consistency (when consistency (str "consistency=" consistency)))}
-               cursor (assoc :after (cursors/decode cursor)))]
-    (-> (if delimiter
-          (tree/page context (:prefix view) (tree/folder-fn context prefix delimiter) opts)
-          (scans/page context (:prefix view) opts))
-        (cond-> ttl? (then-compose #(with-expiries context (:values? view) %)))
-        (then-compose
-         (fn [{:keys [entries folders next] :as page}]
-           (then (if (or cursor next (seq entries) (seq folders))
-                   (done nil)
-                   (hints/hint context request :prefix prefix))
-                 #(response/json 200 (cond-> (page-json context view page) % (assoc :hint %)))))))))
+  [{:keys [store] :as context} {:keys [params] :as request}]
+  (let [{:strs [prefix delimiter cursor limit values ttl rights consistency watch] :or {prefix ""}} params
+        ttl?   (request/flag "ttl" ttl)
+        view   {:prefix  (checked-prefix context prefix)
+                :values? (request/flag "values" values)
+                :rights? (request/flag "rights" rights)}
+        opts   (cond-> {:limit       (request/whole "limit" limit 1 keys-max keys-default)
+                        :keys-only?  (not (:values? view))
+                        :consistency (request/consistency (when consistency (str "consistency=" consistency)))}
+                 cursor (assoc :after (cursors/decode cursor)))
+        folder (when delimiter (tree/folder-fn context prefix delimiter))
+        answer (fn [after]
+                 (-> (if folder
+                       (tree/page context (:prefix view) folder opts)
+                       (scans/page context (:prefix view) opts))
+                     (cond-> ttl? (then-compose #(with-expiries context (:values? view) %)))
+                     (then-compose
+                      (fn [{:keys [entries folders next] :as page}]
+                        (then (if (or cursor next (seq entries) (seq folders))
+                                (done nil)
+                                (hints/hint context request :prefix prefix))
+                              #(response/json 200 (cond-> (page-json context view page)
+                                                    after (assoc :after after)
+                                                    %     (assoc :hint %))))))))]
+    (if (request/flag "watch" watch)
+      (then-compose (store/changes store (:prefix view) (cursor-start store :now) 0) (comp answer :next))
+      (answer nil))))
 
 (defn ttl
   "The answer to `GET /_ttl/KEY`, a future."
@@ -99,17 +112,25 @@
 
 (defn- as-events
   "Changes as server-sent events: the name of an event is the type of the change, its data are JSON, its id is the
-  revision up to which the client has seen all."
+  position up to which the client has seen all."
   [{:keys [changes compacted? next]}]
   (values/events (cond
                    compacted?       [{:id next, :event "compacted", :data ""}]
                    (empty? changes) [{:id next}]
                    :else
-                   (for [group (partition-by :revision changes)
+                   (for [group (if (string? next) [changes] (partition-by :revision changes))
                          [one more] (map vector group (concat (rest group) [nil]))]
                      (cond-> {:event (:type one), :data (str/trimr (values/json-text one))}
                        ;; A transaction is seen as a whole.
-                       (nil? more) (assoc :id (:revision one)))))))
+                       (nil? more) (assoc :id (if (string? next) next (:revision one))))))))
+
+(defn- position
+  "The revision, cursor or `:now` in `text`. A script that cuts `next` out of the JSON leaves a cursor's quotes on."
+  [store text]
+  (let [[_ cursor] (re-matches #"\"?(c[^\"]*|[\w-]{21,})\"?" text)]
+    (cond (= "now" text) (cursor-start store :now)
+          cursor         (cursor-start store cursor)
+          :else          (request/whole "after" text 0 Long/MAX_VALUE 0))))
 
 (defn changes
   "The answer to `GET /_changes`, a future."
@@ -118,8 +139,8 @@
         after  (or (not-empty (get headers "last-event-id")) after)
         prefix (checked-prefix context (or prefix ""))
         wait   (request/whole "wait" wait 0 values/wait-seconds-max (if sse? values/wait-seconds-max 0))
-        after  (when after (request/whole "after" after 0 Long/MAX_VALUE 0))]
-    (when after
+        after  (when after (position store after))]
+    (when (and after (not= :now after))
       (long-polls/begin! request wait))
     (then (long-polls/track polls (store/changes store prefix after (* 1000 (long wait))))
           (fn [{:keys [compacted? next] :as found}]

@@ -46,7 +46,9 @@
    :rights         [flag "Include whether the caller may write each key and prefix."]
    :deletion/all   [flag "Delete every key. Required if there is no prefix."]
    :deletion/limit [(assoc (integer 1 100000) :default 100000) "The most keys to delete."]
-   :changes/after  [natural "The next field of the previous response. Omit it to get the current revision."]
+   :changes/after  [{:oneOf [natural (matching "(now|c[A-Za-z0-9_-]+)")]}
+                    "The next field of the previous response. Omit it to start now; now also asks for cursors."]
+   :watch          [flag "Include the cursor from which /_changes continues this listing."]
    :wait           [(integer 0 20) "The long-poll timeout in seconds; by default 0, or 20 for an event stream."]
    :key            [string "Also report the caller's rights to this key."]})
 

@@ -59,14 +59,17 @@
      :Entry    (object {:revision natural} any-key value remaining writable)
      :Folder   (object {} {:prefix string, :prefix_base64 base64} writable)
      :KeyPage  (object {:revision natural, :keys (arrays-of :Entry)} {:prefixes (arrays-of :Folder)}
-                       paged hinted writable)
+                       {:after (doc string "With watch=true: the after for /_changes.")} paged hinted writable)
      :LoadLine (doc (closed {} (update-vals (merge any-key value) nullable) expiry
                             {:revision (doc {} "Ignored."), :ephemeral (doc (nullable flag) "Skips the line.")})
                     "One line, with one form of the key and one of the value.")
      :Loaded   (object {:written natural, :revision (nullable natural)} {:skipped natural})
      :Deleted  (object {:deleted natural, :more (doc flag "Repeat the request while this is true.")})
      :Change   (object {:type (choice "put" "delete"), :revision natural} any-key value)
-     :Changes  (object {:changes (arrays-of :Change), :next (doc natural "The next request's after.")
+     :Changes  (object {:changes (arrays-of :Change)
+                        :next    (doc {:oneOf [natural string]}
+                                      "The next request's after: a revision, or a cursor if after was one or the "
+                                      "prefix spans partitions.")
                         :compacted (doc flag "Changes were missed; list the keys again.")})}))
 
 (defn- listing [kind details]
