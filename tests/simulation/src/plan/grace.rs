@@ -1,5 +1,5 @@
-//! Plans in which a session falls due just after an election. Faults drawn at random hardly ever get there: its owner must
-//! have been away for almost exactly its TTL.
+//! Plans in which a session falls due just after an election. Faults drawn at random hardly ever get there: its owner
+//! must have been away for almost exactly its TTL.
 
 use super::{Fault, Kind, Plan, Who};
 
