@@ -29,7 +29,7 @@
 
 ;; The options of [[handler]] and what one request adds. A record, since each request reads these.
 (defrecord ^:private Context [store tokens grant store-now registry executor anybody? command-timeout-ms
-                              body-budget body-bytes-max body-ms notes audit-writes?])
+                              body-budget body-bytes-max body-ms])
 
 (defn load-late
   "Does nothing. Kept because release 0.3.0 exported it."
