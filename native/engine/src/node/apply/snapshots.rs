@@ -178,7 +178,9 @@ impl Snapshots {
         if !self.possible {
             return std::future::pending().await;
         }
-        let (mut retry, mut not_before, mut failed) = (RETRY_FIRST, Instant::now(), true);
+        let (mut retry, mut not_before) = (RETRY_FIRST, Instant::now());
+        // From before a restart of the consensus core.
+        let mut failed = self.shared.problems.has(Problem::Snapshot);
         let begun = *self.shared.progress.borrow();
         let mut purge = Purge::new(config.log_keep_entries, begun.snapshot_log_id.map(|log_id| log_id.index));
         let (mut growth, mut shrinkage) = (Growth::new(self.log(), &begun), Shrinkage::new(config, &begun));
