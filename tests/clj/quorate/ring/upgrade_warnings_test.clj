@@ -72,7 +72,7 @@
           ;; A check fails if the machine is too busy for its deadline.
           answers (fn [pattern & request] (eventually #(re-find pattern (apply ask request))))
           open    (handler {:allowed-hosts ["kv.example"]})]
-      (with-redefs [logging/log* (fn [_ _ _ message] (swap! logged conj (str message)))]
+      (with-redefs [logging/log* (fn [_ level _ message] (when (= :warn level) (swap! logged conj (str message))))]
         (is (answers #"^200 ok\nwarning: .*\"quorate.svc\".*ALLOWED_HOSTS" open "quorate.svc" "/_health" "probe=1"))
         (is (answers #"^403 " open "quorate.svc" "/metrics" nil))
         (is (answers #"^503 .*ALLOWED_HOSTS" open "quorate.svc" "/_health" "check_host=true"))
