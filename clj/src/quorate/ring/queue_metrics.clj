@@ -78,9 +78,9 @@
                          ["" (str "{kind=\"" (name kind) "\"}") (if complete? 0 1)]))))
 
 (defn exposition
-  "A future of the metrics as text; of nil while the server starts, and for a custom store."
-  [{{:keys [kv]} :store, :keys [grant command-timeout-ms]}]
-  (if kv
+  "A future of the metrics as text; of nil while the server starts, for a custom store, and for a node without one."
+  [{{:keys [kv]} :store, :keys [grant command-timeout-ms operations-only?]}]
+  (if (and kv (not operations-only?))
     (let [ms (min (long budget-ms) (quot (long command-timeout-ms) 2))]
       (then (all (mapv #(sample kv grant % ms) (keys gauges))) text))
     (done nil)))

@@ -65,6 +65,7 @@
        (quorate (:url open) "lead" "a")
        (doseq [path ["/metrics" "/_cluster" "/_explain" "/_trends" "/_backup"]]
          (is (= [401 200] (map #(status "GET" (str (:url guarded) path) :token %) [nil secret])) path))
+       (is (not (re-find #"quorate_metrics_truncated" (slurp (str (:url open) "/metrics")))) "it has no queues to miss")
        (doseq [[method path] [["PUT" "/k"] ["GET" "/_keys"] ["POST" "/_txn"] ["POST" "/_tokens"] ["POST" "/_queues/q"]]]
          (is (= 404 (status method (str (:url open) path) :body "{}")) path))
        (is (= 403 (status "GET" (str (:url open) "/_backup") :headers {"X-Forwarded-For" "192.0.2.1"})))
