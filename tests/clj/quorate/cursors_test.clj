@@ -108,6 +108,31 @@
             (kv/put!! a "k/7" "end")
             (is (= [["k/7" "end"]] (map (juxt :key :value) (first (batches b "k/" from ended?)))))))))))
 
+(deftest a-restricted-token-follows-its-prefix-through-automatic-splits-on-fjall
+  (with-open [cluster (qt/cluster 1 (assoc support/config :storage :fjall, :replicas 1, :split-bytes 40000))]
+    (let [store   (qt/node cluster "a")
+          http    (api/with-token (api/serve store :admin-token api/admin) {:read_edn [(pr-str "k/")]})
+          client  (qt/client cluster {:token (:token http)})
+          ks      (map #(format "k/%02d" %) (range 50))
+          start   (cursor client "k/")
+          readers {:poller  (let [from (:next (data http "GET /_changes?keys=text&prefix=k/"))]
+                              (future (until-end ks from (partial poll [http] "k/"))))
+                   :resumed (future (until-end ks start (fn [_ from] (batches client "k/" from seq))))}
+          write!  (fn [value] (kv/txn!! store {:then (for [k (concat ["j" "l"] ks)] [:put k value])}) value)
+          values  (loop [values [(write! (.repeat "v" 1000))]]
+                    (if (or (next (kv/partitions store)) (< 600 (count values)))
+                      (conj values (write! "end"))
+                      (do (Thread/sleep 200)
+                          (recur (conj values (write! (str (count values) (first values))))))))
+          written (zipmap ks (repeat values))]
+      (is (str/starts-with? (str (:from (second (kv/partitions store)))) "k/"))
+      (doseq [[reader result] readers]
+        (is (true? (= written (first (awaited result)))) reader))
+      (testing "a cursor gives no access"
+        (let [all (cursor store "")]
+          (is (= 403 (api/status http (str "GET /_changes?keys=text&prefix=&after=" all))))
+          (is (= :raft/denied (error-of (kv/watch! client "j" {:cursor (kv/cursor!! store "j")} prn)))))))))
+
 (deftest a-backlog-arrives-in-whole-transactions-from-every-partition
   (with-open [cluster (qt/cluster 1 (assoc support/config :replicas 1, :split-at ["k/m"]))]
     (let [store  (qt/node cluster "a")
