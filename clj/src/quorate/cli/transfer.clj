@@ -244,6 +244,13 @@
           (update :records conj (assoc record :octets octets))
           (update :size + (alength octets))))))
 
+(defn- check-complete!
+  "A script must not retire the old store while it has the only copy of a key."
+  [findings]
+  (let [n (dumps/left-behind findings)]
+    (when (pos? n)
+      (stop 1 (tables/amount n "permanent key") " of the dump cannot be imported; the others are not affected."))))
+
 (defn- import! [context file]
   (let [counts   (atom {:imported 0, :skipped 0})
         summary  #(str "Imported " (tables/amount (:imported @counts) "key"))
@@ -260,11 +267,14 @@
     (run! answers/warn (some-> findings dumps/report))
     (say context (cond-> @counts
                    findings (assoc :skipped (:skipped findings), :not-carried-over (dumps/counts findings)))
-         (str (summary) "."))))
+         (str (summary) "."))
+    (check-complete! findings)))
 
 (defn- preview! [context file]
-  (let [show! (fn [{:keys [entry]}] (print (line entry)) (answers/flush!))]
-    (run! answers/warn (some-> (read-input context file nil #(% nil show!)) dumps/report))))
+  (let [show!    (fn [{:keys [entry]}] (print (line entry)) (answers/flush!))
+        findings (read-input context file nil #(% nil show!))]
+    (run! answers/warn (some-> findings dumps/report))
+    (check-complete! findings)))
 
 (defn import-keys [{:keys [options] :as context} [file]]
   ((if (options "--dry-run") preview! import!) context (when-not (= "-" file) file)))

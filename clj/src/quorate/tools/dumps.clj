@@ -239,6 +239,11 @@
                 :when           n]
             (fmt sentence (fmt "%,d key%s" n (if (= 1 n) "" "s")) (json/write example)))))
 
+(defn left-behind
+  "The number of permanent keys that were skipped. Those of leases and locks would not have outlived their owners."
+  ^long [{:keys [losses skipped] :or {skipped 0}}]
+  (- (long skipped) (long (get-in losses [:leased :count] 0)) (long (get-in losses [:locks :count] 0))))
+
 (defn counts
   "The number of keys for each kind of loss; `:missing` ones were left out of the dump."
   [{:keys [losses] :as findings}]

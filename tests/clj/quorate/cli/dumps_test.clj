@@ -170,8 +170,13 @@
                                 (etcd (map #(dissoc % "value") many)) #"(?s)^1 .*--keys-only.*Nothing was imported"}]
           (is (re-find pattern (piping text #(failure url "import")))))
         (is (= [{:key "n/0", :value "kept"}] (objects url "export"))))
-      (let [text (etcd [(kv [255] [0]) (kv "e" "") (kv "l" "1" "lease" 5) (kv "_r" "2")])]
-        (is (= [{:imported 2, :skipped 2, :not_carried_over {:revisions 2, :leased 1, :reserved 1}}]
+      (testing "a permanent key that is left behind fails the command, but not the other keys"
+        (let [text (etcd [(kv "_r" "2") (kv "e" "") (kv "l" "1" "lease" 5)])]
+          (doseq [words [["import" "--dry-run"] ["import"]]]
+            (is (re-find #"(?s)^1 .*reserved name.*\n.*\b1 permanent key of" (piping text #(apply failure url words)))))
+          (is (= ["e" "n/0"] (map :key (objects url "export"))))))
+      (let [text (etcd [(kv [255] [0]) (kv "e" "") (kv "l" "1" "lease" 5)])]
+        (is (= [{:imported 2, :skipped 1, :not_carried_over {:revisions 2, :leased 1}}]
                (piping text #(objects url "import"))))
         (is (= [{:key "e", :value ""} {:key "n/0", :value "kept"} {:key_base64 "/w==", :base64 "AA=="}]
                (objects url "export")))
