@@ -166,3 +166,48 @@ impl Cursor {
         range.from <= self.from && range.to.as_ref().is_none_or(|end| self.to.as_ref().is_some_and(|to| to <= end))
     }
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::base::error::Code;
+    use crate::kv::op::KeyRange;
+
+    /// The root group hands all keys to partition 1 at revision 10, which hands those from `k/m` on to 2 at 20.
+    fn routes(splits: usize) -> Routes {
+        let split = |parent: u16, key: &str, sealed: u64| {
+            let ranges = vec![Piece { owner: parent + 1, from: key.into(), to: None }];
+            Split { parent, child: parent + 1, key: key.into(), ranges, sealed, opened: sealed + 1 }
+        };
+        [split(0, "", 10), split(1, "k/m", 20)].iter().take(splits).fold(Routes::undivided(), Routes::after)
+    }
+
+    fn cursor(splits: usize, newest: &[u64], prefix: &str) -> Cursor {
+        Cursor::new(&[1; 16], &routes(splits), newest, false, prefix.as_bytes())
+    }
+
+    #[test]
+    fn a_child_is_entered_only_at_its_parents_seal() {
+        let mut cursor = cursor(0, &[5], "k/");
+        let mut advance = |reached: [u64; 3]| {
+            cursor.advance(&routes(2), |partition| reached[usize::from(partition)]);
+            cursor.positions().clone()
+        };
+        assert_eq!(advance([9, 19, 30]), Positions::from([(0, 9)]));
+        assert_eq!(advance([10, 19, 30]), Positions::from([(1, 19)]));
+        assert_eq!(advance([10, 20, 30]), Positions::from([(1, 20), (2, 30)]));
+    }
+
+    #[test]
+    fn a_revision_stands_for_a_cursor_only_while_one_partition_has_all_its_keys() {
+        let after = |revision: u64| cursor(2, &[10, 30, 30], "k/").after_revision(&routes(2), revision);
+        assert_eq!(after(15).unwrap().positions(), &Positions::from([(1, 15)]));
+        assert_eq!(after(25).unwrap_err().code, Code::CrossPartition);
+
+        let unpublished = SealedRange { revision: 20, keys: KeyRange { from: b"k/m".to_vec(), to: None } };
+        let seals = BTreeMap::from([(1, vec![unpublished])]);
+        let revisions = ["k/a", "k/", "k/x"].map(|prefix| cursor(1, &[10, 25], prefix).revision(&seals));
+        assert_eq!(revisions, [Some(25), None, Some(20)]);
+    }
+}

@@ -239,3 +239,37 @@ fn reached(standing: &Standing, begun: &Positions, queues: &BTreeMap<u16, Queue>
     }
     reached
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A queue for two changes, after deletions at `revisions`.
+    fn filled(revisions: &[u64]) -> Queue {
+        let mut queue = Queue::default();
+        for revision in revisions {
+            queue.push(Event::delete_bytes(*revision, b"k").into(), (2, 1_000));
+        }
+        queue
+    }
+
+    fn state(queue: &Queue) -> (Vec<u64>, Option<u64>, bool) {
+        (queue.changes.iter().map(|(revision, _)| *revision).collect(), queue.stop, queue.lost)
+    }
+
+    #[test]
+    fn a_full_queue_stops_between_transactions() {
+        assert_eq!(state(&filled(&[4, 5, 5, 5, 7, 8])), (vec![4, 5, 5, 5], Some(7), false));
+    }
+
+    #[test]
+    fn a_transaction_that_dropped_events_may_have_cut_is_read_again() {
+        let after_gap = |revisions: &[u64]| {
+            let mut queue = filled(revisions);
+            queue.push(Event::Compacted { oldest: 9 }.encode().into(), (2, 1_000));
+            state(&queue)
+        };
+        assert_eq!(after_gap(&[4, 5]), (vec![4], Some(5), false));
+        assert_eq!(after_gap(&[5]), (vec![], Some(9), true));
+    }
+}
