@@ -63,7 +63,7 @@
             deletes #(hash-map :then (for [n (range %)] {:delete (str "k" (+ 100 (long n)))}))]
         (is (= [["ADMIN_TOKEN" "createToken" "alice" "ok" {:admin "true"}]]
                (map (juxt :token :operation :target :outcome :parameters) (entries))))
-        (doseq [[line body] [["PUT /prod/a" "classified"] ["GET /prod/a"] ["GET /_keys?values=true"] ["GET /_tokens"]
+        (doseq [[line body] [["PUT /prod/a" "classified"] ["GET /prod/a"] ["GET /_keys"] ["GET /_tokens"]
                              ["POST /_queues/mail" "classified"] ["POST /_txn" (deletes 99)]]]
           (is (< (long (api/status alice line :body body)) 300) line))
         (is (= [] (entries)))
@@ -79,7 +79,7 @@
                 [["POST /_keys" "{\"key\":\"z\",\"value\":\"classified\"}\n{\"key\":\"b\",\"value\":\"\"}"
                   {:operation "loadKeys", :target "b", :last "z", :count 2}]
                  ["POST /_keys" "{\"key\":\"z\",\"classified\":1}" {:operation "loadKeys", :outcome "failed"}]
-                 ["GET /_keys?values=true&ttl=true" nil {:operation "exportKeys", :count 2}]
+                 ["GET /_keys?values=true&ttl=true" nil {:operation "exportKeys", :outcome "ok"}]
                  ["POST /_txn" (deletes 100) {:operation "runTransaction", :target "k100", :last "k199", :count 100}]
                  ["DELETE /_keys?prefix=[:a]&keys=edn" nil {:target "[:a]", :keys "edn", :count 0}]
                  ["POST /_queues/mail/purge" nil {:operation "purgeJobs", :target "mail", :count 1}]
@@ -136,6 +136,47 @@
               found)
           (is (= [1] (map :count (filter (comp #{"deleteKeys"} :operation) all))))
           (is (not-any? (comp #{"putKey" "enqueueJob"} :operation) all)))))))
+
+(deftest both-ports-agree-on-what-is-a-bulk-operation
+  (with-log
+    (with-open [cluster (qt/cluster 1 api/patient)]
+      (let [server (api/serve (qt/node cluster "a"))
+            client (kv/raw (qt/client cluster))
+            named  (fn [n] (map #(str n "/" %) (range n)))
+            found  (fn [port all] (for [entry all :when (= port (:port entry))] (mapv entry [:operation :target])))]
+        (doseq [n [99 100 999 1000]]
+          (is (= 200 (api/status server "POST /_txn" :body {:then (for [k (named n)] {:put k, :value ""})})))
+          (kv/txn!! client {:then (mapv #(vector :put % (byte-array 0)) (named n))}))
+        (doseq [n [99 100]]
+          (is (= n (count (:keys (api/data server (str "GET /_keys?values=true&prefix=" n "/"))))
+                 (count (:entries (kv/scan!! client (str n "/"))))))
+          (is (= 200 (api/status server "POST /_txn" :body {:then (for [k (named n)] {:delete k})})))
+          (kv/txn!! client {:then (mapv #(vector :delete %) (named n))}))
+        (let [all (entries 6)]
+          (is (= [["runTransaction" "1000/0"] ["exportKeys" "100/"] ["runTransaction" "100/0"]]
+                 (found "http" all)
+                 (found "client" all))))))))
+
+(deftest a-bulk-read-is-logged-once-however-it-is-written
+  (with-log
+    (with-open [cluster (qt/cluster 1 api/patient)]
+      (let [server (api/serve (qt/node cluster "a"))
+            client (kv/raw (qt/client cluster))]
+        (kv/txn!! client {:then (mapv #(vector :put (str "k/" %) (byte-array 1)) (range 150))})
+        (doseq [[query targets] [["prefix=k/&limit=1000" []]
+                                 ["prefix=k/2&values=true" []]
+                                 ["prefix=k/3&valu%65s=TRUE&ttl=True" ["k/3"]]
+                                 ["prefix=k/4&values=true&limit=2" ["k/4"]]
+                                 ["values=true" [nil]]]]
+          (api/pages server (str "GET /_keys?" query))
+          (is (= targets (map :target (entries))) query))
+        (dotimes [_ 2] (is (= 150 (count (into [] (kv/entries client "k/"))))))
+        (kv/delete-range!! client "k/")
+        (is (= [["exportKeys" "k/"] ["deleteKeys" "k/"]] (map (juxt :operation :target) (entries 2)))))))
+  (testing "and again after a minute, with bounded memory"
+    (let [window (reduce #(audit/note-read %1 %2 0) nil (range 5000))]
+      (is (= 1000 (count (:seen window))))
+      (is (= [false true true] (map #(:new? (audit/note-read window %1 %2)) [0 4999 0] [59999 59999 60000]))))))
 
 (deftest an-option-logs-all-writes-without-values-or-tickets
   (with-log

@@ -22,6 +22,9 @@
 (def ^:private ^:const refusals-per-address 30)
 (def ^:private ^:const refusals-max 300)
 
+(def ^:private ^:const reads-window-ms "The period in which a bulk read is logged only once." 60000)
+(def ^:private ^:const reads-max "How many different ones are remembered." 1000)
+
 (defn- losses []
   {:total (AtomicLong.), :unreported (AtomicLong.)})
 
@@ -34,6 +37,7 @@
    :sink       (atom (fn [level line] (log/log logger-name level nil line)))
    :waiting    (AtomicLong.)
    :refusals   (atom nil)
+   :reads      (atom nil)
    :dropped    (losses)
    :suppressed (losses)})
 
@@ -108,6 +112,22 @@
                        size  (long (format/size entry))]
                    (.addAndGet waiting size)
                    (later! audit 0 #(write! audit entry finish size)))))))
+
+(defn note-read
+  "The `window` of bulk reads after one more; it says whether `read` is `:new?` in it."
+  [window read ^long now-ms]
+  (let [{:keys [seen] :as window} (if (and window (< now-ms (long (:end-ms window))))
+                                    window
+                                    {:end-ms (+ now-ms reads-window-ms), :seen #{}})]
+    (assoc window :new? (not (seen read)), :seen (cond-> seen (< (count seen) reads-max) (conj read)))))
+
+(defn log-read!
+  "[[log!]] for a bulk read, unless it repeats a recent one: an export has many pages, and a program may poll."
+  [kind entry finish]
+  (let [read (-> (select-keys entry [:server :port :token :address :client :group :keys :before :outcome])
+                 (assoc :target (some-> (:target entry) (as-> text (subs text 0 (min 600 (count text)))))))]
+    (when (:new? (swap! (:reads shared) note-read read (quot (System/nanoTime) 1000000)))
+      (log! kind entry finish))))
 
 (defn flush!
   "Waits until the queued lines and the counts of lost ones are written, for `wait-ms` at most."

@@ -41,7 +41,8 @@
   (assoc route :audit (some (fn [[group ids]] (when (ids id) group)) operations)))
 
 (defn note!
-  "Adds to the request's notes: its `:target`, its `:parameters`, or its `:writes`, a transaction for the store."
+  "Adds to the request's notes: its `:target`, its `:parameters`, its `:writes`, a transaction for the store, or what its
+  `:listing` asks for."
   [{:keys [notes]} k x]
   (some-> notes (swap! assoc k x)))
 
@@ -78,6 +79,7 @@
           (< status 400)                      "ok"
           (:partial? (meta answer))           "unknown"
           (or (< status 500) (= :get method)) "failed"
+          (= 507 status)                      "failed"
           :else                               "unknown")))
 
 (defn- describe [{:keys [server-name]} {:keys [route path-params] :as request} notes {:keys [status data] :as answer}]
@@ -97,9 +99,9 @@
      :status     status
      :count      (when (map? data) (some data [:deleted :written :purged :retried]))}))
 
-;; --- transactions; the numbers are those of the engine's gateway/operations.rs
+;; --- transactions. The client port has the same numbers in the engine, and a test compares the two ports.
 
-(def ^:private ^:const many "So many writes are summarized, and so many deletes are a bulk operation." 100)
+(def ^:private ^:const many "So many writes are summarized; so many deletes or values are a bulk operation." 100)
 (def ^:private ^:const bulk-writes 1000)
 
 (defn- bulk? [writes]
@@ -144,18 +146,20 @@
 
 ;; --- logging
 
-(defn- export?
-  "Only `quorate export` needs values together with their expiries."
-  [{:keys [query-string]}]
-  (and query-string (str/includes? query-string "values=true") (str/includes? query-string "ttl=true")))
+(defn- bulk-read?
+  "Whether a listing fetches the values of a whole keyspace, of many keys or of a further page; or fetches them with
+  their expiries, as is needed to copy keys."
+  [{:keys [values? whole? continued? ttl?]} answer]
+  (and values? (or whole? continued? ttl? (<= many (count (:keys (:data answer)))))))
 
 (defn- log-admitted! [{:keys [audit-writes?] :as context} {:keys [route] :as request} notes answer]
-  (let [{:keys [admitted writes]} notes
+  (let [{:keys [admitted writes listing]} notes
         entry #(describe context request notes answer)
         log!  #(audit/log! (kind-of %) %)]
     (case (:id route)
-      "listKeys"       (when (export? request)
-                         (log! (assoc (entry) :operation "exportKeys", :count (some-> answer :data :keys count))))
+      "listKeys"       (when (bulk-read? listing answer)
+                         (let [entry (assoc (entry) :operation "exportKeys")]
+                           (audit/log-read! (kind-of entry) entry identity)))
       "runTransaction" (when (or audit-writes? (some #(<= many (count (% writes))) [:then :else]))
                          (log-transaction! context (entry) notes (:data answer)))
       "loadKeys"       (log! (merge (entry) (extent (:keyspace admitted) (:then writes))))

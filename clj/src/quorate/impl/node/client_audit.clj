@@ -42,7 +42,8 @@
   [server level message]
   (let [entry (codec/read-text (wire/utf-8 message))]
     (if-let [kind (case (long level) 1 nil, 2 :refusal, 3 :administrative, 4 :write)]
-      (audit/log! kind
-                  (assoc entry :server server, :port "client", :address (str/replace (:address entry) #":\d+$" ""))
-                  with-keys)
+      ((if (= "exportKeys" (:operation entry)) audit/log-read! audit/log!)
+       kind
+       (assoc entry :server server, :port "client", :address (str/replace (:address entry) #":\d+$" ""))
+       with-keys)
       (audit/lost! entry))))

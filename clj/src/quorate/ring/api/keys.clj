@@ -3,6 +3,7 @@
   (:require [clojure.string :as str]
             [quorate.impl.futures :refer [all done then then-compose]]
             [quorate.ring.api.tree :as tree]
+            [quorate.ring.audit :as audit]
             [quorate.ring.cursors :as cursors]
             [quorate.ring.hints :as hints]
             [quorate.ring.keyspaces :as keyspaces]
@@ -45,7 +46,9 @@
   (then (all (mapv #(with-expiry context values? (:key %) (done (assoc % :revision (:mod-revision %))) 0) entries))
         #(assoc page :entries (filterv some? %))))
 
-(defn- entry-json [context values? {:keys [mod-revision value expiry] k :key}]
+(defn entry-json
+  "An entry of a listing."
+  [context values? {:keys [mod-revision value expiry] k :key}]
   (merge (keyspaces/key-json context k)
          {:revision mod-revision}
          (when values? (keyspaces/value-json context value))
@@ -90,6 +93,8 @@
                               #(response/json 200 (cond-> (page-json context view page)
                                                     after (assoc :after after)
                                                     %     (assoc :hint %))))))))]
+    (audit/note! context :listing {:values? (:values? view), :whole? (and (= "" prefix) (nil? folder))
+                                   :continued? (some? cursor), :ttl? ttl?})
     (if (request/flag "watch" watch)
       (then-compose (store/changes store (:prefix view) (cursor-start store :now) 0) (comp answer :next))
       (answer nil))))

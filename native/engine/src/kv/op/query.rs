@@ -315,6 +315,12 @@ impl ScanAnswer {
         answer(bytes, ScanAnswer::take)
     }
 
+    /// The number of entries in an encoded answer, or in an encoded [`WalkAnswer`]; 0 if it is malformed.
+    pub(crate) fn count(bytes: &Bytes) -> usize {
+        let mut reader = Reader::new(bytes.clone());
+        reader.u64().and_then(|_| reader.u8()).and_then(|_| reader.u32()).map_or(0, |count| count as usize)
+    }
+
     fn take(reader: &mut Reader) -> Result<ScanAnswer, Failure> {
         let (revision, more, count) = (reader.u64()?, flag(reader.u8()?)?, reader.u32()? as usize);
         let mut entries = Vec::with_capacity(count.min(reader.remaining() / 24));

@@ -122,10 +122,16 @@ impl Trail {
         self.refused(name, target, failure);
     }
 
-    /// Logs the first page of an [export](operations::is_export).
-    pub fn exported(&self, read: &Read, succeeded: bool) {
-        let operation = Operation::new("exportKeys", AuditKind::Administrative, operations::of_read(read).1);
-        self.report(operation, if succeeded { OK } else { FAILED }, |entry| entry);
+    /// Logs `read` if it begins an export or another bulk read. The host leaves out repetitions.
+    pub fn listed(&self, read: &Read, outcome: &Outcome) {
+        let kind = match outcome {
+            _ if operations::is_export(read) => AuditKind::Administrative,
+            // A program may do this all the time.
+            Ok(page) if operations::is_bulk_read(read, page) => AuditKind::Write,
+            _ => return,
+        };
+        let operation = Operation::new("exportKeys", kind, operations::of_read(read).1);
+        self.report(operation, if outcome.is_ok() { OK } else { FAILED }, |entry| entry);
     }
 }
 
@@ -185,9 +191,14 @@ impl<'a> Batch<'a> {
             Some(Ok(answer)) => Ok(answer),
             // Nothing was done, and the client submits another command.
             Some(Err(Code::Busy | Code::Moved)) => return,
-            Some(Err(Code::Invalid | Code::TooLarge | Code::NoNumber | Code::CrossPartition | Code::StateMachine)) => {
-                Err(FAILED)
-            }
+            Some(Err(
+                Code::Invalid
+                | Code::TooLarge
+                | Code::NoNumber
+                | Code::CrossPartition
+                | Code::StateMachine
+                | Code::NoSpace,
+            )) => Err(FAILED),
             // A client repeats it many times during an outage.
             _ if command.logged => return,
             _ => Err(UNKNOWN),

@@ -1,12 +1,16 @@
 //! Names and classifies clients' writes and reads for the audit log. The matches name every variant, so that a new one
 //! cannot go unclassified. An operation that HTTP has too goes by its id in the OpenAPI description.
 
+use bytes::Bytes;
+
 use crate::base::edn::Edn;
-use crate::kv::op::{Append, LogOp, QueueOp, Read, Settlement, Write};
+use crate::base::limits::SCAN_BYTES_MAX;
+use crate::kv::op::{Append, LogOp, QueueOp, Read, ScanAnswer, Settlement, Write};
 use crate::node::state::observer::AuditKind;
 use crate::partitions::{end_of, hex};
 
-/// A transaction's branch with so many writes is summarized, and so many deletes make it a bulk operation.
+/// A transaction's branch with so many writes is summarized. So many deletes, or values in a page, are a bulk
+/// operation. The HTTP server has the same numbers; `quorate.audit-test` compares the two ports.
 const MANY: usize = 100;
 /// So many writes of any kind do too.
 const BULK_WRITES: usize = 1_000;
@@ -14,6 +18,8 @@ const KEY_BYTES_SHOWN: usize = 256;
 
 /// The prefix of all keys of queues and logs; see [`crate::kv::layout`].
 const QUEUES: &[u8] = b"\x01\x30\x21\x02quorate.queues\0";
+/// The prefix of the keys that the library itself lists, such as those of locks and queues.
+const INTERNAL: &[u8] = b"\x01\x30\x21\x02quorate.";
 /// The first byte of a typed key, in hex.
 const TYPED: &str = "01";
 /// Ends the range of a typed prefix.
@@ -178,4 +184,12 @@ pub fn is_export(read: &Read) -> bool {
         Read::Walk { from, to, .. } => from.len() <= 1 && to.len() <= 1,
         _ => false,
     }
+}
+
+/// Whether `read` begins to fetch the values of a program's own keys, and its first `page` is large.
+pub fn is_bulk_read(read: &Read, page: &Bytes) -> bool {
+    let (Read::Scan { prefix: from, after: None, keys_only: false, .. } | Read::Walk { from, .. }) = read else {
+        return false;
+    };
+    !from.starts_with(INTERNAL) && (ScanAnswer::count(page) >= MANY || page.len() >= SCAN_BYTES_MAX / 2)
 }

@@ -14,7 +14,6 @@ use tokio::time::Instant;
 use super::budget::{Allowance, Held};
 use super::context::{Caller, Gateway};
 use super::cursors::{self, Cursors};
-use super::operations;
 use super::outbox::Outbox;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::TIMEOUT_MAX;
@@ -152,11 +151,8 @@ impl<'a> Reads<'a> {
             shared = self.listings.acquire() => shared,
         };
         let cursor = if let Read::Next { walk } = read { walk } else { terms.id };
-        let export = operations::is_export(&read).then(|| read.clone());
-        let outcome = self.caller.rights.read(read, |read| self.fetch(terms, cursor, read)).await;
-        if let Some(export) = export {
-            self.caller.trail.exported(&export, outcome.is_ok());
-        }
+        let outcome = self.caller.rights.read(read.clone(), |read| self.fetch(terms, cursor, read)).await;
+        self.caller.trail.listed(&read, &outcome);
         if outcome.is_err() {
             self.cursors.close(cursor);
         }

@@ -66,7 +66,7 @@ pub enum AuditKind {
     Refusal = 2,
     /// An administrative or bulk operation.
     Administrative = 3,
-    /// Any other write, if [`crate::NodeConfig::audit_writes`] is set.
+    /// A bulk read below a prefix; or any other write, if [`crate::NodeConfig::audit_writes`] is set.
     Write = 4,
 }
 

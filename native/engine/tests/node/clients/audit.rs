@@ -7,6 +7,7 @@ use quorate_engine::client::Client;
 use quorate_engine::kv::layout::{Log, Queue};
 use quorate_engine::kv::op::{Condition, Guard, LogOp, QueueOp, Read, Txn, Write};
 use quorate_engine::node::AuditKind::{self, Administrative, Refusal};
+use quorate_engine::protocol::{Request, Subscription};
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, NodeConfig};
 
@@ -88,6 +89,37 @@ fn bulk_writes_exports_and_the_administration_of_queues_and_logs_are_always_repo
 }
 
 #[test]
+fn a_large_first_page_of_values_is_reported_unless_its_keys_are_the_librarys_own() {
+    for layout in LAYOUTS {
+        run(layout, async |fleet| {
+            let (client, queues) = (fleet.connect(&["a"]).await, "\x01\x30\x21\x02quorate.queues\0x");
+            for prefix in ["k/", queues] {
+                let puts = writes((0..100).flat_map(|key| Txn::put(format!("{prefix}{key}"), "").writes));
+                client.write(command(&puts), LONG).await.unwrap();
+            }
+            client.write(command(&Txn::put("large", vec![0; 600_000])), LONG).await.unwrap();
+            let scan = |prefix: &'static str, limit: u32, keys_only: bool| Read::Scan {
+                prefix: prefix.into(),
+                after: None,
+                limit,
+                keys_only,
+            };
+            for (read, is_bulk) in [
+                (scan("k/", 99, false), false),
+                (scan("k/", 100, false), true),
+                (scan("k/", 100, true), false),
+                (scan("la", 1, false), true),
+                (scan(queues, 100, false), false),
+                (Read::Walk { from: "k/".into(), to: "k0".into(), descending: false }, true),
+            ] {
+                client.read(Consistency::Linearizable, read.encode().into(), LONG).await.unwrap();
+                assert_eq!(outcomes(fleet), Vec::from_iter(is_bulk.then_some("exportKeys ok")), "{read:?}");
+            }
+        });
+    }
+}
+
+#[test]
 fn all_writes_are_reported_on_request_without_values_and_with_short_keys() {
     run(all_writes, async |fleet| {
         let client = fleet.connect(&["a"]).await;
@@ -117,8 +149,15 @@ fn wrong_tokens_and_missing_rights_are_reported_without_the_secret() {
         let (client, reserved) = (fleet.connect(&["a"]).await, Bytes::from_static(b"\x02_tokens/x"));
         entries(fleet);
         assert_eq!(client.write(command(&Txn::put(reserved.clone(), "")), LONG).await.unwrap_err().code, Code::Denied);
-        client.read(Consistency::Local, Read::Get { key: reserved }.encode().into(), LONG).await.unwrap_err();
+        client.read(Consistency::Local, Read::Get { key: reserved.clone() }.encode().into(), LONG).await.unwrap_err();
         assert_eq!(outcomes(fleet), ["putKey denied", "getKey denied"]);
+
+        // The real client refuses such a watch by itself.
+        let watch = Subscription { id: 1, from: 1, exact: true, progress: false, key: reserved };
+        let mut raw = Raw::connect(fleet, 1).await;
+        raw.send(Request::Watch(0, vec![watch])).await.unwrap();
+        until(|| !fleet.events.1.lock().is_empty()).await;
+        assert_eq!(outcomes(fleet), ["watchKeys denied"]);
     });
 }
 

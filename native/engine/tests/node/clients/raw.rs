@@ -33,9 +33,13 @@ impl Raw {
         Raw(inbound, outbound)
     }
 
+    pub async fn send(&mut self, request: Request) -> Result<(), Failure> {
+        self.1.push(&request)?;
+        self.1.flush().await
+    }
+
     pub async fn write(&mut self, partition: u16, write: Write) -> Result<Written, Failure> {
-        self.1.push(&Request::Write(partition, write))?;
-        self.1.flush().await?;
+        self.send(Request::Write(partition, write)).await?;
         loop {
             if let Response::Written(_, written) = self.0.next().await? {
                 return written;
