@@ -27,12 +27,20 @@
       (stop 1 "--cursor-file needs servers of release 0.5.0 or later."))
     (get (requests/json-body answer) "next")))
 
+(defn- replacing-cursor
+  "The cursor that is to replace the one in `file`. Only a server can tell that one from a password, say."
+  [{:keys [keyspace] :as context} prefix file]
+  (let [old    (cursor-file/load! file)
+        cursor (present-cursor context prefix)]
+    (when old
+      (answers/explaining (constantly (str file " is unchanged; pass another --cursor-file, or delete it."))
+                          #(ask context "GET" (http/target "/_changes" {:prefix prefix, :keys keyspace, :after old}))))
+    cursor))
+
 (defn list-keys
   "Prints all keys; with `--json` one answer of the server in each line. Then saves the cursor from before the first."
   [{{file "--cursor-file"} :options, :as context} [prefix]]
-  (let [cursor (when file
-                 (cursor-file/load! file)
-                 (present-cursor context prefix))]
+  (let [cursor (when file (replacing-cursor context prefix file))]
     (requests/show-pages context "/_keys" {:limit 1000, :prefix prefix} #(map (partial shown-key context) (:keys %)))
     (when file
       (cursor-file/save! file cursor))))

@@ -102,8 +102,9 @@
     (run "delete" "--prefix" "users/")
     (is (= #{"delete users/1" "delete users/7"} (into #{} (map str/trim) (changes))) "it resumes where it stopped")
     (is (re-find #"another key or prefix" (last (run "watch" "orders/" "--cursor-file" file))))
-    (spit file "notes")
-    (is (= [2 "notes"] [(first (run "keys" "users/" "--cursor-file" file)) (slurp file)]))))
+    (doseq [[text status] {"notes" 2, "correct-horse-battery-staple" 1}]
+      (spit file text)
+      (is (= [status text] [(first (run "keys" "users/" "--cursor-file" file)) (slurp file)])))))
 
 (defn- queues [a b]
   (is (= 201 (:status (post a "/_queues/mail" 1)) (:status (post a "/_logs/events" 2))))
