@@ -61,7 +61,7 @@
   "Only a failure of the connection is a reason to try another server."
   [file stream options]
   (let [tagged (TaggedInputStream. stream)]
-    (try (refusing (directories/write-backup! tagged file options))
+    (try (refusing (directories/write-backup! tagged file (assoc options :short-lived? true)))
          (catch IOException e
            (.throwIfCauseOf tagged e)
            (stop 1 "Writing " file " failed: " (ex-message e) " (" (.getSimpleName (class e)) ").")))))

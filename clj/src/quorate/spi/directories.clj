@@ -19,6 +19,11 @@
   [file options f]
   (archive/read-backup file options f))
 
+(defn backup?
+  "Whether the file at `path` begins like a backup."
+  [path]
+  (backup-files/backup? path))
+
 (defn write-backup!
   "Saves the backup in `stream` as `file`, and verifies it; see [[backup-files/write!]]."
   [stream file options]

@@ -6,7 +6,7 @@
             [quorate.common.header-text :as header-text]
             [quorate.tools.answers :refer [stop]])
   (:import (clojure.lang ExceptionInfo)
-           (java.io FileInputStream IOException)
+           (java.io BufferedInputStream FileInputStream IOException)
            (javax.net.ssl SSLContext)))
 
 (set! *warn-on-reflection* true)
@@ -34,7 +34,8 @@
 
 (defn- file-token [^String file]
   (try
-    (with-open [in (FileInputStream. file)]
+    ;; A FileInputStream's own readNBytes seeks, which fails on a pipe.
+    (with-open [in (BufferedInputStream. (FileInputStream. file))]
       (checked-token file (-> (String. (.readNBytes in 16384) "UTF-8") (str/replace #"^\uFEFF" "") str/trim)))
     (catch IOException e
       (stop 2 "The token file cannot be read: " (ex-message e) "; check --token-file or QUORATE_TOKEN_FILE."))))

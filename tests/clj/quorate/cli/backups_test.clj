@@ -1,6 +1,7 @@
 (ns quorate.cli.backups-test
   "Backups through pipes and with retention, and the record of the last one."
   (:require [clojure.java.io :as io]
+            [clojure.java.shell :as shell]
             [clojure.string :as str]
             [clojure.test :refer [are deftest is testing use-fixtures]]
             [quorate.backup :as backup]
@@ -14,10 +15,13 @@
             [quorate.test :as qt]
             [quorate.tools.terminal :as terminal])
   (:import (java.io ByteArrayInputStream ByteArrayOutputStream Closeable File InputStream PrintStream)
+           (java.lang ProcessBuilder$Redirect)
+           (java.net InetAddress ServerSocket)
            (java.nio.file Files)
            (java.nio.file.attribute FileAttribute)
            (java.time Instant)
-           (java.util Arrays)))
+           (java.util Arrays)
+           (java.util.concurrent TimeUnit)))
 
 (set! *warn-on-reflection* true)
 
@@ -88,6 +92,40 @@
              (is (nil? (last-backup restored)))
              (is (= 409 (api/status (api/serve restored)
                                     (str "POST /_backup?id=" (:cluster-id (raft/status store)) "-" taken)))))))))))
+
+(deftest a-backup-and-a-token-are-read-from-named-pipes
+  (clusters/with-directory
+   (fn [directory]
+     (api/with-server [_ {:keys [url]} nil {:admin-token api/admin}]
+       (let [pipe (fn [file-name content]
+                    (let [file (io/file directory file-name)]
+                      (is (= 0 (:exit (shell/sh "mkfifo" (str file)))))
+                      (doto (Thread. #(io/copy content file)) (.setDaemon true) .start)
+                      file))
+             file (io/file directory "backup")]
+         (output url "backup" file "--token-file" (pipe "token" api/admin))
+         (is (re-find #"^ok +backup" (output url "verify" (pipe "stream" (Files/readAllBytes (.toPath file)))))))))))
+
+(deftest an-unfinished-download-is-deleted-when-the-command-is-stopped
+  (clusters/with-directory
+   (fn [directory]
+     (with-open [listener (ServerSocket. 0 1 (InetAddress/getByName "127.0.0.1"))]
+       (.setSoTimeout listener 120000)
+       (let [command (clusters/java-command "-cp" (System/getProperty "java.class.path") "quorate.cli.Main"
+                                            "--server" (str "127.0.0.1:" (.getLocalPort listener))
+                                            "backup" (str (io/file directory "b")))
+             process (.start (doto (ProcessBuilder. ^java.util.List command)
+                               (.redirectErrorStream true)
+                               (.redirectOutput ProcessBuilder$Redirect/DISCARD)))]
+         (try
+           ;; Stands in for a server whose link stalls.
+           (with-open [socket (.accept listener)]
+             (io/copy (str "HTTP/1.1 200 OK\r\nContent-Length: 9000000\r\n\r\n" (.repeat "x" 1000000))
+                      (.getOutputStream socket))
+             (is (eventually 120 #(some (fn [^File file] (pos? (.length file))) (.listFiles (io/file directory)))))
+             (.destroy process)
+             (is (= [true #{}] [(.waitFor process 120 TimeUnit/SECONDS) (names directory)])))
+           (finally (.destroyForcibly process))))))))
 
 (deftest mistakes-are-refused-before-any-server-is-asked
   (are [pattern words] (re-find pattern (apply failure "127.0.0.1:1" words))

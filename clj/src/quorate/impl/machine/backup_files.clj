@@ -20,6 +20,12 @@
         (and (.exists file) (not (.isFile file)))
         (throw (errors/error :raft/invalid (str file " is not a regular file; specify a file for the backup.")))))
 
+(defn backup?
+  "Whether `path` is a readable, regular file that begins like a backup."
+  [path]
+  (let [file (io/file path)]
+    (and (.isFile file) (.canRead file) (with-open [in (io/input-stream file)] (backup-format/begins? in)))))
+
 (defn- check-integrity [part file progress-fn]
   (when-let [{:keys [found]} (first (remove :ok? (archive/verify part progress-fn)))]
     (throw (errors/error :raft/corrupt (str "The backup is incomplete or damaged, so " file
@@ -28,12 +34,17 @@
 (defn write!
   "Copies the backup stream `from` to the file `target`, readable only by its owner. The file is created or replaced
   only after the copy has been synced and verified. Throws ex-info `:raft/invalid` for an unusable path,
-  `:raft/corrupt`, or IOException. `:total` is the expected size, for `:progress-fn`."
-  [^InputStream from target & {:keys [progress-fn total]}]
+  `:raft/corrupt`, or IOException. `:total` is the expected size, for `:progress-fn`.
+
+  `:short-lived?` also removes an unfinished copy when the JVM is stopped. An application would leak its name, and could
+  not take a backup in a shutdown hook."
+  [^InputStream from target & {:keys [progress-fn total short-lived?]}]
   (let [file   (doto (.getCanonicalFile (io/file target)) check-target)
         folder (.toPath (.getParentFile file))
         part   (Files/createTempFile folder (.getName file) ".part" (make-array FileAttribute 0))]
     (try
+      (when short-lived?
+        (.deleteOnExit (.toFile part)))
       (with-open [out (FileOutputStream. (.toFile part))]
         (progress/copy! from out total progress-fn)
         (.force (.getChannel out) true))

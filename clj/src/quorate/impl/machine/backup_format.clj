@@ -9,6 +9,7 @@
            (java.io ByteArrayInputStream InputStream SequenceInputStream)
            (java.nio ByteBuffer ByteOrder)
            (java.nio.charset StandardCharsets)
+           (java.util Arrays)
            (java.util.zip CRC32)))
 
 (set! *warn-on-reflection* true)
@@ -87,6 +88,11 @@
 
 (defn- stream-of ^InputStream [^ByteBuffer octets]
   (ByteArrayInputStream. (.array octets)))
+
+(defn begins?
+  "Whether `in` begins like a backup."
+  [^InputStream in]
+  (Arrays/equals ^bytes magic (.readNBytes in (count magic))))
 
 (defn checked
   "The backup in `in`, which the caller closes. Nothing is passed on before its checksum is verified. Throws, also while
