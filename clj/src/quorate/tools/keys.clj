@@ -11,6 +11,11 @@
   [k]
   (or (contains? #{"" "metrics"} k) (str/starts-with? k "_")))
 
+(defn fits-path?
+  "Whether any server accepts the key `k` in a path, where a character may take nine bytes."
+  [k]
+  (and (<= (count k) 1500) (not (re-find #"[\x00\uFFFD]|^\.\." k))))
+
 (defn key-target
   "The request target for the key `k`, with more query `parameters`."
   [keyspace k parameters]
