@@ -285,8 +285,8 @@ impl Clients {
     }
 
     fn failed(&mut self, write: Write, failure: &Failure, world: &mut World) {
-        // These two codes guarantee that the command has no effect.
-        if matches!(failure.code, Code::Unavailable | Code::Membership) {
+        // These codes guarantee that the command has no effect.
+        if matches!(failure.code, Code::Unavailable | Code::Membership | Code::NoSpace) {
             self.counts.failed += 1;
             world.judge.acknowledged.failed(write.body);
         } else {

@@ -152,11 +152,14 @@ impl<'a> Run<'a> {
         if self.plan.liveness.is_some() {
             self.await_formation()?;
         }
+        if let Some(filling) = self.plan.filling() {
+            self.fill_and_recover(filling)?;
+        }
         while (self.now < self.plan.duration_ms + self.agenda.delay || self.agenda.has_procedures()) && self.holds() {
             self.tick(true)?;
             self.operate()?;
         }
-        if let Some(liveness) = self.plan.liveness.as_ref().filter(|_| self.holds()) {
+        if let Some(liveness) = self.plan.liveness.as_ref().filter(|it| it.filling.is_none() && self.holds()) {
             self.check_liveness(liveness)?;
         }
         if self.holds() {

@@ -145,6 +145,9 @@ impl Host {
         let rng = Rng::new(plan.seed).split(1_000 + index as u64);
         let power = Power::new();
         let disk = SimDisk::new(&directory, &graves, rng.split(1), power.clone());
+        if let Some(filling) = plan.filling() {
+            disk.set_capacity(filling.capacity(index));
+        }
         let shape = &plan.hosts[index];
         Ok(Host {
             index,
@@ -448,6 +451,9 @@ fn config(plan: &Plan, index: usize, directory: &Path) -> NodeConfig {
     }
     if let Some(fleet) = &plan.fleet {
         (config.clients, config.client_ttl_ms) = (Some(crate::remote::port(index)), fleet.ttl_ms);
+    }
+    if let Some(filling) = plan.filling() {
+        filling.configure(&mut config);
     }
     config.read_replica_ttl_ms = crate::operator::read_replicas::TTL_MS;
     config.join_only = index >= plan.founders;

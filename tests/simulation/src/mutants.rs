@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::liveness::{Flood, LastingFault};
-use crate::plan::{CONNECTED, ELASTIC, Focus, LIVENESS, OPERATED, PARTITIONED, Plan, QUEUED};
+use crate::plan::{CONNECTED, ELASTIC, Focus, LIVENESS, OPERATED, PARTITIONED, Plan, QUEUED, SPACE};
 #[cfg(feature = "planted")]
 use crate::runner;
 
@@ -121,6 +121,8 @@ pub const ALL: &[Mutant] = &[
     Mutant { number: 100, name: "no server relays around a broken link", focus: Focus::Liveness },
     Mutant { number: 101, name: "a slow leader keeps leading", focus: Focus::Liveness },
     Mutant { number: 102, name: "a congested link to the leader is not reported", focus: Focus::Liveness },
+    Mutant { number: 103, name: "full disks take writes", focus: Focus::Space },
+    Mutant { number: 104, name: "one small disk stops all writes", focus: Focus::Space },
 ];
 
 /// How a defect was found.
@@ -150,6 +152,9 @@ pub fn plan(mutant: &Mutant, seed: u64) -> Plan {
     }
     if mutant.focus == Focus::Splits {
         return Plan::new(ELASTIC.start - 1 + seed);
+    }
+    if mutant.focus == Focus::Space {
+        return Plan::new(SPACE.start - 1 + seed);
     }
     if mutant.focus == Focus::Liveness {
         let mut plans = LIVENESS.map(Plan::new).filter(|plan| can_show(mutant.number, plan));

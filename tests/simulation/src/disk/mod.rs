@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use quorate_engine::disk::{Disk, DiskFile, Open};
+use quorate_engine::disk::{Disk, DiskFile, DiskSpace, Open};
 use quorate_linear::rng::Rng;
 
 pub use faults::{Faults, Full, Harm};
@@ -61,6 +61,16 @@ impl SimDisk {
     pub fn new(root: &Path, graves: &Path, rng: Rng, power: Arc<Power>) -> SimDisk {
         let state = State::new(root.to_path_buf(), graves.to_path_buf(), rng);
         SimDisk { state: Arc::new(Mutex::new(state)), power }
+    }
+
+    /// Gives it a size, beyond which files do not grow. Until then it has no known size.
+    pub fn set_capacity(&self, bytes: u64) {
+        self.state.lock().capacity = Some(bytes);
+    }
+
+    /// What is left of its capacity, if it has one. Fails as the operating system does.
+    pub fn free_bytes(&self) -> io::Result<Option<u64>> {
+        Ok(self.state.lock().space()?.map(|space| space.free_bytes))
     }
 
     /// Sets its faults.
@@ -122,6 +132,10 @@ impl Disk for SimDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.change(|state| state.sync_dir(dir))
+    }
+
+    fn space(&self, _dir: &Path) -> io::Result<Option<DiskSpace>> {
+        self.state.lock().space()
     }
 }
 

@@ -5,6 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_engine::disk::DiskSpace;
 use quorate_linear::rng::Rng;
 
 use super::faults::{self, Faults, Full, Harm};
@@ -20,6 +21,7 @@ pub struct State {
     ids: BTreeMap<PathBuf, FileId>,
     files: BTreeMap<FileId, Volatile>,
     directories: BTreeMap<PathBuf, VecDeque<Change>>,
+    pub capacity: Option<u64>,
     pub rng: Rng,
     pub faults: Faults,
     pub harm: Harm,
@@ -34,6 +36,7 @@ impl State {
             ids: BTreeMap::new(),
             files: BTreeMap::new(),
             directories: BTreeMap::new(),
+            capacity: None,
             rng,
             faults: Faults::default(),
             harm: Harm::default(),
@@ -172,6 +175,7 @@ impl State {
             }
             None => {}
         }
+        self.check_capacity(id, offset + taken as u64)?;
         self.volatile(id).write(file, offset, &bytes[..taken])?;
         Ok(taken)
     }
@@ -180,7 +184,22 @@ impl State {
         if len > self.volatile(id).len() && self.faults.full.is_some() {
             return Err(self.no_space());
         }
+        self.check_capacity(id, len)?;
         self.volatile(id).set_len(file, len)
+    }
+
+    pub fn space(&self) -> io::Result<Option<DiskSpace>> {
+        let Some(total_bytes) = self.capacity else { return Ok(None) };
+        Ok(Some(DiskSpace { free_bytes: total_bytes.saturating_sub(used_bytes(&self.root)?), total_bytes }))
+    }
+
+    /// Fails with ENOSPC if file `id` has no room to grow to `len`.
+    fn check_capacity(&mut self, id: FileId, len: u64) -> io::Result<()> {
+        let growth = len.saturating_sub(self.volatile(id).len());
+        if growth > 0 && self.space()?.is_some_and(|space| growth > space.free_bytes) {
+            return Err(self.no_space());
+        }
+        Ok(())
     }
 
     /// Applies a power cut.
@@ -282,4 +301,15 @@ impl State {
         self.harm.no_space += 1;
         faults::no_space()
     }
+}
+
+/// The size of the files below `dir`. Those of key-value stores do not count: real threads write them, past this disk.
+fn used_bytes(dir: &Path) -> io::Result<u64> {
+    fs::read_dir(dir)?.try_fold(0, |sum, entry| {
+        let entry = entry?;
+        if entry.file_name().as_encoded_bytes().starts_with(b"state") {
+            return Ok(sum);
+        }
+        Ok(sum + if entry.file_type()?.is_dir() { used_bytes(&entry.path())? } else { entry.metadata()?.len() })
+    })
 }

@@ -32,13 +32,13 @@ fn services(user: User, group: Group, has_store: bool) -> &'static [Service] {
 
 impl Run<'_> {
     /// The groups of the store.
-    fn store_groups(&self) -> Vec<Group> {
+    pub(super) fn store_groups(&self) -> Vec<Group> {
         let all = [Group::Root].into_iter().chain(self.plan.partitions().map(Group::Partition));
         all.filter(|_| self.plan.store.is_some()).collect()
     }
 
     /// The `servers`, and the remote client that writes.
-    fn writers(&self, servers: &[usize]) -> Vec<User> {
+    pub(super) fn writers(&self, servers: &[usize]) -> Vec<User> {
         servers.iter().map(|host| User::Member(*host)).chain(self.plan.fleet.map(|_| WORKER)).collect()
     }
 
@@ -101,7 +101,7 @@ impl Run<'_> {
     }
 
     /// Begins the first round here, so that a probe that never runs is late, too.
-    fn start_probe<F>(&self, probes: &Probes, id: Id, work: impl FnOnce(Probe) -> F)
+    pub(super) fn start_probe<F>(&self, probes: &Probes, id: Id, work: impl FnOnce(Probe) -> F)
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
@@ -109,7 +109,7 @@ impl Run<'_> {
         self.spawn_probe(probes, id, work);
     }
 
-    fn spawn_probe<F>(&self, probes: &Probes, id: Id, work: impl FnOnce(Probe) -> F)
+    pub(super) fn spawn_probe<F>(&self, probes: &Probes, id: Id, work: impl FnOnce(Probe) -> F)
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {

@@ -96,6 +96,15 @@ impl Probe {
         }
     }
 
+    /// Holds a lock until the probes stop.
+    pub async fn keep_lock(self) -> Result<(), Failure> {
+        let acquired = async {
+            self.all.waits.lock().end(self.id);
+            Ok(())
+        };
+        self.under_lock(acquired).await
+    }
+
     async fn under_lock(&self, work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
         let locks = self.store.locks();
         let (entry, token) = self.acquire(&locks, b"flood").await?;

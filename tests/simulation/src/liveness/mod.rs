@@ -3,16 +3,21 @@
 //! After a plan's ordinary faults, the `phase` heals a majority and gives every other server a permanent fault
 //! (`faults`). The `cast` then starts a `probe` for each of the `services` on each healthy server and remote client,
 //! and the `floods` that compete with them. The `waits` check their time limits.
+//!
+//! Plans with `filling` use the same probes on a cluster whose space `runaway` writers have used up.
 
 mod cast;
 mod faults;
+mod filling;
 mod floods;
 mod phase;
 mod probe;
+mod runaway;
 mod services;
 mod waits;
 
 pub use faults::LastingFault;
+pub use filling::{Filling, Scarce};
 pub use floods::Flood;
 pub use waits::BOUND;
 
@@ -27,4 +32,6 @@ pub struct Liveness {
     pub partition: Option<u16>,
     /// The load that competes with the probes. All but a backlog need a third remote client.
     pub flood: Option<Flood>,
+    /// A lack of space, which takes the place of all the above.
+    pub filling: Option<Filling>,
 }

@@ -49,8 +49,7 @@ impl Run<'_> {
 
     /// Requires a healthy majority to serve while the faults of all other servers last.
     pub(crate) fn check_liveness(&mut self, liveness: &Liveness) -> io::Result<()> {
-        let probes = Probes::new(self.shared.clone(), self.plan.election_ms);
-        probes.waits.lock().now = self.now;
+        let probes = self.new_probes();
         let everything = self.promise((0..self.hosts.len()).collect());
         // Ordinary faults may end any session, so only without them must a session from before survive.
         let calm = self.plan.faults.is_empty();
@@ -85,8 +84,14 @@ impl Run<'_> {
         Ok(())
     }
 
+    pub(super) fn new_probes(&self) -> Probes {
+        let probes = Probes::new(self.shared.clone(), self.plan.election_ms);
+        probes.waits.lock().now = self.now;
+        probes
+    }
+
     /// What must work if these `servers` are healthy.
-    fn promise(&self, servers: Vec<usize>) -> Promise {
+    pub(super) fn promise(&self, servers: Vec<usize>) -> Promise {
         let has_majority = |partition: &u16| {
             let voters = self.voters_of(*partition);
             2 * voters.iter().filter(|host| servers.contains(host)).count() > voters.len()
@@ -129,7 +134,7 @@ impl Run<'_> {
     }
 
     /// Ends the faults of the `healthy` servers and of the links between them, and makes all others permanent.
-    fn heal_only(&mut self, healthy: &[usize]) -> io::Result<()> {
+    pub(super) fn heal_only(&mut self, healthy: &[usize]) -> io::Result<()> {
         self.shared.lock().note("all", format_args!("{healthy:?} are healthy from now on"));
         let is_outside = |(from, to): &(usize, usize)| !healthy.contains(from) || !healthy.contains(to);
         let blocked = self.agenda.parts.values().flatten().copied().filter(is_outside).collect();
@@ -145,7 +150,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn serve(&mut self, probes: &Probes, promise: &Promise) -> io::Result<()> {
+    pub(super) fn serve(&mut self, probes: &Probes, promise: &Promise) -> io::Result<()> {
         let (begun, election_ms) = (self.now, self.plan.election_ms);
         while self.holds() && self.now < begun + BOUND * election_ms {
             self.step_probes(probes, promise)?;
@@ -196,7 +201,7 @@ impl Run<'_> {
     }
 
     /// Runs until the rounds that have begun are finished, or late.
-    fn finish_rounds(&mut self, probes: &Probes, promise: &Promise) -> io::Result<()> {
+    pub(super) fn finish_rounds(&mut self, probes: &Probes, promise: &Promise) -> io::Result<()> {
         let next = self.now + 1;
         while self.holds() && !probes.waits.lock().are_done(promise, next) {
             self.step_probes(probes, promise)?;
@@ -204,7 +209,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn step_probes(&mut self, probes: &Probes, promise: &Promise) -> io::Result<()> {
+    pub(super) fn step_probes(&mut self, probes: &Probes, promise: &Promise) -> io::Result<()> {
         self.tick(true)?;
         let mut waits = probes.waits.lock();
         waits.now = self.now;

@@ -209,16 +209,43 @@ impl Probe {
     async fn work(&self) -> Result<(), Failure> {
         loop {
             self.write(on_queue(QUEUE.0, [enqueue("", Due::Now)])).await?;
-            let claimed = self.write(on_queue(QUEUE.0, [QueueOp::Claim(1)])).await?;
-            // A claim with an unknown outcome may have taken the job.
-            if let Some(Written::Claimed { jobs, .. }) = claimed.results.first()
-                && let Some((held, _)) = jobs.first()
-            {
-                let place = held.slice(QUEUE.jobs(State::Held).len()..);
-                let done = on_queue(QUEUE.0, [QueueOp::Settle { place, settlement: Settlement::Done }]);
-                return self.write(guarded(held, Condition::ModRevision(claimed.revision), done)).await.map(drop);
+            if self.complete_job().await? {
+                return Ok(());
             }
         }
+    }
+
+    /// Returns whether there was a job. A claim with an unknown outcome may have taken it.
+    async fn complete_job(&self) -> Result<bool, Failure> {
+        let claimed = self.write(on_queue(QUEUE.0, [QueueOp::Claim(1)])).await?;
+        let Some(Written::Claimed { jobs, .. }) = claimed.results.first() else { return Ok(false) };
+        let Some((held, _)) = jobs.first() else { return Ok(false) };
+        let place = held.slice(QUEUE.jobs(State::Held).len()..);
+        let done = on_queue(QUEUE.0, [QueueOp::Settle { place, settlement: Settlement::Done }]);
+        self.write(guarded(held, Condition::ModRevision(claimed.revision), done)).await.map(|_| true)
+    }
+
+    /// Enqueues the jobs for [`Probe::keep_working`].
+    pub async fn enqueue_jobs(self, count: usize) -> Result<(), Failure> {
+        self.write(on_queue(QUEUE.0, (0..count).map(|_| enqueue("", Due::Now)))).await?;
+        self.all.waits.lock().end(self.id);
+        Ok(())
+    }
+
+    /// Claims and completes jobs, without adding any.
+    pub async fn keep_working(self) -> Result<(), Failure> {
+        let round = || async {
+            if !self.complete_job().await? {
+                self.report("available", "got no job");
+            }
+            Ok(())
+        };
+        self.repeat(round).await
+    }
+
+    /// Writes without adding data.
+    pub async fn keep_deleting(self) -> Result<(), Failure> {
+        self.repeat(|| self.write(Txn::delete(self.key("write")))).await
     }
 
     async fn check_session(&self) -> Result<(), Failure> {

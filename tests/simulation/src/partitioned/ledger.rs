@@ -111,7 +111,7 @@ impl Ledger {
             _ if failure.message.contains("does not know the result") && !self.may_forget => {
                 return misanswered(call, &failure.message);
             }
-            Code::Unavailable | Code::Membership => self.counted.refused(call.id),
+            Code::Unavailable | Code::Membership | Code::NoSpace => self.counted.refused(call.id),
             Code::Timeout | Code::Closed => self.record_write(call, None),
             _ => return misanswered(call, &failure.message),
         }

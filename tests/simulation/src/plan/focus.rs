@@ -39,6 +39,8 @@ pub enum Focus {
     Splits,
     /// Permanent faults outside a healthy majority.
     Liveness,
+    /// Runaway writers that fill the disks or the quota.
+    Space,
 }
 
 impl Focus {
@@ -65,6 +67,7 @@ impl Focus {
             Focus::Clients,
             Focus::Splits,
             Focus::Liveness,
+            Focus::Space,
         ])
     }
 
@@ -82,7 +85,7 @@ impl Focus {
             Focus::Damage => &[1, 2, 24, 24, 23],
             Focus::Expiry => &[0, 5, 6, 18, 18, 19, 23, 30, 30, 30, 30],
             Focus::Partitions => &[2, 21],
-            Focus::Operator | Focus::Clients | Focus::Splits | Focus::Liveness => &[],
+            Focus::Operator | Focus::Clients | Focus::Splits | Focus::Liveness | Focus::Space => &[],
             Focus::Queues => &[0, 0, 5, 17, 23],
         }
     }
@@ -114,7 +117,13 @@ impl Focus {
                 plan.weather.jitter_ms = rng.below(4);
                 plan.leased = *rng.pick(&[0, 10, 30]).unwrap_or(&10);
             }
-            Focus::Partitions | Focus::Operator | Focus::Queues | Focus::Clients | Focus::Splits | Focus::Liveness => {}
+            Focus::Partitions
+            | Focus::Operator
+            | Focus::Queues
+            | Focus::Clients
+            | Focus::Splits
+            | Focus::Liveness
+            | Focus::Space => {}
             Focus::Disks => plan.padding = 2_000,
             Focus::Expiry => {
                 plan.duration_ms += 4_000;

@@ -6,7 +6,7 @@ use quorate_linear::rng::Rng;
 
 use super::{HostShape, Plan, draw};
 use crate::chance::Slow;
-use crate::liveness::{Flood, LastingFault, Liveness};
+use crate::liveness::{Filling, Flood, LastingFault, Liveness};
 use crate::partitioned::Partitioning;
 use crate::process::Hosting;
 use crate::remote::Fleet;
@@ -47,6 +47,11 @@ impl Plan {
     /// When the cluster of a liveness plan has usually formed, in ms. No fault comes earlier.
     pub fn formed_ms(&self) -> u64 {
         FORMED_MS + self.partitioning.map_or(0, |_| BOOTSTRAP_MS)
+    }
+
+    /// How the cluster runs out of space, if it does.
+    pub fn filling(&self) -> Option<Filling> {
+        self.liveness.as_ref()?.filling
     }
 
     /// Adds remote clients to a liveness plan: one that uses every service, one that only reads, and one for a flood.
@@ -93,7 +98,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     let most = (servers - 1) / 2;
     let faulty = if rng.chance(70) || partition.is_some() { most } else { rng.range(1, most + 1) };
     let faults = (0..faulty).map(|place| fault(if place == 0 { seed } else { rng.below(1 << 16) })).collect();
-    let liveness = Liveness { faults, hits_leader: rng.chance(80), partition, flood };
+    let liveness = Liveness { faults, hits_leader: rng.chance(80), partition, flood, filling: None };
     let mut plan = Plan::lasting(seed, servers as usize, liveness);
     for host in &mut plan.hosts {
         *host = HostShape { start_ms: rng.below(300), drift: rng.range(900, 1_101), slow: draw::slow(rng) };

@@ -12,6 +12,7 @@ mod operated;
 mod partitioned;
 mod procedures;
 mod queued;
+mod scarce;
 mod stale;
 
 use std::fmt;
@@ -37,6 +38,7 @@ pub use operated::OPERATED;
 pub use partitioned::PARTITIONED;
 pub use procedures::{Data, Outage, Procedure, Servers, Starts};
 pub use queued::QUEUED;
+pub use scarce::SPACE;
 
 /// One machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,6 +140,9 @@ impl Plan {
 
     /// The plan of a seed.
     pub fn new(seed: u64) -> Plan {
+        if SPACE.contains(&seed) {
+            return scarce::plan(seed);
+        }
         if LIVENESS.contains(&seed) {
             return lasting::plan(seed);
         }
@@ -165,6 +170,9 @@ impl Plan {
 
     /// The plan of a seed with a focus.
     pub fn focused(seed: u64, focus: Focus) -> Plan {
+        if focus == Focus::Space {
+            return scarce::plan(seed);
+        }
         if focus == Focus::Liveness {
             return lasting::plan(seed);
         }

@@ -120,7 +120,7 @@ impl Records {
     /// Fails if no fault explains `failure`.
     fn failed(&mut self, call: Call, failure: Failure, done: u64) -> Result<(), Failure> {
         let (claim, case) = match failure.code {
-            Code::Unavailable | Code::Overloaded => (Claim::NoEffect, "write without effect"),
+            Code::Unavailable | Code::Overloaded | Code::NoSpace => (Claim::NoEffect, "write without effect"),
             Code::Timeout | Code::Closed => (Claim::Unknown, "write with unknown outcome"),
             _ => return Err(failure),
         };

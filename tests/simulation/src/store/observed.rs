@@ -180,6 +180,8 @@ fn step(command: &Committed, outcome: &Outcome) -> Step {
         // Each tick has the same bytes.
         Ok(bytes) if Upkeep::decode(&command.body).is_some() => (hash(&own), hash(bytes)),
         Ok(bytes) => (hash(&command.body), hash(bytes)),
+        // So has each write that the leader replaced by its refusal.
+        Err(failure) if failure.code == Code::NoSpace => (hash(&own), hash(failure.message.as_bytes())),
         // Nobody may see an effect of a command that was refused.
         Err(failure) => (!hash(&command.body), hash(failure.message.as_bytes())),
     };

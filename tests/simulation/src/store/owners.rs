@@ -308,8 +308,8 @@ impl Owners {
             }
             Err(failure) => {
                 world.note(who, format_args!("fails {ticket:?} {:?}", failure.code));
-                // These two codes guarantee that the command has no effect.
-                if matches!(failure.code, Code::Unavailable | Code::Membership) {
+                // These codes guarantee that the command has no effect.
+                if matches!(failure.code, Code::Unavailable | Code::Membership | Code::NoSpace) {
                     world.judge.acknowledged.failed(asked.body);
                 }
             }

@@ -12,4 +12,5 @@ mod operator_regressions;
 mod partitions;
 mod queues;
 mod regressions;
+mod space;
 mod splits;

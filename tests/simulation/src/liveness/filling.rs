@@ -1,0 +1,196 @@
+//! Runaway writers use up the cluster's space during a plan's faults. The cluster must go on serving, and get out again.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use quorate_engine::NodeConfig;
+
+use super::probe::{Probe, Probes};
+use super::runaway::Runaway;
+use super::waits::{FLOOD_MS, Group, Id, Promise, Service, User};
+use crate::driver::Run;
+use crate::invariants::{Violation, ensure};
+use crate::partitioned::settling::require;
+
+const RESERVE_BYTES: u64 = 64 << 10;
+/// The size of the other disks, in small ones.
+const LARGE: u64 = 16;
+/// Enough for the probes, which cannot enqueue any.
+const JOBS: usize = 100;
+
+/// What runs out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scarce {
+    /// All disks are small.
+    Disks,
+    /// All but the disk of this host are small.
+    OtherDisks(usize),
+    /// Every server has a quota of a fifth of a small disk.
+    Quota,
+    /// The disk of this host is small.
+    OneDisk(usize),
+}
+
+/// See the module.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Filling {
+    /// What runs out.
+    pub scarce: Scarce,
+    /// The size of a small disk.
+    pub disk_bytes: u64,
+    /// The size of the writers' values.
+    pub value_bytes: usize,
+    /// The writes that each writer has in flight.
+    pub pipelined: usize,
+}
+
+impl Filling {
+    /// The size of the disk of `host`.
+    pub(crate) fn capacity(&self, host: usize) -> u64 {
+        let is_small = match self.scarce {
+            Scarce::Disks => true,
+            Scarce::OtherDisks(large) => host != large,
+            Scarce::Quota => false,
+            Scarce::OneDisk(small) => host == small,
+        };
+        self.disk_bytes * if is_small { 1 } else { LARGE }
+    }
+
+    pub(crate) fn configure(&self, config: &mut NodeConfig) {
+        (config.disk_reserve_bytes, config.compaction_reserve) = (Some(RESERVE_BYTES), true);
+        config.quota_bytes = (self.scarce == Scarce::Quota).then_some(self.disk_bytes / 5);
+    }
+}
+
+fn flood(user: User) -> Id {
+    Id { service: Service::Flood, user, group: Group::Root }
+}
+
+impl Run<'_> {
+    /// See the module.
+    pub(crate) fn fill_and_recover(&mut self, filling: Filling) -> io::Result<()> {
+        let runaway = Runaway { filling, groups: self.store_groups(), outcomes: Arc::default() };
+        let servers = (0..self.hosts.len()).filter(|host| filling.scarce != Scarce::OneDisk(*host));
+        let (promise, probes) = (self.promise(servers.collect()), self.new_probes());
+        let operator = flood(User::Member(promise.servers[0]));
+        self.agenda.frozen = true;
+        self.start_probe(&probes, operator, |probe| probe.enqueue_jobs(JOBS));
+        self.finish_rounds(&probes, &promise)?;
+        self.agenda.frozen = false;
+
+        self.fill(&runaway, &probes, &promise)?;
+        if let Scarce::OneDisk(_) = filling.scarce {
+            self.start_probes(&probes, &promise);
+        } else {
+            self.start_probes_without_room(&probes, &promise);
+        }
+        self.serve(&probes, &promise)?;
+        probes.stop();
+        self.report.probes.insert("refused write", runaway.outcomes.lock().refused.len() as u64);
+
+        let (probes, full, deleted) = (self.new_probes(), self.free_bytes(), runaway.bytes());
+        self.shared.lock().note("all", format_args!("deleting {deleted} bytes; free: {full:?}"));
+        self.start_probe(&probes, operator, |probe| runaway.clone().clean_up(probe));
+        self.finish_rounds(&probes, &promise)?;
+        for user in self.writers(&promise.servers) {
+            for group in self.store_groups() {
+                let id = Id { service: Service::Write, user, group };
+                self.start_probe(&probes, id, |probe| probe.use_store(user, Vec::new()));
+            }
+        }
+        self.finish_rounds(&probes, &promise)?;
+        probes.stop();
+        self.await_space(&full, deleted)
+    }
+
+    /// Writes during the faults, and then until every writer is refused or the one small disk has run over.
+    fn fill(&mut self, runaway: &Runaway, probes: &Probes, promise: &Promise) -> io::Result<()> {
+        let (all, mut started): (Vec<usize>, _) = ((0..self.hosts.len()).collect(), BTreeSet::new());
+        let users = self.writers(&all);
+        let mut step = |run: &mut Self| {
+            for user in users.iter().copied() {
+                let life = match user {
+                    User::Member(host) => run.hosts[host].life.as_ref().map(|life| life.number),
+                    User::Client(application) => run.applications[application].client().map(|_| 0),
+                };
+                if life.is_some() && started.insert((user, life)) {
+                    run.spawn_probe(probes, flood(user), |probe| runaway.clone().write(probe));
+                }
+            }
+            run.check_disks();
+            run.step_probes(probes, promise)
+        };
+        runaway.outcomes.lock().churning = true;
+        while self.holds() && self.now < self.plan.duration_ms + self.agenda.delay {
+            step(self)?;
+        }
+        self.heal_only(&all)?;
+        runaway.outcomes.lock().churning = false;
+        runaway.outcomes.lock().refusals.clear();
+        let is_full = || match runaway.filling.scarce {
+            Scarce::OneDisk(_) => runaway.exceeds_disk(),
+            _ => runaway.outcomes.lock().refusals.len() == users.len(),
+        };
+        let until = self.now + FLOOD_MS;
+        while self.holds() && !is_full() {
+            step(self)?;
+            if self.now > until {
+                let (bytes, refusals) = (runaway.bytes(), runaway.outcomes.lock().refusals.clone());
+                let what = format!("the writers have added {bytes} bytes, with these refusals: {refusals:?}");
+                self.shared.lock().judge.note(Err(Violation::new("room", what)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the probes for all that must work while writes are refused.
+    fn start_probes_without_room(&self, probes: &Probes, promise: &Promise) {
+        let users = self.writers(&promise.servers);
+        for user in users.iter().copied() {
+            let id = |service, group| Id { service, user, group };
+            for group in self.store_groups() {
+                self.start_probe(probes, id(Service::Read, group), |probe| probe.use_store(user, Vec::new()));
+                self.start_probe(probes, id(Service::Write, group), Probe::keep_deleting);
+            }
+            self.start_probe(probes, id(Service::Lock, Group::Root), |probe| probe.use_store(user, Vec::new()));
+            self.start_probe(probes, id(Service::Job, Group::Root), Probe::keep_working);
+        }
+        let holder = users[self.plan.seed as usize % users.len()];
+        self.start_probe(probes, Id { service: Service::Session, ..flood(holder) }, Probe::keep_lock);
+    }
+
+    fn free_bytes(&self) -> Vec<u64> {
+        self.hosts.iter().map(|host| host.disk.free_bytes().ok().flatten().unwrap_or(0)).collect()
+    }
+
+    fn ran_over(&self, host: usize) -> bool {
+        self.hosts[host].disk.harm().no_space > 0
+    }
+
+    fn check_disks(&self) {
+        let over: Vec<usize> = (0..self.hosts.len()).filter(|host| self.ran_over(*host)).collect();
+        let what = || format!("the disks of {over:?} have run out of space");
+        self.shared.lock().judge.note(ensure(2 * over.len() < self.hosts.len(), "room", what));
+    }
+
+    /// Waits until the disks that had `full` bytes free have got back half of what was `deleted`. Those that ran over are
+    /// enlarged instead, because a server's last resorts need a real disk.
+    fn await_space(&mut self, full: &[u64], deleted: u64) -> io::Result<()> {
+        self.await_that(100, |run| {
+            let free = run.free_bytes();
+            let has_room = |host: usize| run.ran_over(host) || free[host] >= full[host] + deleted / 2;
+            require((0..free.len()).all(has_room), || {
+                format!("deleting {deleted} bytes left {free:?} of {full:?} free")
+            })
+        })?;
+        self.check_disks();
+        for host in 0..self.hosts.len() {
+            if self.ran_over(host) {
+                self.count("disk ran over");
+                self.hosts[host].disk.set_capacity(u64::from(u32::MAX));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,44 @@
+//! A few seeds in which the cluster runs out of space. `make sim SPACE=1` runs more.
+
+use quorate_simulation::driver::Report;
+use quorate_simulation::liveness::Scarce;
+use quorate_simulation::plan::{Plan, SPACE};
+use quorate_simulation::runner;
+
+/// Runs the first seed with faults and remote clients in which what `is_scarce` runs out.
+fn hold(is_scarce: impl Fn(Scarce) -> bool, partitioned: bool) -> Report {
+    let fits = |plan: &Plan| {
+        let filling = plan.filling().unwrap();
+        let is_busy = !plan.faults.is_empty() && plan.fleet.is_some();
+        is_busy && is_scarce(filling.scarce) && plan.partitioning.is_some() == partitioned
+    };
+    let plan = SPACE.map(Plan::new).find(fits).unwrap();
+    let report = runner::run_one(&plan, &runner::base(), &format!("space-{}", plan.seed)).unwrap();
+    assert_eq!(report.violation, None, "{plan}");
+    assert!(report.probes.contains_key("member") && report.probes.contains_key("client"), "the probes did not run");
+    report
+}
+
+fn refuses_and_resumes(scarce: Scarce, partitioned: bool) {
+    assert!(hold(|drawn| drawn == scarce, partitioned).probes["refused write"] > 0);
+}
+
+#[test]
+fn a_cluster_fills_all_disks_and_gets_out_again() {
+    refuses_and_resumes(Scarce::Disks, false);
+}
+
+#[test]
+fn a_partitioned_cluster_fills_all_disks_and_gets_out_again() {
+    refuses_and_resumes(Scarce::Disks, true);
+}
+
+#[test]
+fn a_cluster_reaches_its_quota_and_gets_out_again() {
+    refuses_and_resumes(Scarce::Quota, false);
+}
+
+#[test]
+fn one_small_disk_does_not_stop_the_majority() {
+    assert!(hold(|scarce| matches!(scarce, Scarce::OneDisk(_)), false).harm.no_space > 0);
+}
