@@ -45,6 +45,7 @@ use crate::base::planted::{self, Defect};
 use crate::runtime::disk::{Disk, Open, OsDisk, write_all_at};
 use crate::runtime::durable::{make_dir, wait_at_most};
 
+pub(crate) use self::size::allocated_in;
 pub use self::size::bytes_in;
 pub use copies::confirm_copy;
 pub use incarnations::{Comparison, Incarnation, Incarnations};

@@ -8,7 +8,7 @@
 //! - `watch`: recent changes and their subscribers;
 //! - `commands`: the rules of transactions, expiry, queues and logs;
 //! - `snapshot`, `reader` and `machine`: what the rest of the engine calls;
-//! - `saved`: reading keys straight from snapshots.
+//! - `scratch` and `saved`: temporary stores, and reading keys straight from snapshots.
 
 pub mod op;
 
@@ -21,6 +21,7 @@ mod record;
 pub(crate) mod remote_watch;
 mod reshape;
 mod saved;
+mod scratch;
 mod snapshot;
 pub(crate) mod split_history;
 mod state;
@@ -38,9 +39,12 @@ pub use reader::{Counting, KvReader};
 pub use record::mark::SessionId;
 pub(crate) use reshape::{Shape, empty_snapshot, reshape_snapshot};
 pub(crate) use saved::{OpenPayload, SavedGroup, SavedStore};
+pub(crate) use scratch::ScratchStore;
 pub(crate) use snapshot::renumber_snapshot;
 pub(crate) use state::agenda::NextTick;
+pub(crate) use state::shared::Discard;
 pub use state::shared::Usage;
 pub use storage::{Progress, StoreOptions, storage_of};
+pub(crate) use storage::{remove_store, remove_unused, room_for, set_aside_from};
 pub use watch::hub::WatchSink;
 pub(crate) use watch::hub::{SealedRange, Watch};

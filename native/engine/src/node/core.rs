@@ -45,12 +45,16 @@ use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Due, Pending};
 use crate::node::state::problems::Problems;
 use crate::node::state::read_queue::ReadQueue;
+use crate::node::state::reclaiming::Reclaiming;
 use crate::node::state::requests::Requests;
+use crate::node::state::space::Space;
 use crate::node::state::view::{Leader, View};
+use crate::node::state::write_budget::WriteBudget;
 use crate::partitions::Routes;
 use crate::partitions::map::Map;
 use crate::runtime::durable::blocking;
 use crate::runtime::histogram::Histogram;
+use crate::runtime::room::Room;
 use crate::runtime::watch;
 use crate::runtime::worker::Worker;
 use crate::surroundings::Surroundings;
@@ -115,13 +119,14 @@ impl Network {
     }
 }
 
-/// The size of a file system.
+/// The oldest state that a node can rebuild from its history.
 #[derive(Clone, Copy, Debug)]
-pub struct DiskSpace {
-    /// Available to unprivileged processes.
-    pub free_bytes: u64,
-    /// The capacity.
-    pub total_bytes: u64,
+#[non_exhaustive]
+pub struct OldestState {
+    /// Its revision.
+    pub revision: u64,
+    /// The earliest time for which it is known to be the state, in ms since 1970.
+    pub time_ms: u64,
 }
 
 /// What the node records for its status, metrics and error messages.
@@ -142,8 +147,8 @@ pub struct Diagnostics {
     pub last_restart: Mutex<Option<(u64, Instant)>>,
     /// The URL of this node's HTTP API, if it advertises one.
     pub url: Mutex<Option<String>>,
-    /// The last sample of the data directory's file system.
-    pub disk: Mutex<Option<DiskSpace>>,
+    /// How far back the history reaches, if it is retained for a time.
+    pub history: Mutex<Option<OldestState>>,
     /// From proposing or forwarding a batch to its commit.
     pub commit_latency: Arc<Histogram>,
 }
@@ -192,6 +197,10 @@ pub struct Core {
     pub groups: Arc<Groups<Core>>,
     /// Syncs the logs of those groups.
     pub shared_wal: Arc<SharedWal>,
+    /// How much more data this server can take, for all of those groups.
+    pub space: Arc<Space>,
+    /// How much more this group's leader may write.
+    pub write_budget: Arc<WriteBudget>,
     /// What runs; none before the start and after the end.
     pub workers: Mutex<Option<Workers>>,
     /// The locked data directory.
@@ -222,6 +231,8 @@ pub struct Core {
     pub reads: ReadQueue,
     /// Takes snapshots.
     pub snapshots: Snapshots,
+    /// Giving disk space back.
+    pub reclaiming: Reclaiming,
     /// When the cluster was last backed up.
     pub last_backup: LastBackup,
     /// The configured servers that belong to other clusters.
@@ -315,16 +326,18 @@ impl Core {
     pub async fn open_log(&self) -> Result<LogStore, Failure> {
         let (directory, pace) = (self.data.lock().log_dir(0), self.applier.pace.clone());
         let options = LogOptions::sized(&self.config.name, 0, self.config.log_bytes);
+        let volume = self.config.data_dir.clone();
+        let fit = move |options: LogOptions| options.fitted(Room::at(&volume));
         if self.config.group.is_some() {
             let shares = self.reader.as_ref().map_or(1, KvReader::shares);
             // Its files are seldom synced, so it does not matter that they grow.
             let options =
                 LogOptions { prefill_bytes: 0, cache_bytes: options.cache_bytes / shares as usize, ..options };
             let shared_wal = self.shared_wal.clone();
-            return blocking(move || LogStore::open_on(&directory, options, shared_wal.for_log()?, pace)).await;
+            return blocking(move || LogStore::open_on(&directory, fit(options), shared_wal.for_log()?, pace)).await;
         }
         match &self.surroundings {
-            None => blocking(move || LogStore::open(&directory, options)).await,
+            None => blocking(move || LogStore::open(&directory, fit(options))).await,
             Some(around) => LogStore::open_on(&directory, options, around.disk.clone(), pace),
         }
     }

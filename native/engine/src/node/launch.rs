@@ -48,6 +48,7 @@ use crate::node::tasks::bootstrap;
 use crate::node::tasks::forming;
 use crate::node::tasks::peer_validation::IncarnationValidator;
 use crate::node::tasks::reads;
+use crate::node::tasks::reclaiming::leftovers;
 use crate::node::tasks::service::{self, NodeService};
 use crate::runtime::chance::random_u64;
 use crate::runtime::delays::Pace;
@@ -147,10 +148,16 @@ pub fn open(
     }
     let mut data = DataDir::open_on(disk.clone(), &config.data_dir, &config.name)?;
     kind::check(&mut data, &machine, &config)?;
+    if config.group.is_none() {
+        leftovers::remove_before_start(&config.data_dir);
+    }
     let identity = identify(&mut data, &config, &within)?;
     let snapshots = SnapshotDir::open_on(disk, &data.snapshots_dir(0))?.keeping(config.keep_history);
+    // All of it, until `history::retention` has had a look.
+    snapshots.retain((config.history_retention_ms > 0).then_some(0));
     let bounds = surroundings.as_ref().map(|around| around.host_bounds).unwrap_or_default();
     let (machine, sides) = open_machine(machine, &data, &config, bounds, shares)?;
+    sides.reader.iter().for_each(|store| store.wait_for_room_in(&config.data_dir));
     let (applier, shared) =
         open_applier(machine, &snapshots, &identity, observer, pace, Links::new(config.partitions.clone()))?;
     if data.recovery().is_some() {
@@ -279,6 +286,8 @@ fn assemble(
             Within::Process | Within::Runtime(_) => Arc::default(),
         },
         shared_wal: within.shared_wal(&config),
+        space: node.as_ref().map_or_else(Arc::default, |node| node.space.clone()),
+        write_budget: Arc::default(),
         workers: Mutex::new(None),
         own_session: OwnSession::new(config.session_ms, config.pause_ms),
         config,
@@ -290,6 +299,7 @@ fn assemble(
         requests: Requests::default(),
         problems: shared.problems.clone(),
         snapshots: Snapshots::new(snapshots, shared.clone(), possible),
+        reclaiming: Default::default(),
         applier: shared,
         observer,
         leadership: watch::channel(View::default()).0,

@@ -25,6 +25,7 @@ use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::applier;
 use crate::node::apply::conflict;
 use crate::node::core::{Core, Running};
+use crate::node::history::retention;
 use crate::node::state::messages::{Change, JOIN, encode};
 use crate::node::state::observer::Role;
 use crate::node::state::problems::Problem;
@@ -48,10 +49,12 @@ use crate::node::tasks::membership::departure::Departure;
 use crate::node::tasks::membership::{self, read_replica, replica_registry};
 use crate::node::tasks::proposer;
 use crate::node::tasks::reads;
+use crate::node::tasks::reclaiming::{self, last_resort};
 use crate::node::tasks::relays;
 use crate::node::tasks::removal_check;
 use crate::node::tasks::replication_lag;
 use crate::node::tasks::resources;
+use crate::node::tasks::room_check;
 use crate::node::tasks::single_voter;
 use crate::node::tasks::step_down;
 use crate::node::tasks::tokens;
@@ -111,6 +114,8 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
             tokens::run(&core).boxed(),
             zones::run(&core).boxed(),
             last_backup::run(&core).boxed(),
+            retention::run(&core).boxed(),
+            reclaiming::run(&core).boxed(),
             carry(&core).boxed(),
         ]);
         tokio::select! {
@@ -149,7 +154,7 @@ async fn carry(core: &Core) {
     }
 }
 
-/// Finds a cluster and serves it; a consensus core that stops by itself is started again.
+/// Finds a cluster and serves it, except during a [`last_resort`].
 async fn live(core: Arc<Core>, parts: &Parts) {
     while let Err(failure) = bootstrap::run(&core).await {
         if let Some(line) = core.problems.said.line("start", format!("The node cannot start: {failure}")) {
@@ -158,10 +163,26 @@ async fn live(core: Arc<Core>, parts: &Parts) {
         core.problems.set(Problem::Bootstrap, failure);
         tokio::time::sleep(RESTART).await;
     }
+    loop {
+        let (what, done) = tokio::select! {
+            biased;
+            () = keep_serving(&core, parts) => return,
+            order = core.reclaiming.next_order() => order,
+        };
+        stop(&core).await;
+        let outcome = last_resort::carry_out(&core, what).boxed().await;
+        stop(&core).await;
+        // Nobody waits for it if the node is closing.
+        drop(done.send(outcome));
+    }
+}
+
+/// A consensus core that stops by itself is started again.
+async fn keep_serving(core: &Arc<Core>, parts: &Parts) {
     let mut wait = RESTART;
     loop {
         let begun = Instant::now();
-        match serve(&core, parts).await {
+        match serve(core, parts).await {
             Ok(()) => return,
             Err(failure) => {
                 let panicked = failure.code == Code::Internal;
@@ -174,11 +195,11 @@ async fn live(core: Arc<Core>, parts: &Parts) {
                 }
                 core.problems.set(Problem::Consensus, failure);
                 if panicked {
-                    close_pending(&core);
+                    close_pending(core);
                 }
             }
         }
-        stop(&core).await;
+        stop(core).await;
         if begun.elapsed() >= LASTED {
             wait = RESTART;
         }
@@ -234,6 +255,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(bottleneck::run(core, raft).boxed(), "The speed check ended."),
         ends(replication_lag::run(core, raft).boxed(), "The replication check ended."),
         ends(step_down::without_quorum(core, raft).boxed(), "The quorum check ended."),
+        ends(room_check::run(core, raft).boxed(), "The check for disk space ended."),
         ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The host monitor ended."),
     ])
 }
@@ -289,6 +311,7 @@ async fn open_log(core: &Arc<Core>) -> Result<LogStore, Failure> {
     if let Some(applied) = apart {
         conflict::drop_entries(&mut log, applied).await?;
     }
+    core.applier.hand_over_committed(&mut log).await;
     Ok(log)
 }
 

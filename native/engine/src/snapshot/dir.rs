@@ -1,16 +1,19 @@
 //! The directory of snapshots: keeps the current one and replaces it atomically.
 //!
 //! Of older ones only the header stays, as a *mark*: with its bookkeeping the log can be read from there on
-//! ([`crate::node::apply::history`]). With [`SnapshotDir::keeping`] some stay whole, to show former states.
+//! ([`crate::node::apply::history`]). With [`SnapshotDir::keeping`] and [`SnapshotDir::retain`] some stay whole, to show
+//! former states.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use super::scratch::{Scratch, remove_tree};
 use super::temporary::{Temporary, remove};
 use super::{OpenSnapshot, SnapshotFile, format};
 use crate::base::error::{Code, Failure};
@@ -19,6 +22,7 @@ use crate::base::planted::{self, Defect};
 use crate::raft_types::{LogId, SnapshotMeta};
 use crate::runtime::disk::{Disk, OsDisk};
 use crate::runtime::durable::make_dir;
+use crate::runtime::room;
 
 const SUFFIX: &str = ".snap";
 const TEMPORARY: &str = ".tmp";
@@ -26,6 +30,8 @@ const SET_ASIDE: &str = ".corrupt";
 const MARK: &str = ".mark";
 /// How many marks, or older snapshots, there are at most.
 const OLDER_MAX: usize = 8;
+/// How long a snapshot that had no room is remembered. The leader sends it again sooner.
+const LACK_MEMORY: Duration = Duration::from_secs(20);
 
 /// The snapshots of one group. Clones share them.
 #[derive(Clone)]
@@ -40,10 +46,18 @@ struct Inner {
     next: AtomicU64,
     /// For how many commands before the current snapshot there must be an older one.
     history: AtomicU64,
+    /// The last log entry that `history` does not need.
+    purgeable: AtomicU64,
+    /// See [`SnapshotDir::retain`]; the maximum for none.
+    retained: AtomicU64,
+    /// The first log entry that each [`Scratch`] needs.
+    scratches: Mutex<Vec<Weak<AtomicU64>>>,
     /// Index of the first entry in the log: marks are of no use before it.
     log_begins: AtomicU64,
     state: Mutex<State>,
     meter: Meter,
+    /// Why, and when, an incoming snapshot was last abandoned for lack of room.
+    lack: Mutex<Option<(Failure, Instant)>>,
 }
 
 /// An older snapshot, or what is left of one.
@@ -61,16 +75,14 @@ struct State {
     current: Option<Option<OpenSnapshot>>,
     /// Files that were received but not adopted, with weak handles that tell whether they are still in use.
     received: Vec<(PathBuf, Weak<File>)>,
-    /// The last log entry that can be purged without losing history that must be kept.
-    purgeable: u64,
 }
 
 /// What stays besides the current snapshot.
 struct Kept {
     older: Vec<Older>,
-    /// Whether the older ones keep their states.
-    whole: bool,
-    /// See [`SnapshotDir::purgeable`].
+    /// The [`OpenSnapshot::next_log_index`] from which they keep their states.
+    whole_from: u64,
+    /// See [`Inner::purgeable`].
     purgeable: u64,
 }
 
@@ -85,12 +97,21 @@ impl SnapshotDir {
         let failed = |error: io::Error| Failure::io(format!("Opening the snapshots in {}", path.display()), &error);
         make_dir(disk.as_ref(), path).map_err(failed)?;
         for left_over in list(path, TEMPORARY).map_err(failed)? {
-            remove(disk.as_ref(), &left_over);
+            if left_over.is_dir() { remove_tree(&left_over) } else { remove(disk.as_ref(), &left_over) }
         }
-        let state = Mutex::new(State { purgeable: u64::MAX, ..State::default() });
-        let (history, log_begins, meter) = (AtomicU64::new(0), AtomicU64::new(0), Meter::default());
-        let inner =
-            Inner { path: path.to_path_buf(), disk, next: AtomicU64::new(1), history, log_begins, state, meter };
+        let inner = Inner {
+            path: path.to_path_buf(),
+            disk,
+            next: AtomicU64::new(1),
+            history: AtomicU64::new(0),
+            purgeable: AtomicU64::new(u64::MAX),
+            retained: AtomicU64::new(u64::MAX),
+            scratches: Mutex::default(),
+            log_begins: AtomicU64::new(0),
+            state: Mutex::default(),
+            meter: Meter::default(),
+            lack: Mutex::default(),
+        };
         Ok(SnapshotDir { inner: Arc::new(inner) })
     }
 
@@ -98,14 +119,46 @@ impl SnapshotDir {
     pub fn keeping(self, commands: u64) -> SnapshotDir {
         self.inner.history.store(commands, Ordering::Relaxed);
         if commands > 0 {
-            self.inner.state.lock().purgeable = self.kept(true).map_or(0, |kept| kept.purgeable);
+            self.inner.purgeable.store(self.kept(true).map_or(0, |kept| kept.purgeable), Ordering::Relaxed);
         }
         self
     }
 
-    /// The last log entry that can be purged without losing history that must be kept.
+    /// Keeps the snapshots whose [`OpenSnapshot::next_log_index`] is `from` or more, and the log since; 0 keeps the
+    /// whole log. Deletes those that no longer have a use.
+    pub fn retain(&self, from: Option<u64>) {
+        let state = self.inner.state.lock();
+        self.inner.retained.store(from.unwrap_or(u64::MAX), Ordering::Relaxed);
+        if let Some(Some(current)) = &state.current {
+            self.tidy(&current.file.path, true);
+        }
+    }
+
+    /// The last log entry that can be purged without losing history that must be kept; 0 if none can.
     pub fn purgeable(&self) -> u64 {
-        self.inner.state.lock().purgeable
+        let needed = match self.inner.retained.load(Ordering::Relaxed) {
+            u64::MAX => u64::MAX,
+            // The last entry of a snapshot has its time.
+            from => from.saturating_sub(1),
+        };
+        let scratches = self.inner.scratches.lock();
+        let firsts = scratches.iter().filter_map(Weak::upgrade).map(|first| first.load(Ordering::Relaxed));
+        let limit = firsts.chain([needed]).filter(|first| *first < u64::MAX).map(|first| first.saturating_sub(1));
+        limit.fold(self.inner.purgeable.load(Ordering::Relaxed), u64::min)
+    }
+
+    /// A temporary directory for a former state. At first it needs the whole log.
+    pub fn scratch(&self) -> Scratch {
+        let (number, first_needed) = (self.inner.next.fetch_add(1, Ordering::Relaxed), Arc::default());
+        let mut scratches = self.inner.scratches.lock();
+        scratches.retain(|scratch| scratch.strong_count() > 0);
+        scratches.push(Arc::downgrade(&first_needed));
+        Scratch { path: self.inner.path.join(format!("export-{number}{TEMPORARY}")), first_needed }
+    }
+
+    /// Whether a [`Scratch`] exists.
+    pub fn has_scratch(&self) -> bool {
+        self.inner.scratches.lock().iter().any(|scratch| scratch.strong_count() > 0)
     }
 
     /// The progress of the snapshot that is being taken.
@@ -151,6 +204,34 @@ impl SnapshotDir {
         let replaced = self.put_in_place(snapshot, false, |current, new| current > new)?;
         self.inner.state.lock().received.retain(|(path, _)| *path != received);
         Ok(replaced)
+    }
+
+    /// Deletes every snapshot and mark. The caller must have the state elsewhere. Fails with `Io`.
+    pub(crate) fn delete_all(&self) -> Result<(), Failure> {
+        let (Inner { path, disk, .. }, mut state) = (self.inner.as_ref(), self.inner.state.lock());
+        let failed = |error| Failure::io(format!("Deleting the snapshots in {}", path.display()), &error);
+        // This closes the current one, whose space is not free before.
+        state.current = None;
+        for suffix in [MARK, SUFFIX] {
+            list(path, suffix).and_then(|files| files.iter().try_for_each(|file| disk.remove(file))).map_err(failed)?;
+        }
+        disk.sync_dir(path).map_err(failed)
+    }
+
+    /// Fails with `Io` unless `bytes` more fit on the disk; see [`room::check`].
+    pub(crate) fn check_room(&self, bytes: u64, doing: &str) -> Result<(), Failure> {
+        room::check(&self.inner.path, bytes, doing)
+    }
+
+    /// [`SnapshotDir::check_room`] for the next `bytes` of an incoming snapshot.
+    pub(super) fn check_room_to_receive(&self, bytes: u64) -> Result<(), Failure> {
+        let checked = self.check_room(bytes, "Receiving the next part of a snapshot");
+        checked.inspect_err(|lack| *self.inner.lack.lock() = Some((lack.clone(), Instant::now())))
+    }
+
+    /// The failure of an incoming snapshot that has lately had no room.
+    pub(crate) fn lack_of_room(&self) -> Option<Failure> {
+        self.inner.lack.lock().clone().filter(|(_, at)| at.elapsed() < LACK_MEMORY).map(|(lack, _)| lack)
     }
 
     /// Creates a temporary file for a snapshot. Fails with `Io`.
@@ -204,14 +285,8 @@ impl SnapshotDir {
         }
         snapshot.file.path = path;
         state.current = Some(Some(snapshot.clone()));
-        match self.kept(right) {
-            Ok(kept) => {
-                state.purgeable = kept.purgeable;
-                self.tidy(&snapshot.file.path, &kept);
-            }
-            // The next snapshot deletes the old ones.
-            Err(failure) => tracing::warn!(target: "quorate::snapshot", "{failure}"),
-        }
+        *self.inner.lack.lock() = None;
+        self.tidy(&snapshot.file.path, right);
         Ok(snapshot)
     }
 
@@ -222,27 +297,38 @@ impl SnapshotDir {
         let mut older = self.older()?;
         let newest = older.pop().map_or(0, |newest| newest.head.index);
         older.retain(|older| older.head.next_log_index() >= begins);
-        let whole = right && history > 0;
+        let mut whole_from = if right { self.inner.retained.load(Ordering::Relaxed) } else { u64::MAX };
         let mut purgeable = if history == 0 { u64::MAX } else { 0 };
-        if whole {
+        if right && history > 0 {
             let horizon = newest.saturating_sub(history);
-            let base = older.iter().rposition(|older| older.whole && older.head.index <= horizon);
-            if let Some(base) = base {
-                purgeable = older[base].head.meta.last_log_id.map_or(0, |log_id| log_id.index);
-                older.drain(..base);
+            if let Some(base) = older.iter().rfind(|older| older.whole && older.head.index <= horizon) {
+                purgeable = base.head.meta.last_log_id.map_or(0, |log_id| log_id.index);
+                let first = base.head.next_log_index().min(whole_from);
+                older.retain(|older| older.head.next_log_index() >= first);
             }
+            whole_from = 0;
         }
+        let mut whole = older.split_off(older.partition_point(|older| older.head.next_log_index() < whole_from));
         thin(&mut older);
-        Ok(Kept { older, whole, purgeable })
+        thin(&mut whole);
+        older.append(&mut whole);
+        Ok(Kept { older, whole_from, purgeable })
     }
 
-    /// Deletes what is neither `current` nor `result_cache`.
-    fn tidy(&self, current: &Path, kept: &Kept) {
+    /// Deletes what is neither `current` nor [`SnapshotDir::kept`].
+    fn tidy(&self, current: &Path, right: bool) {
+        let kept = match self.kept(right) {
+            Ok(kept) => kept,
+            // The next snapshot deletes the old ones.
+            Err(failure) => return tracing::warn!(target: "quorate::snapshot", "{failure}"),
+        };
+        self.inner.purgeable.store(kept.purgeable, Ordering::Relaxed);
         // Listed before there are new marks.
         let all = [SUFFIX, MARK].map(|suffix| list(&self.inner.path, suffix).unwrap_or_default()).concat();
         for path in all {
             let older = kept.older.iter().find(|older| older.head.file.path == path);
-            if path == current || older.is_some_and(|older| kept.whole || !older.whole) {
+            let stays = |older: &Older| !older.whole || older.head.next_log_index() >= kept.whole_from;
+            if path == current || older.is_some_and(stays) {
                 continue;
             }
             if let Some(older) = older

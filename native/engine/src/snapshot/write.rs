@@ -10,6 +10,7 @@ use crate::base::error::Failure;
 use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::base::meter::Meter;
 use crate::raft_types::SnapshotMeta;
+use crate::runtime::pipe::PipeWriter;
 
 impl SnapshotDir {
     /// Begins a snapshot of the state at the user-visible `index`, with the bookkeeping `notes`. Fails with `Io`.
@@ -19,7 +20,7 @@ impl SnapshotDir {
         index: u64,
         notes: &[(Vec<u8>, Vec<u8>)],
     ) -> Result<SnapshotWriter, Failure> {
-        SnapshotWriter::new(self.clone(), self.temporary("taken")?, meta, index, notes)
+        SnapshotWriter::new(Target::File(self.clone(), self.temporary("taken")?), meta, index, notes)
     }
 
     /// Begins to receive a snapshot from another node. Deletes earlier ones that were received but never adopted, if
@@ -32,55 +33,87 @@ impl SnapshotDir {
 
 /// Writes a snapshot's payload. If dropped before [`SnapshotWriter::finish`], it leaves nothing behind.
 pub struct SnapshotWriter {
-    dir: SnapshotDir,
-    temporary: Temporary,
+    target: Target,
     chunk: Vec<u8>,
     chunks: u64,
     total: u64,
 }
 
+enum Target {
+    File(SnapshotDir, Temporary),
+    Pipe(PipeWriter),
+}
+
+impl Target {
+    fn write(&mut self, data: &[u8]) -> Result<(), Failure> {
+        match self {
+            Target::File(dir, temporary) => {
+                // A snapshot of less than a chunk is always tried.
+                if data.len() >= SNAPSHOT_CHUNK_BYTES {
+                    dir.check_room(data.len() as u64, "Writing the next part of a snapshot")?;
+                }
+                temporary.write(data)
+            }
+            Target::Pipe(pipe) => pipe.write_all(data).map_err(|error| Failure::io("Sending a backup", &error)),
+        }
+    }
+}
+
 impl SnapshotWriter {
-    fn new(
-        dir: SnapshotDir,
-        mut temporary: Temporary,
+    /// As [`SnapshotDir::create`], but the bytes of the file go to `pipe`. Complete it with
+    /// [`SnapshotWriter::finish_apart`].
+    pub(crate) fn piped(
+        pipe: PipeWriter,
         meta: &SnapshotMeta,
         index: u64,
         notes: &[(Vec<u8>, Vec<u8>)],
     ) -> Result<SnapshotWriter, Failure> {
-        temporary.write(&format::encode_header(meta, index, notes)?)?;
+        SnapshotWriter::new(Target::Pipe(pipe), meta, index, notes)
+    }
+
+    fn new(
+        mut target: Target,
+        meta: &SnapshotMeta,
+        index: u64,
+        notes: &[(Vec<u8>, Vec<u8>)],
+    ) -> Result<SnapshotWriter, Failure> {
+        target.write(&format::encode_header(meta, index, notes)?)?;
         let chunk = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES);
-        Ok(SnapshotWriter { dir, temporary, chunk, chunks: 0, total: 0 })
+        Ok(SnapshotWriter { target, chunk, chunks: 0, total: 0 })
     }
 
     /// Makes the snapshot durable and current. If a newer one came meanwhile, this one is only readable through the
     /// return value. Fails with `Io`; then the previous snapshot is still the current one.
     pub fn finish(mut self) -> Result<OpenSnapshot, Failure> {
         self.put_end()?;
-        let snapshot = format::open(self.temporary.sync()?)?;
-        let snapshot = self.dir.install(snapshot)?;
-        self.temporary.keep();
+        let Target::File(dir, temporary) = self.target else {
+            return Err(Failure::internal("A piped snapshot has no file."));
+        };
+        let snapshot = dir.install(format::open(temporary.sync()?)?)?;
+        temporary.keep();
         Ok(snapshot)
     }
 
     /// Completes the file and returns its path; it is neither durable nor current. The caller deletes it, or else the node's next start.
-    /// Fails with `Io`.
+    /// The path is empty if it was piped. Fails with `Io`.
     pub fn finish_apart(mut self) -> Result<PathBuf, Failure> {
         self.put_end()?;
-        let path = self.temporary.path().to_owned();
-        self.temporary.keep();
+        let Target::File(_, temporary) = self.target else { return Ok(PathBuf::new()) };
+        let path = temporary.path().to_owned();
+        temporary.keep();
         Ok(path)
     }
 
     fn put_end(&mut self) -> Result<(), Failure> {
         self.put_chunk()?;
-        self.temporary.write(&format::encode_end(self.chunks, self.total))
+        self.target.write(&format::encode_end(self.chunks, self.total))
     }
 
     fn put_chunk(&mut self) -> Result<(), Failure> {
         if self.chunk.is_empty() {
             return Ok(());
         }
-        self.temporary.write(&format::encode_chunk(self.chunks, &self.chunk))?;
+        self.target.write(&format::encode_chunk(self.chunks, &self.chunk))?;
         self.chunks += 1;
         self.total += self.chunk.len() as u64;
         self.chunk.clear();
@@ -118,6 +151,9 @@ impl IncomingSnapshot {
 
     /// Adds `data`, the next bytes of the file. Fails with `Io`.
     pub fn write_chunk(&mut self, data: &[u8]) -> Result<(), Failure> {
+        if data.len() >= SNAPSHOT_CHUNK_BYTES {
+            self.dir.check_room_to_receive(data.len() as u64)?;
+        }
         self.temporary.write(data)
     }
 

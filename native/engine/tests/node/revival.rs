@@ -210,6 +210,10 @@ fn a_key_value_store_that_sled_cannot_close_any_more_is_built_anew() {
     put("small", 1);
     crate::support::block_on(node.snapshot(LONG)).unwrap();
     std::fs::remove_dir_all(group.join("state/blobs")).unwrap();
+    // Only long keys make pages so large that they need blob files.
+    let long = |first: u8| Txn::put(vec![b'A' + first; 60_000], "").writes;
+    let command = Txn { writes: (0..24).flat_map(long).collect(), ..Txn::default() }.encode().unwrap();
+    crate::support::block_on(node.write(command.into(), LONG)).unwrap();
     put("large", 900_000);
     eventually("the report", || node.report().problem.is_some());
     eventually("the end of it", || node.report().problem.is_none());
@@ -220,6 +224,6 @@ fn a_key_value_store_that_sled_cannot_close_any_more_is_built_anew() {
         assert_eq!(GetAnswer::decode(answer).unwrap().found.unwrap().value.len(), bytes);
     }
     let names = std::fs::read_dir(&group).unwrap().map(|item| item.unwrap().file_name().into_string().unwrap());
-    assert_eq!(names.filter(|name| name.starts_with("state.corrupt-")).count(), 1);
+    assert_eq!(names.filter(|name| name.starts_with("state.")).count(), 0, "It was not damaged, so no copy stays.");
     node.close();
 }

@@ -40,4 +40,5 @@ mod writer;
 
 pub use offline::OfflineLog;
 pub use options::{LogOptions, LogStats};
+pub(crate) use release::{closed_bytes, delete_spare_files};
 pub use store::{Extent, LogStore};

@@ -203,7 +203,7 @@ fn is_not_direct(error: &io::Error) -> bool {
 }
 
 fn is_full(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::StorageFull
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// The system's error behind one of raft-engine, if there is one. It asks to try again only after a full disk (`SinglePipe::append`).

@@ -2,6 +2,7 @@
 
 use crate::base::limits::LOG_CACHE_BYTES;
 use crate::config::LOG_BYTES;
+use crate::runtime::room::Room;
 
 /// More would delay the first start.
 const PREFILL_BYTES_MAX: u64 = 48 << 20;
@@ -49,6 +50,20 @@ impl LogOptions {
             prefill_bytes: (bytes / 8 * 3).min(PREFILL_BYTES_MAX),
             verify_bytes: (bytes * 2).min(VERIFY_BYTES_MAX),
             cache_bytes: LOG_CACHE_BYTES,
+        }
+    }
+
+    /// This layout for a disk with `room`. A tiny one gets smaller files, because only whole files are given back, and
+    /// a nearly full one gets no spare files.
+    pub(crate) fn fitted(self, room: Option<Room>) -> LogOptions {
+        let Some(room) = room else { return self };
+        let tiny = LogOptions::sized("", 0, room.total / 4);
+        let prefill_bytes = self.prefill_bytes.min(tiny.prefill_bytes);
+        LogOptions {
+            file_bytes: self.file_bytes.min(tiny.file_bytes),
+            purge_bytes: self.purge_bytes.min(tiny.purge_bytes),
+            prefill_bytes: if room.fits(4 * prefill_bytes) { prefill_bytes } else { 0 },
+            ..self
         }
     }
 }

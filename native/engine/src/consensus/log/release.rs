@@ -3,8 +3,8 @@
 //! raft-engine keeps them open for reuse, and has no call to delete them early. It never reads them again, so they are
 //! unlinked and truncated here; `on_disk` substitutes a new file when raft-engine wants to reuse one.
 
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use super::files::append_seq;
 use super::scan;
@@ -20,6 +20,29 @@ pub(super) fn delete_before(disk: &dyn Disk, dir: &Path, first_live: u64) -> Res
     dead.retain(|path| append_seq(path).is_some_and(|seq| seq < first_live));
     let deleted = dead.chunks(OPEN_FILES_MAX).try_for_each(|paths| delete(disk, dir, paths));
     deleted.map_err(|error| Failure::io(format!("Deleting purged log files in {}", dir.display()), &error))
+}
+
+/// The size of the log files in `dir`, without the one that is being written. Fails with `Io`.
+pub fn closed_bytes(dir: &Path) -> Result<u64, Failure> {
+    let mut files = scan::list(dir)?.live;
+    files.pop();
+    // A file may be released meanwhile.
+    Ok(files.iter().filter_map(|path| path.metadata().ok()).map(|file| file.len()).sum())
+}
+
+/// Deletes the files that the closed log in `dir` has filled for later use. Fails with `Io`.
+pub fn delete_spare_files(dir: &Path) -> Result<(), Failure> {
+    let delete = || {
+        fs::read_dir(dir)?.try_for_each(|entry| {
+            let path = entry?.path();
+            if path.extension().is_some_and(|extension| extension == "reserved") {
+                fs::remove_file(path)
+            } else {
+                Ok(())
+            }
+        })
+    };
+    delete().map_err(|error| Failure::io(format!("Deleting spare log files in {}", dir.display()), &error))
 }
 
 fn delete(disk: &dyn Disk, dir: &Path, paths: &[PathBuf]) -> io::Result<()> {

@@ -11,10 +11,13 @@ use crate::kv::record::{EXPIRY, Meta, key_in};
 use crate::kv::snapshot::{Loaded, PayloadReader};
 use crate::kv::state::layers::Layers;
 use crate::kv::state::shared::Mode;
-use crate::kv::storage::Store;
+use crate::kv::storage::{Store, room_for};
+use crate::runtime::room;
 
 /// A larger store is deleted before the snapshot is loaded, so that the disk need not hold both.
 const KEPT_BYTES_MAX: u64 = 16 << 20;
+/// The free space is checked each time that this much has been loaded.
+const CHECKED_BYTES: u64 = 1 << 20;
 
 impl KvMachine {
     /// See [`crate::base::machine::StateMachine::install`]. Reads fail with `Unavailable` meanwhile; running snapshots fail; every
@@ -36,6 +39,7 @@ impl KvMachine {
         let notes: Vec<Note> = notes.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
         // The writer waits meanwhile, and then finds nothing to write.
         self.behind.clone().replace(|store| self.load(store, index, &mut payload, &notes))?;
+        *self.shared.lack_of_room.lock() = None;
         self.load_caches()?;
         let mut visible = self.shared.visible.write();
         self.behind.check()?;
@@ -63,12 +67,18 @@ impl KvMachine {
             store.delete_retired();
         }
         let (mut draft, mut meta) = (store.draft()?, Meta { revision: index, ..Meta::default() });
+        let mut checked = 0;
         while let Some(Loaded { space, key, stored }) = payload.next(meta.entries)? {
             if space != EXPIRY {
                 check_key(&key)?;
             }
             let key = key_in(space, &key);
             meta.enter(&key, &stored);
+            if meta.bytes >= checked + CHECKED_BYTES {
+                let bytes = room_for(store.storage(), meta.bytes - std::mem::replace(&mut checked, meta.bytes));
+                room::check(&self.dir, bytes, "Loading the next part of a snapshot")
+                    .inspect_err(|lack| *self.shared.lack_of_room.lock() = Some(lack.clone()))?;
+            }
             draft.push((key.into(), Some(stored.into())))?;
         }
         self.notes.clear();

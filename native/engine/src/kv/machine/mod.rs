@@ -117,7 +117,7 @@ impl KvMachine {
         let mut visible = self.shared.visible.write();
         // If the writer fails from here on, it sets the mode after this call has.
         self.behind.check()?;
-        self.shared.undo.record(&effects.before);
+        self.shared.undo.record(&effects.before, &self.dir);
         let fill = visible.layers.fill();
         visible.layers.enter(effects.changed.drain(..), &effects.before, meta);
         let filled = visible.layers.fill();
@@ -177,6 +177,7 @@ impl StateMachine for KvMachine {
     fn apply(&mut self, commands: &[Committed], notes: &[Note]) -> Result<Applied, Failure> {
         self.guarded(|machine| match (commands, notes) {
             ([], []) => Ok(Applied::Now(Vec::new())),
+            _ if machine.behind.is_out_of_room() => Ok(Applied::Full),
             _ => machine.apply_all(commands, notes),
         })
     }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::KvMachine;
 use crate::base::error::Failure;
@@ -14,7 +15,7 @@ use crate::kv::record::{NOTE, NOTE_END, TOTAL, TOTAL_END, fingerprint};
 use crate::kv::state::behind::{Behind, Drive};
 use crate::kv::state::coordination::Coordination;
 use crate::kv::state::layers::Layers;
-use crate::kv::state::shared::{Mode, View};
+use crate::kv::state::shared::{Discard, Mode, View};
 use crate::kv::storage::recover::{self, Recovered};
 use crate::kv::storage::{Check, Reader, StoreOptions};
 use crate::runtime::chance::is_inline;
@@ -138,6 +139,15 @@ pub struct KvReviver {
 impl Reviver for KvReviver {
     fn revive(&mut self) -> Result<Box<dyn StateMachine>, Failure> {
         self.reader.shared.visible.write().mode = Mode::Broken("it is being reopened.".into());
+        let discard = self.reader.shared.discard.lock().upgrade();
+        if let Some(discard) = discard {
+            if !discard.is_done() {
+                recover::delete(&self.dir)?;
+                *self.reader.shared.lack_of_room.lock() = None;
+                discard.done.store(true, Ordering::Release);
+            }
+            return Err(Discard::failure());
+        }
         let options = StoreOptions { storage: Some(self.reader.usage().storage), shares: self.reader.shares() };
         // The failure may have been damage that a quick check overlooks.
         let recovered = recover::open(&self.dir, options, Check::Full, Caches::load)?;

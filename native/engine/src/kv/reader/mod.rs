@@ -3,6 +3,7 @@
 mod counts;
 mod cursors;
 mod export;
+mod room;
 mod splits;
 mod transactions;
 mod watches;
@@ -78,6 +79,11 @@ impl KvReader {
         *self.shared.usage.lock()
     }
 
+    /// The size of the applied changes that are not in the storage yet. May wait for the disk.
+    pub(crate) fn unwritten_bytes(&self) -> u64 {
+        self.shared.visible.read().layers.bytes() as u64
+    }
+
     /// Rewrites this replica's files without the deleted and overwritten records, while reads and writes go on. Then
     /// calls `done`, which must not block or call this store. The store also compacts itself after large deletions.
     ///
@@ -98,6 +104,11 @@ impl KvReader {
     pub(crate) fn set_shares(&self, shares: u64) {
         self.shared.shares.store(shares, Ordering::Relaxed);
         self.watches.lock().history.set_shares(shares as usize);
+    }
+
+    /// Shrinks the watch history if other stores need their share of the memory budget.
+    pub(crate) fn trim_history(&self) {
+        self.watches.lock().history.evict();
     }
 
     fn writer(&self) -> Option<Arc<Behind>> {

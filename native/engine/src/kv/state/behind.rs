@@ -20,11 +20,15 @@ use crate::base::limits::COMPACTION_REQUESTS_MAX;
 use crate::base::machine::Alarm;
 use crate::kv::storage::{Closing, Store};
 use crate::runtime::panics::{self, Panic};
+use crate::runtime::room::Room;
 
 /// After each part of a layer the writer pauses this many times as long as the write took: applying has priority.
 const PAUSE_SHARE: u32 = 4;
 /// How long dropping the machine waits for the last layer.
 const STOP_PATIENCE: Duration = Duration::from_secs(3);
+
+/// How often a layer that has no room on the disk is tried again.
+const ROOM_POLL: Duration = Duration::from_millis(200);
 
 /// When layers are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +80,8 @@ struct State {
     next_step: Option<Instant>,
     compacting: bool,
     checks: Checks,
+    /// When to try the sealed layer again, while the disk has no room for it.
+    retry: Option<Instant>,
     ended: bool,
     /// How many callers wait for the store.
     awaited: usize,
@@ -132,10 +138,23 @@ impl Behind {
         }
     }
 
-    /// Waits until there is room for more changes. Fails when the writer has failed.
+    /// Whether nothing can be applied until the disk has room. If so, it returns after a pause.
+    pub fn is_out_of_room(&self) -> bool {
+        if self.shared.lack_of_room.lock().is_none() {
+            return false;
+        }
+        let mut state = self.state.lock();
+        let blocked = state.retry.is_some() && self.fill() == Fill::Full;
+        if blocked {
+            self.news.wait_for(&mut state, ROOM_POLL);
+        }
+        blocked
+    }
+
+    /// Waits until there is room for more changes, unless the disk has none. Fails when the writer has failed.
     pub fn await_room(&self) -> Result<(), Failure> {
         let mut state = self.state.lock();
-        while !state.ended && self.failed.get().is_none() && self.fill() == Fill::Full {
+        while !state.ended && state.retry.is_none() && self.failed.get().is_none() && self.fill() == Fill::Full {
             self.news.wait(&mut state);
         }
         drop(state);
@@ -253,7 +272,7 @@ impl Behind {
         loop {
             match self.write_layer(&mut *self.lock()?) {
                 Ok(true) => {}
-                Ok(false) => return Ok(()),
+                Ok(false) => return self.shared.lack_of_room.lock().clone().map_or(Ok(()), Err),
                 Err(failure) => {
                     // No retry: the storage may wait for ever for the failed write.
                     drop(self.failed.set(failure.clone()));
@@ -340,6 +359,7 @@ impl Behind {
                 Fill::Some => Some(*since.get_or_insert(now) + self.gathering()),
                 Fill::Half | Fill::Full => Some(now),
             };
+            let layer = state.retry.or(layer);
             let compaction = if state.compacting || state.requests.is_empty() { state.next_step } else { Some(now) };
             let check = state.checks.next_step(now);
             let due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
@@ -398,7 +418,8 @@ impl Behind {
         Ok(())
     }
 
-    fn fail(&self, failure: Failure) {
+    /// Breaks the machine.
+    pub fn fail(&self, failure: Failure) {
         // The flag before the mode: applying checks the flag with `visible` locked, and would otherwise show the
         // store again.
         let message = failure.message.clone();
@@ -424,14 +445,30 @@ impl Behind {
         self.news.notify_all();
     }
 
-    /// Seals, writes and settles one layer; false when there was none.
+    /// Seals, writes and settles one layer; false when there was none, or no room for it.
     fn write_layer(&self, Open { store, compactor }: &mut Open) -> Result<bool, Failure> {
-        let Some(layer) = self.seal() else { return Ok(false) };
+        let sealed = self.seal();
+        let lack = sealed.as_ref().and_then(|layer| self.check_room(layer).err());
+        let layer = sealed.filter(|_| lack.is_none());
+        self.state.lock().retry = lack.as_ref().map(|_| Instant::now() + ROOM_POLL);
+        *self.shared.lack_of_room.lock() = lack;
+        let Some(layer) = layer else {
+            self.news.notify_all();
+            return Ok(false);
+        };
         store.write(&layer.changes(), &layer.meta, &mut |took| self.pause(took * PAUSE_SHARE))?;
         self.settle(&layer);
         compactor.changed(store);
         self.schedule(compactor);
         Ok(true)
+    }
+
+    /// An engine that meets a full disk must be reopened, and serves no reads meanwhile. Half of the spare is the
+    /// store's, since it must be able to take deletes.
+    fn check_room(&self, layer: &Layer) -> Result<(), Failure> {
+        let Some(room) = self.shared.volume.get().and_then(|dir| Room::at(dir)) else { return Ok(()) };
+        let doing = "No space left on the disk: storing the latest changes";
+        room.after_deleting(room.spare() / 2).check(2 * layer.bytes() as u64, doing)
     }
 
     /// Pauses between two parts of a layer, unless the next layer is filling up or somebody waits for this one.

@@ -10,11 +10,14 @@ use std::time::Duration;
 
 use super::slots::Slots;
 use crate::base::limits::{UNWRITTEN_BYTES_MAX, UNWRITTEN_KEYS_MAX};
+use crate::base::memory::{Claim, UNWRITTEN};
 use crate::kv::record::{DATA, Meta, SharedBytes};
 use crate::kv::storage::{Change, Order};
 
 /// Memory used by a slot besides its bytes.
 const OVERHEAD_BYTES: usize = 192;
+/// Each layer costs several syncs, so no memory budget makes it smaller than this.
+const LAYER_BYTES_MIN: usize = 256 << 10;
 
 /// How long a layer that is less than half full collects changes, so that repeated writes of a key become one.
 const GATHERING: Duration = Duration::from_secs(1);
@@ -31,6 +34,9 @@ pub struct Layer {
     pub meta: Meta,
     calls: u64,
     bytes: usize,
+    /// Set by each call, so that the fill never changes without the writer being told.
+    bytes_max: usize,
+    claim: Claim<UNWRITTEN>,
     /// Writes of users' keys that a later one has replaced.
     spared: u32,
     /// Keys that do not exist below this layer, so deleting them needs no tombstone. Most locks and jobs end here.
@@ -38,6 +44,11 @@ pub struct Layer {
 }
 
 impl Layer {
+    /// The memory that it takes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// All changes, sorted by key.
     pub fn changes(&self) -> Vec<Change> {
         self.slots.iter().map(|(key, stored)| (key.clone(), stored.clone())).collect()
@@ -61,7 +72,7 @@ impl Layer {
 
     fn fill(&self) -> Fill {
         let reached =
-            |share: usize| self.slots.len() >= UNWRITTEN_KEYS_MAX / share || self.bytes >= UNWRITTEN_BYTES_MAX / share;
+            |share: usize| self.slots.len() >= UNWRITTEN_KEYS_MAX / share || self.bytes >= self.bytes_max / share;
         match self.calls {
             0 => Fill::Empty,
             _ if reached(1) => Fill::Full,
@@ -98,6 +109,11 @@ impl Layers {
         self.fresh.fill()
     }
 
+    /// The size of the changes that are not in the storage yet.
+    pub fn bytes(&self) -> usize {
+        self.fresh.bytes + self.sealed.as_ref().map_or(0, |sealed| sealed.bytes)
+    }
+
     /// How long after its first change the fresh layer is written, unless it is half full before.
     pub fn gathering(&self) -> Duration {
         let spared = self.fresh.spared.min(self.fresh.slots.len() as u32);
@@ -118,6 +134,8 @@ impl Layers {
         }
         self.fresh.meta = meta;
         self.fresh.calls += 1;
+        self.fresh.claim.hold(self.fresh.bytes);
+        self.fresh.bytes_max = self.fresh.claim.allowance().clamp(LAYER_BYTES_MIN, UNWRITTEN_BYTES_MAX);
     }
 
     /// The layer to write to the storage, if there is one; later changes go to a new layer.

@@ -1,7 +1,8 @@
 //! State shared by the machine and its readers.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::{Mutex, RwLock};
 
@@ -120,6 +121,26 @@ pub struct Usage {
 /// A snapshot of the storage that [`Shared::end_walks`] can release.
 pub type Pin = Mutex<Snapshot>;
 
+/// A request to delete the store's files. While it exists, the store is not reopened.
+#[derive(Default)]
+pub struct Discard {
+    pub(in crate::kv) done: AtomicBool,
+}
+
+impl Discard {
+    /// Whether the files are gone.
+    pub fn is_done(&self) -> bool {
+        self.done.load(Ordering::Acquire)
+    }
+
+    pub(in crate::kv) fn failure() -> Failure {
+        Failure::new(
+            Code::Unavailable,
+            "The store is being rebuilt to free disk space; try again, or use another server.",
+        )
+    }
+}
+
 pub struct Shared {
     pub visible: RwLock<Visible>,
     /// Matches `visible` whenever that is readable, but can be read without waiting for that lock.
@@ -130,14 +151,29 @@ pub struct Shared {
     pub usage: Mutex<Usage>,
     /// See [`crate::kv::StoreOptions::shares`].
     pub shares: AtomicU64,
+    /// A directory on the store's disk, if its writer waits for room there.
+    pub volume: OnceLock<PathBuf>,
+    /// See [`crate::kv::KvReader::lack_of_room`].
+    pub lack_of_room: Mutex<Option<Failure>>,
+    pub discard: Mutex<Weak<Discard>>,
 }
 
 impl Shared {
     /// A store that is not open yet.
     pub fn new(shares: u64) -> Shared {
         let visible = Visible { db: None, layers: Layers::default(), mode: Mode::Closed, revision: 0, entries: 0 };
-        let (ownership, undo, pins, usage) = Default::default();
-        Shared { visible: RwLock::new(visible), ownership, undo, pins, usage, shares: shares.into() }
+        let (ownership, undo, pins, usage, volume, lack_of_room, discard) = Default::default();
+        Shared {
+            visible: RwLock::new(visible),
+            ownership,
+            undo,
+            pins,
+            usage,
+            shares: shares.into(),
+            volume,
+            lack_of_room,
+            discard,
+        }
     }
 
     pub fn shares(&self) -> u64 {

@@ -36,6 +36,11 @@ impl Drop for Files {
 impl Generation {
     /// Fails with `Locked`, `Corrupt`, `Io`; may panic.
     pub fn open(location: Location, shares: u64, check: Check) -> Result<(Generation, Meta), Failure> {
+        if location.storage == Storage::Sled {
+            let path = location.path();
+            super::sled::remove_unfinished(&path)
+                .map_err(|error| Failure::io(format!("Opening {}", path.display()), &error))?;
+        }
         let (engine, meta) = match location.storage {
             Storage::Sled => Sled::open(&location.path(), shares, check).map(boxed)?,
             Storage::Fjall => Fjall::open(&location.path(), shares, check).map(boxed)?,

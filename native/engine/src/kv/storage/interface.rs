@@ -29,6 +29,11 @@ pub trait Reader: Send + Sync {
 
     /// A snapshot of `from..end`, if the engine has snapshots. It keeps the engine's files open.
     fn snapshot(self: Arc<Self>, from: &[u8], end: &[u8]) -> Option<Snapshot>;
+
+    /// The disk space that the engine may take at any time, in the background, for what it has already stored.
+    fn backlog_bytes(&self) -> u64 {
+        0
+    }
 }
 
 /// The write side of an engine. Changes are sorted by key, without duplicates.

@@ -7,16 +7,19 @@ mod fjall;
 mod generation;
 pub mod interface;
 pub mod recover;
+mod removal;
 mod rewrite;
 pub mod sled;
 mod store;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
+mod upgrade;
 mod verify;
 
 pub use directory::{Closing, storage_of};
 pub use interface::{Change, Check, Entries, Order, Reader, Snapshot, Stored};
 pub use recover::StoreOptions;
-pub use rewrite::Progress;
+pub use removal::{remove as remove_store, remove_unused, set_aside_from};
+pub use rewrite::{Progress, room_for};
 pub use store::{Step, Store};

@@ -1,9 +1,10 @@
 //! Opens a store that may be damaged.
 //!
 //! The storage never has the only copy, so a damaged store does not prevent a start: its directory is set aside for
-//! inspection, and the store starts empty.
+//! inspection, and the store starts empty. A full disk is not damage.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
@@ -11,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use super::directory::{Closing, storage_of, sync_dir};
 use super::interface::{Check, Reader};
+use super::removal;
 use super::store::{Step, Store};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::SET_ASIDE_MAX;
@@ -56,6 +58,7 @@ pub fn open<T>(
     check: Check,
     load: impl Fn(&Arc<dyn Reader>) -> Result<T, Failure>,
 ) -> Result<Recovered<T>, Failure> {
+    removal::finish_deleting(dir)?;
     let found = storage_of(dir).map_err(|error| Failure::io(format!("Listing {}", dir.display()), &error))?;
     let storage = options.storage.or(found).unwrap_or_default();
     let attempt = || {
@@ -66,9 +69,20 @@ pub fn open<T>(
             Ok(Recovered { store, loaded, reset: None })
         });
         // Both engines report some damage by panicking (sled#1533).
-        opened.unwrap_or_else(|panic| Err(Failure::new(Code::Corrupt, format!("Opening the store {panic}."))))
+        opened.unwrap_or_else(|panic| match &panic.os_error {
+            Some(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+                Err(Failure::io(format!("Opening {}", dir.display()), error))
+            }
+            _ => Err(Failure::new(Code::Corrupt, format!("Opening the store {panic}."))),
+        })
     };
     match attempt() {
+        // It is not damaged, so there is nothing to inspect, and it would keep the room that its successor needs.
+        Err(failure) if failure.code == Code::Corrupt && removal::is_stuck_open(dir) => {
+            tracing::warn!("The key-value store in {} is rebuilt: {failure}", dir.display());
+            delete(dir)?;
+            Ok(Recovered { reset: Some(failure.message), ..attempt()? })
+        }
         Err(damage) if matches!(damage.code, Code::Corrupt | Code::Internal) => {
             let reason = format!("{damage} The store was set aside as {}.", set_aside(dir)?.display());
             tracing::error!("The key-value store in {} starts empty: {reason}", dir.display());
@@ -78,7 +92,12 @@ pub fn open<T>(
     }
 }
 
-fn when_unlocked(open: impl Fn() -> Result<Store, Failure>) -> Result<Store, Failure> {
+/// Deletes the closed store in `dir`. Fails with `Locked`, `Io`.
+pub fn delete(dir: &Path) -> Result<(), Failure> {
+    when_unlocked(|| removal::delete(dir))
+}
+
+fn when_unlocked<T>(open: impl Fn() -> Result<T, Failure>) -> Result<T, Failure> {
     let begun = Instant::now();
     loop {
         let patience = if Closing::any() { CLOSING_WAIT } else { UNLOCK_WAIT };
@@ -109,36 +128,11 @@ fn convert(store: &mut Store, to: Storage, dir: &Path) -> Result<(), Failure> {
 }
 
 fn set_aside(dir: &Path) -> Result<PathBuf, Failure> {
-    let mut stamp = u128::from(wall_ms());
-    let mut aside = aside_path(dir, stamp);
-    while aside.exists() {
-        stamp += 1;
-        aside = aside_path(dir, stamp);
-    }
+    let mut names = (u128::from(wall_ms())..).map(|stamp| removal::beside(dir, &format!(".corrupt-{stamp}")));
+    let aside = names.find(|aside| !aside.exists()).unwrap_or_default();
     let io = |error| Failure::io(format!("Setting {} aside as {}", dir.display(), aside.display()), &error);
-    fs::rename(dir, &aside).map_err(io)?;
-    if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-        sync_dir(parent).map_err(io)?;
-        remove_older(dir, parent).map_err(io)?;
-    }
+    fs::rename(dir, &aside).and_then(|()| sync_dir(removal::parent(dir))).map_err(io)?;
+    // Keeps repeated damage from filling the disk.
+    removal::set_aside_from(dir)?.iter().rev().skip(SET_ASIDE_MAX).try_for_each(|older| removal::remove(older))?;
     Ok(aside)
-}
-
-fn aside_path(dir: &Path, stamp: u128) -> PathBuf {
-    let mut name = dir.as_os_str().to_owned();
-    name.push(format!(".corrupt-{stamp}"));
-    PathBuf::from(name)
-}
-
-/// Keeps repeated damage from filling the disk.
-fn remove_older(dir: &Path, parent: &Path) -> std::io::Result<()> {
-    let start = format!("{}.corrupt-", dir.file_name().unwrap_or_default().to_string_lossy());
-    let mut kept = Vec::new();
-    for item in fs::read_dir(parent)? {
-        let item = item?;
-        let stamp = item.file_name().to_str().and_then(|name| name.strip_prefix(&start)?.parse::<u128>().ok());
-        kept.extend(stamp.map(|stamp| (stamp, item.path())));
-    }
-    kept.sort();
-    kept.iter().rev().skip(SET_ASIDE_MAX).try_for_each(|(_, path)| fs::remove_dir_all(path))
 }

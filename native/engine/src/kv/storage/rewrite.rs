@@ -9,12 +9,10 @@ use super::directory::Location;
 use super::generation::{Draft, Finished};
 use super::interface::{Change, Reader};
 use super::verify::Sweep;
-use crate::base::error::{Code, Failure};
+use crate::base::error::Failure;
 use crate::base::storage::Storage;
 use crate::kv::record::Meta;
-
-/// Disk space that a rewrite leaves to the log.
-const SPARE_BYTES: u64 = 16 << 20;
+use crate::runtime::room;
 
 /// How far a compaction has come, in bytes of keys and values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,23 +60,17 @@ impl Rewrite {
     }
 }
 
+/// The most disk space that a new generation takes for `bytes` of records.
+pub fn room_for(storage: Storage, bytes: u64) -> u64 {
+    match storage {
+        Storage::Sled => 3 * bytes,
+        Storage::Fjall => 3 * bytes / 2,
+    }
+}
+
 /// Fails unless `bytes` of records fit on the disk: filling it would stop the server.
 fn check_room(target: &Location, bytes: u64) -> Result<(), Failure> {
-    let root = target.root.display();
-    let free = fs2::available_space(&target.root)
-        .map_err(|error| Failure::io(format!("Measuring the free space of {root}"), &error))?;
-    let needed = SPARE_BYTES
-        + match target.storage {
-            Storage::Sled => 3 * bytes,
-            Storage::Fjall => 3 * bytes / 2,
-        };
-    if free >= needed {
-        return Ok(());
-    }
-    let (needed, free) = (needed >> 20, free >> 20);
-    let message = format!(
-        "Rewriting the store in {root} needs {needed} MiB of disk space, but only {free} MiB are free. \
-         The store is unchanged. Free some space and try again."
-    );
-    Err(Failure::new(Code::Io, message))
+    let doing = format_args!("Rewriting the store in {}", target.root.display());
+    room::check(&target.root, room_for(target.storage, bytes), doing)
+        .map_err(|lack| Failure::new(lack.code, format!("{lack} The store is unchanged.")))
 }

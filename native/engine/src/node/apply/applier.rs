@@ -185,7 +185,8 @@ impl Applier {
         }
     }
 
-    /// Reads committed entries from the log; `None` when the node closes, an empty list when a snapshot replaces them.
+    /// Reads committed entries from the log; `None` when the node closes or they are in the queue again, an empty list
+    /// when a snapshot replaces them.
     async fn read_range(&mut self, first: u64, last: u64) -> Option<Vec<Entry>> {
         let _timing = self.shared.queue.busy.start();
         loop {
@@ -200,6 +201,10 @@ impl Applier {
                 }
                 Err(failure) if failure.code == Code::Corrupt && self.step_back() => return Some(Vec::new()),
                 Err(failure) => self.bear("reading committed entries back from the log", &failure).await?,
+            }
+            // The log of a full disk may stay closed until the machine has given up its files.
+            if self.revival.is_some() && self.machine.apply(&[], &[]).is_err() {
+                self.persistently("writing applied commands", |this| this.machine.apply(&[], &[])).await?;
             }
         }
     }
@@ -312,6 +317,7 @@ impl Applier {
                 self.persistently("applying committed commands", |this| this.machine.apply(&round.commands, &notes));
             match applied.await {
                 None => return false,
+                Some(Answer::Full) if self.shared.queue.is_closed() => return false,
                 Some(Answer::Full) => {}
                 Some(answer) => break answer,
             }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use crate::base::error::Failure;
+use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::base::meter::{Counter, Meter};
 use crate::node::apply::apply_queue::{ApplyQueue, FrozenState, Work};
 use crate::node::apply::shared::Shared;
@@ -57,11 +58,16 @@ pub async fn write_exactly(
 /// Writes the view to `directory`. Fails with `Io`, `StateMachine`, `Closed`.
 pub async fn finish(frozen: &mut Frozen, directory: SnapshotDir) -> Result<OpenSnapshot, Failure> {
     let (queue, counter) = (frozen.queue.clone(), directory.meter().begin("snapshot", frozen.bytes));
-    let view = frozen.view().await?;
+    let (view, bytes) = (frozen.view().await?, frozen.bytes);
     frozen.pace.pass(Stage::Snapshot).await;
     blocking(move || match directory.latest()? {
         Some(latest) if latest.meta.last_log_id >= view.meta.last_log_id => Ok(latest),
-        _ => write(&directory, view, queue, &counter),
+        _ => {
+            if bytes >= SNAPSHOT_CHUNK_BYTES as u64 {
+                directory.check_room(bytes, "A snapshot")?;
+            }
+            write(&directory, view, queue, &counter)
+        }
     })
     .await
 }

@@ -12,6 +12,7 @@ use crate::node::core::Core;
 use crate::node::state::links::Links;
 use crate::node::state::messages::Change;
 use crate::node::state::problems::Problem;
+use crate::node::tasks::reclaiming::members;
 use crate::node::tasks::{leaving, membership};
 use crate::partitions::map::{Control, Map, Partition};
 use crate::partitions::placement::{self, Health};
@@ -68,6 +69,7 @@ pub async fn pin(core: &Arc<Core>, number: u16, servers: Vec<String>, deadline: 
     let map = confirmed_map(core, deadline).await?;
     if !servers.is_empty() {
         check(core, links, &map, &present(), &servers)?;
+        members::check_move(core, number, &servers).await?;
     }
     order(core, Control::Pin { partition: number, servers: servers.clone() }, deadline).await?;
     loop {

@@ -54,6 +54,10 @@ pub enum Problem {
     Slow,
     /// This leader has a quorum, but its commits take many election timeouts.
     Replication,
+    /// The store, a snapshot or a compaction has no room on the disk.
+    Room,
+    /// This server has reached its disk reserve or its quota.
+    Space,
 }
 
 #[derive(Default)]
@@ -98,6 +102,16 @@ impl Problems {
         let mut known = self.known.lock();
         known.remember(failure.message.clone());
         known.present.insert(part, failure);
+    }
+
+    /// As [`Problems::set`], for a sentence with figures that change: only its last version is remembered.
+    pub fn update(&self, part: Problem, failure: Failure) {
+        let mut known = self.known.lock();
+        let message = failure.message.clone();
+        if let Some(former) = known.present.insert(part, failure) {
+            known.past.retain(|(past, _)| *past != former.message);
+        }
+        known.remember(message);
     }
 
     /// Reports that no leader has a majority or, with `None`, that this is over. Returns the previous report. Its sentence

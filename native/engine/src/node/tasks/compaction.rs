@@ -3,23 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
-
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::base::meter::Phase;
 use crate::datadir;
 use crate::node::apply::snapshots::Compacting;
 use crate::node::core::Core;
+use crate::node::tasks::reclaiming::steps::{self, PURGE_TIMEOUT, wait_until};
 use crate::partitions::group_name;
 use crate::runtime::durable::blocking;
 
 /// How long to wait for a node that is still starting.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
-/// openraft postpones a purge while it sends the entries to a follower. The purge then completes in the background.
-const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
-const POLL: Duration = Duration::from_millis(50);
 
 /// Answers `ticket` as [`crate::node::Node::compact`] describes.
 pub async fn serve(core: Arc<Core>, ticket: u64) {
@@ -52,7 +47,9 @@ async fn compact(core: &Arc<Core>) -> Outcome {
         return Err(Failure::invalid("Only a key-value store can be compacted; take a snapshot instead."));
     }
     wait_until(core, START_TIMEOUT, || is_running(core)).await?;
-    core.raft()?;
+    if !steps::has_started(core) {
+        return Err(core.not_ready());
+    }
     let groups = running_groups(core);
     let before = disk_bytes(&groups).await?;
     let report = |name, part, group: &Core| {
@@ -67,8 +64,9 @@ async fn compact(core: &Arc<Core>) -> Outcome {
         }
     }
     report("log", groups.len(), core);
-    let purged = || groups.iter().all(|group| group.is_closing() || !group.snapshots.is_reclaiming());
+    let purged = || groups.iter().all(|group| group.raft().is_err() || !group.snapshots.is_reclaiming());
     wait_until(core, PURGE_TIMEOUT, purged).await?;
+    core.space.wanted.notify_one();
     Ok([before.to_le_bytes(), disk_bytes(&groups).await?.to_le_bytes()].concat().into())
 }
 
@@ -79,31 +77,15 @@ fn is_running(core: &Arc<Core>) -> bool {
 
 fn running_groups(core: &Arc<Core>) -> Vec<Arc<Core>> {
     let replicas = core.all_links().filter_map(|link| core.groups.get(&group_name(link.number)));
-    replicas.chain([core.clone()]).filter(|group| group.raft().is_ok()).collect()
+    replicas.chain([core.clone()]).filter(|group| steps::has_started(group)).collect()
 }
 
 /// The snapshot comes first, since that frees space for the store's copy.
-async fn compact_group(group: &Core, report: impl Fn(&'static str)) -> Result<(), Failure> {
+async fn compact_group(group: &Arc<Core>, report: impl Fn(&'static str)) -> Result<(), Failure> {
     report("snapshot");
-    let snapshot = group.snapshots.newest(&group.raft()?).await?;
-    group.snapshots.reclaim_log(snapshot.meta.last_log_id, true);
-    let Some(store) = &group.reader else { return Ok(()) };
+    steps::renew_snapshot(group).await?;
     report("store");
-    let (done, compacted) = oneshot::channel();
-    store.compact(Box::new(move |outcome| drop(done.send(outcome))));
-    compacted.await.map_err(|_| Failure::closed())?
-}
-
-/// Waits up to `timeout` for `condition`. Fails only with `Closed`.
-async fn wait_until(core: &Core, timeout: Duration, condition: impl Fn() -> bool) -> Result<(), Failure> {
-    let deadline = Instant::now() + timeout;
-    while !core.is_closing() {
-        if condition() || Instant::now() >= deadline {
-            return Ok(());
-        }
-        sleep(POLL).await;
-    }
-    Err(Failure::closed())
+    steps::compact_store(group).await
 }
 
 async fn disk_bytes(groups: &[Arc<Core>]) -> Result<u64, Failure> {

@@ -129,6 +129,26 @@ pub async fn step_down_if_diverged(core: &Arc<Core>) {
     }
 }
 
+/// Transfers the leadership, if possible, before this node stops its consensus core.
+pub async fn make_way(core: &Arc<Core>) {
+    if let Ok(donors) = donors(core)
+        && let Err(failure) = hand_over_leadership(core, &donors, Instant::now() + HAND_OVER).await
+    {
+        tracing::debug!("The leadership was not transferred: {failure}");
+    }
+}
+
+/// Receives a snapshot of the member `id` with at least the log entries below `next`. Needs no consensus core.
+pub async fn take_from_member(
+    core: &Core,
+    id: u64,
+    member: Member,
+    next: u64,
+    deadline: Instant,
+) -> Result<OpenSnapshot, Failure> {
+    take_from(core, &Donor { id, member, voter: false }, next, deadline).await
+}
+
 /// If this node leads, transfers the leadership: a leader that applies nothing answers nobody.
 async fn hand_over_leadership(core: &Arc<Core>, donors: &[Donor], deadline: Instant) -> Result<(), Failure> {
     let leads = || core.leadership.borrow().leader == Some(Leader::Me);

@@ -1,25 +1,34 @@
-//! Monitors what a healthy server can run out of: its certificates' validity and disk space.
+//! Monitors what a healthy server can run out of: its certificates' validity, disk space and memory.
 
 use std::future::pending;
+use std::sync::Arc;
 
-use tokio::time::{Duration, Instant, sleep};
+use tokio::time::{Duration, Instant, sleep, timeout_at};
 
-use crate::base::error::Failure;
-use crate::node::core::{Core, DiskSpace};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::LOG_CACHE_BYTES;
+use crate::base::memory::{self, ENTRIES};
+use crate::node::core::Core;
 use crate::node::state::problems::Problem;
+use crate::node::state::space::{Assessment, STORAGE_FACTOR, Sample};
+use crate::runtime::aligned;
 use crate::runtime::chance::wall_ms;
+use crate::runtime::disk::{Disk, OsDisk};
 use crate::runtime::durable::blocking;
 use crate::transport::validity::Validity;
 use crate::transport::wire::Wire;
 
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(1);
 const DISK_INTERVAL: Duration = Duration::from_secs(5);
+const SHORT_DISK_INTERVAL: Duration = Duration::from_secs(1);
+const MEMORY_INTERVAL: Duration = Duration::from_secs(1);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// Runs until dropped. Groups share their node's resources, and simulated nodes have none.
-pub async fn watch(core: &Core) {
-    if core.config.group.is_none() && core.surroundings.is_none() {
-        tokio::join!(watch_certificates(core), watch_disk(core));
+/// Runs until dropped. Groups share their node's resources.
+pub async fn watch(core: &Arc<Core>) {
+    if core.config.group.is_none() {
+        tokio::join!(watch_certificates(core), watch_space(core), share_memory(core));
     }
     pending().await
 }
@@ -29,9 +38,29 @@ pub fn certificates(core: &Core) -> Vec<Validity> {
     core.clients.wire.get().map_or_else(|| core.network.wire.certificates(), |wire| wire.certificates())
 }
 
+/// Limits the cache of the log of `replica` to one of so many `shares`, and to its part of the memory budget.
+pub fn limit_log_cache(replica: &Core, shares: u64) {
+    if let Some(log) = &*replica.applier.log.lock() {
+        log.limit_cache((LOG_CACHE_BYTES / shares as usize).min(memory::fair_share(ENTRIES)));
+    }
+}
+
+/// Keeps the caches of all replicas within their parts of the budget, which shrink as others start or get busy.
+async fn share_memory(core: &Arc<Core>) {
+    while core.surroundings.is_none() {
+        aligned::tick(MEMORY_INTERVAL).await;
+        if memory::budget().is_some() {
+            for replica in core.groups.all().iter().chain([core]) {
+                limit_log_cache(replica, replica.reader.as_ref().map_or(1, |store| store.shares()));
+                replica.reader.iter().for_each(|store| store.trim_history());
+            }
+        }
+    }
+}
+
 async fn watch_certificates(core: &Core) {
     let mut logged = Instant::now();
-    while core.config.tls.is_some() {
+    while core.config.tls.is_some() && core.surroundings.is_none() {
         let warnings: Vec<String> = certificates(core).iter().filter_map(|one| one.warning(wall_ms())).collect();
         let problem = Failure::invalid(warnings.join(" "));
         if warnings.is_empty() {
@@ -48,17 +77,54 @@ async fn watch_certificates(core: &Core) {
 }
 
 /// Samples in the background, so that a hung file system cannot block the status.
-async fn watch_disk(core: &Core) {
+async fn watch_space(core: &Arc<Core>) {
+    let mut logged = (false, None);
     loop {
-        let directory = core.config.data_dir.clone();
-        let sample = blocking(move || {
-            let stats = rustix::fs::statvfs(&directory);
-            let stats = stats.map_err(|error| Failure::io("Reading the free disk space", &error.into()))?;
-            let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize).min(i64::MAX as u64);
-            Ok(DiskSpace { free_bytes: bytes(stats.f_bavail), total_bytes: bytes(stats.f_blocks) })
-        });
-        let sample = sample.await.inspect_err(|failure| tracing::debug!("{failure}"));
-        *core.diagnostics.disk.lock() = sample.ok();
-        sleep(DISK_INTERVAL).await;
+        let sampled = core.clone();
+        match blocking(move || sample(&sampled)).await {
+            // There is nothing to run out of.
+            Ok(Sample { disk: None, .. }) if core.config.quota_bytes.is_none() => return,
+            Ok(sample) => publish(core, sample),
+            Err(failure) => tracing::debug!("{failure}"),
+        }
+        let problem = core.problems.of(Problem::Space);
+        // A server at its limit can cross it many times a second.
+        if problem.is_some() != logged.0 && logged.1.is_none_or(|at: Instant| at.elapsed() >= LOG_INTERVAL) {
+            logged = (problem.is_some(), Some(Instant::now()));
+            match &problem {
+                Some(problem) => tracing::warn!("{problem}"),
+                None => tracing::info!("This server has room for more data again."),
+            }
+        }
+        let next =
+            aligned::next(if problem.is_some() || core.space.is_short() { SHORT_DISK_INTERVAL } else { DISK_INTERVAL });
+        let _timeout_or_request = timeout_at(next, core.space.wanted.notified()).await;
     }
+}
+
+fn sample(core: &Arc<Core>) -> Result<Sample, Failure> {
+    let mut sample = Sample { disk: None, data_bytes: 0, unwritten_bytes: 0, stores: 0, compacting: false };
+    // Before the disk, so that changes that reach it meanwhile are not missed.
+    for group in core.groups.all().iter().chain([core]) {
+        let Some(reader) = &group.reader else { continue };
+        let usage = reader.usage();
+        sample.stores += 1;
+        sample.data_bytes += usage.data_bytes;
+        sample.unwritten_bytes += group.applier.queue.bytes() as u64 + reader.unwritten_bytes();
+        sample.unwritten_bytes += reader.backlog_bytes() / STORAGE_FACTOR;
+        sample.compacting |= usage.compaction.is_some() || group.snapshots.is_busy();
+    }
+    let disk: &dyn Disk = core.surroundings.as_ref().map_or(&OsDisk, |around| around.disk.as_ref());
+    let space =
+        disk.space(&core.config.data_dir).map_err(|error| Failure::io("Reading the free disk space", &error))?;
+    Ok(Sample { disk: space, ..sample })
+}
+
+fn publish(core: &Core, sample: Sample) {
+    let new = Assessment::new(&core.config, sample, core.space.assessment().as_ref());
+    match new.problem(&core.config) {
+        Some(problem) => core.problems.update(Problem::Space, Failure::new(Code::NoSpace, problem)),
+        None => core.problems.clear(Problem::Space),
+    }
+    core.space.latest.send_modify(|latest| *latest = Some(new));
 }

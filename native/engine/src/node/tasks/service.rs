@@ -20,7 +20,8 @@ use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
     ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, CLIENT_ADDRESS, CONGESTED, Change, DELAY, DIGESTS,
     FITNESS, FORWARD, Facts, GIVE_STATE, INVITE, Invite, JOIN, LAST_BACKUP, LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE,
-    READ_INDEX, READ_REPLICA, REMEMBERED, RENEW, Remembered, Stage, TRIAL, UNRESPONSIVE, ZONE, decode, encode,
+    READ_INDEX, READ_REPLICA, RECLAIMING, REMEMBERED, RENEW, ROOM, Remembered, Stage, TRIAL, UNRESPONSIVE, ZONE,
+    decode, encode,
 };
 use crate::node::tasks::partition_service;
 use crate::partitions::map::CONTROL_NODE;
@@ -40,8 +41,10 @@ use crate::node::tasks::membership;
 use crate::node::tasks::peer_validation::IncarnationValidator;
 use crate::node::tasks::reads;
 use crate::node::tasks::rebuild;
+use crate::node::tasks::reclaiming;
 use crate::node::tasks::relays;
 use crate::node::tasks::renewals;
+use crate::node::tasks::room_check;
 use crate::node::tasks::transfers;
 use crate::node::tasks::trial;
 use crate::node::tasks::unresponsive;
@@ -235,8 +238,10 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
         UNRESPONSIVE if core.config.level >= 3 => unresponsive::answer(&core, &body),
         DELAY if core.config.level >= 3 => trial::answer_delay(&core),
         CONGESTED if core.config.level >= 3 => congestion::receive(&core, from.node, body).await,
+        ROOM => room_check::answer(&core).await,
         ZONE => zones::answer(&core, &from.name, &body),
         LAST_BACKUP => last_backup::answer(&core, &body),
+        RECLAIMING => reclaiming::members::answer(&core),
         ASK => asking::receive(&core, &from.name, body).await,
         DIGESTS => digest_exchange::hear(&core, from.node, &body),
         GIVE_STATE => rebuild::give(&core, from.node, &body).await,

@@ -9,6 +9,7 @@ pub mod inbox;
 pub mod inline;
 pub mod network;
 pub mod slow_disk;
+pub mod small_volume;
 pub mod status;
 pub mod store;
 

@@ -7,7 +7,7 @@ use fjall::{AbstractTree, Database, Keyspace};
 use lsm_tree::Guard as _;
 use parking_lot::Mutex;
 
-use super::files::failure;
+use super::files::{L0_TABLES, failure};
 use super::gaps::Gaps;
 use super::long_keys;
 use crate::base::error::Failure;
@@ -16,6 +16,8 @@ use crate::kv::storage::interface::{Entries, Order, Reader, Snapshot};
 
 /// fjall does not say how many tombstones it skipped, so a gap is cached if crossing it took this long.
 const SLOW_SEEK: Duration = if cfg!(test) { Duration::ZERO } else { Duration::from_micros(500) };
+/// About the most tables that one merge rewrites.
+const MERGED_TABLES: u64 = 12;
 
 pub struct Tree {
     pub records: Keyspace,
@@ -38,6 +40,13 @@ impl Tree {
 }
 
 impl Reader for Tree {
+    /// The next flush, and the merge that follows it. Neither can be postponed, and one that fails keeps its files.
+    fn backlog_bytes(&self) -> u64 {
+        let tables = self.records.table_count() as u64;
+        let merged = if tables + 1 < u64::from(L0_TABLES) { 0 } else { tables.min(MERGED_TABLES) };
+        self.db.write_buffer_size() + self.records.disk_space() / tables.max(1) * merged
+    }
+
     fn get(&self, key: &[u8]) -> Result<Option<SharedBytes>, Failure> {
         let key = long_keys::encode_key(key);
         let value = self.records.get(&key).map_err(|error| failure("Reading an entry", error))?;

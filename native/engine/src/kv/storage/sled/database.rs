@@ -15,12 +15,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use sled::{Batch, Db, Error};
 
+use super::cache::{Cache, PAGE_RECORDS};
 use super::descending::Descending;
 use super::seal;
+use super::value_files::{Pointer, ValueFiles};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::KEPT_DATABASES_MAX;
 use crate::kv::record::SharedBytes;
-use crate::kv::storage::interface::{Entries, Order, Reader, Snapshot};
+use crate::kv::storage::interface::{Entries, Order, Reader, Snapshot, Stored};
 use crate::runtime::panics::os_error_in;
 
 /// The databases that this process never drops, by [`identity`].
@@ -64,11 +66,23 @@ fn identity(dir: &Path) -> Option<(u64, u64)> {
     dir.join("db").metadata().ok().map(|file| (file.dev(), file.ino()))
 }
 
+/// The main file of the database in `dir`, if this process can never close it.
+pub fn kept_file(dir: &Path) -> Option<PathBuf> {
+    identity(dir).filter(|identity| KEPT.lock().contains(&Some(*identity))).map(|_| dir.join("db"))
+}
+
+/// Deletes the index snapshots that sled could not finish, as on a full disk. It would read them, and report damage.
+pub fn remove_unfinished(dir: &Path) -> io::Result<()> {
+    std::fs::read_dir(dir)?.try_for_each(|item| {
+        let path = item?.path();
+        if path.extension().is_some_and(|ending| ending == "generating") { std::fs::remove_file(path) } else { Ok(()) }
+    })
+}
+
 /// Fails with `Corrupt` if this process can never close the database in `dir`, so that it is replaced, or with
 /// `Unavailable` after too many of those.
 pub fn check_not_kept(dir: &Path) -> Result<(), Failure> {
-    let identity = identity(dir);
-    if identity.is_none() || !KEPT.lock().contains(&identity) {
+    if kept_file(dir).is_none() {
         return Ok(());
     }
     check_few_kept()?;
@@ -89,13 +103,65 @@ pub struct Database {
     db: Db,
     /// Declared after it, and so dropped after it.
     last: Last,
+    cache: Cache,
+    pub files: Arc<ValueFiles>,
 }
 
 impl Database {
-    pub fn new(db: Db, dir: &Path) -> Arc<Database> {
+    pub fn new(db: Db, dir: &Path, cache: Cache, files: Arc<ValueFiles>) -> Arc<Database> {
         let (doubtful, intact) = Default::default();
         let last = Last { db: Some(db.clone()), dir: dir.to_owned(), doubtful, intact };
-        Arc::new(Database { db, last })
+        Arc::new(Database { db, last, cache, files })
+    }
+
+    /// What sled has under `key`, which may be a pointer.
+    pub fn raw_get(&self, key: &[u8]) -> Result<Option<SharedBytes>, Failure> {
+        let failed = |error| self.read_failure("Reading an entry", &error);
+        let stored = self.db.get(key).map_err(failed)?;
+        self.cache.accessed(&self.db, key, stored.as_deref().unwrap_or_default(), PAGE_RECORDS).map_err(failed)?;
+        Ok(stored)
+    }
+
+    /// The same for `from..end`, ascending.
+    pub fn raw_range(&self, from: &[u8], end: &[u8]) -> Entries<'_> {
+        // The first record costs a page of its own.
+        let mut records = PAGE_RECORDS;
+        Box::new(self.db.range(from..end).map(move |item| {
+            let failed = |error| self.read_failure("Reading the store", &error);
+            let (key, stored) = item.map_err(failed)?;
+            self.cache.accessed(&self.db, &key, &stored, std::mem::replace(&mut records, 1)).map_err(failed)?;
+            Ok((key, stored))
+        }))
+    }
+
+    /// Sets or deletes `key`, and returns what sled had.
+    pub fn raw_put(&self, key: &[u8], stored: &Option<SharedBytes>) -> Result<Option<SharedBytes>, Failure> {
+        let failed = |error| self.write_failure("Writing a layer", &error);
+        let old = stored.as_ref().map_or_else(|| self.db.remove(key), |stored| self.db.insert(key, stored));
+        let old = old.map_err(failed)?;
+        let sample = stored.as_deref().or(old.as_deref()).unwrap_or_default();
+        self.cache.accessed(&self.db, key, sample, PAGE_RECORDS).map_err(failed)?;
+        Ok(old)
+    }
+
+    /// A record of sled with its value in place of a pointer; `None` if it has been deleted since.
+    pub fn resolve(&self, (key, stored): Stored) -> Result<Option<Stored>, Failure> {
+        Ok(self.follow(&key, stored)?.map(|value| (key, value)))
+    }
+
+    fn follow(&self, key: &[u8], mut stored: SharedBytes) -> Result<Option<SharedBytes>, Failure> {
+        while let Some(pointer) = Pointer::parse(key, &stored) {
+            if let Some(value) = self.files.read(key, pointer)? {
+                return Ok(Some(value));
+            }
+            // The writer deletes a file only after it has replaced all pointers to it.
+            match self.raw_get(key)? {
+                Some(newer) if newer == stored => return Err(self.files.damaged(pointer.file)),
+                Some(newer) => stored = newer,
+                None => return Ok(None),
+            }
+        }
+        Ok(Some(stored))
     }
 
     /// The data is intact and has this size: seal the files when sled closes.
@@ -134,19 +200,15 @@ impl Database {
 
 impl Reader for Database {
     fn get(&self, key: &[u8]) -> Result<Option<SharedBytes>, Failure> {
-        self.db.get(key).map_err(|error| self.read_failure("Reading an entry", &error))
+        self.raw_get(key)?.map_or(Ok(None), |stored| self.follow(key, stored))
     }
 
     fn range(&self, from: &[u8], end: &[u8], order: Order) -> Entries<'_> {
-        match order {
-            Order::Ascending => {
-                let failed = |error| self.read_failure("Reading the store", &error);
-                Box::new(self.db.range(from..end).map(move |item| item.map_err(failed)))
-            }
-            Order::Descending => {
-                Box::new(Descending::new(from, end, |from, end| self.range(from, end, Order::Ascending)))
-            }
-        }
+        let raw: Entries<'_> = match order {
+            Order::Ascending => self.raw_range(from, end),
+            Order::Descending => Box::new(Descending::new(from, end, |from, end| self.raw_range(from, end))),
+        };
+        Box::new(raw.filter_map(|item| item.and_then(|record| self.resolve(record)).transpose()))
     }
 
     fn snapshot(self: Arc<Self>, _from: &[u8], _end: &[u8]) -> Option<Snapshot> {

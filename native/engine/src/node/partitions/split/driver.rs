@@ -22,6 +22,8 @@ use crate::partitions::{ROOT_GROUP, placement};
 
 /// If writes outpace the copy for this many pages, the seal stops them.
 const CATCH_UP_PAGES: usize = 20;
+/// The child has each record in its store, and in its log or its snapshot.
+const COPIES: u64 = 2;
 const PAGE_BYTES_MAX: u64 = 512 << 10;
 /// The parent applies nothing else during one batch of the purge.
 const PURGE_KEYS_MAX: u64 = 1_024;
@@ -152,6 +154,7 @@ impl Driver<'_> {
         self.parent.execute::<()>(&SplitOp::Track { attempt, span: span(self.map.moved_by(&self.plan.key)) }).await?;
         let mut extra_pages = 0;
         while extra_pages < CATCH_UP_PAGES && self.opened().is_none() {
+            self.check_space()?;
             let page = self.copy_page().await?;
             if page.caught_up {
                 break;
@@ -159,6 +162,23 @@ impl Driver<'_> {
             extra_pages += usize::from(page.copied);
         }
         Ok(())
+    }
+
+    /// Abandons a copy that would take this server's reserve: the keys are stored twice until the split ends.
+    fn check_space(&self) -> Result<(), Failure> {
+        let Some(free) = self.core.space.free_bytes().filter(|_| self.plan.phase == Phase::Copying) else {
+            return Ok(());
+        };
+        let SplitProgress { total_bytes, copied_bytes, .. } = self.core.applier.links.splits.lock().progress;
+        let remaining = total_bytes.unwrap_or(0).saturating_sub(copied_bytes);
+        let missing = (self.core.space.reserve_bytes() + COPIES * remaining).saturating_sub(free);
+        if missing == 0 {
+            return Ok(());
+        }
+        let (server, missing) = (&self.core.config.name, missing.div_ceil(1 << 20));
+        Err(Failure::invalid(format!(
+            "The disk of {server} has no room for the copy. Delete data or add {missing} MiB, and repeat the split."
+        )))
     }
 
     /// Offline recovery can pair a child that has served with a parent that lost its seal. That parent accepts writes

@@ -1,0 +1,50 @@
+//! What a node does with its store when the disk is nearly full.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::KvReader;
+use crate::base::error::{Code, Failure};
+use crate::kv::state::shared::{Discard, Mode};
+use crate::runtime::chance::is_inline;
+
+impl KvReader {
+    /// From now on, a store without room keeps its changes in memory and stays readable, instead of failing. Applying
+    /// then answers [`crate::base::machine::Applied::Full`] when the memory is used up.
+    pub(crate) fn wait_for_room_in(&self, dir: &Path) {
+        self.shared.volume.get_or_init(|| dir.to_owned());
+    }
+
+    /// What the store could not write for lack of disk space, until it can.
+    pub(crate) fn lack_of_room(&self) -> Option<Failure> {
+        self.shared.lack_of_room.lock().clone()
+    }
+
+    /// The disk space that the storage engine may take without further writes; 0 in a simulation, because that depends
+    /// on real threads. May block.
+    pub(crate) fn backlog_bytes(&self) -> u64 {
+        self.shared.visible.read().db.as_ref().filter(|_| !is_inline()).map_or(0, |db| db.backlog_bytes())
+    }
+
+    /// Whether reads work.
+    pub(crate) fn is_readable(&self) -> bool {
+        self.shared.visible.try_read().is_some_and(|visible| matches!(visible.mode, Mode::Ready))
+    }
+
+    /// Makes everything applied so far durable. Blocks. Fails with `Io`, `Unavailable`, `Closed`.
+    pub(crate) fn make_durable(&self) -> Result<(), Failure> {
+        let away = || Failure::new(Code::Unavailable, "The store is closed or being reopened; try again.");
+        let behind = self.writer().ok_or_else(away)?;
+        behind.write_all()?;
+        behind.lock()?.store.checkpoint()
+    }
+
+    /// Fails the machine, so that its files are deleted when it is reopened. Call this until `discard` is done. The
+    /// store is rebuilt from snapshot and log once `discard` is dropped. May block.
+    pub(crate) fn discard(&self, discard: &Arc<Discard>) {
+        *self.shared.discard.lock() = Arc::downgrade(discard);
+        if let Some(behind) = self.writer() {
+            behind.fail(Discard::failure());
+        }
+    }
+}

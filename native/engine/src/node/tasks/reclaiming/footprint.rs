@@ -1,0 +1,100 @@
+//! Measures a replica's files, and estimates what rewriting them would free.
+
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+
+use crate::base::error::Failure;
+use crate::base::storage::Storage;
+use crate::consensus::log;
+use crate::node::core::Core;
+use crate::runtime::durable::blocking;
+use crate::runtime::room::Room;
+use crate::{datadir, kv};
+
+/// What a snapshot adds to each record, with its share of the chunks' headers.
+const RECORD_BYTES: u64 = 9;
+
+/// The directory with the log, the snapshots and the store of `core`.
+pub fn directory(core: &Core) -> PathBuf {
+    core.config.data_dir.join("group-0")
+}
+
+/// About the size of a snapshot that was taken now.
+pub fn live_bytes(core: &Core) -> u64 {
+    match core.reader.as_ref().map(kv::KvReader::usage) {
+        Some(usage) => usage.data_bytes + usage.data_bytes / 1_024 + usage.keys * RECORD_BYTES,
+        None => core.applier.progress.borrow().snapshot_bytes,
+    }
+}
+
+/// A replica's use of its disk, in bytes.
+pub struct Footprint {
+    /// `None` if it is unknown, as in a simulation: then everything is tried, but no last resort.
+    pub room: Option<Room>,
+    /// See [`live_bytes`].
+    pub live: u64,
+    /// Smaller gains are not worth any work.
+    pub gain_min: u64,
+    /// The snapshot, and the log without the file that is being written.
+    pub history: u64,
+    store: u64,
+    peak: u64,
+    storage: Storage,
+}
+
+impl Footprint {
+    /// Fails with `Io`.
+    pub async fn of(core: &Core) -> Result<Footprint, Failure> {
+        let directory = directory(core);
+        let measured = blocking(move || {
+            let room = Room::at(&directory);
+            let store = room.map_or(Ok(0), |_| datadir::allocated_in(&directory.join("state")))?;
+            Ok((room, log::closed_bytes(&directory.join("log"))?, store))
+        });
+        let (room, log, store) = measured.await?;
+        Ok(Footprint {
+            room,
+            live: live_bytes(core),
+            gain_min: (core.config.log_bytes / 64).max(1),
+            history: log + core.applier.progress.borrow().snapshot_bytes,
+            store,
+            peak: core.reclaiming.peak.load(Ordering::Relaxed),
+            storage: core.reader.as_ref().map(|store| store.usage().storage).unwrap_or_default(),
+        })
+    }
+
+    /// What a new snapshot would free.
+    pub fn snapshot_gain(&self) -> u64 {
+        self.history.saturating_sub(self.live)
+    }
+
+    /// What a compaction would free: the share of the deleted records, or else what overwrites have left.
+    pub fn store_gain(&self) -> u64 {
+        let deleted = self.peak.saturating_sub(self.live) as f64 / self.peak.max(1) as f64;
+        let of_deletes = ((self.store as f64 * deleted) as u64).min(self.store.saturating_sub(self.live));
+        of_deletes.max(self.store.saturating_sub(kv::room_for(self.storage, self.live)))
+    }
+
+    /// Whether a new snapshot fits beside the current one.
+    pub fn fits_snapshot(&self) -> bool {
+        self.room.is_none_or(|room| room.fits(self.live))
+    }
+
+    /// Whether a copy of the store fits beside it.
+    pub fn fits_store(&self) -> bool {
+        self.room.is_none_or(|room| room.fits(kv::room_for(self.storage, self.live)))
+    }
+
+    /// Fails with `Io` unless a new snapshot fits once `freed` bytes are deleted.
+    pub fn check_snapshot(&self, freed: u64) -> Result<(), Failure> {
+        let doing = "Even in place of the old snapshot and the log, a new snapshot";
+        self.room.map_or(Ok(()), |room| room.after_deleting(freed).check(self.live, doing))
+    }
+
+    /// Whether a snapshot of `bytes` fits in place of the store, and then its store in place of all the rest.
+    pub fn has_room_for(&self, bytes: u64) -> bool {
+        self.room.map(|room| room.after_deleting(self.store)).is_some_and(|room| {
+            room.fits(bytes) && room.after_deleting(self.history).fits(bytes + kv::room_for(self.storage, bytes))
+        })
+    }
+}

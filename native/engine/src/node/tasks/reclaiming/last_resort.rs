@@ -1,0 +1,196 @@
+//! Frees space when a new copy does not fit beside the old one.
+//!
+//! A replica has its data twice: in the store, and in snapshot and log. Each last resort verifies one of the two, deletes
+//! the other and writes it again. A crash in between leaves a state that every start can handle. The consensus core is
+//! stopped meanwhile, so the members of a group take turns. Votes, and entries that are not known to be committed, are
+//! never deleted.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use openraft::storage::RaftLogStorage;
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::footprint::{Footprint, directory};
+use super::{leftovers, members, steps};
+use crate::base::error::{Code, Failure};
+use crate::consensus::log::LogStore;
+use crate::kv::{Discard, KvReader};
+use crate::node::apply::apply_queue::Work;
+use crate::node::apply::until_closed::UntilClosed;
+use crate::node::apply::{conflict, freezing};
+use crate::node::core::Core;
+use crate::node::state::problems::Problem;
+use crate::node::state::reclaiming::LastResort;
+use crate::node::tasks::rebuild;
+use crate::raft_types::{LogId, Member, Vote};
+use crate::runtime::chance::random_u64;
+use crate::runtime::durable::blocking;
+
+const POLL: Duration = Duration::from_millis(50);
+/// How long the applying thread may take to finish its work, or to let go of the store.
+const APPLIER_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a snapshot may take to arrive, or to be installed.
+const COPY_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
+/// How long to wait for other members' last resorts.
+const TURN_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// Has `what` carried out when no other member is out of service for the same reason, and waits until this one is back.
+pub async fn order(core: &Arc<Core>, what: LastResort) -> Result<(), Failure> {
+    let Some(store) = &core.reader else { return Ok(()) };
+    let _busy = take_turn(core).await?;
+    rebuild::make_way(core).await;
+    let mut outcome = core.reclaiming.order(what);
+    let outcome = loop {
+        match outcome.try_recv() {
+            Ok(outcome) => break outcome,
+            Err(TryRecvError::Empty) if !core.is_closing() => sleep(POLL).await,
+            Err(_) => return Err(Failure::closed()),
+        }
+    };
+    let failing = || core.problems.of(Problem::Machine).is_some_and(|failure| failure.code != Code::Unavailable);
+    let stopped = || core.problems.has(Problem::Consensus);
+    steps::wait_until(core, COPY_TIMEOUT, || store.is_readable() || failing() || stopped()).await?;
+    steps::wait_until(core, core.call_timeout() * 4, || core.leadership.borrow().leader.is_some()).await?;
+    outcome
+}
+
+struct Busy<'a>(&'a Core);
+
+impl Drop for Busy<'_> {
+    fn drop(&mut self) {
+        self.0.reclaiming.busy.store(false, Ordering::Release);
+    }
+}
+
+/// Announces first and asks then, so that of two members at least one sees the other.
+async fn take_turn(core: &Core) -> Result<Busy<'_>, Failure> {
+    let begun = Instant::now();
+    while !core.is_closing() {
+        if core.reclaiming.busy.swap(true, Ordering::AcqRel) {
+            let message = "This server is already reclaiming disk space; wait until it is done.";
+            return Err(Failure::new(Code::Overloaded, message));
+        }
+        let busy = Busy(core);
+        if begun.elapsed() > TURN_TIMEOUT || members::ask(core).await.iter().all(|(_, _, report)| !report.busy) {
+            return Ok(busy);
+        }
+        drop(busy);
+        sleep(Duration::from_millis(200 + random_u64()? % 1_000)).await;
+    }
+    Err(Failure::closed())
+}
+
+/// Carries `what` out. The consensus core must be stopped, and the caller closes the log afterwards.
+pub async fn carry_out(core: &Arc<Core>, what: LastResort) -> Result<(), Failure> {
+    let Some(store) = &core.reader else { return Ok(()) };
+    let announce = |doing: &str| {
+        tracing::warn!("{}The disk is nearly full, so this replica pauses and {doing}.", core.config.of_group());
+    };
+    match what {
+        LastResort::Snapshot => {
+            announce("replaces its snapshot and log");
+            replace_snapshot(core, store).await
+        }
+        LastResort::Store => {
+            announce("rebuilds its store");
+            discard(core, store).await.map(drop)
+        }
+        LastResort::Fetch(id, member) => {
+            announce(&format!("takes the state of {}", member.name));
+            fetch(core, store, id, member).await
+        }
+    }
+}
+
+/// After a crash, the next start finds no snapshot before the log, and takes one from the store.
+async fn replace_snapshot(core: &Core, store: &KvReader) -> Result<(), Failure> {
+    let mut log = open_log(core).await?;
+    let frozen = timeout(APPLIER_TIMEOUT, freezing::begin(&core.applier).view()).await.map_err(|_| slow())??;
+    let Some(applied) = frozen.meta.last_log_id else { return Ok(()) };
+    let snapshot = core.applier.progress.borrow().snapshot_log_id;
+    if Some(applied) < log.extent().purged.max(snapshot) {
+        return Err(slow());
+    }
+    let (store, snapshots, queue) = (store.clone(), core.snapshots.directory(), core.applier.queue.clone());
+    let counter = snapshots.meter().begin("verify", core.applier.progress.borrow().data_bytes.unwrap_or(0));
+    let verified = blocking(move || {
+        store.make_durable()?;
+        // This compares every record with the digest.
+        frozen.view.write_to(&mut counter.wrap(&mut UntilClosed { stream: io::sink(), queue }))
+    });
+    verified.await?;
+    let found = Footprint::of(core).await?;
+    found.check_snapshot(found.history.saturating_sub(log.bytes_found_after(Some(applied.index))))?;
+    delete_log(&mut log, applied).await?;
+    blocking(move || snapshots.delete_all()).await?;
+    core.snapshots.cover(Some(applied)).await
+}
+
+/// Deletes the store's files. It stays closed until the result is dropped, and is then rebuilt.
+async fn discard(core: &Core, store: &KvReader) -> Result<Arc<Discard>, Failure> {
+    let replica = directory(core);
+    if !blocking(move || Ok(leftovers::is_rebuildable(&replica))).await? {
+        let message = "The store was kept, because its snapshot or log is incomplete. Add disk space.";
+        return Err(Failure::new(Code::Io, message));
+    }
+    let (discard, deadline) = (Arc::new(Discard::default()), Instant::now() + APPLIER_TIMEOUT);
+    while !discard.is_done() {
+        if Instant::now() > deadline {
+            return Err(slow());
+        }
+        let (store, discard) = (store.clone(), discard.clone());
+        let asked = blocking(move || {
+            store.discard(&discard);
+            Ok(())
+        });
+        asked.await?;
+        sleep(POLL).await;
+    }
+    core.reclaiming.peak.store(0, Ordering::Relaxed);
+    Ok(discard)
+}
+
+/// The snapshot holds only committed entries. The next start compares the log with it, as after any installation.
+async fn fetch(core: &Core, store: &KvReader, id: u64, member: Member) -> Result<(), Failure> {
+    let _closed = discard(core, store).await?;
+    let mut log = open_log(core).await?;
+    let next = core.applier.handed.lock().0.map_or(0, |last| last.index + 1);
+    let snapshot = rebuild::take_from_member(core, id, member, next, Instant::now() + COPY_TIMEOUT).await?;
+    let Some(last) = snapshot.meta.last_log_id else { return Ok(()) };
+    // As if that leader had sent it: no log may be ahead of its vote.
+    let vote = Vote::new_committed(last.leader_id.term, last.leader_id.node_id);
+    if log.extent().vote.is_some_and(|own| own.leader_id.term < last.leader_id.term) {
+        log.save_vote(&vote).await.map_err(|error| Failure::io("Saving a vote", &error))?;
+    }
+    let snapshots = core.snapshots.directory();
+    let snapshot = blocking(move || snapshots.adopt(snapshot)).await?;
+    *core.applier.handed.lock() = (Some(last), snapshot.meta.last_membership.clone());
+    core.applier.has_snapshot(&snapshot);
+    core.applier.queue.push(Work::Install(snapshot));
+    delete_log(&mut log, last).await
+}
+
+/// Deletes the entries up to `committed`, and their files.
+async fn delete_log(log: &mut LogStore, committed: LogId) -> Result<(), Failure> {
+    if conflict::beyond(log, Some(committed)).await?.is_some() {
+        conflict::drop_entries(log, committed).await?;
+    } else if log.extent().purged < Some(committed) {
+        log.purge(committed).await.map_err(|error| Failure::io("Purging the log", &error))?;
+    }
+    log.release_files().await
+}
+
+async fn open_log(core: &Core) -> Result<LogStore, Failure> {
+    let log = core.open_log().await?;
+    *core.applier.log.lock() = Some(log.clone());
+    // Writing to a lost log would hide the loss from the next start.
+    log.extent().vote.map(|_| log).ok_or_else(|| Failure::new(Code::Corrupt, "The log of this node is gone."))
+}
+
+fn slow() -> Failure {
+    Failure::new(Code::Unavailable, "The store has yet to apply what is committed; it is compacted after that.")
+}

@@ -1,0 +1,64 @@
+//! Deletes files that a server does not need: unfinished copies, and stores that were set aside as damaged. Release
+//! 0.4.0 also set a store aside when its disk was full.
+
+use std::path::Path;
+
+use super::footprint::directory;
+use crate::base::error::Failure;
+use crate::base::meter::Meter;
+use crate::consensus::log::{self, OfflineLog};
+use crate::node::core::Core;
+use crate::runtime::durable::blocking;
+use crate::runtime::room::Room;
+use crate::snapshot::{self, SnapshotDir};
+use crate::{datadir, kv};
+
+/// Makes room in the locked data directory `node` if a start would have none. Its groups must not be running.
+pub fn remove_before_start(node: &Path) {
+    if !Room::at(node).is_some_and(Room::is_exhausted) {
+        return;
+    }
+    let groups = datadir::groups_in(node).unwrap_or_default().into_iter().map(|name| datadir::group_dir(node, &name));
+    for replica in groups.chain([node.to_owned()]).map(|dir| dir.join("group-0")).filter(|dir| dir.exists()) {
+        let outcomes = [
+            kv::remove_unused(&replica.join("state")),
+            // Opening deletes the unfinished ones.
+            SnapshotDir::open(&replica.join("snapshots")).map(drop),
+            log::delete_spare_files(&replica.join("log")),
+            remove_set_aside(&replica, || is_rebuildable(&replica)),
+        ];
+        for failure in outcomes.into_iter().filter_map(Result::err) {
+            tracing::warn!("The disk is full, and some unused files cannot be deleted: {failure}");
+        }
+    }
+}
+
+/// Deletes the stores that `core` has set aside. Fails with `Io`.
+pub async fn remove_while_running(core: &Core) -> Result<(), Failure> {
+    // A consensus core starts only if snapshot and log are complete.
+    let (replica, running) = (directory(core), core.raft().is_ok());
+    blocking(move || remove_set_aside(&replica, || running || is_rebuildable(&replica))).await
+}
+
+/// A damaged store may hold the last of the data, unless snapshot and log are `complete`.
+fn remove_set_aside(replica: &Path, complete: impl FnOnce() -> bool) -> Result<(), Failure> {
+    let stores = kv::set_aside_from(&replica.join("state"))?;
+    if stores.is_empty() || !complete() {
+        return Ok(());
+    }
+    stores.iter().try_for_each(|store| {
+        tracing::warn!("Deleting {}: the disk is nearly full, and snapshot and log have all data.", store.display());
+        kv::remove_store(store)
+    })
+}
+
+/// Whether the newest snapshot and the closed log in `replica` are intact and leave no gap. Reads all of both.
+pub fn is_rebuildable(replica: &Path) -> bool {
+    let covered = || -> Result<bool, Failure> {
+        let log = OfflineLog::read(&replica.join("log"), 0)?;
+        let newest = snapshot::check_all(&replica.join("snapshots"), &Meter::default())?.pop();
+        let newest = newest.map(|(_, checked)| checked).transpose()?;
+        Ok(log.vote().is_some() && log.purged() <= newest.and_then(|newest| newest.meta.last_log_id))
+    };
+    covered().inspect_err(|failure| tracing::warn!("The store cannot be rebuilt: {failure}")).unwrap_or(false)
+}

@@ -1,0 +1,88 @@
+//! Asks the other members of a group how much data they have, and whether they are in service. Needs no consensus core.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::footprint::live_bytes;
+use crate::base::error::Failure;
+use crate::base::machine::Outcome;
+use crate::node::core::Core;
+use crate::node::state::messages::{RECLAIMING, decode, encode};
+use crate::partitions::group_name;
+use crate::raft_types::Member;
+use crate::runtime::chance::is_inline;
+
+/// A member's answer.
+#[derive(Serialize, Deserialize)]
+pub struct Report {
+    /// The next log index that it applies.
+    pub applied: u64,
+    /// About the size of its snapshot.
+    pub live_bytes: u64,
+    /// It is out of service for a last resort.
+    pub busy: bool,
+    /// The free space beyond its server's reserve, if that is known.
+    usable_bytes: Option<u64>,
+    /// From the root group: the `live_bytes` of the server's other groups, by name.
+    groups: Vec<(String, u64)>,
+}
+
+/// This member's [`Report`], encoded.
+pub fn answer(core: &Core) -> Outcome {
+    encode(&report(core))
+}
+
+fn report(core: &Core) -> Report {
+    let applied = core.applier.progress.borrow().next_log_index;
+    let groups = if core.config.group.is_none() { core.groups.all() } else { Vec::new() };
+    Report {
+        applied,
+        live_bytes: live_bytes(core),
+        busy: core.reclaiming.busy.load(Ordering::Acquire),
+        usable_bytes: core.space.free_bytes().map(|free| free.saturating_sub(core.space.reserve_bytes())),
+        groups: groups.iter().filter_map(|group| Some((group.config.group.clone()?, live_bytes(group)))).collect(),
+    }
+}
+
+/// Fails with `Invalid` if one of `servers` is known to have no room for a snapshot and a store of partition `number`.
+pub async fn check_move(core: &Core, number: u16, servers: &[String]) -> Result<(), Failure> {
+    // A simulated disk holds no store.
+    if is_inline() {
+        return Ok(());
+    }
+    let others = ask(core).await.into_iter().map(|(_, member, report)| (member.name, report));
+    let reports: Vec<_> = others.chain([(core.config.name.clone(), report(core))]).collect();
+    let name = group_name(number);
+    let size = |report: &Report| report.groups.iter().find(|(group, _)| *group == name).map(|(_, bytes)| *bytes);
+    let needed = 2 * reports.iter().filter_map(|(_, report)| size(report)).max().unwrap_or(0);
+    for (server, report) in reports.iter().filter(|(server, report)| servers.contains(server) && size(report).is_none())
+    {
+        if let Some(usable) = report.usable_bytes.filter(|usable| *usable < needed) {
+            let missing = (needed - usable).div_ceil(1 << 20);
+            return Err(Failure::invalid(format!(
+                "The disk of {server:?} has no room for partition {number} beside its reserve. Delete data or add at \
+                 least {missing} MiB, or choose another server."
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The reports of those that answer, with their ids. Releases before 0.5.0 do not.
+pub async fn ask(core: &Core) -> Vec<(u64, Member, Report)> {
+    let (members, me) = (core.applier.handed.lock().1.clone(), core.identity.read().node);
+    let mut asked = Vec::new();
+    for (id, member) in members.nodes().filter(|(id, _)| **id != me) {
+        let (id, member) = (*id, member.clone());
+        asked.push(async move {
+            let address = core.config.reach(&member.name, &member.address);
+            let answer =
+                core.network.peers.call(address, Some(id), RECLAIMING, Bytes::new(), core.call_timeout()).await;
+            Some((id, member, decode::<Report>(&answer.ok()?).ok()?))
+        });
+    }
+    join_all(asked).await.into_iter().flatten().collect()
+}

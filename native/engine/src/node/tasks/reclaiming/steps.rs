@@ -1,0 +1,90 @@
+//! The steps that give space back, for a server that is short of it and for a requested compaction.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use super::footprint::Footprint;
+use super::last_resort;
+use crate::base::error::{Code, Failure};
+use crate::node::core::Core;
+use crate::node::state::problems::Problem;
+use crate::node::state::reclaiming::LastResort;
+
+/// openraft postpones a purge while it sends the entries to a follower. The purge then completes in the background.
+pub const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(50);
+
+/// Whether the consensus core has stopped because the disk is full.
+pub fn is_down(core: &Core) -> bool {
+    core.space.is_short() && core.problems.of(Problem::Consensus).is_some_and(|failure| failure.code == Code::Io)
+}
+
+/// Whether the consensus core runs, or would if it had room.
+pub fn has_started(core: &Core) -> bool {
+    core.raft().is_ok() || is_down(core)
+}
+
+/// Deletes the log behind the current snapshot, with the entries for lagging followers. Fails only with `Closed`.
+pub async fn purge_log(core: &Core) -> Result<(), Failure> {
+    let snapshot = core.applier.progress.borrow().snapshot_log_id;
+    core.snapshots.reclaim_log(snapshot, true);
+    wait_until(core, PURGE_TIMEOUT, || !core.snapshots.is_reclaiming() || core.raft().is_err()).await
+}
+
+/// Takes a snapshot and starts to purge the log behind it, unless it has neither room nor anything to gain. Fails as a
+/// snapshot does.
+pub async fn renew_snapshot(core: &Arc<Core>) -> Result<(), Failure> {
+    let found = measure(core, Footprint::fits_snapshot).await?;
+    if core.reader.is_none() || found.room.is_none() || (found.fits_snapshot() && !is_down(core)) {
+        let raft = core.raft().map_err(|starting| core.problems.of(Problem::Consensus).unwrap_or(starting))?;
+        let snapshot = core.snapshots.newest(&raft).await?;
+        core.snapshots.reclaim_log(snapshot.meta.last_log_id, true);
+    } else if found.snapshot_gain() >= found.gain_min {
+        // It must make the store durable.
+        core.reader.as_ref().and_then(|store| store.lack_of_room()).map_or(Ok(()), Err)?;
+        found.check_snapshot(found.history)?;
+        last_resort::order(core, LastResort::Snapshot).await?;
+    }
+    Ok(())
+}
+
+/// Rewrites the store, unless it has neither room nor anything to gain. Fails as [`crate::kv::KvReader::compact`].
+pub async fn compact_store(core: &Arc<Core>) -> Result<(), Failure> {
+    let Some(store) = &core.reader else { return Ok(()) };
+    let found = measure(core, Footprint::fits_store).await?;
+    if found.fits_store() {
+        let (done, compacted) = oneshot::channel();
+        store.compact(Box::new(move |outcome| drop(done.send(outcome))));
+        compacted.await.map_err(|_| Failure::closed())??;
+    } else if found.store_gain() >= found.gain_min {
+        last_resort::order(core, LastResort::Store).await?;
+    }
+    core.reclaiming.peak.store(0, Ordering::Relaxed);
+    Ok(())
+}
+
+/// Purges the log first if that is needed for `fits`.
+async fn measure(core: &Core, fits: fn(&Footprint) -> bool) -> Result<Footprint, Failure> {
+    let found = Footprint::of(core).await?;
+    if fits(&found) {
+        return Ok(found);
+    }
+    purge_log(core).await?;
+    Footprint::of(core).await
+}
+
+/// Waits up to `timeout` for `condition`. Fails only with `Closed`.
+pub async fn wait_until(core: &Core, timeout: Duration, condition: impl Fn() -> bool) -> Result<(), Failure> {
+    let deadline = Instant::now() + timeout;
+    while !core.is_closing() {
+        if condition() || Instant::now() >= deadline {
+            return Ok(());
+        }
+        sleep(POLL).await;
+    }
+    Err(Failure::closed())
+}
