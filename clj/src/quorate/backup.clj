@@ -65,7 +65,8 @@
   verified and synced. Once the backup is complete, all members report its time as `:last-backup-ms` in their status.
 
   Returns `{:index :bytes}`, plus the names of the node's groups, if any, as `:groups-left-out`. A partitioned store is
-  saved as of one moment, which pauses its writes briefly, through a temporary file in the node's data directory.
+  saved as of one moment, which pauses its writes briefly, through a temporary file in the node's data directory. A
+  store whose disk has no room for that, or for a snapshot, is streamed instead.
 
   `opts`: `:timeout-ms` for the snapshot (default 60000, or 600000 in total for a partitioned store).
 
@@ -78,12 +79,14 @@
          rt   (runtime node "A backup")
          f    (progress/guarded (:progress-fn opts))
          {:keys [index time-ms] :as opened} (open-snapshot rt (:timeout-ms opts) f)
-         {:keys [stream bytes]}             (backups/content opened)]
-     (with-open [^InputStream stream stream]
-       ((if (instance? OutputStream target) backup-files/copy! backup-files/write!)
-        stream target {:progress-fn f, :total bytes}))
+         {:keys [stream bytes]}             (backups/content opened)
+         size (with-open [^InputStream stream stream]
+                (if (instance? OutputStream target)
+                  (backup-files/copy! stream target {:progress-fn f, :total bytes})
+                  (do (backup-files/write! stream target {:progress-fn f, :total bytes})
+                      (.length (io/file target)))))]
      (record! rt time-ms)
-     (merge {:index index, :bytes bytes} (left-out rt)))))
+     (merge {:index index, :bytes size} (left-out rt)))))
 
 (defn restore!
   "Restores `backup`, a file or an InputStream, into `dir`, which may exist but must not contain data. Returns

@@ -26,6 +26,7 @@
             [quorate.impl.node.compaction :as compaction]
             [quorate.impl.node.kv-changes :as changes]
             [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.node.past-keys :as past-keys]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.leases :as leases]
             [quorate.impl.queues.queue :as queue]
@@ -140,7 +141,8 @@
   (backups/open! (runtime node) timeout-ms))
 
 (defn backup-content
-  "`{:stream :bytes}` for a result of [[open-backup!]], with its time in it. Closing the stream closes the channel."
+  "`{:stream :bytes}` for a result of [[open-backup!]], with its time in it. Closing the stream closes the channel.
+  `:bytes` is nil if the backup is streamed for lack of disk space."
   [opened]
   (backups/content opened))
 
@@ -206,6 +208,21 @@
   needs a quorum within `timeout-ms`. Completing or cancelling the future ends the wait."
   ^CompletableFuture [node prefix after wait-ms timeout-ms]
   (changes/since! (runtime node) (coder node) prefix after wait-ms timeout-ms))
+
+(defn retains-history?
+  "Whether `node` has a `:history-retention-ms`."
+  [node]
+  (pos? (long (or (:history-retention-ms (:config (runtime node))) 0))))
+
+(defn past-page
+  "A page of the keys with `prefix` that follow the key `after`, which may be nil, as they were `at` a revision or an
+  Instant: `{:revision :entries [{:key :value :expiry} ..] :more?}`. While the server is rebuilding that state, returns
+  `{:progress {:phase :done :total}}` after half a second; call again. Blocks.
+
+  Throws `:raft/compacted` if this server's history does not reach back that far, `:raft/invalid` for the future and
+  for a partitioned store, and `:raft/unavailable` if its disk has no room for a copy of the store."
+  [node at prefix after]
+  (past-keys/page (runtime node) (coder node) at prefix after))
 
 ;; --- queues and logs
 

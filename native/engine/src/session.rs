@@ -76,7 +76,9 @@ numbered! {
         /// Completes with an empty payload.
         Move = 8,
         /// Write the backup of a store in partitions, see [`crate::node::Node::backup`]: empty body. Completes with
-        /// `index u64 · path in UTF-8`.
+        /// `index u64 · path in UTF-8`. With the body `1 u8`, a server without room for files completes with
+        /// `index u64 · 0 u8 · id u64` for [`Op::ReadBackup`] instead, also without partitions; if such a store has
+        /// room, the payload is empty.
         Backup = 9,
         /// Query every other member, with or without a quorum: empty body. Completes with an EDN vector of maps with
         /// `:name` and `:reachable`; from 0.4.0 on, reachable members also give `:url` and `:status` (EDN in a string).
@@ -182,6 +184,9 @@ numbered! {
         Progress = 40,
         /// [`crate::node::Node::record_backup`]: `time_ms u64`. Empty answer. Blocks while it writes.
         RecordBackup = 41,
+        /// The next bytes of a streamed [`Kind::Backup`]: `id u64 · offset u64` → bytes, none at the end. The highest
+        /// offset abandons it, as does a minute without a call. Blocks.
+        ReadBackup = 49,
         /// Only for a stopped node's data directory, as all below; see [`crate::stopped::archive`]. Checks all files,
         /// or a backup: the path of an empty directory for copies → `parts u32`, for each `sound u8 · name text · what
         /// was found text`.
@@ -202,6 +207,11 @@ numbered! {
         /// → `more u8 · (key bytes · value bytes · expiry bytes)*`, possibly with no entry. The expiry is that of
         /// [`crate::kv::op::Read::Expiry`]. `scratch` is an empty directory that lasts as long as the session.
         Export = 42,
+        /// Reads the keys that a running node's store had: `by_time u8 · revision or time_ms u64 · prefix bytes ·
+        /// optional key bytes to continue after` → `1 u8 · revision u64 · a page as for` [`Op::Export`]. Until that
+        /// state is rebuilt, the answer comes after half a second and is `0 u8 ·` its [`crate::Phase`] as EDN: ask
+        /// again. Fails with `Compacted`, `Invalid` (in the future, or partitioned), `Unavailable`, `Corrupt`, `Io`.
+        ExportAt = 43,
         /// Empty body → an EDN map of limits, and `:routes`, from the first key of each range, in hex, to its
         /// partition. `:routes-version` grows with each of the `:splits`, which are maps of `:parent :child :sealed`.
         /// For a backup: the `:replicas` and `:split-keys`, in hex, that its store was created with, if any.

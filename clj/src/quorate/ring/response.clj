@@ -23,10 +23,11 @@
    :body    octets})
 
 (defn stream
-  "A response with the next `length` bytes of the InputStream `in`, which is closed afterwards."
+  "A response with the next `length` bytes of the InputStream `in`, or all of it for nil. Closes `in`."
   [status content-type in length]
   {:status  status
-   :headers {"Content-Type" content-type, "Content-Length" (str length), "Cache-Control" "no-store"}
+   :headers (cond-> {"Content-Type" content-type, "Cache-Control" "no-store"}
+              length (assoc "Content-Length" (str length)))
    :body    in})
 
 (defn text
@@ -116,10 +117,12 @@
           (= :raft/undecodable error)      (sentence 500 (ex-message cause))
           (= :raft/unreadable error)       (sentence 400 (ex-message cause))
           (= :queues/lost error)           (sentence 410 (ex-message cause))
+          (= :raft/compacted error)        (sentence 410 (ex-message cause))
           (= :locks/lost error)            (sentence 410 (ex-message cause))
           (= :data/no-number error)        (sentence 409 (ex-message cause))
           (= :queues/full error)           (unavailable (ex-message cause))
           (= :raft/too-large error)        (sentence 413 (ex-message cause))
+          (= :raft/no-space error)         (sentence 507 (ex-message cause))
           (= :raft/cross-partition error)  (sentence 400 (ex-message cause))
           (= :raft/invalid error)          (sentence 400 (ex-message cause))
           :else (do (log-queue/later

@@ -22,8 +22,9 @@
   (transfer-lead [store server]
     "Makes the member named `server` the leader; a CompletableFuture.")
   (backup [store]
-    "A CompletableFuture of `{:index n :channel c}`: the state of the whole cluster, an open FileChannel that the caller
-    closes. With `:cluster-id` and `:time-ms`, the backup records its time, and its client may confirm it.")
+    "A CompletableFuture of `{:index n :channel c}`: the state of the whole cluster, an open FileChannel, or another
+    ReadableByteChannel, that the caller closes. With `:cluster-id` and `:time-ms`, the backup records its time, and
+    its client may confirm it.")
   (events [store]
     "The last events of this node in words, see `quorate.raft/explain`.")
   (scan [store prefix opts]

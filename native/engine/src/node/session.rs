@@ -17,9 +17,10 @@ use crate::hosted::host_failure;
 use crate::node::apply::history;
 use crate::node::closing;
 use crate::node::events::{Events, HostWatches};
+use crate::node::history::exports::PastExports;
+use crate::node::history::log::RetainedLog;
 use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::split::requests::SplitRequest;
-use crate::node::report::history::RetainedLog;
 use crate::node::report::members;
 use crate::node::report::parameters::parameters;
 use crate::node::start::Node;
@@ -37,6 +38,7 @@ struct NodeSession {
     events: Arc<Events>,
     watches: HostWatches,
     coordinator: Coordinator,
+    past: PastExports,
     /// Groups that were started, some of which may have ended.
     groups: Mutex<Vec<Weak<NodeSession>>>,
 }
@@ -54,7 +56,14 @@ fn open(
     let node = start(events.clone())?;
     let watches = HostWatches::new(events.clone(), node.core().clone());
     let coordinator = node.coordinator(events.clone());
-    Ok(Arc::new(NodeSession { node, watches, coordinator, events, groups: Mutex::default() }))
+    Ok(Arc::new(NodeSession {
+        node,
+        watches,
+        coordinator,
+        past: PastExports::default(),
+        events,
+        groups: Mutex::default(),
+    }))
 }
 
 impl Session for NodeSession {
@@ -71,7 +80,7 @@ impl Session for NodeSession {
             Kind::RecoverPartition => self.recover_partition(body, timeout),
             Kind::Backup => {
                 let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Report)?;
-                self.node.begin_backup(ticket);
+                self.node.begin_backup(ticket, body.first() == Some(&1));
                 Ok(ticket)
             }
             Kind::MemberReports => {
@@ -158,12 +167,14 @@ impl Session for NodeSession {
             }
             Op::History => history::page(&RetainedLog::of(self.node.core())?, body),
             Op::StateBefore => history::state_before(&RetainedLog::of(self.node.core())?, body),
+            Op::ExportAt => self.past.page(self.node.core(), body),
             Op::SnapshotPath => {
                 let newest = self.node.core().snapshots.directory().latest()?;
                 Ok(newest.map(|open| open.file.path.to_string_lossy().into_owned().into_bytes()).unwrap_or_default())
             }
             Op::Explain => Ok(self.node.explain().into_bytes()),
             Op::Progress => Ok(Phase::edn(self.node.progress())),
+            Op::ReadBackup => crate::node::partitions::backups::read(self.node.core(), body),
             Op::RecordBackup => self.node.record_backup(Reader::new(body).u64()?).map(|()| Vec::new()),
             Op::Parameters => {
                 Ok(parameters(self.node.core().links().map(|links| links.routes()).as_deref()).into_bytes())
@@ -186,6 +197,7 @@ impl Session for NodeSession {
     fn close(&self) {
         self.coordinator.close();
         self.node.close();
+        self.past.close();
         // Their nodes have ended with this one; their queues have not.
         let groups = std::mem::take(&mut *self.groups.lock());
         groups.iter().filter_map(Weak::upgrade).for_each(|group| group.close());

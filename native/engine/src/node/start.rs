@@ -346,7 +346,7 @@ impl Node {
     /// file. It has every write that was acknowledged before the call, as of one moment. Fails with `Invalid` for
     /// another store, whose snapshot is its backup, and with `Unavailable`, `Overloaded`, `Io`.
     pub fn backup(&self, timeout: Duration) -> BoxFuture<'static, Outcome> {
-        self.request(timeout, Effect::Report, |_, ticket| self.begin_backup(ticket))
+        self.request(timeout, Effect::Report, |_, ticket| self.begin_backup(ticket, false))
     }
 
     /// The reachable replicas of partition `number`. Fails with `Invalid`, and with `Unavailable` if the cluster itself
@@ -384,8 +384,8 @@ impl Node {
     }
 
     /// Writes a backup and answers `ticket`.
-    pub(crate) fn begin_backup(&self, ticket: u64) {
-        self.spawn(backups::serve(self.core.clone(), ticket));
+    pub(crate) fn begin_backup(&self, ticket: u64, may_stream: bool) {
+        self.spawn(backups::serve(self.core.clone(), ticket, may_stream));
     }
 
     /// Gives unused disk space back: takes a snapshot, purges the log behind it and compacts the key-value store, also

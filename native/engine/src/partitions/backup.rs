@@ -21,6 +21,7 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::BACKUP_PIECE_BYTES_MAX;
 use crate::base::machine::Notes;
 use crate::raft_types::SnapshotMeta;
+use crate::runtime::pipe::PipeWriter;
 use crate::snapshot::{OpenSnapshot, Payload, SnapshotDir, SnapshotWriter};
 
 const LAYOUT_KEY: &[u8] = b"backup of partitions";
@@ -47,11 +48,20 @@ pub struct Writer(SnapshotWriter);
 impl Writer {
     /// Begins a temporary file in `dir`.
     pub fn begin(dir: &SnapshotDir, map: &Map) -> Result<Writer, Failure> {
+        dir.create(&SnapshotMeta::default(), 0, &Writer::notes(map)?).map(Writer)
+    }
+
+    /// Begins to send the bytes of that file to `pipe`.
+    pub(crate) fn piped(pipe: PipeWriter, map: &Map) -> Result<Writer, Failure> {
+        SnapshotWriter::piped(pipe, &SnapshotMeta::default(), 0, &Writer::notes(map)?).map(Writer)
+    }
+
+    fn notes(map: &Map) -> Result<Notes, Failure> {
         let mut notes = vec![(LAYOUT_KEY.to_vec(), encode(&map.layout)?)];
         if map.splits != Splits::default() {
             notes.push((SPLITS_KEY.to_vec(), encode(&(map.splits.began_undivided, &map.splits.published))?));
         }
-        dir.create(&SnapshotMeta::default(), 0, &notes).map(Writer)
+        Ok(notes)
     }
 
     /// Begins the next part.

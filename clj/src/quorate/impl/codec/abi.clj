@@ -41,12 +41,14 @@
 (def ^:const op-advertise 24)
 (def ^:const op-progress 40)
 (def ^:const op-record-backup 41)
+(def ^:const op-read-backup 49)
 (def ^:const op-verify 17)
 (def ^:const op-describe 18)
 (def ^:const op-recover 19)
 (def ^:const op-restore 20)
 (def ^:const op-confirm-copy 23)
 (def ^:const op-export 42)
+(def ^:const op-export-at 43)
 (def ^:const op-parameters 25)
 (def ^:const op-results 26)
 (def ^:const op-try-read 27)
@@ -163,6 +165,7 @@
 (def ^:const code-denied 19)
 (def ^:const code-moved 20)
 (def ^:const code-busy 21)
+(def ^:const code-no-space 22)
 
 (def error-keywords
   "The `:error` of each code."
@@ -184,4 +187,5 @@
    code-internal :raft/internal
    code-no-number :data/no-number
    code-cross-partition :raft/cross-partition
-   code-denied :raft/denied})
+   code-denied :raft/denied
+   code-no-space :raft/no-space})

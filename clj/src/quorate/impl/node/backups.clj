@@ -9,9 +9,10 @@
             [quorate.impl.machine.backup-format :as backup-format]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions])
-  (:import (java.io File)
+  (:import (clojure.lang ExceptionInfo)
+           (java.io File)
            (java.nio ByteBuffer)
-           (java.nio.channels Channels FileChannel)
+           (java.nio.channels Channels FileChannel ReadableByteChannel)
            (java.nio.charset StandardCharsets)
            (java.nio.file NoSuchFileException OpenOption StandardOpenOption)
            (java.util.concurrent CompletableFuture)))
@@ -30,15 +31,45 @@
                        (when (= 1 attempts) (throw e))))]
       (or found (recur (dec (long attempts)))))))
 
+(defn- streaming-channel
+  "Reads the backup `id` while the engine takes it."
+  [rt id]
+  (let [piece  (volatile! (ByteBuffer/allocate 0))
+        offset (volatile! 0)
+        open?  (atom true)
+        fetch  #(node/control rt abi/op-read-backup (wire/built (-> (wire/sink) (wire/u64! id) (wire/u64! %))))]
+    (reify ReadableByteChannel
+      (read [_ out]
+        (when (and @piece (not (.hasRemaining ^ByteBuffer @piece)))
+          (let [^bytes more (fetch @offset)]
+            (vreset! offset (+ (long @offset) (alength more)))
+            (vreset! piece (when (pos? (alength more)) (ByteBuffer/wrap more)))))
+        (if-let [^ByteBuffer in @piece]
+          (let [n (Math/min (.remaining in) (.remaining out))]
+            (.put out (.array in) (.position in) n)
+            (.position in (int (+ (.position in) n)))
+            n)
+          (int -1)))
+      (isOpen [_] @open?)
+      (close [_]
+        (when (and (compare-and-set! open? true false) @piece)
+          (try (fetch -1)
+               (catch ExceptionInfo e
+                 (when-not (= :raft/shutdown (:error (ex-data e)))
+                   (throw e)))))))))
+
 (defn- open-written
-  "Opens the backup file named in `payload`. Closing the channel deletes the file."
-  [payload]
-  (let [in    (wire/buffer payload)
-        index (.getLong in)
-        path  (.toPath (File. ^String (wire/take-text in (.remaining in))))]
-    {:index index,
-     :channel (FileChannel/open path
-                                (into-array OpenOption [StandardOpenOption/READ StandardOpenOption/DELETE_ON_CLOSE]))}))
+  "Opens the stream or the file named in `payload`, or returns nil for none. Closing the channel deletes the file."
+  [rt payload]
+  (let [in (wire/buffer payload)]
+    (when (.hasRemaining in)
+      (let [index (.getLong in)]
+        {:index   index
+         :channel (if (zero? (.get in (.position in)))
+                    (streaming-channel rt (.getLong in (int (inc (.position in)))))
+                    (FileChannel/open (.toPath (File. ^String (wire/take-text in (.remaining in))))
+                                      (into-array OpenOption [StandardOpenOption/READ
+                                                              StandardOpenOption/DELETE_ON_CLOSE])))}))))
 
 (defn- check-agreed!
   "Throws ex-info `:raft/unavailable` if this server is known to have diverged."
@@ -50,19 +81,22 @@
                                 " differs from the majority's; take the backup from another server."))))))
 
 (defn- open-snapshot! [rt timeout-ms]
-  (let [of-partitions #(node/request! rt abi/kind-backup :backup (byte-array 0) (node/check-timeout timeout-ms)
-                                      open-written)]
+  (let [from-engine  #(node/request! rt abi/kind-backup :backup (byte-array [1]) (node/check-timeout timeout-ms)
+                                     (partial open-written rt))
+        own-snapshot #(futures/then (node/snapshot! rt timeout-ms)
+                                    (fn [index] {:index index, :channel (open-newest rt)}))]
     (if (partitions/partitioned? rt)
-      (of-partitions)
+      (from-engine)
       (-> (node/barrier! rt {:timeout-ms timeout-ms})
-          (futures/then (fn [_] (node/snapshot! rt timeout-ms)))
-          (futures/then (fn [index] {:index index, :channel (open-newest rt)}))
+          ;; The engine streams the backup if the disk has no room for a snapshot.
+          (futures/then (fn [_] (from-engine)))
+          (futures/then #(or % (own-snapshot)))
           ;; The store may have been split meanwhile, and then it refuses snapshots.
           (futures/handle (fn [backup failure]
                             (cond (nil? failure) backup
 
                                   (and (= :raft/invalid (:error (ex-data failure))) (:partitions (node/status rt)))
-                                  (of-partitions)
+                                  (from-engine)
 
                                   :else (throw failure))))))))
 
@@ -80,13 +114,14 @@
 
 (defn content
   "`{:stream :bytes}`, the backup for a result of [[open!]]. The stream takes over the channel. Without `:time-ms`, it
-  is the channel's bytes unchanged."
-  [{:keys [^FileChannel channel time-ms]}]
+  is the channel's bytes unchanged. `:bytes` is nil unless the channel is a file."
+  [{:keys [^ReadableByteChannel channel time-ms]}]
   (try
-    (let [stream (Channels/newInputStream channel)]
+    (let [stream (Channels/newInputStream channel)
+          size   (when (instance? FileChannel channel) (.size ^FileChannel channel))]
       (if time-ms
-        (backup-format/stamped stream (.size channel) time-ms)
-        {:stream stream, :bytes (.size channel)}))
+        (update (backup-format/stamped stream (or size 0) time-ms) :bytes #(when size %))
+        {:stream stream, :bytes size}))
     (catch Throwable e
       (.close channel)
       (throw e))))

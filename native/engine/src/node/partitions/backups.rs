@@ -1,33 +1,40 @@
-//! Writes the [`backup`] of a partitioned store.
+//! Writes the [`backup`] of a partitioned store, and streams that of any store whose disk has no room for a file.
 //!
 //! Every group's leader pauses its proposals and freezes a view. Once all have answered, each confirms that nothing
 //! newer has been committed, and resumes. If all confirm, all views were current between the two rounds; otherwise the
 //! attempt is repeated. The child of an unpublished split is left out, because its parent still has every key.
 
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use futures_util::future::{join_all, try_join_all};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::calls;
+use crate::base::codec::Reader;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::base::meter::Counter;
 use crate::base::planted::{self, Defect};
+use crate::node::apply::apply_queue::FrozenState;
 use crate::node::apply::bookkeeping::Books;
+use crate::node::apply::freezing;
 use crate::node::core::Core;
-use crate::node::state::exports::IDLE;
+use crate::node::state::exports::{Export as Kept, IDLE};
 use crate::node::state::messages::decode;
 use crate::node::tasks::partition_service::Request;
-use crate::node::tasks::snapshot_export::Step;
+use crate::node::tasks::snapshot_export::{self, Step};
 use crate::partitions::ROOT_GROUP;
 use crate::partitions::backup::{self, Head};
 use crate::partitions::map::Map;
 use crate::runtime::chance::random_u64;
 use crate::runtime::durable::blocking;
+use crate::runtime::pipe::{PipeWriter, pipe};
+use crate::snapshot::SnapshotWriter;
 
 /// How long a group may be without a leader before the backup fails.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,22 +46,95 @@ const PAUSES_MS: [u16; 12] = [1_000, 1_000, 2_000, 2_000, 3_000, 3_000, 4_000, 4
 /// The index and the file of a backup.
 type Saved = (u64, PathBuf);
 
-/// Answers the open request `ticket` as [`crate::node::Node::backup`] says, unless it times out.
-pub async fn serve(core: Arc<Core>, ticket: u64) {
+/// Answers the open request `ticket` as [`crate::session::Kind::Backup`] says, unless it times out.
+pub async fn serve(core: Arc<Core>, ticket: u64, may_stream: bool) {
     let Some(deadline) = core.requests.deadline(ticket) else { return };
-    if let Ok(outcome) = timeout_at(deadline, save(&core, deadline)).await {
-        core.answer(ticket, outcome);
+    let stream = Stream { ticket, pipe: Mutex::default() };
+    let mut saving = pin!(save(&core, deadline, may_stream.then_some(&stream)));
+    let outcome = match timeout_at(deadline, &mut saving).await {
+        Ok(outcome) => outcome,
+        // The receiver sets the pace now.
+        Err(_) if stream.has_begun() => saving.await,
+        Err(_) => return,
+    };
+    let pipe = stream.pipe.lock().take();
+    match pipe {
+        Some(pipe) => drop(tokio::task::spawn_blocking(move || pipe.end(outcome.map(drop)))),
+        None => core.answer(ticket, outcome),
     }
 }
 
-async fn save(core: &Arc<Core>, deadline: Instant) -> Outcome {
-    let undivided = || Failure::invalid("This store has no partitions: its snapshot is its backup.");
-    let links = core.links().ok_or_else(undivided)?;
+/// A backup that its receiver reads while it is taken.
+struct Stream {
+    ticket: u64,
+    pipe: Mutex<Option<PipeWriter>>,
+}
+
+impl Stream {
+    fn has_begun(&self) -> bool {
+        self.pipe.lock().is_some()
+    }
+}
+
+fn streamed(index: u64, id: u64) -> Bytes {
+    [&index.to_le_bytes()[..], &[0], &id.to_le_bytes()].concat().into()
+}
+
+/// Streams the snapshot of a store without partitions, if it has no room for one.
+async fn stream_undivided(core: &Core) -> Outcome {
+    if core.reader.is_none() || !snapshot_export::lacks_room(core).await? {
+        return Ok(Bytes::new());
+    }
+    let FrozenState { meta, index, notes, view } = freezing::begin(&core.applier).view().await?;
+    // A split has begun meanwhile.
+    if core.links().is_some() {
+        return Ok(Bytes::new());
+    }
+    let id = random_u64()?;
+    snapshot_export::keep_piped(&core.applier.links.exports, id, move |pipe| {
+        let mut writer = SnapshotWriter::piped(pipe, &meta, index, &notes)?;
+        view.write_to(&mut writer)?;
+        writer.finish_apart().map(drop)
+    })?;
+    Ok(streamed(index, id))
+}
+
+/// Serves [`crate::session::Op::ReadBackup`]. Blocks.
+pub fn read(core: &Core, body: Bytes) -> Result<Vec<u8>, Failure> {
+    let (exports, mut body) = (&core.applier.links.exports, Reader::new(body));
+    let (id, offset) = (body.u64()?, body.u64()?);
+    if offset == u64::MAX {
+        drop(exports.remove(id));
+        return Ok(Vec::new());
+    }
+    let mut stream = exports.take_file(id, offset)?;
+    let piece = backup::cut_piece(&mut stream)?;
+    if !piece.is_empty() {
+        exports.keep(id, Kept::File(stream, offset + piece.len() as u64))?;
+    }
+    Ok(piece)
+}
+
+async fn save(core: &Arc<Core>, deadline: Instant, stream: Option<&Stream>) -> Outcome {
+    let links = match core.links() {
+        Some(links) => links,
+        None if stream.is_some() => return stream_undivided(core).await,
+        None => return Err(Failure::invalid("This store has no partitions: its snapshot is its backup.")),
+    };
     core.check_layout()?;
     let busy = |_| Failure::new(Code::Overloaded, "This server is taking a backup already; wait until it is done.");
     let _one_at_a_time = links.saving.try_lock().map_err(busy)?;
-    let job = Job { core, deadline, counter: core.snapshots.backup.begin("backup", 0) };
-    let (index, path) = match job.one_by_one().await? {
+    let mut job = Job { core, deadline, counter: core.snapshots.backup.begin("backup", 0), stream: None };
+    let mut saved = job.one_by_one().await?;
+    if saved.is_none() && (stream.is_none() || !snapshot_export::lacks_room(core).await?) {
+        saved = match job.at_one_moment().await {
+            // The other servers may have far more data than this one.
+            Err(failure) if failure.code == Code::Io && stream.is_some() => None,
+            outcome => Some(outcome?),
+        };
+    }
+    job.stream = stream;
+    let (index, path) = match saved {
         Some(saved) => saved,
         None => job.at_one_moment().await?,
     };
@@ -75,6 +155,8 @@ struct Job<'a> {
     core: &'a Arc<Core>,
     deadline: Instant,
     counter: Counter,
+    /// Where the backup goes instead of a file.
+    stream: Option<&'a Stream>,
 }
 
 impl Job<'_> {
@@ -113,7 +195,7 @@ impl Job<'_> {
             };
             let Err(failure) = saved else { return saved };
             self.notify(&exports, Step::Close).await;
-            if !calls::is_retryable(&failure) {
+            if !calls::is_retryable(&failure) || self.stream.is_some_and(Stream::has_begun) {
                 return Err(failure);
             }
             tracing::debug!("Starting the backup again: {failure}");
@@ -139,7 +221,10 @@ impl Job<'_> {
             return Err(Failure::new(Code::Unavailable, "A partition was split during the backup; take it again."));
         }
         let index = heads.iter().map(|head| head.index).fold(0, backup::add_index);
-        let mut writer = self.begin(map).await?;
+        let mut writer = match self.stream {
+            Some(stream) => self.begin_stream(stream, map, index).await?,
+            None => self.begin(map).await?,
+        };
         for (export, head) in exports.iter().zip(heads) {
             writer = self.copy(export, head, writer).await?;
         }
@@ -175,6 +260,14 @@ impl Job<'_> {
     async fn begin(&self, map: &Arc<Map>) -> Result<backup::Writer, Failure> {
         let (dir, map) = (self.core.snapshots.directory(), map.clone());
         blocking(move || backup::Writer::begin(&dir, &map)).await
+    }
+
+    async fn begin_stream(&self, stream: &Stream, map: &Arc<Map>, index: u64) -> Result<backup::Writer, Failure> {
+        let (id, (writer, reader), map) = (random_u64()?, pipe(), map.clone());
+        self.core.applier.links.exports.keep(id, Kept::File(Box::new(reader), 0))?;
+        *stream.pipe.lock() = Some(writer.clone());
+        self.core.answer(stream.ticket, Ok(streamed(index, id)));
+        blocking(move || backup::Writer::piped(writer, &map)).await
     }
 
     async fn copy(&self, from: &Export, mut head: Head, mut writer: backup::Writer) -> Result<backup::Writer, Failure> {

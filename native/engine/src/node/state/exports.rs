@@ -2,6 +2,7 @@
 //! newer snapshots and their replica.
 
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,7 +13,6 @@ use crate::base::limits::{LOANS_MAX, PARTITIONS_MAX};
 use crate::base::machine::Frozen;
 use crate::node::state::gate::Pause;
 use crate::partitions::backup::Head;
-use crate::snapshot::Payload;
 
 /// An export that is idle for this long is closed to free its memory or disk space.
 pub const IDLE: Duration = Duration::from_secs(60);
@@ -26,11 +26,14 @@ pub struct View {
     pub pause: Option<Pause>,
 }
 
+/// The payload of a file, or a pipe if the disk has no room for one. Reading blocks.
+pub type Stream = Box<dyn Read + Send>;
+
 /// One group's part of a backup.
 pub enum Export {
     View(Box<View>),
     /// With the number of bytes read so far.
-    File(Payload, u64),
+    File(Stream, u64),
 }
 
 /// The open exports, by id, each with the time of its last use.
@@ -63,7 +66,7 @@ impl Exports {
     }
 
     /// Removes export `id` and returns it if it is a file positioned at `offset`. Fails with `Unavailable`.
-    pub fn take_file(&self, id: u64, offset: u64) -> Result<Payload, Failure> {
+    pub fn take_file(&self, id: u64, offset: u64) -> Result<Stream, Failure> {
         match self.remove(id) {
             Some(Export::File(state, position)) if position == offset => Ok(state),
             _ => Err(lost()),

@@ -20,6 +20,8 @@ use crate::node::tasks::reads;
 use crate::partitions::backup::{self, Head};
 use crate::runtime::chance::random_u64;
 use crate::runtime::durable::blocking;
+use crate::runtime::pipe::{PipeWriter, pipe};
+use crate::runtime::room::Room;
 use crate::snapshot::OpenSnapshot;
 
 /// What a group's leader does for a point-in-time backup, in this order.
@@ -54,9 +56,14 @@ pub async fn step(exports: &Exports, group: Result<Arc<Core>, Failure>, id: u64,
         Step::Write => {
             let group = group?;
             let view = exports.take_view(id, group.identity.read().run)?;
+            if lacks_room(&group).await? {
+                let View { head, state, .. } = *view;
+                keep_piped(exports, id, move |mut pipe| state.write_to(&mut pipe))?;
+                return encode(&head);
+            }
             // A snapshot that was begun is finished, even if the caller gives up.
             let snapshot = tokio::spawn(write(group, *view)).await.map_err(|_| Failure::closed())??;
-            exports.keep(id, Export::File(snapshot.payload()?, 0))?;
+            exports.keep(id, Export::File(Box::new(snapshot.payload()?), 0))?;
             return encode(&Head::of(snapshot));
         }
         Step::Renew => exports.renew(id),
@@ -115,8 +122,35 @@ pub async fn begin(exports: &Exports, group: Arc<Core>) -> Outcome {
     // A snapshot that was begun is finished, even if the caller gives up.
     let taken = tokio::spawn(async move { group.snapshots.newest(&group.raft()?).await });
     let (snapshot, id) = (taken.await.map_err(|_| Failure::closed())??, random_u64()?);
-    exports.keep(id, Export::File(snapshot.payload()?, 0))?;
+    exports.keep(id, Export::File(Box::new(snapshot.payload()?), 0))?;
     encode(&(id, Head::of(snapshot)))
+}
+
+/// Whether the files of a backup would make this server short of space. It then streams from its stores instead,
+/// which keeps their frozen views for as long as the receiver takes.
+pub async fn lacks_room(core: &Core) -> Result<bool, Failure> {
+    let bytes = match core.space.assessment() {
+        // The snapshots of all groups, and the file that joins them.
+        Some(latest) if core.links().is_some() || core.config.is_partition() => 2 * latest.sample.data_bytes,
+        _ => core.applier.progress.borrow().data_bytes.unwrap_or(0),
+    };
+    let (dir, reserve) = (core.config.data_dir.clone(), core.space.reserve_bytes());
+    blocking(move || Ok(Room::at(&dir).is_some_and(|room| !room.fits(bytes + reserve)))).await
+}
+
+/// Keeps what `write` produces as export `id`. Its thread ends with the export. Fails with `Io`, `Overloaded`.
+pub fn keep_piped(
+    exports: &Exports,
+    id: u64,
+    write: impl FnOnce(PipeWriter) -> Result<(), Failure> + Send + 'static,
+) -> Result<(), Failure> {
+    let (writer, reader) = pipe();
+    let started = std::thread::Builder::new().name("quorate-backup".into()).spawn(move || {
+        let outcome = write(writer.clone());
+        writer.end(outcome);
+    });
+    started.map_err(|error| Failure::io("Starting the thread of a backup", &error))?;
+    exports.keep(id, Export::File(Box::new(reader), 0))
 }
 
 /// Rejects a diverged state, which a restore would spread to every server.
