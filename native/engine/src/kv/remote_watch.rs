@@ -15,7 +15,7 @@ use crate::kv::watch::hub::{SealedRange, Watch};
 use crate::kv::watch::interest::Interest;
 
 /// A request for changes.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Wanted {
     /// The first revision.
     pub from: u64,
@@ -26,7 +26,8 @@ pub struct Wanted {
 /// All requested changes in the revisions `from` to `upto`. Earlier ones have been compacted.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Changes {
-    from: u64,
+    /// The first revision.
+    pub from: u64,
     /// The last revision.
     pub upto: u64,
     events: Vec<Bytes>,

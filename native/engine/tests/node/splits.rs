@@ -435,6 +435,46 @@ impl WatchSink for Recorded {
 }
 
 #[test]
+fn a_watch_gets_from_a_follower_the_changes_that_a_restarted_leader_lacks() {
+    run(async |fleet| {
+        fleet.tune = partitioned;
+        fleet.start_voters().await;
+        let first = write(fleet.node("b"), Txn::put("k", "old")).await;
+        // Once a replica has stored a change, it does not apply it again after a restart.
+        pass(30).await;
+        fleet.close("a").await;
+        fleet.start_each("a").await;
+        fleet.node("b").move_partition(1, ["a", "b", "c"].map(String::from).into(), LONG).await.unwrap();
+        for name in NAMES {
+            await_node(fleet.node(name), |node| node.partitions()[0].leader.as_deref() == Some("a")).await;
+        }
+        let last = write(fleet.node("a"), Txn::put("k", "new")).await;
+        let own = Arc::new(Recorded::default());
+        fleet.node("a").inspect_store(1).unwrap().watch(first, true, b"k", own.clone()).unwrap();
+        assert!(matches!(own.0.lock()[0], Event::Compacted { .. }));
+
+        let replayed = async |node: &Node| {
+            let events = Arc::new(Recorded::default());
+            node.watch(first, true, b"k", events.clone()).unwrap();
+            pass(5).await;
+            let revision = |event: &Event| match event {
+                Event::Put { revision, .. } => Some(*revision),
+                Event::Compacted { .. } => Some(0),
+                _ => None,
+            };
+            Vec::from_iter(events.0.lock().iter().filter_map(revision))
+        };
+        fleet.kill("c").await;
+        assert_eq!(replayed(fleet.node("a")).await, [first, last]);
+        assert_eq!(replayed(fleet.node("b")).await, [first, last]);
+        fleet.start_each("c").await;
+        pass(5).await;
+        fleet.kill("b").await;
+        assert_eq!(replayed(fleet.node("a")).await, [0, last]);
+    });
+}
+
+#[test]
 fn running_replicas_give_up_memory_to_new_partitions() {
     run(async |fleet| {
         let a = fleet.start(alone(fleet, 1)).await;

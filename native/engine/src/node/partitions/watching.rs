@@ -1,14 +1,17 @@
 //! Watches of keys in partitions: the node asks each leader for the changes that its watches need.
 
+use std::cmp::max_by_key;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use tokio::time::sleep;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{sleep, timeout};
 
 use super::calls;
 use crate::base::error::{Code, Failure};
 use crate::kv::remote_watch::{Changes, Wanted};
-use crate::kv::{Watch, WatchSink};
+use crate::kv::{SealedRange, Watch, WatchSink};
 use crate::node::core::Core;
 use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
@@ -166,15 +169,60 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
 }
 
 async fn fetch(core: &Arc<Core>, link: &Link, leader: &str, wanted: Wanted, covered: u64) -> Result<(), Failure> {
-    let request = Request::Changes(link.number, wanted);
-    let answer = calls::call_leader(core, link, leader, request, core.call_timeout()).await?;
-    let (changes, rest) = postcard::take_from_bytes::<Changes>(&answer)
-        .map_err(|error| Failure::new(Code::Corrupt, format!("A partition's changes cannot be read: {error}")))?;
-    // A leader on 0.3.0 appends no seals.
-    let seals = if rest.is_empty() { Vec::new() } else { decode(rest)? };
+    let request = Request::Changes(link.number, wanted.clone());
+    let (mut changes, mut seals) =
+        decode_changes(&calls::call_leader(core, link, leader, request, core.call_timeout()).await?)?;
+    if changes.from > wanted.from
+        && let Some((older, known)) = ask_followers(core, link, leader, &wanted, changes.from).await
+    {
+        changes = older;
+        // Either replica may be ahead.
+        seals = max_by_key(known, seals, Vec::len);
+    }
     link.advance_read_floor(changes.upto);
     let mut delivered = Ok(());
     link.watches.send_modify(|watches| delivered = watches.deliver(changes, &seals, covered));
     advance(core);
     delivered
+}
+
+fn decode_changes(answer: &[u8]) -> Result<(Changes, Vec<SealedRange>), Failure> {
+    let (changes, rest) = postcard::take_from_bytes::<Changes>(answer)
+        .map_err(|error| Failure::new(Code::Corrupt, format!("A partition's changes cannot be read: {error}")))?;
+    // A leader on 0.3.0 appends no seals.
+    Ok((changes, if rest.is_empty() { Vec::new() } else { decode(rest)? }))
+}
+
+/// The earliest `wanted` changes that a follower has, if they begin `before` the leader's. The history is in memory, so
+/// a leader that has restarted has less of it. All watches of the partition wait for this, so it gives up soon.
+async fn ask_followers(
+    core: &Arc<Core>,
+    link: &Link,
+    leader: &str,
+    wanted: &Wanted,
+    before: u64,
+) -> Option<(Changes, Vec<SealedRange>)> {
+    let map = core.map().filter(|_| core.applier.progress.borrow().level >= 3)?;
+    let (partition, within) = (map.partition(link.number)?, Duration::from_millis(core.config.election_timeout_ms / 2));
+    let mut answers = FuturesUnordered::new();
+    for server in partition.servers.iter().filter(|server| *server != leader) {
+        let request = Request::PastChanges(link.number, partition.cluster, wanted.clone());
+        answers.push(timeout(within, calls::call(core, server, request, within)));
+    }
+    // A child's replica that is still importing has revisions of its own, with an empty history.
+    let opened = core.routes().origin(link.number).map_or(0, |split| split.opened);
+    let (mut best, mut from) = (None, before);
+    while from > wanted.from
+        && let Some(answer) = answers.next().await
+    {
+        if let Ok(Ok(answer)) = answer
+            && let Ok((changes, seals)) = decode_changes(&answer)
+            && changes.from < from
+            && changes.from.max(opened) <= changes.upto
+        {
+            from = changes.from;
+            best = Some((changes, seals));
+        }
+    }
+    best
 }

@@ -76,6 +76,8 @@ pub enum Request {
     ReportsV2,
     /// Replaces `Read` from cluster version 3 on. It names the user, because users take turns.
     ReadV3(u16, u64, Reading),
+    /// To any replica of the named group, from cluster version 3 on → as `Changes`, at once.
+    PastChanges(u16, Option<ClusterId>, Wanted),
 }
 
 /// Sequence number, index, and the result or the code and message of the failure.
@@ -116,6 +118,10 @@ pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
             encode(&while_leading(&replica, client_commands::write(&replica, client, write)).await?)
         }
         Request::Changes(number, wanted) => changes(leading(core, number)?, wanted).await,
+        Request::PastChanges(number, group, _) if replica(core, number)?.cluster() != group => {
+            Err(Failure::not_leader())
+        }
+        Request::PastChanges(number, _, wanted) => known_changes(&*replica(core, number)?, &wanted),
         Request::Read(number, reading) => read_partition(core, number, APPLICATION, reading).await,
         Request::ReadV3(number, user, reading) => read_partition(core, number, user, reading).await,
         Request::Export(ROOT_GROUP) => snapshot_export::begin(&links(core)?.exports, core.clone()).await,
@@ -205,9 +211,13 @@ async fn changes(replica: Arc<Core>, wanted: Wanted) -> Outcome {
     let mut progress = replica.applier.progress.subscribe();
     let time_limit = Duration::from_millis(replica.config.heartbeat_ms);
     drop(timeout(time_limit, progress.wait_for(|progress| progress.index >= wanted.from)).await);
+    known_changes(&replica, &wanted)
+}
+
+fn known_changes(replica: &Core, wanted: &Wanted) -> Outcome {
     let reader = replica.reader.as_ref().ok_or_else(Failure::not_leader)?;
     // The seals come second, so that they cover the changes. 0.3.0 ignores them.
-    encode(&(reader.changes(&wanted), reader.sealed_ranges()))
+    encode(&(reader.changes(wanted), reader.sealed_ranges()))
 }
 
 async fn read_partition(core: &Core, number: u16, user: u64, reading: Reading) -> Outcome {
