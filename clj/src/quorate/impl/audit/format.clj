@@ -12,7 +12,7 @@
 (def fields
   "All that a line can have, in order. Other keys of an entry are left out."
   [:time :server :port :token :address :client :group :operation :target :keys :before :last :parameters :else :outcome
-   :status :count :revision :reason :id :resent :truncated :dropped :suppressed])
+   :status :count :deletes :revision :reason :id :resent :truncated :dropped :suppressed])
 
 (def ^:private ^:const chars-max "The most characters of one text." 300)
 (def ^:private ^:const entry-bytes "The memory of a queued entry besides its texts, roughly." 600)

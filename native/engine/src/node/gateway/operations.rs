@@ -44,8 +44,8 @@ pub enum Target<'a> {
     Name(&'a [u8]),
     /// From the first key up to, but not including, the second.
     Range(&'a [u8], &'a [u8]),
-    /// The number of writes, with their least and greatest key.
-    Many(usize, &'a [u8], &'a [u8]),
+    /// The number of writes and of the deletes among them, with their least and greatest key.
+    Many(usize, usize, &'a [u8], &'a [u8]),
 }
 
 impl<'a> Operation<'a> {
@@ -66,7 +66,10 @@ impl<'a> Operation<'a> {
             Target::Name(name) => target(entry, TYPED, name),
             Target::Range(from, to) if is_prefix(from, to) => target(entry, "", from),
             Target::Range(from, to) => target(entry, "", from).text("before", &shown(to)),
-            Target::Many(count, first, last) => target(entry, "", first).text("last", &shown(last)).raw("count", count),
+            Target::Many(count, deletes, first, last) => target(entry, "", first)
+                .text("last", &shown(last))
+                .raw("count", count)
+                .with((deletes > 0).then_some(deletes), |entry, deletes| entry.raw("deletes", deletes)),
         }
     }
 }
@@ -99,7 +102,7 @@ fn summary(writes: &[Write]) -> Option<Operation<'_>> {
             keys = Some((key.min(first), key.max(last)));
         }
     }
-    let target = keys.map_or(Target::None, |(first, last)| Target::Many(count, first, last));
+    let target = keys.map_or(Target::None, |(first, last)| Target::Many(count, deletes, first, last));
     let kind = if deletes >= MANY || count >= BULK_WRITES { AuditKind::Administrative } else { AuditKind::Write };
     (count >= MANY).then_some(Operation::new("runTransaction", kind, target))
 }
