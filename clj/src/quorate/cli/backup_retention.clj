@@ -40,10 +40,11 @@
                    (own-files directory cluster-id "\\d+\\.part"))))
 
 (defn delete-older!
-  "Keeps `verified` and its latest predecessors, `n` in all. Returns the deleted files. Later backups stay too, or two
-  concurrent runs could delete each other's."
-  [^File verified cluster-id n]
-  (->> (own-files (.getParentFile verified) cluster-id "")
-       (filter #(neg? (compare % verified)))
-       (drop-last (dec (long n)))
-       delete!))
+  "Keeps `verified` and its latest predecessors that are `(usable? file)`, `n` in all, and whatever lies between them.
+  Returns the deleted files. Later backups stay too, or two concurrent runs could delete each other's."
+  [^File verified cluster-id n usable?]
+  (loop [older  (filterv #(neg? (compare % verified)) (own-files (.getParentFile verified) cluster-id ""))
+         wanted (dec (long n))]
+    (if (and (pos? wanted) (seq older))
+      (recur (pop older) (if (usable? (peek older)) (dec wanted) wanted))
+      (delete! older))))

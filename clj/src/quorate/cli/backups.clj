@@ -78,6 +78,11 @@
     (or (some->> id str (re-matches #"[0-9a-f]+"))
         (stop 3 "The server has not joined a cluster yet; see quorate status."))))
 
+(defn- usable? [file]
+  (or (try (directories/whole-backup? file)
+           (catch IOException _ false))
+      (answers/warn (str "Warning: " file " is truncated or unreadable, so it does not count as a backup."))))
+
 (defn- to-directory! [context directory n]
   (when-not (.isDirectory (io/file directory))
     (stop 1 directory " is not a directory; --keep needs an existing one."))
@@ -86,7 +91,7 @@
         file    (retention/new-file directory id (Instant/now))
         saved   (to-file! context (str file))
         deleted (mapv str (answers/explaining (constantly (saved-line saved))
-                                              #(try (retention/delete-older! file id n)
+                                              #(try (retention/delete-older! file id n usable?)
                                                     (catch IOException e
                                                       (stop 1 "Deleting an old backup failed: " e ".")))))]
     (apply say context (assoc saved :deleted deleted) (saved-line saved) (map #(str "Deleted " % ".") deleted))))
@@ -120,5 +125,7 @@
   (let [n (arguments/whole context "--keep" 1 nil)]
     (cond (= "-" target) (if n (stop 2 "--keep needs a directory, not standard output.") (to-output! context))
           n              (to-directory! context target n)
-          :else          (let [saved (to-file! context target)]
+          :else          (let [saved (answers/explaining #(when (.isDirectory (io/file target))
+                                                            "To save backups in a directory, add --keep N.")
+                                                         #(to-file! context target))]
                            (say context saved (saved-line saved))))))

@@ -24,6 +24,11 @@
   [path]
   (backup-files/backup? path))
 
+(defn whole-backup?
+  "Whether the backup `file` has its full length."
+  [file]
+  (backup-files/whole? file))
+
 (defn write-backup!
   "Saves the backup in `stream` as `file`, and verifies it; see [[backup-files/write!]]."
   [stream file options]

@@ -11,10 +11,11 @@
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.api :as api]
+            [quorate.ring.json :as json]
             [quorate.spi :as spi]
             [quorate.test :as qt]
             [quorate.tools.terminal :as terminal])
-  (:import (java.io ByteArrayInputStream ByteArrayOutputStream Closeable File InputStream PrintStream)
+  (:import (java.io ByteArrayInputStream ByteArrayOutputStream Closeable File InputStream PrintStream RandomAccessFile)
            (java.lang ProcessBuilder$Redirect)
            (java.net InetAddress ServerSocket)
            (java.nio.file Files)
@@ -214,4 +215,12 @@
          (doseq [change [cut damage]]
            (is (pos? (first (with-faulty-downloads change #(run url "backup" directory "--keep" 1))))))
          (is (= (with two three) (names directory)))
-         (is (= [true] (map :ok? (backup/verify (:file two))))))))))
+         (is (= [true] (map :ok? (backup/verify (:file two)))))
+         (testing "a truncated backup does not displace a good one"
+           (doseq [size [(- (long (:bytes three)) 1) 300000 0]]
+             (with-open [file (RandomAccessFile. ^String (:file three) "rw")]
+               (.setLength file size))
+             (let [[status text errors] (run url "--json" "backup" directory "--keep" 2)]
+               (is (and (= 0 status) (str/includes? errors (str (:file three) " is truncated"))) errors)
+               (is (.delete (io/file (get (json/read text) "file"))))
+               (is (= (with two three) (names directory)))))))))))

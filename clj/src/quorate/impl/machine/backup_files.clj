@@ -26,6 +26,12 @@
   (let [file (io/file path)]
     (and (.isFile file) (.canRead file) (with-open [in (io/input-stream file)] (backup-format/begins? in)))))
 
+(defn whole?
+  "See [[backup-format/whole?]]. Throws IOException."
+  [file]
+  (with-open [in (io/input-stream (io/file file))]
+    (backup-format/whole? in)))
+
 (defn- check-integrity [part file progress-fn]
   (when-let [{:keys [found]} (first (remove :ok? (archive/verify part progress-fn)))]
     (throw (errors/error :raft/corrupt (str "The backup is incomplete or damaged, so " file

@@ -5,8 +5,8 @@
   A backup is a snapshot whose header ends with a *stamp*, `time_ms u64 · \"taken at\"`. Every release ignores that. It
   is added when the snapshot is read, because an idle cluster serves the same snapshot for days."
   (:require [quorate.impl.codec.errors :as errors])
-  (:import (clojure.lang SeqEnumeration)
-           (java.io ByteArrayInputStream InputStream SequenceInputStream)
+  (:import (clojure.lang ExceptionInfo SeqEnumeration)
+           (java.io ByteArrayInputStream EOFException InputStream SequenceInputStream)
            (java.nio ByteBuffer ByteOrder)
            (java.nio.charset StandardCharsets)
            (java.util Arrays)
@@ -93,6 +93,19 @@
   "Whether `in` begins like a backup."
   [^InputStream in]
   (Arrays/equals ^bytes magic (.readNBytes in (count magic))))
+
+(defn whole?
+  "Whether the chunks in `in` lead to the end record. It skips their contents, so it is quick, but finds little damage
+  besides truncation."
+  [^InputStream in]
+  (try (read-header in)
+       (loop []
+         (let [length (.getInt (extended (buffer 0) in 8) 0)]
+           (cond (neg? length)  false
+                 (zero? length) (do (extended (buffer 0) in 8) (neg? (.read in)))
+                 :else          (do (.skipNBytes in length) (recur)))))
+       (catch EOFException _ false)
+       (catch ExceptionInfo e (not= :raft/corrupt (:error (ex-data e))))))
 
 (defn checked
   "The backup in `in`, which the caller closes. Nothing is passed on before its checksum is verified. Throws, also while
