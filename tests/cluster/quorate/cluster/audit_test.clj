@@ -35,6 +35,22 @@
         (is (logged? #"\"port\":\"http\".*\"operation\":\"deleteKeys\",\"target\":\"late/\""))
         (is (not (str/includes? (process/err-text server) "putKey")))))))
 
+(deftest lines-that-cannot-reach-their-file-are-printed-or-counted
+  (nodes/with-folder
+    (fn [folder]
+      (let [[_ settings] (re-find #"(?s)```properties\n(.*?)```" (slurp "docs/security.md"))
+            deleting     (fn [label settings]
+                           (let [file     (doto (io/file folder (str label ".properties")) (spit settings))
+                                 [server] (nodes/start (assoc (alone (str folder "/" label)) "JDK_JAVA_OPTIONS"
+                                                              (str "-Djava.util.logging.config.file=" file)))]
+                             (is (= 200 (:status (http/ask server "DELETE" "/_keys?prefix=prod/"))))
+                             server))
+            missing      (deleting "missing" (str/replace settings "/var/lib/quorate" (str folder "/nowhere")))
+            _            (is (= 0 (:exit (shell/sh "ln" "-s" "/dev/full" (str folder "/audit-0.log")))))
+            full         (deleting "full" (str/replace settings "/var/lib/quorate" folder))]
+        (is (eventually #(re-find #"(?s)could not be created.*deleteKeys" (process/err-text missing))))
+        (is (eventually #(re-find #"\nquorate_audit_dropped_total [1-9]" (:text (http/ask full "GET" "/metrics")))))))))
+
 (deftest a-full-pipe-holds-up-neither-requests-nor-the-exit
   (nodes/with-folder
     (fn [folder]
