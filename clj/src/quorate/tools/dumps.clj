@@ -32,6 +32,7 @@
       ("header" "kvs")                   (when-not array? {:format "etcd"})
       "flags"                            (if array? {:format "consul"} (extracted "consul"))
       ("create_revision" "mod_revision") (extracted "etcd")
+      "LockIndex"                        {:problem "looks like a response of Consul's HTTP API; use consul kv export"}
       (do (.nextToken in)
           (.skipChildren in)
           (recur in array?)))))
@@ -182,6 +183,8 @@
                    "consul" (read-items start in consul-item options f))]
     (when (.nextToken in)
       (invalid "is followed by more JSON; import one dump at a time"))
+    (when (and (zero? (long (:read findings))) (pos? (long (:total findings 0))))
+      (invalid "has none of the keys that etcd counted. Take it again, without --count-only or filters"))
     ;; etcd omits an empty value, so only the whole dump can tell.
     (when (and (= "etcd" format) (pos? (long (:read findings))) (not (or (:values? findings) (:empty-values? options))))
       (invalid "has no values, like one taken with --keys-only. Take it again without that option, or give "

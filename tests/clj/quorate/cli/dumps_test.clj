@@ -129,6 +129,8 @@
 (deftest what-would-be-misread-is-refused
   (are [text pattern] (re-find pattern (parsed text))
     (etcd [(kv "a" "") (kv "b" "")])                               #"--keys-only"
+    (etcd [] "count" 5)                                            #"--count-only"
+    "[{\"LockIndex\":0,\"Key\":\"a\",\"Value\":\"MQ==\"}]"         #"use consul kv export"
     (etcd [] "deleted" 1)                                          #"not the output of etcdctl get"
     (str (etcd []) "\n" (etcd []))                                 #"one dump at a time"
     (etcd [(kv "a" "1") (kv "b" "2" "ttl" 5)])                     #"^Entry 2 .*Unknown field"
@@ -191,5 +193,8 @@
                (spit file (json/write [(pair "big" (.repeat "v" (- (* 8 1024 1024) 69)))
                                        (pair (.repeat "k" length) "v")]))
                (is (= "Imported 2 keys." (output url "import" file "--keys" keyspace)))))
+           (testing "a large value's key need not fit into a path"
+             (spit file (json/write (for [k ["n\u0000ul" ".." (.repeat "k" 20000)]] (pair k (.repeat "v" 1100000)))))
+             (is (= "Imported 3 keys." (output url "import" file))))
            (doseq [words [["--keys" "edn"] ["--lease-ttl" 1]]]
              (is (= 2 (first (apply run url "import" file words)))))))))))
