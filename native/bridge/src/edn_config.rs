@@ -32,6 +32,8 @@ const MACHINES: &[(&str, MachineKind)] = &[("kv", MachineKind::KeyValue), ("host
 pub struct Settings {
     /// The log level for the whole process, when the map gives one.
     pub log_level: Option<LevelFilter>,
+    /// The memory budget of the whole process, when the map gives one.
+    pub native_memory_bytes: Option<u64>,
     /// Which engine, with its own configuration.
     pub engine: Engine,
 }
@@ -75,6 +77,7 @@ pub fn read(text: &[u8]) -> Result<Settings, Failure> {
     ];
     let kind = fields.choice("engine", &kinds)?.unwrap_or(Kind::Node);
     let log_level = fields.log_level()?;
+    let native_memory_bytes = fields.number("native-memory-bytes")?;
     let engine = match kind {
         Kind::Node => Engine::Node(Box::new(read_node(&mut fields)?)),
         Kind::Group => {
@@ -94,7 +97,7 @@ pub fn read(text: &[u8]) -> Result<Settings, Failure> {
         }
     };
     fields.refuse_unknown()?;
-    Ok(Settings { log_level, engine })
+    Ok(Settings { log_level, native_memory_bytes, engine })
 }
 
 /// Parses a log level. Fails with `Invalid`; `what` names the setting in the message.
@@ -146,6 +149,9 @@ fn read_node(fields: &mut Fields) -> Result<NodeConfig, Failure> {
     set(&mut config.read_replica, fields.flag("read-replica")?);
     set(&mut config.read_replica_ttl_ms, fields.number("read-replica-ttl-ms")?);
     set(&mut config.client_ttl_ms, fields.number("client-ttl-ms")?);
+    config.disk_reserve_bytes = fields.number("disk-reserve-bytes")?;
+    set(&mut config.compaction_reserve, fields.flag("compaction-reserve")?);
+    config.quota_bytes = fields.number("quota-bytes")?;
     config.zone = fields.string("zone")?;
     config.split_bytes = fields.number("split-bytes")?;
     config.clients = fields.client_port()?;
@@ -204,6 +210,7 @@ fn read_machine(fields: &mut Fields, config: &mut NodeConfig) -> Result<(), Fail
     set(&mut config.log_keep_bytes, fields.number("log-keep-bytes")?);
     set(&mut config.log_bytes, fields.number("log-bytes")?);
     set(&mut config.keep_history, fields.number("keep-history")?);
+    set(&mut config.history_retention_ms, fields.number("history-retention-ms")?);
     set(&mut config.forward, fields.flag("forward")?);
     set(&mut config.snapshots, fields.flag("snapshots")?);
     set(&mut config.snapshot_timeout_ms, fields.number("snapshot-timeout-ms")?);

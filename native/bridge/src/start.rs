@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use quorate_engine::Failure;
 use quorate_engine::session::Session;
+use quorate_engine::{Failure, memory};
 
 #[cfg(any(test, feature = "echo"))]
 use crate::echo::Echo;
 use crate::edn_config::{self, Engine};
-use crate::log_lines;
+use crate::{allocator, log_lines};
 
 /// Parses `config` (see [`edn_config`]), sets up the log and starts the session. `running` finds the session of a handle. Fails with
 /// `Invalid` when the configuration is wrong, else with the engine's failure; then nothing runs.
@@ -18,6 +18,10 @@ pub fn start(
 ) -> Result<Arc<dyn Session>, Failure> {
     let settings = edn_config::read(config)?;
     log_lines::install(settings.log_level)?;
+    if let Some(bytes) = settings.native_memory_bytes {
+        memory::set_budget(bytes)?;
+        allocator::fit(bytes as usize);
+    }
     match settings.engine {
         Engine::Archive(dir) => Ok(quorate_engine::archive::open(&dir)),
         #[cfg(any(test, feature = "echo"))]

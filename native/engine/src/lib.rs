@@ -35,7 +35,7 @@ pub use base::command::{self, Command, CommandId};
 pub use base::error::{self, Code, Failure};
 pub use base::meter::{Meter, Phase};
 pub use base::storage::Storage;
-pub use base::{limits, machine};
+pub use base::{limits, machine, memory};
 pub use config::NodeConfig;
 pub use runtime::disk;
 

@@ -9,7 +9,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
 use futures_util::StreamExt;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::{Duration, Instant, timeout_at};
@@ -18,6 +18,7 @@ use tokio_util::io::poll_write_buf;
 
 use crate::base::codec::Reader;
 use crate::base::error::{Code, Failure};
+use crate::base::memory;
 
 use super::segments::Segments;
 use super::wire::{ReadHalf, WriteHalf};
@@ -132,6 +133,12 @@ impl FrameReader {
             Some(Ok(body)) => body.freeze(),
             Some(Err(error)) => return Err(self.broken(&error)),
         };
+        if memory::is_too_large_to_keep(body.len()) {
+            // The rest of the buffer would keep all of it allocated for as long as the connection lasts.
+            let mut rest = BytesMut::with_capacity(READ_BYTES);
+            rest.extend_from_slice(self.buffered());
+            *self.frames.read_buffer_mut() = rest;
+        }
         if body.len() < HEADER_BYTES {
             return Err(Failure::new(Code::Refused, format!("{} sent a frame without a header.", self.remote)));
         }

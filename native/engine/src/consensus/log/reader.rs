@@ -9,6 +9,7 @@ use super::on_disk::OnDisk;
 use super::record::{self, Record};
 use super::state::corrupt;
 use crate::base::error::Failure;
+use crate::base::memory;
 use crate::raft_types::Entry;
 use crate::runtime::chance::is_inline;
 use crate::runtime::delays::{Pace, Stage};
@@ -30,14 +31,15 @@ pub(super) async fn run(engine: Arc<Engine>, group: u64, mut requests: mpsc::Rec
     while let Some(request) = requests.recv().await {
         pace.pass(Stage::LogRead).await;
         let read = || read(&engine, group, request.first, request.end, request.bytes);
-        let entries = if is_inline() { apart(read) } else { read() };
+        // raft-engine keeps the last batch that a thread has read, of any size, until that thread ends.
+        let entries = if is_inline() || memory::budget().is_some() { apart(read) } else { read() };
         // The caller may have given up.
         drop(request.reply.send(entries));
     }
 }
 
-/// Reads entries; `None` when they are missing (purged meanwhile). Fails with `Corrupt` or `Io`. All calls for one
-/// store must be on the same thread.
+/// Reads entries; `None` when they are missing (purged meanwhile). Fails with `Corrupt` or `Io`. A thread must
+/// never read more than one store.
 pub(super) fn read(
     engine: &Engine,
     group: u64,

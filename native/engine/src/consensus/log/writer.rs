@@ -16,6 +16,7 @@ use super::state::{Operation, Shared};
 use super::sync_monitor::SyncMonitor;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::LOG_BATCH_BYTES;
+use crate::base::memory;
 use crate::base::planted::{self, Defect};
 use crate::runtime::chance::is_inline;
 use crate::runtime::delays::{Pace, Stage};
@@ -153,6 +154,9 @@ impl Writer {
         }
         self.batch.put(self.group, marks::KEY.to_vec(), self.marks.encode()).map_err(|error| self.failed(error))?;
         let bytes = self.engine.write(&mut self.batch, sync).map_err(|error| self.failed(error))?;
+        if memory::is_too_large_to_keep(bytes) {
+            self.batch = LogBatch::default();
+        }
         if let Some(failure) = self.seen.failure() {
             return Err(failure);
         }

@@ -12,9 +12,12 @@ use openraft::raft::{
 };
 use openraft::storage::RaftStateMachine;
 use parking_lot::Mutex;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Duration;
 
 use crate::base::error::{Code, Failure};
+use crate::base::limits::SEND_QUEUE_BYTES;
+use crate::base::memory::{self, ENTRIES};
 use crate::consensus::Snapshot;
 use crate::raft_types::{LogId, SnapshotMeta, TypeConfig, Vote};
 use crate::snapshot::SnapshotFile;
@@ -72,6 +75,24 @@ impl RaftInbound {
     /// Answers a stream of append requests, in order. Ends after a malformed request, after any answer other than a
     /// match, and when the core stops.
     pub fn append_stream(&self, from: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
+        if memory::budget().is_none() {
+            return self.answer_appends(from, input);
+        }
+        // openraft takes 64 requests of any size ahead of the disk. So the next one waits while the unanswered ones
+        // fill this replica's share of the budget; a larger one goes alone. Heartbeats and votes come separately.
+        let bytes_max = memory::fair_share(ENTRIES).clamp(SEND_QUEUE_BYTES, 1 << 30);
+        let (room, (taken, mut unanswered)) = (Arc::new(Semaphore::new(bytes_max)), mpsc::unbounded_channel());
+        let admitted = input.then(move |request| {
+            let (permit, taken) = (room.clone().acquire_many_owned(request.len().min(bytes_max) as u32), taken.clone());
+            async move {
+                drop(taken.send(permit.await));
+                request
+            }
+        });
+        self.answer_appends(from, admitted.boxed()).inspect(move |_| drop(unanswered.try_recv())).boxed()
+    }
+
+    fn answer_appends(&self, from: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
         let requests = input.map(decode_request).scan((), move |(), request| {
             if let Err(failure) = &request {
                 tracing::warn!("Append stream of node \"{}\" closed. {failure}", from.name);

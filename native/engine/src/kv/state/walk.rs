@@ -41,12 +41,15 @@ impl Walk {
         if self.is_done() {
             return Ok(None);
         }
-        let (chunk, place) = self.read_chunk()?;
+        let (mut chunk, mut place) = self.read_chunk()?;
+        let undo = self.shared.undo.pass(self.id, self.order, &mut place)?;
+        while chunk.last().is_some_and(|(key, _)| (key[..] < place[..]) != (self.order == Order::Ascending)) {
+            chunk.pop();
+        }
         match self.order {
             Order::Ascending => self.from = place,
             Order::Descending => self.end = place,
         }
-        let undo = self.shared.undo.pass(self.id, &self.from, &self.end)?;
         Ok(Some(if undo.is_empty() { chunk } else { overlaid(chunk, undo, self.order) }))
     }
 

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::base::limits::{WATCH_HISTORY_BYTES, WATCH_HISTORY_CHANGES};
+use crate::base::memory::{Claim, HISTORY};
 use crate::kv::op::Event;
 use crate::kv::record::Record;
 use crate::kv::record::SharedBytes;
@@ -47,6 +48,7 @@ pub struct History {
     current: u64,
     changes_max: usize,
     bytes_max: usize,
+    claim: Claim<HISTORY>,
 }
 
 impl History {
@@ -56,8 +58,8 @@ impl History {
     }
 
     pub fn bounded(current: u64, changes_max: usize, bytes_max: usize) -> History {
-        let changes = VecDeque::new();
-        History { changes, bytes: 0, first: 0, oldest: current + 1, current, changes_max, bytes_max }
+        let (changes, claim) = Default::default();
+        History { changes, bytes: 0, first: 0, oldest: current + 1, current, changes_max, bytes_max, claim }
     }
 
     /// Changes the limits to one of so many `shares`.
@@ -92,14 +94,17 @@ impl History {
         self.evict();
     }
 
-    /// A revision that lost one change is hidden completely: `oldest` moves past it.
-    fn evict(&mut self) {
-        while self.changes.len() > self.changes_max || self.bytes > self.bytes_max {
-            let Some(front) = self.changes.pop_front() else { return };
+    /// Drops what exceeds the limits or the memory budget. A revision that lost one change is hidden completely:
+    /// `oldest` moves past it.
+    pub fn evict(&mut self) {
+        let bytes_max = self.bytes_max.min(self.claim.allowance());
+        while self.changes.len() > self.changes_max || self.bytes > bytes_max {
+            let Some(front) = self.changes.pop_front() else { break };
             self.oldest = front.revision + 1;
             self.bytes -= front.bytes();
             self.first += 1;
         }
+        self.claim.hold(self.bytes);
     }
 
     /// Position of the first change of `revision` or later. `None` when some of these are gone.

@@ -5,9 +5,10 @@ use std::io;
 use std::sync::Arc;
 
 use crate::base::error::Failure;
+use crate::base::limits::LOG_READ_BYTES;
 use crate::consensus::Snapshot;
 use crate::consensus::network::{SnapshotReceiver, SnapshotSink};
-use crate::node::apply::apply_queue::Work;
+use crate::node::apply::apply_queue::{Work, entry_bytes};
 use crate::node::apply::freezing::{self, Frozen};
 use crate::node::apply::shared::Shared;
 use crate::node::state::problems::Problem;
@@ -44,10 +45,15 @@ impl RaftStateMachine<TypeConfig> for MachineAdapter {
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut batch = Vec::new();
+        let (mut batch, mut bytes) = (Vec::new(), 0);
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
+            bytes += entry_bytes(&entry);
             batch.push(entry);
+            if bytes >= LOG_READ_BYTES {
+                self.shared.hand_over(std::mem::take(&mut batch));
+                bytes = 0;
+            }
             if let Some(responder) = responder {
                 responder.send(Done);
             }

@@ -10,6 +10,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::base::error::Failure;
 use crate::base::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
 use crate::base::machine::Frozen;
+use crate::base::memory::{self, Claim, ENTRIES};
 use crate::raft_types::{Entry, SnapshotMeta};
 use crate::runtime::stopwatch::Stopwatch;
 use crate::snapshot::OpenSnapshot;
@@ -73,6 +74,8 @@ struct State {
 pub struct ApplyQueue {
     state: Mutex<State>,
     filled: Notify,
+    /// Counts this replica among those that share the pool.
+    _claim: Claim<ENTRIES>,
     /// Times the thread's calls of the machine and the log. Not callbacks, which a JVM pause may block, and not the
     /// installation of a snapshot, which takes long on a healthy disk too.
     pub busy: Stopwatch,
@@ -96,7 +99,8 @@ impl ApplyQueue {
         if state.closed {
             return;
         }
-        let fits = state.entries + entries.len() <= APPLY_WINDOW_COMMANDS && state.bytes + bytes <= APPLY_WINDOW_BYTES;
+        let bytes_max = APPLY_WINDOW_BYTES.min(memory::fair_share(ENTRIES));
+        let fits = state.entries + entries.len() <= APPLY_WINDOW_COMMANDS && state.bytes + bytes <= bytes_max;
         if fits || state.work.is_empty() {
             state.entries += entries.len();
             state.bytes += bytes;
@@ -175,6 +179,11 @@ impl ApplyQueue {
         state.entries -= entries.len();
         state.bytes -= entries.iter().map(entry_bytes).sum::<usize>();
         Some(entries)
+    }
+
+    /// The size of the waiting entries, as far as they are in memory.
+    pub fn bytes(&self) -> usize {
+        self.state.lock().bytes
     }
 
     /// True when a snapshot is waiting, which replaces everything before it.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use openraft::EntryPayload;
+use openraft::storage::{RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 
 use crate::consensus::log::LogStore;
@@ -115,6 +116,20 @@ impl Shared {
         }
         let handed = self.handed.lock().0;
         if let Some(entries) = log.recent(handed.map(|last| last.index), committed) {
+            self.hand_over(entries);
+        }
+    }
+
+    /// Gives the applying thread what `log` has committed, before the core starts. openraft would do the same, and does
+    /// if a read fails here, but it reads 64 entries at once whatever their size.
+    pub async fn hand_over_committed(&self, log: &mut LogStore) {
+        let Ok(Some(committed)) = log.read_committed().await else { return };
+        let mut next = self.handed.lock().0.map_or(0, |last| last.index + 1);
+        while next <= committed.index
+            && let Ok(entries) = log.limited_get_log_entries(next, (next + 64).min(committed.index + 1)).await
+            && let Some(last) = entries.last()
+        {
+            next = last.log_id.index + 1;
             self.hand_over(entries);
         }
     }

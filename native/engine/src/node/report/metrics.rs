@@ -4,11 +4,13 @@ use std::fmt::Write;
 
 use openraft::async_runtime::WatchReceiver;
 
+use crate::base::memory;
 use crate::node::core::Core;
 use crate::node::report::families::Families;
 use crate::node::report::usage::usage;
 use crate::node::report::{partitions, splits};
 use crate::node::state::observer::Role;
+use crate::node::state::problems::Problem;
 use crate::node::tasks::{last_backup, quorum, resources, watchdog, zones};
 use crate::runtime::chance::wall_ms;
 
@@ -72,6 +74,11 @@ fn own(core: &Core) -> String {
         let help = "When the cluster's last backup was taken; 0 if it has none.";
         gauge(&mut out, "quorate_last_backup_timestamp_seconds", help, seconds);
     }
+    if core.reader.is_some() {
+        let help = "Writes that this node has refused as the leader, for lack of disk space or quota.";
+        counter(&mut out, "quorate_no_space_refusals_total", help, core.write_budget.refusals() as f64);
+    }
+    history(core, &mut out);
     stalls(core, &mut out);
     latencies(core, &mut out);
     clients(core, &mut out);
@@ -82,6 +89,13 @@ fn own(core: &Core) -> String {
     store(core, &mut out);
     shared(core, &mut out);
     out
+}
+
+fn history(core: &Core, out: &mut String) {
+    let Some(oldest) = *core.diagnostics.history.lock() else { return };
+    let (revision, seconds) = (oldest.revision as f64, oldest.time_ms.div_ceil(1000) as f64);
+    gauge(out, "quorate_history_oldest_revision", "The oldest revision in this server's history.", revision);
+    gauge(out, "quorate_history_oldest_timestamp_seconds", "The oldest time in this server's history.", seconds);
 }
 
 fn stalls(core: &Core, out: &mut String) {
@@ -115,9 +129,26 @@ fn store(core: &Core, out: &mut String) {
 }
 
 fn disk(core: &Core, out: &mut String) {
-    let Some(space) = *core.diagnostics.disk.lock() else { return };
+    let Some(latest) = core.space.assessment() else { return };
+    let help = "1 while this server has reached its disk reserve or its quota.";
+    gauge(out, "quorate_out_of_space", help, f64::from(core.problems.has(Problem::Space)));
+    if let Some(quota) = core.config.quota_bytes {
+        gauge(out, "quorate_quota_bytes", "The most live data that this server should have.", quota as f64);
+    }
+    let Some(space) = latest.sample.disk else { return };
+    gauge(out, "quorate_disk_reserve_bytes", "Free space that writes must not use.", latest.reserve_bytes as f64);
     gauge(out, "quorate_disk_free_bytes", "Free space on the data directory's file system.", space.free_bytes as f64);
     gauge(out, "quorate_disk_size_bytes", "Size of the data directory's file system.", space.total_bytes as f64);
+}
+
+fn native_memory(out: &mut String) {
+    // Only the JVM's library measures it.
+    if let bytes @ 1.. = memory::allocated() {
+        gauge(out, "quorate_native_memory_bytes", "Memory that the engine uses in this process.", bytes as f64);
+    }
+    if let Some(bytes) = memory::budget() {
+        gauge(out, "quorate_native_memory_budget_bytes", "The engine's memory budget in this process.", bytes as f64);
+    }
 }
 
 fn certificates(core: &Core, out: &mut String) {
@@ -137,6 +168,7 @@ fn shared(core: &Core, out: &mut String) {
         out.push_str("# HELP quorate_build_info The release that this node runs.\n# TYPE quorate_build_info gauge\n");
         out.push_str(concat!("quorate_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"} 1\n"));
         disk(core, out);
+        native_memory(out);
         certificates(core, out);
     }
     if core.config.group.is_none() && core.shared_wal.syncs() > 0 {

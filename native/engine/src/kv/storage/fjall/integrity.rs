@@ -33,6 +33,10 @@ pub fn check_files(dir: &Path) -> io::Result<()> {
     for keyspace in ["keyspaces/0", "keyspaces/1"].map(|name| dir.join(name)) {
         check_manifest(&keyspace)?;
         list(&keyspace.join("tables"))?.iter().try_for_each(|table| check_table(table))?;
+        // Files of large values end as tables do.
+        if keyspace.join("blobs").exists() {
+            list(&keyspace.join("blobs"))?.iter().try_for_each(|blob| check_table(blob))?;
+        }
     }
     Ok(())
 }

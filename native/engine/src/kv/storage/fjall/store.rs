@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use fjall::{AbstractTree, PersistMode};
 
-use super::files::{self, L0_TABLES, failure};
+use super::files::{self, L0_TABLES, Memory, failure};
 use super::reader::Tree;
 use super::{integrity, long_keys};
 use crate::base::error::{Code, Failure};
@@ -21,7 +21,7 @@ const STALL_POLL: Duration = Duration::from_millis(5);
 
 pub struct Fjall {
     tree: Arc<Tree>,
-    memtable_bytes: u64,
+    memory: Memory,
     batches: u64,
 }
 
@@ -34,14 +34,15 @@ impl Fjall {
 
     /// Fails with `Locked`, `Corrupt`, `Io`; may panic.
     pub fn open(dir: &Path, shares: u64, check: Check) -> Result<(Fjall, Meta), Failure> {
-        let (db, records) = files::open(dir, shares)?;
+        let memory = Memory::new(shares);
+        let (db, records) = files::open(dir, shares, &memory)?;
         let tree = Arc::new(Tree { records, gaps: Default::default(), db });
         let mut meta = tree.get(META)?.map_or(Ok(Meta::default()), |stored| parse_meta(&stored))?;
         integrity::check_markers(&tree.records, meta.batches).map_err(|error| failure("Checking the store", error))?;
         if check == Check::Full {
             meta = verify(tree.as_ref(), meta)?;
         }
-        Ok((Fjall { tree, memtable_bytes: files::memtable_bytes(shares), batches: meta.batches }, meta))
+        Ok((Fjall { tree, memory, batches: meta.batches }, meta))
     }
 
     /// Waits until fjall has caught up. Its own write stalls, which begin later, never end if its worker has failed or
@@ -51,7 +52,7 @@ impl Fjall {
         loop {
             // Fails if the worker has.
             db.persist(PersistMode::Buffer)?;
-            let full = records.tree.active_memtable().size() > MEMTABLES_MAX * self.memtable_bytes;
+            let full = records.tree.active_memtable().size() > MEMTABLES_MAX * self.memory.memtable_bytes();
             let flushing = records.sealed_memtable_count();
             if records.tree.l0_run_count() >= 2 * usize::from(L0_TABLES) {
                 let obsolete = db.supervisor.snapshot_tracker.get_seqno_safe_to_gc();
@@ -113,7 +114,7 @@ impl Engine for Fjall {
     }
 
     fn load_bytes(&self) -> usize {
-        self.memtable_bytes as usize
+        self.memory.load_bytes() as usize
     }
 }
 

@@ -3,8 +3,8 @@
 use tokio::sync::oneshot;
 
 use crate::base::error::{Code, Failure};
-use crate::base::limits::LOG_CACHE_BYTES;
 use crate::node::core::Core;
+use crate::node::tasks::resources::limit_log_cache;
 use crate::partitions::group_name;
 use crate::runtime::aligned;
 
@@ -25,9 +25,7 @@ pub async fn run(core: &Core) {
 
 async fn shrink(core: &Core, number: u16) -> Result<(), Failure> {
     let (Some(replica), shares) = (core.groups.get(&group_name(number)), core.memory_shares()) else { return Ok(()) };
-    if let Some(log) = &*replica.applier.log.lock() {
-        log.limit_cache(LOG_CACHE_BYTES / shares as usize);
-    }
+    limit_log_cache(&replica, shares);
     // Do not copy keys that are about to be purged.
     let splitting = core.map().is_some_and(|map| map.splits.current.as_ref().is_some_and(|plan| plan.parent == number));
     let Some(store) = replica.reader.as_ref().filter(|store| store.shares() < shares && !splitting) else {

@@ -1,0 +1,158 @@
+//! One budget for the native memory of the process.
+//!
+//! Every cache has a fixed ceiling in [`super::limits`]. A budget can only lower it: each kind of cache gets a fraction
+//! of what fixed tables leave as a pool, which all stores, groups and partitions share. The rest is left to requests in
+//! flight. The budget refuses no request, and has no influence on the effect of a command.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicIsize, AtomicUsize};
+
+use super::error::Failure;
+
+/// The smallest budget that is accepted.
+pub const BUDGET_BYTES_MIN: u64 = 96 << 20;
+/// The tables for histograms that sled and openraft allocate once in each process, although neither uses them.
+const FIXED_BYTES: usize = 52 << 20;
+
+/// The pool of the storage engines' caches.
+pub(crate) const ENGINES: usize = 0;
+/// The pool of watch histories.
+pub(crate) const HISTORY: usize = 1;
+/// The pool of log entries that wait to be applied. The logs' caches, which mostly hold the same entries, get as much.
+pub(crate) const ENTRIES: usize = 2;
+/// The pool of changes that are not in the storage yet.
+pub(crate) const UNWRITTEN: usize = 3;
+/// The pool of previous values for snapshots and cursors.
+pub(crate) const UNDO: usize = 4;
+
+static POOLS: [Pool; 5] = [Pool::one_in(2), Pool::one_in(8), Pool::one_in(16), Pool::one_in(16), Pool::one_in(8)];
+/// 0 for none.
+static BUDGET: AtomicUsize = AtomicUsize::new(0);
+static ALLOCATED: AtomicIsize = AtomicIsize::new(0);
+
+/// No storage engine gets less.
+const ENGINE_BYTES_MIN: usize = 1 << 20;
+
+/// Sets the budget of this process. Storage engines that are open keep their caches until they are compacted. Fails
+/// with `Invalid`.
+pub fn set_budget(bytes: u64) -> Result<(), Failure> {
+    if bytes < BUDGET_BYTES_MIN {
+        let message = format!(":native-memory-bytes is {bytes}; it must be at least {BUDGET_BYTES_MIN}.");
+        return Err(Failure::invalid(message));
+    }
+    BUDGET.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
+    Ok(())
+}
+
+/// The budget, if there is one.
+pub fn budget() -> Option<usize> {
+    Some(BUDGET.load(Relaxed)).filter(|bytes| *bytes > 0)
+}
+
+/// Lets the program's allocator report that `bytes` were allocated, or freed if negative.
+#[inline]
+pub fn record(bytes: isize) {
+    ALLOCATED.fetch_add(bytes, Relaxed);
+}
+
+/// The bytes in use, as reported to [`record`].
+pub fn allocated() -> usize {
+    ALLOCATED.load(Relaxed).max(0).unsigned_abs()
+}
+
+/// The part of the budget that can be used for data.
+pub(crate) fn usable() -> Option<usize> {
+    budget().map(|budget| budget - FIXED_BYTES)
+}
+
+/// Whether half of that is in use, so that saving memory is worth some time.
+pub(crate) fn is_tight() -> bool {
+    usable().is_some_and(|usable| allocated() > FIXED_BYTES + usable / 2)
+}
+
+/// Whether more than the budget is in use.
+pub(crate) fn is_exceeded() -> bool {
+    budget().is_some_and(|budget| allocated() > budget)
+}
+
+/// Whether a buffer that has grown to `bytes` should be freed instead of reused: every group has several.
+pub(crate) fn is_too_large_to_keep(bytes: usize) -> bool {
+    budget().is_some_and(|budget| bytes > budget / 1_024)
+}
+
+/// An equal share of `pool` for each [`Claim`].
+pub(crate) fn fair_share(pool: usize) -> usize {
+    POOLS[pool].size().map_or(usize::MAX, |size| size / POOLS[pool].claims.load(Relaxed).max(1))
+}
+
+struct Pool {
+    divisor: usize,
+    held: AtomicUsize,
+    claims: AtomicUsize,
+}
+
+impl Pool {
+    const fn one_in(divisor: usize) -> Pool {
+        Pool { divisor, held: AtomicUsize::new(0), claims: AtomicUsize::new(0) }
+    }
+
+    fn size(&self) -> Option<usize> {
+        usable().map(|usable| usable / self.divisor)
+    }
+}
+
+/// What one cache holds of a pool.
+#[derive(Debug)]
+pub(crate) struct Claim<const POOL: usize> {
+    bytes: usize,
+}
+
+impl<const POOL: usize> Claim<POOL> {
+    /// Records the present size of the cache.
+    pub(crate) fn hold(&mut self, bytes: usize) {
+        if bytes != self.bytes {
+            POOLS[POOL].held.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
+            self.bytes = bytes;
+        }
+    }
+
+    /// The size that was recorded last.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// How large the cache may be now: its fair share, or what the others leave if that is more.
+    pub(crate) fn allowance(&self) -> usize {
+        self.left_by_others().max(fair_share(POOL))
+    }
+
+    fn left_by_others(&self) -> usize {
+        let others = POOLS[POOL].held.load(Relaxed).saturating_sub(self.bytes);
+        POOLS[POOL].size().map_or(usize::MAX, |size| size.saturating_sub(others))
+    }
+}
+
+impl Claim<ENGINES> {
+    /// Up to `wanted` bytes for one of so many `shares` of a store. An open engine cannot shrink, so it leaves at least
+    /// half of what is free to those that come later, such as its own copy during a compaction.
+    pub(crate) fn for_engine(wanted: u64, shares: u64) -> Self {
+        let mut claim = Self::default();
+        let offered = (claim.left_by_others() / 2 / shares as usize).max(ENGINE_BYTES_MIN);
+        claim.hold(offered.min(wanted as usize));
+        claim
+    }
+}
+
+impl<const POOL: usize> Default for Claim<POOL> {
+    fn default() -> Self {
+        POOLS[POOL].claims.fetch_add(1, Relaxed);
+        Claim { bytes: 0 }
+    }
+}
+
+impl<const POOL: usize> Drop for Claim<POOL> {
+    fn drop(&mut self) {
+        self.hold(0);
+        POOLS[POOL].claims.fetch_sub(1, Relaxed);
+    }
+}

@@ -1,0 +1,251 @@
+//! Large values in a sled store, and readers under a memory budget.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use bytes::Bytes;
+use quorate_engine::datadir::bytes_in;
+use quorate_engine::kv::op::{GetAnswer, Read, Txn, WalkAnswer};
+use quorate_engine::kv::{KvMachine, KvReader};
+use quorate_engine::machine::{Committed, StateMachine};
+use quorate_engine::{Code, CommandId, memory};
+
+const MIB: u64 = 1 << 20;
+
+/// A store, and what it should hold.
+struct Store {
+    machine: KvMachine,
+    reader: KvReader,
+    expected: BTreeMap<String, Bytes>,
+}
+
+impl Store {
+    fn open(dir: &Path, expected: BTreeMap<String, Bytes>) -> Store {
+        let (machine, reader) = KvMachine::open(dir).unwrap();
+        assert_eq!(machine.was_reset(), None);
+        Store { machine, reader, expected }
+    }
+
+    /// Puts a value of `bytes` that no other write has, or deletes the key.
+    fn write(&mut self, key: impl Into<String>, bytes: Option<usize>) {
+        let (key, index) = (key.into(), self.reader.revision() + 1);
+        let value = bytes.map(|bytes| Bytes::from(index.to_le_bytes().repeat(bytes / 8)));
+        let txn = value.clone().map_or(Txn::delete(key.clone()), |value| Txn::put(key.clone(), value));
+        match value {
+            Some(value) => self.expected.insert(key, value),
+            None => self.expected.remove(&key),
+        };
+        let (id, body) = (CommandId { node: 1, incarnation: 1, sequence: index }, txn.encode().unwrap().into());
+        let command = Committed { id, local: true, index, term: 1, time_ms: 0, stamp_ms: None, seed: 0, body };
+        self.machine.apply(&[command], &[]).unwrap();
+    }
+
+    fn flush(&mut self) {
+        self.machine.checkpoint().unwrap();
+    }
+
+    fn close(self) -> BTreeMap<String, Bytes> {
+        self.expected
+    }
+
+    fn check(&self) {
+        for descending in [false, true] {
+            assert!(rest_of(&self.reader, begin_walk(&self.reader, descending)) == self.expected);
+        }
+    }
+}
+
+fn get(reader: &KvReader, key: &str) -> Result<Option<Bytes>, Code> {
+    let answer = reader.read(&Read::Get { key: key.to_owned().into() }.encode()).map_err(|failure| failure.code)?;
+    Ok(GetAnswer::decode(answer.into()).unwrap().found.map(|found| found.value))
+}
+
+fn part(reader: &KvReader, read: &Read) -> WalkAnswer {
+    WalkAnswer::decode(reader.read(&read.encode()).unwrap().into()).unwrap()
+}
+
+fn begin_walk(reader: &KvReader, descending: bool) -> WalkAnswer {
+    part(reader, &Read::Walk { from: Bytes::new(), to: Bytes::from_static(b"~"), descending })
+}
+
+fn rest_of(reader: &KvReader, mut answer: WalkAnswer) -> BTreeMap<String, Bytes> {
+    let mut found = BTreeMap::new();
+    loop {
+        let bytes: usize = answer.part.entries.iter().map(|found| found.entry.value.len()).sum();
+        assert!(bytes as u64 <= 4 * MIB, "a part of {bytes} bytes");
+        for entry in answer.part.entries {
+            assert!(found.insert(String::from_utf8(entry.key.to_vec()).unwrap(), entry.entry.value).is_none());
+        }
+        if !answer.part.more {
+            return found;
+        }
+        answer = part(reader, &Read::Next { walk: answer.walk });
+    }
+}
+
+fn value_files(dir: &Path) -> Vec<PathBuf> {
+    let files = fs::read_dir(dir.join("values")).unwrap().map(|file| file.unwrap().path());
+    files.filter(|file| !file.ends_with("live")).collect()
+}
+
+/// sled itself, once a store that was just closed has released it.
+fn with_sled<T>(dir: &Path, work: impl FnOnce(&sled::Db) -> T) -> T {
+    crate::support::eventually("sled's lock", || fs::File::open(dir.join("db")).unwrap().try_lock().is_ok());
+    let db = sled::open(dir).unwrap();
+    let result = work(&db);
+    db.flush().unwrap();
+    result
+}
+
+#[test]
+fn values_of_all_sizes_survive_overwrites_and_restarts_and_leave_little_garbage() {
+    let (dir, mut expected, mut seed) = (tempfile::tempdir().unwrap(), BTreeMap::new(), 7_usize);
+    let mut below = |bound: usize| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (seed >> 33) % bound
+    };
+    for round in 0..6 {
+        let mut store = Store::open(dir.path(), expected);
+        for _ in 0..4 {
+            for _ in 0..40 {
+                let bytes = [None, Some(8), Some(496), Some(504), Some(20_000), Some(400_000)][below(6)];
+                store.write(format!("k{}", below(60)), bytes);
+            }
+            store.flush();
+            let live: u64 = store.expected.values().map(|value| value.len() as u64).sum();
+            let files = bytes_in(&dir.path().join("values")).unwrap();
+            assert!(files <= 2 * live + 2 * MIB, "{files} bytes for {live}");
+        }
+        store.check();
+        expected = store.close();
+        let seal = dir.path().join("sealed");
+        if round % 2 == 0 && seal.exists() {
+            // As after a kill, the next start counts the live values itself.
+            fs::remove_file(seal).unwrap();
+        }
+    }
+}
+
+#[test]
+fn deleting_large_values_frees_their_space_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = Store::open(dir.path(), BTreeMap::new());
+    (0..10).for_each(|n| store.write(format!("k{n}"), Some(1_000_000)));
+    store.flush();
+    let mut store = Store::open(dir.path(), store.close());
+    [0, 1, 2, 3, 5, 6, 7].into_iter().for_each(|n| store.write(format!("k{n}"), None));
+    store.flush();
+    assert!(bytes_in(&dir.path().join("values")).unwrap() < 5 * MIB);
+    store.check();
+    [4, 8, 9].into_iter().for_each(|n| store.write(format!("k{n}"), None));
+    store.flush();
+    assert!(value_files(dir.path()).is_empty());
+}
+
+/// sled rewrote the large value with every tenth change of its page.
+#[test]
+fn small_keys_beside_a_large_value_do_not_rewrite_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = Store::open(dir.path(), BTreeMap::new());
+    store.write("k", Some(4 << 20));
+    for bytes in [Some(8), None] {
+        (0..300).for_each(|n| store.write(format!("k{n:03}"), bytes));
+        store.flush();
+    }
+    assert_eq!(fs::read_dir(dir.path().join("blobs")).unwrap().count(), 0);
+    assert!(bytes_in(dir.path()).unwrap() < 7 * MIB);
+    store.check();
+}
+
+#[test]
+fn a_damaged_or_lost_value_is_never_served() {
+    let damages: [fn(&Path); 3] = [
+        |file| fs::remove_file(file).unwrap(),
+        |file| fs::write(file, &fs::read(file).unwrap()[..500]).unwrap(),
+        |file| fs::write(file, [&fs::read(file).unwrap()[..500], &[0xa5; 2_000][..]].concat()).unwrap(),
+    ];
+    for damage in damages {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("state");
+        let mut store = Store::open(&dir, BTreeMap::new());
+        store.write("k", Some(1_000));
+        store.flush();
+        damage(&value_files(&dir)[0]);
+        assert_eq!(get(&store.reader, "k"), Err(Code::Corrupt));
+        drop(store);
+        assert!(KvMachine::open(&dir).unwrap().0.was_reset().unwrap().contains("damaged or missing"));
+    }
+}
+
+/// The second byte of the metadata makes earlier releases rebuild the store.
+#[test]
+fn only_a_store_with_value_files_looks_half_installed_to_earlier_releases() {
+    let dir = tempfile::tempdir().unwrap();
+    for (bytes, phase) in [(8, 0), (1_000, 1), (8, 0)] {
+        let mut store = Store::open(dir.path(), BTreeMap::new());
+        for _ in 0..2 {
+            store.write("k", Some(bytes));
+            store.flush();
+        }
+        drop(store);
+        assert_eq!(with_sled(dir.path(), |db| db.get("m").unwrap().unwrap()[1]), phase);
+    }
+}
+
+#[test]
+fn a_store_with_large_values_in_sled_is_rewritten_when_it_opens() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = Store::open(dir.path(), BTreeMap::new());
+    (0..20).for_each(|n| store.write(format!("k{n}"), Some(400_000)));
+    store.flush();
+    let before = fs::read(dir.path().join("durable")).unwrap();
+    let (mut expected, mut records) = (store.close(), Vec::new());
+    for (key, value) in &expected {
+        let revision = &value[..8];
+        records.push((format!("d{key}"), [revision, revision, &value[..]].concat()));
+    }
+    let meta = with_sled(dir.path(), |db| db.get("m").unwrap().unwrap());
+    // This layer is only in the journal, as after a kill.
+    let mut store = Store::open(dir.path(), expected);
+    store.write("k3", None);
+    store.write("k4", Some(8));
+    store.flush();
+    expected = store.close();
+    fs::write(dir.path().join("durable"), before).unwrap();
+    fs::remove_dir_all(dir.path().join("values")).unwrap();
+    with_sled(dir.path(), |db| {
+        records.into_iter().for_each(|(key, stored)| drop(db.insert(key, stored).unwrap()));
+        db.insert("m", meta).unwrap();
+    });
+    for _ in 0..2 {
+        let store = Store::open(dir.path(), expected);
+        store.check();
+        assert!(!dir.path().join("db").exists() && dir.path().join("sled-1/values").exists());
+        expected = store.close();
+    }
+}
+
+/// A budget applies to the whole process, so the test starts one of its own.
+#[test]
+fn under_a_budget_a_walk_keeps_changed_values_on_disk() {
+    const CHILD: &str = "QUORATE_TEST_HAS_BUDGET";
+    if std::env::var_os(CHILD).is_none() {
+        let name = "memory::under_a_budget_a_walk_keeps_changed_values_on_disk";
+        let child = Command::new(std::env::current_exe().unwrap()).args(["--exact", name]).env(CHILD, "1").output();
+        let text = String::from_utf8_lossy(&child.unwrap().stdout).into_owned();
+        return assert!(text.contains("1 passed"), "{text}");
+    }
+    assert_eq!(memory::set_budget(memory::BUDGET_BYTES_MIN - 1).unwrap_err().code, Code::Invalid);
+    memory::set_budget(memory::BUDGET_BYTES_MIN).unwrap();
+    // With the budget used up, a walk that held these values would fail.
+    memory::record(2 * memory::BUDGET_BYTES_MIN as isize);
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = Store::open(dir.path(), BTreeMap::new());
+    (0..40).for_each(|n| store.write(format!("k{n:02}"), Some(300_000)));
+    let (before, walks) = (store.expected.clone(), [false, true].map(|order| begin_walk(&store.reader, order)));
+    (0..50).for_each(|n| store.write(format!("k{n:02}"), (n % 10 == 0).then_some(8)));
+    walks.into_iter().for_each(|walk| assert!(rest_of(&store.reader, walk) == before));
+    store.check();
+}
