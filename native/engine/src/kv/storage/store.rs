@@ -9,6 +9,7 @@ use super::directory::{self, Listing, Location};
 use super::generation::{Draft, Finished, Generation};
 use super::interface::{Change, Check, Reader};
 use super::rewrite::{Progress, Rewrite};
+use super::upgrade::copy_if_oversized;
 use super::verify::Sweep;
 use crate::base::error::Failure;
 use crate::base::storage::Storage;
@@ -54,7 +55,10 @@ impl Store {
         let highest = listing.highest_number();
         let new = |number| Location { root: dir.to_owned(), number, storage };
         let (current, meta) = match listing.current {
-            Some(location) => Generation::open(location, shares, check)?,
+            Some(location) => match copy_if_oversized(&location, new(highest + 1), shares)? {
+                Some(copy) => copy.commit().inspect(|_| location.discard())?,
+                None => Generation::open(location, shares, check)?,
+            },
             None if storage == Storage::Sled => Generation::open(new(0), shares, check)?,
             None => Draft::create(new(highest + 1), shares)?.finish(&Meta::default())?.commit()?,
         };

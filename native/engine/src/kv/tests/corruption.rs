@@ -14,7 +14,7 @@ use crate::kv::{KvMachine, KvReader};
 const CALLS: u64 = 40;
 const PER_CALL: u64 = 10;
 
-/// Applies [`CALLS`] calls, each with a note of its number. Values large enough that sled puts nodes into blob files.
+/// Applies [`CALLS`] calls, each with a note of its number. The values are kept outside sled.
 fn fill(dir: &Path) {
     let (mut machine, _reader) = open(dir);
     for call in 1..=CALLS {
@@ -100,8 +100,19 @@ fn damage_anywhere_in_the_file_is_never_served() {
 }
 
 #[test]
+fn a_lost_file_of_large_values() {
+    damaged(|dir| fs::remove_file(dir.join("values/1")).unwrap());
+}
+
+#[test]
 fn a_lost_blob_file() {
     damaged(|dir| {
+        let (mut machine, _reader) = open(dir);
+        let long = |n: u64| Txn::put(vec![b'A' + n as u8; 60_000], "").encode().unwrap();
+        let commands: Vec<_> = (1..=24).map(|n| committed(CALLS * PER_CALL + n, long(n))).collect();
+        apply_noting(&mut machine, &commands, &[]);
+        machine.checkpoint().unwrap();
+        drop(machine);
         let blobs: Vec<_> = fs::read_dir(dir.join("blobs")).unwrap().map(|blob| blob.unwrap().path()).collect();
         assert!(!blobs.is_empty(), "The test needs blob files.");
         blobs.iter().for_each(|path| fs::remove_file(path).unwrap());

@@ -8,7 +8,7 @@ use crate::kv::KvMachine;
 use crate::kv::op::Txn;
 use crate::kv::storage::sled::seal;
 
-/// A closed store of a few entries, one of them in a blob file.
+/// A closed store of a few entries, one of them in a file of large values.
 fn closed(dir: &Path) {
     let (mut machine, _reader) = open(dir);
     let put = |number: u64, bytes| Txn::put(format!("key{number}"), vec![7; bytes]).encode().unwrap();
@@ -21,7 +21,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     let own =
         |path: &PathBuf| ["lock", "durable", "layer-0", "layer-1", seal::NAME].iter().any(|name| path.ends_with(name));
     let list = |dir: &Path| fs::read_dir(dir).unwrap().map(|item| item.unwrap().path()).collect::<Vec<_>>();
-    let all = list(dir).into_iter().chain(list(&dir.join("blobs")));
+    let all = list(dir).into_iter().chain(list(&dir.join("values")));
     all.filter(|path| path.is_file() && !own(path)).collect()
 }
 

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use bytes::BufMut;
 use fs2::FileExt;
 
+use super::value_files;
 use crate::base::limits::SEALED_BYTES_MAX;
 
 pub const NAME: &str = "sealed";
@@ -56,7 +57,7 @@ fn starts_alike(found: &[u8], files: &[PathBuf]) -> bool {
     bytes(files).is_ok_and(|bytes| found.get(4..12) == Some(&bytes.to_le_bytes()[..]))
 }
 
-/// sled's own files, sorted by name.
+/// sled's own files and those of large values, sorted by name.
 fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = vec![dir.join("conf"), dir.join("db")];
     for item in fs::read_dir(dir)? {
@@ -65,8 +66,11 @@ fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
             files.push(item.path());
         }
     }
-    for item in fs::read_dir(dir.join("blobs"))? {
-        files.push(item?.path());
+    let values = Some(dir.join(value_files::NAME)).filter(|values| values.exists());
+    for folder in values.into_iter().chain([dir.join("blobs")]) {
+        for item in fs::read_dir(folder)? {
+            files.push(item?.path());
+        }
     }
     files.sort();
     Ok(files)
