@@ -111,6 +111,9 @@ pub struct NodeConfig {
     /// For how many commands back the history is kept: the log, and snapshots to begin with. The log alone reaches as far as
     /// `log_keep_entries` and `log_keep_bytes` say.
     pub keep_history: u64,
+    /// For how long the history is kept, while the disk has room for it; 0 for no particular time. It has no effect on
+    /// a store with partitions.
+    pub history_retention_ms: u64,
     /// Whether the machine can write snapshots. Without them the log is kept for ever.
     pub snapshots: bool,
     /// How long a hosted machine may take to write a snapshot. After that the attempt has failed and is retried
@@ -228,6 +231,7 @@ impl NodeConfig {
             log_keep_entries: LOG_KEEP_ENTRIES,
             log_keep_bytes: LOG_KEEP_BYTES,
             keep_history: 0,
+            history_retention_ms: 0,
             snapshots: true,
             snapshot_timeout_ms: SNAPSHOT_TIMEOUT_MS,
             log_bytes: LOG_BYTES,
@@ -299,6 +303,7 @@ impl NodeConfig {
             log_keep_entries: self.log_keep_entries,
             log_keep_bytes: self.log_keep_bytes,
             keep_history: self.keep_history,
+            history_retention_ms: self.history_retention_ms,
             snapshots: self.snapshots,
             snapshot_timeout_ms: self.snapshot_timeout_ms,
             log_bytes: self.log_bytes,
@@ -338,6 +343,7 @@ impl NodeConfig {
             data_dir: group_dir(&self.data_dir, &name),
             group: Some(name),
             keep_history: 0,
+            history_retention_ms: 0,
             partitions: None,
             split_bytes: None,
             clients: None,

@@ -109,6 +109,18 @@
            (is (eventually #(>= 9 (count (filter (partial re-find #"\.(snap|mark)$")
                                                  (.list (io/file directory "group-0/snapshots")))))))))))))
 
+;; The first log entry used to be purged anyway, without which no later one can be numbered.
+(deftest keep-history-keeps-the-beginning-of-a-young-log
+  (clusters/with-directory
+   (fn [directory]
+     (with-node (config directory {:snapshot-threshold 100, :log-keep-entries 1, :keep-history 3000})
+       (fn [node]
+         (fill! node 1 300)
+         (is (eventually #(pos? (long (:snapshot-index (raft/status node))))))
+         ;; Time to purge too much.
+         (Thread/sleep 2500)
+         (is (= (after 1) (raft/state-at node 1))))))))
+
 (deftest a-recording-begins-at-the-oldest-state-though-the-log-reaches-further-back
   (clusters/with-directory
    (fn [directory]

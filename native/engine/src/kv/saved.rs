@@ -1,31 +1,27 @@
 //! Reads a store's entries straight from the snapshots of its groups, as a cluster restored from them would serve them.
 //!
 //! Snapshots are sorted, so a scan streams them. Commands that are still to be applied run in a real, temporary store
-//! ([`replay`]), whose own snapshot then supplies the keys that they can touch.
+//! ([`ScratchStore`]), whose own snapshot then supplies the keys that they can touch.
 
 use std::collections::btree_map::Entry as Place;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
-use std::io::{self, BufWriter, Read, Seek, Write};
+use std::io::{self, BufWriter, Read, Seek};
 use std::iter::Peekable;
 use std::path::Path;
 
-use crate::base::codec::put_bytes;
 use crate::base::command::CommandId;
 use crate::base::error::Failure;
 use crate::base::limits::SCAN_BYTES_MAX;
-use crate::base::machine::{Committed, StateMachine};
+use crate::base::machine::Committed;
 use crate::base::meter::{Counter, Meter};
-use crate::base::storage::Storage;
-use crate::kv::commands::expiry;
-use crate::kv::machine::KvMachine;
 use crate::kv::op::{KeyRange, Keys, Span, TwoPhase, TxnId, Verdict};
 use crate::kv::record::clock::{CLOCK, Clock};
 use crate::kv::record::coordination::{COMMIT, Commit, INTENT, StoredIntent, parse};
-use crate::kv::record::{DATA, Digest, EXPIRY, Record, key_in};
+use crate::kv::record::{DATA, Digest, EXPIRY, key_in};
 use crate::kv::reshape::{Shape, reshape_snapshot};
+use crate::kv::scratch::{ScratchStore, put_entry};
 use crate::kv::snapshot::{Loaded, PayloadReader};
-use crate::kv::storage::StoreOptions;
 
 /// Opens the payload of a snapshot, from its beginning.
 pub type OpenPayload = Box<dyn Fn() -> Result<Box<dyn Read + Send>, Failure> + Send>;
@@ -101,7 +97,10 @@ impl SavedGroup {
         let (path, counter) = (dir.join("after"), meter.begin("replay", 2 * self.bytes));
         let (mut before, mut after) = (create(&dir.join("before"))?, create(&path)?);
         reshape_snapshot(|| Ok(counter.wrap((self.open)()?)), self.revision, &shape, &mut before)?;
-        replay(&dir.join("store"), &mut rewound(before).map_err(unusable)?, self.revision, &commands, &mut after)?;
+        let mut store = ScratchStore::create(&dir.join("store"))?;
+        store.install(self.revision, &mut rewound(before).map_err(unusable)?)?;
+        store.apply(&commands)?;
+        store.write_to(&mut after)?;
         self.owned = self.owned.ranges().iter().flat_map(|range| shape.owned.remove_from(range.clone())).collect();
         let open: OpenPayload = Box::new(move || Ok(Box::new(File::open(&path).map_err(unusable)?)));
         SavedGroup::read(&mut rewound(after).map_err(unusable)?, open, shape.owned).map(Some)
@@ -113,23 +112,6 @@ impl SavedGroup {
             Box::new(all.take_while(|record| !matches!(record, Ok(Loaded { space, .. }) if *space != DATA)));
         Ok(entries.peekable())
     }
-}
-
-/// Applies `commands` to the snapshot `payload` in a new store in `dir`, and writes the resulting snapshot to `out`.
-fn replay(
-    dir: &Path,
-    payload: &mut dyn Read,
-    revision: u64,
-    commands: &[Committed],
-    out: &mut dyn Write,
-) -> Result<(), Failure> {
-    // Unlike sled, fjall needs bounded memory for values of any size.
-    let options = StoreOptions { storage: Some(Storage::Fjall), ..StoreOptions::default() };
-    let (mut machine, _) = KvMachine::open_with(dir, options)?;
-    machine.install(revision, payload, &[])?;
-    machine.apply(commands, &[])?;
-    let frozen = machine.freeze()?;
-    frozen.write_to(out)
 }
 
 fn unusable(error: io::Error) -> Failure {
@@ -202,9 +184,7 @@ impl SavedStore {
             };
             read += entry.key.len() + entry.stored.len();
             if range.from <= entry.key {
-                put_bytes(&mut page, &entry.key);
-                put_bytes(&mut page, Record::parse(&entry.stored)?.value);
-                put_bytes(&mut page, &expiry::describe(&entry.stored, || Ok(group.clock))?);
+                put_entry(&mut page, &entry.key, &entry.stored, group.clock)?;
             }
         }
         if let Some(counter) = &self.counter {

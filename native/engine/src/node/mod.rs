@@ -4,7 +4,7 @@
 //! cluster and everything after it happens on the node's own thread (`run`). Nothing here ever ends the process.
 //!
 //! Dependencies point one way: `start`, `session` → `gateway`, `events`, `coordinated` → `partitions` → `launch`,
-//! `closing` → `run` → `report` → `tasks` → `core` → `apply` → `state`.
+//! `closing` → `run` → `report` → `history` → `tasks` → `core` → `apply` → `state`.
 
 pub(crate) mod apply;
 mod closing;
@@ -17,6 +17,7 @@ pub(crate) mod events;
 #[allow(clippy::unwrap_used)]
 mod fuzz;
 mod gateway;
+mod history;
 mod kind;
 mod launch;
 pub(crate) mod partitions;
@@ -28,7 +29,7 @@ mod start;
 pub(crate) mod state;
 pub(crate) mod tasks;
 
-pub use self::core::DiskSpace;
+pub use self::core::OldestState;
 pub use self::kind::{Around, Machine};
 pub use self::partitions::watching::Watching;
 pub use self::report::inspect::{EntryKind, Inspection, LogEntry};

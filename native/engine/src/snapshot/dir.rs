@@ -1,8 +1,8 @@
 //! The directory of snapshots: keeps the current one and replaces it atomically.
 //!
 //! Of older ones only the header stays, as a *mark*: with its bookkeeping the log can be read from there on
-//! ([`crate::node::apply::history`]). With [`SnapshotDir::keeping`] and [`SnapshotDir::retain`] some stay whole, to show
-//! former states.
+//! ([`crate::node::apply::history`]). With [`SnapshotDir::keeping`] and [`SnapshotDir::retain`] some stay whole, to
+//! show former states.
 
 use std::fs::{self, File};
 use std::io;

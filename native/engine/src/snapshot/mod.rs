@@ -6,6 +6,7 @@
 
 mod dir;
 mod format;
+mod scratch;
 mod temporary;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -22,6 +23,7 @@ use crate::raft_types::SnapshotMeta;
 
 pub use dir::{Checked, Older, SnapshotDir, all_heads, check_all, open_metered, open_whole};
 pub use format::Payload;
+pub use scratch::Scratch;
 pub use write::{IncomingSnapshot, SnapshotWriter};
 
 /// A complete, verified snapshot file. The open handle stays readable when a newer snapshot replaces the file.

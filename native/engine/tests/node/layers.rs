@@ -7,9 +7,9 @@ use std::path::Path;
 const ENGINE: &str = "base runtime raft_types datadir snapshot kv partitions access config session records hosted \
                       transport protocol surroundings consensus coordination node client stopped";
 const KV: &str = "op lock_keys prefixes record storage state watch commands snapshot reshape split_history reader \
-                  remote_watch machine saved";
-const NODE: &str =
-    "state apply router core tasks report run kind closing launch partitions gateway events coordinated start session";
+                  remote_watch machine scratch saved";
+const NODE: &str = "state apply router core tasks history report run kind closing launch partitions gateway \
+                    events coordinated start session";
 
 /// The code of a file or a folder, without comments and tests.
 fn code(path: &Path) -> String {

@@ -234,6 +234,14 @@ impl LogStore {
         }
     }
 
+    /// Like [`LogStore::read_now`] for committed entries, but in bounded memory: it may return only the first of them.
+    pub(crate) fn read_some_now(&self, first: u64, end: u64) -> Result<Vec<Entry>, Failure> {
+        let plan = self.inner.shared.state.lock().plan(first, end, LOG_READ_BYTES);
+        let Some((first, end)) = plan.cold else { return Ok(plan.hot) };
+        let files = self.inner.files.lock().clone().ok_or_else(Failure::closed)?;
+        Ok(files(first, end)?.unwrap_or_default())
+    }
+
     /// Writes and answers all queued operations, ends the workers, and unlocks the directory. Everything after it
     /// fails with `Closed`. Blocks for about one sync, except with inline workers. May be called again. Never call it
     /// from a callback of the store.

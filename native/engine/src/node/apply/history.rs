@@ -17,8 +17,10 @@ use std::path::Path;
 use bytes::{BufMut, Bytes};
 
 use crate::base::codec::{Reader, put_bytes};
+use crate::base::command::Decoded;
 use crate::base::dedup::Verdict;
 use crate::base::error::{Code, Failure};
+use crate::base::machine::Committed;
 use crate::node::apply::bookkeeping::Books;
 use crate::raft_types::{Entry, Payload};
 use crate::snapshot::Older;
@@ -34,7 +36,7 @@ pub trait Source {
     fn begins(&self) -> u64;
     /// One past the last committed log entry.
     fn ends(&self) -> u64;
-    /// The log entries `first..end`. Fails with `Corrupt`, `Io`, `Closed`.
+    /// The log entries `first..end`, or the first of them. Fails with `Corrupt`, `Io`, `Closed`.
     fn entries(&self, first: u64, end: u64) -> Result<Vec<Entry>, Failure>;
     /// Snapshots and marks, oldest first. Fails with `Io`.
     fn older(&self) -> Result<Vec<Older>, Failure>;
@@ -64,6 +66,28 @@ pub fn state_before(source: &dyn Source, request: Bytes) -> Result<Vec<u8>, Fail
     let failed = |error: io::Error| Failure::io(format!("Writing {}", path.display()), &error);
     io::copy(&mut head.payload()?, &mut File::create(path).map_err(failed)?).map_err(failed)?;
     Ok(head.index.to_le_bytes().to_vec())
+}
+
+/// Enters `entry` into `books`, and returns those of its commands that took effect. Fails with `Corrupt`.
+pub fn commands_of(entry: Entry, books: &mut Books) -> Result<Vec<Committed>, Failure> {
+    books.applied.log_id = Some(entry.log_id);
+    let Decoded { time_ms, stamp_ms, level, seed, commands } = match entry.payload {
+        Payload::Blank => return Ok(Vec::new()),
+        Payload::Membership(membership) => {
+            books.enter_membership(entry.log_id, membership);
+            return Ok(Vec::new());
+        }
+        Payload::Normal(batch) => batch.decode()?,
+    };
+    books.raise(level)?;
+    let (term, mut new) = (entry.log_id.leader_id.term, Vec::with_capacity(commands.len()));
+    for command in commands {
+        if books.admit(&command) == Verdict::New {
+            let (id, index, body) = (command.id, books.applied.index, command.body);
+            new.push(Committed { id, local: false, index, term, time_ms, stamp_ms, seed, body });
+        }
+    }
+    Ok(new)
 }
 
 /// The newest bookkeeping before the command `from` with which the log can be read on; the oldest for 0.
@@ -122,24 +146,10 @@ impl Page {
     }
 
     fn enter(&mut self, entry: Entry) -> Result<(), Failure> {
-        self.books.applied.log_id = Some(entry.log_id);
-        let batch = match entry.payload {
-            Payload::Blank => return Ok(()),
-            Payload::Membership(membership) => {
-                self.books.enter_membership(entry.log_id, membership);
-                return Ok(());
-            }
-            Payload::Normal(batch) => batch.decode()?,
-        };
-        self.books.raise(batch.level)?;
-        for command in batch.commands {
-            let new = self.books.admit(&command) == Verdict::New;
-            let index = self.books.applied.index;
-            if !new || index < self.from || index > self.to {
-                continue;
-            }
-            let id = command.id;
-            [index, entry.log_id.leader_id.term, batch.time_ms, batch.seed, id.node, id.incarnation, id.sequence]
+        let wanted = self.from..=self.to;
+        for command in commands_of(entry, &mut self.books)?.iter().filter(|one| wanted.contains(&one.index)) {
+            let Committed { index, term, time_ms, seed, id, .. } = *command;
+            [index, term, time_ms, seed, id.node, id.incarnation, id.sequence]
                 .into_iter()
                 .for_each(|number| self.commands.put_u64_le(number));
             put_bytes(&mut self.commands, &command.body);

@@ -332,9 +332,8 @@ impl Purge {
         self.weigh(applied, logged, keep_bytes);
         directory.log_begins(purged.map_or(0, |purged| purged + 1));
         let upto = self.upto(snapshot.map(|log_id| log_id.index), purged);
-        let Some(upto) = upto.map(|upto| upto.min(directory.purgeable())).filter(|upto| Some(*upto) > purged) else {
-            return true;
-        };
+        let limit = Some(directory.purgeable()).filter(|limit| *limit > 0);
+        let Some(upto) = upto.min(limit).filter(|upto| Some(*upto) > purged) else { return true };
         if let Err(error) = raft.trigger().purge_log(upto).await {
             tracing::debug!("The log was not purged: {error}");
         }

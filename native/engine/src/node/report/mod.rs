@@ -1,7 +1,6 @@
-//! What a node reports about itself: status, metrics, inspection, history.
+//! What a node reports about itself: status, metrics, inspection.
 
 mod families;
-pub mod history;
 pub mod inspect;
 pub mod members;
 pub mod metrics;

@@ -44,6 +44,7 @@ pub fn status(core: &Core) -> Status {
     let view = core.leadership.borrow().clone();
     let progress = *core.applier.progress.borrow();
     let waiting_for = core.diagnostics.waiting_for.lock().clone();
+    let history = *core.diagnostics.history.lock();
     let election = *core.diagnostics.last_election.lock();
     let disk = *core.diagnostics.disk.lock();
     let fsync = core.applier.log.lock().as_ref().map(|log| log.stats());
@@ -102,6 +103,7 @@ pub fn status(core: &Core) -> Status {
         disk,
         certificates: certificates(core),
         last_backup_ms: last_backup::time_ms(core),
+        history,
     };
     add_consensus(core, &mut status);
     status

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_engine::disk::{Disk, DiskFile, Open, OsDisk};
+use quorate_engine::disk::{Disk, DiskFile, DiskSpace, Open, OsDisk};
 
 /// Each hook performs the real operation unless it is overridden.
 pub trait Hooks: Clone + Send + Sync + 'static {
@@ -22,6 +22,11 @@ pub trait Hooks: Clone + Send + Sync + 'static {
 
     fn sync(&self, file: &dyn DiskFile, _path: &Path) -> io::Result<()> {
         file.sync()
+    }
+
+    /// By default the disk has no known size.
+    fn space(&self) -> Option<DiskSpace> {
+        None
     }
 }
 
@@ -56,6 +61,10 @@ impl<H: Hooks> Disk for HookedDisk<H> {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         OsDisk.sync_dir(dir)
+    }
+
+    fn space(&self, _dir: &Path) -> io::Result<Option<DiskSpace>> {
+        Ok(self.0.space())
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::consensus::log::LogStats;
 use crate::kv::Usage;
-use crate::node::core::DiskSpace;
+use crate::node::core::OldestState;
 use crate::node::state::client_port::ClientConnection;
 use crate::node::state::divergence::Diverged;
 use crate::node::state::observer::Role;
@@ -118,6 +118,8 @@ pub struct Status {
     pub certificates: Vec<CertificateStatus>,
     /// When the cluster's last backup was taken, in ms since 1970.
     pub last_backup_ms: Option<u64>,
+    /// How far back its history reaches, if it has a retention time.
+    pub history: Option<OldestState>,
 }
 
 /// A node's client port.

@@ -186,5 +186,6 @@ fn full() -> Status {
         disk: Some(DiskSpace { free_bytes: 47, total_bytes: 48 }),
         certificates: vec![CertificateStatus { kind: "leaf", file: "c.pem".into(), expires_ms: 49, expiring: true }],
         last_backup_ms: None,
+        history: None,
     }
 }
