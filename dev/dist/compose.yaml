@@ -14,6 +14,11 @@ x-environment: &environment
   CLIENT_LISTEN: 0.0.0.0
   CLIENT_PORT: "23000"
   DATA_DIR: /data
+  # Keeps a day of history for quorate export --at, as far as the disk has room.
+  QUORATE_HISTORY_RETENTION_MS: "86400000"
+  # Refuse writes while there is still room to delete and compact. Size the quota, here 8 GiB, at a sixth of the disk.
+  QUORATE_COMPACTION_RESERVE: "true"
+  QUORATE_QUOTA_BYTES: "8589934592"
   HTTPS: "true"
   TLS_CERT: /run/secrets/tls.crt
   TLS_KEY: /run/secrets/tls.key

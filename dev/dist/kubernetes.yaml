@@ -116,7 +116,9 @@ spec:
                 secretKeyRef: {name: quorate-admin, key: token}
             # Connections keep arriving until every node has removed the endpoint.
             - {name: SHUTDOWN_DELAY_MS, value: "5000"}
-            # The store lives outside the heap.
+            # Keeps a day of history for quorate export --at, as far as the disk has room.
+            - {name: QUORATE_HISTORY_RETENTION_MS, value: "86400000"}
+            # The store lives outside the heap. The server sizes its caches by what this leaves of the memory limit.
             - {name: JAVA_OPTS, value: -Xmx512m}
           ports:
             - {name: https, containerPort: 3000}

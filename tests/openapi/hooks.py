@@ -13,7 +13,7 @@ PROSE_RULES = re.compile("|".join([
     r"must be a string, not null", r"its own dead-letter queue", r"belongs to another lock", r"under the same name",
     # Strings with a syntax of their own.
     r"EDN", r"cannot be a key", r"ETag", r"Invalid ticket", r"[Cc]ron", r"Invalid position", r"after must be an",
-    r"cursor is damaged",
+    r"cursor is damaged", r"at must be a revision", r"is in the future",
     r"body is not UTF-8", r"Line \d+: (Invalid JSON|Expected|Unexpected)", r"dead must be a queue's name",
     # Reserved keys and paths, and bounds on times and on sizes in bytes.
     r"reserved", r"path cannot be decoded", r"climb above", r"between 1970 and 9999", r"at most 512 bytes",

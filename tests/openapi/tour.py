@@ -1,4 +1,7 @@
-"""Checks a successful response of each operation: generated requests rarely hit a job or ticket. Usage: URL TOKEN."""
+"""Checks a successful response of each operation: generated requests rarely hit a job or ticket.
+
+Usage: URL TOKEN UNPARTITIONED_URL.
+"""
 # mypy: disable-error-code="import"
 import re
 import sys
@@ -8,7 +11,7 @@ import hooks  # noqa: F401
 import schemathesis
 from schemathesis.specs.openapi import checks
 
-URL, TOKEN = sys.argv[1:]
+URL, TOKEN, UNPARTITIONED = sys.argv[1:]
 SCHEMA = schemathesis.openapi.from_url(f"{URL}/_openapi.json", timeout=120)
 OPERATIONS = {op.ok().definition.raw["operationId"]: op.ok() for op in SCHEMA.get_all_operations()}
 CHECKS = [checks.status_code_conformance, checks.content_type_conformance, checks.response_headers_conformance,
@@ -17,13 +20,13 @@ CHECKS = [checks.status_code_conformance, checks.content_type_conformance, check
 unvisited = set(OPERATIONS) - {"removeMember", "replaceMember", "recoverPartition", "checkHealth", "checkReady"}
 
 
-def call(operation_id: str, body: Any = None, **given: Any) -> Any:
+def call(operation_id: str, body: Any = None, url: str = URL, **given: Any) -> Any:
     operation = OPERATIONS[operation_id]
     path = {name: given.pop(name, "tour") for name in re.findall(r"{(\w+)}", operation.path)}
     media_type = "application/octet-stream" if isinstance(body, bytes) else "application/json"
     sent = {} if body is None else {"body": body, "media_type": media_type}
     case = operation.Case(path_parameters=path, query=given, **sent)
-    response = case.call(base_url=URL, headers={"Authorization": f"Bearer {TOKEN}"}, timeout=120)
+    response = case.call(base_url=url, headers={"Authorization": f"Bearer {TOKEN}"}, timeout=120)
     assert response.status_code < 300, (operation_id, response.text)
     case.validate_response(response, checks=CHECKS)
     unvisited.discard(operation_id)
@@ -46,6 +49,8 @@ def keys() -> None:
     call("deleteKeys", prefix="t")
     call("getChanges", prefix="t", after=after)
     call("getChanges", prefix="t", after=call("listKeys", prefix="t", watch=True).json()["after"])
+    at = str(call("loadKeys", b'{"key":"t","value":"1","ttl":3600}', UNPARTITIONED).json()["revision"])
+    assert any(call("listPastKeys", url=UNPARTITIONED, at=at).status_code == 200 for _ in range(240))
 
 
 def locks() -> None:

@@ -50,8 +50,8 @@
    "delete"  ["KEY|--prefix PREFIX|--all [--dry-run] [--keys text|edn] [--while TICKET]" "delete keys" [0 1]
               keys/delete-key]
    "watch"   ["[PREFIX] [--keys text|edn] [--cursor-file FILE]" "stream changes" [0 1] keys/watch]
-   "export"  ["[PREFIX] [--prefix PREFIX] [--from BACKUP|-] [--keys raw|text|edn] [--output FILE]"
-              "print keys, values and TTLs as JSON Lines, also from a backup" [0 1]
+   "export"  ["[PREFIX] [--prefix PREFIX] [--at TIME|REVISION] [--from BACKUP|-] [--keys raw|text|edn] [--output FILE]"
+              "print keys, values and TTLs as JSON Lines, also from the past or a backup" [0 1]
               (late 'quorate.cli.transfer/export)]
    "import"  [(str "[FILE] [--dry-run] [--format jsonl|csv|etcd|consul] [--keys text|edn] [--separator TEXT] "
                    "[--key-column NAME] [--value-column NAME] [--skip LINES] [--lease-ttl SECONDS] [--empty-values]")

@@ -143,7 +143,8 @@
       (let [server (api/serve (qt/node cluster "a"))
             client (kv/raw (qt/client cluster))
             named  (fn [n] (map #(str n "/" %) (range n)))
-            found  (fn [port all] (for [entry all :when (= port (:port entry))] (mapv entry [:operation :target])))]
+            fields [:operation :target :deletes]
+            found  (fn [port all] (for [entry all :when (= port (:port entry))] (mapv entry fields)))]
         (doseq [n [99 100 999 1000]]
           (is (= 200 (api/status server "POST /_txn" :body {:then (for [k (named n)] {:put k, :value ""})})))
           (kv/txn!! client {:then (mapv #(vector :put % (byte-array 0)) (named n))}))
@@ -153,7 +154,7 @@
           (is (= 200 (api/status server "POST /_txn" :body {:then (for [k (named n)] {:delete k})})))
           (kv/txn!! client {:then (mapv #(vector :delete %) (named n))}))
         (let [all (entries 6)]
-          (is (= [["runTransaction" "1000/0"] ["exportKeys" "100/"] ["runTransaction" "100/0"]]
+          (is (= [["runTransaction" "1000/0" nil] ["exportKeys" "100/" nil] ["runTransaction" "100/0" 100]]
                  (found "http" all)
                  (found "client" all))))))))
 
@@ -165,7 +166,7 @@
         (kv/txn!! client {:then (mapv #(vector :put (str "k/" %) (byte-array 1)) (range 150))})
         (doseq [[query targets] [["prefix=k/&limit=1000" []]
                                  ["prefix=k/2&values=true" []]
-                                 ["prefix=k/3&valu%65s=TRUE&ttl=True" ["k/3"]]
+                                 ["prefix=k/3&values=TRU%45&ttl=True" ["k/3"]]
                                  ["prefix=k/4&values=true&limit=2" ["k/4"]]
                                  ["values=true" [nil]]]]
           (api/pages server (str "GET /_keys?" query))
@@ -177,6 +178,14 @@
     (let [window (reduce #(audit/note-read %1 %2 0) nil (range 5000))]
       (is (= 1000 (count (:seen window))))
       (is (= [false true true] (map #(:new? (audit/note-read window %1 %2)) [0 4999 0] [59999 59999 60000]))))))
+
+(deftest each-past-state-that-is-read-is-logged-once
+  (with-log
+    (api/with-server [store server]
+      (doseq [revision (mapv #(:revision (kv/put!! (kv/raw store) "k" (byte-array %))) [1 2])]
+        (dotimes [_ 2]
+          (is (eventually #(= 200 (api/status server (str "GET /_history?prefix=k&at=" revision))))))
+        (is (= [["listPastKeys" "k" revision "ok"]] (map (juxt :operation :target :revision :outcome) (entries))))))))
 
 (deftest an-option-logs-all-writes-without-values-or-tickets
   (with-log

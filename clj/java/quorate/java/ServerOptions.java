@@ -134,6 +134,18 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     }
 
     /**
+     * Retains this server's history, so that {@code quorate export --at} can show the keys as they were. The history is
+     * dropped early if the disk runs short. A partitioned store retains none.
+     *
+     * @param time for how long; by default none is retained
+     * @return this object
+     */
+    public B historyRetention(Duration time) {
+        Args.given(time, "time");
+        return set("history-retention-ms", time.isZero() ? 0L : Args.positiveMillis(time));
+    }
+
+    /**
      * Names the zone of this server, such as its data centre. Once every voter has one, the replicas of partitions are
      * spread over zones. See {@link Cluster#zones}.
      *

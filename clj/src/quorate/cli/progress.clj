@@ -15,14 +15,16 @@
     (fmt "[%s%s] %3d%%" (.repeat "#" full) (.repeat "." (- bar-width full)) (long (* 100 share)))))
 
 (defn line
-  "The text for a report: its `:phase`, `:part` of `:parts`, bytes `:done` of `:total`, and `:keys`; all optional."
-  [label {:keys [phase part parts done total] n :keys} seconds]
+  "The text for a report: its `:phase`, `:part` of `:parts`, bytes `:done` of `:total`, and `:keys`; all optional.
+  With `:entries?`, it counts log entries instead of bytes."
+  [label {:keys [phase part parts done total entries?] n :keys} seconds]
   (let [done  (long (or done 0))
         total (long (or total 0))
+        size  (if entries? #(fmt "%,d entries" %) tables/size)
         text  (terminal/safe-line
                (str label (when (< 1 (long (or parts 1))) (str " " part "/" parts)) (when phase (str " (" phase ")"))
-                    (cond (pos? total) (str "  " (bar (min 1.0 (/ (double done) total))) " of " (tables/size total))
-                          (pos? done)  (str "  " (tables/size done)))
+                    (cond (pos? total) (str "  " (bar (min 1.0 (/ (double done) total))) " of " (size total))
+                          (pos? done)  (str "  " (size done)))
                     (when n (fmt "  %,d keys" n))
                     "  " seconds " s"))]
     (subs text 0 (min width (count text)))))

@@ -29,15 +29,15 @@
             "\nThe request may have taken effect, so it was not repeated; check before you retry."))))
 
 (defn ask
-  "The answer if its status is below 300, or `:also` of the `options`; see `failover/send!` for the others. By default
-  only a GET is repeated."
+  "The answer if its status is below 300, or in `:also` of the `options`, a status or a set; see
+  `failover/send!` for the others. By default only a GET is repeated."
   [context method path & [options]]
-  (let [options                              (merge {:repeat? (= "GET" method)} options)
+  (let [{:keys [also] :as options}           (merge {:repeat? (= "GET" method)} options)
         {:keys [status failures] :as answer} (failover/send! context method path options)]
-    (cond failures                   (give-up context failures (:repeat? options))
-          (= (:also options) status) answer
-          (<= 300 (long status))     (stop 1 (sentence answer))
-          :else                      answer)))
+    (cond failures                                       (give-up context failures (:repeat? options))
+          (if (set? also) (also status) (= also status)) answer
+          (<= 300 (long status))                         (stop 1 (sentence answer))
+          :else                                          answer)))
 
 (defn- text-of-type [expected {:keys [server type] :as answer}]
   (when-not (= expected type)

@@ -174,11 +174,18 @@
                          [(or zone "-") (str/join "," (map :name all))])))
           [(str "\n" (or advice "The cluster survives the loss of any one zone."))]))
 
+(defn- history-lines [members]
+  (for [{:keys [name], {{:keys [oldest-revision oldest-ms]} :history} :status} members
+        :when oldest-ms]
+    (str "History on " (safe-line name) ": since revision " oldest-revision ", "
+         (time-and-age (+ (long oldest-ms) 999)) ".")))
+
 (defn cluster
-  "[[members]], and the zones, partitions, unconfigured logs and last backup if there are any."
+  "[[members]], and the zones, partitions, unconfigured logs, history and last backup if there are any."
   [{:keys [zones partitions split unsplittable unconfigured-logs last-backup-ms] :as content}]
   (cond-> (members content)
     last-backup-ms    (concat [(str "\nLast backup: " (time-and-age last-backup-ms) ".")])
+    :always           (concat (some->> (seq (history-lines (:members content))) (cons "")))
     zones             (concat (zone-lines zones))
     unconfigured-logs (concat (unconfigured unconfigured-logs))
     partitions (concat [""] (table (into [["SERVER" "REPLICAS" "LEADS" "DRAINING"]] (map #(share-row content (:name %)))

@@ -2,6 +2,7 @@
   "`quorate export` and `quorate import`, which stream the entries of `quorate.tools.entries`."
   (:require [clojure.java.io :as io]
             [quorate.cli.arguments :as arguments]
+            [quorate.cli.past-keys :as past-keys]
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :as requests]
             [quorate.cli.tables :as tables]
@@ -96,25 +97,28 @@
                  (replace-file! file write!)
                  (answers/explaining (constantly "The export is incomplete.") #(write! *out*)))]
     (warn-of-skipped counts)
-    (when file
-      (say context (assoc counts :file file)
-           (str "Exported " (tables/amount (:exported counts) "key") " to " file ".")))))
+    (let [summary (str "Exported " (tables/amount (:exported counts) "key")
+                       (some->> (:revision counts) (str " as of revision ")))]
+      (cond file               (say context (assoc counts :file file) (str summary " to " file "."))
+            (:revision counts) (answers/warn (str summary "."))))))
 
 (defn- export-backup!
   "Its namespaces are loaded on demand, because they bring the native library with them."
   [{{output "--output"} :options, :as context} prefix backup]
-  (cond (.isDirectory (io/file backup))
-        (stop 2 "--from needs a backup file, but " (pr-str backup) " is a directory.")
-
-        (and output (= (.getCanonicalFile (io/file output)) (.getCanonicalFile (io/file backup))))
-        (stop 2 "--output would overwrite the backup; choose another file."))
-  (let [[with-file reading] (locking clojure.lang.RT/REQUIRE_LOCK
-                              (mapv requiring-resolve
-                                    '[quorate.cli.backup-input/with-file quorate.cli.backup-keys/reading]))]
+  (when (.isDirectory (io/file backup))
+    (stop 2 "--from needs a backup file, but " (pr-str backup) " is a directory."))
+  (let [[backup? with-file reading] (locking clojure.lang.RT/REQUIRE_LOCK
+                                      (mapv requiring-resolve '[quorate.spi.directories/backup?
+                                                                quorate.cli.backup-input/with-file
+                                                                quorate.cli.backup-keys/reading]))]
+    (when (some-> output backup?)
+      (stop 2 "--output would overwrite a backup; choose another file."))
     (with-file backup #(export! context prefix (partial reading %)))))
 
-(defn export [{{named "--prefix", backup "--from"} :options, :as context} [prefix]]
+(defn export [{{named "--prefix", backup "--from", at "--at"} :options, :as context} [prefix]]
   (cond (and prefix named) (stop 2 "Specify either PREFIX or --prefix PREFIX, not both.")
+        (and at backup)    (stop 2 "Specify either --at or --from, not both.")
+        at                 (export! context (or prefix named) (partial past-keys/reading context at))
         backup             (export-backup! context (or prefix named) backup)
         :else              (export! context (or prefix named) (fn [_ f] (f (partial live-pages context))))))
 
@@ -214,7 +218,7 @@
 (defn- write-batch!
   "A value that is too large as JSON may still fit into a PUT."
   [context [{:keys [entry octets]} & more :as records]]
-  (if (and (nil? more) (entry "key") (< batch-bytes (count octets)))
+  (if (and (nil? more) (< batch-bytes (count octets)) (some-> (entry "key") keys/fits-path?))
     (put! context entry)
     (let [answer (post context records)]
       (cond (not= 413 (:status answer)) (requests/json-body answer)

@@ -124,7 +124,7 @@
 (defn log-read!
   "[[log!]] for a bulk read, unless it repeats a recent one: an export has many pages, and a program may poll."
   [kind entry finish]
-  (let [read (-> (select-keys entry [:server :port :token :address :client :group :keys :before :outcome])
+  (let [read (-> (select-keys entry [:server :port :token :address :client :group :keys :before :revision :outcome])
                  (assoc :target (some-> (:target entry) (as-> text (subs text 0 (min 600 (count text)))))))]
     (when (:new? (swap! (:reads shared) note-read read (quot (System/nanoTime) 1000000)))
       (log! kind entry finish))))

@@ -14,7 +14,7 @@
 
 (def operations
   "The ids of all routes, by when they are logged. A refusal always is."
-  {:always  #{"loadKeys" "deleteKeys" "evictFromLock"
+  {:always  #{"loadKeys" "deleteKeys" "listPastKeys" "evictFromLock"
               "createToken" "revokeToken" "removeMember" "replaceMember" "transferLeadership"
               "movePartition" "unpinPartition" "recoverPartition" "splitPartition" "cancelSplit"
               "startCompaction" "downloadBackup" "recordBackup"
@@ -104,9 +104,12 @@
 (def ^:private ^:const many "So many writes are summarized; so many deletes or values are a bulk operation." 100)
 (def ^:private ^:const bulk-writes 1000)
 
+(defn- deletes ^long [writes]
+  (count (filter #(= :delete (first %)) writes)))
+
 (defn- bulk? [writes]
   (and (<= many (count writes))
-       (or (<= bulk-writes (count writes)) (<= many (count (filter #(= :delete (first %)) writes))))))
+       (or (<= bulk-writes (count writes)) (<= many (deletes writes)))))
 
 (defn- key-text [keyspace k]
   (some (keyspaces/key-json {:keyspace keyspace} k) [:key :key-base64]))
@@ -120,7 +123,8 @@
 
 (defn- branch-entries [keyspace entry writes]
   (if (<= many (count writes))
-    [(merge entry (extent keyspace writes) {:count (count writes)})]
+    (let [n (deletes writes)]
+      [(merge entry (extent keyspace writes) {:count (count writes), :deletes (when (pos? n) n)})])
     (for [[kind k] writes]
       (assoc entry
              :operation (case kind :put "putKey", :delete "deleteKey", :add "addToKey")
@@ -159,6 +163,9 @@
     (case (:id route)
       "listKeys"       (when (bulk-read? listing answer)
                          (let [entry (assoc (entry) :operation "exportKeys")]
+                           (audit/log-read! (kind-of entry) entry identity)))
+      "listPastKeys"   (when-not (= 202 (:status answer))
+                         (let [entry (assoc (entry) :revision (:revision (:data answer)))]
                            (audit/log-read! (kind-of entry) entry identity)))
       "runTransaction" (when (or audit-writes? (some #(<= many (count (% writes))) [:then :else]))
                          (log-transaction! context (entry) notes (:data answer)))

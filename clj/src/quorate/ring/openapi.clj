@@ -39,7 +39,7 @@
    404 ["It does not exist, or this node does not support the request"]
    408 ["The upload took too long"]
    409 ["It conflicts with the current state"]
-   410 ["The job or lock ticket is no longer held"]
+   410 ["The job or lock ticket is no longer held, or that history is no longer kept"]
    412 ["A precondition failed"]
    413 ["The body is too large"]
    414 ["The URL is too long"]

@@ -6,6 +6,7 @@
             [quorate.ring.api.callers :as callers]
             [quorate.ring.api.compaction :as compaction]
             [quorate.ring.api.console :as console]
+            [quorate.ring.api.history :as history]
             [quorate.ring.api.key-values :as key-values]
             [quorate.ring.api.keys :as keys]
             [quorate.ring.api.locks :as locks]
@@ -27,11 +28,12 @@
 (def ^:private conditions [:If-Match :If-None-Match])
 (def ^:private listing [:prefix :delimiter :cursor :limit :values :listing/ttl :rights :consistency :watch])
 (def ^:private watching [:prefix :changes/after :wait :Last-Event-ID])
+(def ^:private past [:history/at :prefix :cursor])
 
 (def ^:private path-key (comp :key :path-params))
 
 (def ^:private query-prefix
-  (let [known (distinct (table/query-names (concat listing watching)))]
+  (let [known (distinct (table/query-names (concat listing watching past)))]
     #(get (request/parameters (:query-string %) known) "prefix" "")))
 
 (defn- no-query [context {:keys [query-string]}]
@@ -54,6 +56,9 @@
          {:subject path-key, :query :none, :returns (ok :Expiry)}]
         [:get "/_changes" :read keys/changes "getChanges" "Wait for changes since a revision or cursor"
          {:subject query-prefix, :takes watching, :long-poll? true, :events? true, :returns (ok [:Changes :events])}]
+        [:get "/_history" :read history/listing "listPastKeys" "List keys as they were at a time or revision"
+         {:subject query-prefix, :takes past, :errors [410]
+          :returns {200 ["OK" :PastPage], 202 ["The state is being rebuilt; repeat the request" :Rebuilding]}}]
         (with {:data? true}
               [:get "/_keys" :read keys/listing "listKeys" "List keys, or one level of their tree"
                {:subject query-prefix, :takes listing, :offline :local-read, :returns (ok :KeyPage)}]

@@ -7,7 +7,7 @@
 
 (set! *warn-on-reflection* true)
 
-(defn- past-reserved
+(defn past-reserved
   "Moves the cursor `k` past the reserved keys, so that it reveals neither a token's name nor a lock's ticket."
   ^bytes [context ^bytes k]
   (let [end (byte-array (conj (vec (keyspaces/reserved-prefix context)) -1))]

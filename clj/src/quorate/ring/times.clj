@@ -1,10 +1,10 @@
 (ns quorate.ring.times
-  "Parses timestamps, the expiry of keys and the due times of jobs."
+  "Parses timestamps, past moments, the expiry of keys and the due times of jobs."
   (:require [clojure.string :as str]
             [quorate.ring.json :as json]
             [quorate.ring.request :as request]
             [quorate.spi.settings :as settings])
-  (:import (java.time OffsetDateTime)
+  (:import (java.time Instant OffsetDateTime)
            (java.time.format DateTimeParseException)))
 
 (set! *warn-on-reflection* true)
@@ -15,18 +15,44 @@
 
 (def ^:private delay-seconds-max 31536000)
 
+(defn- timestamp [text]
+  (try
+    ;; In a query, the unescaped plus of an offset arrives as a space.
+    (let [time (OffsetDateTime/parse (str/replace text " " "+"))]
+      (when (and (pos? (.toEpochSecond time)) (<= (.getYear time) 9999))
+        (.toInstant time)))
+    (catch DateTimeParseException _ nil)))
+
 (defn instant
   "The Instant in `text`, the value of `field`."
   [field text]
-  (or (when (string? text)
-        (try
-          ;; In a query, the unescaped plus of an offset arrives as a space.
-          (let [time (OffsetDateTime/parse (str/replace text " " "+"))]
-            (when (and (pos? (.toEpochSecond time)) (<= (.getYear time) 9999))
-              (.toInstant time)))
-          (catch DateTimeParseException _ nil)))
+  (or (when (string? text) (timestamp text))
       (request/refuse 400 field " must be an RFC 3339 time between 1970 and 9999, such as 2030-01-31T09:00:00Z, not "
                       (json/shown text) ".")))
+
+(def ^:private unit-seconds
+  (into {} (for [[seconds names] {1     ["s" "sec" "secs" "second" "seconds"]
+                                  60    ["m" "min" "mins" "minute" "minutes"]
+                                  3600  ["h" "hour" "hours"]
+                                  86400 ["d" "day" "days"]}
+                 unit            names]
+             [unit seconds])))
+
+(defn- ago [text ^Instant now]
+  (when-let [[_ span] (re-matches #"((?:[0-9]{1,9} ?[a-z]{1,7} ?){1,4}) ago" (str/lower-case text))]
+    (let [parts (for [[_ n unit] (re-seq #"([0-9]+) ?([a-z]+)" span)]
+                  (when-let [seconds (unit-seconds unit)]
+                    (* (long seconds) (long (parse-long n)))))]
+      (when (every? some? parts)
+        (.minusSeconds now (Math/min (long (reduce + parts)) (dec (.getEpochSecond now))))))))
+
+(defn past
+  "The revision or Instant that `text` names: a number, an RFC 3339 time, or a time before `now` such as 1h 30m ago."
+  [text now]
+  (or (when text
+        (if (re-matches #"[0-9]+" text) (parse-long text) (or (ago text now) (timestamp text))))
+      (request/refuse 400 "at must be a revision, a time with its zone such as 2030-01-31T09:00:00Z, or a time such as "
+                      "\"10 minutes ago\"" (when text (str ", not " (json/shown text))) ".")))
 
 (def expiry-rows
   "The JSON fields and query parameters that set a key's expiry. Only HTTP has a TTL in seconds."

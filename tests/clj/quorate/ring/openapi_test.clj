@@ -63,7 +63,9 @@
         (let [store (qt/node cluster "a")]
           (.close ^Closeable (q/reader (q/log store "tour") "tour"))
           (kv/put!! (qt/client cluster) :connected true)
-          (run "python" (script "tour.py") (:url (api/serve store :admin-token api/admin)) api/admin))))))
+          (with-server [_ {unpartitioned :url} nil {:admin-token api/admin}]
+            (run "python" (script "tour.py") (:url (api/serve store :admin-token api/admin)) api/admin
+                 unpartitioned)))))))
 
 (deftest a-generated-client-runs-a-transaction
   (with-tools

@@ -175,6 +175,31 @@ class ClusterTest {
     }
 
     @Test
+    void aServerWithHistoryRetentionReportsHowFarBackItGoes() throws Exception {
+        try (KvStore store = member("a", Map.of("a", freeAddress())).historyRetention(LONG).open()) {
+            until(() -> store.cluster().metrics().contains("\nquorate_history_oldest_revision 0\n"));
+        }
+    }
+
+    @Test
+    void aFullStoreRefusesPutsButNotDeletes() {
+        KvStore.Builder builder = member("a", Map.of("a", freeAddress()));
+        try (KvStore store = builder.quotaBytes(1 << 20).diskReserveBytes(0).compactionReserve(true).open()) {
+            store.put("large", new byte[1 << 20]).join();
+            until(() -> codeOfPut(store).equals("IO :raft/no-space"));
+            store.delete("large").join();
+            until(() -> codeOfPut(store).equals("written"));
+        }
+    }
+
+    private static String codeOfPut(KvStore store) {
+        return store.put("small", bytes("x"))
+                .thenApply(written -> "written")
+                .exceptionally(e -> e.getCause() instanceof QuorateException q ? q.reason() + " " + q.code() : "" + e)
+                .join();
+    }
+
+    @Test
     void aReadReplicaNeverVotesAndLeavesOnClose() throws Exception {
         Map<String, String> servers = Map.of("a", freeAddress(), "r", freeAddress());
         try (KvStore voter = member("a", Map.of("a", servers.get("a"))).open()) {

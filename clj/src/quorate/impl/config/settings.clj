@@ -242,6 +242,10 @@
           reuses its files, which speeds up writes"}
    {:key :keep-history, :in #{:node :group}, :type :count, :default 0, :engine true
     :doc "Entries to retain, with their snapshots, for [history and replay](replay.md)"}
+   {:key :history-retention-ms, :in #{:node :group :server}, :type :ms, :range [0], :default 0, :engine true
+    :variable "QUORATE_HISTORY_RETENTION_MS", :variable-range [0 31536000000], :same-on-all? true
+    :doc "How long to retain history, so that a wrong delete can be undone. It is [dropped early](storage.md#history)
+          if the disk runs short. 0 is off"}
    {:key :log-bytes, :in #{:node :group}, :type :bytes, :range [65536], :default 268435456, :engine true
     :doc "Disk space that the log fills before it reuses files"}])
 

@@ -57,15 +57,19 @@
   (let [{:keys [expires-at] :as expiry} (codec/decode (wire/take-blob in))]
     (cond-> expiry expires-at (assoc :expires-at (Instant/ofEpochMilli expires-at)))))
 
-(defn- backup-page [handle coder answer]
-  (let [in    (wire/buffer answer)
-        more? (kv-op/flag in)]
+(defn take-page
+  "`{:entries :more?}` for the page of an export that fills the rest of `in`."
+  [^ByteBuffer in coder]
+  (let [more? (kv-op/flag in)]
     (loop [entries []]
       (if (.hasRemaining in)
         (recur (conj entries {:key    (kv-op/key-of coder (wire/take-blob in))
                               :value  (wire/take-blob in)
                               :expiry (take-expiry in)}))
-        {:entries entries, :more? more?, :progress (progress/current handle)}))))
+        {:entries entries, :more? more?}))))
+
+(defn- backup-page [handle coder answer]
+  (assoc (take-page (wire/buffer answer) coder) :progress (progress/current handle)))
 
 (defn- backup-pages [handle scratch progress-fn typed? prefix]
   (let [coder (if typed? kv-op/encoded kv-op/raw)

@@ -48,6 +48,7 @@
    :deletion/limit [(assoc (integer 1 100000) :default 100000) "The most keys to delete."]
    :changes/after  [{:oneOf [natural (matching "(now|c[A-Za-z0-9_-]+)")]}
                     "The next field of the previous response. Omit it to start now; now also asks for cursors."]
+   :history/at     [nonempty "A revision, an RFC 3339 time, or a time such as 10 minutes ago." :required]
    :watch          [flag "Include the cursor from which /_changes continues this listing."]
    :wait           [(integer 0 20) "The long-poll timeout in seconds; by default 0, or 20 for an event stream."]
    :key            [string "Also report the caller's rights to this key."]})

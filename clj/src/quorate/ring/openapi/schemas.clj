@@ -60,6 +60,12 @@
      :Folder   (object {} {:prefix string, :prefix_base64 base64} writable)
      :KeyPage  (object {:revision natural, :keys (arrays-of :Entry)} {:prefixes (arrays-of :Folder)}
                        {:after (doc string "With watch=true: the after for /_changes.")} paged hinted writable)
+     :PastPage (object {:revision (doc natural "The state's revision: the at for further pages.")
+                        :keys     (array (object {} any-key value remaining))}
+                       paged)
+     :Rebuilding (object {:at    (doc string "The at for the next request; a relative time has been resolved.")
+                          :phase (choice "waiting" "search" "snapshot" "replay"), :done natural
+                          :total (doc natural "Bytes of the snapshot, or entries of the log.")})
      :LoadLine (doc (closed {} (update-vals (merge any-key value) nullable) expiry
                             {:revision (doc {} "Ignored."), :ephemeral (doc (nullable flag) "Skips the line.")})
                     "One line, with one form of the key and one of the value.")

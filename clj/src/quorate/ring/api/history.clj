@@ -1,0 +1,38 @@
+(ns quorate.ring.api.history
+  "`/_history`: the keys as they were at an earlier time or revision. The caller needs the right to read them now."
+  (:require [quorate.impl.futures :refer [done then then-compose]]
+            [quorate.ring.api.keys :as keys]
+            [quorate.ring.cursors :as cursors]
+            [quorate.ring.keyspaces :as keyspaces]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.scans :as scans]
+            [quorate.ring.times :as times]
+            [quorate.ring.view-store :as view-store]
+            [quorate.spi :as spi])
+  (:import (java.time Instant)))
+
+(set! *warn-on-reflection* true)
+
+(defn- page-json [context {:keys [revision entries more?]}]
+  (cond-> {:revision revision
+           :keys     (mapv #(dissoc (keys/entry-json context true %) :revision) (scans/visible context entries))}
+    more? (assoc :next (cursors/encode (scans/past-reserved context (:key (peek entries)))))))
+
+(defn listing
+  "The answer to `GET /_history`, a future."
+  [{:keys [store keyspace grant] :as context} {{:strs [prefix at cursor] :or {prefix ""}} :params}]
+  (let [prefix (keyspaces/check context :read (keyspaces/prefix-bytes context prefix) prefix)
+        at     (times/past at (Instant/now))
+        after  (some-> cursor cursors/decode)
+        node   (spi/byte-view (view-store/node store) (some? keyspace))]
+    ;; The log always has some deleted values. Only retention makes them part of a token's right to read.
+    (when (and grant (not (:admin? grant)) (not (spi/retains-history? node)))
+      (request/refuse 403 "This server has no QUORATE_HISTORY_RETENTION_MS, so only an admin token may read its past."))
+    ;; A server that lags would take the end of its log for the present. A partitioned store is refused at once.
+    (-> (if (spi/partitioned? node) (done nil) (spi/barrier! node (:timeout-ms store)))
+        (then-compose (fn [_] (spi/run-blocking! node #(spi/past-page node at prefix after))))
+        (then (fn [{:keys [progress] :as page}]
+                (if progress
+                  (response/json 202 (assoc (select-keys progress [:phase :done :total]) :at (str at)))
+                  (response/json 200 (page-json context page))))))))
