@@ -68,6 +68,9 @@ test-console: deps    # browse a large store in Chromium: KEYS=1000000
 	@dev/deps.sh ci && QUORATE_CONSOLE_KEYS=$(or $(KEYS),1000000) $(LONG_TEST) quorate.console.data-test/large-stores-cost-no-more
 scale: deps    # scale from 2 to 50 client processes and back, also by kill -9; no write may fail (8 GB of memory)
 	@QUORATE_FULL_SCALE=1 $(LONG_TEST) quorate.cluster.scaling-test
+memory: deps    # load, kill, restart and serve stores of four times the memory limit: MIB=512 CASES="sled:1000 fjall:8000000"
+	@QUORATE_MEMORY_MIB=$(or $(MIB),512) QUORATE_MEMORY_CASES="$(or $(CASES),sled:1000 sled:8000000 fjall:1000 fjall:8000000)" \
+	    $(LONG_TEST) quorate.cluster.memory-test
 # A fixed, pre-touched heap leaves native memory as the only thing that can change the RSS.
 churn: deps    # create and delete queues, atoms and clients, and check that memory stays flat: COUNT=100000
 	@JVM_OPTS="-Xms256m -Xmx256m -XX:+AlwaysPreTouch -XX:TieredStopAtLevel=1" lein run -m quorate.churn $(or $(COUNT),100000)
@@ -102,7 +105,7 @@ damage:    # damage files of stopped nodes and restart them: ALONE=200 THREE=50 
 	@$(CRASH) damage --alone $(or $(ALONE),200) --among-three $(or $(THREE),50) $(if $(SEED),--seed $(SEED))
 
 SIM = cargo run --locked --profile $(or $(PROFILE),checks) -p quorate-simulation
-sim:    # run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 SPLITS=1 OPERATOR=1 QUEUES=1 CLIENTS=1 LIVENESS=1 PROFILE=release
-	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(SPLITS),--splits) $(if $(OPERATOR),--operator) $(if $(QUEUES),--queues) $(if $(CLIENTS),--clients) $(if $(LIVENESS),--liveness)
+sim:    # run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 SPLITS=1 OPERATOR=1 QUEUES=1 CLIENTS=1 LIVENESS=1 SPACE=1 PROFILE=release
+	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(SPLITS),--splits) $(if $(OPERATOR),--operator) $(if $(QUEUES),--queues) $(if $(CLIENTS),--clients) $(if $(LIVENESS),--liveness) $(if $(SPACE),--space)
 mutants:    # plant known defects and see how soon the simulation finds each: ONLY=number FROM=number SEEDS=2000
 	@$(SIM) --features planted -- mutants --seeds $(or $(SEEDS),2000) $(if $(ONLY),--only $(ONLY)) $(if $(FROM),--from $(FROM))

@@ -17,6 +17,7 @@ torture torture MINUTES=30
 torture soak
 torture partitions
 torture growth
+torture memory
 disks powercut LEVEL=1
 disks powercut LEVEL=2
 disks powercut PARTITIONS=4

@@ -83,6 +83,18 @@ groups:
         expr: quorate_disk_free_bytes / quorate_disk_size_bytes < 0.2
         for: 5m
         annotations: {summary: "The data disk of {{ $labels.instance }} is more than 80% full"}
+      - alert: QuorateQuotaFilling
+        expr: quorate_store_data_bytes{group=""} / quorate_quota_bytes > 0.8
+        for: 5m
+        annotations: {summary: "The data on {{ $labels.instance }} exceeds 80% of its quota"}
+      - alert: QuorateOutOfSpace
+        expr: quorate_out_of_space == 1
+        for: 1m
+        annotations: {summary: "{{ $labels.instance }} has reached its disk reserve or its quota; see quorate status"}
+      - alert: QuorateMemoryOverBudget
+        expr: quorate_native_memory_bytes > quorate_native_memory_budget_bytes
+        for: 10m
+        annotations: {summary: "{{ $labels.instance }} exceeds its budget for native memory and may be killed"}
       - alert: QuorateDiskStalled
         expr: max without (group) (quorate_stalled) == 1
         for: 10s

@@ -32,6 +32,8 @@ x-server: &server
   command: [serve]
   restart: unless-stopped
   stop_grace_period: 30s
+  # The server sizes its caches by what the heap leaves of this.
+  mem_limit: 2g
   secrets: [tls.crt, tls.key, ca.crt]
   read_only: true
   # The native library is loaded from /tmp, and Docker mounts a tmpfs noexec by default.

@@ -63,8 +63,11 @@
       (is (= (example row) (engine (if (keyword? engine-key) engine-key key))) key))))
 
 (deftest the-engine-knows-every-setting-that-it-is-given
-  ;; A test cluster sets :listen and :join? itself, and the default of :keep-history, 0, cannot be written.
-  (let [rows   (->> (settings/rows :node :store) (filter :engine) (remove (comp #{:listen :join?} :key)))
+  ;; A test cluster sets :listen and :join? itself, and the default of :keep-history, 0, cannot be written. A memory
+  ;; budget would apply to all later tests of this process.
+  (let [rows   (->> (settings/rows :node :store)
+                    (filter :engine)
+                    (remove (comp #{:listen :join? :native-memory-bytes} :key)))
         config (merge (into {} (map (juxt :key example)) rows)
                       (settings/defaults rows)
                       {:keep-history 1})]

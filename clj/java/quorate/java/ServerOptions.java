@@ -158,6 +158,50 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     }
 
     /**
+     * Sets the free disk space to keep for deletes. When no majority of the servers has more, writes that add data
+     * fail with the {@link QuorateException#code code} {@code :raft/no-space}. The default is 64 MiB.
+     *
+     * @param bytes 0 for no reserve
+     * @return this object
+     */
+    public B diskReserveBytes(long bytes) {
+        return set("disk-reserve-bytes", Args.atLeast(0, bytes, "bytes"));
+    }
+
+    /**
+     * Adds enough space to compact the store, twice the size of its data, to the {@link #diskReserveBytes reserve}.
+     *
+     * @param keep false by default
+     * @return this object
+     */
+    public B compactionReserve(boolean keep) {
+        return set("compaction-reserve?", keep);
+    }
+
+    /**
+     * Limits the keys and values on this server, in all its partitions and groups. Reaching the quota has the same
+     * effect as reaching the {@link #diskReserveBytes reserve}. By default there is none.
+     *
+     * @param bytes at least 1,024
+     * @return this object
+     */
+    public B quotaBytes(long bytes) {
+        return set("quota-bytes", Args.atLeast(1024, bytes, "bytes"));
+    }
+
+    /**
+     * Sets the budget for the native memory of this process, which all its nodes, groups and partitions share. It
+     * shrinks their caches and refuses no write. The budget of the node that was started last applies. By default there
+     * is none, and each cache has its full size.
+     *
+     * @param bytes at least 96 MiB
+     * @return this object
+     */
+    public B nativeMemoryBytes(long bytes) {
+        return set("native-memory-bytes", Args.atLeast(96 << 20, bytes, "bytes"));
+    }
+
+    /**
      * Puts every write that arrives over HTTP or on the client port into the audit log, the logger
      * {@code quorate.audit}. By default it has only administrative and bulk operations, and refusals.
      *

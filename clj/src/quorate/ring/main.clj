@@ -9,6 +9,7 @@
             [quorate.ring.environment :as environment]
             [quorate.ring.flags :as flags]
             [quorate.ring.kv-store :as kv-store]
+            [quorate.ring.memory :as memory]
             [quorate.ring.peers :as peers]
             [quorate.ring.response :as response]
             [quorate.ring.server :as server]
@@ -163,7 +164,7 @@
 (defn- start-with
   "Starts the server that the environment and the `given` variables describe, and stops it when the process ends."
   [given]
-  (let [{:keys [config warnings]} (environment/configuration (System/getenv) given)
+  (let [{:keys [config warnings]} (memory/within-limit (environment/configuration (System/getenv) given))
         _       (println (str "Quorate " spi/version " is starting."))
         _       (run! println warnings)
         running (start (assoc config :keep-trying? true))]

@@ -41,6 +41,15 @@
       (refuse variable " " why "."))
     path))
 
+(def ^:private units {nil 1, "k" 1024, "m" 1048576, "g" 1073741824, "t" 1099511627776})
+
+(defn- integer
+  "The number in `text`, or nil. A `size?` may have a binary unit, as in 512MiB or 8Gi."
+  [text size?]
+  (let [[_ digits unit] (re-matches #"([0-9]{1,12})(?: ?([kmgt])ib?)?" (lower text))]
+    (when (and digits (or size? (nil? unit)))
+      (long (min 1e15 (* (double (parse-long digits)) (double (units unit))))))))
+
 (defn- parse [{:keys [variable type], [least most] :range} text]
   (let [must-be #(refuse-value variable " is \"" text "\"; it must be " % ".")]
     (case type
@@ -54,10 +63,12 @@
                                   ("true" "yes" "1") true
                                   ("false" "no" "0") false
                                   (must-be "true or false"))
-      (:port :ms :bytes :count) (let [number (when (re-matches #"[0-9]{1,12}" text) (parse-long text))]
+      (:port :ms :bytes :count) (let [size?  (and (= :bytes type) (str/starts-with? variable "QUORATE_"))
+                                      number (integer text size?)]
                                   (if (and number (<= (long least) (long number) (long most)))
                                     number
-                                    (must-be (str "an integer from " least " to " most))))
+                                    (must-be (str "an integer from " least " to " most
+                                                  (when size? ", or such a size with a unit, as in 512MiB")))))
       (or (some #{(keyword (lower text))} type)
           (must-be (str/join " or " (map name type)))))))
 

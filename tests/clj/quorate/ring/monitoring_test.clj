@@ -101,7 +101,9 @@
                  get!   #(:out (shell/sh "curl" "-sk" "--noproxy" "*" "-m" "60" (str url %)))
                  text   #(str (get! "/key") (get! "/metrics") (raft/metrics b))
                  wanted (mapcat #(names (slurp (io/file "dev/dist" %))) ["alerts.yml" "grafana.json"])
-                 absent #(remove (names (str/replace (text) #"(?m)^#.*" "")) wanted)]
+                 ;; A budget would apply to all later tests of this process; `quorate.cluster.memory-test` has one.
+                 absent #(remove (conj (names (str/replace (text) #"(?m)^#.*" "")) "quorate_native_memory_budget_bytes")
+                                 wanted)]
              (is (< 30 (count wanted)))
              (is (eventually #(empty? (absent))))
              (testing "and the manual lists every metric"

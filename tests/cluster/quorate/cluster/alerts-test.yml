@@ -156,6 +156,26 @@ tests:
         exp_alerts:
           - exp_labels: {instance: a}
             exp_annotations: {summary: "The data disk of a is more than 80% full"}
+  - name: QuotaFilling and OutOfSpace fire for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_store_data_bytes{instance="a"}', values: '100x20'}
+      - {series: 'quorate_store_data_bytes{instance="b"}', values: '70x20'}
+      - {series: 'quorate_quota_bytes{instance="a"}', values: '100x20'}
+      - {series: 'quorate_quota_bytes{instance="b"}', values: '100x20'}
+      - {series: 'quorate_out_of_space{instance="a"}', values: '1x20'}
+      - {series: 'quorate_out_of_space{instance="b"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateQuotaFilling
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "The data on a exceeds 80% of its quota"}
+      - eval_time: 20m
+        alertname: QuorateOutOfSpace
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "a has reached its disk reserve or its quota; see quorate status"}
   - name: SlowDisk fires for a, not for b
     interval: 1m
     input_series:
@@ -244,6 +264,20 @@ tests:
       - {series: 'quorate_queue_oldest_job_age_seconds{job="q",namespace="b",queue="m"}', values: '0x20'}
     promql_expr_test:
       - {expr: 'count by (namespace) (ALERTS)', eval_time: 20m, exp_samples: [{labels: '{namespace="a"}', value: 1}]}
+  - name: memory that stays over its budget, but not a burst or a server without one
+    interval: 1m
+    input_series:
+      - {series: 'quorate_native_memory_bytes{instance="a"}', values: '200x15'}
+      - {series: 'quorate_native_memory_bytes{instance="b"}', values: '50x9 200x5'}
+      - {series: 'quorate_native_memory_bytes{instance="c"}', values: '200x15'}
+      - {series: 'quorate_native_memory_budget_bytes{instance="a"}', values: '100x15'}
+      - {series: 'quorate_native_memory_budget_bytes{instance="b"}', values: '100x15'}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: QuorateMemoryOverBudget
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "a exceeds its budget for native memory and may be killed"}
   - name: DiskStalled fires once for a, not for b
     interval: 1m
     input_series:

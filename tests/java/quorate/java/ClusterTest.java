@@ -166,6 +166,14 @@ class ClusterTest {
     }
 
     @Test
+    void aMemoryBudgetHasAMinimum() {
+        KvStore.Builder builder = member("a", Map.of("a", freeAddress()));
+        // Not opened: a budget would apply to all later tests of this process.
+        assertSame(builder, builder.nativeMemoryBytes(96 << 20));
+        assertThrows(QuorateException.class, () -> builder.nativeMemoryBytes((96 << 20) - 1));
+    }
+
+    @Test
     void aSingleZoneIsCritical() {
         try (KvStore store = member("a", Map.of("a", freeAddress())).zone("east").auditWrites(true).open()) {
             Cluster.Zones zones = store.cluster().zones().orElseThrow();

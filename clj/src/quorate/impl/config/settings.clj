@@ -230,6 +230,11 @@
   [{:key :storage, :in #{:node :group :server}, :type [:sled :fjall], :default-text "unchanged; sled if new"
     :engine true, :variable "STORAGE", :plain-name :ignored, :same-on-all? true
     :doc "The [storage engine](storage.md); converts existing data. Only the key-value store has one"}
+   {:key :native-memory-bytes, :in #{:node :server}, :inherited? true, :type :bytes, :engine true
+    :valid ["a number of bytes, at least 96 MiB" #(and (int? %) (<= 100663296 (long %)))]
+    :default-text "automatic", :variable "QUORATE_NATIVE_MEMORY_BYTES", :variable-range [100663296 999999999999]
+    :doc "The whole process's [budget for native memory](memory.md). It shrinks caches, and refuses no write. At least
+          96 MiB. By default, a server derives it from its container's limit, and an embedded node has none"}
    {:key :snapshot-threshold, :in #{:node :group}, :type :count, :default-text "by size", :engine :snapshot-commands
     :doc "Entries between snapshots (100 with `:snapshot-write`). By default the interval
           [grows with the state](storage.md#snapshots)"}
@@ -247,7 +252,18 @@
     :doc "How long to retain history, so that a wrong delete can be undone. It is [dropped early](storage.md#history)
           if the disk runs short. 0 is off"}
    {:key :log-bytes, :in #{:node :group}, :type :bytes, :range [65536], :default 268435456, :engine true
-    :doc "Disk space that the log fills before it reuses files"}])
+    :doc "Disk space that the log fills before it reuses files"}
+   {:key :disk-reserve-bytes, :in #{:node :server}, :type :bytes, :range [0], :default-text "64 MiB", :engine true
+    :variable "QUORATE_DISK_RESERVE_BYTES"
+    :doc "Free disk space to [keep for deletes](operations.md#out-of-disk-space). Below it, writes that add data are
+          refused. The default is a quarter of `:log-bytes`, or of a smaller disk; 0 turns it off"}
+   {:key :compaction-reserve?, :in #{:node :server}, :type :flag, :default false, :engine :compaction-reserve
+    :variable "QUORATE_COMPACTION_RESERVE"
+    :doc "Also keep enough disk space free to compact the store. That is twice the size of its data"}
+   {:key :quota-bytes, :in #{:node :server}, :type :bytes, :range [1024], :default-text "unlimited", :engine true
+    :variable "QUORATE_QUOTA_BYTES"
+    :doc "The [quota](operations.md#out-of-disk-space) for the keys and values on this server. It covers all of its
+          partitions and groups"}])
 
 (def ^:private callbacks
   [{:key :leader-change-fn, :in #{:node :group :client}, :type :function
