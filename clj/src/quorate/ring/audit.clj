@@ -41,8 +41,8 @@
   (assoc route :audit (some (fn [[group ids]] (when (ids id) group)) operations)))
 
 (defn note!
-  "Adds to the request's notes: its `:target`, its `:parameters`, its `:writes`, a transaction for the store, or what its
-  `:listing` asks for."
+  "Adds to the request's notes: its `:target`, its `:parameters`, its `:writes`, a transaction for the store, or what
+  its `:listing` asks for."
   [{:keys [notes]} k x]
   (some-> notes (swap! assoc k x)))
 
