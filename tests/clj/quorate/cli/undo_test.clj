@@ -117,6 +117,7 @@
                    (run no-server "export" "soon" "--from" file)))))
         (doseq [[pattern words] {#"^2 .*directory" [directory]
                                  #"^2 .*overwrite" [file "--output" file]
+                                 #"^2 .*a backup"  ["-" "--output" file]
                                  #"^1 .*missing"   [(io/file directory "missing")]
                                  #"^1 Invalid EDN" [file "[" "--keys" "edn"]}]
           (is (re-find pattern (apply failure no-server "export" "--from" words))))))))
