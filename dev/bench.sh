@@ -34,6 +34,7 @@ java          no     7  bench.java
 waiting       no     7  bench.waiting
 timers        no     7  bench.timers
 starts        no     7  bench.starts
+undo          no    30  bench.undo
 writers       no     7  -
 compare       no    20  -
 '
