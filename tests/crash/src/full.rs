@@ -129,7 +129,9 @@ impl comeback::Trial for Trial {
         let mut load = Load::start(&self.ledger, &all, CLIENTS, rng)?;
         self.disk.fill()?;
         let begun = Instant::now();
-        let noticed = comeback::says(&all[TIGHT], "No space left");
+        let says_so = || comeback::says(&all[TIGHT], "No space left");
+        // The node may make room by deleting its old log, once.
+        let noticed = says_so().or_else(|_| self.disk.fill().and_then(|()| says_so()));
         wait_for_writes(&all[1], OTHERS)?;
         let before = self.ledger.acknowledged();
         let restart = rng.chance(30);
