@@ -1,9 +1,9 @@
 //! Frees space when a new copy does not fit beside the old one.
 //!
-//! A replica has its data twice: in the store, and in snapshot and log. Each last resort verifies one of the two, deletes
-//! the other and writes it again. A crash in between leaves a state that every start can handle. The consensus core is
-//! stopped meanwhile, so the members of a group take turns. Votes, and entries that are not known to be committed, are
-//! never deleted.
+//! A replica has its data twice: in the store, and in snapshot and log. Each last resort verifies one of the two,
+//! deletes the other and writes it again. A crash in between leaves a state that every start can handle. The consensus
+//! core is stopped meanwhile, so the members of a group take turns. Votes, and entries that are not known to be
+//! committed, are never deleted.
 
 use std::io;
 use std::sync::Arc;
