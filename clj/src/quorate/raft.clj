@@ -35,6 +35,7 @@
       :raft/membership       impossible membership change; from fluree's operations it is
                              :raft/cannot-add-server or :raft/cannot-remove-server
       :raft/cross-partition  the keys are in several partitions of a store, and must be in one; nothing was done
+      :raft/no-space         a store's disks or quota are full, and the write adds data; nothing was done
       :raft/compacted        the log does not reach back that far
       :raft/no-snapshots     the :state-machine has no snapshot functions
       :raft/locked :raft/address-in-use :raft/io :raft/corrupt :raft/refused   start: the message says what to do

@@ -122,6 +122,13 @@ pub struct NodeConfig {
     /// Disk space that the log may fill before it reuses its oldest files, in bytes. A file has an eighth of it.
     /// Three files are filled with zeros when the log is created, because overwriting makes a sync faster.
     pub log_bytes: u64,
+    /// The free space to keep on the disk of the data directory, for deletes and housekeeping. `None` for two log
+    /// files, or less on a tiny disk. Like the next two settings, it applies to all groups of the node together.
+    pub disk_reserve_bytes: Option<u64>,
+    /// Also keep enough free space to compact the key-value stores: twice their data.
+    pub compaction_reserve: bool,
+    /// The most live data that the key-value stores on this server should have.
+    pub quota_bytes: Option<u64>,
     /// Has no effect; programs written for release 31e8860 may set it.
     pub spin_us: u64,
     /// Only join an existing cluster; never form one.
@@ -184,6 +191,8 @@ pub const LOG_BYTES: u64 = 256 << 20;
 pub const LOG_BYTES_MIN: u64 = 64 << 10;
 /// Smallest [`NodeConfig::split_bytes`] that is accepted.
 pub const SPLIT_BYTES_MIN: u64 = 1 << 10;
+/// Smallest [`NodeConfig::quota_bytes`] that is accepted.
+pub const QUOTA_BYTES_MIN: u64 = 1 << 10;
 /// Default of [`NodeConfig::spin_us`], which has no effect.
 pub const SPIN_US: u64 = 700;
 /// Largest [`NodeConfig::spin_us`] that release 31e8860 accepted; has no effect.
@@ -235,6 +244,9 @@ impl NodeConfig {
             snapshots: true,
             snapshot_timeout_ms: SNAPSHOT_TIMEOUT_MS,
             log_bytes: LOG_BYTES,
+            disk_reserve_bytes: None,
+            compaction_reserve: false,
+            quota_bytes: None,
             spin_us: SPIN_US,
             join_only: false,
             tls: None,
@@ -262,6 +274,7 @@ impl NodeConfig {
         vec![
             (":session-ms", self.session_ms, SESSION_MS_MIN),
             (":pause-ms", self.pause_ms, PAUSE_MS_MIN),
+            (":quota-bytes", self.quota_bytes.unwrap_or(u64::MAX), QUOTA_BYTES_MIN),
             (":read-replica-ttl-ms", self.read_replica_ttl_ms, READ_REPLICA_TTL_MS_MIN),
         ]
     }

@@ -30,8 +30,8 @@ public final class QuorateException extends RuntimeException {
         ADDRESS_IN_USE(":raft/address-in-use"),
         /** Data on disk is damaged. */
         CORRUPT(":raft/corrupt"),
-        /** The disk failed. */
-        IO(":raft/io"),
+        /** The disk failed. With the code {@code :raft/no-space}, it or the quota is full and nothing was written. */
+        IO(":raft/io", ":raft/no-space"),
         /** A wrong version of the data or native library, or a wrong cluster, port or certificate. */
         REFUSED(":raft/refused"),
         /** The membership change was rejected. */

@@ -34,8 +34,8 @@
       answer)))
 
 (defn- page
-  "The page for the query `parameters`, once the server has rebuilt the state. The atom `at` follows the server's name for
-  that state, so that a relative time is resolved only once, and every page has the same revision."
+  "The page for the query `parameters`, once the server has rebuilt the state. The atom `at` follows the server's name
+  for that state, so that a relative time is resolved only once, and every page has the same revision."
   [context {:keys [at servers report!] :as export} parameters]
   (let [{:keys [status] :as answer} (ask context servers (http/target "/_history" (assoc parameters :at @at)))
         _ (when (<= 400 (long status))

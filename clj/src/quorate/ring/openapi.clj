@@ -50,14 +50,16 @@
    501 ["A Transfer-Encoding other than chunked"]
    503 ["No quorum, overload, a full queue, or a server that starts or stops. A write may still take effect"
         "Retry-After"]
-   505 ["A protocol other than HTTP/1"]})
+   505 ["A protocol other than HTTP/1"]
+   507 ["The write adds data, and the disks or the quota are full. Nothing was written"]})
 
-(defn- responses [{:keys [returns body right] :or {returns {204 ["Done"]}} :as operation}]
+(defn- responses [{:keys [method returns body right] :or {returns {204 ["Done"]}} :as operation}]
   (into (sorted-map)
         (concat (for [[status returned] returns] [(str status) (response returned)])
                 (for [status (concat [400 414 431 500 503 505]
                                      (when-not (= :public right) [401 403 404])
                                      (when body [408 413 415 417 501])
+                                     (when (#{:put :post} method) [507])
                                      (:errors operation))]
                   [(str status) {:$ref (str "#/components/responses/" status)}]))))
 

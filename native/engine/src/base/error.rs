@@ -56,6 +56,8 @@ numbered! {
         Moved = 20,
         /// A transaction across partitions has locked the keys; nothing was done. The engine retries by itself.
         Busy = 21,
+        /// The write would add data, and no majority has the disk space or the quota for it; nothing was done.
+        NoSpace = 22,
     }
 }
 

@@ -199,6 +199,10 @@ pub enum Defect {
     SlowLeaderPersists = 101,
     /// No server reports a congested link to a leader.
     CongestionUnreported = 102,
+    /// A leader accepts writes although no majority has room for them.
+    FullDisksTakeWrites = 103,
+    /// A leader refuses writes as soon as any voter has no room.
+    SmallestDiskDecides = 104,
 }
 
 #[cfg(feature = "planted")]

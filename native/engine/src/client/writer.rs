@@ -83,6 +83,7 @@ impl Writer<'_> {
         let mut batch = BatchBuilder::default();
         // Replicas rely on each batch beginning with the oldest unanswered command.
         pending.rewind(0);
+        self.state.answer(pending.refuse_growth());
         if pending.take(BATCH_COMMANDS_MAX, BATCH_BYTES_MAX, Instant::now(), &mut batch).is_none() {
             return Ok(());
         }

@@ -113,6 +113,7 @@ mod outcome;
 mod packed;
 mod query;
 mod queue;
+mod shortage;
 mod span;
 mod split;
 mod two_phase;
@@ -127,6 +128,7 @@ pub use {
     barrier::Barrier,
     envelope::{open_envelope, revision_read, scoped_revision_read, with_splits},
     packed::unpack,
+    shortage::Shortage,
     span::{Footprint, KeyRange, Span},
     split::{Cursor, Export, Import, ImportPhase, ImportState, MovedSession, Opening, Seal},
     split::{SpanSize, SplitOp, SplitQuery},

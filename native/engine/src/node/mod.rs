@@ -44,3 +44,4 @@ pub use self::state::divergence::Diverged;
 pub use self::state::observer::{AuditKind, LeaderEvent, Observer, Role};
 pub use self::state::pending::{Fate, Reply};
 pub use self::tasks::transfers::SnapshotTransfer;
+pub use crate::runtime::disk::DiskSpace;

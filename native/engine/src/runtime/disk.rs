@@ -10,6 +10,15 @@ use std::path::Path;
 /// What direct writes are aligned to, in bytes: the largest sector of disks in use.
 pub const BLOCK_BYTES: usize = 4 << 10;
 
+/// The size of a file system.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskSpace {
+    /// Available to unprivileged processes.
+    pub free_bytes: u64,
+    /// The capacity.
+    pub total_bytes: u64,
+}
+
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Open {
@@ -62,6 +71,10 @@ pub trait Disk: Send + Sync + 'static {
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
     /// Makes the names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
+    /// The size of the file system that holds `dir`, if it has a known one.
+    fn space(&self, _dir: &Path) -> io::Result<Option<DiskSpace>> {
+        Ok(None)
+    }
 }
 
 fn extend(file: &(impl DiskFile + ?Sized), len: u64) -> io::Result<()> {
@@ -141,6 +154,14 @@ impl Disk for OsDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         File::open(dir)?.sync_all()
+    }
+
+    /// Some network and user-space file systems report no size.
+    fn space(&self, dir: &Path) -> io::Result<Option<DiskSpace>> {
+        let stats = rustix::fs::statvfs(dir)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize).min(i64::MAX as u64);
+        let space = DiskSpace { free_bytes: bytes(stats.f_bavail), total_bytes: bytes(stats.f_blocks) };
+        Ok(Some(space).filter(|space| space.total_bytes > 0))
     }
 }
 

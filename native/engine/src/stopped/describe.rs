@@ -5,7 +5,7 @@ use std::fmt::Write;
 use crate::base::command::Command;
 use crate::base::error::Failure;
 use crate::kv::op::{
-    Append, Condition, Due, Guard, JobRef, Life, LogOp, QueueOp, Settlement, SplitOp, TwoPhase, Txn, Upkeep,
+    Append, Condition, Due, Guard, JobRef, Life, LogOp, QueueOp, Settlement, Shortage, SplitOp, TwoPhase, Txn, Upkeep,
     Write as Change,
 };
 use crate::raft_types::{Entry, Membership, Payload};
@@ -75,6 +75,9 @@ fn body(command: &Command, store: bool) -> String {
     }
     if store && let Some(step) = SplitOp::decode(&command.body) {
         return format!("split: {step:?}").chars().take(SHOWN_CHARACTERS).collect();
+    }
+    if store && let Some(shortage) = Shortage::decode(&command.body) {
+        return format!("refused: {}", shortage.refusal());
     }
     text(&command.body)
 }

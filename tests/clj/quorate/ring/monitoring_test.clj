@@ -93,7 +93,8 @@
    (fn [_ certificates]
      (let [tls #(update-vals (#'tls-test/files certificates %) str)]
        (clusters/with-nodes ["a" "b"]
-         #(kv/open (merge % api/patient {:replicas 1, :zone "east", :tls (tls (:this-server %))}))
+         #(kv/open (merge % api/patient {:replicas 1, :zone "east", :tls (tls (:this-server %))
+                                        :quota-bytes 1000000000}))
          kv/close
          (fn [{:strs [a b]}]
            (fill! a)

@@ -1,4 +1,4 @@
-//! Runaway writers use up the cluster's space during a plan's faults. The cluster must go on serving, and get out again.
+//! Runaway writers use up the cluster's space during a plan's faults. It must go on serving, and get out again.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -174,8 +174,8 @@ impl Run<'_> {
         self.shared.lock().judge.note(ensure(2 * over.len() < self.hosts.len(), "room", what));
     }
 
-    /// Waits until the disks that had `full` bytes free have got back half of what was `deleted`. Those that ran over are
-    /// enlarged instead, because a server's last resorts need a real disk.
+    /// Waits until the disks that had `full` bytes free have got back half of what was `deleted`. Those that ran over
+    /// are enlarged instead, because a server's last resorts need a real disk.
     fn await_space(&mut self, full: &[u64], deleted: u64) -> io::Result<()> {
         self.await_that(100, |run| {
             let free = run.free_bytes();

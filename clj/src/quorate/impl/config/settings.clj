@@ -256,7 +256,7 @@
    {:key :disk-reserve-bytes, :in #{:node :server}, :type :bytes, :range [0], :default-text "64 MiB", :engine true
     :variable "QUORATE_DISK_RESERVE_BYTES"
     :doc "Free disk space to [keep for deletes](operations.md#out-of-disk-space). Below it, writes that add data are
-          refused. The default is a quarter of `:log-bytes`, or of a smaller disk; 0 turns it off"}
+          refused. The default follows `:log-bytes`, and is less on a tiny disk; 0 turns it off"}
    {:key :compaction-reserve?, :in #{:node :server}, :type :flag, :default false, :engine :compaction-reserve
     :variable "QUORATE_COMPACTION_RESERVE"
     :doc "Also keep enough disk space free to compact the store. That is twice the size of its data"}

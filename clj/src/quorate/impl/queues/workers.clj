@@ -18,6 +18,7 @@
 
 (def ^:private ^:const default-grace-ms "How long close waits for running jobs before interrupting them." 10000)
 (def ^:private ^:const pause-ms "Delay after the store failed a worker." 500)
+(def ^:private no-space-pause-ms "Delay before a job is released because the store had no room." 5000)
 
 ;; A worker's `:state` is an atom of its pending take (`:taking`), its running `:job`, why that was `:lost`, and
 ;; whether the worker is `:stopping?` or even `:aborted?`. The atom's monitor keeps an interrupt from hitting the next
@@ -55,6 +56,9 @@
                              (str "Timed-out attempts of this job still block " hung " of " (count states)
                                   " worker threads. Make the handler respond to interrupts, or poll held?.")))))))
 
+(defn- no-space? [failure]
+  (some #(= :raft/no-space (:error (ex-data %))) (take 10 (iterate ex-cause failure))))
+
 (defn- handle!
   "Calls the handler. Returns the action for `job`, in case it is still held."
   [{:keys [f state] :as worker} job]
@@ -65,6 +69,11 @@
                                                    job/release)
       (nil? failure)                           job/done
       (instance? InterruptedException failure) job/closed
+      ;; Not the job's fault: counting these attempts would turn the whole queue into dead letters.
+      (no-space? failure)                      (do (report! worker job failure)
+                                                   (try (Thread/sleep (long no-space-pause-ms))
+                                                        (catch InterruptedException _ nil))
+                                                   job/release)
       :else                                    (do (report! worker job failure)
                                                    (job/retry job nil failure)))))
 

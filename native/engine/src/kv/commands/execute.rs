@@ -11,7 +11,7 @@ use crate::kv::commands::queues::{self, entries};
 use crate::kv::commands::step::{Abort, Step};
 use crate::kv::commands::{expiry, number, split, two_phase};
 use crate::kv::op::{
-    Condition, Entry, FailedGuard, Guard, Life, SplitOp, TwoPhase, Txn, TxnOutcome, Upkeep, Write, Written,
+    Condition, Entry, FailedGuard, Guard, Life, Shortage, SplitOp, TwoPhase, Txn, TxnOutcome, Upkeep, Write, Written,
 };
 use crate::kv::record::Record;
 use crate::kv::record::SharedBytes;
@@ -55,7 +55,7 @@ pub fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut Outcom
         Err(malformed) => match (TwoPhase::decode(&command.body), SplitOp::decode(&command.body)) {
             (Some(step), _) => two_phase::execute(overlay, command, step),
             (_, Some(step)) => split::execute(overlay, command, step),
-            (None, None) => Err(Abort::Refused(malformed)),
+            (None, None) => Err(Abort::Refused(Shortage::decode(&command.body).map_or(malformed, Shortage::refusal))),
         },
     };
     match result {

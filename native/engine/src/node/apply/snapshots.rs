@@ -82,6 +82,11 @@ impl Snapshots {
         Snapshots { directory, shared, possible, busy, reclaim, reclaim_requested: Notify::new(), compacting, backup }
     }
 
+    /// Whether a snapshot is being written.
+    pub fn is_busy(&self) -> bool {
+        self.busy.try_lock().is_err()
+    }
+
     /// Takes one now and returns its user-visible index when it is durable. When nothing was applied since the last,
     /// that one's index. A failure shows in the status until one succeeds. Fails with `Io`, `StateMachine`, `Closed`.
     pub async fn take(&self, raft: &RaftNode) -> Result<u64, Failure> {

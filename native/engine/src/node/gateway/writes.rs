@@ -2,10 +2,11 @@
 
 use std::iter::successors;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::audit::Batch;
 use super::context::{Caller, Gateway};
@@ -23,6 +24,9 @@ use crate::node::tasks::client_commands;
 use crate::node::tasks::partition_service::Request;
 use crate::partitions::Routes;
 use crate::protocol::{Commands, Executed, Response, Write, Written};
+
+/// Slows down a client whose writes are refused for lack of room, since each refusal takes a few bytes of the log.
+const NO_SPACE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The partition of a write.
 #[derive(Clone, Copy)]
@@ -94,6 +98,9 @@ async fn execute(
     let mut written = if to.partition == 0 { relaying.await } else { gateway.on_core(relaying.boxed()).await }?;
     if let Written::Executed(executed) = &mut written {
         audited.finish(executed);
+        if executed.iter().any(|(.., outcome)| matches!(outcome, Err(Failure { code: Code::NoSpace, .. }))) {
+            sleep(NO_SPACE_PAUSE).await;
+        }
         executed.append(&mut refused);
     }
     Ok(written)

@@ -127,6 +127,7 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
             applier::deliver(link.pending.abandon_sent(&Failure::new(Code::Timeout, message)), core.observer.as_ref());
         }
         let next = async {
+            applier::deliver(link.pending.refuse_growth(), core.observer.as_ref());
             let mut batch = BatchBuilder::default();
             match link.pending.take(BATCH_COMMANDS_MAX, BATCH_BYTES_MAX, Instant::now(), &mut batch) {
                 Some(_) => send(core, link, &leader, group, batch.finish(0, 0)).await.map(|()| true),

@@ -46,7 +46,7 @@ pub fn status(core: &Core) -> Status {
     let waiting_for = core.diagnostics.waiting_for.lock().clone();
     let history = *core.diagnostics.history.lock();
     let election = *core.diagnostics.last_election.lock();
-    let disk = *core.diagnostics.disk.lock();
+    let disk = core.space.assessment().and_then(|latest| latest.sample.disk).filter(|_| core.config.group.is_none());
     let fsync = core.applier.log.lock().as_ref().map(|log| log.stats());
     let (in_flight, in_flight_bytes) = in_flight(core);
     let mut status = Status {

@@ -183,10 +183,10 @@ impl Coordinator {
 
 /// Whether a `Decide` that failed like this can never commit.
 fn had_no_effect(failure: &Failure) -> bool {
-    use Code::{CrossPartition, Denied, Invalid, NoNumber, NotLeader, Overloaded, TooLarge, Unavailable};
+    use Code::{CrossPartition, Denied, Invalid, NoNumber, NoSpace, NotLeader, Overloaded, TooLarge, Unavailable};
     matches!(
         failure.code,
-        CrossPartition | Denied | Invalid | NoNumber | NotLeader | Overloaded | TooLarge | Unavailable
+        CrossPartition | Denied | Invalid | NoNumber | NoSpace | NotLeader | Overloaded | TooLarge | Unavailable
     )
 }
 

@@ -17,6 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use self::no_space::NoSpace;
 use self::routed::Routing;
 pub use self::routed::{Origin, Routed};
 use crate::base::command::{BatchBuilder, CommandId};
@@ -112,6 +113,7 @@ struct Window {
     /// The last index that the host has applied.
     acknowledged: u64,
     routing: Routing,
+    no_space: Option<NoSpace>,
 }
 
 /// The submission window of one node. Shared by callers, the proposer and the applying thread; locks are short.
@@ -158,6 +160,7 @@ impl Default for Pending {
             handed: VecDeque::new(),
             acknowledged: 0,
             routing: Routing::default(),
+            no_space: None,
         };
         Pending { identity: OnceLock::new(), tickets: 0, window: Mutex::new(window), wake: Notify::new() }
     }
@@ -370,7 +373,9 @@ impl Pending {
                 due.extend(self.refuse(&mut window, sequence, failure));
                 continue;
             }
-            window.note_applied(sequence, index);
+            if !window.note_room(sequence, &outcome) {
+                window.note_applied(sequence, index);
+            }
             if let Some(slot) = window.remove(sequence) {
                 due.push(self.due(sequence, slot, outcome));
             }
@@ -571,6 +576,7 @@ fn overdue(sent: bool) -> Failure {
     Failure::new(Code::Unavailable, "No leader could take the command in time; it was not sent and has no effect.")
 }
 
+mod no_space;
 mod routed;
 #[cfg(test)]
 mod tests;

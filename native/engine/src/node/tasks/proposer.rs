@@ -4,6 +4,7 @@
 //! flight is sent at once. Commands that may have been lost are sent again, and replicas drop duplicates. [`SendOrder`]
 //! keeps later ones from overtaking them.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use crate::base::command::BatchBuilder;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::applier;
 use crate::node::core::Core;
 use crate::node::state::forwarded::ForwardQueue;
 use crate::node::state::messages::FORWARD;
@@ -120,6 +122,7 @@ impl Proposer {
             self.core.clients.relayed.refuse_all(&failure);
             return self.core.refuse_unsent(&failure);
         }
+        applier::deliver(self.core.pending.refuse_growth(), self.core.observer.as_ref());
         match &view.leader {
             Some(Leader::Me) => self.propose(view.term).await,
             Some(Leader::Other { id, address, .. }) => {
@@ -148,6 +151,10 @@ impl Proposer {
             if batch.is_empty() {
                 return;
             }
+            let (batch, charge) = match self.core.write_budget.charge(batch) {
+                Ok(charged) => charged,
+                Err(failure) => return self.flights.push(Box::pin(ready(conclude(Err(failure), own, replies)))),
+            };
             self.pace.gone(&batch);
             let batch = match stamp {
                 Some(stamp_ms) => batch.finish_stamped(wall_ms(), self.next_seed(), stamp_ms),
@@ -166,6 +173,7 @@ impl Proposer {
                     },
                     Err(error) => Err(Failure::new(Code::Unavailable, format!("The consensus core stopped: {error}"))),
                 };
+                drop(charge);
                 conclude(outcome.map(|()| timer.stop()), own, replies)
             }));
         }

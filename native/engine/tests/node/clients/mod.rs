@@ -8,6 +8,7 @@ mod fair_reads;
 mod handover;
 mod limits;
 mod monitoring;
+mod no_space;
 mod ordering;
 mod outages;
 mod raw;

@@ -20,7 +20,8 @@ impl SmallVolume {
     pub fn new(mib: u64) -> Option<SmallVolume> {
         let mounted = SmallVolume::mount(mib);
         // Not println!, whose output cargo hides when a test passes.
-        mounted.inspect_err(|why| writeln!(io::stderr(), "skipped: no tmpfs can be mounted: {why}").unwrap()).ok()
+        let mut stderr = io::stderr();
+        mounted.inspect_err(|why| writeln!(stderr, "skipped: no tmpfs can be mounted: {why}").unwrap()).ok()
     }
 
     fn mount(mib: u64) -> io::Result<SmallVolume> {

@@ -12,6 +12,7 @@ use crate::node::state::divergence::Diverged;
 use crate::node::state::observer::Role;
 use crate::node::tasks::transfers::SnapshotTransfer;
 use crate::partitions::{PartitionStatus, SplitStatus, ZoneStatus};
+use crate::runtime::disk::DiskSpace;
 use crate::transport::PeerStats;
 
 /// A node's role, progress and problems. It is displayed as the EDN map of [`crate::node::Node::status`].

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use crate::kv::Usage;
-use crate::node::core::DiskSpace;
 use crate::node::report::status::types::*;
 use crate::node::state::client_port::ClientConnection;
 use crate::node::state::divergence::Diverged;
 use crate::node::{Role, SnapshotTransfer};
 use crate::partitions::{PartitionStatus, SplitStatus};
+use crate::runtime::disk::DiskSpace;
 use crate::transport::PeerStats;
 
 use super::LogStats;

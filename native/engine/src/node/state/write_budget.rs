@@ -1,0 +1,113 @@
+//! How much a store's leader may still add to its log: as much as a quorum has room for.
+//!
+//! Sizes are positions in the stream of all that this node has proposed. A voter's room counts from what was committed
+//! when it was asked, so batches in flight are paid for although no disk shows them yet.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::growth::adds_data;
+use super::space::Room;
+use crate::base::command::BatchBuilder;
+use crate::base::error::Failure;
+use crate::base::planted::{self, Defect};
+use crate::kv::op::Shortage;
+
+/// What a command costs besides its body: its header in the log, and a record's in the store.
+const COMMAND_BYTES: u64 = 32;
+
+/// How far the leader may go.
+#[derive(Clone, Copy, Debug)]
+pub struct Limit {
+    /// Commands that add data must end before this position.
+    pub end: u64,
+    /// Why.
+    pub shortage: Shortage,
+    /// The position at which to ask the voters again.
+    pub recheck_at: u64,
+}
+
+impl Limit {
+    /// No limit.
+    pub const NONE: Limit = Limit { end: u64::MAX, shortage: Shortage::Disk, recheck_at: u64::MAX };
+
+    /// The limit of a voter that had `room` at `position`.
+    pub fn new(position: u64, room: Room) -> Limit {
+        let (end, recheck_at) = (position.saturating_add(room.bytes), position.saturating_add(room.recheck_bytes));
+        Limit { end, shortage: room.shortage, recheck_at }
+    }
+}
+
+/// The budget of one group.
+pub struct WriteBudget {
+    /// Set by `tasks::room_check`.
+    pub limit: Mutex<Limit>,
+    proposed: AtomicU64,
+    /// All that is no longer in flight.
+    settled: AtomicU64,
+    refusals: AtomicU64,
+    /// Notified when the limit may be out of date.
+    pub recheck: Notify,
+}
+
+impl Default for WriteBudget {
+    fn default() -> WriteBudget {
+        let (proposed, settled, refusals, recheck) = Default::default();
+        WriteBudget { limit: Mutex::new(Limit::NONE), proposed, settled, refusals, recheck }
+    }
+}
+
+/// A batch that is in flight until this is dropped.
+pub struct Charge(Arc<WriteBudget>, u64);
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        let Charge(budget, bytes) = self;
+        budget.settled.fetch_add(*bytes, Ordering::Relaxed);
+        if budget.proposed.load(Ordering::Relaxed) >= budget.limit.lock().recheck_at {
+            budget.recheck.notify_one();
+        }
+    }
+}
+
+impl WriteBudget {
+    /// The position from which a voter's room counts, if it is asked now.
+    pub fn position(&self) -> u64 {
+        self.settled.load(Ordering::Relaxed)
+    }
+
+    /// The number of commands that were refused.
+    pub fn refusals(&self) -> u64 {
+        self.refusals.load(Ordering::Relaxed)
+    }
+
+    /// Charges `batch`. From the first command that does not fit, it replaces those that add data by their refusal.
+    /// Fails with `Corrupt` only if `batch` is malformed.
+    pub fn charge(self: &Arc<Self>, mut batch: BatchBuilder) -> Result<(BatchBuilder, Charge), Failure> {
+        let limit = *self.limit.lock();
+        let left = limit.end.saturating_sub(self.proposed.load(Ordering::Relaxed));
+        if cost(&batch) > left && !planted::is(Defect::FullDisksTakeWrites) {
+            let (commands, mut exhausted) = (std::mem::take(&mut batch).finish(0, 0).decode()?.commands, false);
+            for command in commands {
+                exhausted |= cost(&batch) + COMMAND_BYTES + command.body.len() as u64 > left;
+                if exhausted && adds_data(&command.body) {
+                    batch.push(&command.id, command.low_water, &limit.shortage.encode());
+                    self.refusals.fetch_add(1, Ordering::Relaxed);
+                    self.recheck.notify_one();
+                } else {
+                    batch.push(&command.id, command.low_water, &command.body);
+                }
+            }
+        }
+        let bytes = cost(&batch);
+        self.proposed.fetch_add(bytes, Ordering::Relaxed);
+        Ok((batch, Charge(self.clone(), bytes)))
+    }
+}
+
+fn cost(batch: &BatchBuilder) -> u64 {
+    batch.body_bytes() as u64 + batch.len() as u64 * COMMAND_BYTES
+}

@@ -1,0 +1,134 @@
+//! Asks a store's voters how much room they have, and limits its leader to what a quorum can take.
+//!
+//! A voter that does not answer has no room, since the others must then log every write. A follower asks too while it
+//! is running out of room itself, so that it knows the limit from the moment it is elected.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{sleep, timeout};
+
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
+use crate::base::planted::{self, Defect};
+use crate::kv::op::Shortage;
+use crate::node::apply::adapter::RaftNode;
+use crate::node::core::Core;
+use crate::node::state::messages::{ROOM, decode, encode};
+use crate::node::state::space::{Assessment, Room};
+use crate::node::state::write_budget::Limit;
+use crate::node::tasks::quorum::Voters;
+use crate::runtime::aligned;
+
+/// How often to ask if the writes give no reason to, since other programs use the disks too.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// The same for a leader that has no room.
+const INTERVAL_WITHOUT_ROOM: Duration = Duration::from_millis(500);
+/// The least time between two rounds.
+const GAP: Duration = Duration::from_millis(5);
+
+/// Each voter's last answer; `None` if it gave none.
+type Answers = BTreeMap<u64, Option<Limit>>;
+
+/// Answers [`ROOM`].
+pub async fn answer(core: &Core) -> Outcome {
+    encode(&measure(core).await?)
+}
+
+async fn measure(core: &Core) -> Result<Room, Failure> {
+    let mut latest = core.space.latest.subscribe();
+    if latest.borrow_and_update().is_some() {
+        core.space.wanted.notify_one();
+        let silent = |_| Failure::new(Code::Unavailable, "The free disk space cannot be read.");
+        timeout(core.call_timeout(), latest.changed()).await.map_err(silent)?.map_err(|_| Failure::closed())?;
+    }
+    Ok(core.space.assessment().map_or(Room::UNLIMITED, |latest| latest.room))
+}
+
+fn is_running_out(latest: &Option<Assessment>) -> bool {
+    latest.is_some_and(|latest| latest.spare_bytes == 0 || latest.room.bytes == 0)
+}
+
+/// Runs until dropped.
+pub async fn run(core: &Core, raft: &RaftNode) {
+    if core.reader.is_none() {
+        return pending().await;
+    }
+    let (mut space, mut leadership) = (core.space.latest.subscribe(), core.leadership.subscribe());
+    // `core` keeps these channels open.
+    drop(space.wait_for(Option::is_some).await);
+    drop(core.applier.progress.subscribe().wait_for(|progress| progress.level >= Shortage::VERSION).await);
+    let (mut answers, mut asked, mut calls) = (Answers::new(), BTreeSet::new(), FuturesUnordered::new());
+    let (me, budget) = (*raft.node_id(), &core.write_budget);
+    loop {
+        let (voters, running_out) = (Voters::of(core, raft), is_running_out(&space.borrow()));
+        drop(leadership.borrow_and_update());
+        if core.leads() || running_out {
+            let others = voters.addresses().map(|(id, address)| (id, Some(address.to_owned())));
+            let all = BTreeMap::from_iter(others.chain([(me, None)]));
+            answers.retain(|id, _| all.contains_key(id));
+            calls.extend(all.into_iter().filter(|(id, _)| asked.insert(*id)).map(|(id, to)| ask(core, id, to)));
+        } else {
+            (answers, asked, calls) = Default::default();
+            *budget.limit.lock() = Limit::NONE;
+        }
+        let exhausted = core.leads() && budget.limit.lock().end <= budget.position();
+        let next_round = async {
+            sleep(GAP).await;
+            tokio::select! {
+                biased;
+                () = budget.recheck.notified() => {}
+                _ = leadership.changed() => {}
+                () = space.wait_for(|latest| is_running_out(latest) != running_out).map(drop) => {}
+                () = aligned::tick(if exhausted { INTERVAL_WITHOUT_ROOM } else { INTERVAL }) => {}
+            }
+        };
+        tokio::pin!(next_round);
+        loop {
+            tokio::select! {
+                biased;
+                Some((id, answer)) = calls.next() => {
+                    asked.remove(&id);
+                    answers.insert(id, answer);
+                    if let Some(limit) = quorum_limit(&voters, &answers) {
+                        *budget.limit.lock() = limit;
+                    }
+                }
+                () = &mut next_round => break,
+            }
+        }
+    }
+}
+
+/// Asks the voter `id`, which is this node if it has no `address`.
+async fn ask(core: &Core, id: u64, address: Option<String>) -> (u64, Option<Limit>) {
+    let position = core.write_budget.position();
+    let room = match address {
+        None => measure(core).await,
+        Some(address) => {
+            let answer = core.network.peers.call(&address, Some(id), ROOM, Bytes::new(), core.call_timeout()).await;
+            answer.and_then(|answer| decode(&answer))
+        }
+    };
+    let room = room.inspect_err(|failure| tracing::trace!("A voter did not say how much room it has: {failure}"));
+    (id, room.ok().map(|room| Limit::new(position, room)))
+}
+
+/// The highest limit that a quorum reaches; `None` if no quorum answers. Voters count as unlimited until their first
+/// answer, so that a full server cannot stop the writes by answering first.
+fn quorum_limit(voters: &Voters, answers: &Answers) -> Option<Limit> {
+    let known = || answers.values().flatten().copied();
+    if planted::is(Defect::SmallestDiskDecides) {
+        return known().min_by_key(|limit| limit.end);
+    }
+    let is_reached = |limit: &Limit| {
+        let reaches = |id| answers.get(&id).is_none_or(|answer| answer.is_some_and(|its| its.end >= limit.end));
+        voters.surplus(reaches).is_some()
+    };
+    let limit = known().chain([Limit::NONE]).filter(is_reached).max_by_key(|limit| limit.end)?;
+    Some(Limit { recheck_at: known().map(|one| one.recheck_at).min()?, ..limit })
+}
