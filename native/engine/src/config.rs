@@ -328,6 +328,13 @@ impl NodeConfig {
         })
     }
 
+    /// Whether `keep_history` holds even on a full disk, as it did before there was a reserve. It gives way only in a
+    /// key-value store that has asked for a reserve or for `history_retention_ms`.
+    pub(crate) fn pins_history(&self) -> bool {
+        let has_asked = self.disk_reserve_bytes.is_some() || self.compaction_reserve || self.history_retention_ms > 0;
+        self.keep_history > 0 && !has_asked
+    }
+
     /// The servers of this group, with the addresses that `node` has for them.
     fn servers_among(&self, node: &NodeConfig) -> Result<BTreeMap<String, String>, Failure> {
         if self.servers.is_empty() {

@@ -58,7 +58,8 @@ struct Retention {
 /// Runs until dropped.
 pub async fn run(core: &Core) {
     // Only a store refuses writes for lack of space, so only its `keep_history` yields to them.
-    if core.config.history_retention_ms == 0 && (core.config.keep_history == 0 || core.reader.is_none()) {
+    let yields = core.config.keep_history > 0 && core.reader.is_some() && !core.config.pins_history();
+    if core.config.history_retention_ms == 0 && !yields {
         return pending().await;
     }
     let mut retention = Retention::default();

@@ -44,6 +44,11 @@ pub async fn renew_snapshot(core: &Arc<Core>) -> Result<(), Failure> {
         let snapshot = core.snapshots.newest(&raft).await?;
         core.snapshots.reclaim_log(snapshot.meta.last_log_id, true);
     } else if found.snapshot_gain() >= found.gain_min {
+        if core.config.pins_history() {
+            let message = "There is no room for a snapshot beside the history that :keep-history retains. Add disk \
+                           space, or set :disk-reserve-bytes, which lets the server drop that history.";
+            return Err(Failure::new(Code::Io, message));
+        }
         // It must make the store durable.
         core.reader.as_ref().and_then(|store| store.lack_of_room()).map_or(Ok(()), Err)?;
         found.check_snapshot(found.history)?;
