@@ -111,8 +111,8 @@ fn defaults_and_ranges_are_those_of_the_jvms_settings() {
             }
             let bounds: Vec<u64> = values.split(' ').filter_map(|word| word.parse().ok()).collect();
             for (&bound, outwards) in bounds.iter().zip([-1, 1]) {
-                let beyond = bound.wrapping_add_signed(outwards);
-                assert!(accepts(&key, bound) && !accepts(&key, beyond), ":{key} must be {values}");
+                let accepts_beyond = bound.checked_add_signed(outwards).is_some_and(|beyond| accepts(&key, beyond));
+                assert!(accepts(&key, bound) && !accepts_beyond, ":{key} must be {values}");
                 compared += 1;
             }
         }
