@@ -24,7 +24,8 @@ impl Observer for Nobody {
 
 fn start(dir: &Path) -> Node {
     let mut config = NodeConfig::new("solo", [("solo".to_string(), String::new())].into(), dir);
-    (config.snapshot_commands, config.log_keep_entries, config.log_bytes) = (200, 50, 1 << 20);
+    // The entries that are kept fill more than one file, however far the purge gets.
+    (config.snapshot_commands, config.log_keep_entries, config.log_bytes) = (200, 150, 1 << 20);
     let node = Node::start(config, Arc::new(Nobody)).unwrap();
     await_value("a leader", || node.status(), |status| status.contains(":role :leader"));
     node
