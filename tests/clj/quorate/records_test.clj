@@ -1,6 +1,7 @@
 (ns quorate.records-test
   "Decoding the records of a poll, byte by byte."
   (:require [clojure.test :refer [deftest is]]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.records :as records]
             [quorate.impl.codec.wire :as wire])
   (:import (java.nio ByteBuffer)
@@ -31,6 +32,18 @@
 (defn- body-of [^Entry e]
   (let [^Span body (.-body e)]
     (vec (java.util.Arrays/copyOfRange ^bytes (.bytes body) (.from body) (.to body)))))
+
+(deftest a-full-heap-costs-only-the-event-that-does-not-fit
+  (let [seen       (atom [])
+        sink       (reify records/Events
+                     (completion! [_ ticket status _] (swap! seen conj [ticket status])))
+        take-bytes wire/take-bytes
+        [buf n]    (direct (record 1 (u64 1) (u8 0) (text "too large"))
+                           (record 9 (text "too large"))
+                           (record 1 (u64 2) (u8 0) (text "fits")))]
+    (with-redefs [wire/take-bytes (fn [in ^long n] (if (< 4 n) (throw (OutOfMemoryError.)) (take-bytes in n)))]
+      (is (thrown? OutOfMemoryError (records/dispatch-events! buf n sink))))
+    (is (= [[1 abi/code-timeout] [2 0]] @seen))))
 
 (deftest events-are-taken-apart-in-order
   (let [seen (atom [])

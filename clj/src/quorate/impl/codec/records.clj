@@ -39,10 +39,18 @@
   ^String [^ByteBuffer in]
   (wire/take-text in (bit-and (.getShort in) 0xffff)))
 
-(defn- completion [^ByteBuffer in ^long end to]
+(def ^:private heap-full
+  (wire/utf-8 "The JVM's heap has no room for the response; raise -Xmx, or read fewer large values at once."))
+
+(defn- completion
+  "A result that does not fit into the heap becomes a timeout, the one error after which a write may have taken effect."
+  [^ByteBuffer in ^long end to]
   (let [ticket (.getLong in)
         status (long (.get in))]
-    (completion! to ticket status (wire/take-bytes in (rest-of in end)))))
+    (if-let [payload (try (wire/take-bytes in (rest-of in end))
+                          (catch OutOfMemoryError _ nil))]
+      (completion! to ticket status payload)
+      (completion! to ticket abi/code-timeout heap-full))))
 
 (defn- log-line [^ByteBuffer in ^long end to]
   (let [level  (long (.get in))
@@ -64,6 +72,12 @@
       (== type abi/event-routes)     (routes! to (wire/take-bytes in (rest-of in end))))
     (== type abi/event-closed)))
 
+(defn- attempt-event
+  "The result of [[event]], or what it throws."
+  [in ^long end to]
+  (try (event in end to)
+       (catch Throwable t t)))
+
 (defn- begin! [^ByteBuffer in ^long n]
   (.order in ByteOrder/LITTLE_ENDIAN)
   (.limit in (int n))
@@ -77,17 +91,19 @@
 
 (defn dispatch-events!
   "Passes each event in the first `n` bytes of `in` to `to`, [[Events]]. Skips unknown types. Returns true when the
-  queue is closed."
+  queue is closed. If an event fails, it passes on the others before it throws, since no poll returns them again."
   [^ByteBuffer in n to]
   (let [n (long n)]
     (begin! in n)
-    (loop [last? false]
+    (loop [last? false, failure nil]
       (if (< (.position in) n)
-        (let [end   (end-of-next in)
-              last? (or (event in end to) last?)]
+        (let [end     (end-of-next in)
+              outcome (attempt-event in end to)]
           (.position in (int end))
-          (recur last?))
-        (boolean last?)))))
+          (if (instance? Throwable outcome)
+            (recur last? (or failure outcome))
+            (recur (or outcome last?) failure)))
+        (if failure (throw failure) (boolean last?))))))
 
 (defn- entry ^Entry [^Records in]
   (Entry. (.u64 in 0) (.u64 in 8) (.u64 in 16) (.u64 in 24) (not (zero? (.u8 in 32))) (.u64 in 33) (.u64 in 41)
