@@ -133,7 +133,8 @@
   "The [[failure]] of a request that has already done what the sentence `so-far` says."
   [so-far thrown]
   (let [{:keys [status headers] :as failed} (failure thrown)]
-    (-> (sentence status (str so-far " " (:sentence failed)))
+    ;; That clause is true of the step that failed, but not of the request.
+    (-> (sentence status (str so-far " " (str/replace (:sentence failed) #"(?:, so|;) nothing was written" "")))
         (update :headers #(merge headers %))
         (with-meta {:partial? true}))))
 

@@ -248,6 +248,18 @@
       "as Windows saves it")
   (is (= "\ud83d\ude00" (second (ask :get "/saved")))))
 
+(deftest a-load-that-fills-the-disk-does-not-deny-what-it-wrote
+  (let [txn!  kv/raw-txn!
+        calls (atom 0)]
+    (with-redefs [kv/raw-txn! (fn [& arguments]
+                                (if (= 2 (swap! calls inc))
+                                  (throw (ex-info "The disk is full, so nothing was written. Delete data."
+                                                  {:error :raft/no-space}))
+                                  (apply txn! arguments)))]
+      (is (= [507 "The first 1000 keys were written; resend the rest. The disk is full. Delete data.\n"]
+             (take 2 (ask :post "/_keys"
+                          (str/join (for [n (range 1001)] (str "{\"key\":\"full/" n "\",\"value\":\"\"}\n"))))))))))
+
 (deftest a-load-that-fails-half-way-says-what-is-written
   (let [txn!  kv/raw-txn!
         calls (atom 0)]
