@@ -2,8 +2,11 @@
   "Probes do not wait behind other work, and whoever holds the most of a server's memory makes way."
   (:require [clojure.test :refer [deftest is]]
             [quorate.clusters :refer [eventually]]
+            [quorate.impl.threads.backpressure :as backpressure]
             [quorate.impl.threads.runner :as runner]
+            [quorate.kv :as kv]
             [quorate.ring.api :as api]
+            [quorate.ring.api.history :as history]
             [quorate.ring.raw :as raw]
             [quorate.ring.server :as server]
             [quorate.ring.trends :as trends]
@@ -51,6 +54,40 @@
           (is (= 503 (raw/status (raw/receive large 12)))))
         (is (eventually #(= 1000000 (.availablePermits ^Semaphore (:room budget)))))
         (is (empty? (:reading budget)))))))
+
+(deftest large-responses-stay-out-of-the-heap-while-callbacks-lag
+  (api/with-server [store http]
+    (is (= 201 (api/status http "PUT /large" :body (text 1100000))))
+    (let [callbacks (:callbacks (:quorate.raft/runtime store))
+          gate      (promise)
+          blocked   (CountDownLatch. (inc Runner/HELD_UP_MAX))
+          copied    (atom 0)
+          add!      backpressure/add!]
+      (with-redefs [backpressure/backlog-bytes 2000000
+                    backpressure/wait-ms       60000
+                    backpressure/add!          (fn [window ^long n]
+                                                 (when (< 1000000 n) (swap! copied inc))
+                                                 (add! window n))]
+        (let [reads (try (dotimes [_ (.getCount blocked)]
+                           (runner/offer! callbacks #(do (.countDown blocked) (Runner/aboutToWait) @gate)))
+                         (is (.await blocked 60 TimeUnit/SECONDS))
+                         (let [reads (mapv (fn [_] (kv/raw-get store (.getBytes "large") {})) (range 10))]
+                           (is (eventually #(<= 2 (long @copied))))
+                           (Thread/sleep 300)
+                           (is (= 2 @copied))
+                           reads)
+                         (finally (deliver gate true)))]
+          (is (= (repeat 10 1100000) (map (comp count :value deref) reads))))))))
+
+(deftest pages-of-the-history-take-turns
+  (let [turns (Semaphore. 0)]
+    (with-redefs [history/turns turns]
+      (api/with-server [_ http]
+        ;; The second request shows that a failure gives its turn back.
+        (let [pages (mapv (fn [_] (future (api/status http "GET /_history?at=999999"))) (range 2))]
+          (try (is (eventually #(= 2 (.getQueueLength turns))))
+               (finally (.release turns)))
+          (is (= [400 400] (mapv deref pages))))))))
 
 (deftest the-slowest-reader-is-cut-off-when-responses-fill-their-budget
   (with-redefs [server/response-budget-bytes 20000000]

@@ -14,6 +14,7 @@
             [quorate.impl.machine.session :as session]
             [quorate.impl.node.answers :as answers]
             [quorate.impl.node.client-audit :as client-audit]
+            [quorate.impl.threads.backpressure :as backpressure]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.runner :as runner])
@@ -114,12 +115,13 @@
     (try (open)
          (finally (.countDown opened)))))
 
-(defn- event-sink [node outcomes]
+(defn- event-sink [node outcomes window]
   (let [{:keys [watches on-leader on-routes on-watch on-notice on-datagram on-ask]} node
         ;; As one task, a blocked logger holds up only one of the threads for watches.
         lines (log-queue/queue #(runner/offer! watches %))]
     (reify records/Events
       (completion! [_ ticket status payload]
+        (backpressure/add! window (alength ^bytes payload))
         (completed! node outcomes ticket status payload))
       (leader! [_ text]
         (on-leader text))
@@ -138,11 +140,12 @@
       (asked! [_ ticket from question]
         (on-ask ticket from question)))))
 
-(defn- poll-events! [{:keys [handle] :as node} outcomes sink]
+(defn- poll-events! [{:keys [handle callbacks] :as node} outcomes window sink]
   (poll-loop handle abi/queue-events (constantly 0)
              (fn [buffer n]
                (try (records/dispatch-events! buffer n sink)
-                    (finally (answers/settle! node outcomes))))))
+                    (finally (answers/settle! node outcomes)))
+               (backpressure/pause! window callbacks))))
 
 (defn start-events!
   "Starts the thread that takes completions, leader events, watch events and log lines of `node`: a map with
@@ -152,10 +155,11 @@
   server's name, bytes). After a failure it continues with the next poll. Returns the thread."
   ^Thread [{:keys [closed?] :as node}]
   (let [outcomes (ArrayList.)
-        sink     (event-sink node outcomes)]
+        window   (backpressure/window)
+        sink     (event-sink node outcomes window)]
     (doto (runner/daemon (str "quorate-events-" (:name node))
                          (fn []
-                           (when-not (or (survives! node "events" #(poll-events! node outcomes sink))
+                           (when-not (or (survives! node "events" #(poll-events! node outcomes window sink))
                                          (closed?))
                              (Thread/sleep retry-wait-ms)
                              (recur))))
