@@ -327,6 +327,9 @@ impl Core {
         let (directory, pace) = (self.data.lock().log_dir(0), self.applier.pace.clone());
         let options = LogOptions::sized(&self.config.name, 0, self.config.log_bytes);
         let volume = self.config.data_dir.clone();
+        // Spare files would take the room that a last resort has just made.
+        let is_short = self.reclaiming.busy.load(Ordering::Acquire);
+        let options = LogOptions { prefill_bytes: if is_short { 0 } else { options.prefill_bytes }, ..options };
         let fit = move |options: LogOptions| options.fitted(Room::at(&volume));
         if self.config.group.is_some() {
             let shares = self.reader.as_ref().map_or(1, KvReader::shares);

@@ -114,6 +114,51 @@ fn deletes_give_space_back_in_partitions() {
 }
 
 #[test]
+fn deletes_give_space_back_although_the_store_has_no_room_for_them() {
+    for storage in ENGINES {
+        let Some(volume) = SmallVolume::new(80) else { return };
+        let mut cluster = Cluster::new(&["a"]);
+        start(&mut cluster, "a", storage, &volume);
+        put_all(&cluster, "a", 0..160);
+        cluster.stop("a");
+        start(&mut cluster, "a", storage, &volume);
+        cluster.sees("a", &key(159), &value(159));
+        // Enough for the log, but less than the store leaves to it.
+        volume.fill("filler");
+        volume.give_back("filler", MIB);
+        let node = cluster.node("a");
+        delete(node, 40..160);
+        eventually(node, "a write", || cluster.put("a", "after", "v").is_ok());
+        eventually(node, "the end of the problems", || node.report().problem.is_none());
+        (0..40).for_each(|number| cluster.sees("a", &key(number), &value(number)));
+    }
+}
+
+#[test]
+fn a_voter_does_not_pause_while_the_quorum_needs_it() {
+    let Some(volume) = SmallVolume::new(80) else { return };
+    let mut cluster = Cluster::new(&["a", "b", "c"]);
+    ["a", "b"].into_iter().for_each(|name| cluster.start(name));
+    start(&mut cluster, "c", Storage::Sled, &volume);
+    cluster.settle();
+    put_all(&cluster, "a", 0..160);
+    cluster.sees("c", &key(159), &value(159));
+    cluster.stop("c");
+    start(&mut cluster, "c", Storage::Sled, &volume);
+    cluster.stop("b");
+    cluster.sees("c", &key(159), &value(159));
+    volume.fill("filler");
+    volume.give_back("filler", 3 * MIB);
+    delete(cluster.node("a"), 100..160);
+    let compact = |cluster: &Cluster| block_on(cluster.node("c").compact(LONG * 4));
+    eventually(cluster.node("c"), "the deletes", || cluster.get("c", &key(159)) == Ok(None));
+    let refused = compact(&cluster).unwrap_err();
+    assert!(refused.message.contains("the quorum needs it"), "{refused}");
+    cluster.start("b");
+    eventually(cluster.node("c"), "a compaction", || compact(&cluster).is_ok());
+}
+
+#[test]
 fn a_server_that_is_short_reclaims_overwritten_data_once_and_then_rests() {
     let mut cluster = Cluster::new(&["a"]);
     cluster.start("a");

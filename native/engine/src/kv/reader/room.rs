@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use super::KvReader;
 use crate::base::error::{Code, Failure};
+use crate::base::machine::Notes;
+use crate::kv::record::NOTE;
 use crate::kv::state::shared::{Discard, Mode};
 use crate::runtime::chance::is_inline;
 
@@ -31,12 +33,22 @@ impl KvReader {
         self.shared.visible.try_read().is_some_and(|visible| matches!(visible.mode, Mode::Ready))
     }
 
-    /// Makes everything applied so far durable. Blocks. Fails with `Io`, `Unavailable`, `Closed`.
-    pub(crate) fn make_durable(&self) -> Result<(), Failure> {
+    /// Makes as much durable as the disk has room for, verifies that state, and returns its notes. `read` gets the
+    /// size of each record. Blocks. Fails with `Corrupt`, `Io`, `Unavailable`, `Closed`, and as `read` does.
+    pub(crate) fn verify_durable(&self, mut read: impl FnMut(usize) -> Result<(), Failure>) -> Result<Notes, Failure> {
         let away = || Failure::new(Code::Unavailable, "The store is closed or being reopened; try again.");
         let behind = self.writer().ok_or_else(away)?;
-        behind.write_all()?;
-        behind.lock()?.store.checkpoint()
+        behind.write_all().or_else(|failure| self.lack_of_room().map(drop).ok_or(failure))?;
+        let (mut open, mut notes) = (behind.lock()?, Notes::new());
+        open.store.checkpoint()?;
+        open.store.verify_all(|(key, stored)| {
+            let stored = stored.unwrap_or_default();
+            if let [NOTE, name @ ..] = &key[..] {
+                notes.push((name.to_vec(), stored.to_vec()));
+            }
+            read(key.len() + stored.len())
+        })?;
+        Ok(notes)
     }
 
     /// Fails the machine, so that its files are deleted when it is reopened. Call this until `discard` is done. The

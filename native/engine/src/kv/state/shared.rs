@@ -133,7 +133,7 @@ impl Discard {
         self.done.load(Ordering::Acquire)
     }
 
-    pub(in crate::kv) fn failure() -> Failure {
+    pub(crate) fn failure() -> Failure {
         Failure::new(
             Code::Unavailable,
             "The store is being rebuilt to free disk space; try again, or use another server.",

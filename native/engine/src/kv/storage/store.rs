@@ -159,6 +159,14 @@ impl Store {
         Ok(false)
     }
 
+    /// Compares all records with their digests at once, and passes each to `take`. Fails as
+    /// [`Store::continue_verification`] and `take` do.
+    pub fn verify_all(&self, take: impl FnMut(Change) -> Result<(), Failure>) -> Result<(), Failure> {
+        let mut sweep = Sweep::new();
+        sweep.step(self.reader().as_ref(), usize::MAX, take)?;
+        sweep.tally.check(&self.meta)
+    }
+
     /// Makes `next` the current generation. Readers of the previous one see no further writes. After a failure, the
     /// store must be reopened.
     pub fn switch_to(&mut self, next: Finished) -> Result<(), Failure> {

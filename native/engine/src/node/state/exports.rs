@@ -17,6 +17,9 @@ use crate::partitions::backup::Head;
 /// An export that is idle for this long is closed to free its memory or disk space.
 pub const IDLE: Duration = Duration::from_secs(60);
 
+/// Reading one piece seldom takes longer.
+const READ_TIME: Duration = Duration::from_secs(2);
+
 /// A group's state that has not been written yet.
 pub struct View {
     pub head: Head,
@@ -38,12 +41,16 @@ pub enum Export {
 
 /// The open exports, by id, each with the time of its last use.
 #[derive(Default)]
-pub struct Exports(Mutex<BTreeMap<u64, (Export, Instant)>>);
+pub struct Exports {
+    open: Mutex<BTreeMap<u64, (Export, Instant)>>,
+    /// When one was last taken out, as it is while it is being read.
+    taken: Mutex<Option<Instant>>,
+}
 
 impl Exports {
     /// Keeps `export` under `id`. Fails with `Overloaded`.
     pub fn keep(&self, id: u64, export: Export) -> Result<(), Failure> {
-        let mut exports = self.0.lock();
+        let mut exports = self.open.lock();
         if exports.len() >= LOANS_MAX * (PARTITIONS_MAX + 1) {
             let message = "Too many backups are reading from this server; try again in a minute.";
             return Err(Failure::new(Code::Overloaded, message));
@@ -54,7 +61,8 @@ impl Exports {
 
     /// Removes export `id`.
     pub fn remove(&self, id: u64) -> Option<Export> {
-        self.0.lock().remove(&id).map(|(export, _)| export)
+        *self.taken.lock() = Some(Instant::now());
+        self.open.lock().remove(&id).map(|(export, _)| export)
     }
 
     /// Removes export `id` and returns it if it is a view from the replica's `run`. Fails with `Unavailable`.
@@ -75,12 +83,17 @@ impl Exports {
 
     /// Postpones the expiry of export `id`.
     pub fn renew(&self, id: u64) {
-        self.0.lock().entry(id).and_modify(|(_, used)| *used = Instant::now());
+        self.open.lock().entry(id).and_modify(|(_, used)| *used = Instant::now());
+    }
+
+    /// Whether a backup is being read.
+    pub fn is_in_use(&self) -> bool {
+        !self.open.lock().is_empty() || self.taken.lock().is_some_and(|at| at.elapsed() < READ_TIME)
     }
 
     /// Closes idle exports.
     pub fn expire(&self) {
-        self.0.lock().retain(|_, (_, used)| used.elapsed() < IDLE);
+        self.open.lock().retain(|_, (_, used)| used.elapsed() < IDLE);
     }
 }
 

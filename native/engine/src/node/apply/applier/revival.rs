@@ -78,7 +78,9 @@ impl Applier {
         if self.shared.queue.is_closed() || failure.code == Code::Closed {
             return None;
         }
-        tracing::error!("The state machine failed while {doing}: {failure}");
+        if *failure != crate::kv::Discard::failure() {
+            tracing::error!("The state machine failed while {doing}: {failure}");
+        }
         self.shared.problems.set(Problem::Machine, failure.clone());
         pause(RETRY * (1 << self.failures.min(RETRY_DOUBLINGS_MAX))).await;
         self.failures += 1;

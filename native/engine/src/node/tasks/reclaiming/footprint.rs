@@ -37,6 +37,7 @@ pub struct Footprint {
     pub gain_min: u64,
     /// The snapshot, and the log without the file that is being written.
     pub history: u64,
+    snapshot: u64,
     store: u64,
     peak: u64,
     storage: Storage,
@@ -52,11 +53,13 @@ impl Footprint {
             Ok((room, log::closed_bytes(&directory.join("log"))?, store))
         });
         let (room, log, store) = measured.await?;
+        let snapshot = core.applier.progress.borrow().snapshot_bytes;
         Ok(Footprint {
             room,
             live: live_bytes(core),
             gain_min: (core.config.log_bytes / 64).max(1),
-            history: log + core.applier.progress.borrow().snapshot_bytes,
+            history: log + snapshot,
+            snapshot,
             store,
             peak: core.reclaiming.peak.load(Ordering::Relaxed),
             storage: core.reader.as_ref().map(|store| store.usage().storage).unwrap_or_default(),
@@ -66,6 +69,11 @@ impl Footprint {
     /// What a new snapshot would free.
     pub fn snapshot_gain(&self) -> u64 {
         self.history.saturating_sub(self.live)
+    }
+
+    /// Whether much was written or deleted since the snapshot.
+    pub fn has_stale_snapshot(&self) -> bool {
+        self.snapshot.abs_diff(self.live) >= self.gain_min.max(self.live / 100)
     }
 
     /// What a compaction would free: the share of the deleted records, or else what overwrites have left.

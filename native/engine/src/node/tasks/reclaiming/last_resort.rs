@@ -5,26 +5,27 @@
 //! core is stopped meanwhile, so the members of a group take turns. Votes, and entries that are not known to be
 //! committed, are never deleted.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::storage::RaftLogStorage;
 use tokio::sync::oneshot::error::TryRecvError;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::footprint::{Footprint, directory};
+use super::members::Report;
 use super::{leftovers, members, steps};
 use crate::base::error::{Code, Failure};
-use crate::consensus::log::LogStore;
+use crate::consensus::log::{LogStore, delete_spare_files};
 use crate::kv::{Discard, KvReader};
 use crate::node::apply::apply_queue::Work;
-use crate::node::apply::until_closed::UntilClosed;
-use crate::node::apply::{conflict, freezing};
+use crate::node::apply::bookkeeping::Books;
+use crate::node::apply::conflict;
 use crate::node::core::Core;
 use crate::node::state::problems::Problem;
 use crate::node::state::reclaiming::LastResort;
+use crate::node::tasks::quorum::Voters;
 use crate::node::tasks::rebuild;
 use crate::raft_types::{LogId, Member, Vote};
 use crate::runtime::chance::random_u64;
@@ -41,6 +42,10 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Has `what` carried out when no other member is out of service for the same reason, and waits until this one is back.
 pub async fn order(core: &Arc<Core>, what: LastResort) -> Result<(), Failure> {
     let Some(store) = &core.reader else { return Ok(()) };
+    let server = core.parent.upgrade().unwrap_or_else(|| core.clone());
+    if !matches!(what, LastResort::Snapshot) && server.applier.links.exports.is_in_use() && !steps::is_stuck(core) {
+        return Err(Failure::new(Code::Unavailable, "A backup is reading the store, which is rebuilt after that."));
+    }
     let _busy = take_turn(core).await?;
     rebuild::make_way(core).await;
     let mut outcome = core.reclaiming.order(what);
@@ -75,13 +80,26 @@ async fn take_turn(core: &Core) -> Result<Busy<'_>, Failure> {
             return Err(Failure::new(Code::Overloaded, message));
         }
         let busy = Busy(core);
-        if begun.elapsed() > TURN_TIMEOUT || members::ask(core).await.iter().all(|(_, _, report)| !report.busy) {
-            return Ok(busy);
+        let reports = members::ask(core).await;
+        if begun.elapsed() > TURN_TIMEOUT || reports.iter().all(|(_, _, report)| !report.busy) {
+            return check_dispensable(core, &reports).map(|()| busy);
         }
         drop(busy);
         sleep(Duration::from_millis(200 + random_u64()? % 1_000)).await;
     }
     Err(Failure::closed())
+}
+
+/// Fails with `Unavailable` if a pause would cost a quorum that the group keeps while all its voters are up.
+fn check_dispensable(core: &Core, reports: &[(u64, Member, Report)]) -> Result<(), Failure> {
+    let Some(raft) = core.raft().ok().filter(|_| !steps::is_stuck(core)) else { return Ok(()) };
+    let (voters, serves) = (Voters::of(core, &raft), |id| reports.iter().any(|one| one.0 == id && one.2.serving));
+    if voters.addresses().all(|(id, _)| serves(id)) || voters.surplus(serves).is_some() {
+        return Ok(());
+    }
+    let message =
+        "This replica would have to pause, but the quorum needs it. Bring the other voters back, or add space.";
+    Err(Failure::new(Code::Unavailable, message))
 }
 
 /// Carries `what` out. The consensus core must be stopped, and the caller closes the log afterwards.
@@ -90,6 +108,8 @@ pub async fn carry_out(core: &Arc<Core>, what: LastResort) -> Result<(), Failure
     let announce = |doing: &str| {
         tracing::warn!("{}The disk is nearly full, so this replica pauses and {doing}.", core.config.of_group());
     };
+    let log = directory(core).join("log");
+    blocking(move || delete_spare_files(&log)).await?;
     match what {
         LastResort::Snapshot => {
             announce("replaces its snapshot and log");
@@ -106,28 +126,30 @@ pub async fn carry_out(core: &Arc<Core>, what: LastResort) -> Result<(), Failure
     }
 }
 
-/// After a crash, the next start finds no snapshot before the log, and takes one from the store.
-async fn replace_snapshot(core: &Core, store: &KvReader) -> Result<(), Failure> {
+/// Deletes the snapshot, and the log as far as the store is durable. That also makes room for changes that the store
+/// could not write, so the new snapshot is taken after them. After a crash, the next start takes it.
+async fn replace_snapshot(core: &Arc<Core>, store: &KvReader) -> Result<(), Failure> {
     let mut log = open_log(core).await?;
-    let frozen = timeout(APPLIER_TIMEOUT, freezing::begin(&core.applier).view()).await.map_err(|_| slow())??;
-    let Some(applied) = frozen.meta.last_log_id else { return Ok(()) };
-    let snapshot = core.applier.progress.borrow().snapshot_log_id;
-    if Some(applied) < log.extent().purged.max(snapshot) {
-        return Err(slow());
-    }
-    let (store, snapshots, queue) = (store.clone(), core.snapshots.directory(), core.applier.queue.clone());
-    let counter = snapshots.meter().begin("verify", core.applier.progress.borrow().data_bytes.unwrap_or(0));
+    let handed = core.applier.handed.lock().0.map_or(0, |last| last.index + 1);
+    let is_idle = || core.applier.progress.borrow().next_log_index >= handed || store.lack_of_room().is_some();
+    steps::wait_until(core, APPLIER_TIMEOUT, is_idle).await?;
+    let (reader, owner, snapshots) = (store.clone(), core.clone(), core.snapshots.directory());
+    let counter = snapshots.meter().begin("verify", store.usage().data_bytes);
     let verified = blocking(move || {
-        store.make_durable()?;
-        // This compares every record with the digest.
-        frozen.view.write_to(&mut counter.wrap(&mut UntilClosed { stream: io::sink(), queue }))
+        let notes = reader.verify_durable(|bytes| {
+            counter.add(bytes);
+            if owner.is_closing() { Err(Failure::closed()) } else { Ok(()) }
+        })?;
+        Ok((Books::from_notes(&notes)?.applied.log_id, reader.unwritten_bytes()))
     });
-    verified.await?;
+    let (durable, unwritten) = verified.await?;
+    let covered = log.extent().purged.max(core.applier.progress.borrow().snapshot_log_id);
+    let Some(durable) = durable.filter(|durable| Some(*durable) >= covered) else { return Err(slow()) };
     let found = Footprint::of(core).await?;
-    found.check_snapshot(found.history.saturating_sub(log.bytes_found_after(Some(applied.index))))?;
-    delete_log(&mut log, applied).await?;
+    found.check_snapshot(found.history.saturating_sub(log.bytes_found_after(Some(durable.index)) + unwritten))?;
+    delete_log(&mut log, durable).await?;
     blocking(move || snapshots.delete_all()).await?;
-    core.snapshots.cover(Some(applied)).await
+    core.snapshots.cover(Some(durable)).await
 }
 
 /// Deletes the store's files. It stays closed until the result is dropped, and is then rebuilt.

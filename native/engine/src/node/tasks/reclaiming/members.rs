@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::footprint::live_bytes;
 use crate::base::error::Failure;
 use crate::base::machine::Outcome;
+use crate::kv::KvReader;
 use crate::node::core::Core;
 use crate::node::state::messages::{RECLAIMING, decode, encode};
 use crate::partitions::group_name;
@@ -24,6 +25,8 @@ pub struct Report {
     pub live_bytes: u64,
     /// It is out of service for a last resort.
     pub busy: bool,
+    /// Its consensus core runs, and its store is readable.
+    pub serving: bool,
     /// The free space beyond its server's reserve, if that is known.
     usable_bytes: Option<u64>,
     /// From the root group: the `live_bytes` of the server's other groups, by name.
@@ -42,6 +45,7 @@ fn report(core: &Core) -> Report {
         applied,
         live_bytes: live_bytes(core),
         busy: core.reclaiming.busy.load(Ordering::Acquire),
+        serving: core.raft().is_ok() && core.reader.as_ref().is_none_or(KvReader::is_readable),
         usable_bytes: core.space.free_bytes().map(|free| free.saturating_sub(core.space.reserve_bytes())),
         groups: groups.iter().filter_map(|group| Some((group.config.group.clone()?, live_bytes(group)))).collect(),
     }

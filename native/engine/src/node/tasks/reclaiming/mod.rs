@@ -99,8 +99,8 @@ impl Reclaimer {
             steps::purge_log(core).await?;
             self.purged = snapshot;
         }
-        let urgent =
-            core.space.free_bytes().is_some_and(|free| free < URGENT_BYTES.min(core.space.reserve_bytes() / 2));
+        let urgent = steps::is_stuck(core)
+            || core.space.free_bytes().is_some_and(|free| free < URGENT_BYTES.min(core.space.reserve_bytes() / 2));
         if (deleting && !urgent) || !steps::has_started(core) || core.problems.has(Problem::Machine) {
             return Ok(());
         }

@@ -23,6 +23,11 @@ pub fn is_down(core: &Core) -> bool {
     core.space.is_short() && core.problems.of(Problem::Consensus).is_some_and(|failure| failure.code == Code::Io)
 }
 
+/// Whether the log or the store has no room for what it must write.
+pub fn is_stuck(core: &Core) -> bool {
+    is_down(core) || core.reader.as_ref().is_some_and(|store| store.lack_of_room().is_some())
+}
+
 /// Whether the consensus core runs, or would if it had room.
 pub fn has_started(core: &Core) -> bool {
     core.raft().is_ok() || is_down(core)
@@ -39,22 +44,37 @@ pub async fn purge_log(core: &Core) -> Result<(), Failure> {
 /// snapshot does.
 pub async fn renew_snapshot(core: &Arc<Core>) -> Result<(), Failure> {
     let found = measure(core, Footprint::fits_snapshot).await?;
-    if core.reader.is_none() || found.room.is_none() || (found.fits_snapshot() && !is_down(core)) {
+    if !is_ordinary(core, &found) && found.snapshot_gain() < found.gain_min {
+        return Ok(());
+    }
+    match take_snapshot(core, &found).await {
+        // The store is stuck before the snapshot, so rebuilding it is the only way on.
+        Err(Failure { code: Code::Unavailable, .. }) if is_stuck(core) && !is_down(core) => {
+            last_resort::order(core, LastResort::Store).await
+        }
+        outcome => outcome,
+    }
+}
+
+/// Whether a snapshot can be taken in the usual way.
+fn is_ordinary(core: &Core, found: &Footprint) -> bool {
+    core.reader.is_none() || found.room.is_none() || (found.fits_snapshot() && !is_stuck(core))
+}
+
+async fn take_snapshot(core: &Arc<Core>, found: &Footprint) -> Result<(), Failure> {
+    if is_ordinary(core, found) {
         let raft = core.raft().map_err(|starting| core.problems.of(Problem::Consensus).unwrap_or(starting))?;
         let snapshot = core.snapshots.newest(&raft).await?;
         core.snapshots.reclaim_log(snapshot.meta.last_log_id, true);
-    } else if found.snapshot_gain() >= found.gain_min {
-        if core.config.pins_history() {
-            let message = "There is no room for a snapshot beside the history that :keep-history retains. Add disk \
-                           space, or set :disk-reserve-bytes, which lets the server drop that history.";
-            return Err(Failure::new(Code::Io, message));
-        }
-        // It must make the store durable.
-        core.reader.as_ref().and_then(|store| store.lack_of_room()).map_or(Ok(()), Err)?;
-        found.check_snapshot(found.history)?;
-        last_resort::order(core, LastResort::Snapshot).await?;
+        return Ok(());
     }
-    Ok(())
+    if core.config.pins_history() {
+        let message = "There is no room for a snapshot beside the history that :keep-history retains. Add disk space, \
+                       or set :disk-reserve-bytes, which lets the server drop that history.";
+        return Err(Failure::new(Code::Io, message));
+    }
+    found.check_snapshot(found.history)?;
+    last_resort::order(core, LastResort::Snapshot).await
 }
 
 /// Rewrites the store, unless it has neither room nor anything to gain. Fails as [`crate::kv::KvReader::compact`].
@@ -66,6 +86,12 @@ pub async fn compact_store(core: &Arc<Core>) -> Result<(), Failure> {
         store.compact(Box::new(move |outcome| drop(done.send(outcome))));
         compacted.await.map_err(|_| Failure::closed())??;
     } else if found.store_gain() >= found.gain_min {
+        // Replaying the deleted writes would bring their garbage back.
+        if found.has_stale_snapshot()
+            && let Err(failure) = take_snapshot(core, &found).await
+        {
+            tracing::debug!("The store is rebuilt from an older snapshot: {failure}");
+        }
         last_resort::order(core, LastResort::Store).await?;
     }
     core.reclaiming.peak.store(0, Ordering::Relaxed);
