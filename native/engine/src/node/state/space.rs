@@ -36,7 +36,7 @@ pub struct Sample {
     pub unwritten_bytes: u64,
     /// The number of those stores.
     pub stores: u64,
-    /// Whether one of them is writing a snapshot or compacting.
+    /// Whether one of them is making a copy: a snapshot, a compaction or an export.
     pub compacting: bool,
 }
 
@@ -67,8 +67,10 @@ pub struct Assessment {
     pub missing_bytes: u64,
     /// What must be deleted before writes resume; 0 unless the quota was reached.
     pub excess_bytes: u64,
+    /// See [`Space::is_short`].
+    pub short: bool,
     /// See [`Space::spare_bytes`].
-    pub spare_bytes: u64,
+    spare_bytes: u64,
     /// What the server can still take.
     pub room: Room,
     /// The reserve was reached, and the missing bytes have not been freed since.
@@ -86,6 +88,7 @@ impl Assessment {
             reserve_bytes: 0,
             missing_bytes: 0,
             excess_bytes,
+            short: false,
             spare_bytes: u64::MAX,
             room: Room::UNLIMITED,
             disk_full: before.is_some_and(|before| before.disk_full),
@@ -119,9 +122,9 @@ impl Assessment {
         let margin = (self.reserve_bytes / 4).min(RESUME_BYTES_MAX);
         self.missing_bytes = required.saturating_add(margin).saturating_sub(available);
         self.disk_full = available <= required || (self.disk_full && self.missing_bytes > 0);
-        let near = (disk.total_bytes / 20).min(SHORT_BYTES_MAX).max(2 * margin);
-        let spare = free.saturating_sub(required.saturating_add(near));
-        self.spare_bytes = if self.missing_bytes > 0 { 0 } else { spare };
+        let near = (disk.total_bytes / 20).min(SHORT_BYTES_MAX).max(margin + margin.min(fixed / 4));
+        self.short = self.missing_bytes > 0 || free <= required.saturating_add(near);
+        self.spare_bytes = if self.short { 0 } else { disk.free_bytes.saturating_sub(fixed + near) };
         self.room.bytes = if self.disk_full { 0 } else { (available - required) / WRITE_FACTOR };
     }
 
@@ -188,10 +191,11 @@ impl Space {
 
     /// Whether the free space is near or below the reserve, so that whatever can be reclaimed should be now.
     pub fn is_short(&self) -> bool {
-        self.spare_bytes() == 0
+        self.assessment().is_some_and(|latest| latest.short)
     }
 
-    /// How much could be written at the last sample before the server [is short](Space::is_short) of space.
+    /// How large a temporary copy could be at the last sample without making the server [short](Space::is_short) of
+    /// space. It may use the reserve for compactions.
     pub fn spare_bytes(&self) -> u64 {
         self.assessment().map_or(u64::MAX, |latest| latest.spare_bytes)
     }
@@ -260,11 +264,17 @@ mod tests {
     }
 
     #[test]
+    fn an_export_may_borrow_the_reserve_for_compactions() {
+        let config = NodeConfig { compaction_reserve: true, ..config() };
+        let before = Assessment::new(&config, sample(2_700, 1_000), None);
+        assert!(before.spare_bytes > 2_000 * MIB);
+        let during = Assessment::new(&config, Sample { compacting: true, ..sample(900, 1_000) }, Some(&before));
+        assert!(!during.short && during.spare_bytes > 0);
+    }
+
+    #[test]
     fn reclaiming_begins_before_writes_stop() {
         let assessed = [5_000, 500].map(|free| Assessment::new(&config(), sample(free, 0), None));
-        assert_eq!(
-            assessed.map(|one| (one.spare_bytes == 0, one.problem(&config()).is_some())),
-            [(false, false), (true, false)]
-        );
+        assert_eq!(assessed.map(|one| (one.short, one.problem(&config()).is_some())), [(false, false), (true, false)]);
     }
 }

@@ -113,6 +113,7 @@ fn sample(core: &Arc<Core>) -> Result<Sample, Failure> {
         sample.unwritten_bytes += group.applier.queue.bytes() as u64 + reader.unwritten_bytes();
         sample.unwritten_bytes += reader.backlog_bytes() / STORAGE_FACTOR;
         sample.compacting |= usage.compaction.is_some() || group.snapshots.is_busy();
+        sample.compacting |= group.snapshots.directory().has_scratch();
     }
     let disk: &dyn Disk = core.surroundings.as_ref().map_or(&OsDisk, |around| around.disk.as_ref());
     let space =

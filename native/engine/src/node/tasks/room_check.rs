@@ -50,7 +50,7 @@ async fn measure(core: &Core) -> Result<Room, Failure> {
 }
 
 fn is_running_out(latest: &Option<Assessment>) -> bool {
-    latest.is_some_and(|latest| latest.spare_bytes == 0 || latest.room.bytes == 0)
+    latest.is_some_and(|latest| latest.short || latest.room.bytes == 0)
 }
 
 /// Runs until dropped.

@@ -132,7 +132,7 @@ fn a_resent_write_keeps_the_result_of_its_first_copy() {
         pass(1).await;
         assert_eq!(put(fleet.a(), "k").await, Err(Code::NoSpace));
         fleet.lead("c").await;
-        fleet.network.heal();
+        fleet.network.deafen(&[]);
         assert_eq!(outcome(answer.await).results.len(), 2);
         fleet.write(Txn::delete("z")).await;
         pass(1).await;
