@@ -4,6 +4,7 @@
             [clojure.string :as str]
             [quorate.common.address :as address]
             [quorate.ring.app :as app]
+            [quorate.ring.ballast :as ballast]
             [quorate.ring.bootstrap :as bootstrap]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.environment :as environment]
@@ -166,8 +167,9 @@
   [given]
   (let [{:keys [config warnings]} (memory/within-limit (environment/configuration (System/getenv) given))
         _       (println (str "Quorate " spi/version " is starting."))
-        _       (run! println warnings)
+        _       (run! println (concat warnings (some-> (ballast/release! (:data-dir config)) vector)))
         running (start (assoc config :keep-trying? true))]
+    (ballast/keep! (:data-dir config))
     (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable #(stop-in-time running) "quorate-shutdown"))
     (println (str "Quorate serves " (:url config) " (raft on port " (:raft-port config)
                   (some->> (:client-address config) (str ", clients on ")) ", data in " (:data-dir config) ")."))

@@ -9,14 +9,16 @@
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
             [quorate.cluster.program :refer [quorate]]
-            [quorate.clusters :as clusters :refer [eventually]])
-  (:import (java.util Random)))
+            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.skips :as skips])
+  (:import (java.io File)
+           (java.util Random)))
 
 (set! *warn-on-reflection* true)
 
 (defn- on-small-disk [directory command]
-  (into ["unshare" "-rm" "sh" "-c" "mkdir -p \"$0\" && mount -t tmpfs -o size=200m tmpfs \"$0\" && exec \"$@\"" directory]
-        command))
+  (let [script "mkdir -p \"$0\" && mount -t tmpfs -o size=200m tmpfs \"$0\" && exec \"$@\""]
+    (into ["unshare" "-rm" "sh" "-c" script directory] command)))
 
 (defn- can-mount? [folder]
   (= 0 (:exit (apply shell/sh "env" (on-small-disk (str folder "/probe") ["true"])))))
@@ -63,3 +65,29 @@
         (is (eventually #(= 201 (:status (http/put a "/after" (byte-array 500000))))) (reports))
         (is (eventually #(= 0 (first (quorate port "status")))) (reports))
         (is (not-any? #(str/includes? (process/err-text %) "No space left") servers) (reports))))))
+
+(defn- small-disk
+  "A small file system that outlives the servers on it, as seen from outside its namespace."
+  ^File [folder]
+  (let [holder (process/launch {} :command (on-small-disk (str folder "/disk") ["sleep" "900"]))
+        disk   (io/file (str "/proc/" (.pid ^Process (:process holder)) "/root" folder "/disk"))]
+    (is (eventually #(= (* 200 1024 1024) (.getTotalSpace disk))))
+    disk))
+
+(deftest a-killed-server-starts-on-a-disk-without-a-free-byte
+  (nodes/with-folder
+    (fn [folder]
+      (if-not (can-mount? folder)
+        (skips/skip! "this user cannot mount a file system")
+        (let [disk     (small-disk folder)
+              [server] (nodes/start (nodes/variables (str disk) [] (first (clusters/server-ports 1))))]
+          (is (= 201 (:status (http/put server "/config" "precious"))))
+          (is (eventually #(str/includes? (process/out-text server) "Quorate serves")))
+          (process/kill-9 server)
+          (run! io/delete-file (filter #(str/ends-with? (str %) ".reserved") (file-seq disk)))
+          (shell/sh "sh" "-c" "cat /dev/zero > \"$0/filler\"" (str disk))
+          (is (= 0 (.getUsableSpace disk)))
+          (let [server (nodes/restart server)]
+            (is (str/includes? (process/out-text server) "ballast file was deleted"))
+            (is (= "precious" (:text (http/fetch server "/config"))) (process/report server))
+            (is (= 204 (:status (http/delete server "/config"))) (process/report server))))))))
