@@ -16,7 +16,7 @@ x-environment: &environment
   DATA_DIR: /data
   # Keeps a day of history for quorate export --at, as far as the disk has room.
   QUORATE_HISTORY_RETENTION_MS: "86400000"
-  # Refuse writes while there is still room to delete and compact. Size the quota, here 8 GiB, at a sixth of the disk.
+  # Refuse writes while there is still room to delete and compact. Size the quota, here 8 GiB, at a tenth of the disk.
   QUORATE_COMPACTION_RESERVE: "true"
   QUORATE_QUOTA_BYTES: "8589934592"
   HTTPS: "true"

@@ -107,9 +107,9 @@ spec:
             - {name: CLIENT_PORT, value: "23000"}
             - {name: CLIENT_LISTEN, value: 0.0.0.0}
             - {name: DATA_DIR, value: /data/quorate}
-            # Refuse writes while there is still room to delete and compact. Raise the quota, 3 GiB, with the volume.
+            # Refuse writes while there is still room to delete and compact. Raise the quota, 2 GiB, with the volume.
             - {name: QUORATE_COMPACTION_RESERVE, value: "true"}
-            - {name: QUORATE_QUOTA_BYTES, value: "3221225472"}
+            - {name: QUORATE_QUOTA_BYTES, value: "2147483648"}
             - {name: HTTPS, value: "true"}
             - {name: TLS_CERT, value: /etc/quorate/tls/tls.crt}
             - {name: TLS_KEY, value: /etc/quorate/tls/tls.key}
