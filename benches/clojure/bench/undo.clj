@@ -4,8 +4,10 @@
             [bench.process :as process]
             [bench.servers :as servers]
             [clojure.java.io :as io]
-            [clojure.string :as str])
+            [clojure.string :as str]
+            [quorate.kv :as kv])
   (:import (java.io IOException)
+           (java.lang AutoCloseable)
            (java.nio.file Files)
            (java.time Instant)))
 
@@ -34,11 +36,31 @@
         (do (process/stop! [command])
             (zipmap [:server_peak_mib :command_peak_mib] peaks))))))
 
-(defn- write-keys! [file numbers value]
-  (with-open [out (io/writer file)]
-    (doseq [n numbers]
-      (.write out (format "{\"key\":\"prod/%08d\",\"value\":\"%s\"}\n" n value))))
-  file)
+(defn- write! [store operations]
+  (doseq [batch (partition-all 2000 operations)]
+    (kv/txn!! store {:then (vec batch)} {:timeout-ms 120000})))
+
+(defn- key-of [n]
+  (str "prod/" (subs (str (+ 100000000 (long n))) 1)))
+
+(defn- put-all! [store numbers ^String value]
+  (let [octets (.getBytes value "UTF-8")]
+    (write! store (for [n numbers] [:put (key-of n) octets]))))
+
+(defn- lose-keys!
+  "Leaves a snapshot of `n` keys, and a log that overwrites a tenth of them and deletes all.
+  Returns a time just before the deletes."
+  [server n size]
+  (with-open [^AutoCloseable client (kv/connect {:servers [(:address server)]})]
+    (let [store (kv/raw client)]
+      (put-all! store (range n) (.repeat "a" size))
+      (quorate! server "compact")
+      (put-all! store (range 0 n 10) (.repeat "b" size))
+      (let [before (Instant/now)]
+        (Thread/sleep 10)
+        (write! store (for [i (range n)] [:delete (key-of i)]))
+        (quorate! server "compact")
+        before))))
 
 (defn- check-export! [file n changed]
   (let [found (with-open [in (io/reader file)]
@@ -46,29 +68,22 @@
     (when-not (= {true changed, false (- n changed)} found)
       (throw (ex-info (str "The export has other keys than the store had: " found) {})))))
 
-(defn- undo!
-  "The state is a snapshot of `n` keys, and a log that overwrites a tenth of them."
-  [system n size]
-  (let [[server]  (servers/start! :quorate :size 1, :jvm ["-Xmx128m"]
-                                  :arguments ["--storage" system "--history-retention-ms" 86400000])
-        directory (harness/temporary-directory)
-        file      (io/file directory "keys.jsonl")
-        changed   (range 0 n 10)]
-    (quorate! server "import" (write-keys! file (range n) (.repeat "a" size)))
-    (quorate! server "compact")
-    (quorate! server "import" (write-keys! file changed (.repeat "b" size)))
-    (let [before (Instant/now)]
-      (quorate! server "delete" "--prefix" "prod/")
-      (quorate! server "compact")
-      ;; The second export asks for another time, so that the state is rebuilt again.
-      (doseq [[variant prefix at] [["100 keys" "prod/000000" before] ["all keys" "prod/" (.plusMillis before 1)]]
-              :let [idle    (anonymous-mib server)
-                    peaks   (promise)
-                    seconds (harness/seconds #(deliver peaks (quorate! server "export" prefix "--keys" "raw"
-                                                                       "--at" at "--output" file)))]]
-        (if (= "prod/" prefix) (check-export! file n (count changed)) (check-export! file 100 10))
-        (harness/row! {:system system, :variant (str variant " of " n), :bytes size, :seconds seconds
-                       :more (assoc @peaks :server_before_mib idle)})))))
+(defn- undo! [system n size]
+  (let [[server] (servers/start! :quorate :size 1, :jvm ["-Xmx128m"]
+                                 :arguments ["--storage" system "--history-retention-ms" 86400000])
+        file     (io/file (harness/temporary-directory) "keys.jsonl")
+        before   ^Instant (lose-keys! server n size)]
+    ;; The second export asks for another time, so that the state is rebuilt again.
+    (doseq [[variant prefix exported at] [["100 keys" "prod/000000" 100 before]
+                                          ["all keys" "prod/" n (.plusMillis before 1)]]
+            :let [[idle cpu] ((juxt anonymous-mib process/cpu-us) server)
+                  peaks      (promise)
+                  seconds    (harness/seconds #(deliver peaks (quorate! server "export" prefix "--keys" "raw"
+                                                                        "--at" at "--output" file)))
+                  cpu        (/ (- (process/cpu-us server) cpu) 1e6)]]
+      (check-export! file exported (count (range 0 exported 10)))
+      (harness/row! {:system system, :variant (str variant " of " n), :bytes size, :seconds seconds
+                     :more   (assoc @peaks :server_before_mib idle, :server_cpu_s (harness/rounded cpu))}))))
 
 (defn measure! [{:keys [systems], sizes :keys, size :bytes}]
   (doseq [n sizes, system systems]
