@@ -125,7 +125,5 @@
   (let [n (arguments/whole context "--keep" 1 nil)]
     (cond (= "-" target) (if n (stop 2 "--keep needs a directory, not standard output.") (to-output! context))
           n              (to-directory! context target n)
-          :else          (let [saved (answers/explaining #(when (.isDirectory (io/file target))
-                                                            "To save backups in a directory, add --keep N.")
-                                                         #(to-file! context target))]
+          :else          (let [saved (to-file! context target)]
                            (say context saved (saved-line saved))))))
