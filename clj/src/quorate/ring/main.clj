@@ -22,6 +22,7 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private join-ms "How long [[start]] waits for a server to join, in milliseconds." 10000)
+(def ^:private start-ms "How long a signal waits for a server that is still starting." 2000)
 (def ^:private join-pause-ms 200)
 (def ^:private join-request-ms 2000)
 (def ^:private drain-ms-max 10000)
@@ -168,12 +169,17 @@
   (let [{:keys [config warnings]} (memory/within-limit (environment/configuration (System/getenv) given))
         _       (println (str "Quorate " spi/version " is starting."))
         _       (run! println (concat warnings (some-> (ballast/release! (:data-dir config)) vector)))
-        running (start (assoc config :keep-trying? true))]
-    (ballast/keep! (:data-dir config))
-    (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable #(stop-in-time running) "quorate-shutdown"))
+        started (promise)
+        ;; The server answers requests before `start` returns, so a signal may come that early.
+        _       (.addShutdownHook (Runtime/getRuntime)
+                                  (Thread. ^Runnable #(some-> (deref started start-ms nil) stop-in-time)
+                                           "quorate-shutdown"))
+        running (try @(deliver started (start (assoc config :keep-trying? true)))
+                     (finally (deliver started nil)))]
     (println (str "Quorate serves " (:url config) " (raft on port " (:raft-port config)
                   (some->> (:client-address config) (str ", clients on ")) ", data in " (:data-dir config) ")."))
     (flush)
+    (ballast/keep! (:data-dir config))
     running))
 
 (defn- supervise

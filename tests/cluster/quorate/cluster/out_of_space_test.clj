@@ -82,7 +82,8 @@
         (let [disk     (small-disk folder)
               [server] (nodes/start (nodes/variables (str disk) [] (first (clusters/server-ports 1))))]
           (is (= 201 (:status (http/put server "/config" "precious"))))
-          (is (eventually #(str/includes? (process/out-text server) "Quorate serves")))
+          (is (eventually #(some (fn [^File f] (and (= "ballast" (.getName f)) (= (* 8 1024 1024) (.length f))))
+                                 (file-seq disk))))
           (process/kill-9 server)
           (run! io/delete-file (filter #(str/ends-with? (str %) ".reserved") (file-seq disk)))
           (shell/sh "sh" "-c" "cat /dev/zero > \"$0/filler\"" (str disk))
