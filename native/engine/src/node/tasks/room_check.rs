@@ -1,7 +1,8 @@
 //! Asks a store's voters how much room they have, and limits its leader to what a quorum can take.
 //!
 //! A voter that does not answer has no room, since the others must then log every write. A follower asks too while it
-//! is running out of room itself, so that it knows the limit from the moment it is elected.
+//! is running out of room itself, so that it knows the limit from the moment it is elected. Its question makes the leader
+//! ask in turn, so a cluster with plenty of room sends nothing until its writes have used half of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
@@ -24,7 +25,7 @@ use crate::node::state::write_budget::Limit;
 use crate::node::tasks::quorum::Voters;
 use crate::runtime::aligned;
 
-/// How often to ask if the writes give no reason to, since other programs use the disks too.
+/// How often to ask while this server is running out of room, or a voter does not answer.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The same for a leader that has no room.
 const INTERVAL_WITHOUT_ROOM: Duration = Duration::from_millis(500);
@@ -36,6 +37,9 @@ type Answers = BTreeMap<u64, Option<Limit>>;
 
 /// Answers [`ROOM`].
 pub async fn answer(core: &Core) -> Outcome {
+    if core.leads() {
+        core.write_budget.recheck.notify_one();
+    }
     encode(&measure(core).await?)
 }
 
@@ -77,6 +81,7 @@ pub async fn run(core: &Core, raft: &RaftNode) {
             *budget.limit.lock() = Limit::NONE;
         }
         let exhausted = core.leads() && budget.limit.lock().end <= budget.position();
+        let repeat_at = aligned::next(if exhausted { INTERVAL_WITHOUT_ROOM } else { INTERVAL });
         let next_round = async {
             sleep(GAP).await;
             tokio::select! {
@@ -84,7 +89,6 @@ pub async fn run(core: &Core, raft: &RaftNode) {
                 () = budget.recheck.notified() => {}
                 _ = leadership.changed() => {}
                 () = space.wait_for(|latest| is_running_out(latest) != running_out).map(drop) => {}
-                () = aligned::tick(if exhausted { INTERVAL_WITHOUT_ROOM } else { INTERVAL }) => {}
             }
         };
         tokio::pin!(next_round);
@@ -99,9 +103,15 @@ pub async fn run(core: &Core, raft: &RaftNode) {
                     }
                 }
                 () = &mut next_round => break,
+                () = sleep_until(repeat_at), if running_out || is_unsettled(core, &answers) => break,
             }
         }
     }
+}
+
+/// Whether a voter had no room or gave no answer. It would not say when that changes.
+fn is_unsettled(core: &Core, answers: &Answers) -> bool {
+    answers.values().any(|answer| answer.is_none_or(|limit| limit.end <= core.write_budget.position()))
 }
 
 /// Asks the voter `id`, which is this node if it has no `address`.
