@@ -11,7 +11,7 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private minutes-max 8)
+(def ^:private minutes-max 13)
 
 (def ^:private beginning
   "Ends every server that the script has started, whatever happens."
