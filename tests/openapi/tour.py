@@ -34,7 +34,8 @@ def call(operation_id: str, body: Any = None, url: str = URL, **given: Any) -> A
 
 
 def take(what: str) -> Any:
-    return call(f"take{what}", **{"for": 3600}).headers["job-ticket"][0]
+    lease: dict[str, Any] = {"for": 3600}
+    return call(f"take{what}", **lease).headers["job-ticket"][0]
 
 
 def keys() -> None:

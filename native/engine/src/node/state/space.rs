@@ -138,7 +138,8 @@ impl Assessment {
     pub fn problem(&self, config: &NodeConfig) -> Option<String> {
         let cause = match (self.sample.disk, config.quota_bytes) {
             (Some(_), _) if self.missing_bytes > 0 => format!(
-                "This server's disk is nearly full, and it keeps {} in reserve. Delete data, or enlarge the disk by {}.",
+                "This server's disk is nearly full, and it keeps {} in reserve. Delete data, or enlarge the disk by \
+                 {}.",
                 size(self.reserve_bytes),
                 size(self.missing_bytes)
             ),

@@ -1,8 +1,8 @@
 //! Asks a store's voters how much room they have, and limits its leader to what a quorum can take.
 //!
 //! A voter that does not answer has no room, since the others must then log every write. A follower asks too while it
-//! is running out of room itself, so that it knows the limit from the moment it is elected. Its question makes the leader
-//! ask in turn, so a cluster with plenty of room sends nothing until its writes have used half of it.
+//! is running out of room itself, so that it knows the limit from the moment it is elected. Its question makes the
+//! leader ask in turn, so a cluster with plenty of room sends nothing until its writes have used half of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
