@@ -8,6 +8,7 @@ use quorate_engine::node::{MemberStatus, Role};
 use quorate_engine::partitions::Layout;
 use quorate_engine::{Code, NodeConfig};
 
+use crate::support::fleet::{Fleet, logged, pass, pause, put, simulate};
 use crate::support::status::{has_problem, shows};
 use crate::support::{Cluster, LONG, block_on, code, copy, eventually, free_address, id, says};
 
@@ -96,6 +97,31 @@ fn all_servers_move_to_new_addresses_or_to_each_others() {
             shows(cluster.node("a"), |status| status.members.iter().any(is_moved));
         }
     }
+}
+
+/// The leader added an undecided copy as a learner, under its provisional id. The copy then had to rejoin. If the
+/// servers were stopped and copied again before that, all replicas waited for that learner for ever.
+#[test]
+fn a_replica_resumes_from_its_copy_although_the_partition_has_a_leader_before_it_has_decided() {
+    simulate(async {
+        let mut fleet = Fleet::new("abcde", partitioned::<5>);
+        fleet.start_voters().await;
+        fleet.close("c").await;
+        fleet.close("e").await;
+        put(fleet.node("a")).await;
+        let (replica, original) = (fleet.dir("c").join("group-partition-1"), fleet.dir("original"));
+        fs::rename(&replica, &original).unwrap();
+        copy(&original, &replica);
+        let log = logged(async {
+            fleet.start_each("c").await;
+            pause(1_500).await;
+            fleet.start_each("e").await;
+            pass(5).await;
+        })
+        .await;
+        assert!(log.contains("c is resuming from it") && !log.contains("Adding c"), "{log}");
+        fleet.close_each("abcde").await;
+    });
 }
 
 #[test]

@@ -82,7 +82,7 @@ impl Link {
 /// What a server says about one of its replicas.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// Its raft id.
+    /// Its raft id; 0 if that is not known yet.
     pub id: u64,
     pub term: u64,
     /// It leads the group that the map names.

@@ -273,13 +273,22 @@ fn report(replica: &Core, leads: bool) -> Report {
     // Slow round trips are only advice. They must not keep a partition from moving off an overloaded server.
     let healthy = problems.len() <= usize::from(replica.problems.has(Problem::RoundTrip));
     Report {
-        id: replica.identity.read().node,
+        id: reported_id(replica),
         term: view.term,
         leads,
         ready: view.leader.is_some() && applied && progress.next_log_index > 0 && healthy,
         revision: progress.index,
         keys: replica.reader.as_ref().map_or(0, |reader| reader.entries()),
         problem: (!problems.is_empty()).then(|| problems.join(" ")),
+    }
+}
+
+/// A replica on a copy reports its former id until it has decided. The leader would otherwise add its provisional id
+/// as a learner, which keeps the copy from resuming, and all other copies too if the server stops meanwhile.
+fn reported_id(replica: &Core) -> u64 {
+    match replica.memory.cluster() {
+        Some(_) => replica.memory.of_copy.lock().as_ref().map_or(0, |facts| facts.node),
+        None => replica.identity.read().node,
     }
 }
 
