@@ -133,6 +133,21 @@ fn a_copy_beside_its_original_names_it_and_changes_nothing() {
     twin.close();
 }
 
+/// It counted its starts from 1 again, so its writes were dropped as duplicates of earlier ones.
+#[test]
+fn a_single_server_that_has_lost_its_node_file_keeps_its_data_and_takes_writes() {
+    let mut cluster = Cluster::start_all(&["a"]);
+    for round in ["first", "second", "third"] {
+        cluster.put("a", round, "v").unwrap();
+        cluster.put("a", "k", round).unwrap();
+        assert_eq!(cluster.get("a", "k").unwrap().as_deref(), Some(round));
+        cluster.stop("a");
+        fs::remove_file(cluster.data_dir("a").join("node")).unwrap();
+        cluster.start("a");
+        assert_eq!(cluster.get("a", round).unwrap().as_deref(), Some("v"));
+    }
+}
+
 /// A disk that was copied block by block has the same files in the same places.
 #[test]
 fn two_runs_of_one_identity_are_refused_and_named_on_both_sides() {

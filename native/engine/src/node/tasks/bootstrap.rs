@@ -20,7 +20,7 @@ use crate::node::tasks::membership::replica_registry;
 use crate::node::tasks::recovery;
 use crate::node::tasks::returning;
 use crate::raft_types::{Member, StoredMembership};
-use crate::runtime::chance::random_u64;
+use crate::runtime::chance::{random_u64, wall_ms};
 
 /// How long a node waits for another to introduce itself.
 const ABOUT_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -193,24 +193,27 @@ fn names(core: &Core) -> String {
 /// This node is a founding member of `cluster`: its raft id is the hash of its name.
 fn found(core: &Core, cluster: ClusterId) -> Result<(), Failure> {
     tracing::info!("{}Bootstrapping cluster {} with {}.", core.config.of_group(), short(&cluster), names(core));
-    settle(core, cluster, forming::hash(&core.config.name))
+    // If only the node file was lost, the log has commands with this id, and new ones would be dropped as their
+    // duplicates. The clock is ahead of any count of starts.
+    let has_log = core.data.lock().log_dir(0).exists();
+    settle(core, cluster, forming::hash(&core.config.name), if has_log { wall_ms() } else { 1 })
 }
 
 /// This node joins `cluster` under its fresh raft id.
 pub fn adopt(core: &Core, cluster: ClusterId) -> Result<(), Failure> {
     let node = core.identity.read().node;
     tracing::info!("Joining cluster {} as {node:x}.", short(&cluster));
-    settle(core, cluster, node)
+    settle(core, cluster, node, 1)
 }
 
-fn settle(core: &Core, cluster: ClusterId, node: u64) -> Result<(), Failure> {
+fn settle(core: &Core, cluster: ClusterId, node: u64, incarnation: u64) -> Result<(), Failure> {
     // Always lock the data before the identity.
     let mut data = core.data.lock();
     let mut identity = core.identity.write();
     if identity.cluster.is_some() {
         return Ok(());
     }
-    let stored = NodeIdentity { cluster, node, name: core.config.name.clone(), incarnation: 1 };
+    let stored = NodeIdentity { cluster, node, name: core.config.name.clone(), incarnation };
     forming::expect_empty_log(&mut data)?;
     if data.identity().is_some() {
         give_up_former(core, &mut data)?;
