@@ -15,7 +15,8 @@
             [quorate.queues.support :as support :refer [awaited fresh listed next-job store]]
             [quorate.ring.servers :as servers]
             [quorate.spi :as spi]
-            [quorate.test :as qt]))
+            [quorate.test :as qt])
+  (:import (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
 
@@ -180,6 +181,15 @@
               (is (eventually #(arrivals/pending? state)))
               (@timer)
               (is (= :late (some-> (awaited taking) deref))))))))))
+
+(deftest a-take-reports-the-close-and-not-the-timeout-of-its-last-poll
+  (with-open [cluster (qt/cluster 1 {:default-command-timeout 120000})]
+    (let [queue  (q/queue (qt/node cluster "a") :empty)
+          poll   (Answer.)
+          taking (intercepting (fn [operation submit] (if (= :take operation) poll (submit))) #(q/take! queue))]
+      (swap! (:at-close (:rt (:inside queue))) conj #(.completeExceptionally poll (timeout)))
+      (qt/kill! cluster "a")
+      (is (= :raft/shutdown (error-of (awaited taking)))))))
 
 (deftest processes-that-back-off-still-get-every-job
   (let [queue  (fresh)

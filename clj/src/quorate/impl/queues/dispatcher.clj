@@ -180,9 +180,12 @@
 
 (defn- failed! [{:keys [rt state] :as dispatcher} failure]
   (swap! state assoc :retry? true)
-  (if (or (node/closed? rt) (errors/closed? failure) (entries/rejected? failure))
-    (fail-all! dispatcher failure)
-    (log/debug failure "Taking jobs failed; trying again.")))
+  (cond
+    (entries/rejected? failure) (fail-all! dispatcher failure)
+    (errors/closed? failure)    (fail-all! dispatcher (node/closed-error rt failure))
+    ;; Not with `failure`: a client that fails times out its polls, but that is not why its consumers stop waiting.
+    (node/closed? rt)           (fail-all! dispatcher (node/closed-error rt))
+    :else                       (log/debug failure "Taking jobs failed; trying again.")))
 
 (defn- polled! [dispatcher [asked number ticket] {[{:keys [entries again?]}] :results}]
   (arrivals/polled! (:arrivals dispatcher) (when-not again? ticket) (seq entries))
