@@ -18,13 +18,18 @@
 (defmacro ^:private error-of [form]
   `(try ~form nil (catch clojure.lang.ExceptionInfo e# (:error (ex-data e#)))))
 
+(defn- probe
+  "Writes to both sides of the split key `:m`, since each partition learns by itself how much room there is."
+  [store]
+  (mapv #(error-of (kv/put!! store % 1)) [:check :probe]))
+
 (defn- fill! [store]
   (kv/put!! store :junk (.repeat "x" 100000))
-  (is (eventually #(= :raft/no-space (error-of (kv/put!! store :probe 1))))))
+  (is (eventually #(= [:raft/no-space :raft/no-space] (probe store)))))
 
 (defn- make-room! [store]
   (kv/delete!! store :junk)
-  (is (eventually #(nil? (error-of (kv/put!! store :probe 1))))))
+  (is (eventually #(= [nil nil] (probe store)))))
 
 (deftest members-and-clients-can-do-all-but-add-data
   (doseq [layout [{} {:split-at [:m], :storage :fjall}]]
