@@ -49,7 +49,7 @@ use crate::node::tasks::membership::departure::Departure;
 use crate::node::tasks::membership::{self, read_replica, replica_registry};
 use crate::node::tasks::proposer;
 use crate::node::tasks::reads;
-use crate::node::tasks::reclaiming::{self, last_resort};
+use crate::node::tasks::reclaiming::{self, fetch, last_resort};
 use crate::node::tasks::relays;
 use crate::node::tasks::removal_check;
 use crate::node::tasks::replication_lag;
@@ -164,6 +164,15 @@ async fn live(core: Arc<Core>, parts: &Parts) {
         tokio::time::sleep(RESTART).await;
     }
     loop {
+        // Without its data, a replica must neither vote nor lead.
+        while fetch::is_unfinished(&core).await {
+            let begun = Instant::now();
+            let outcome = fetch::resume(&core).boxed().await;
+            stop(&core).await;
+            if let Err(failure) = outcome {
+                fetch::wait_after(&core, &failure, begun).await;
+            }
+        }
         let (what, done) = tokio::select! {
             biased;
             () = keep_serving(&core, parts) => return,

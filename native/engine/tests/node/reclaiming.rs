@@ -1,5 +1,7 @@
 //! Getting disk space back, and surviving without any, on real file systems.
 
+mod last_resorts;
+
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
@@ -214,11 +216,9 @@ fn a_small_disk_recovers(storage: Storage) {
     block_on(cluster.node("a").transfer_leader("a", LONG)).unwrap();
     cluster.put("a", "precious", "v").unwrap();
     cluster.sees("c", "precious", "v");
-    // The snapshot arrives in place of the store, so the log must not get the whole disk first.
-    put_all(&cluster, "a", 0..64);
-    let (small, state) = (cluster.node("c"), volume.path.join("data/group-0/state"));
-    eventually(small, "the store's files", || bytes_in(&state).is_ok_and(|bytes| bytes > 3 * MIB));
-    put_all(&cluster, "a", 64..480);
+    let small = cluster.node("c");
+    // The log can take the whole disk before the store writes anything.
+    put_all(&cluster, "a", 0..480);
     eventually(small, "the report", || mentions(&small.report(), "Delete data, or add at least"));
     eventually(small, "a local read", || cluster.get_within("c", "precious", Consistency::Local, LONG).is_ok());
     assert!(small.index() < cluster.node("a").index());

@@ -318,7 +318,7 @@ impl Applier {
             match applied.await {
                 None => return false,
                 Some(Answer::Full) if self.shared.queue.is_closed() => return false,
-                Some(Answer::Full) => {}
+                Some(Answer::Full) => self.refuse_to_cover(),
                 Some(answer) => break answer,
             }
         };
@@ -338,6 +338,16 @@ impl Applier {
             self.commands.clear();
         }
         true
+    }
+
+    /// A snapshot for a starting core would wait behind the entries that have no room, and so would the last resort that
+    /// can make some.
+    fn refuse_to_cover(&self) {
+        if self.shared.covering.load(Ordering::Acquire)
+            && let Some(lack) = self.shared.problems.of(Problem::Room)
+        {
+            self.shared.queue.refuse_freezes(&lack);
+        }
     }
 
     /// Starts a digest of the current state, if one is due.

@@ -149,6 +149,18 @@ impl ApplyQueue {
         (state.entries, state.bytes) = (0, 0);
     }
 
+    /// Answers the waiting requests for a view with `failure`.
+    pub fn refuse_freezes(&self, failure: &Failure) {
+        let mut state = self.state.lock();
+        for work in std::mem::take(&mut state.work) {
+            match work {
+                // The requester may have given up.
+                Work::Freeze(reply) => drop(reply.send(Err(failure.clone()))),
+                other => state.work.push_back(other),
+            }
+        }
+    }
+
     /// Waits for the next work; `None` once closed. Only one task may call this.
     pub async fn next(&self) -> Option<Work> {
         loop {

@@ -136,9 +136,8 @@ impl Snapshots {
         }
         tracing::warn!("No snapshot covers the entries before the start of the log; taking one from the state.");
         self.shared.covering.store(true, Ordering::Release);
-        let written = self.write().await;
-        self.shared.covering.store(false, Ordering::Release);
-        if written?.meta.last_log_id < begins {
+        let _covering = Covering(&self.shared);
+        if self.write().await?.meta.last_log_id < begins {
             let what = "The reopened state machine lacks entries that left the log; the other members will send them.";
             return Err(Failure::new(Code::Unavailable, what));
         }
@@ -252,6 +251,15 @@ impl Snapshots {
 
     fn logged_bytes(&self) -> u64 {
         self.shared.log.lock().as_ref().map_or(0, |log| log.stats().bytes)
+    }
+}
+
+/// Resets [`Shared::covering`], also if a last resort interrupts the start.
+struct Covering<'a>(&'a Shared);
+
+impl Drop for Covering<'_> {
+    fn drop(&mut self) {
+        self.0.covering.store(false, Ordering::Release);
     }
 }
 

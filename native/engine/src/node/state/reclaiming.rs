@@ -6,7 +6,6 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::base::error::Failure;
-use crate::raft_types::Member;
 
 /// A way to free space that deletes before it writes, and so needs the consensus core stopped.
 pub enum LastResort {
@@ -14,8 +13,8 @@ pub enum LastResort {
     Snapshot,
     /// Rebuilds the store from snapshot and log.
     Store,
-    /// Replaces everything by a snapshot from the member with this id.
-    Fetch(u64, Member),
+    /// Replaces everything by a snapshot from another member.
+    Fetch,
 }
 
 /// A last resort, and who waits for its outcome.

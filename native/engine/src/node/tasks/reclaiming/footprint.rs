@@ -99,10 +99,15 @@ impl Footprint {
         self.room.map_or(Ok(()), |room| room.after_deleting(freed).check(self.live, doing))
     }
 
-    /// Whether a snapshot of `bytes` fits in place of the store, and then its store in place of all the rest.
-    pub fn has_room_for(&self, bytes: u64) -> bool {
-        self.room.map(|room| room.after_deleting(self.store)).is_some_and(|room| {
-            room.fits(bytes) && room.after_deleting(self.history).fits(bytes + kv::room_for(self.storage, bytes))
-        })
+    /// Fails with `Io` unless a snapshot of `bytes` and its store fit in place of everything.
+    pub fn check_replacement(&self, bytes: u64) -> Result<(), Failure> {
+        let (freed, needed) = (self.store + self.history, bytes + kv::room_for(self.storage, bytes));
+        self.room.map_or(Ok(()), |room| room.after_deleting(freed).check(needed, "Another member's state"))
+    }
+
+    /// Whether such a replacement also fits if only the store is deleted before its snapshot has arrived.
+    pub fn fits_beside_log(&self, bytes: u64) -> bool {
+        self.room.is_some_and(|room| room.after_deleting(self.store).fits(bytes))
+            && self.check_replacement(bytes).is_ok()
     }
 }

@@ -15,11 +15,10 @@ use tokio::time::{Instant, sleep};
 
 use super::footprint::{Footprint, directory};
 use super::members::Report;
-use super::{leftovers, members, steps};
+use super::{fetch, leftovers, members, steps};
 use crate::base::error::{Code, Failure};
 use crate::consensus::log::{LogStore, delete_spare_files};
 use crate::kv::{Discard, KvReader};
-use crate::node::apply::apply_queue::Work;
 use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::conflict;
 use crate::node::core::Core;
@@ -27,7 +26,7 @@ use crate::node::state::problems::Problem;
 use crate::node::state::reclaiming::LastResort;
 use crate::node::tasks::quorum::Voters;
 use crate::node::tasks::rebuild;
-use crate::raft_types::{LogId, Member, Vote};
+use crate::raft_types::{LogId, Member};
 use crate::runtime::chance::random_u64;
 use crate::runtime::durable::blocking;
 
@@ -35,7 +34,7 @@ const POLL: Duration = Duration::from_millis(50);
 /// How long the applying thread may take to finish its work, or to let go of the store.
 const APPLIER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a snapshot may take to arrive, or to be installed.
-const COPY_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
+pub(super) const COPY_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
 /// How long to wait for other members' last resorts.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3_600);
 
@@ -57,13 +56,21 @@ pub async fn order(core: &Arc<Core>, what: LastResort) -> Result<(), Failure> {
         }
     };
     let failing = || core.problems.of(Problem::Machine).is_some_and(|failure| failure.code != Code::Unavailable);
-    let stopped = || core.problems.has(Problem::Consensus);
+    let stopped = || core.problems.has(Problem::Consensus) || store.lack_of_room().is_some();
     steps::wait_until(core, COPY_TIMEOUT, || store.is_readable() || failing() || stopped()).await?;
     steps::wait_until(core, core.call_timeout() * 4, || core.leadership.borrow().leader.is_some()).await?;
     outcome
 }
 
-struct Busy<'a>(&'a Core);
+/// Marks a replica as out of service while it lives.
+pub(super) struct Busy<'a>(&'a Core);
+
+impl Busy<'_> {
+    /// `None` if the replica is busy already.
+    pub fn begin(core: &Core) -> Option<Busy<'_>> {
+        (!core.reclaiming.busy.swap(true, Ordering::AcqRel)).then(|| Busy(core))
+    }
+}
 
 impl Drop for Busy<'_> {
     fn drop(&mut self) {
@@ -75,11 +82,10 @@ impl Drop for Busy<'_> {
 async fn take_turn(core: &Core) -> Result<Busy<'_>, Failure> {
     let begun = Instant::now();
     while !core.is_closing() {
-        if core.reclaiming.busy.swap(true, Ordering::AcqRel) {
+        let Some(busy) = Busy::begin(core) else {
             let message = "This server is already reclaiming disk space; wait until it is done.";
             return Err(Failure::new(Code::Overloaded, message));
-        }
-        let busy = Busy(core);
+        };
         let reports = members::ask(core).await;
         if begun.elapsed() > TURN_TIMEOUT || reports.iter().all(|(_, _, report)| !report.busy) {
             return check_dispensable(core, &reports).map(|()| busy);
@@ -117,11 +123,11 @@ pub async fn carry_out(core: &Arc<Core>, what: LastResort) -> Result<(), Failure
         }
         LastResort::Store => {
             announce("rebuilds its store");
-            discard(core, store).await.map(drop)
+            if leftovers::can_rebuild(core).await? { discard(core, store).await.map(drop) } else { Err(incomplete()) }
         }
-        LastResort::Fetch(id, member) => {
-            announce(&format!("takes the state of {}", member.name));
-            fetch(core, store, id, member).await
+        LastResort::Fetch => {
+            announce("takes the state of another member");
+            fetch::carry_out(core, store).await
         }
     }
 }
@@ -153,12 +159,7 @@ async fn replace_snapshot(core: &Arc<Core>, store: &KvReader) -> Result<(), Fail
 }
 
 /// Deletes the store's files. It stays closed until the result is dropped, and is then rebuilt.
-async fn discard(core: &Core, store: &KvReader) -> Result<Arc<Discard>, Failure> {
-    let replica = directory(core);
-    if !blocking(move || Ok(leftovers::is_rebuildable(&replica))).await? {
-        let message = "The store was kept, because its snapshot or log is incomplete. Add disk space.";
-        return Err(Failure::new(Code::Io, message));
-    }
+pub(super) async fn discard(core: &Core, store: &KvReader) -> Result<Arc<Discard>, Failure> {
     let (discard, deadline) = (Arc::new(Discard::default()), Instant::now() + APPLIER_TIMEOUT);
     while !discard.is_done() {
         if Instant::now() > deadline {
@@ -176,28 +177,8 @@ async fn discard(core: &Core, store: &KvReader) -> Result<Arc<Discard>, Failure>
     Ok(discard)
 }
 
-/// The snapshot holds only committed entries. The next start compares the log with it, as after any installation.
-async fn fetch(core: &Core, store: &KvReader, id: u64, member: Member) -> Result<(), Failure> {
-    let _closed = discard(core, store).await?;
-    let mut log = open_log(core).await?;
-    let next = core.applier.handed.lock().0.map_or(0, |last| last.index + 1);
-    let snapshot = rebuild::take_from_member(core, id, member, next, Instant::now() + COPY_TIMEOUT).await?;
-    let Some(last) = snapshot.meta.last_log_id else { return Ok(()) };
-    // As if that leader had sent it: no log may be ahead of its vote.
-    let vote = Vote::new_committed(last.leader_id.term, last.leader_id.node_id);
-    if log.extent().vote.is_some_and(|own| own.leader_id.term < last.leader_id.term) {
-        log.save_vote(&vote).await.map_err(|error| Failure::io("Saving a vote", &error))?;
-    }
-    let snapshots = core.snapshots.directory();
-    let snapshot = blocking(move || snapshots.adopt(snapshot)).await?;
-    *core.applier.handed.lock() = (Some(last), snapshot.meta.last_membership.clone());
-    core.applier.has_snapshot(&snapshot);
-    core.applier.queue.push(Work::Install(snapshot));
-    delete_log(&mut log, last).await
-}
-
 /// Deletes the entries up to `committed`, and their files.
-async fn delete_log(log: &mut LogStore, committed: LogId) -> Result<(), Failure> {
+pub(super) async fn delete_log(log: &mut LogStore, committed: LogId) -> Result<(), Failure> {
     if conflict::beyond(log, Some(committed)).await?.is_some() {
         conflict::drop_entries(log, committed).await?;
     } else if log.extent().purged < Some(committed) {
@@ -206,11 +187,17 @@ async fn delete_log(log: &mut LogStore, committed: LogId) -> Result<(), Failure>
     log.release_files().await
 }
 
-async fn open_log(core: &Core) -> Result<LogStore, Failure> {
+/// Opens the log of the stopped consensus core.
+pub(super) async fn open_log(core: &Core) -> Result<LogStore, Failure> {
     let log = core.open_log().await?;
     *core.applier.log.lock() = Some(log.clone());
     // Writing to a lost log would hide the loss from the next start.
     log.extent().vote.map(|_| log).ok_or_else(|| Failure::new(Code::Corrupt, "The log of this node is gone."))
+}
+
+/// Why a store that may be the only copy is not deleted.
+pub(super) fn incomplete() -> Failure {
+    Failure::new(Code::Io, "The store was kept, because its snapshot or log is incomplete. Add disk space.")
 }
 
 fn slow() -> Failure {

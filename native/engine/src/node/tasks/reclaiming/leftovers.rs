@@ -8,6 +8,7 @@ use crate::base::error::Failure;
 use crate::base::meter::Meter;
 use crate::consensus::log::{self, OfflineLog};
 use crate::node::core::Core;
+use crate::raft_types::LogId;
 use crate::runtime::durable::blocking;
 use crate::runtime::room::Room;
 use crate::snapshot::{self, SnapshotDir};
@@ -52,13 +53,27 @@ fn remove_set_aside(replica: &Path, complete: impl FnOnce() -> bool) -> Result<(
     })
 }
 
+/// [`is_rebuildable`] for `core`, whose log must be closed.
+pub(super) async fn can_rebuild(core: &Core) -> Result<bool, Failure> {
+    let replica = directory(core);
+    blocking(move || Ok(is_rebuildable(&replica))).await
+}
+
 /// Whether the newest snapshot and the closed log in `replica` are intact and leave no gap. Reads all of both.
-pub fn is_rebuildable(replica: &Path) -> bool {
+fn is_rebuildable(replica: &Path) -> bool {
     let covered = || -> Result<bool, Failure> {
         let log = OfflineLog::read(&replica.join("log"), 0)?;
-        let newest = snapshot::check_all(&replica.join("snapshots"), &Meter::default())?.pop();
-        let newest = newest.map(|(_, checked)| checked).transpose()?;
-        Ok(log.vote().is_some() && log.purged() <= newest.and_then(|newest| newest.meta.last_log_id))
+        Ok(log.purged() <= snapshot_end(replica)? && log.vote().is_some())
     };
     covered().inspect_err(|failure| tracing::warn!("The store cannot be rebuilt: {failure}")).unwrap_or(false)
+}
+
+/// Whether entries are missing between the newest snapshot and the closed log in `replica`. Fails with `Corrupt`, `Io`.
+pub(super) fn has_gap(replica: &Path) -> Result<bool, Failure> {
+    Ok(OfflineLog::read(&replica.join("log"), 0)?.purged() > snapshot_end(replica)?)
+}
+
+fn snapshot_end(replica: &Path) -> Result<Option<LogId>, Failure> {
+    let newest = snapshot::check_all(&replica.join("snapshots"), &Meter::default())?.pop();
+    Ok(newest.map(|(_, checked)| checked).transpose()?.and_then(|newest| newest.meta.last_log_id))
 }

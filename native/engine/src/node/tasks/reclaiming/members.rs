@@ -13,7 +13,7 @@ use crate::kv::KvReader;
 use crate::node::core::Core;
 use crate::node::state::messages::{RECLAIMING, decode, encode};
 use crate::partitions::group_name;
-use crate::raft_types::Member;
+use crate::raft_types::{Member, StoredMembership};
 use crate::runtime::chance::is_inline;
 
 /// A member's answer.
@@ -31,6 +31,13 @@ pub struct Report {
     usable_bytes: Option<u64>,
     /// From the root group: the `live_bytes` of the server's other groups, by name.
     groups: Vec<(String, u64)>,
+}
+
+impl Report {
+    /// Whether it can write a snapshot without using its reserve.
+    pub fn has_room(&self) -> bool {
+        self.usable_bytes.is_none_or(|usable| usable > self.live_bytes)
+    }
 }
 
 /// This member's [`Report`], encoded.
@@ -77,7 +84,13 @@ pub async fn check_move(core: &Core, number: u16, servers: &[String]) -> Result<
 
 /// The reports of those that answer, with their ids. Releases before 0.5.0 do not.
 pub async fn ask(core: &Core) -> Vec<(u64, Member, Report)> {
-    let (members, me) = (core.applier.handed.lock().1.clone(), core.identity.read().node);
+    let members = core.applier.handed.lock().1.clone();
+    ask_among(core, &members).await
+}
+
+/// [`ask`] with the given `members`.
+pub async fn ask_among(core: &Core, members: &StoredMembership) -> Vec<(u64, Member, Report)> {
+    let me = core.identity.read().node;
     let mut asked = Vec::new();
     for (id, member) in members.nodes().filter(|(id, _)| **id != me) {
         let (id, member) = (*id, member.clone());

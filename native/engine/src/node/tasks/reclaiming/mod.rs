@@ -3,6 +3,7 @@
 //! Each step frees room for the next: the log behind the snapshot, then the snapshot and the rest of the log, then the
 //! store. A step that has no room for its new copy deletes the old one first ([`last_resort`]).
 
+pub mod fetch;
 mod footprint;
 pub mod last_resort;
 pub mod leftovers;
@@ -166,16 +167,5 @@ async fn watch(core: &Arc<Core>) {
 }
 
 async fn fetch_if_it_fits(core: &Arc<Core>) -> Result<(), Failure> {
-    let found = Footprint::of(core).await?;
-    if found.room.is_none() || !steps::has_started(core) {
-        return Ok(());
-    }
-    let applied = core.applier.progress.borrow().next_log_index;
-    let ahead = members::ask(core).await.into_iter().filter(|(_, _, report)| report.applied > applied && !report.busy);
-    match ahead.max_by_key(|(_, _, report)| report.applied) {
-        Some((id, member, report)) if found.has_room_for(report.live_bytes) => {
-            last_resort::order(core, LastResort::Fetch(id, member)).await
-        }
-        _ => Ok(()),
-    }
+    if fetch::is_due(core).await? { last_resort::order(core, LastResort::Fetch).await } else { Ok(()) }
 }
