@@ -27,12 +27,17 @@
     grants))
 
 (defn- unconfirmed [{:keys [store state assume-no-tokens?]} reason]
-  (let [{:keys [problem waiting-for]} (spi/status store)]
+  (let [{:keys [problem waiting-for role stalled]} (spi/status store)
+        ;; A member loses its role when its consensus core stops. The engine's reason then names the cause.
+        stopped? (and (= :waiting role) (or stalled (:confirmed? @state)))]
     (ex-info (text/distinct-sentences
-              ["This server cannot check access without a majority of its cluster, so the request has no effect;"
-               "try again, or use another server." (redaction/without-keys (or problem reason)) waiting-for
-               (when (and (empty? (:grants @state)) (not assume-no-tokens?))
-                 "A cluster that never uses tokens can skip this check with ASSUME_NO_TOKENS=true.")])
+              (if stopped?
+                ["This server cannot check access." (redaction/without-keys reason)]
+                [(str "This server cannot check access" (when-not stalled " without a majority of its cluster")
+                      ", so the request has no effect; try again, or use another server.")
+                 (redaction/without-keys (or problem reason)) waiting-for
+                 (when (and (empty? (:grants @state)) (not assume-no-tokens?) (not stalled))
+                   "A cluster that never uses tokens can skip this check with ASSUME_NO_TOKENS=true.")]))
              {:error :raft/unavailable})))
 
 (defn confirmed

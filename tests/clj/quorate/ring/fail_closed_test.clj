@@ -133,6 +133,21 @@
           (is (= #{} (open-routes c nil)))
           (is (= #{200} (set (map #(status c :get % :token token) offline)))))))))
 
+(deftest a-server-whose-consensus-core-stays-stopped-says-so-without-waiting-for-the-timeout
+  (clusters/with-directory
+    (fn [directory]
+      (let [config {:this-server "a", :servers ["a"], :log-directory directory, :log-bytes 1000000, :log-level :error}]
+        (with-open [^java.io.Closeable store (kv/open config)]
+          (kv/put!! store :k 1 {:timeout-ms 60000}))
+        (clusters/delete-tree (io/file directory "group-0" "log"))
+        (with-open [^java.io.Closeable store (kv/open config)]
+          (let [stopped (server store :had-data? true, :command-timeout-ms 600000)]
+            (doseq [target ["/key" "/key?consistency=local"]
+                    :let [{:keys [status text]} (ask stopped :get target)]]
+              (is (= 503 status))
+              (is (re-find #"cannot check access.*log of this node is gone.*use another server" (str text)))
+              (is (not (re-find #"majority|quorum" (str text)))))))))))
+
 (deftest members-that-were-down-or-removed-when-the-first-token-was-made
   (with-open [cluster (clusters/start 4 {:timeout-ms 1000})]
     ;; The election after the leader is killed must not make the removed server believe that it is a member again.

@@ -1,10 +1,13 @@
 //! Tells whether this node is behind its cluster, for the status and for the errors of requests that time out.
 
+use std::sync::atomic::Ordering;
+
 use openraft::async_runtime::WatchReceiver;
 
 use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::state::pending::Due;
+use crate::node::state::problems::Problem;
 use crate::node::state::requests::no_quorum;
 use crate::raft_types::LogId;
 
@@ -69,8 +72,37 @@ impl Core {
         }
     }
 
+    /// Why reads should not wait for this server: its consensus core keeps failing, or its store has no room while
+    /// other servers are fit. The watchdog's limit is the grace. A pause that ends by itself is worth waiting for.
+    pub fn out_of_service(&self) -> Option<Failure> {
+        let lasts =
+            self.health.is_unfit() && (self.problems.has(Problem::Consensus) || self.health.check_serving().is_err());
+        lasts.then(|| self.obstacle())?
+    }
+
+    /// What on this server itself keeps it from following the cluster, as the error of a read.
+    fn obstacle(&self) -> Option<Failure> {
+        let lack_of_room = || self.reader.as_ref()?.lack_of_room().filter(|_| self.catching_up().is_some());
+        let message = if let Some(failure) = self.problems.of(Problem::Consensus).or_else(lack_of_room) {
+            let advice = if self.space.is_short() { "free disk space on this one" } else { "repair this one" };
+            let cause = failure.message.trim_end_matches('.');
+            format!(
+                "This server is out of service. {cause}. The request has no effect; use another server, or {advice}."
+            )
+        } else if self.reclaiming.busy.load(Ordering::Acquire) && self.running.read().is_none() {
+            "This server has paused to reclaim disk space. The request has no effect; retry it, or use another server."
+                .into()
+        } else {
+            return None;
+        };
+        Some(Failure::new(Code::Unavailable, message))
+    }
+
     /// The error for a read or barrier that has timed out.
     pub fn read_timeout(&self) -> Failure {
+        if let Some(failure) = self.obstacle() {
+            return failure;
+        }
         let has_leader = self.leadership.borrow().leader.is_some();
         let message = match self.catching_up() {
             None => return no_quorum(),

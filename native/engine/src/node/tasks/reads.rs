@@ -72,6 +72,9 @@ async fn pass_barriers(core: &Arc<Core>) {
         held.extend(lease.into_iter().chain(strict));
         if !held.is_empty() {
             tokio::time::sleep(RETRY).await;
+            if let Some(failure) = core.out_of_service() {
+                held.drain(..).for_each(|one| core.answer(one.ticket, Err(failure.clone())));
+            }
         }
     }
 }
@@ -104,11 +107,13 @@ pub async fn patient_barrier(core: &Arc<Core>, policy: ReadPolicy, patience: Dur
         (view.term, view.leader_id())
     };
     let asked = leader();
+    core.out_of_service().map_or(Ok(()), Err)?;
     let log_index = timeout(patience, read_index(core, policy)).await.map_err(|_| core.read_timeout())??;
     loop {
         match timeout(patience, applied(core, log_index)).await {
             Ok(applied) => return applied,
-            Err(_) if leader() == asked && core.problems.of(Problem::TakenOut).is_none() => {}
+            Err(_) if leader() == asked && !core.problems.has(Problem::TakenOut) && core.out_of_service().is_none() => {
+            }
             Err(_) => return Err(core.read_timeout()),
         }
     }

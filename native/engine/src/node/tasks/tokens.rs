@@ -78,6 +78,7 @@ async fn renew(core: &Arc<Core>, watching: &mut bool) -> Result<(), Failure> {
 /// Waits for a quorum of `group`, and until its store has all committed writes. A hosted machine may lag, because
 /// clients cannot read it.
 pub async fn catch_up(group: &Arc<Core>) -> Result<(), Failure> {
+    group.out_of_service().map_or(Ok(()), Err)?;
     group.raft()?;
     group.problems.of(Problem::TakenOut).map_or(Ok(()), Err)?;
     if group.reader.is_some() && !planted::is(Defect::ClientGatewayLags) {
@@ -115,16 +116,17 @@ pub fn confirm(core: &Core, ticket: u64) {
     lease.wanted.notify_one();
 }
 
-/// Answers the requests that the last round covers. A removed node need not keep the others waiting.
+/// Answers the requests that the last round covers. A node that is removed or out of service fails the others.
 fn answer_host(core: &Core) {
     let lease = &core.clients.lease;
-    let (latest, removal) = (lease.latest.borrow().clone(), core.problems.of(Problem::TakenOut));
+    let refusal = core.problems.of(Problem::TakenOut).or_else(|| core.out_of_service());
+    let latest = lease.latest.borrow().clone();
     let mut waiting = std::mem::take(&mut *lease.waiting.lock());
     waiting.retain(|(ticket, received)| {
         if latest.as_ref().is_some_and(|latest| latest.covers(*received)) {
             core.answer(*ticket, Ok(Bytes::new()));
-        } else if let Some(removal) = &removal {
-            core.answer(*ticket, Err(removal.clone()));
+        } else if let Some(refusal) = &refusal {
+            core.answer(*ticket, Err(refusal.clone()));
         }
         core.requests.deadline(*ticket).is_some()
     });

@@ -68,13 +68,22 @@ pub async fn run(core: &Core) {
 /// The problem has no duration in it, so that it is recorded once.
 fn report(core: &Core, stalled: bool) {
     let (group, name) = (core.config.of_group(), &core.config.name);
-    if stalled && !core.problems.has(Problem::Stall) {
-        let message = format!("The disk of {name} is stalled or overloaded. Check it, or replace the server.");
+    if stalled {
+        let full = pending_apply(core) > pending_sync(core)
+            && core.reader.as_ref().is_some_and(|store| store.lack_of_room().is_some());
+        let message = match full {
+            true => format!("The disk of {name} is full, so its store takes no more writes. Free space on it."),
+            false => format!("The disk of {name} is stalled or overloaded. Check it, or replace the server."),
+        };
+        // A disk that was full takes a moment to write what has waited.
+        if core.problems.of(Problem::Stall).is_some_and(|known| !full || known.message == message) {
+            return;
+        }
         if let Some(line) = core.problems.said.line_about("stall", &message, format!("{message} {}", age(core))) {
             tracing::warn!("{group}{line}");
         }
         core.problems.set(Problem::Stall, Failure::new(Code::Unavailable, message));
-    } else if !stalled && core.problems.has(Problem::Stall) {
+    } else if core.problems.has(Problem::Stall) {
         core.problems.clear(Problem::Stall);
         if let Some(line) = core.problems.said.line("stall", format!("The disk of {name} is no longer stalled.")) {
             tracing::info!("{group}{line}");
