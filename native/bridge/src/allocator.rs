@@ -71,7 +71,8 @@ unsafe impl GlobalAlloc for Measured {
     }
 }
 
-/// Keeps the free memory that the system's allocator holds small beside the `budget`. Only glibc needs that.
+/// Keeps the free memory that the system's allocator holds small beside the `budget`. Only glibc needs that. On
+/// Linux, also keeps the engine informed of the size of the process.
 pub fn fit(budget: usize) {
     #[cfg(target_os = "linux")]
     glibc::fit(budget);
@@ -116,11 +117,12 @@ mod glibc {
                 mem::transmute::<*mut c_void, Option<MallocTrim>>(symbol(c"malloc_trim")),
             )
         };
-        let (Some(mallopt), Some(trim)) = (mallopt, trim) else { return };
-        // Larger blocks bypass the arenas. Left alone, this threshold rises to the largest block that was ever freed.
-        let threshold = (budget / 512).clamp(128 << 10, 16 << 20) as c_int;
-        mallopt(M_MMAP_THRESHOLD, threshold);
-        mallopt(M_TRIM_THRESHOLD, 2 * threshold);
+        if let (Some(mallopt), Some(_)) = (mallopt, trim) {
+            // Larger blocks bypass the arenas. Left alone, this threshold rises to the largest block ever freed.
+            let threshold = (budget / 512).clamp(128 << 10, 16 << 20) as c_int;
+            mallopt(M_MMAP_THRESHOLD, threshold);
+            mallopt(M_TRIM_THRESHOLD, 2 * threshold);
+        }
         TRIMMER.call_once(|| {
             if let Err(error) = thread::Builder::new().name("quorate-trim".into()).spawn(move || keep_trimming(trim)) {
                 tracing::warn!("Cannot start the thread that returns free memory to the system: {error}");
@@ -129,13 +131,14 @@ mod glibc {
     }
 
     /// Trims all arenas whenever the process has grown by a sixteenth of the budget.
-    fn keep_trimming(trim: MallocTrim) {
+    fn keep_trimming(trim: Option<MallocTrim>) {
         let mut lowest = usize::MAX;
         loop {
             thread::sleep(TRIM_INTERVAL);
             let (Some(now), Some(budget)) = (resident(), memory::budget()) else { continue };
+            memory::record_resident(now);
             lowest = lowest.min(now);
-            if now - lowest > budget / 16 {
+            if let Some(trim) = trim.filter(|_| now - lowest > budget / 16) {
                 trim(0);
                 lowest = resident().unwrap_or(now);
             }

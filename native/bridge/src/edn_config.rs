@@ -34,6 +34,8 @@ pub struct Settings {
     pub log_level: Option<LevelFilter>,
     /// The memory budget of the whole process, when the map gives one.
     pub native_memory_bytes: Option<u64>,
+    /// The limit from which that budget was derived, if it was.
+    pub memory_limit_bytes: Option<u64>,
     /// Which engine, with its own configuration.
     pub engine: Engine,
 }
@@ -78,6 +80,7 @@ pub fn read(text: &[u8]) -> Result<Settings, Failure> {
     let kind = fields.choice("engine", &kinds)?.unwrap_or(Kind::Node);
     let log_level = fields.log_level()?;
     let native_memory_bytes = fields.number("native-memory-bytes")?;
+    let memory_limit_bytes = fields.number("memory-limit-bytes")?;
     let engine = match kind {
         Kind::Node => Engine::Node(Box::new(read_node(&mut fields)?)),
         Kind::Group => {
@@ -97,7 +100,7 @@ pub fn read(text: &[u8]) -> Result<Settings, Failure> {
         }
     };
     fields.refuse_unknown()?;
-    Ok(Settings { log_level, native_memory_bytes, engine })
+    Ok(Settings { log_level, native_memory_bytes, memory_limit_bytes, engine })
 }
 
 /// Parses a log level. Fails with `Invalid`; `what` names the setting in the message.

@@ -20,6 +20,7 @@ pub fn start(
     log_lines::install(settings.log_level)?;
     if let Some(bytes) = settings.native_memory_bytes {
         memory::set_budget(bytes)?;
+        settings.memory_limit_bytes.into_iter().for_each(memory::set_limit);
         allocator::fit(bytes as usize);
     }
     match settings.engine {

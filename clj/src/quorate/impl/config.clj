@@ -370,7 +370,7 @@
     reducer       (assoc :machine-name "reducer")
     state-machine (assoc :machine-name "state machine")))
 
-(defn- for-node [{:keys [this-server transport tls clients] :as config}]
+(defn- for-node [{:keys [this-server transport tls clients], limit :quorate/memory-limit-bytes, :as config}]
   (cond-> (merge (machine-for-engine rows config)
                  (layout/for-engine config)
                  {:engine   :node
@@ -379,6 +379,7 @@
                   :data-dir (absolute (:log-directory config))})
     (= :user transport) (assoc :transport :host)
     (::either? config)  (assoc :transport :either)
+    limit               (assoc :memory-limit-bytes limit)
     tls                 (assoc :tls (update-vals tls absolute))
     clients             (assoc :clients (client-port/for-engine clients))))
 

@@ -71,10 +71,12 @@
                           (quot heap mib) (quot limit mib))})))
 
 (defn within-limit
-  "Adds a budget to the `:config` and its warning to the `:warnings`, unless there is a budget or no limit."
+  "Adds a budget to the `:config` and its warning to the `:warnings`, unless there is a budget or no limit. The
+  engine also gets the limit, so that it keeps the documented sizes of watches and scans for as long as they fit."
   [{:keys [config] :as configuration}]
   (if-let [limit (when-not (:native-memory-bytes (:tuning config)) (limit "/"))]
     (let [{:keys [bytes warning]} (budget limit (.maxMemory (Runtime/getRuntime)))]
-      (cond-> (assoc-in configuration [:config :tuning :native-memory-bytes] bytes)
+      (cond-> (update-in configuration [:config :tuning] assoc
+                         :native-memory-bytes bytes, :quorate/memory-limit-bytes limit)
         warning (update :warnings conj warning)))
     configuration))

@@ -3,6 +3,9 @@
 //! Every cache has a fixed ceiling in [`super::limits`]. A budget can only lower it: each kind of cache gets a fraction
 //! of what fixed tables leave as a pool, which all stores, groups and partitions share. The rest is left to requests in
 //! flight. The budget refuses no request, and has no influence on the effect of a command.
+//!
+//! A budget that nobody asked for must not cost a program what the manual promises it: how far back a watch can start,
+//! and how much may change during a scan. So with a [limit](set_limit), these borrow what the process leaves of it.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicIsize, AtomicUsize};
@@ -29,6 +32,15 @@ static POOLS: [Pool; 5] = [Pool::one_in(2), Pool::one_in(8), Pool::one_in(16), P
 /// 0 for none.
 static BUDGET: AtomicUsize = AtomicUsize::new(0);
 static ALLOCATED: AtomicIsize = AtomicIsize::new(0);
+/// 0 for none.
+static LIMIT: AtomicUsize = AtomicUsize::new(0);
+/// The bytes in use at which the process would come near that limit.
+static CEILING: AtomicUsize = AtomicUsize::new(0);
+
+/// What is kept free below the limit: several copies of the largest value, and the pages of the program's files.
+const HEADROOM_BYTES: usize = 96 << 20;
+/// The most that a consumer leaves unread. Far below the limits at which the queues refuse requests.
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// No storage engine gets less.
 const ENGINE_BYTES_MIN: usize = 1 << 20;
@@ -42,6 +54,24 @@ pub fn set_budget(bytes: u64) -> Result<(), Failure> {
     }
     BUDGET.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
     Ok(())
+}
+
+/// Says that the budget was derived from a limit of `bytes` for the whole process. See [`record_resident`].
+pub fn set_limit(bytes: u64) {
+    LIMIT.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
+}
+
+/// Lets the program report the `bytes` that count towards its limit, several times a second.
+pub fn record_resident(bytes: usize) {
+    if let limit @ 1.. = LIMIT.load(Relaxed) {
+        CEILING.store(allocated().saturating_add(limit).saturating_sub(bytes + HEADROOM_BYTES), Relaxed);
+    }
+}
+
+/// What the pools hold beyond their sizes, thanks to room below the limit.
+pub(crate) fn borrowed() -> usize {
+    let beyond = |pool: &Pool| pool.size().map_or(0, |size| pool.held.load(Relaxed).saturating_sub(size));
+    if LIMIT.load(Relaxed) == 0 { 0 } else { beyond(&POOLS[HISTORY]) + beyond(&POOLS[UNDO]) }
 }
 
 /// The budget, if there is one.
@@ -67,12 +97,22 @@ pub(crate) fn usable() -> Option<usize> {
 
 /// Whether half of that is in use, so that saving memory is worth some time.
 pub(crate) fn is_tight() -> bool {
-    usable().is_some_and(|usable| allocated() > FIXED_BYTES + usable / 2)
+    usable().is_some_and(|usable| allocated() > FIXED_BYTES + usable / 2 + borrowed())
 }
 
 /// Whether more than the budget is in use.
 pub(crate) fn is_exceeded() -> bool {
     budget().is_some_and(|budget| allocated() > budget)
+}
+
+/// What is left of the budget.
+pub(crate) fn unused() -> usize {
+    budget().map_or(usize::MAX, |budget| (budget + borrowed()).saturating_sub(allocated()))
+}
+
+/// The part of the budget for large responses that one consumer has yet to take.
+pub(crate) fn for_responses() -> usize {
+    usable().map_or(usize::MAX, |usable| RESPONSE_BYTES_MAX.min(usable / 16))
 }
 
 /// Whether a buffer that has grown to `bytes` should be freed instead of reused: every group has several.
@@ -124,6 +164,14 @@ impl<const POOL: usize> Claim<POOL> {
     /// How large the cache may be now: its fair share, or what the others leave if that is more.
     pub(crate) fn allowance(&self) -> usize {
         self.left_by_others().max(fair_share(POOL))
+    }
+
+    /// Its [allowance](Claim::allowance), or more while the process has room below its limit.
+    pub(crate) fn allowance_with_borrowing(&self) -> usize {
+        match CEILING.load(Relaxed) {
+            0 => self.allowance(),
+            ceiling => self.allowance().max(ceiling.saturating_add(self.bytes).saturating_sub(allocated())),
+        }
     }
 
     fn left_by_others(&self) -> usize {

@@ -74,6 +74,11 @@ impl Events {
         records < EVENTS_MAX / 2 && bytes < EVENTS_BYTES_MAX / 2
     }
 
+    /// Whether the host has polled everything.
+    pub fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
     /// Whether a watch event has been rejected since the last call.
     pub fn take_refused(&self) -> bool {
         self.refused.swap(false, Ordering::AcqRel)

@@ -27,7 +27,8 @@ use crate::node::start::Node;
 use crate::node::state::messages::Change;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Fate, Reply};
-use crate::node::state::requests::Effect;
+use crate::node::state::requests::{APPLICATION, Effect};
+use crate::node::state::unread::Consumer;
 use crate::node::tasks::tokens;
 use crate::partitions::recovery::Order;
 use crate::session::{Consistency, Kind, Op, Polled, Queue, Session};
@@ -36,6 +37,7 @@ use crate::session::{Consistency, Kind, Op, Polled, Queue, Session};
 struct NodeSession {
     node: Node,
     events: Arc<Events>,
+    consumer: Arc<Consumer>,
     watches: HostWatches,
     coordinator: Coordinator,
     past: PastExports,
@@ -57,6 +59,7 @@ fn open(
     let watches = HostWatches::new(events.clone(), node.core().clone());
     let coordinator = node.coordinator(events.clone());
     Ok(Arc::new(NodeSession {
+        consumer: node.core().reads.consumers.register(APPLICATION),
         node,
         watches,
         coordinator,
@@ -208,6 +211,9 @@ impl Session for NodeSession {
 impl NodeSession {
     fn poll_events(&self, out: &mut [u8], wait: Duration) -> Polled {
         let polled = self.events.poll(out, wait);
+        if let Polled::Bytes(bytes) = polled {
+            self.consumer.consumed(bytes, || self.events.is_empty());
+        }
         if self.events.take_refused()
             && let Some(kv) = &self.node.core().reader
         {

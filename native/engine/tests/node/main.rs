@@ -5,6 +5,7 @@
 mod support;
 
 mod asks;
+mod budget;
 mod carried;
 mod catching_up;
 mod client_rights;
@@ -38,6 +39,7 @@ mod memory;
 mod migration;
 mod moves;
 mod ordering;
+mod out_of_service;
 mod partitions;
 mod public;
 mod read_replicas;

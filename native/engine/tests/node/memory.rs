@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use quorate_engine::datadir::bytes_in;
-use quorate_engine::kv::op::{GetAnswer, Read, Txn, WalkAnswer};
-use quorate_engine::kv::{KvMachine, KvReader};
+use quorate_engine::kv::op::{Event, GetAnswer, Read, Txn, WalkAnswer};
+use quorate_engine::kv::{KvMachine, KvReader, WatchSink};
 use quorate_engine::machine::{Committed, StateMachine};
 use quorate_engine::{Code, CommandId, memory};
 
@@ -227,18 +229,57 @@ fn a_store_with_large_values_in_sled_is_rewritten_when_it_opens() {
     }
 }
 
-/// A budget applies to the whole process, so the test starts one of its own.
-#[test]
-fn under_a_budget_a_walk_keeps_changed_values_on_disk() {
+/// Sets the smallest budget. That applies to the whole process, so at first this runs the test `name` in one of its
+/// own, and returns false.
+pub fn has_budget(name: &str) -> bool {
     const CHILD: &str = "QUORATE_TEST_HAS_BUDGET";
     if std::env::var_os(CHILD).is_none() {
-        let name = "memory::under_a_budget_a_walk_keeps_changed_values_on_disk";
         let child = Command::new(std::env::current_exe().unwrap()).args(["--exact", name]).env(CHILD, "1").output();
         let text = String::from_utf8_lossy(&child.unwrap().stdout).into_owned();
-        return assert!(text.contains("1 passed"), "{text}");
+        assert!(text.contains("1 passed"), "{text}");
+        return false;
+    }
+    memory::set_budget(memory::BUDGET_BYTES_MIN).unwrap();
+    true
+}
+
+/// Notes whether a watch has missed changes.
+#[derive(Default)]
+struct Gap(AtomicBool);
+
+impl WatchSink for Gap {
+    fn event(&self, event: Vec<u8>) -> bool {
+        let missed = matches!(Event::decode(event.into()).unwrap(), Event::Compacted { .. });
+        self.0.fetch_or(missed, Ordering::Relaxed);
+        true
+    }
+}
+
+#[test]
+fn a_derived_budget_shortens_the_history_of_watches_only_near_the_limit() {
+    if !has_budget("memory::a_derived_budget_shortens_the_history_of_watches_only_near_the_limit") {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = Store::open(dir.path(), BTreeMap::new());
+    let mut loses_changes = |resident_mib: usize| {
+        memory::record_resident(resident_mib << 20);
+        let (first, gap) = (store.reader.revision() + 1, Arc::new(Gap::default()));
+        (0..10).for_each(|_| store.write("k", Some(1_000_000)));
+        store.reader.watch(first, true, b"k", gap.clone()).unwrap();
+        gap.0.load(Ordering::Relaxed)
+    };
+    assert!(loses_changes(200), "the budget was asked for");
+    memory::set_limit(384 * MIB);
+    assert_eq!([200, 380, 200].map(loses_changes), [false, true, false]);
+}
+
+#[test]
+fn under_a_budget_a_walk_keeps_changed_values_on_disk() {
+    if !has_budget("memory::under_a_budget_a_walk_keeps_changed_values_on_disk") {
+        return;
     }
     assert_eq!(memory::set_budget(memory::BUDGET_BYTES_MIN - 1).unwrap_err().code, Code::Invalid);
-    memory::set_budget(memory::BUDGET_BYTES_MIN).unwrap();
     // With the budget used up, a walk that held these values would fail.
     memory::record(2 * memory::BUDGET_BYTES_MIN as isize);
     let dir = tempfile::tempdir().unwrap();

@@ -3,6 +3,7 @@
   (:require [clojure.java.io :as io]
             [clojure.test :refer [are deftest is]]
             [quorate.clusters :as clusters]
+            [quorate.impl.config :as node-config]
             [quorate.kv :as kv]
             [quorate.ring.config :as config]
             [quorate.ring.memory :as memory]))
@@ -55,6 +56,14 @@
       (is (< (bit-shift-left 1 38) (derived {})))
       (are [bytes text] (= bytes (derived {"QUORATE_NATIVE_MEMORY_BYTES" text}))
         (* 128 mib) "134217728", (* 128 mib) "128MiB", (* 2048 mib) "2Gi", (* 100 mib) "102400 kib"))))
+
+(deftest only-a-derived-budget-comes-with-its-limit
+  (with-redefs [memory/limit (constantly (* 512 mib))]
+    (are [limit env] (= limit (-> {:config (config/from-env env)} memory/within-limit :config :tuning
+                                  (assoc :this-server "a", :servers ["a"], :machine :kv)
+                                  node-config/checked node-config/for-engine :memory-limit-bytes))
+      (* 512 mib) {}
+      nil         {"QUORATE_NATIVE_MEMORY_BYTES" "128MiB"})))
 
 (deftest a-budget-that-cannot-work-is-refused
   (doseq [text ["95MiB" "512MB" "1.5GiB" "-1" "MiB" "999999999999TiB"]]

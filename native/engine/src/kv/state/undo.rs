@@ -81,7 +81,7 @@ impl UndoLog {
     /// Fails if the log is too large for the budget. As long as that has room anywhere, a walk may use it.
     fn account(&mut self) -> Result<(), Failure> {
         self.claim.hold(self.held());
-        if self.held() <= self.claim.allowance() || !memory::is_exceeded() {
+        if self.held() <= self.claim.allowance_with_borrowing() || !memory::is_exceeded() {
             return Ok(());
         }
         let message = "More keys changed while the store was being read than fit into the native memory budget. Try \

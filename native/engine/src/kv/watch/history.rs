@@ -97,7 +97,7 @@ impl History {
     /// Drops what exceeds the limits or the memory budget. A revision that lost one change is hidden completely:
     /// `oldest` moves past it.
     pub fn evict(&mut self) {
-        let bytes_max = self.bytes_max.min(self.claim.allowance());
+        let bytes_max = self.bytes_max.min(self.claim.allowance_with_borrowing());
         while self.changes.len() > self.changes_max || self.bytes > bytes_max {
             let Some(front) = self.changes.pop_front() else { break };
             self.oldest = front.revision + 1;

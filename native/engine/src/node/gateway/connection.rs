@@ -52,6 +52,7 @@ pub async fn serve(
     outbound: &mut Outbound,
 ) -> Result<Infallible, Failure> {
     let outbox = Outbox::new(gateway.responses.share(CLIENT_RESPONSE_BYTES_MAX), &gateway.outboxes);
+    let consumer = caller.target.reads.consumers.register(caller.id);
     let reads = Reads::new(gateway, caller, outbox.clone());
     let mut connection = Connection::new(gateway, caller, &outbox, &reads);
     let (mut heartbeat, mut leadership) = (gateway.heartbeat.subscribe(), caller.target.leadership.subscribe());
@@ -63,7 +64,7 @@ pub async fn serve(
         let mut requests = Vec::new();
         tokio::select! {
             biased;
-            flushed = outbound.flush(), if outbound.unflushed() => flushed.map(|()| outbox.sent())?,
+            flushed = outbound.flush(), if outbound.unflushed() => flushed.map(|()| outbox.sent(&consumer))?,
             _ = heartbeat.changed() => connection.check_health(inbound)?,
             _ = leadership.changed() => connection.heartbeat_due = true,
             Some(()) = connection.work.next() => {}

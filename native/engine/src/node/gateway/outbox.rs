@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use super::budget::Share;
 use super::users::Users;
 use crate::kv::op::Event;
+use crate::node::state::unread::Consumer;
 use crate::protocol::Response;
 
 /// What a queued event costs in addition to its bytes.
@@ -131,9 +132,10 @@ impl Outbox {
     }
 
     /// All that was taken has been written to the socket.
-    pub fn sent(&self) {
+    pub fn sent(&self, consumer: &Consumer) {
         let mut state = self.state.lock();
         let bytes = mem::take(&mut state.sending);
         state.share.release(bytes);
+        consumer.consumed(bytes, || state.responses.is_empty());
     }
 }

@@ -25,6 +25,7 @@ use crate::node::state::messages::decode;
 use crate::node::state::problems::Problem;
 use crate::node::state::read_queue::{Then, Waiting};
 use crate::node::state::requests::APPLICATION;
+use crate::node::state::unread;
 use crate::node::tasks::partition_service::{self, Reading, Request};
 use crate::node::tasks::reads;
 use crate::partitions::map::user;
@@ -124,6 +125,7 @@ async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question:
     let answer = async {
         core.check_layout()?;
         core.problems.of(Problem::TakenOut).filter(|_| consistency != Consistency::Local).map_or(Ok(()), Err)?;
+        let mut charge = None;
         loop {
             let routes = &links.routes();
             let context = ReadContext { core: &core, links, routes, ticket, consistency, deadline };
@@ -134,6 +136,17 @@ async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question:
             match outcome {
                 Err(failure) if failure.code == Code::Moved => context.newer_routes().await?,
                 Err(Failure { code: Code::Busy, message }) => return Err(Failure::new(Code::Unavailable, message)),
+                Ok(response) if unread::is_large(&response) => {
+                    let repeatable = matches!(&question, Question::Read(operation) if unread::is_repeatable(operation));
+                    let consumer = core.requests.user(ticket).and_then(|user| core.reads.consumers.of(user));
+                    let Some(consumer) = consumer.filter(|_| repeatable) else { return Ok(response) };
+                    let bytes = response.len();
+                    if let Some(charge) = charge.take().or_else(|| consumer.try_charge(bytes)) {
+                        return Ok(consumer.attach(charge, response));
+                    }
+                    drop(response);
+                    charge = Some(consumer.charge(bytes, deadline).await?);
+                }
                 outcome => return outcome,
             }
         }

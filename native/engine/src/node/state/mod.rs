@@ -33,5 +33,6 @@ pub mod result_cache;
 pub mod routed_watches;
 pub mod space;
 pub mod split_report;
+pub mod unread;
 pub mod view;
 pub mod write_budget;

@@ -12,6 +12,7 @@ use crate::kv::Counting;
 use crate::kv::op::{Read, open_envelope};
 use crate::node::state::lease::LeaderLease;
 use crate::node::state::read_lanes::{Lane, ReadLanes};
+use crate::node::state::unread::{Charge, Consumers};
 use crate::session::Consistency;
 
 /// What to do after the barrier.
@@ -52,8 +53,11 @@ pub type Asker = oneshot::Sender<Result<u64, Failure>>;
 pub struct ReadQueue {
     waiting: Mutex<Vec<Waiting>>,
     bell: Notify,
-    /// The input of the reading thread. A count that has begun comes with its progress.
-    pub lanes: ReadLanes<(Waiting, Option<Counting>)>,
+    /// The input of the reading thread. A count that has begun comes with its progress, and a read that is
+    /// repeated with the room for its response.
+    pub lanes: ReadLanes<(Waiting, Option<Counting>, Option<Charge>)>,
+    /// Those who take the responses.
+    pub consumers: Consumers,
     /// Reads that ran into the first split.
     moved: Mutex<Vec<Waiting>>,
     has_moved: Notify,
@@ -145,7 +149,7 @@ impl ReadQueue {
     /// Passes `read` of `user` to the reading thread, which answers it. Fails with `Overloaded`, `Closed`.
     pub fn hand_over(&self, user: u64, read: Waiting) -> Result<(), Failure> {
         let counts = Read::is_count(open_envelope(read.then.body()).1);
-        self.lanes.push(Lane { user, counts }, (read, None))
+        self.lanes.push(Lane { user, counts }, (read, None, None))
     }
 
     /// Ends the reading thread; callers that wait for a round get `Closed`.

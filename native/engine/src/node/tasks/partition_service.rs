@@ -24,7 +24,7 @@ use crate::node::state::pending::Reply;
 use crate::node::state::problems::Problem;
 use crate::node::state::read_queue::Then;
 use crate::node::state::requests::{APPLICATION, Effect};
-use crate::node::state::result_cache;
+use crate::node::state::{result_cache, unread};
 use crate::node::tasks::{client_commands, reads, snapshot_export, split_service, staging};
 use crate::partitions::map::{CONTROL_NODE, Control};
 use crate::partitions::{Layout, ROOT_GROUP, group_name};
@@ -243,7 +243,10 @@ pub async fn read(replica: &Arc<Core>, user: u64, reading: Reading) -> Outcome {
     let ticket =
         replica.requests.open_for(user, Duration::from_millis(reading.within_ms.into()), reply, Effect::None)?;
     reads::submit(replica, ticket, consistency, Then::Read(reading.operation));
-    encode(&(run, answer.await.map_err(|_| Failure::closed())??))
+    let answer = answer.await.map_err(|_| Failure::closed())??;
+    let encoded = encode(&(run, &answer))?;
+    // It counts as unread until it has been passed on.
+    Ok(if unread::is_large(&answer) { unread::holding(encoded, answer) } else { encoded })
 }
 
 /// The failure of a walk whose replica is gone.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use super::{RETRY, reroute};
@@ -11,7 +12,9 @@ use crate::base::error::{Code, Failure};
 use crate::kv::op::{Read, open_envelope};
 use crate::kv::{Counting, KvReader};
 use crate::node::core::Core;
-use crate::node::state::read_queue::Then;
+use crate::node::state::read_lanes::Lane;
+use crate::node::state::read_queue::{Then, Waiting};
+use crate::node::state::unread::{self, Charge};
 use crate::runtime::delays::Stage;
 use crate::runtime::worker::{Worker, pause};
 
@@ -23,7 +26,7 @@ pub fn spawn_reader(core: &Arc<Core>, reader: KvReader) -> Result<Worker, Failur
 
 async fn serve(core: Arc<Core>, reader: KvReader) {
     let mut started = false;
-    while let Some((lane, (one, mut counting))) = core.reads.lanes.next().await {
+    while let Some((lane, (one, mut counting, charge))) = core.reads.lanes.next().await {
         let (ticket, operation) = (one.ticket, one.then.body());
         // Requests that were answered meanwhile (timed out, closed) need no disk access.
         if core.requests.deadline(ticket).is_none() {
@@ -47,11 +50,43 @@ async fn serve(core: Arc<Core>, reader: KvReader) {
             pause(RETRY).await;
         };
         match (outcome.transpose(), &one.then) {
-            (None, _) => core.reads.lanes.put_back(lane, (one, counting)),
+            (None, _) => core.reads.lanes.put_back(lane, (one, counting, None)),
             (Some(Err(Failure { code: Code::Moved, .. })), Then::Unrouted(_)) => reroute(&core, one),
+            (Some(Ok(response)), _) if unread::is_large(&response) => {
+                answer_large(&core, lane, one, response.into(), charge);
+            }
             (Some(outcome), _) => core.answer(ticket, outcome.map(Bytes::from)),
         }
     }
+}
+
+/// Answers `one` if its consumer has room for `response`. Otherwise it returns to its `lane` once there is.
+fn answer_large(core: &Arc<Core>, lane: Lane, one: Waiting, response: Bytes, charge: Option<Charge>) {
+    let (ticket, bytes) = (one.ticket, response.len());
+    let consumer = match &one.then {
+        // The server keeps what it reads for itself.
+        then if lane.user == 0 || !unread::is_repeatable(then.body()) => None,
+        Then::Unrouted(_) => core.reads.consumers.of(lane.user),
+        _ => Some(core.reads.consumers.relay(lane.user)),
+    };
+    let (Some(consumer), Some(runtime), Some(deadline)) =
+        (consumer, core.shutdown.runtime.get(), core.requests.deadline(ticket))
+    else {
+        return core.answer(ticket, Ok(response));
+    };
+    if let Some(charge) = charge.or_else(|| consumer.try_charge(bytes)) {
+        return core.answer(ticket, Ok(consumer.attach(charge, response)));
+    }
+    // A group's runtime outlives it.
+    let core = Arc::downgrade(core);
+    let waiting = async move {
+        let charge = consumer.charge(bytes, deadline).await;
+        let Some(core) = core.upgrade() else { return };
+        if let Err(failure) = charge.and_then(|charge| core.reads.lanes.push(lane, (one, None, Some(charge)))) {
+            core.answer(ticket, Err(failure));
+        }
+    };
+    runtime.spawn(waiting.boxed());
 }
 
 /// One step of a count. `None` if it needs more, or has to wait for the counts of other users.

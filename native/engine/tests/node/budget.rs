@@ -1,0 +1,122 @@
+//! What a memory budget bounds, and what it must not take away.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use quorate_engine::codec::Reader;
+use quorate_engine::kv::op::{Read, Txn};
+use quorate_engine::limits::FRAME_BYTES_MAX;
+use quorate_engine::partitions::Layout;
+use quorate_engine::protocol::{self, Hello, Query, Request, Response, Welcome};
+use quorate_engine::session::{Consistency, Kind, Polled, Queue, Session};
+use quorate_engine::{Code, NodeConfig, memory, node};
+use tokio::time::Instant;
+
+use crate::clients::support::{LAYOUTS, LONG, TOKEN, run};
+use crate::memory::has_budget;
+use crate::support::fleet::{client_address, pause};
+use crate::support::network::APP;
+
+/// Two of these fit into a consumer's share of the smallest budget.
+const VALUE_BYTES: usize = 1_000_000;
+const READS: usize = 12;
+
+fn get() -> Bytes {
+    Read::Get { key: "large".into() }.encode().into()
+}
+
+fn put() -> Txn {
+    Txn::put("large", vec![7; VALUE_BYTES])
+}
+
+/// The status and the size of each completion that is waiting now.
+fn completions(session: &dyn Session, out: &mut [u8]) -> Vec<(u8, usize)> {
+    let Polled::Bytes(bytes) = session.poll(Queue::Events, out, 0, LONG) else { panic!("no records") };
+    let (mut records, mut found) = (Reader::new(Bytes::copy_from_slice(&out[..bytes])), Vec::new());
+    while records.remaining() > 0 {
+        let mut record = Reader::new(records.bytes().unwrap());
+        if record.u8().unwrap() == 1 {
+            record.u64().unwrap();
+            found.push((record.u8().unwrap(), record.remaining()));
+        }
+    }
+    found
+}
+
+#[test]
+fn large_responses_wait_until_the_host_has_taken_the_earlier_ones() {
+    if !has_budget("budget::large_responses_wait_until_the_host_has_taken_the_earlier_ones") {
+        return;
+    }
+    for partitions in [None, Some(Layout { replicas: 1, borders: Vec::new(), everywhere: Vec::new() })] {
+        let (root, mut out) = (tempfile::tempdir().unwrap(), vec![0; 2 * READS * VALUE_BYTES]);
+        let servers = [("a".into(), crate::support::free_address())].into();
+        let config = NodeConfig { partitions, log_bytes: 8 << 20, ..NodeConfig::new("a", servers, root.path()) };
+        let session: Arc<dyn Session> = node::start(config).unwrap();
+        session.submit(Kind::Command, put().encode().unwrap().into(), LONG).unwrap();
+        while completions(&*session, &mut out).is_empty() {}
+        let read = || session.submit(Kind::Read, [&[0], &get()[..]].concat().into(), LONG).unwrap();
+        let mut waiting = (0..READS).map(|_| read()).count();
+        // Time in which they would all be read.
+        std::thread::sleep(Duration::from_millis(500));
+        while waiting > 0 {
+            let taken = completions(&*session, &mut out);
+            assert!(taken.len() <= 4 && taken.iter().all(|one| one.0 == 0 && one.1 > VALUE_BYTES), "{taken:?}");
+            waiting -= taken.len();
+        }
+        // A close answers those that wait.
+        let mut waiting = (0..READS).map(|_| read()).count();
+        std::thread::sleep(Duration::from_millis(100));
+        session.close();
+        while waiting > 0 {
+            waiting -= completions(&*session, &mut out).len();
+        }
+    }
+}
+
+#[test]
+fn a_client_that_reads_nothing_gets_few_large_responses_and_holds_up_no_other() {
+    if !has_budget("budget::a_client_that_reads_nothing_gets_few_large_responses_and_holds_up_no_other") {
+        return;
+    }
+    // With the budget used up, all consumers together get no more than one.
+    memory::record(memory::BUDGET_BYTES_MIN as isize);
+    for layout in LAYOUTS {
+        run(layout, async |fleet| {
+            fleet.write(put()).await;
+            let client = fleet.connect(&["a"]).await;
+            let connection = fleet.network.wire(APP).connect(&client_address("a")).await.unwrap();
+            let (mut inbound, mut outbound) = protocol::open(connection, FRAME_BYTES_MAX);
+            let (name, token) = (APP.into(), Some(TOKEN.into()));
+            outbound.push(&Hello { name, token, nonce: [1; 16], group: None, hosted: false, cluster: None }).unwrap();
+            outbound.flush().await.unwrap();
+            inbound.next::<Welcome>().await.unwrap();
+            for id in 0..READS as u64 {
+                let query = Query { id, consistency: 0, timeout_ms: 2_000, barrier: false, body: get() };
+                outbound.push(&Request::Read(query)).unwrap();
+            }
+            outbound.flush().await.unwrap();
+            pause(100).await;
+
+            let begun = Instant::now();
+            let answers = join_all((0..READS).map(|_| client.read(Consistency::Linearizable, get(), LONG))).await;
+            assert!(answers.into_iter().all(|answer| answer.unwrap().len() > VALUE_BYTES));
+            assert!(begun.elapsed() < Duration::from_millis(1_800), "{:?}", begun.elapsed());
+
+            outbound.push(&Request::Ping).unwrap();
+            outbound.flush().await.unwrap();
+            tokio::time::sleep_until(begun + Duration::from_secs(2)).await;
+            let mut outcomes = Vec::new();
+            while outcomes.len() < READS {
+                if let Response::Read(_, outcome) = inbound.next().await.unwrap() {
+                    outcomes.push(outcome.unwrap());
+                }
+            }
+            let late = Vec::from_iter(outcomes.into_iter().filter_map(Result::err));
+            assert!((READS - 5..READS).contains(&late.len()), "{late:?}");
+            assert!(late.iter().all(|one| one.code == Code::Unavailable && one.message.contains("not consumed")));
+        });
+    }
+}
