@@ -356,7 +356,7 @@
       :disk                                 {:free-bytes :total-bytes} of the data directory's file system
       :certificates                         with TLS: [{:kind :file :expires-ms :expiring} ...]
       :last-backup-ms                       when the cluster's last backup was taken, if it has one
-      :history                              with :history-retention-ms: {:oldest-revision :oldest-ms}
+      :history                              with :history-retention-ms: {:oldest-revision :oldest-ms :exportable}
       :last-problems                        recent values of :problem, [{:problem :ms-ago} ...]
       :last-error                           {:where :message :at} of the last error in one of your functions, if any
       :warning                              present once a :state-machine without :state-hash has thrown: replicas may

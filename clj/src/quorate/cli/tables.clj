@@ -175,10 +175,10 @@
           [(str "\n" (or advice "The cluster survives the loss of any one zone."))]))
 
 (defn- history-lines [members]
-  (for [{:keys [name], {{:keys [oldest-revision oldest-ms]} :history} :status} members
+  (for [{:keys [name], {{:keys [oldest-revision oldest-ms exportable]} :history} :status} members
         :when oldest-ms]
     (str "History on " (safe-line name) ": since revision " oldest-revision ", "
-         (time-and-age (+ (long oldest-ms) 999)) ".")))
+         (time-and-age (+ (long oldest-ms) 999)) (when (false? exportable) ", but no room to export it") ".")))
 
 (defn cluster
   "[[members]], and the zones, partitions, unconfigured logs, history and last backup if there are any."

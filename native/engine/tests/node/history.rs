@@ -290,6 +290,30 @@ fn a_disk_without_room_for_an_export_costs_the_oldest_history_first() {
 }
 
 #[test]
+fn a_history_that_could_not_be_exported_is_reported_before_anyone_tries() {
+    simulate(async {
+        let (root, free) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(1 << 40)));
+        let disk = Arc::new(HookedDisk(Free(free.clone())));
+        let node = start_inline(root.path(), disk.clone()).await;
+        node.write(Txn::put("large", vec![7; 1_000_000]).encode().unwrap().into(), LONG).await.unwrap();
+        // Changes that have yet to reach the storage would count against the free space.
+        node.close_inline().await;
+        drop(node);
+        let node = start_inline(root.path(), disk).await;
+        for (bytes, fits) in [(1 << 40, true), (1 << 20, false), (1 << 40, true)] {
+            free.store(bytes, Ordering::Relaxed);
+            pass(10).await;
+            let (status, problem) = (node.status(), node.report().problem);
+            assert_eq!(oldest(&node), Some(0));
+            assert!(status.contains(&format!(":exportable {fits}}}")), "{status}");
+            assert!(node.metrics().contains(&format!("\nquorate_history_exportable {}\n", u8::from(fits))));
+            assert_eq!(problem.map(|text| text.contains("needs about 2 MiB")), (!fits).then_some(true), "{status}");
+        }
+        node.close_inline().await;
+    });
+}
+
+#[test]
 fn the_history_of_a_server_that_caught_up_from_a_snapshot_begins_there() {
     fleet::run(async |fleet| {
         fleet.tune = |config| config.history_retention_ms = if config.name == "c" { HOUR_MS } else { 0 };

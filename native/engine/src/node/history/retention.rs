@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::base::error::Failure;
+use crate::base::error::{Code, Failure};
 use crate::node::apply::history::Source;
 use crate::node::core::Core;
 use crate::node::history::log::{Base, RetainedLog};
+use crate::node::state::problems::Problem;
 use crate::raft_types::LogId;
 use crate::runtime::aligned;
 use crate::runtime::chance::wall_ms;
@@ -32,6 +33,11 @@ pub fn spare_bytes(core: &Core) -> u64 {
     // Without a reserve, the server is never short.
     let spare = core.space.spare_bytes().min(core.space.free_bytes().unwrap_or(u64::MAX));
     spare.saturating_sub((core.space.reserve_bytes() / 4).min(MARGIN_BYTES_MAX))
+}
+
+/// The size of an export's temporary copy of so many `bytes` of data.
+fn copy_bytes(bytes: u64) -> u64 {
+    bytes + bytes / 4
 }
 
 /// Why a node keeps no history.
@@ -87,13 +93,32 @@ impl Retention {
         }
         if !timed || partitioned {
             *core.diagnostics.history.lock() = None;
+            core.problems.clear(Problem::Export);
             return Ok(());
         }
         self.survey(core).await?;
         if obstacle.is_none() {
             self.advance(core).await?;
         }
+        self.check_export(core);
         Ok(())
+    }
+
+    /// Reports, before anyone needs it, that an export of the latest state would not fit.
+    fn check_export(&self, core: &Core) {
+        // Temporary files say nothing about the room that an export would find.
+        let Some(latest) = core.space.assessment().filter(|latest| !latest.sample.compacting) else { return };
+        let own_bytes = core.applier.progress.borrow().data_bytes.unwrap_or(latest.sample.data_bytes);
+        let copy = copy_bytes(own_bytes.max(self.bases.last().map_or(0, |base| base.bytes)));
+        if spare_bytes(core) > copy || core.reader.is_none() {
+            return core.problems.clear(Problem::Export);
+        }
+        let message = format!(
+            "This server could not undo a wrong delete: an export of its history needs about {} MiB of disk space \
+             beyond the reserve. Enlarge the volume, or delete data.",
+            copy.div_ceil(1 << 20).max(1)
+        );
+        core.problems.update(Problem::Export, Failure::new(Code::NoSpace, message));
     }
 
     /// Drops the history for `obstacle`, or without one starts to keep it again.
@@ -175,7 +200,7 @@ impl Retention {
         if core.applier.progress.borrow().next_log_index.saturating_sub(first.next) > ENTRIES_MAX {
             return Some("its log has too many entries to index in memory");
         }
-        let copy = kept.iter().map(|base| base.bytes + base.bytes / 4).max().unwrap_or(0);
+        let copy = kept.iter().map(|base| copy_bytes(base.bytes)).max().unwrap_or(0);
         let tight = spare_bytes(core) <= copy && self.unsettled.is_none_or(|at| at.elapsed() >= SETTLE);
         tight.then_some("the disk is filling up. Enlarge the volume, or retain less")
     }

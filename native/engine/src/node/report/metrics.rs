@@ -96,6 +96,8 @@ fn history(core: &Core, out: &mut String) {
     let (revision, seconds) = (oldest.revision as f64, oldest.time_ms.div_ceil(1000) as f64);
     gauge(out, "quorate_history_oldest_revision", "The oldest revision in this server's history.", revision);
     gauge(out, "quorate_history_oldest_timestamp_seconds", "The oldest time in this server's history.", seconds);
+    let exportable = f64::from(!core.problems.has(Problem::Export));
+    gauge(out, "quorate_history_exportable", "0 if the disk has no room for an export of that history.", exportable);
 }
 
 fn stalls(core: &Core, out: &mut String) {
@@ -146,7 +148,7 @@ fn native_memory(out: &mut String) {
     if let bytes @ 1.. = memory::allocated() {
         gauge(out, "quorate_native_memory_bytes", "Memory that the engine uses in this process.", bytes as f64);
     }
-    if let Some(bytes) = memory::budget() {
+    if let Some(bytes) = memory::budget().map(|budget| budget + memory::borrowed()) {
         gauge(out, "quorate_native_memory_budget_bytes", "The engine's memory budget in this process.", bytes as f64);
     }
 }

@@ -19,6 +19,7 @@ use crate::node::core::Core;
 use crate::node::report::usage::usage;
 use crate::node::report::{partitions, splits};
 use crate::node::state::observer::{LeaderEvent, Role};
+use crate::node::state::problems::Problem;
 use crate::node::state::view::Leader;
 use crate::node::tasks::bootstrap::short;
 use crate::node::tasks::{foreign, last_backup, quorum, resources, transfers, watchdog, zones};
@@ -104,6 +105,7 @@ pub fn status(core: &Core) -> Status {
         certificates: certificates(core),
         last_backup_ms: last_backup::time_ms(core),
         history,
+        history_exportable: !core.problems.has(Problem::Export),
     };
     add_consensus(core, &mut status);
     status

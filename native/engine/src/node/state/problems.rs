@@ -58,6 +58,8 @@ pub enum Problem {
     Room,
     /// This server has reached its disk reserve or its quota.
     Space,
+    /// The history is retained, but an export of it would not fit on the disk.
+    Export,
 }
 
 #[derive(Default)]

@@ -130,10 +130,8 @@ fn health(edn: Edn, status: &Status) -> Edn {
         .when(!status.certificates.is_empty(), |edn| edn.maps("certificates", certificates))
         .with(status.last_backup_ms, |edn, time_ms| edn.raw("last-backup-ms", time_ms))
         .with(status.history, |edn, oldest| {
-            edn.raw(
-                "history",
-                Edn::map().raw("oldest-revision", oldest.revision).raw("oldest-ms", oldest.time_ms).end(),
-            )
+            let history = Edn::map().raw("oldest-revision", oldest.revision).raw("oldest-ms", oldest.time_ms);
+            edn.raw("history", history.raw("exportable", status.history_exportable).end())
         })
 }
 

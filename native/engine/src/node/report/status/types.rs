@@ -121,6 +121,8 @@ pub struct Status {
     pub last_backup_ms: Option<u64>,
     /// How far back its history reaches, if it has a retention time.
     pub history: Option<OldestState>,
+    /// False if the disk has no room for an export of that history.
+    pub history_exportable: bool,
 }
 
 /// A node's client port.

@@ -187,5 +187,6 @@ fn full() -> Status {
         certificates: vec![CertificateStatus { kind: "leaf", file: "c.pem".into(), expires_ms: 49, expiring: true }],
         last_backup_ms: None,
         history: None,
+        history_exportable: true,
     }
 }
