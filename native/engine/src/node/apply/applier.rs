@@ -340,8 +340,8 @@ impl Applier {
         true
     }
 
-    /// A snapshot for a starting core would wait behind the entries that have no room, and so would the last resort that
-    /// can make some.
+    /// A snapshot for a starting core would wait behind the entries that have no room, and so would the last resort
+    /// that can make some.
     fn refuse_to_cover(&self) {
         if self.shared.covering.load(Ordering::Acquire)
             && let Some(lack) = self.shared.problems.of(Problem::Room)

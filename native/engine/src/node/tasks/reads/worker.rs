@@ -15,6 +15,8 @@ use crate::node::core::Core;
 use crate::node::state::read_lanes::Lane;
 use crate::node::state::read_queue::{Then, Waiting};
 use crate::node::state::unread::{self, Charge};
+use crate::node::tasks::reclaiming::fetch;
+use crate::runtime::chance::is_inline;
 use crate::runtime::delays::Stage;
 use crate::runtime::worker::{Worker, pause};
 
@@ -101,12 +103,13 @@ fn count(reader: &KvReader, operation: &[u8], counting: &mut Option<Counting>) -
     reader.continue_count(counting)
 }
 
-/// Whether the store has caught up with the snapshot on disk, and any restore or recovery is complete. Until then it
-/// may look empty, or show revisions of the former cluster.
+/// Whether the store has caught up with the snapshot on disk, and any restore, recovery or fetch is complete. Until
+/// then it may look empty, or show revisions of the former cluster.
 fn has_started(core: &Core) -> bool {
     let progress = *core.applier.progress.borrow();
     progress.snapshot_log_id.is_none_or(|snapshot| snapshot.index < progress.next_log_index)
         && core.data.lock().recovery().is_none()
+        && (is_inline() || !fetch::is_marked(core))
 }
 
 fn still_loading() -> Failure {
