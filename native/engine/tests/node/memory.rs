@@ -280,13 +280,34 @@ fn under_a_budget_a_walk_keeps_changed_values_on_disk() {
         return;
     }
     assert_eq!(memory::set_budget(memory::BUDGET_BYTES_MIN - 1).unwrap_err().code, Code::Invalid);
-    // With the budget used up, a walk that held these values would fail.
     memory::record(2 * memory::BUDGET_BYTES_MIN as isize);
     let dir = tempfile::tempdir().unwrap();
     let mut store = Store::open(dir.path(), BTreeMap::new());
     (0..40).for_each(|n| store.write(format!("k{n:02}"), Some(300_000)));
     let (before, walks) = (store.expected.clone(), [false, true].map(|order| begin_walk(&store.reader, order)));
     (0..50).for_each(|n| store.write(format!("k{n:02}"), (n % 10 == 0).then_some(8)));
+    walks.into_iter().for_each(|walk| assert!(rest_of(&store.reader, walk) == before));
+    store.check();
+}
+
+/// The keys alone exceeded the walk's share, so no snapshot or backup could finish while the writes went on.
+#[test]
+fn under_an_exhausted_budget_a_walk_survives_changes_to_many_keys() {
+    if !has_budget("memory::under_an_exhausted_budget_a_walk_survives_changes_to_many_keys") {
+        return;
+    }
+    memory::record(2 * memory::BUDGET_BYTES_MIN as isize);
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = Store::open(dir.path(), BTreeMap::new());
+    // Long keys, so that a few thousand are enough. Each round has another size for a key, or none.
+    let change = |store: &mut Store, round: usize| {
+        for n in (0..2_000).map(|n| n * 7 % 2_000) {
+            store.write(format!("k{n:04}{}", "-".repeat(2_000)), [None, Some(8), Some(200)][(n + round) % 3]);
+        }
+    };
+    change(&mut store, 0);
+    let (before, walks) = (store.expected.clone(), [false, true].map(|order| begin_walk(&store.reader, order)));
+    (1..5).for_each(|round| change(&mut store, round));
     walks.into_iter().for_each(|walk| assert!(rest_of(&store.reader, walk) == before));
     store.check();
 }

@@ -14,4 +14,5 @@ pub mod merged;
 pub mod shared;
 pub mod slots;
 pub mod undo;
+mod undo_file;
 pub mod walk;

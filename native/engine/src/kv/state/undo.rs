@@ -1,15 +1,14 @@
 //! Undo logs for walks over the store ([`crate::kv::state::walk`]): from the start of a walk, each apply records the previous
-//! value of a key at its first change, unless the walk has already passed the key. Values that do not fit into the
-//! memory budget go to a temporary file.
+//! value of a key at its first change, unless the walk has already passed the key. What does not fit into the
+//! memory budget goes to a temporary file: first large values, then whole records.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::{io, mem};
 
 use parking_lot::Mutex;
 
+use super::undo_file::{Former, Run, UndoFile};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{UNDO_BYTES_MAX, UNDO_TOTAL_BYTES_MAX};
 use crate::base::memory::{self, Claim, UNDO};
@@ -20,8 +19,8 @@ use crate::kv::storage::Order;
 const OVERHEAD_BYTES: usize = 96;
 /// A walk gets no more records at once when it has this many bytes.
 const PASS_BYTES: usize = 1 << 20;
-/// The name that a temporary file has for a moment.
-const SPILL: &str = "undo";
+/// Fewer records always stay in memory. That limits the number of runs, which are searched for each key.
+const RUN_BYTES_MIN: usize = 1 << 20;
 
 #[derive(Default)]
 pub struct UndoLogs {
@@ -34,23 +33,19 @@ struct Logs {
     running: Vec<UndoLog>,
 }
 
-/// The previous value of a key.
-enum Former {
-    Held(Option<SharedBytes>),
-    Spilled { at: u64, len: usize },
-}
-
 struct UndoLog {
     id: u64,
+    order: Order,
     /// What the walk has yet to read: `from..end`.
     from: Vec<u8>,
     end: Vec<u8>,
     before: BTreeMap<SharedBytes, Former>,
-    /// The size of the records, and of those values among them that are in the file.
+    /// Earlier contents of `before`, oldest first. A key can be in several, and then its oldest record counts.
+    runs: Vec<Run>,
+    /// The size of the records, and of the part of them that is in memory.
     bytes: usize,
-    spilled: usize,
-    /// The file, with its length.
-    spill: Option<(File, u64)>,
+    held: usize,
+    file: Option<UndoFile>,
     claim: Claim<UNDO>,
     lost: Option<Failure>,
 }
@@ -61,79 +56,96 @@ impl UndoLog {
         if !awaited || self.before.contains_key(key) {
             return Ok(());
         }
-        self.bytes += OVERHEAD_BYTES + key.len() + before.as_ref().map_or(0, |stored| stored.len());
+        let mut former = Former::Held(before.clone());
+        self.bytes += size(key, &former);
         if self.bytes > UNDO_BYTES_MAX {
             let message =
                 format!("More than {UNDO_BYTES_MAX} bytes changed while the store was being read; try again.");
             return Err(Failure::new(Code::Overloaded, message));
         }
-        let former = match before {
-            // The other half is left to keys, which stay in memory.
-            Some(stored) if stored.len() > OVERHEAD_BYTES && self.held() > self.claim.allowance() / 2 => {
-                self.spill(stored, dir).map_err(|error| Failure::io("Saving a changed value for a reader", &error))?
-            }
-            _ => Former::Held(before.clone()),
-        };
+        // The other half is left to keys: while they are in memory, a key is not recorded twice.
+        if let Some(stored) = before.as_ref().filter(|stored| stored.len() > OVERHEAD_BYTES)
+            && self.held + stored.len() > self.claim.allowance() / 2
+        {
+            former = self.file(dir).and_then(|file| file.write_value(stored)).map_err(unwritable)?;
+        }
+        self.held += held_size(key, &former);
         self.before.insert(key.clone(), former);
         Ok(())
     }
 
-    /// Fails if the log is too large for the budget. As long as that has room anywhere, a walk may use it.
-    fn account(&mut self) -> Result<(), Failure> {
-        self.claim.hold(self.held());
-        if self.held() <= self.claim.allowance_with_borrowing() || !memory::is_exceeded() {
-            return Ok(());
+    /// Moves the records to the file if they are too many for the budget. As long as that has room anywhere, a walk may
+    /// use it.
+    fn account(&mut self, dir: &Path) -> Result<(), Failure> {
+        if self.held > RUN_BYTES_MIN.max(self.claim.allowance_with_borrowing()) && memory::is_exceeded() {
+            let (records, order) = (mem::take(&mut self.before).into_iter(), self.order);
+            let run = self.file(dir).and_then(|file| match order {
+                Order::Ascending => file.write_run(records),
+                Order::Descending => file.write_run(records.rev()),
+            });
+            self.runs.extend(run.map_err(unwritable)?);
+            self.held = 0;
         }
-        let message = "More keys changed while the store was being read than fit into the native memory budget. Try \
-                       again when there are fewer writes, or raise the budget.";
-        Err(Failure::new(Code::Overloaded, message))
+        self.claim.hold(self.held);
+        Ok(())
     }
 
-    fn held(&self) -> usize {
-        self.bytes - self.spilled
+    fn file(&mut self, dir: &Path) -> io::Result<&mut UndoFile> {
+        let opened = self.file.take().map_or_else(|| UndoFile::create(dir), Ok)?;
+        Ok(self.file.insert(opened))
     }
 
-    fn spill(&mut self, stored: &[u8], dir: &Path) -> io::Result<Former> {
-        let opened = self.spill.take().map_or_else(|| unnamed_file(dir).map(|file| (file, 0)), Ok)?;
-        let (file, end) = self.spill.insert(opened);
-        let (at, len) = (*end, stored.len());
-        file.write_all_at(stored, at)?;
-        *end += len as u64;
-        self.spilled += len;
-        Ok(Former::Spilled { at, len })
-    }
-
-    /// Removes the next record in `order` if it comes before `place`.
-    fn pop(&mut self, order: Order, place: &[u8]) -> io::Result<Option<(SharedBytes, Option<SharedBytes>)>> {
-        let next = match order {
-            Order::Ascending => self.before.first_entry().filter(|entry| entry.key()[..] < *place),
-            Order::Descending => self.before.last_entry().filter(|entry| entry.key()[..] >= *place),
+    /// The first recorded key in the walk's order, if it comes before `place`.
+    fn next_key(&self, place: &[u8]) -> Option<SharedBytes> {
+        let (heads, mut keys) = (self.runs.iter().map(|run| &run.head.0), self.before.keys());
+        let next = match self.order {
+            Order::Ascending => heads.chain(keys.next()).min().filter(|key| key[..] < *place),
+            Order::Descending => heads.chain(keys.next_back()).max().filter(|key| key[..] >= *place),
         };
-        let Some((key, former)) = next.map(|entry| entry.remove_entry()) else { return Ok(None) };
-        let stored = match former {
-            Former::Held(stored) => stored,
-            Former::Spilled { at, len } => {
-                let mut stored = vec![0; len];
-                self.spill.as_ref().ok_or(io::ErrorKind::NotFound)?.0.read_exact_at(&mut stored, at)?;
-                self.spilled -= len;
-                Some(stored.into())
+        next.cloned()
+    }
+
+    /// Removes all records of the next `key`, and returns the value in the oldest.
+    fn take(&mut self, key: &SharedBytes) -> io::Result<Option<SharedBytes>> {
+        let mut oldest = self.before.remove(key);
+        if let Some(former) = &oldest {
+            self.bytes -= size(key, former);
+            self.held -= held_size(key, former);
+        }
+        let file = || self.file.as_ref().ok_or(io::ErrorKind::NotFound);
+        for n in (0..self.runs.len()).rev() {
+            if self.runs[n].head.0 == *key {
+                let (_, former) = match file()?.rest_of(&self.runs[n])? {
+                    Some(rest) => mem::replace(&mut self.runs[n], rest).head,
+                    None => self.runs.remove(n).head,
+                };
+                self.bytes -= size(key, &former);
+                oldest = Some(former);
             }
-        };
-        self.bytes -= OVERHEAD_BYTES + key.len() + stored.as_ref().map_or(0, |stored| stored.len());
-        Ok(Some((key, stored)))
+        }
+        match oldest.ok_or(io::ErrorKind::NotFound)? {
+            Former::Held(stored) => Ok(stored),
+            Former::Spilled { at, len } => file()?.read(at, len).map(Some),
+        }
     }
 
     fn lose(&mut self, why: Failure) {
-        self.before.clear();
-        (self.bytes, self.spilled, self.spill, self.lost) = (0, 0, None, Some(why));
+        (self.before, self.runs, self.bytes, self.held, self.file) = Default::default();
+        self.lost = Some(why);
         self.claim.hold(0);
     }
 }
 
-fn unnamed_file(dir: &Path) -> io::Result<File> {
-    let path = dir.join(SPILL);
-    let file = File::options().read(true).write(true).create(true).truncate(true).open(&path)?;
-    fs::remove_file(path).map(|()| file)
+fn size(key: &[u8], former: &Former) -> usize {
+    OVERHEAD_BYTES + key.len() + former.bytes()
+}
+
+fn held_size(key: &[u8], former: &Former) -> usize {
+    OVERHEAD_BYTES + key.len() + if matches!(former, Former::Held(_)) { former.bytes() } else { 0 }
+}
+
+fn unwritable(error: io::Error) -> Failure {
+    Failure::io("Saving a changed value for a reader", &error)
 }
 
 impl UndoLogs {
@@ -142,7 +154,7 @@ impl UndoLogs {
         let mut logs = self.logs.lock();
         for log in logs.running.iter_mut().filter(|log| log.lost.is_none()) {
             let recorded = before.iter().try_for_each(|(key, before)| log.record(key, before, dir));
-            if let Err(why) = recorded.and_then(|()| log.account()) {
+            if let Err(why) = recorded.and_then(|()| log.account(dir)) {
                 log.lose(why);
             }
         }
@@ -159,23 +171,18 @@ impl UndoLogs {
         self.logs.lock().running.iter_mut().for_each(|log| log.lose(why.clone()));
     }
 
-    pub fn begin(&self, from: Vec<u8>, end: Vec<u8>) -> u64 {
+    pub fn begin(&self, from: Vec<u8>, end: Vec<u8>, order: Order) -> u64 {
         let mut logs = self.logs.lock();
         logs.next_id += 1;
         let id = logs.next_id;
-        let (before, bytes, spilled, spill, claim, lost) = Default::default();
-        logs.running.push(UndoLog { id, from, end, before, bytes, spilled, spill, claim, lost });
+        let (before, runs, bytes, held, file, claim, lost) = Default::default();
+        logs.running.push(UndoLog { id, order, from, end, before, runs, bytes, held, file, claim, lost });
         id
     }
 
-    /// Returns the records that come before `place` in `order`, and stops recording there. If they are too many, it
-    /// moves `place` back.
-    pub fn pass(
-        &self,
-        id: u64,
-        order: Order,
-        place: &mut Vec<u8>,
-    ) -> Result<BTreeMap<SharedBytes, Option<SharedBytes>>, Failure> {
+    /// Returns the records that come before `place`, and stops recording there. If they are too many, it moves `place`
+    /// back.
+    pub fn pass(&self, id: u64, place: &mut Vec<u8>) -> Result<BTreeMap<SharedBytes, Option<SharedBytes>>, Failure> {
         let mut logs = self.logs.lock();
         let Some(log) = logs.running.iter_mut().find(|log| log.id == id) else {
             return Err(Failure::internal("A walk over the store has no undo log."));
@@ -183,9 +190,11 @@ impl UndoLogs {
         if let Some(why) = &log.lost {
             return Err(why.clone());
         }
-        let (mut passed, bytes) = (BTreeMap::new(), log.bytes);
-        let unreadable = |error| Failure::io("Reading a changed value back", &error);
-        while let Some((key, stored)) = log.pop(order, place).map_err(unreadable)? {
+        let (mut passed, bytes, order) = (BTreeMap::new(), log.bytes, log.order);
+        while let Some(key) = log.next_key(place) {
+            // Taken records are gone, so the walk cannot repeat this step.
+            let unreadable = |error| Failure::io("Reading a changed value back", &error);
+            let stored = log.take(&key).map_err(unreadable).inspect_err(|why| log.lose(why.clone()))?;
             if bytes - log.bytes >= PASS_BYTES {
                 *place = order.beyond(&key);
             }
@@ -195,7 +204,7 @@ impl UndoLogs {
             Order::Ascending => log.from.clone_from(place),
             Order::Descending => log.end.clone_from(place),
         }
-        log.claim.hold(log.held());
+        log.claim.hold(log.held);
         Ok(passed)
     }
 

@@ -31,7 +31,7 @@ pub struct Walk {
 impl Walk {
     /// Begins a walk over the keys of `from..end`. No batch may be applied during this call.
     pub fn begin(shared: &Arc<Shared>, from: Vec<u8>, end: Vec<u8>, order: Order) -> Walk {
-        let id = shared.undo.begin(from.clone(), end.clone());
+        let id = shared.undo.begin(from.clone(), end.clone(), order);
         Walk { shared: shared.clone(), id, from, end, order }
     }
 
@@ -42,7 +42,7 @@ impl Walk {
             return Ok(None);
         }
         let (mut chunk, mut place) = self.read_chunk()?;
-        let undo = self.shared.undo.pass(self.id, self.order, &mut place)?;
+        let undo = self.shared.undo.pass(self.id, &mut place)?;
         while chunk.last().is_some_and(|(key, _)| (key[..] < place[..]) != (self.order == Order::Ascending)) {
             chunk.pop();
         }
