@@ -36,9 +36,12 @@ static ALLOCATED: AtomicIsize = AtomicIsize::new(0);
 static LIMIT: AtomicUsize = AtomicUsize::new(0);
 /// The bytes in use at which the process would come near that limit.
 static CEILING: AtomicUsize = AtomicUsize::new(0);
+static LEFT: AtomicUsize = AtomicUsize::new(usize::MAX);
 
 /// What is kept free below the limit: several copies of the largest value, and the pages of the program's files.
 const HEADROOM_BYTES: usize = 96 << 20;
+/// A process that comes this close to its limit is killed sooner or later: the kernel's own memory counts too.
+const DANGER_BYTES: usize = 24 << 20;
 /// The most that a consumer leaves unread. Far below the limits at which the queues refuse requests.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
@@ -65,7 +68,13 @@ pub fn set_limit(bytes: u64) {
 pub fn record_resident(bytes: usize) {
     if let limit @ 1.. = LIMIT.load(Relaxed) {
         CEILING.store(allocated().saturating_add(limit).saturating_sub(bytes + HEADROOM_BYTES), Relaxed);
+        LEFT.store(limit.saturating_sub(bytes + DANGER_BYTES), Relaxed);
     }
+}
+
+/// By how much the process can grow without being killed; unbounded without a limit.
+pub(crate) fn left_of_limit() -> usize {
+    LEFT.load(Relaxed)
 }
 
 /// What the pools hold beyond their sizes, thanks to room below the limit.

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use quorate_engine::codec::Reader;
 use quorate_engine::kv::op::{Read, Txn};
 use quorate_engine::limits::FRAME_BYTES_MAX;
-use quorate_engine::partitions::Layout;
+use quorate_engine::partitions::{Layout, SplitOptions};
 use quorate_engine::protocol::{self, Hello, Query, Request, Response, Welcome};
 use quorate_engine::session::{Consistency, Kind, Polled, Queue, Session};
 use quorate_engine::{Code, NodeConfig, memory, node};
@@ -18,6 +18,7 @@ use crate::clients::support::{LAYOUTS, LONG, TOKEN, run};
 use crate::memory::has_budget;
 use crate::support::fleet::{client_address, pause};
 use crate::support::network::APP;
+use crate::support::{Cluster, block_on};
 
 /// Two of these fit into a consumer's share of the smallest budget.
 const VALUE_BYTES: usize = 1_000_000;
@@ -119,4 +120,25 @@ fn a_client_that_reads_nothing_gets_few_large_responses_and_holds_up_no_other() 
             assert!(late.iter().all(|one| one.code == Code::Unavailable && one.message.contains("not consumed")));
         });
     }
+}
+
+/// Each copy has an index of its own. Compacting 1.6 million keys got a server with 384 MiB killed.
+#[test]
+fn a_copy_in_sled_is_refused_if_it_would_get_the_process_killed() {
+    if !has_budget("budget::a_copy_in_sled_is_refused_if_it_would_get_the_process_killed") {
+        return;
+    }
+    let cluster = Cluster::start_all(&["a"]);
+    (0..20).for_each(|n| drop(cluster.put("a", &format!("k{n}"), &"v".repeat(200_000)).unwrap()));
+    let (node, options) = (cluster.node("a"), || SplitOptions { force: true, ..SplitOptions::default() });
+    let copy =
+        || [block_on(node.compact(LONG)).map(drop), block_on(node.split("k5".into(), options(), LONG)).map(drop)];
+    memory::set_limit(384 << 20);
+    memory::record_resident(370 << 20);
+    for refusal in copy().map(Result::unwrap_err) {
+        assert!(refusal.message.contains("memory limit has no room for a copy"), "{refusal}");
+    }
+    assert_eq!(cluster.get("a", "k7").unwrap().unwrap().len(), 200_000);
+    memory::record_resident(300 << 20);
+    assert_eq!(copy(), [Ok(()), Ok(())]);
 }

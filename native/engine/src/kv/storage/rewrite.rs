@@ -31,9 +31,10 @@ pub struct Rewrite {
 }
 
 impl Rewrite {
-    /// Fails with `Io`, also if the disk has no room for the state `meta`.
+    /// Fails with `Io`, also if the disk has no room for the state `meta`, and as [`check_memory`] does.
     pub fn begin(target: Location, shares: u64, meta: &Meta) -> Result<Rewrite, Failure> {
         check_room(&target, meta.bytes)?;
+        check_memory(target.storage, meta.entries.count)?;
         let draft = Draft::create(target.clone(), shares)?;
         Ok(Rewrite { draft, target, copied: Sweep::new() })
     }
@@ -46,6 +47,7 @@ impl Rewrite {
     /// Copies the next records of `source`, whose state is `meta`. Returns true when all are copied.
     pub fn step(&mut self, source: &dyn Reader, meta: &Meta) -> Result<bool, Failure> {
         check_room(&self.target, meta.bytes.saturating_sub(self.copied.tally.bytes()))?;
+        check_memory(self.target.storage, meta.entries.count.saturating_sub(self.copied.tally.records()))?;
         self.copied.step(source, self.draft.batch_bytes(), |change| self.draft.push(change))
     }
 
@@ -65,6 +67,14 @@ pub fn room_for(storage: Storage, bytes: u64) -> u64 {
     match storage {
         Storage::Sled => 3 * bytes,
         Storage::Fjall => 3 * bytes / 2,
+    }
+}
+
+/// Fails with `Overloaded` unless the process's memory limit has room for so many more `records` in `storage`.
+pub fn check_memory(storage: Storage, records: u64) -> Result<(), Failure> {
+    match storage {
+        Storage::Sled => super::sled::check_memory(records),
+        Storage::Fjall => Ok(()),
     }
 }
 

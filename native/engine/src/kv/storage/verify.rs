@@ -33,6 +33,10 @@ impl Tally {
         }
     }
 
+    pub fn records(&self) -> u64 {
+        self.0.entries.count
+    }
+
     pub fn bytes(&self) -> u64 {
         self.0.bytes
     }

@@ -2,11 +2,13 @@
 //!
 //! sled has no snapshots, no large batches that leave readers alone (`journal`) and no real sync (`store`). It can
 //! lose data silently (`mark`, `seal`), hang when it is closed (`database`), and panic when it reads backwards
-//! (`descending`). Its cache ignores its limit (`cache`), above all with large values (`values`, `oversized`).
+//! (`descending`). Its cache ignores its limit (`cache`), above all with large values (`values`, `oversized`), and
+//! its `index` has none.
 
 mod cache;
 mod database;
 mod descending;
+mod index;
 mod journal;
 mod mark;
 pub mod oversized;
@@ -19,6 +21,7 @@ mod value_files;
 mod values;
 
 pub use database::{kept_file, remove_unfinished};
+pub use index::check_memory;
 pub use store::Sled;
 
 /// Whether a file or directory with this name is part of a sled store.

@@ -3,6 +3,8 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::time::{sleep, timeout};
 
@@ -12,6 +14,7 @@ use crate::base::command::CLIENT_INCARNATIONS;
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{Export, ImportPhase, ImportState, Opening, SpanSize, SplitOp, SplitQuery};
+use crate::kv::{self, KvReader};
 use crate::node::core::Core;
 use crate::node::partitions::{calls, recovery, survey};
 use crate::node::state::split_report::SplitProgress;
@@ -75,7 +78,7 @@ async fn drive_if_leading(core: &Arc<Core>, map: &Map, plan: &Plan) {
     }
     progress(plan.id);
     let (parent, child) = (Group { core, number: plan.parent }, Group { core, number: plan.child });
-    let driver = Driver { core, map, plan, replica: &replica, parent, child };
+    let driver = Driver { core, map, plan, replica: &replica, parent, child, total_keys: AtomicU64::new(0) };
     tokio::select! {
         biased;
         _ = leadership.changed() => {}
@@ -92,6 +95,8 @@ struct Driver<'a> {
     replica: &'a Core,
     parent: Group<'a>,
     child: Group<'a>,
+    /// The number of keys to copy; 0 until they are counted.
+    total_keys: AtomicU64,
 }
 
 impl Driver<'_> {
@@ -164,13 +169,19 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Abandons a copy that would take this server's reserve: the keys are stored twice until the split ends.
+    /// Abandons a copy that would take this server's reserve, or more memory than it has: the keys are stored twice
+    /// until the split ends.
     fn check_space(&self) -> Result<(), Failure> {
-        let Some(free) = self.core.space.free_bytes().filter(|_| self.plan.phase == Phase::Copying) else {
+        if self.plan.phase != Phase::Copying {
             return Ok(());
-        };
+        }
         let SplitProgress { total_bytes, copied_bytes, .. } = self.core.applier.links.splits.lock().progress;
         let remaining = total_bytes.unwrap_or(0).saturating_sub(copied_bytes);
+        if let Some(copy) = self.replica.reader.as_ref().map(KvReader::usage) {
+            let keys = self.total_keys.load(Relaxed).saturating_sub(copy.keys);
+            kv::check_memory(copy.storage, keys).map_err(|lack| Failure::invalid(lack.message))?;
+        }
+        let free = self.core.space.free_bytes().unwrap_or(u64::MAX);
         let missing = (self.core.space.reserve_bytes() + COPIES * remaining).saturating_sub(free);
         if missing == 0 {
             return Ok(());
@@ -298,6 +309,7 @@ impl Driver<'_> {
             let query = SplitQuery::Size { span: span(self.map.moved_by(&self.plan.key)) };
             match self.parent.query::<SpanSize>(&query).await {
                 Ok(size) => {
+                    self.total_keys.store(size.keys, Relaxed);
                     self.report(|progress| progress.total_bytes = Some(size.bytes));
                     break;
                 }
