@@ -330,7 +330,11 @@ impl Core {
         // Spare files would take the room that a last resort has just made.
         let is_short = self.reclaiming.busy.load(Ordering::Acquire);
         let options = LogOptions { prefill_bytes: if is_short { 0 } else { options.prefill_bytes }, ..options };
-        let fit = move |options: LogOptions| options.fitted(Room::at(&volume));
+        // So they would after a crash, when the store or the snapshot has yet to be written again.
+        let progress = *self.applier.progress.borrow();
+        let unwritten = progress.data_bytes.map_or(0, |bytes| bytes.abs_diff(progress.snapshot_bytes));
+        let left = move |room: Room| Room { free: room.free.saturating_sub(unwritten), ..room };
+        let fit = move |options: LogOptions| options.fitted(Room::at(&volume).map(left));
         if self.config.group.is_some() {
             let shares = self.reader.as_ref().map_or(1, KvReader::shares);
             // Its files are seldom synced, so it does not matter that they grow.

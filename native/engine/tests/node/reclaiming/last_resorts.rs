@@ -101,6 +101,21 @@ fn a_rebuild_of_the_store_frees_space() {
     eventually(node, "more free space", || volume.free_bytes() > free + MIB / 2);
 }
 
+#[test]
+fn a_start_that_finishes_a_rebuild_creates_no_spare_log_files() {
+    let Some(volume) = SmallVolume::new(80) else { return };
+    let mut cluster = single_server(&volume);
+    block_on(cluster.node("a").snapshot(LONG)).unwrap();
+    cluster.stop("a");
+    let spare_files = || files(&replica(&volume).join("log"), "reserved");
+    spare_files().iter().for_each(|spare| fs::remove_file(spare).unwrap());
+    fs::remove_dir_all(replica(&volume).join("state")).unwrap();
+    leave_free(&volume, 20 * MIB);
+    start(&mut cluster, "a", Storage::Sled, &volume);
+    eventually(cluster.node("a"), "a read", || cluster.get("a", "k").is_ok());
+    assert_eq!(spare_files(), [] as [PathBuf; 0]);
+}
+
 /// Returns its id.
 fn begin_streamed_backup(server: &dyn Session) -> u64 {
     let (ticket, mut out) = (server.submit(Kind::Backup, vec![1].into(), LONG).unwrap(), vec![0; 1 << 16]);
@@ -273,7 +288,8 @@ fn a_replica_deletes_only_what_a_quorum_has_and_then_waits_for_its_snapshot_acro
     cluster.stop("c");
     cluster.start("b");
     block(&snapshots[1]);
-    cluster.put("b", "newer", "v").unwrap();
+    // The leader refuses it until it has learned of the room on `b`.
+    eventually(cluster.node("b"), "a write", || cluster.put("b", "newer", "v").is_ok());
     start(&mut cluster, "c", Storage::Fjall, &volume);
     eventually(cluster.node("c"), "the purge", || log_bytes() < 5 * MIB);
     cluster.stop("c");

@@ -3,7 +3,7 @@
 //! A replica has its data twice: in the store, and in snapshot and log. Each last resort verifies one of the two,
 //! deletes the other and writes it again. A crash in between leaves a state that every start can handle. The consensus
 //! core is stopped meanwhile, so the members of a group take turns. Votes, and entries that are not known to be
-//! committed, are never deleted.
+//! committed, are never deleted. Only a [`fetch`] may delete both copies.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
