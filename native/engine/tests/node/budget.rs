@@ -59,7 +59,7 @@ fn large_responses_wait_until_the_host_has_taken_the_earlier_ones() {
         session.submit(Kind::Command, put().encode().unwrap().into(), LONG).unwrap();
         while completions(&*session, &mut out).is_empty() {}
         let read = || session.submit(Kind::Read, [&[0], &get()[..]].concat().into(), LONG).unwrap();
-        let mut waiting = (0..READS).map(|_| read()).count();
+        let mut waiting = Vec::from_iter((0..READS).map(|_| read())).len();
         // Time in which they would all be read.
         std::thread::sleep(Duration::from_millis(500));
         while waiting > 0 {
@@ -68,7 +68,7 @@ fn large_responses_wait_until_the_host_has_taken_the_earlier_ones() {
             waiting -= taken.len();
         }
         // A close answers those that wait.
-        let mut waiting = (0..READS).map(|_| read()).count();
+        let mut waiting = Vec::from_iter((0..READS).map(|_| read())).len();
         std::thread::sleep(Duration::from_millis(100));
         session.close();
         while waiting > 0 {
