@@ -207,9 +207,10 @@ fn a_disk_that_another_program_has_filled_stays_readable_and_recovers() {
     }
 }
 
-fn a_small_disk_recovers(storage: Storage) {
-    let Some(volume) = SmallVolume::new(24) else { return };
+fn a_small_disk_recovers(storage: Storage, mib: u64, tune: fn(&mut NodeConfig)) {
+    let Some(volume) = SmallVolume::new(mib) else { return };
     let mut cluster = Cluster::new(&["a", "b", "c"]);
+    cluster.tune = tune;
     ["a", "b"].into_iter().for_each(|name| cluster.start(name));
     start(&mut cluster, "c", storage, &volume);
     cluster.settle();
@@ -221,7 +222,7 @@ fn a_small_disk_recovers(storage: Storage) {
     put_all(&cluster, "a", 0..480);
     eventually(small, "the report", || mentions(&small.report(), "Delete data, or add at least"));
     eventually(small, "a local read", || cluster.get_within("c", "precious", Consistency::Local, LONG).is_ok());
-    assert!(small.index() < cluster.node("a").index());
+    assert!(small.index() < cluster.node("a").index() || !small.partitions().is_empty());
     delete(cluster.node("a"), 20..480);
     cluster.put("a", "after", "v").unwrap();
     let caught_up = || matches!(cluster.get_within("c", "after", Consistency::Local, LONG), Ok(Some(_)));
@@ -235,12 +236,17 @@ fn a_small_disk_recovers(storage: Storage) {
 
 #[test]
 fn a_small_disk_recovers_from_deletes_that_it_could_not_log_with_sled() {
-    a_small_disk_recovers(Storage::Sled);
+    a_small_disk_recovers(Storage::Sled, 24, |_| {});
 }
 
 #[test]
 fn a_small_disk_recovers_from_deletes_that_it_could_not_log_with_fjall() {
-    a_small_disk_recovers(Storage::Fjall);
+    a_small_disk_recovers(Storage::Fjall, 24, |_| {});
+}
+
+#[test]
+fn a_small_disk_recovers_with_partitions() {
+    a_small_disk_recovers(Storage::Sled, 32, configure_partitions);
 }
 
 /// Release 0.4.0 set its store aside when the disk was full, and then had no room for a new one.
