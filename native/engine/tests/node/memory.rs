@@ -39,9 +39,7 @@ impl Store {
             Some(value) => self.expected.insert(key, value),
             None => self.expected.remove(&key),
         };
-        let (id, body) = (CommandId { node: 1, incarnation: 1, sequence: index }, txn.encode().unwrap().into());
-        let command = Committed { id, local: true, index, term: 1, time_ms: 0, stamp_ms: None, seed: 0, body };
-        self.machine.apply(&[command], &[]).unwrap();
+        self.machine.apply(&[command(index, &txn)], &[]).unwrap();
     }
 
     fn flush(&mut self) {
@@ -57,6 +55,11 @@ impl Store {
             assert!(rest_of(&self.reader, begin_walk(&self.reader, descending)) == self.expected);
         }
     }
+}
+
+fn command(index: u64, txn: &Txn) -> Committed {
+    let (id, body) = (CommandId { node: 1, incarnation: 1, sequence: index }, txn.encode().unwrap().into());
+    Committed { id, local: true, index, term: 1, time_ms: 0, stamp_ms: None, seed: 0, body }
 }
 
 fn get(reader: &KvReader, key: &str) -> Result<Option<Bytes>, Code> {
@@ -310,4 +313,47 @@ fn under_an_exhausted_budget_a_walk_survives_changes_to_many_keys() {
     (1..5).for_each(|round| change(&mut store, round));
     walks.into_iter().for_each(|walk| assert!(rest_of(&store.reader, walk) == before));
     store.check();
+}
+
+#[cfg(target_os = "linux")]
+fn peak_mib() -> u64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    kib.trim_end_matches("kB").trim().parse::<u64>().unwrap() >> 10
+}
+
+/// A batch held every value that it deleted, so a prefix delete got a server killed, and so did each replay of it.
+#[test]
+#[cfg(target_os = "linux")]
+fn deleting_large_values_does_not_hold_them_all_in_memory() {
+    use quorate_engine::kv::op::Write;
+
+    if !has_budget("memory::deleting_large_values_does_not_hold_them_all_in_memory") {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = Store::open(dir.path(), BTreeMap::new());
+    (0..160).for_each(|n| store.write(format!("k{n:03}"), Some(1_000_000)));
+    store.flush();
+    let (before, walk) = (store.expected.clone(), begin_walk(&store.reader, false));
+    let range =
+        |from: &'static str, to: &'static str| Write::DeleteRange { from: from.into(), to: to.into(), limit: 0 };
+    // The first is refused at its last write, and taken back.
+    let refused = vec![range("k000", "k100"), Write::Add { key: "k159".into(), number: 1 }];
+    let singly = (120..150).map(|n| vec![Write::Delete { key: format!("k{n}").into() }]);
+    let batch = [refused, vec![range("k020", "k120")]].into_iter().chain(singly);
+    let batch = batch.chain([vec![Write::Declare { prefix: "k".into() }]]).zip(store.reader.revision() + 1..);
+    let batch = Vec::from_iter(batch.map(|(writes, index)| command(index, &Txn { writes, ..Txn::default() })));
+
+    let peak = peak_mib();
+    store.machine.apply(&batch, &[]).unwrap();
+    assert!(peak_mib() < peak + 60, "from {peak} to {} MiB", peak_mib());
+
+    assert!(rest_of(&store.reader, walk) == before);
+    store.expected.retain(|key, _| !("k020".."k150").contains(&key.as_str()));
+    store.check();
+    assert_eq!((store.reader.entries(), store.reader.usage().data_bytes / 1_000_000), (30, 30));
+    store.flush();
+    drop(store);
+    assert_eq!(KvMachine::open_verified(dir.path()).unwrap().0.was_reset(), None);
 }

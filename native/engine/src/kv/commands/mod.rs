@@ -8,6 +8,7 @@ pub mod overlay;
 pub mod queue_heads;
 pub mod queues;
 mod quotas;
+mod slot;
 pub mod split;
 mod step;
 mod two_phase;

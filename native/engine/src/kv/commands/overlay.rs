@@ -8,6 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::queue_heads::{self, First, QueueHeads};
+use super::slot::{self, Earlier, Slot};
 use super::split::change_log;
 use crate::base::error::Failure;
 use crate::base::limits::{DECLARED_MAX, REUSED_ITEMS_MAX};
@@ -24,12 +25,8 @@ use crate::kv::state::walk::Walk;
 use crate::kv::storage::{self, Order};
 use crate::kv::watch::history::Change;
 
-/// A key that a command read or wrote.
-struct Slot {
-    before: Option<SharedBytes>,
-    now: Option<SharedBytes>,
-    changed: bool,
-}
+/// After reading this much of the store, the overlay releases what it can.
+const LOADED_BYTES_MAX: usize = 8 << 20;
 
 /// A layer on top of everything else, for the duration of one `apply` call.
 pub struct Overlay<'a> {
@@ -40,10 +37,12 @@ pub struct Overlay<'a> {
     /// An intent is being applied. It must not be refused because its session has ended since it was prepared.
     pub finishing: bool,
     slots: HashMap<SharedBytes, Slot>,
+    /// The size of the values that were read since the last release.
+    loaded: usize,
     /// Only the changes, until the end.
     effects: Effects,
     /// What the present command changed, in order, and how it was before.
-    former: Vec<(SharedBytes, Option<SharedBytes>)>,
+    former: Vec<(SharedBytes, Earlier)>,
     /// Number of changes before that command.
     begun: usize,
     key_scratch: Vec<u8>,
@@ -55,7 +54,7 @@ pub struct Overlay<'a> {
 pub struct Effects {
     /// Each changed key and its new value.
     pub changed: Vec<storage::Change>,
-    /// Each changed key (with its space byte) and its previous value.
+    /// Each changed key (with its space byte) and its previous value, which is empty if it was released.
     pub before: Vec<(SharedBytes, Option<SharedBytes>)>,
     /// Every change in order, for watches.
     pub changes: Vec<Change>,
@@ -95,6 +94,7 @@ impl<'a> Overlay<'a> {
             coordination,
             finishing: false,
             slots,
+            loaded: 0,
             effects,
             former,
             begun: 0,
@@ -113,13 +113,17 @@ impl<'a> Overlay<'a> {
     pub fn undo(&mut self) {
         self.effects.changes.truncate(self.begun);
         for (key, former) in self.former.drain(..).rev() {
+            if key[0] == DATA {
+                self.queue_heads.forget(&key);
+            }
+            let Earlier::Held(former) = former else {
+                self.slots.remove(&key);
+                continue;
+            };
             if key[0] == TOTAL && former.is_none() {
                 self.declared.remove(&key[1..]);
             } else if key[0] == TOTAL {
                 self.declared.get_or_insert(&key[1..], key.clone());
-            }
-            if key[0] == DATA {
-                self.queue_heads.forget(&key);
             }
             if let Some(slot) = self.slots.get_mut(&key) {
                 slot.now = former;
@@ -149,7 +153,7 @@ impl<'a> Overlay<'a> {
         }
         let (full, slot) = self.slot(space, key)?;
         let former = slot.set(stored);
-        self.former.push((full, former));
+        self.former.push((full, Earlier::Held(former)));
         Ok(())
     }
 
@@ -304,7 +308,7 @@ impl<'a> Overlay<'a> {
         for total in totals {
             self.count(&total, &change, former.as_deref())?;
         }
-        self.former.push((change.key.clone(), former));
+        self.former.push((change.key.clone(), Earlier::Held(former)));
         self.effects.changes.push(change);
         Ok(())
     }
@@ -361,7 +365,7 @@ impl<'a> Overlay<'a> {
         let value = total.value();
         let former =
             slot.set(Some(Record { modified: change.revision, value: &value, ..record }.store(&mut Vec::new())));
-        self.former.push((full.clone(), former));
+        self.former.push((full.clone(), Earlier::Held(former)));
         Ok(())
     }
 
@@ -378,7 +382,7 @@ impl<'a> Overlay<'a> {
         total.appended.bytes += bytes;
         total.appended.weight = total.appended.weight.saturating_add(weight);
         let former = slot.set(Some(Record { value: &total.value(), ..record }.store(&mut Vec::new())));
-        self.former.push((full, former));
+        self.former.push((full, Earlier::Held(former)));
         Ok(total.appended)
     }
 
@@ -399,7 +403,7 @@ impl<'a> Overlay<'a> {
         let stored = Record { create: revision, modified: revision, value: &value }.store(&mut Vec::new());
         let (full, slot) = self.slot(TOTAL, prefix)?;
         let former = slot.set(Some(stored));
-        self.former.push((full.clone(), former));
+        self.former.push((full.clone(), Earlier::Held(former)));
         self.declared.get_or_insert(prefix, full);
         Ok(Ok(false))
     }
@@ -427,8 +431,12 @@ impl<'a> Overlay<'a> {
             if let Some(now) = &slot.now {
                 total.add(key, now);
             }
-            if let Some(before) = &slot.before {
-                total.remove(key, before);
+            let before = match &slot.before {
+                Earlier::Held(before) => before.clone(),
+                Earlier::Released { .. } => self.shared.visible.read().applied()?.get(key)?,
+            };
+            if let Some(before) = before {
+                total.remove(key, &before);
             }
         }
         Ok(total)
@@ -439,11 +447,17 @@ impl<'a> Overlay<'a> {
         self.key_scratch.push(space);
         self.key_scratch.extend_from_slice(key);
         let full = SharedBytes::from(self.key_scratch.as_slice());
+        // Only on the way to another of the users' keys, when the last change is completely recorded.
+        if self.loaded > LOADED_BYTES_MAX && space == DATA && !self.slots.contains_key(&full) {
+            slot::release(&mut self.slots, &mut self.former);
+            self.loaded = 0;
+        }
         let slot = match self.slots.entry(full.clone()) {
             Place::Occupied(found) => found.into_mut(),
             Place::Vacant(place) => {
                 let before = self.shared.visible.read().applied()?.get(&full)?;
-                place.insert(Slot { now: before.clone(), before, changed: false })
+                self.loaded += before.as_ref().map_or(0, |stored| stored.len());
+                place.insert(Slot { now: before.clone(), before: Earlier::Held(before), changed: false })
             }
         };
         Ok((full, slot))
@@ -455,12 +469,16 @@ impl<'a> Overlay<'a> {
         effects.changed.reserve(slots.len());
         effects.before.reserve(slots.len());
         for (key, Slot { before, now, changed }) in slots.drain() {
-            if !changed || (before.is_none() && now.is_none()) {
+            if !changed || (matches!(before, Earlier::Held(None)) && now.is_none()) {
                 continue;
             }
-            if let Some(before) = &before {
-                meta.leave(&key, before);
-            }
+            let before = match before {
+                Earlier::Held(before) => before.inspect(|before| meta.leave(&key, before)),
+                Earlier::Released { fingerprint, bytes } => {
+                    meta.leave_entry(fingerprint, key.len() + bytes);
+                    Some(SharedBytes::default())
+                }
+            };
             if let Some(now) = &now {
                 meta.enter(&key, now);
             }
@@ -468,13 +486,5 @@ impl<'a> Overlay<'a> {
             effects.before.push((key, before));
         }
         Effects { slots, ..effects }
-    }
-}
-
-impl Slot {
-    /// Returns the former value.
-    fn set(&mut self, stored: Option<SharedBytes>) -> Option<SharedBytes> {
-        self.changed = true;
-        std::mem::replace(&mut self.now, stored)
     }
 }

@@ -117,7 +117,7 @@ impl KvMachine {
         let mut visible = self.shared.visible.write();
         // If the writer fails from here on, it sets the mode after this call has.
         self.behind.check()?;
-        self.shared.undo.record(&effects.before, &self.dir);
+        self.shared.undo.record(&effects.before, |key| visible.applied()?.get(key), &self.dir);
         let fill = visible.layers.fill();
         visible.layers.enter(effects.changed.drain(..), &effects.before, meta);
         let filled = visible.layers.fill();

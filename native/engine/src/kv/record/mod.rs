@@ -204,6 +204,12 @@ impl Meta {
         self.bytes = self.bytes.saturating_sub((key.len() + stored.len()) as u64);
     }
 
+    /// [`Meta::leave`] for a user's entry of which only the `fingerprint` and the `bytes`, with its key, are known.
+    pub fn leave_entry(&mut self, fingerprint: u64, bytes: usize) {
+        self.entries.remove(fingerprint);
+        self.bytes = self.bytes.saturating_sub(bytes as u64);
+    }
+
     pub fn store(&self) -> SharedBytes {
         let mut out = Vec::with_capacity(META_BYTES);
         out.put_slice(&[META_VERSION, self.phase as u8]);

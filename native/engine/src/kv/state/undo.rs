@@ -12,7 +12,7 @@ use super::undo_file::{Former, Run, UndoFile};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{UNDO_BYTES_MAX, UNDO_TOTAL_BYTES_MAX};
 use crate::base::memory::{self, Claim, UNDO};
-use crate::kv::record::SharedBytes;
+use crate::kv::record::{DATA, SharedBytes};
 use crate::kv::storage::Order;
 
 /// Memory used by a recorded entry besides its bytes.
@@ -51,11 +51,11 @@ struct UndoLog {
 }
 
 impl UndoLog {
+    fn lacks(&self, key: &SharedBytes) -> bool {
+        self.from.as_slice() <= key.as_ref() && key.as_ref() < self.end.as_slice() && !self.before.contains_key(key)
+    }
+
     fn record(&mut self, key: &SharedBytes, before: &Option<SharedBytes>, dir: &Path) -> Result<(), Failure> {
-        let awaited = self.from.as_slice() <= key.as_ref() && key.as_ref() < self.end.as_slice();
-        if !awaited || self.before.contains_key(key) {
-            return Ok(());
-        }
         let mut former = Former::Held(before.clone());
         self.bytes += size(key, &former);
         if self.bytes > UNDO_BYTES_MAX {
@@ -149,11 +149,21 @@ fn unwritable(error: io::Error) -> Failure {
 }
 
 impl UndoLogs {
-    /// Must be called before the change becomes visible. Temporary files go to `dir`.
-    pub fn record(&self, before: &[(SharedBytes, Option<SharedBytes>)], dir: &Path) {
+    /// Must be called before the change becomes visible. A user's entry that is empty in `before` is `read` again if
+    /// it is needed. Temporary files go to `dir`.
+    pub fn record(
+        &self,
+        before: &[(SharedBytes, Option<SharedBytes>)],
+        read: impl Fn(&[u8]) -> Result<Option<SharedBytes>, Failure>,
+        dir: &Path,
+    ) {
         let mut logs = self.logs.lock();
         for log in logs.running.iter_mut().filter(|log| log.lost.is_none()) {
-            let recorded = before.iter().try_for_each(|(key, before)| log.record(key, before, dir));
+            let recorded = before.iter().try_for_each(|(key, before)| match before {
+                _ if !log.lacks(key) => Ok(()),
+                Some(stored) if stored.is_empty() && key[0] == DATA => log.record(key, &read(key)?, dir),
+                _ => log.record(key, before, dir),
+            });
             if let Err(why) = recorded.and_then(|()| log.account(dir)) {
                 log.lose(why);
             }
