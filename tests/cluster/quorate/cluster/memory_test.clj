@@ -144,6 +144,14 @@
     (is (< (* total (count filler)) (parse-long @backup)))
     server))
 
+(defn- delete!
+  "Deletes all of `data` by its prefix."
+  [server {total :keys, :keys [prefix]}]
+  (let [delete #(->> (curl server (str "/_keys?prefix=" prefix "/") "-X" "DELETE")
+                     (re-find #"\"deleted\":(\d+)") second parse-long)]
+    (is (= total (reduce + (take-while pos? (repeatedly delete)))))
+    server))
+
 ;; -------------------------------------------------------------------------------------------------------- tests
 
 (defn- follow-the-runbook [lab variables]
@@ -159,7 +167,8 @@
     (is (< (* 96 mib) derived (- limit (* 2 heap-mib mib))) "the budget follows from the limit")
     (phase lab "backup" #(back-up! server large))
     (is (= (* 100 mib) (metric (shown) "quorate_native_memory_budget_bytes")))
-    (is (clusters/eventually #(< (* 32 mib) (metric (shown) "quorate_native_memory_bytes") (* 100 mib))))))
+    (is (clusters/eventually #(< (* 32 mib) (metric (shown) "quorate_native_memory_bytes") (* 100 mib))))
+    (phase lab "delete" #(delete! server large))))
 
 (defn- compact! [server]
   (curl server "/_compact" "-X" "POST")
@@ -187,7 +196,8 @@
       (process/terminate server))
     (let [server (step (str "switch to " other) #(start {"STORAGE" other}))]
       (step "new server" #(start joining))
-      (step "split" #(split! server (key-of data (quot (:keys data) 2)))))))
+      (step "split" #(split! server (key-of data (quot (:keys data) 2))))
+      (phase lab (str engine ", " value-bytes " bytes: delete") #(delete! server data)))))
 
 (deftest a-server-stays-within-its-memory-limit
   (cond (not (.exists (io/file "/proc/self/status"))) (skips/skip! "measuring memory needs Linux")
