@@ -59,12 +59,14 @@
 
 (defn budget
   "The `:bytes` of native memory that fit under `limit` beside a `heap`, and a `:warning` if they do not fit. The
-  garbage collector takes up to an eighth of the heap again. An eighth of the rest is left to malloc and the kernel."
+  garbage collector takes up to an eighth of the heap again. A third of the rest is left to the kernel, and to the gaps
+  that malloc leaves between millions of small blocks."
   [^long limit ^long heap]
   (let [least (long (first (:range (settings/all "QUORATE_NATIVE_MEMORY_BYTES"))))
-        bytes (* 7 (quot (- limit heap (quot heap 8) jvm-bytes) 8))]
-    (if (<= least bytes)
-      {:bytes bytes}
+        left  (- limit heap (quot heap 8) jvm-bytes)]
+    ;; Half of the smallest budget is fixed tables, which leave no gaps.
+    (if (<= least (* 7 (quot left 8)))
+      {:bytes (max least (* 2 (quot left 3)))}
       {:bytes   least
        :warning (text/fmt (str "Warning: a heap of %d MiB leaves too little of the memory limit of %d MiB, so the "
                                "server uses its smallest caches and may be killed. Lower -Xmx or raise the limit.")

@@ -42,7 +42,8 @@
   (is (nil? (clusters/with-directory memory/limit)) "no /proc"))
 
 (deftest the-budget-is-what-the-jvm-leaves
-  (is (= {:bytes (* 1148 mib)} (memory/budget (* 2048 mib) (* 512 mib))))
+  (is (= {:bytes (* 384 mib)} (memory/budget (* 1024 mib) (* 256 mib))))
+  (is (= {:bytes (* 96 mib)} (memory/budget (* 384 mib) (* 96 mib))))
   (let [{:keys [bytes warning]} (memory/budget (* 1024 mib) (* 1024 mib))]
     (is (= (* 96 mib) bytes))
     (is (re-find #"heap of 1024 MiB.*Lower -Xmx" warning))))

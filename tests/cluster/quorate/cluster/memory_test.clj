@@ -164,16 +164,20 @@
         _            (process/kill-9 killed)
         server       (phase lab "restart" #(-> (launch lab serve variables) (check! large) (check! small)))
         shown        #(:out (shell/sh "sh" "-c" (str/replace look "3000" (str (:port server)))))]
-    (is (< (* 96 mib) derived (- limit (* 2 heap-mib mib))) "the budget follows from the limit")
+    (is (<= (* 96 mib) derived (- limit (* 2 heap-mib mib))) "the budget follows from the limit")
     (phase lab "backup" #(back-up! server large))
     (is (= (* 100 mib) (metric (shown) "quorate_native_memory_budget_bytes")))
     (is (clusters/eventually #(< (* 32 mib) (metric (shown) "quorate_native_memory_bytes") (* 100 mib))))
     (phase lab "delete" #(delete! server large))))
 
-(defn- compact! [server]
+(defn- compact!
+  "With millions of keys in sled, the server must refuse a copy whose index does not fit. Any other error is a failure."
+  [server]
   (curl server "/_compact" "-X" "POST")
   (await! "the compaction" server #(re-find #"\"running\":false" (curl server "/_compact")))
-  (is (not (re-find #"\"error\":\"" (curl server "/_compact"))))
+  (when-let [[_ error] (re-find #"\"error\":\"([^\"]*)" (curl server "/_compact"))]
+    (println "The compaction was refused:" error)
+    (is (re-find #"memory limit has no room for a copy of the store in sled" error)))
   server)
 
 (defn- split! [server k]
