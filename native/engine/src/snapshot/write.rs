@@ -154,7 +154,10 @@ impl IncomingSnapshot {
         if data.len() >= SNAPSHOT_CHUNK_BYTES {
             self.dir.check_room_to_receive(data.len() as u64)?;
         }
-        self.temporary.write(data)
+        // A small part may use the last free bytes, so its lack of room shows only now.
+        self.temporary
+            .write(data)
+            .or_else(|failure| self.dir.check_room_to_receive(data.len() as u64).and(Err(failure)))
     }
 
     /// Checks every checksum and makes the file durable. It is not yet the current snapshot: see

@@ -1,4 +1,4 @@
-//! A server that cannot follow its cluster says why, and does not keep its readers waiting.
+//! A server that cannot follow its cluster says why. Its readers keep their whole timeout, as in 0.4.0.
 
 use std::io;
 use std::path::Path;
@@ -11,9 +11,9 @@ use quorate_engine::hosted::Bounds;
 use quorate_engine::kv::op::{Read, Txn, Write};
 use quorate_engine::node::{Machine, Node};
 use quorate_engine::session::Consistency::{Linearizable, Local};
+use quorate_engine::snapshot::SnapshotDir;
 use quorate_engine::surroundings::Surroundings;
 use quorate_engine::{Code, NodeConfig};
-use tokio::time::Instant;
 
 use crate::support::fleet::{await_node, pass, pause, put, run};
 use crate::support::hooked_disk::{HookedDisk, Hooks};
@@ -39,7 +39,7 @@ impl Hooks for Full {
 }
 
 #[test]
-fn reads_wait_for_a_core_that_restarts_but_not_for_one_that_stays_stopped() {
+fn reads_wait_for_a_stopped_core_and_then_name_the_cause() {
     run(async |fleet| {
         fleet.start_voters().await;
         fleet.lead("a").await;
@@ -65,15 +65,18 @@ fn reads_wait_for_a_core_that_restarts_but_not_for_one_that_stays_stopped() {
         // At any moment of its attempts to restart.
         for _ in 0..20 {
             put(fleet.node("a")).await;
-            let begun = Instant::now();
             let Err(failure) = read(Linearizable).await else { panic!("a stale read") };
-            assert!(begun.elapsed() < TIMEOUT / 4, "{:?}", begun.elapsed());
             let says = |text| failure.message.contains(text);
             assert!(failure.code == Code::Unavailable && says("No space left") && says("another server"), "{failure}");
             pause(700).await;
         }
+        let Err(failure) = node.write(command(&Txn::put("k", "v")), TIMEOUT).await else { panic!("a write") };
+        assert!(failure.message.contains("No space left"), "{failure}");
         read(Local).await.unwrap();
+        let patient = node.read(Linearizable, Read::Get { key: "k".into() }.encode().into(), TIMEOUT * 20);
+        pass(5).await;
         full.0.store(false, Ordering::Relaxed);
+        patient.await.unwrap();
         await_node(&node, |node| node.report().problem.is_none()).await;
         read(Linearizable).await.unwrap();
         node.close_inline().await;
@@ -101,8 +104,16 @@ fn a_store_that_waits_for_room_is_reported_as_full_and_fails_its_reads() {
     let node = cluster.node("c");
     let is_full = || mentions(&node.report(), "The disk of c is full");
     assert!(quorate_fixtures::holds_within(LONG * 2, is_full), "{}", node.status());
-    let begun = Instant::now();
-    let failure = cluster.get_within("c", "0/0", Linearizable, LONG * 3);
-    assert!(begun.elapsed() < LONG * 2);
+    let failure = cluster.get_within("c", "0/0", Linearizable, LONG / 4);
     assert!(failure.as_ref().is_err_and(|failure| failure.message.contains("No space left")), "{failure:?}");
+}
+
+/// That report also makes the replica reclaim space for the snapshot.
+#[test]
+fn a_small_snapshot_that_does_not_fit_is_reported_as_a_lack_of_room() {
+    let Some(volume) = SmallVolume::new(24) else { return };
+    let mut incoming = SnapshotDir::open(&volume.path.join("snapshots")).unwrap().receive().unwrap();
+    volume.fill("filler");
+    let failure = incoming.write_chunk(&[7; 100_000]).unwrap_err();
+    assert!(failure.message.contains("add at least"), "{failure}");
 }

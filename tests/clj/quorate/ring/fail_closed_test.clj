@@ -133,7 +133,7 @@
           (is (= #{} (open-routes c nil)))
           (is (= #{200} (set (map #(status c :get % :token token) offline)))))))))
 
-(deftest a-server-whose-consensus-core-stays-stopped-says-so-without-waiting-for-the-timeout
+(deftest a-server-whose-consensus-core-stays-stopped-names-the-cause
   (clusters/with-directory
     (fn [directory]
       (let [config {:this-server "a", :servers ["a"], :log-directory directory, :log-bytes 1000000, :log-level :error}]
@@ -141,7 +141,7 @@
           (kv/put!! store :k 1 {:timeout-ms 60000}))
         (clusters/delete-tree (io/file directory "group-0" "log"))
         (with-open [^java.io.Closeable store (kv/open config)]
-          (let [stopped (server store :had-data? true, :command-timeout-ms 600000)]
+          (let [stopped (server store :had-data? true, :command-timeout-ms 5000)]
             (doseq [target ["/key" "/key?consistency=local"]
                     :let [{:keys [status text]} (ask stopped :get target)]]
               (is (= 503 status))

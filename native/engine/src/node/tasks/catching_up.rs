@@ -64,28 +64,37 @@ impl Core {
         behind.then(|| format!("This server is still applying committed entries (at index {}).", self.visible_index()))
     }
 
-    /// Adds the cause to the errors of commands that timed out while this node was catching up.
+    /// Adds the cause to the errors of commands that timed out while this node was catching up, or unable to.
     pub fn explain_lag(&self, late: &mut [Due]) {
-        let Some(lag) = late.first().and_then(|_| self.catching_up()) else { return };
+        let blocked = || self.blockage().map(|cause| format!("This server is out of service. {cause}."));
+        let Some(lag) = late.first().and_then(|_| blocked().or_else(|| self.catching_up())) else { return };
         for failure in late.iter_mut().filter_map(|(_, _, outcome)| outcome.as_mut().err()) {
             failure.message = format!("{} {lag}", failure.message);
         }
     }
 
-    /// Why reads should not wait for this server: its consensus core keeps failing, or its store has no room while
-    /// other servers are fit. The watchdog's limit is the grace. A pause that ends by itself is worth waiting for.
+    /// Why a barrier would not pass on this server: its consensus core keeps failing, or its store has no room while
+    /// other servers are fit. Remote clients then move on. A request is still retried until its own timeout.
     pub fn out_of_service(&self) -> Option<Failure> {
         let lasts =
             self.health.is_unfit() && (self.problems.has(Problem::Consensus) || self.health.check_serving().is_err());
         lasts.then(|| self.obstacle())?
     }
 
+    /// The failure of its own disk that keeps this server from following the cluster, without a full stop.
+    fn blockage(&self) -> Option<String> {
+        let stopped = self.problems.of(Problem::Consensus).or_else(|| self.health.recurring_failure());
+        let lack_of_room = || {
+            let in_store = self.reader.as_ref().and_then(|store| store.lack_of_room());
+            in_store.filter(|_| self.catching_up().is_some()).or_else(|| self.snapshots.directory().lack_of_room())
+        };
+        stopped.or_else(lack_of_room).map(|failure| failure.message.trim_end_matches('.').to_owned())
+    }
+
     /// What on this server itself keeps it from following the cluster, as the error of a read.
     fn obstacle(&self) -> Option<Failure> {
-        let lack_of_room = || self.reader.as_ref()?.lack_of_room().filter(|_| self.catching_up().is_some());
-        let message = if let Some(failure) = self.problems.of(Problem::Consensus).or_else(lack_of_room) {
+        let message = if let Some(cause) = self.blockage() {
             let advice = if self.space.is_short() { "free disk space on this one" } else { "repair this one" };
-            let cause = failure.message.trim_end_matches('.');
             format!(
                 "This server is out of service. {cause}. The request has no effect; use another server, or {advice}."
             )

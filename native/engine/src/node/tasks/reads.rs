@@ -72,9 +72,6 @@ async fn pass_barriers(core: &Arc<Core>) {
         held.extend(lease.into_iter().chain(strict));
         if !held.is_empty() {
             tokio::time::sleep(RETRY).await;
-            if let Some(failure) = core.out_of_service() {
-                held.drain(..).for_each(|one| core.answer(one.ticket, Err(failure.clone())));
-            }
         }
     }
 }

@@ -116,10 +116,10 @@ pub fn confirm(core: &Core, ticket: u64) {
     lease.wanted.notify_one();
 }
 
-/// Answers the requests that the last round covers. A node that is removed or out of service fails the others.
+/// Answers the requests that the last round covers. A node that is removed fails the others.
 fn answer_host(core: &Core) {
     let lease = &core.clients.lease;
-    let refusal = core.problems.of(Problem::TakenOut).or_else(|| core.out_of_service());
+    let refusal = core.problems.of(Problem::TakenOut);
     let latest = lease.latest.borrow().clone();
     let mut waiting = std::mem::take(&mut *lease.waiting.lock());
     waiting.retain(|(ticket, received)| {
