@@ -5,7 +5,8 @@
 //! flight. The budget refuses no request, and has no influence on the effect of a command.
 //!
 //! A budget that nobody asked for must not cost a program what the manual promises it: how far back a watch can start,
-//! and how much may change during a scan. So with a [limit](set_limit), these borrow what the process leaves of it.
+//! how much may change during a scan, and how much it may leave unread. So with a [limit](set_limit), these borrow what
+//! the process leaves of it.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicIsize, AtomicUsize};
@@ -75,6 +76,11 @@ pub fn record_resident(bytes: usize) {
 /// By how much the process can grow without being killed; unbounded without a limit.
 pub(crate) fn left_of_limit() -> usize {
     LEFT.load(Relaxed)
+}
+
+/// Whether the budget is derived from a limit, and `bytes` more would not come near that.
+pub(crate) fn can_borrow(bytes: usize) -> bool {
+    allocated().saturating_add(bytes) < CEILING.load(Relaxed)
 }
 
 /// What the pools hold beyond their sizes, thanks to room below the limit.

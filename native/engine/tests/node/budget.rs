@@ -6,18 +6,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_engine::codec::Reader;
-use quorate_engine::kv::op::{Read, Txn};
+use quorate_engine::kv::op::{Read, Txn, Write};
 use quorate_engine::limits::FRAME_BYTES_MAX;
 use quorate_engine::partitions::{Layout, SplitOptions};
 use quorate_engine::protocol::{self, Hello, Query, Request, Response, Welcome};
 use quorate_engine::session::{Consistency, Kind, Polled, Queue, Session};
-use quorate_engine::{Code, NodeConfig, memory, node};
+use quorate_engine::{Code, NodeConfig, Storage, memory, node};
 use tokio::time::Instant;
 
 use crate::clients::support::{LAYOUTS, LONG, TOKEN, run};
 use crate::memory::has_budget;
 use crate::support::fleet::{client_address, pause};
 use crate::support::network::APP;
+use crate::support::store::command;
 use crate::support::{Cluster, block_on};
 
 /// Two of these fit into a consumer's share of the smallest budget.
@@ -75,6 +76,34 @@ fn large_responses_wait_until_the_host_has_taken_the_earlier_ones() {
             waiting -= completions(&*session, &mut out).len();
         }
     }
+}
+
+#[test]
+fn a_derived_budget_delays_large_responses_only_near_the_limit() {
+    if !has_budget("budget::a_derived_budget_delays_large_responses_only_near_the_limit") {
+        return;
+    }
+    let (root, mut out) = (tempfile::tempdir().unwrap(), vec![0; 2 * READS * VALUE_BYTES]);
+    let servers = [("a".into(), crate::support::free_address())].into();
+    let session: Arc<dyn Session> = node::start(NodeConfig::new("a", servers, root.path())).unwrap();
+    session.submit(Kind::Command, put().encode().unwrap().into(), LONG).unwrap();
+    while completions(&*session, &mut out).is_empty() {}
+    memory::set_limit(384 << 20);
+    let all_succeed = |resident_mib: usize| {
+        memory::record_resident(resident_mib << 20);
+        let timeout = Duration::from_secs(2);
+        for _ in 0..READS {
+            session.submit(Kind::Read, [&[0], &get()[..]].concat().into(), timeout).unwrap();
+        }
+        std::thread::sleep(timeout);
+        let mut taken = Vec::new();
+        while taken.len() < READS {
+            taken.extend(completions(&*session, &mut out));
+        }
+        taken.iter().all(|(status, _)| *status == 0)
+    };
+    assert_eq!([200, 380].map(all_succeed), [true, false]);
+    session.close();
 }
 
 #[test]
@@ -141,4 +170,29 @@ fn a_copy_in_sled_is_refused_if_it_would_get_the_process_killed() {
     assert_eq!(cluster.get("a", "k7").unwrap().unwrap().len(), 200_000);
     memory::record_resident(300 << 20);
     assert_eq!(copy(), [Ok(()), Ok(())]);
+}
+
+#[test]
+fn a_follower_abandons_a_split_that_would_get_it_killed() {
+    if !has_budget("budget::a_follower_abandons_a_split_that_would_get_it_killed") {
+        return;
+    }
+    // The limit is that of the process, so it only matters to the server with sled.
+    let cluster = Cluster::start_tuned(&["a", "b", "c"], |config| {
+        config.storage = Some(if config.name == "c" { Storage::Sled } else { Storage::Fjall });
+        config.log_bytes = 1 << 20;
+    });
+    for batch in 0..40 {
+        let put = |key| Write::Put { key: format!("k{batch}/{key}").into(), value: vec![7; 200].into() };
+        let txn = Txn { writes: (0..1_000).map(put).collect(), ..Txn::default() };
+        block_on(cluster.node("a").write(command(&txn), LONG)).unwrap();
+    }
+    let options = || SplitOptions { force: true, ..SplitOptions::default() };
+    let split = || block_on(cluster.node("a").split("k".into(), options(), LONG * 4)).map(drop);
+    memory::set_limit(384 << 20);
+    memory::record_resident(370 << 20);
+    let refusal = split().unwrap_err();
+    assert!(refusal.message.contains("On c: This server's memory limit has no room"), "{refusal}");
+    memory::record_resident(300 << 20);
+    split().unwrap();
 }

@@ -136,7 +136,7 @@ async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question:
             match outcome {
                 Err(failure) if failure.code == Code::Moved => context.newer_routes().await?,
                 Err(Failure { code: Code::Busy, message }) => return Err(Failure::new(Code::Unavailable, message)),
-                Ok(response) if unread::is_large(&response) => {
+                Ok(response) if unread::needs_charge(&response) => {
                     let repeatable = matches!(&question, Question::Read(operation) if unread::is_repeatable(operation));
                     let consumer = core.requests.user(ticket).and_then(|user| core.reads.consumers.of(user));
                     let Some(consumer) = consumer.filter(|_| repeatable) else { return Ok(response) };

@@ -34,9 +34,15 @@ static SHARED: Mutex<Vec<(Instant, usize, Weak<OwnedSemaphorePermit>)>> = Mutex:
 /// Keeps those who wait for that limit in order.
 static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// Whether `response` needs a [`Charge`].
+/// Whether `response` may hold a [`Charge`].
 pub fn is_large(response: &[u8]) -> bool {
     response.len() > SMALL_BYTES && memory::budget().is_some()
+}
+
+/// Whether `response` needs one. Under a derived budget, it only does near the limit of the process.
+pub fn needs_charge(response: &[u8]) -> bool {
+    // A response is copied once on its way.
+    is_large(response) && !memory::can_borrow(response.len())
 }
 
 /// Whether the read `operation` may be repeated. A cursor would move on, and has only one page in flight anyway.

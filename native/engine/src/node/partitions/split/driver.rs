@@ -27,6 +27,8 @@ use crate::partitions::{ROOT_GROUP, placement};
 const CATCH_UP_PAGES: usize = 20;
 /// The child has each record in its store, and in its log or its snapshot.
 const COPIES: u64 = 2;
+/// About as many keys as arrive before a follower's next check has stopped the copy.
+const FOLLOWER_MARGIN_KEYS: u64 = 250_000;
 const PAGE_BYTES_MAX: u64 = 512 << 10;
 /// The parent applies nothing else during one batch of the purge.
 const PURGE_KEYS_MAX: u64 = 1_024;
@@ -71,14 +73,17 @@ async fn drive_if_leading(core: &Arc<Core>, map: &Map, plan: &Plan) {
         return drop(timeout(core.partition_poll_interval(), core.applier.placed.subscribe().changed()).await);
     };
     let mut leadership = replica.leadership.subscribe();
+    let (parent, child) = (Group { core, number: plan.parent }, Group { core, number: plan.child });
+    let driver = Driver { core, map, plan, replica: &replica, parent, child, total_keys: AtomicU64::new(0) };
     if !replica.leads() {
         progress(0);
+        if let Err(failure) = driver.protect_follower().await {
+            tracing::debug!("Split {} could not be abandoned yet: {failure}", plan.id);
+        }
         drop(replica);
         return drop(timeout(core.partition_poll_interval(), leadership.changed()).await);
     }
     progress(plan.id);
-    let (parent, child) = (Group { core, number: plan.parent }, Group { core, number: plan.child });
-    let driver = Driver { core, map, plan, replica: &replica, parent, child, total_keys: AtomicU64::new(0) };
     tokio::select! {
         biased;
         _ = leadership.changed() => {}
@@ -177,10 +182,7 @@ impl Driver<'_> {
         }
         let SplitProgress { total_bytes, copied_bytes, .. } = self.core.applier.links.splits.lock().progress;
         let remaining = total_bytes.unwrap_or(0).saturating_sub(copied_bytes);
-        if let Some(copy) = self.replica.reader.as_ref().map(KvReader::usage) {
-            let keys = self.total_keys.load(Relaxed).saturating_sub(copy.keys);
-            kv::check_memory(copy.storage, keys).map_err(|lack| Failure::invalid(lack.message))?;
-        }
+        self.check_memory(|copied| self.total_keys.load(Relaxed).saturating_sub(copied))?;
         let free = self.core.space.free_bytes().unwrap_or(u64::MAX);
         let missing = (self.core.space.reserve_bytes() + COPIES * remaining).saturating_sub(free);
         if missing == 0 {
@@ -190,6 +192,24 @@ impl Driver<'_> {
         Err(Failure::invalid(format!(
             "The disk of {server} has no room for the copy. Delete data or add {missing} MiB, and repeat the split."
         )))
+    }
+
+    /// Fails with `Invalid` unless this server has memory for as many keys as are `expected` after those copied.
+    fn check_memory(&self, expected: impl FnOnce(u64) -> u64) -> Result<(), Failure> {
+        let Some(copy) = self.replica.reader.as_ref().map(KvReader::usage) else { return Ok(()) };
+        let checked = kv::check_memory(copy.storage, expected(copy.keys));
+        checked.map_err(|lack| Failure::invalid(format!("On {}: {}", self.core.config.name, lack.message)))
+    }
+
+    /// Abandons a copy that is about to get this follower killed. Its limit and engine may differ from the leader's.
+    async fn protect_follower(&self) -> Result<(), Failure> {
+        if self.plan.phase == Phase::Copying
+            && let Err(lack) = self.check_memory(|copied| copied.min(FOLLOWER_MARGIN_KEYS))
+            && self.untrack().await?
+        {
+            calls::control(self.core, Control::Split(self.plan.id, Step::Abort(lack.message))).await?;
+        }
+        Ok(())
     }
 
     /// Offline recovery can pair a child that has served with a parent that lost its seal. That parent accepts writes

@@ -54,7 +54,7 @@ async fn serve(core: Arc<Core>, reader: KvReader) {
         match (outcome.transpose(), &one.then) {
             (None, _) => core.reads.lanes.put_back(lane, (one, counting, None)),
             (Some(Err(Failure { code: Code::Moved, .. })), Then::Unrouted(_)) => reroute(&core, one),
-            (Some(Ok(response)), _) if unread::is_large(&response) => {
+            (Some(Ok(response)), _) if unread::needs_charge(&response) => {
                 answer_large(&core, lane, one, response.into(), charge);
             }
             (Some(outcome), _) => core.answer(ticket, outcome.map(Bytes::from)),
