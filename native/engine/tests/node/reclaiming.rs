@@ -229,7 +229,8 @@ fn a_small_disk_recovers(storage: Storage, mib: u64, tune: fn(&mut NodeConfig)) 
     eventually(small, "its recovery", caught_up);
     (0..20).for_each(|number| cluster.sees("c", &key(number), &value(number)));
     assert_eq!(set_aside(&volume.path.join("data")), 0);
-    // It counts again.
+    // It counts again, once it has also reclaimed the space of its other groups.
+    eventually(small, "room for writes", || small.report().problem.is_none());
     cluster.stop("b");
     cluster.put("a", "last", "v").unwrap();
 }

@@ -98,7 +98,9 @@ pub async fn run(core: &Core, raft: &RaftNode) {
                 Some((id, answer)) = calls.next() => {
                     asked.remove(&id);
                     answers.insert(id, answer);
-                    if let Some(limit) = quorum_limit(&voters, &answers) {
+                    // A server that is down answers first, and another may have got room since its last answer.
+                    let is_premature = answer.is_none() && asked.iter().any(|id| had_no_room(core, &answers, *id));
+                    if let Some(limit) = quorum_limit(&voters, &answers).filter(|_| !is_premature) {
                         *budget.limit.lock() = limit;
                     }
                 }
@@ -112,6 +114,10 @@ pub async fn run(core: &Core, raft: &RaftNode) {
 /// Whether a voter had no room or gave no answer. It would not say when that changes.
 fn is_unsettled(core: &Core, answers: &Answers) -> bool {
     answers.values().any(|answer| answer.is_none_or(|limit| limit.end <= core.write_budget.position()))
+}
+
+fn had_no_room(core: &Core, answers: &Answers, id: u64) -> bool {
+    answers.get(&id).copied().flatten().is_some_and(|limit| limit.end <= core.write_budget.position())
 }
 
 /// Asks the voter `id`, which is this node if it has no `address`.
