@@ -57,7 +57,13 @@
         (is (eventually #(and (= [507 507 507] (map deref (mapv (fn [server] (future (fill! server))) servers)))
                               (re-find #"Delete .*Writes that add data are refused" (second (quorate port "status")))))
             (reports))
-        (is (every? #(and (http/ready? %) (= "precious" (:text (http/fetch % "/config")))) servers) (reports))
+        (doseq [server servers]
+          (is (= "precious" (:text (http/fetch server "/config"))) (reports))
+          ;; A server that pauses to reclaim space holds its reads, but sends load balancers elsewhere.
+          (let [{:keys [status text]} (http/fetch server "/_health")]
+            (is (or (= 200 status) (str/includes? (process/err-text server) "this replica pauses"))
+                (str text (reports))))
+          (is (eventually #(http/ready? server)) (reports)))
         (doseq [words (runbook)]
           (let [[status _ errors] (apply quorate port (replace {"full.backup" (str folder "/full.backup")} words))]
             (is (= 0 status) (str (str/join " " words) ": " errors (reports)))))

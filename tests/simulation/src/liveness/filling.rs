@@ -71,8 +71,7 @@ impl Run<'_> {
     /// See the module.
     pub(crate) fn fill_and_recover(&mut self, filling: Filling) -> io::Result<()> {
         let runaway = Runaway { filling, groups: self.store_groups(), outcomes: Arc::default() };
-        let servers = (0..self.hosts.len()).filter(|host| filling.scarce != Scarce::OneDisk(*host));
-        let (promise, probes) = (self.promise(servers.collect()), self.new_probes());
+        let (promise, probes) = (self.promise_beside(filling), self.new_probes());
         let operator = flood(User::Member(promise.servers[0]));
         self.agenda.frozen = true;
         self.start_probe(&probes, operator, |probe| probe.enqueue_jobs(JOBS));
@@ -80,6 +79,8 @@ impl Run<'_> {
         self.agenda.frozen = false;
 
         self.fill(&runaway, &probes, &promise)?;
+        let promise = self.promise_beside(filling);
+        let operator = flood(User::Member(promise.servers[0]));
         if let Scarce::OneDisk(_) = filling.scarce {
             self.start_probes(&probes, &promise);
         } else {
@@ -102,6 +103,13 @@ impl Run<'_> {
         self.finish_rounds(&probes, &promise)?;
         probes.stop();
         self.await_space(&full, deleted)
+    }
+
+    /// A server whose disk runs over is out of service, since its last resorts need a real disk. [`Run::check_disks`]
+    /// allows that only for a minority.
+    fn promise_beside(&self, filling: Filling) -> Promise {
+        let serves = |host: &usize| filling.scarce != Scarce::OneDisk(*host) && !self.ran_over(*host);
+        self.promise((0..self.hosts.len()).filter(serves).collect())
     }
 
     /// Writes during the faults, and then until every writer is refused or the one small disk has run over.
@@ -128,12 +136,13 @@ impl Run<'_> {
         self.heal_only(&all)?;
         runaway.outcomes.lock().churning = false;
         runaway.outcomes.lock().refusals.clear();
-        let is_full = || match runaway.filling.scarce {
+        let is_refused = |user: &User| runaway.outcomes.lock().refusals.contains_key(user);
+        let is_full = |run: &Self| match runaway.filling.scarce {
             Scarce::OneDisk(_) => runaway.exceeds_disk(),
-            _ => runaway.outcomes.lock().refusals.len() == users.len(),
+            _ => run.writers(&run.promise_beside(runaway.filling).servers).iter().all(is_refused),
         };
         let until = self.now + FLOOD_MS;
-        while self.holds() && !is_full() {
+        while self.holds() && !is_full(self) {
             step(self)?;
             if self.now > until {
                 let (bytes, refusals) = (runaway.bytes(), runaway.outcomes.lock().refusals.clone());

@@ -5,6 +5,12 @@ use quorate_simulation::liveness::Scarce;
 use quorate_simulation::plan::{Plan, SPACE};
 use quorate_simulation::runner;
 
+fn run(plan: &Plan) -> Report {
+    let report = runner::run_one(plan, &runner::base(), &format!("space-{}", plan.seed)).unwrap();
+    assert_eq!(report.violation, None, "{plan}");
+    report
+}
+
 /// Runs the first seed with faults and remote clients in which what `is_scarce` runs out.
 fn hold(is_scarce: impl Fn(Scarce) -> bool, partitioned: bool) -> Report {
     let fits = |plan: &Plan| {
@@ -12,9 +18,7 @@ fn hold(is_scarce: impl Fn(Scarce) -> bool, partitioned: bool) -> Report {
         let is_busy = !plan.faults.is_empty() && plan.fleet.is_some();
         is_busy && is_scarce(filling.scarce) && plan.partitioning.is_some() == partitioned
     };
-    let plan = SPACE.map(Plan::new).find(fits).unwrap();
-    let report = runner::run_one(&plan, &runner::base(), &format!("space-{}", plan.seed)).unwrap();
-    assert_eq!(report.violation, None, "{plan}");
+    let report = run(&SPACE.map(Plan::new).find(fits).unwrap());
     assert!(report.probes.contains_key("member") && report.probes.contains_key("client"), "the probes did not run");
     report
 }
@@ -41,4 +45,10 @@ fn a_cluster_reaches_its_quota_and_gets_out_again() {
 #[test]
 fn one_small_disk_does_not_stop_the_majority() {
     assert!(hold(|scarce| matches!(scarce, Scarce::OneDisk(_)), false).harm.no_space > 0);
+}
+
+/// In this seed, the slowest of three equal disks runs over.
+#[test]
+fn the_majority_gets_out_although_a_follower_has_no_room_for_a_snapshot() {
+    assert!(run(&Plan::new(300_000_037)).probes["refused write"] > 0);
 }
