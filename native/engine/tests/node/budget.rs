@@ -177,14 +177,16 @@ fn a_follower_abandons_a_split_that_would_get_it_killed() {
     if !has_budget("budget::a_follower_abandons_a_split_that_would_get_it_killed") {
         return;
     }
-    // The limit is that of the process, so it only matters to the server with sled.
+    // The limit is that of the process, so it only matters to the server with sled. The copy is led by `b`.
     let cluster = Cluster::start_tuned(&["a", "b", "c"], |config| {
         config.storage = Some(if config.name == "c" { Storage::Sled } else { Storage::Fjall });
+        config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
         config.log_bytes = 1 << 20;
     });
-    for batch in 0..40 {
-        let put = |key| Write::Put { key: format!("k{batch}/{key}").into(), value: vec![7; 200].into() };
-        let txn = Txn { writes: (0..1_000).map(put).collect(), ..Txn::default() };
+    // Each page of the copy has one or two of these, so it lasts for several of the follower's checks.
+    for batch in 0..100 {
+        let put = |key| Write::Put { key: format!("k{batch}/{key}").into(), value: vec![7; 10_000].into() };
+        let txn = Txn { writes: (0..10).map(put).collect(), ..Txn::default() };
         block_on(cluster.node("a").write(command(&txn), LONG)).unwrap();
     }
     let options = || SplitOptions { force: true, ..SplitOptions::default() };

@@ -27,8 +27,6 @@ pub enum Fitness {
 #[derive(Default)]
 pub struct Health {
     own: Mutex<Fitness>,
-    /// The last failure of the consensus core since this replica was fit.
-    failure: Mutex<Option<Failure>>,
     replaceable: AtomicBool,
     /// The term whose leader has not answered this replica, and until when that counts.
     complaint: Mutex<Option<(u64, Instant)>>,
@@ -59,19 +57,6 @@ impl Health {
     /// Sets this replica's fitness.
     pub fn set(&self, fitness: Fitness) {
         *self.own.lock() = fitness;
-        if fitness == Fitness::Fit {
-            *self.failure.lock() = None;
-        }
-    }
-
-    /// Notes a failure of the consensus core.
-    pub fn note_failure(&self, failure: Failure) {
-        *self.failure.lock() = Some(failure);
-    }
-
-    /// Why the consensus core keeps stopping. Between two of its restarts, it reports no problem.
-    pub fn recurring_failure(&self) -> Option<Failure> {
-        self.failure.lock().clone().filter(|_| self.is_unfit())
     }
 
     /// Notes how long this replica has waited for its disk or its processor, which counts for `ttl`.

@@ -83,12 +83,14 @@ impl Core {
 
     /// The failure of its own disk that keeps this server from following the cluster, without a full stop.
     fn blockage(&self) -> Option<String> {
-        let stopped = self.problems.of(Problem::Consensus).or_else(|| self.health.recurring_failure());
         let lack_of_room = || {
             let in_store = self.reader.as_ref().and_then(|store| store.lack_of_room());
             in_store.filter(|_| self.catching_up().is_some()).or_else(|| self.snapshots.directory().lack_of_room())
         };
-        stopped.or_else(lack_of_room).map(|failure| failure.message.trim_end_matches('.').to_owned())
+        self.problems
+            .of(Problem::Consensus)
+            .or_else(lack_of_room)
+            .map(|failure| failure.message.trim_end_matches('.').to_owned())
     }
 
     /// What on this server itself keeps it from following the cluster, as the error of a read.

@@ -60,7 +60,6 @@ pub async fn run(core: &Core) {
             continue;
         }
         core.health.set(judge.fitness(pending, is_failing(core), Instant::now()));
-        core.problems.of(Problem::Consensus).into_iter().for_each(|failure| core.health.note_failure(failure));
         // A failure has its own, more precise report.
         report(core, pending >= judge.limit && !is_failing(core));
     }
