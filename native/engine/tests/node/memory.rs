@@ -14,6 +14,8 @@ use quorate_engine::kv::{KvMachine, KvReader, WatchSink};
 use quorate_engine::machine::{Committed, StateMachine};
 use quorate_engine::{Code, CommandId, memory};
 
+use crate::support::small_volume::SmallVolume;
+
 const MIB: u64 = 1 << 20;
 
 /// A store, and what it should hold.
@@ -291,6 +293,22 @@ fn under_a_budget_a_walk_keeps_changed_values_on_disk() {
     (0..50).for_each(|n| store.write(format!("k{n:02}"), (n % 10 == 0).then_some(8)));
     walks.into_iter().for_each(|walk| assert!(rest_of(&store.reader, walk) == before));
     store.check();
+}
+
+/// Deleting is the way out of a full disk, and must neither end open scans nor take the log's room.
+#[test]
+fn on_a_full_disk_a_walk_keeps_changed_values_in_memory_while_the_budget_lasts() {
+    let Some(volume) = SmallVolume::new(80) else { return };
+    if !has_budget("memory::on_a_full_disk_a_walk_keeps_changed_values_in_memory_while_the_budget_lasts") {
+        return;
+    }
+    let mut store = Store::open(&volume.path.join("state"), BTreeMap::new());
+    (0..40).for_each(|n| store.write(format!("k{n:02}"), Some(300_000)));
+    store.flush();
+    let (before, walk) = (store.expected.clone(), begin_walk(&store.reader, false));
+    volume.fill("filler");
+    (0..40).for_each(|n| store.write(format!("k{n:02}"), None));
+    assert!(rest_of(&store.reader, walk) == before);
 }
 
 /// The keys alone exceeded the walk's share, so no snapshot or backup could finish while the writes went on.

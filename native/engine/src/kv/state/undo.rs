@@ -14,7 +14,9 @@ use crate::base::limits::{UNDO_BYTES_MAX, UNDO_TOTAL_BYTES_MAX};
 use crate::base::memory::{self, Claim, UNDO};
 use crate::kv::record::{DATA, SharedBytes};
 use crate::kv::storage::Order;
+use crate::runtime::room;
 
+const SAVING: &str = "Saving a changed value for a reader";
 /// Memory used by a recorded entry besides its bytes.
 const OVERHEAD_BYTES: usize = 96;
 /// A walk gets no more records at once when it has this many bytes.
@@ -65,7 +67,8 @@ impl UndoLog {
         }
         // The other half is left to keys: while they are in memory, a key is not recorded twice.
         if let Some(stored) = before.as_ref().filter(|stored| stored.len() > OVERHEAD_BYTES)
-            && self.held + stored.len() > self.claim.allowance() / 2
+            && self.held + stored.len() > self.claim.allowance_with_borrowing() / 2
+            && may_spill(dir, stored.len())?
         {
             former = self.file(dir).and_then(|file| file.write_value(stored)).map_err(unwritable)?;
         }
@@ -78,6 +81,7 @@ impl UndoLog {
     /// use it.
     fn account(&mut self, dir: &Path) -> Result<(), Failure> {
         if self.held > RUN_BYTES_MIN.max(self.claim.allowance_with_borrowing()) && memory::is_exceeded() {
+            room::check(dir, self.held as u64, SAVING)?;
             let (records, order) = (mem::take(&mut self.before).into_iter(), self.order);
             let run = self.file(dir).and_then(|file| match order {
                 Order::Ascending => file.write_run(records),
@@ -144,8 +148,16 @@ fn held_size(key: &[u8], former: &Former) -> usize {
     OVERHEAD_BYTES + key.len() + if matches!(former, Former::Held(_)) { former.bytes() } else { 0 }
 }
 
+/// Whether `bytes` fit on the disk without taking the log's room. If not, they stay in memory while the budget lasts.
+fn may_spill(dir: &Path, bytes: usize) -> Result<bool, Failure> {
+    match room::check(dir, bytes as u64, SAVING) {
+        Err(_) if bytes <= memory::unused() => Ok(false),
+        checked => checked.map(|()| true),
+    }
+}
+
 fn unwritable(error: io::Error) -> Failure {
-    Failure::io("Saving a changed value for a reader", &error)
+    Failure::io(SAVING, &error)
 }
 
 impl UndoLogs {
