@@ -221,6 +221,9 @@ fn a_small_disk_recovers(storage: Storage, mib: u64, tune: fn(&mut NodeConfig)) 
     // The log can take the whole disk before the store writes anything.
     put_all(&cluster, "a", 0..480);
     eventually(small, "the report", || mentions(&small.report(), "Delete data, or add at least"));
+    if small.partitions().is_empty() {
+        eventually(small, "the way out", || mentions(&small.report(), "another member's state needs"));
+    }
     eventually(small, "a local read", || cluster.get_within("c", "precious", Consistency::Local, LONG).is_ok());
     assert!(small.index() < cluster.node("a").index() || !small.partitions().is_empty());
     delete(cluster.node("a"), 20..480);

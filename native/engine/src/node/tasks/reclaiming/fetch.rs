@@ -66,7 +66,8 @@ fn after(last: Option<LogId>) -> u64 {
     last.map_or(0, |last| last.index + 1)
 }
 
-/// Whether another member has a state that would get this stuck replica going again. Fails with `Io`.
+/// Whether another member has a state that would get this stuck replica going again. Fails with `Io`, also if that
+/// state is too large for this disk.
 pub async fn is_due(core: &Core) -> Result<bool, Failure> {
     let found = Footprint::of(core).await?;
     if found.room.is_none() || !steps::has_started(core) {
@@ -74,6 +75,7 @@ pub async fn is_due(core: &Core) -> Result<bool, Failure> {
     }
     let (membership, applied) = (core.applier.handed.lock().1.clone(), core.applier.progress.borrow().next_log_index);
     let Some(offer) = Offer::best(core, &membership, applied).await else { return Ok(false) };
+    found.check_replacement(offer.report.live_bytes)?;
     let is_ahead = offer.report.applied > applied;
     Ok((is_ahead && found.fits_beside_log(offer.report.live_bytes)) || offer.may_replace_all(core, &found))
 }

@@ -102,7 +102,8 @@ impl Footprint {
     /// Fails with `Io` unless a snapshot of `bytes` and its store fit in place of everything.
     pub fn check_replacement(&self, bytes: u64) -> Result<(), Failure> {
         let (freed, needed) = (self.store + self.history, bytes + kv::room_for(self.storage, bytes));
-        self.room.map_or(Ok(()), |room| room.after_deleting(freed).check(needed, "Another member's state"))
+        let doing = "Even in place of this replica's own files, another member's state";
+        self.room.map_or(Ok(()), |room| room.after_deleting(freed).check(needed, doing))
     }
 
     /// Whether such a replacement also fits if only the store is deleted before its snapshot has arrived.

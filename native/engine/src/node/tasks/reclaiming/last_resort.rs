@@ -174,6 +174,7 @@ pub(super) async fn discard(core: &Core, store: &KvReader) -> Result<Arc<Discard
         sleep(POLL).await;
     }
     core.reclaiming.peak.store(0, Ordering::Relaxed);
+    core.problems.clear(Problem::Room);
     Ok(discard)
 }
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::footprint::{Footprint, live_bytes};
-use crate::base::error::Failure;
+use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::state::problems::Problem;
 use crate::node::state::reclaiming::LastResort;
@@ -139,7 +139,7 @@ impl Reclaimer {
 /// Reports what has no room. A replica that is stuck for lack of it cannot even log the deletes that would help, so it
 /// takes another member's state once that fits.
 async fn watch(core: &Arc<Core>) {
-    let mut stuck_since = None;
+    let (mut stuck_since, mut unfetched) = (None, None::<Failure>);
     loop {
         aligned::tick(INTERVAL).await;
         // Even a store without partitions has exports: its streamed backups.
@@ -147,6 +147,8 @@ async fn watch(core: &Arc<Core>) {
         let lack = core.reader.as_ref().and_then(|store| store.lack_of_room());
         let lack = lack.or_else(|| core.snapshots.directory().lack_of_room());
         let stuck = core.reader.is_some() && (lack.is_some() || steps::is_down(core));
+        // Only this says how much the others must delete.
+        let lack = unfetched.clone().filter(|failure| stuck && failure.code == Code::Io).or(lack);
         match lack.or_else(|| core.reclaiming.obstacle.lock().clone().filter(|_| core.space.is_short())) {
             Some(failure) => core.problems.set(Problem::Room, failure),
             None => core.problems.clear(Problem::Room),
@@ -156,12 +158,13 @@ async fn watch(core: &Arc<Core>) {
         if stuck {
             if begun - *stuck_since.get_or_insert(begun) >= STUCK {
                 stuck_since = None;
-                if let Err(failure) = fetch_if_it_fits(core).await {
-                    retry_later(core, &failure, begun).await;
+                unfetched = fetch_if_it_fits(core).await.err();
+                if let Some(failure) = &unfetched {
+                    retry_later(core, failure, begun).await;
                 }
             }
         } else if !core.space.is_short() {
-            stuck_since = None;
+            (stuck_since, unfetched) = (None, None);
         }
     }
 }
