@@ -69,6 +69,7 @@ impl Rights {
         for write in txn.writes.iter_mut().chain(&mut txn.else_writes) {
             let (channel, options) = match write {
                 Write::Queue { name, op: QueueOp::Enqueue(job) } => (Channel::Queue(Queue(name)), &mut job.options),
+                Write::Queue { name, op: QueueOp::RetryDead { options, .. } } => (Channel::Queue(Queue(name)), options),
                 Write::Log { name, op: LogOp::Append { options, .. } | LogOp::Refresh { options, .. } } => {
                     (Channel::Log(Log(name)), options)
                 }
@@ -203,8 +204,8 @@ impl Rights {
     fn check_queue(&self, queue: Queue, op: &QueueOp) -> Result<(), Failure> {
         let (channel, jobs) = (Channel::Queue(queue), Range::under(&queue.prefix()));
         match op {
-            QueueOp::Enqueue(Enqueue { options, id, replace: _, due: _, value })
-            | QueueOp::Schedule(Schedule { options, id, recurrence: _, value }) => {
+            QueueOp::Enqueue(Enqueue { options, id, replace: _, due: _, value, key: _, successor: _ })
+            | QueueOp::Schedule(Schedule { options, id, recurrence: _, value, exclusive: _ }) => {
                 // A schedule outlives its token, and replaces any other with the same id.
                 self.check_role(
                     if matches!(op, QueueOp::Enqueue(_)) { Role::Produce } else { Role::Administer },
@@ -223,7 +224,15 @@ impl Rights {
             QueueOp::Cancel(job) | QueueOp::Reschedule(job, _) => {
                 self.check_role(Role::Administer, channel).and_then(|()| self.check_id(&job.id))
             }
-            QueueOp::Delete | QueueOp::Purge => self.check_role(Role::Administer, channel),
+            QueueOp::RunSchedule(id) => self.check_role(Role::Administer, channel).and_then(|()| self.check_id(id)),
+            // What the letter contains was checked when it was enqueued.
+            QueueOp::RetryDead { options, from, place: _ } => {
+                self.check_role(Role::Administer, Channel::Queue(Queue(from)))?;
+                self.check_role(Role::Produce, channel)?;
+                self.check_creation(channel, options)?;
+                self.check_options(&jobs.from, options)
+            }
+            QueueOp::Delete | QueueOp::Purge | QueueOp::Refresh => self.check_role(Role::Administer, channel),
         }
     }
 

@@ -203,6 +203,28 @@ pub enum Defect {
     FullDisksTakeWrites = 103,
     /// A leader refuses writes as soon as any voter has no room.
     SmallestDiskDecides = 104,
+    /// A job is ready although an earlier one with its ordering key is unfinished.
+    KeyRunsTwice = 105,
+    /// The end of a job does not unblock the next one with its ordering key.
+    KeyStaysBlocked = 106,
+    /// A job that is unblocked overtakes those of other keys that were ready before.
+    BusyKeyStaysInFront = 107,
+    /// A successor is lost when its job ends.
+    SuccessorDropped = 108,
+    /// A paused queue delivers jobs.
+    PauseIgnored = 109,
+    /// A concurrency limit ignores the jobs that are already held.
+    ConcurrencyPerClaim = 110,
+    /// No event tells consumers that a queue delivers jobs again.
+    ConsumersNotWoken = 111,
+    /// Postponing a job uses an attempt.
+    PostponingUsesAttempt = 112,
+    /// Each skip of an undecodable job extends its deadline.
+    SkippedForever = 113,
+    /// The backoff ignores its cap.
+    BackoffUncapped = 114,
+    /// An exclusive schedule enqueues a job beside an unfinished one.
+    ExclusiveTicksOverlap = 115,
 }
 
 #[cfg(feature = "planted")]

@@ -163,7 +163,9 @@ fn queue_op(op: &QueueOp) -> String {
             Settlement::Retry { .. } => format!("retry {}", text(place)),
             Settlement::Dead(_) => format!("dead-letter {}", text(place)),
             Settlement::Release => format!("release {}", text(place)),
-            Settlement::Lease(ms) => format!("lease {} for {ms} ms", text(place)),
+            Settlement::Lease(ms) | Settlement::LeaseTo(ms, _) => format!("lease {} for {ms} ms", text(place)),
+            Settlement::Postpone(due) => format!("postpone {}, due {}", text(place), when(*due)),
+            Settlement::Skip { .. } => format!("skip {}", text(place)),
         },
         QueueOp::Cancel(which) => format!("cancel {}", job(which)),
         QueueOp::Reschedule(which, due) => format!("make {} due {}", job(which), when(*due)),
@@ -171,6 +173,9 @@ fn queue_op(op: &QueueOp) -> String {
         QueueOp::Delete => "delete".into(),
         QueueOp::Purge => "purge".into(),
         QueueOp::Schedule(schedule) => format!("schedule {} as {}", text(&schedule.value), text(&schedule.id)),
+        QueueOp::RunSchedule(id) => format!("run the schedule {}", text(id)),
+        QueueOp::RetryDead { from, place, .. } => format!("retry the letter {} in {}", text(place), text(from)),
+        QueueOp::Refresh => "refresh".into(),
     }
 }
 

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use quorate_engine::kv::layout::State;
 use quorate_engine::kv::op::{
-    Condition, CountAnswer, Due, Enqueue, GetAnswer, Guard, Life, QueueOp, Read, Settlement, Txn, TxnOutcome, Write,
-    Written,
+    Condition, CountAnswer, Enqueue, GetAnswer, Guard, Life, QueueOp, Read, Settlement, Txn, TxnOutcome, Write, Written,
 };
 use quorate_engine::session::Consistency::{self, Lease, Linearizable, Local};
 use quorate_engine::{Code, Failure};
@@ -67,7 +66,7 @@ fn command(id: u64, transfer: &Transfer, terms: Terms) -> Txn {
     let mut writes: Vec<_> = adds.chain([get(&transfer.legs[0])]).chain(receipts).chain(terms.writes).collect();
     if transfer.enqueues {
         let (options, value) = ("\u{1}{:attempts 100, :retry-ms 0}".into(), text(format_args!("job/{id}")));
-        let job = Enqueue { options, id: Bytes::new(), replace: false, due: Due::Now, value };
+        let job = Enqueue { options, value, ..Enqueue::default() };
         writes.push(on_queue(QueueOp::Enqueue(job)));
     }
     writes.extend(transfer.drafts(id).map(|key| Write::Add { key, number: 1 }));

@@ -67,7 +67,7 @@ pub fn on_queue(name: &[u8], ops: impl IntoIterator<Item = QueueOp>) -> Txn {
 /// A job with an `id` replaces its predecessor.
 pub fn enqueue(id: &'static str, due: Due) -> QueueOp {
     let (options, replace) = (Bytes::from("\u{1}{}"), !id.is_empty());
-    QueueOp::Enqueue(Enqueue { options, id: id.into(), replace, due, value: "job".into() })
+    QueueOp::Enqueue(Enqueue { options, id: id.into(), replace, due, value: "job".into(), ..Enqueue::default() })
 }
 
 /// A transaction that writes the key `name` of `user` in both `groups`.

@@ -40,8 +40,14 @@ impl QueueClient {
             1 => Due::At(wall_ms - 500 + rng.below(2_500)),
             _ => Due::Now,
         };
-        let job =
-            Enqueue { options: options.clone(), id: id.clone(), replace: rng.chance(30), due, value: value.clone() };
+        let job = Enqueue {
+            options: options.clone(),
+            id: id.clone(),
+            replace: rng.chance(30),
+            due,
+            value: value.clone(),
+            ..Enqueue::default()
+        };
         let enqueue = on(QueueOp::Enqueue(job));
         let held = self.held.iter().nth(rng.below(4) as usize);
         let job = JobRef { id, place: held.map(|(place, _)| place.clone()).unwrap_or_default() };
@@ -51,6 +57,7 @@ impl QueueClient {
             1 => vec![on(QueueOp::Purge)],
             2 => vec![Write::Delete { key: self.queue.schedule(SCHEDULE).into() }],
             3..7 => vec![on(QueueOp::Schedule(Schedule {
+                exclusive: false,
                 options,
                 id: SCHEDULE.into(),
                 recurrence: recurrence(rng),

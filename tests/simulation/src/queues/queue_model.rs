@@ -116,6 +116,9 @@ impl QueueModel {
     ) -> Result<u64, Rejection> {
         let before = self.jobs.len();
         match op {
+            QueueOp::RunSchedule(_) | QueueOp::RetryDead { .. } | QueueOp::Refresh => {
+                return Err(Rejection::Broken(format!("no client sends {op:?}")));
+            }
             QueueOp::Enqueue(job) => return self.enqueue(seen, position, job),
             QueueOp::Settle { place, settlement } => return self.settle(seen, place, settlement),
             QueueOp::Schedule(schedule) => return Ok(self.set_schedule(seen.wall_ms, schedule)),
@@ -223,6 +226,9 @@ impl QueueModel {
             job => return Err(Rejection::Broken(format!("{job:?} was settled by a process that did not hold it"))),
         };
         match settlement {
+            Settlement::Postpone(_) | Settlement::Skip { .. } | Settlement::LeaseTo(..) => {
+                return Err(Rejection::Broken(format!("no client sends {settlement:?}")));
+            }
             Settlement::Done => {
                 seen.cases.push("done");
                 return Ok(0);

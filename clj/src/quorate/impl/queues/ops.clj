@@ -1,6 +1,6 @@
 (ns quorate.impl.queues.ops
-  "Encodes the engine's queue commands, which need cluster version 2; see `native/engine/src/kv/op.rs`. A job's *place*
-  is its key without the prefix of its state."
+  "Encodes the engine's queue commands; see `native/engine/src/kv/op/queue.rs`, which also says which of them need
+  cluster version 3 instead of 2. A job's *place* is its key without the prefix of its state."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.instants :as instants]
             [quorate.impl.codec.wire :as wire]
@@ -31,15 +31,17 @@
   (:value (first (:results outcome))))
 
 (defn enqueue
-  "Results in 0 (added), 1 (duplicate) or 2 (replaced). `opts` are those of put!."
-  [queue value opts]
-  (-> (begin queue 1)
-      (wire/blob! (:options-bytes queue))
-      (optional! (when (contains? opts :id) (entries/element-bytes (:id opts))))
-      (wire/u8! (if (:replace? opts) 1 0))
-      (due! opts)
-      (wire/blob! value)
-      write))
+  "Results in 0 (added), 1 (duplicate), 2 (replaced) or 3 (kept as a successor). `opts` are those of put!."
+  [queue value {ordering :key, :keys [replace? successor?] :as opts}]
+  (let [extended? (or successor? (some? ordering))]
+    (-> (begin queue (if extended? 9 1))
+        (wire/blob! (:options-bytes queue))
+        (optional! (when (contains? opts :id) (entries/element-bytes (:id opts))))
+        (wire/u8! (if (or replace? successor?) 1 0))
+        (due! opts)
+        (wire/blob! value)
+        (cond-> extended? (-> (optional! (some-> ordering entries/element-bytes)) (wire/u8! (if successor? 1 0))))
+        write)))
 
 (defn claim
   "Results in `{:entries :again?}`."
@@ -48,19 +50,21 @@
 
 (defn settle
   "Applies an *action* to a held job. Its `:kind` is :done, :retry (after `:ms`, or else the backoff), :dead, :release
-  or :lease (for `:ms`). The encoded `:reason` goes into a dead letter."
-  [queue place {:keys [kind ms reason]}]
+  (also after `:delay-ms` or `:at` a time), :skip (for `:ms`, until `:limit-ms` after the first skip) or :lease (for
+  `:ms`, optionally to the encoded `:holder`). The encoded `:reason` is the job's last error, or its dead letter's."
+  [queue place {:keys [kind ms reason limit-ms holder delay-ms at] :as action}]
   (let [out (-> (begin queue 3) (wire/blob! place))]
     (write (case kind
              :done    (wire/u8! out 1)
              :retry   (-> out (wire/u8! 2) (wire/u64! (or ms -1)) (wire/blob! reason))
              :dead    (-> out (wire/u8! 3) (wire/blob! reason))
-             :release (wire/u8! out 4)
-             :lease   (-> out (wire/u8! 5) (wire/u64! ms))))))
+             :release (if (or at (pos-int? delay-ms)) (-> out (wire/u8! 6) (due! action)) (wire/u8! out 4))
+             :skip    (-> out (wire/u8! 7) (wire/u64! ms) (wire/u64! limit-ms) (wire/blob! reason))
+             :lease   (-> out (wire/u8! (if holder 8 5)) (wire/u64! ms) (cond-> holder (wire/blob! holder)))))))
 
 (defn cancel
-  "Results in the previous state of the job with the encoded `id`, or else at `place`: 0 (none), 1 (ready), 2 (delayed)
-  or 3 (held)."
+  "Results in the previous state of the job with the encoded `id`, or else at `place`: 0 (none), 1 (ready), 2 (delayed
+  or blocked) or 3 (held)."
   [queue id place]
   (-> (begin queue 4) (optional! id) (optional! place) write))
 
@@ -83,3 +87,13 @@
   "Results in `{:count :more?}`."
   [queue]
   (-> (begin queue 7) (wire/u8! 1) write))
+
+(defn retry-dead
+  "Moves the job of the letter at `place` in the queue `dead` back. Results in 1, or in 0 if the letter stays."
+  [queue dead place]
+  (-> (begin queue 12) (wire/blob! (:options-bytes queue)) (wire/blob! (:element dead)) (wire/blob! place) write))
+
+(defn refresh
+  "Must follow each write of options that sets or removes one of cluster version 3, in the same command."
+  [queue]
+  (write (begin queue 13)))

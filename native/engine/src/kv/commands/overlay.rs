@@ -267,12 +267,29 @@ impl<'a> Overlay<'a> {
         to: &[u8],
         read: impl FnOnce(Merged<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
+        self.scan_in(Order::Ascending, from, to, read)
+    }
+
+    /// The last key with `prefix`, with its space byte.
+    pub fn last_key(&self, prefix: &[u8]) -> Result<Option<SharedBytes>, Failure> {
+        let from = key_in(DATA, prefix);
+        let last = self.scan_in(Order::Descending, &from, &end_of_prefix(&from), |mut all| all.next().transpose())?;
+        Ok(last.map(|(key, _)| key))
+    }
+
+    fn scan_in<T>(
+        &self,
+        order: Order,
+        from: &[u8],
+        to: &[u8],
+        read: impl FnOnce(Merged<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         let within = |key: &SharedBytes| from <= key.as_ref() && key.as_ref() < to;
         let own = self.slots.iter().filter(|(key, slot)| slot.changed && within(key));
         let own: Slots = own.map(|(key, slot)| (key, &slot.now)).collect();
         let visible = self.shared.visible.read();
         let layers = std::iter::once(&own).chain(visible.layers.slots());
-        read(Merged::over(layers, visible.applied()?.db.as_ref(), from, to, Order::Ascending))
+        read(Merged::over(layers, visible.applied()?.db.as_ref(), from, to, order))
     }
 
     /// Frees what [`Overlay::first_keys`] has cached for `prefix`.
@@ -371,19 +388,27 @@ impl<'a> Overlay<'a> {
 
     /// Counts an entry that is appended below `prefix`. Returns the sums with it; they are 0 unless the prefix is declared.
     pub fn count_appended(&mut self, prefix: &[u8], bytes: u64, weight: u64) -> Result<Sums, Failure> {
+        let total = self.update_total(prefix, |total| {
+            total.appended.count += 1;
+            total.appended.bytes += bytes;
+            total.appended.weight = total.appended.weight.saturating_add(weight);
+        });
+        Ok(total?.unwrap_or_default().appended)
+    }
+
+    /// Changes the total of `prefix` and returns it, if the prefix is declared. That does not count as a modification.
+    pub fn update_total(&mut self, prefix: &[u8], change: impl FnOnce(&mut Total)) -> Result<Option<Total>, Failure> {
         if self.declared.get_mut(prefix).is_none() {
-            return Ok(Sums::default());
+            return Ok(None);
         }
         let (full, slot) = self.slot(TOTAL, prefix)?;
-        let Some(stored) = slot.now.clone() else { return Ok(Sums::default()) };
+        let Some(stored) = slot.now.clone() else { return Ok(None) };
         let record = Record::parse(&stored)?;
         let mut total = Total::of(&record)?;
-        total.appended.count += 1;
-        total.appended.bytes += bytes;
-        total.appended.weight = total.appended.weight.saturating_add(weight);
+        change(&mut total);
         let former = slot.set(Some(Record { value: &total.value(), ..record }.store(&mut Vec::new())));
         self.former.push((full, Earlier::Held(former)));
-        Ok(total.appended)
+        Ok(Some(total))
     }
 
     /// Keeps a total for `prefix` from now on; returns whether there was one before. The inner error is a refusal.

@@ -86,6 +86,11 @@ impl<'s, 'a> Step<'s, 'a> {
         self.unused_position - 1
     }
 
+    /// Whether the command is in a batch of cluster version 3 or later. A new leader's first batches may not be.
+    pub fn is_stamped(&self) -> bool {
+        self.command.stamp_ms.is_some()
+    }
+
     /// The value of `key`, without copying it.
     pub fn value(&mut self, key: &[u8]) -> Result<Option<SharedBytes>, Failure> {
         self.overlay.get(key)?.as_ref().map(Record::shared_value).transpose()

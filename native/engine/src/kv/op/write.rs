@@ -274,8 +274,8 @@ impl Write {
             | Write::Undeclare { .. }
             | Write::PutKeeping { .. }
             | Write::AddFor { .. }
-            | Write::Queue { .. }
             | Write::Log { .. } => 2,
+            Write::Queue { op, .. } => op.level(),
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 'e' prefix := create u64 (of the declaration or restore) · mod u64 (of the last change) · count u64 · bytes u64 ·
-//!               appended (count u64 · bytes u64 · weight u64)
+//!               appended (count u64 · bytes u64 · weight u64) · [completed u64 · failed u64 · extended u64]
 //! ```
 //!
 //! A total is stored like an entry, in its own keyspace, so snapshots, digests and the journal cover it. It is the
@@ -29,6 +29,19 @@ pub struct Total {
     pub bytes: u64,
     /// All that was ever appended below this very prefix.
     pub appended: Sums,
+    /// Only queues have these, from cluster version 3 on.
+    pub jobs: Jobs,
+}
+
+/// What a queue keeps in its total, which every command on it loads anyway.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Jobs {
+    /// The jobs that were acknowledged.
+    pub completed: u64,
+    /// The attempts that ended in a retry or a dead letter.
+    pub failed: u64,
+    /// The rules of cluster version 3 apply to the queue.
+    pub extended: bool,
 }
 
 /// The sums of appended entries. They only grow.
@@ -51,25 +64,36 @@ impl Sums {
 }
 
 const TOTAL_BYTES: usize = 5 * 8;
+const JOBS_BYTES: usize = 3 * 8;
 
 impl Total {
     /// Fails with `Corrupt` when `record` is no total.
     pub fn of(record: &Record) -> Result<Total, Failure> {
         let mut value = record.value;
-        if value.len() != TOTAL_BYTES {
+        if value.len() != TOTAL_BYTES && value.len() != TOTAL_BYTES + JOBS_BYTES {
             let message = format!("A stored total has {} bytes instead of {TOTAL_BYTES}.", value.len());
             return Err(Failure::new(Code::Corrupt, message));
         }
-        let mut number = || value.get_u64_le();
+        let mut number = || value.try_get_u64_le().unwrap_or(0);
         let (count, bytes) = (number(), number());
-        Ok(Total { count, bytes, appended: Sums { count: number(), bytes: number(), weight: number() } })
+        let appended = Sums { count: number(), bytes: number(), weight: number() };
+        Ok(Total {
+            count,
+            bytes,
+            appended,
+            jobs: Jobs { completed: number(), failed: number(), extended: number() != 0 },
+        })
     }
 
     /// The value that [`Total::of`] reads.
     pub fn value(&self) -> Vec<u8> {
-        let mut value = Vec::with_capacity(TOTAL_BYTES);
+        let mut value = Vec::with_capacity(TOTAL_BYTES + JOBS_BYTES);
         let Sums { count, bytes, weight } = self.appended;
         [self.count, self.bytes, count, bytes, weight].iter().for_each(|n| value.put_u64_le(*n));
+        if self.jobs != Jobs::default() {
+            let Jobs { completed, failed, extended } = self.jobs;
+            [completed, failed, extended.into()].iter().for_each(|n| value.put_u64_le(*n));
+        }
         value
     }
 
@@ -86,12 +110,11 @@ impl Total {
 
     /// As clients see it: a value of `quorate.kv`, an EDN map.
     pub fn text(&self) -> Bytes {
-        let Total { count, bytes, appended } = self;
+        let Total { count, bytes, appended, jobs: Jobs { completed, failed, .. } } = self;
         let Sums { count: all, bytes: all_bytes, weight } = appended;
-        format!(
-            "\u{1}{{:count {count}, :bytes {bytes}, :appended {{:count {all}, :bytes {all_bytes}, :weight {weight}}}}}"
-        )
-        .into()
+        let appended = format!("{{:count {all}, :bytes {all_bytes}, :weight {weight}}}");
+        let jobs = (completed | failed != 0).then(|| format!(", :completed {completed}, :failed {failed}"));
+        format!("\u{1}{{:count {count}, :bytes {bytes}, :appended {appended}{}}}", jobs.unwrap_or_default()).into()
     }
 
     /// The entry `stored` under `key` (with its keyspace byte) was added.

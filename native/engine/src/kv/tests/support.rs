@@ -87,7 +87,8 @@ impl Model {
     fn total(&self, prefix: &Bytes) -> Total {
         let under = self.under(prefix);
         let bytes = under.iter().map(|found| (found.key.len() + found.entry.value.len()) as u64).sum();
-        Total { count: under.len() as u64, bytes, appended: self.appended.get(prefix).copied().unwrap_or_default() }
+        let appended = self.appended.get(prefix).copied().unwrap_or_default();
+        Total { count: under.len() as u64, bytes, appended, ..Total::default() }
     }
 
     fn holds(&self, guard: &Guard) -> bool {

@@ -151,6 +151,9 @@ fn of_queue(op: &QueueOp) -> (&'static str, AuditKind) {
         QueueOp::Delete => return ("deleteQueue", AuditKind::Administrative),
         QueueOp::Purge => return ("purgeJobs", AuditKind::Administrative),
         QueueOp::Schedule(_) => return ("putSchedule", AuditKind::Administrative),
+        QueueOp::RunSchedule(_) => return ("runSchedule", AuditKind::Administrative),
+        QueueOp::Refresh => "refreshQueue",
+        QueueOp::RetryDead { .. } => "retryDeadLetter",
         QueueOp::Enqueue(_) => "enqueueJob",
         QueueOp::Claim(_) => "takeJob",
         QueueOp::Cancel(_) => "cancelJob",
@@ -160,8 +163,8 @@ fn of_queue(op: &QueueOp) -> (&'static str, AuditKind) {
             Settlement::Done => "acknowledgeJob",
             Settlement::Retry { .. } => "requeueJob",
             Settlement::Dead(_) => "rejectJob",
-            Settlement::Release => "releaseJob",
-            Settlement::Lease(_) => "leaseJob",
+            Settlement::Release | Settlement::Postpone(_) | Settlement::Skip { .. } => "releaseJob",
+            Settlement::Lease(_) | Settlement::LeaseTo(..) => "leaseJob",
         },
     };
     (ordinary, AuditKind::Write)

@@ -85,6 +85,9 @@ fn add_write(all: &mut Vec<Access>, write: &Write) {
                 QueueOp::Enqueue(_) | QueueOp::Claim(_) => Access::key(&queue, true),
                 _ => under(&queue),
             });
+            if let QueueOp::RetryDead { from, .. } = op {
+                all.push(under(&Queue(from).prefix().into()));
+            }
         }
     }
 }

@@ -43,7 +43,10 @@ fn is_growth(write: &Write) -> bool {
         | Write::Add { key, .. }
         | Write::AddFor { key, .. } => !is_essential(key),
         Write::Append(_) => true,
-        Write::Queue { op, .. } => matches!(op, QueueOp::Enqueue(_) | QueueOp::Schedule(_)),
+        Write::Queue { op, .. } => matches!(
+            op,
+            QueueOp::Enqueue(_) | QueueOp::Schedule(_) | QueueOp::RunSchedule(_) | QueueOp::RetryDead { .. }
+        ),
         Write::Log { op, .. } => matches!(op, LogOp::Append { .. }),
         Write::Delete { .. }
         | Write::DeleteRange { .. }

@@ -5,7 +5,7 @@ use crate::base::error::Failure;
 use crate::kv::commands::step::{Abort, Step};
 use crate::kv::op::{Entry, Written};
 use crate::kv::record::SharedBytes;
-use crate::kv::record::totals::{self, Total};
+use crate::kv::record::totals::{self, Jobs, Total};
 use crate::kv::record::{DATA, Record, TOTAL, end_of_prefix, key_in};
 use crate::kv::state::merged::Merged;
 use crate::kv::state::shared::View;
@@ -22,6 +22,26 @@ pub fn create(step: &mut Step, prefix: &[u8], options_key: &[u8], options: &[u8]
         step.put(options_key, if options.is_empty() { DEFAULT_OPTIONS } else { options })?;
     }
     Ok(step.total(prefix)?.unwrap_or_default())
+}
+
+/// Whether the rules of cluster version 3 apply to `queue`. Only a command that needs that version, or is in a batch
+/// that does, [extends](extend) a queue. So older commands keep their effect, whatever keys a client has written.
+pub fn is_extended(step: &mut Step, queue: Queue) -> Result<bool, Failure> {
+    Ok(step.total(&queue.prefix())?.is_some_and(|total| total.jobs.extended))
+}
+
+/// Makes the rules of cluster version 3 apply to `queue`, if it exists. Returns whether it does.
+pub fn extend(step: &mut Step, queue: Queue) -> Result<bool, Failure> {
+    Ok(is_extended(step, queue)?
+        || step.overlay.update_total(&queue.prefix(), |total| total.jobs.extended = true)?.is_some())
+}
+
+/// Updates the statistics of `queue`, from cluster version 3 on.
+pub fn count(step: &mut Step, queue: Queue, counter: fn(&mut Jobs) -> &mut u64) -> Result<(), Failure> {
+    if step.is_stamped() {
+        step.overlay.update_total(&queue.prefix(), |total| *counter(&mut total.jobs) += 1)?;
+    }
+    Ok(())
 }
 
 /// A total also covers the names that start with the same bytes, such as "a\0" for "a". This is the range of theirs.

@@ -3,12 +3,15 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::details::Details;
 use super::entries::Header;
 use super::isolation::{Allowed, Neighbours};
+use super::jobs::End;
 use super::layout::{Queue, State};
 use super::options::QueueOptions;
-use super::{dead_letters, isolation, jobs};
+use super::{catalog, dead_letters, flow, isolation, jobs};
 use crate::base::limits::ENTRY_BYTES_MAX;
 use crate::base::planted::{self, Defect};
 use crate::kv::commands::expiry;
@@ -53,14 +56,19 @@ pub fn claim(step: &mut Step, queue: Queue, max: usize) -> Result<Written, Abort
     if step.overlay.first_keys(&ready, 1)?.is_empty() {
         return Ok(Written::Claimed { jobs: Vec::new(), again: false });
     }
+    let options = QueueOptions::read(step, queue)?;
+    let capacity = flow::capacity(step, queue, &options)?;
+    if capacity == 0 {
+        return Ok(Written::Claimed { jobs: Vec::new(), again: false });
+    }
     let allowed = isolation::allowed(step, queue)?;
     if allowed == Allowed::Nothing {
         return Ok(Written::Claimed { jobs: Vec::new(), again: true });
     }
-    let (attempts, isolating) = (QueueOptions::read(step, queue)?.attempts, allowed == Allowed::NoSuspects);
+    let (attempts, isolating) = (options.attempts, allowed == Allowed::NoSuspects);
     let mut claim =
         Claim { queue, attempts, isolating, highest_suspect: None, neighbours: None, jobs: Vec::new(), skipped: 0 };
-    let again = claim.fill(step, &ready, max)?;
+    let again = claim.fill(step, &ready, max.min(capacity))?;
     Ok(Written::Claimed { jobs: claim.jobs, again })
 }
 
@@ -134,6 +142,7 @@ impl Claim<'_> {
         let held = self.queue.job(State::Held, place);
         step.budget.found_bytes = step.budget.found_bytes.saturating_sub(held.len() + value.len());
         let header = header.claimed_at(step.command.time_ms);
+        let header = if step.is_stamped() { header.claimed_by(step.command.id.node) } else { header };
         let value = Header { taken: attempt, unsettled: true, suspect, ..header }.join(payload);
         if !planted::is(Defect::TakenStaysReady) {
             step.delete(&ready)?;
@@ -156,33 +165,62 @@ pub fn settle(step: &mut Step, queue: Queue, place: &[u8], settlement: &Settleme
         isolation::end(step, &held)?;
     }
     let settled = Header { unsettled: false, suspect: false, ..header };
+    let refunded = Header { taken: header.taken.saturating_sub(1), unsettled: header.suspect, ..settled };
+    let now = step.command.time_ms;
     let (header, due) = match settlement {
         Settlement::Done => {
-            jobs::remove(step, queue, State::Held, place)?;
+            catalog::count(step, queue, |jobs| &mut jobs.completed)?;
+            jobs::remove(step, queue, State::Held, place, End::Finished)?;
             return Ok(Settled::Done);
         }
         Settlement::Dead(reason) => return dead_letter(step, queue, place, reason),
-        Settlement::Lease(ms) => {
+        Settlement::Lease(ms) | Settlement::LeaseTo(ms, _) => {
             let ready = queue.job(State::Ready, place);
             check_key(&ready).map_err(Abort::Refused)?;
+            if let Settlement::LeaseTo(_, holder) = settlement {
+                Details::update(step, queue, place, |details| details.note_holder(holder))?;
+            }
             step.put_aside(&held, &settled.join(payload), Life::Ttl(*ms), &ready)?;
             return Ok(Settled::Pending);
         }
-        Settlement::Retry { delay_ms, reason } => {
+        Settlement::Release => (refunded, Due::Now),
+        Settlement::Postpone(due) if planted::is(Defect::PostponingUsesAttempt) => (settled.due(*due, now), *due),
+        Settlement::Postpone(due) => (refunded.due(*due, now), *due),
+        Settlement::Skip { delay_ms, limit_ms, reason } if may_skip(step, queue, place, *limit_ms, reason)? => {
+            (refunded.due(Due::After(*delay_ms), now), Due::After(*delay_ms))
+        }
+        Settlement::Skip { reason, .. } | Settlement::Retry { reason, .. } => {
             let options = QueueOptions::read(step, queue)?;
             if u64::from(header.taken) >= options.attempts {
                 return dead_letter(step, queue, place, reason);
             }
-            let due = Due::After(delay_ms.unwrap_or_else(|| options.backoff_ms(header.taken)));
-            (settled.due(due, step.command.time_ms), due)
-        }
-        Settlement::Release => {
-            (Header { taken: header.taken.saturating_sub(1), unsettled: header.suspect, ..settled }, Due::Now)
+            catalog::count(step, queue, |jobs| &mut jobs.failed)?;
+            if step.is_stamped() {
+                Details::update(step, queue, place, |details| details.note_failure(reason, now))?;
+            }
+            let due = Due::After(match settlement {
+                Settlement::Retry { delay_ms: Some(ms), .. } => *ms,
+                // A batch has one seed, but its jobs must not come back together.
+                _ => options.backoff_ms(header.taken, xxh3_64_with_seed(place, step.command.seed)),
+            });
+            (settled.due(due, now), due)
         }
     };
     step.delete(&held)?;
     jobs::store(step, queue, place, &header.join(payload), due)?;
     Ok(Settled::Pending)
+}
+
+/// Records why the job at `place` is skipped, and returns whether the deadline of its first skip is still ahead.
+fn may_skip(step: &mut Step, queue: Queue, place: &[u8], limit_ms: u64, reason: &Bytes) -> Result<bool, Abort> {
+    let now = step.command.time_ms;
+    Details::update(step, queue, place, |details| {
+        details.note_failure(reason, now);
+        if details.skip_until == 0 || planted::is(Defect::SkippedForever) {
+            details.skip_until = now.saturating_add(limit_ms).max(1);
+        }
+    })?;
+    Ok(now < Details::read(step, queue, place)?.skip_until)
 }
 
 fn dead_letter(step: &mut Step, queue: Queue, place: &[u8], reason: &[u8]) -> Result<Settled, Abort> {

@@ -65,6 +65,16 @@ impl Header {
         (Header { taken: taken & TAKEN_MAX, unsettled, suspect, sums }, rest)
     }
 
+    /// What [`Header::due`] has recorded.
+    pub fn due_ms(self) -> u64 {
+        self.sums.count
+    }
+
+    /// Records the node that claims a job. Jobs have no running size, so this takes its place.
+    pub fn claimed_by(self, node: u64) -> Header {
+        Header { sums: Sums { bytes: node, ..self.sums }, ..self }
+    }
+
     /// When a job was last claimed, in epoch milliseconds. Jobs have no weight, so this takes its place.
     pub fn claimed_ms(self) -> u64 {
         self.sums.weight

@@ -1,9 +1,14 @@
 //! Adding, finding, moving and removing jobs.
 
+use bytes::Bytes;
+
 use super::catalog::{self, Removal};
+use super::details::Details;
 use super::entries::Header;
 use super::layout::{self, Place, Queue, State};
 use super::options::{self, QueueOptions};
+use super::ordering::Ordered;
+use super::successors;
 use crate::base::error::Failure;
 use crate::base::planted::{self, Defect};
 use crate::kv::commands::step::{Abort, Step};
@@ -17,6 +22,16 @@ pub enum Enqueued {
     Added = 0,
     Duplicate = 1,
     Replaced = 2,
+    Successor = 3,
+}
+
+/// Why a job is removed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum End {
+    /// It was acknowledged or dead-lettered, so its successor follows.
+    Finished,
+    /// Its successor goes with it.
+    Cancelled,
 }
 
 struct Job {
@@ -26,39 +41,63 @@ struct Job {
 }
 
 pub fn enqueue(step: &mut Step, queue: Queue, job: &Enqueue) -> Result<Enqueued, Abort> {
-    layout::check_length(queue.0, &job.id).map_err(Abort::Refused)?;
-    let prefix = queue.prefix();
+    layout::check_job_length(queue.0, &job.id, &job.key).map_err(Abort::Refused)?;
     let mut result = Enqueued::Added;
     if !job.id.is_empty() && step.value(&queue.id(&job.id))?.is_some() {
         if !job.replace {
             return Ok(Enqueued::Duplicate);
         }
-        if let Some(Job { state, place, .. }) = with_id(step, queue, &job.id)? {
-            if state == State::Held {
-                return Ok(Enqueued::Duplicate);
+        match with_id(step, queue, &job.id)? {
+            Some(Job { state: State::Held, place, .. }) if job.successor => {
+                return successors::keep(step, queue, &place, job).map(|()| Enqueued::Successor);
             }
-            step.delete(&queue.job(state, &place))?;
-            result = Enqueued::Replaced;
+            Some(Job { state: State::Held, .. }) => return Ok(Enqueued::Duplicate),
+            Some(Job { state, place, .. }) => {
+                step.delete(&queue.job(state, &place))?;
+                remove_details(step, queue, state, &place, End::Cancelled)?;
+                result = Enqueued::Replaced;
+            }
+            None => {}
         }
     }
-    let total = catalog::create(step, &prefix, &queue.options(), &job.options)?;
+    check_limit(step, queue, &job.options, matches!(result, Enqueued::Replaced))?;
+    let place = Place { revision: step.command.index, position: step.position as u64, id: &job.id };
+    let value = Header::default().due(job.due, step.command.time_ms).join(&job.value);
+    add(step, queue, place, &job.key, &value, job.due)?;
+    Ok(result)
+}
+
+/// Creates the queue with `options` if needed, and fails unless it has room. A job that `replaces` another does not add
+/// to the count.
+pub fn check_limit(step: &mut Step, queue: Queue, options: &[u8], replaces: bool) -> Result<(), Abort> {
+    let prefix = queue.prefix();
+    let total = catalog::create(step, &prefix, &queue.options(), options)?;
     let limit = QueueOptions::read(step, queue)?.limit;
     let is_full = |total: Total| {
         let count = total.count.saturating_sub(planted::is(Defect::LimitOffByOne).into());
-        // A replacement does not add to the count.
-        let count = if matches!(result, Enqueued::Replaced) { 0 } else { count };
-        limit.is_reached_by(Sums { count, bytes: total.bytes, weight: 0 })
+        limit.is_reached_by(Sums { count: if replaces { 0 } else { count }, bytes: total.bytes, weight: 0 })
     };
     if is_full(total) && is_full(catalog::without_longer_names(step, &prefix, total)?) {
         return Err(catalog::full(step, &prefix));
     }
-    let place = Place { revision: step.command.index, position: step.position as u64, id: &job.id };
-    let value = Header::default().due(job.due, step.command.time_ms).join(&job.value);
-    store(step, queue, &place.encode(), &value, job.due)?;
-    if !job.id.is_empty() {
-        step.put(&queue.id(&job.id), format!("\u{1}[{} {}]", place.revision, place.position).as_bytes())?;
+    Ok(())
+}
+
+/// Stores a new job, whose ordering `key` may be empty.
+pub fn add(step: &mut Step, queue: Queue, place: Place, key: &Bytes, value: &[u8], due: Due) -> Result<(), Abort> {
+    match key.is_empty() {
+        true => store(step, queue, &place.encode(), value, due)?,
+        false => Ordered { queue, key }.add(step, place, value, due)?,
     }
-    Ok(result)
+    Ok(index_id(step, queue, place)?)
+}
+
+/// Records where the job with the id of `place` is, if that has one.
+pub fn index_id(step: &mut Step, queue: Queue, place: Place) -> Result<(), Failure> {
+    if !place.id.is_empty() {
+        step.put(&queue.id(place.id), format!("\u{1}[{} {}]", place.revision, place.position).as_bytes())?;
+    }
+    Ok(())
 }
 
 /// Writes a job as ready or delayed.
@@ -78,9 +117,23 @@ pub fn store(step: &mut Step, queue: Queue, place: &[u8], value: &[u8], due: Due
 }
 
 /// Removes a job and frees its id.
-pub fn remove(step: &mut Step, queue: Queue, state: State, place: &[u8]) -> Result<(), Failure> {
+pub fn remove(step: &mut Step, queue: Queue, state: State, place: &[u8], end: End) -> Result<(), Abort> {
     step.delete(&queue.job(state, place))?;
-    free_id(step, queue, place)
+    free_id(step, queue, place)?;
+    remove_details(step, queue, state, place, end)
+}
+
+/// Lets the jobs proceed that have waited for the one that was at `place`.
+fn remove_details(step: &mut Step, queue: Queue, state: State, place: &[u8], end: End) -> Result<(), Abort> {
+    let Details { key, successor, .. } = Details::take(step, queue, place)?;
+    // First, because the successor may be the next job with that key.
+    if let (Some(arrival), Some(Place { id, .. })) = (successor, Place::parse(place)) {
+        match end {
+            End::Finished => successors::start(step, queue, id, &arrival, &key)?,
+            End::Cancelled => successors::discard(step, queue, id)?,
+        }
+    }
+    if key.is_empty() { Ok(()) } else { Ordered { queue, key: &key }.remove(step, state, place) }
 }
 
 fn free_id(step: &mut Step, queue: Queue, place: &[u8]) -> Result<(), Failure> {
@@ -93,40 +146,60 @@ fn free_id(step: &mut Step, queue: Queue, place: &[u8]) -> Result<(), Failure> {
 /// Returns the job's previous state.
 pub fn cancel(step: &mut Step, queue: Queue, job: &JobRef) -> Result<Option<State>, Abort> {
     let Some(Job { state, place, .. }) = find(step, queue, job)? else { return Ok(None) };
-    remove(step, queue, state, &place)?;
+    remove(step, queue, state, &place, End::Cancelled)?;
     Ok(Some(state))
 }
 
 /// Returns the job's previous state.
 pub fn reschedule(step: &mut Step, queue: Queue, job: &JobRef, due: Due) -> Result<Option<State>, Abort> {
     let Some(Job { state, place, value }) = find(step, queue, job)? else { return Ok(None) };
-    if state != State::Held {
-        step.delete(&queue.job(state, &place))?;
-        let (header, payload) = Header::split(&value);
-        store(step, queue, &place, &header.due(due, step.command.time_ms).join(payload), due)?;
+    let (header, payload) = Header::split(&value);
+    let value = header.due(due, step.command.time_ms).join(payload);
+    match state {
+        State::Held => {}
+        State::Blocked => {
+            step.put(&queue.job(state, &place), &value)?;
+        }
+        State::Ready | State::Later => {
+            step.delete(&queue.job(state, &place))?;
+            store(step, queue, &place, &value, due)?;
+        }
     }
     Ok(Some(state))
 }
 
-pub(super) fn purge(step: &mut Step, queue: Queue) -> Result<Removal, Failure> {
+pub(super) fn purge(step: &mut Step, queue: Queue) -> Result<Removal, Abort> {
     let mut removal = Removal::default();
     remove_all(step, queue, &[State::Ready, State::Later], &mut removal)?;
     Ok(removal)
 }
 
 /// The order of the steps leaves a consistent queue after each command.
-pub(super) fn delete_queue(step: &mut Step, queue: Queue) -> Result<Removal, Failure> {
+pub(super) fn delete_queue(step: &mut Step, queue: Queue) -> Result<Removal, Abort> {
     let mut removal = Removal::default();
     removal.clear(step, &queue.schedules())?;
     remove_all(step, queue, &State::ALL, &mut removal)?;
     removal.clear(step, &queue.ids())?;
-    removal.finish(step, &queue.prefix(), &queue.options())
+    Ok(removal.finish(step, &queue.prefix(), &queue.options())?)
 }
 
-fn remove_all(step: &mut Step, queue: Queue, states: &[State], removal: &mut Removal) -> Result<(), Failure> {
-    for prefix in states.iter().map(|state| queue.jobs(*state)) {
+/// Removes the jobs in `states`. Those that wait for them go first, so that none takes their place.
+fn remove_all(step: &mut Step, queue: Queue, states: &[State], removal: &mut Removal) -> Result<(), Abort> {
+    let is_extended = catalog::is_extended(step, queue)?;
+    if is_extended {
+        for key in removal.clear(step, &queue.successors())? {
+            // The details are found by the id alone.
+            let place = [&layout::integer(0).repeat(2), &key[1 + queue.successors().len()..]].concat();
+            Details::update(step, queue, &place, |details| details.successor = None)?;
+            removal.count += 1;
+        }
+    }
+    for state in is_extended.then_some(&State::Blocked).into_iter().chain(states) {
+        let prefix = queue.jobs(*state);
         for key in removal.clear(step, &prefix)? {
-            free_id(step, queue, &key[1 + prefix.len()..])?;
+            let place = &key[1 + prefix.len()..];
+            free_id(step, queue, place)?;
+            remove_details(step, queue, *state, place, End::Cancelled)?;
             removal.count += 1;
         }
     }
@@ -134,14 +207,27 @@ fn remove_all(step: &mut Step, queue: Queue, states: &[State], removal: &mut Rem
 }
 
 fn find(step: &mut Step, queue: Queue, job: &JobRef) -> Result<Option<Job>, Failure> {
-    match with_id(step, queue, &job.id)? {
-        None => at(step, queue, &job.place),
+    if let Some(found) = with_id(step, queue, &job.id)? {
+        return Ok(Some(found));
+    }
+    match at(step, queue, &job.place)? {
+        None => moved_from(step, queue, &job.place),
         found => Ok(found),
     }
 }
 
+/// Finds the job that has left `place` when it became the head of its ordering key.
+fn moved_from(step: &mut Step, queue: Queue, place: &[u8]) -> Result<Option<Job>, Failure> {
+    let key = &Details::read(step, queue, place)?.key;
+    let head = if key.is_empty() { None } else { Ordered { queue, key }.head(step)? };
+    match head {
+        Some((_, head)) if Place::parse(&head).map(Place::unmoved) == Place::parse(place) => at(step, queue, &head),
+        _ => Ok(None),
+    }
+}
+
 fn at(step: &mut Step, queue: Queue, place: &[u8]) -> Result<Option<Job>, Failure> {
-    for state in State::ALL {
+    for state in State::ALL.into_iter().chain(catalog::is_extended(step, queue)?.then_some(State::Blocked)) {
         if let Some(value) = step.value(&queue.job(state, place))? {
             return Ok(Some(Job { state, place: place.to_vec(), value }));
         }

@@ -3,7 +3,12 @@
 //!
 //! ```text
 //! [::queue name state r p id?]   a job that is :ready, :later or :held, enqueued at revision r by write p
+//! [::queue name "blocked" r p id?]      a job that waits for an earlier one with its ordering key
+//! [::queue name "successor" id]         the job that follows the one with this id
 //! [::id name id]                 [r p] of the job with this id (0.3.0 stored true)
+//! [::id name :details identity]  what else is known of a job; see [`Place::identity`]
+//! [::id name :key key]           the one job with this ordering key that is not blocked
+//! [::id name :key key r p id?]   a job that is blocked behind it
 //! [::schedule name id]           a recurring job
 //! [::worker name uuid]           a process that works on the queue, for listings
 //! [::isolated node]              the job that this node runs, or is about to run, in isolation
@@ -12,6 +17,8 @@
 //! [::options kind name]          the options of a :queue or :log
 //! [::readers name], [::old name], [::mark name uuid]    retention state of 0.3.0
 //! ```
+//!
+//! Clients of 0.4.0 list only the states that are keywords, and their tokens may read only the prefixes of that release.
 
 use bytes::BufMut;
 
@@ -28,6 +35,10 @@ pub(super) const END: u8 = 0;
 pub(super) const ESCAPE: u8 = 0xff;
 /// An upper bound on the bytes of a key besides its name and id.
 const OVERHEAD: usize = 80;
+/// Follows a generated id where a place spells it out.
+const GENERATED: &[u8] = b"\x21\x01generated\0";
+/// The most that such an id adds to a key.
+const GENERATED_BYTES_MAX: usize = 22 + GENERATED.len();
 
 /// The state of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,10 +49,12 @@ pub enum State {
     Later = 2,
     /// Delivered to a consumer.
     Held = 3,
+    /// Waiting for an earlier job with the same ordering key.
+    Blocked = 4,
 }
 
 impl State {
-    /// All states.
+    /// All states of cluster version 2.
     pub const ALL: [State; 3] = [State::Ready, State::Later, State::Held];
 
     fn keyword(self) -> &'static [u8] {
@@ -49,6 +62,7 @@ impl State {
             State::Ready => b"\x21\x01ready\0",
             State::Later => b"\x21\x01later\0",
             State::Held => b"\x21\x01held\0",
+            State::Blocked => b"\x20blocked\0",
         }
     }
 }
@@ -97,7 +111,27 @@ impl Queue<'_> {
         key("id", &[self.0, id, &[END]])
     }
 
-    /// The prefix of its jobs' ids.
+    /// The prefix of the ids of the jobs that the schedule `id` has enqueued.
+    pub(super) fn ticks(self, id: &[u8]) -> Vec<u8> {
+        key("id", &[self.0, &[VECTOR], id, &[INTEGER]])
+    }
+
+    /// The key of the details of the job with `identity`.
+    pub fn details(self, identity: &[u8]) -> Vec<u8> {
+        key("id", &[self.0, b"\x21\x01details\0", identity, &[END]])
+    }
+
+    /// The prefix of the index of the jobs with this `ordering` key.
+    pub fn ordered(self, ordering: &[u8]) -> Vec<u8> {
+        key("id", &[self.0, b"\x21\x01key\0", ordering])
+    }
+
+    /// The prefix of its successors, each followed by its id.
+    pub fn successors(self) -> Vec<u8> {
+        key("queue", &[self.0, b"\x20successor\0"])
+    }
+
+    /// The prefix of its jobs' ids and of its other indexes.
     pub fn ids(self) -> Vec<u8> {
         key("id", &[self.0])
     }
@@ -162,6 +196,28 @@ impl<'a> Place<'a> {
         let (position, rest) = split_integer(rest)?;
         Some(Place { revision, position, id: rest.strip_suffix(&[END])? })
     }
+
+    /// What identifies the job even after it has moved to the back of its queue: its id, or else its generated id
+    /// followed by `:generated`. A job that moves has that as the id of its new place, so consumers see the same id.
+    pub fn identity(self) -> Vec<u8> {
+        match (self.id, self.position) {
+            ([_, ..], _) => self.id.to_vec(),
+            (_, 0) => [&integer(self.revision), GENERATED].concat(),
+            _ => [&pair(&integer(self.revision), &integer(self.position)), GENERATED].concat(),
+        }
+    }
+
+    /// The place of a job with a generated id before it moved. Any other place is returned as it is.
+    pub fn unmoved(self) -> Place<'a> {
+        let first = || match self.id.strip_suffix(GENERATED)? {
+            [VECTOR, both @ .., END] => {
+                let (revision, rest) = split_integer(both)?;
+                Some((revision, split_integer(rest)?.0))
+            }
+            revision => Some((split_integer(revision)?.0, 0)),
+        };
+        first().map_or(self, |(revision, position)| Place { revision, position, id: b"" })
+    }
 }
 
 /// Fails with `Invalid` unless every key made of `name` and `id` is short enough.
@@ -171,6 +227,15 @@ pub(super) fn check_length(name: &[u8], id: &[u8]) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::invalid(format!("A name and id of {bytes} bytes are too long. Use at most {max} bytes.")))
+}
+
+/// [`check_length`] for a job with an `ordering` key, or without if that is empty.
+pub(super) fn check_job_length(name: &[u8], id: &[u8], ordering: &[u8]) -> Result<(), Failure> {
+    let (bytes, max) = (name.len() + id.len() + ordering.len(), KEY_BYTES_MAX - OVERHEAD - GENERATED_BYTES_MAX);
+    if ordering.is_empty() || bytes <= max {
+        return check_length(name, id);
+    }
+    Err(Failure::invalid(format!("A name, id and key of {bytes} bytes are too long. Use at most {max} bytes.")))
 }
 
 pub(super) fn isolated(node: u64) -> Vec<u8> {
@@ -233,6 +298,17 @@ mod tests {
         for revision in numbers {
             let place = Place { revision, position: 3, id: b"\x20id\0" };
             assert_eq!(Place::parse(&place.encode()), Some(place));
+        }
+    }
+
+    #[test]
+    fn a_job_keeps_its_identity_when_it_moves() {
+        for (revision, position, id) in [(7, 0, &b""[..]), (u64::MAX, u64::MAX, b""), (7, 1, b"\x20id\0")] {
+            let first = Place { revision, position, id };
+            let identity = first.identity();
+            let moved = Place { revision: 900, position: 2, id: &identity };
+            assert!(moved.identity() == identity && identity.len() <= GENERATED_BYTES_MAX);
+            assert_eq!(moved.unmoved(), if id.is_empty() { first } else { moved });
         }
     }
 

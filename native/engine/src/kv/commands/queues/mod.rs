@@ -1,4 +1,4 @@
-//! The rules of queues and logs: limits, attempts, dead letters, schedules and retention.
+//! The rules of queues and logs: limits, attempts, ordering, dead letters, schedules and retention.
 //!
 //! Jobs, entries, options and readers' positions are ordinary keys ([`layout`]), so clients read and watch them like
 //! any others. Clients can also overwrite them, so malformed content must never make the store fail.
@@ -6,15 +6,19 @@
 mod catalog;
 mod claims;
 mod dead_letters;
+mod details;
 pub mod entries;
+mod flow;
 mod isolation;
 mod jobs;
 pub mod layout;
 mod logs;
 mod options;
+mod ordering;
 mod recurrence;
 mod retention;
 mod schedules;
+mod successors;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -23,7 +27,7 @@ use crate::base::error::Failure;
 use crate::kv::commands::step::{Abort, Step};
 use crate::kv::op::{LogOp, QueueOp, Written};
 pub use catalog::read_total;
-use layout::{Log, Queue};
+use layout::{Log, Queue, State};
 pub(crate) use options::dead_letter_queue;
 
 /// Runs a command on the queue `name`.
@@ -34,19 +38,31 @@ pub fn queue(step: &mut Step, name: &[u8], op: &QueueOp) -> Result<Written, Abor
         QueueOp::Enqueue(job) => Ok(Written::Number(jobs::enqueue(step, queue, job)? as i64)),
         QueueOp::Claim(max) => claims::claim(step, queue, *max as usize),
         QueueOp::Settle { place, settlement } => {
-            Ok(Written::Number(claims::settle(step, queue, place, settlement)? as i64))
+            let settled = flow::waking(step, queue, |step| claims::settle(step, queue, place, settlement));
+            Ok(Written::Number(settled? as i64))
         }
-        QueueOp::Cancel(job) => jobs::cancel(step, queue, job).map(previous_state),
+        QueueOp::Cancel(job) => flow::waking(step, queue, |step| jobs::cancel(step, queue, job)).map(previous_state),
         QueueOp::Reschedule(job, due) => jobs::reschedule(step, queue, job, *due).map(previous_state),
-        QueueOp::ReleaseExcept(places) => claims::release_except(step, queue, places),
+        QueueOp::ReleaseExcept(places) => flow::waking(step, queue, |step| claims::release_except(step, queue, places)),
         QueueOp::Delete => Ok(jobs::delete_queue(step, queue)?.into()),
         QueueOp::Purge => Ok(jobs::purge(step, queue)?.into()),
         QueueOp::Schedule(schedule) => Ok(Written::Number(schedules::set(step, queue, schedule)? as i64)),
+        QueueOp::RunSchedule(id) => schedules::run_now(step, queue, id).map(Written::Number),
+        QueueOp::RetryDead { options, from, place } => {
+            Ok(Written::Number(dead_letters::retry(step, queue, options, Queue(from), place)?.into()))
+        }
+        QueueOp::Refresh => {
+            let exists = catalog::extend(step, queue)?;
+            flow::wake(step, queue)?;
+            Ok(Written::Existed(exists))
+        }
     }
 }
 
-fn previous_state(state: Option<layout::State>) -> Written {
-    Written::Number(state.map_or(0, |state| state as i64))
+fn previous_state(state: Option<State>) -> Written {
+    // Clients of 0.4.0 know three states.
+    let known = |state| if state == State::Blocked { State::Later } else { state };
+    Written::Number(state.map_or(0, |state| known(state) as i64))
 }
 
 /// Runs a command on the log `name`.

@@ -1,7 +1,8 @@
 //! Reads the small EDN maps that clients store for the engine: options and readers' positions.
 //!
 //! ```text
-//! queue    {:attempts n :retry-ms n :limit-count n :limit-bytes n :dead "the encoded name in hex"}
+//! queue    {:attempts n :retry-ms n :limit-count n :limit-bytes n :dead "the encoded name in hex"
+//!           :retry-max-ms n :retry-jitter-percent n :concurrency n :paused true}    this line: if it is extended
 //! log      {:keep-ms n :keep-count n :keep-bytes n :limit-count n :limit-bytes n :limit-heft n}
 //! position {:at [revision write], :seen {:count n :bytes n :weight n}}
 //! ```
@@ -9,15 +10,19 @@
 //! Each keyword occurs once, so a field is the token after its keyword. A general EDN parser is avoided on purpose:
 //! every release must read the same bytes in the same way, or replicas would diverge.
 
+use super::catalog;
 use super::entries::EDN;
 use super::layout::{self, Log, Queue};
 use crate::base::error::Failure;
+use crate::base::planted::{self, Defect};
 use crate::kv::commands::step::Step;
 use crate::kv::record::totals::Sums;
 
 const ATTEMPTS: u64 = 5;
 const RETRY_MS: u64 = 1_000;
 const BACKOFF_MAX_MS: u64 = 3_600_000;
+/// Claims and settlements count the held jobs up to the limit.
+const CONCURRENCY_MAX: u64 = 1_000;
 
 /// Upper bounds on entries; `None` is unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +49,12 @@ pub struct QueueOptions {
     pub limit: Limit,
     pub attempts: u64,
     retry_ms: u64,
+    retry_max_ms: u64,
+    /// By how much a backoff may be shortened at random.
+    jitter_percent: u64,
+    pub paused: bool,
+    /// The most jobs that are held at once.
+    pub concurrency: Option<usize>,
     /// The name of the dead-letter queue, unless it is the default.
     pub dead: Option<Vec<u8>>,
 }
@@ -51,7 +62,12 @@ pub struct QueueOptions {
 impl QueueOptions {
     pub fn read(step: &mut Step, queue: Queue) -> Result<QueueOptions, Failure> {
         let value = step.value(&queue.options())?.unwrap_or_default();
+        let extended: &[u8] = if catalog::is_extended(step, queue)? { &value } else { b"" };
         Ok(QueueOptions {
+            retry_max_ms: number(extended, ":retry-max-ms").unwrap_or(BACKOFF_MAX_MS),
+            jitter_percent: number(extended, ":retry-jitter-percent").unwrap_or(0).min(100),
+            paused: field(extended, ":paused") == Some("true"),
+            concurrency: number(extended, ":concurrency").map(|limit| limit.clamp(1, CONCURRENCY_MAX) as usize),
             limit: Limit::parse(&value),
             attempts: number(&value, ":attempts").unwrap_or(ATTEMPTS).max(1),
             retry_ms: number(&value, ":retry-ms").unwrap_or(RETRY_MS),
@@ -59,9 +75,12 @@ impl QueueOptions {
         })
     }
 
-    /// The delay after the failure of `attempt`, which counts from 1.
-    pub fn backoff_ms(&self, attempt: u32) -> u64 {
-        self.retry_ms.saturating_mul(2u64.saturating_pow(attempt.saturating_sub(1))).min(BACKOFF_MAX_MS)
+    /// The delay after the failure of `attempt`, which counts from 1. The jitter depends on a `random` number.
+    pub fn backoff_ms(&self, attempt: u32, random: u64) -> u64 {
+        let cap = if planted::is(Defect::BackoffUncapped) { u64::MAX } else { self.retry_max_ms };
+        let ms = self.retry_ms.saturating_mul(2u64.saturating_pow(attempt.saturating_sub(1))).min(cap);
+        let jitter = u128::from(ms) * u128::from(self.jitter_percent) / 100;
+        ms - (u128::from(random) % (jitter + 1)) as u64
     }
 }
 

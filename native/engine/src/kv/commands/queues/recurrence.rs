@@ -4,17 +4,20 @@
 //! recurrence := 1 u8 · every_ms u64 · anchor_epoch_ms u64
 //!             | 2 u8 · minutes u64 · hours u32 · days u32 · months u16 · weekdays u8 · either u8 ·
 //!               offset_seconds i32 · n u16 · (epoch_seconds i64 · offset_seconds i32)* · description bytes
+//!             | 3 u8 · the fields of 2 · seconds u64 · from_end u32 · nearest u32 · nth u64 · interval u8
 //! ```
 //!
 //! The second form is a cron expression as bit sets; weekday 0 is Sunday. It carries its time zone's transitions, so
-//! that members with different time zone databases compute the same ticks.
+//! that members with different time zone databases compute the same ticks. The third form adds what Spring's
+//! syntax can express, at the end, where clients of 0.4.0 ignore it.
 
 use bytes::Bytes;
-use chrono::{DateTime, Datelike};
+use chrono::{DateTime, Datelike, NaiveDate};
 
 use crate::base::codec::Reader;
 use crate::base::error::Failure;
 use crate::base::limits::CRON_TRANSITIONS_MAX;
+use crate::kv::op::Schedule;
 
 const INTERVAL_MIN_MS: u64 = 1_000;
 const DAY_MINUTES: i64 = 24 * 60;
@@ -39,6 +42,54 @@ pub struct Cron {
     either: bool,
     /// From when (in epoch seconds) each UTC offset applies, in ascending order.
     offsets: Vec<(i64, i64)>,
+    extension: Extension,
+}
+
+/// What a six-field expression adds. Its days and weekdays match besides those of the [`Cron`].
+#[derive(Clone, Copy)]
+struct Extension {
+    seconds: u64,
+    /// Bit n is `L-n`, that many days before the last of the month.
+    from_end: u64,
+    /// Bit n is `nW`, the working day nearest to day n. Bit 0 is `LW`, the last one of the month.
+    nearest: u64,
+    /// Bit 8 w + n is `w#n`, the nth weekday w of the month. With n = 0 it is `wL`, the last one.
+    nth: u64,
+    /// It ticks at intervals, and so also in an hour that is repeated.
+    interval: bool,
+}
+
+impl Extension {
+    const NONE: Extension = Extension { seconds: 1, from_end: 0, nearest: 0, nth: 0, interval: false };
+
+    fn decode(reader: &mut Reader) -> Result<Extension, Failure> {
+        let (seconds, from_end, nearest) = (reader.u64()? & ALL_MINUTES, reader.u32()?.into(), reader.u32()?.into());
+        if seconds == 0 {
+            return Err(Failure::invalid("The schedule's time of day is invalid."));
+        }
+        Ok(Extension { seconds, from_end, nearest, nth: reader.u64()?, interval: reader.u8()? != 0 })
+    }
+
+    fn has_day(self, date: NaiveDate) -> bool {
+        let (day, left) = (date.day(), days_left(date));
+        let is_nearest = match date.weekday().num_days_from_monday() {
+            // A Saturday that begins a month is not moved into the month before.
+            0 => has(self.nearest, day) || day > 1 && has(self.nearest, day - 1) || day == 3 && has(self.nearest, 1),
+            1..=3 => has(self.nearest, day),
+            4 => has(self.nearest, day) || has(self.nearest, day + 1) || left <= 2 && has(self.nearest, 0),
+            _ => return has(self.from_end, left),
+        };
+        is_nearest || left == 0 && has(self.nearest, 0) || has(self.from_end, left)
+    }
+
+    fn has_weekday(self, date: NaiveDate) -> bool {
+        let last = 8 * date.weekday().num_days_from_sunday();
+        has(self.nth, last + date.day().div_ceil(7)) || days_left(date) < 7 && has(self.nth, last)
+    }
+}
+
+fn days_left(date: NaiveDate) -> u32 {
+    u32::from(date.num_days_in_month()) - date.day()
 }
 
 impl Recurrence {
@@ -51,6 +102,10 @@ impl Recurrence {
                 _ => return Err(Failure::invalid("A schedule's interval must be at least one second.")),
             },
             2 => Recurrence::Cron(Cron::decode(&mut reader)?),
+            Schedule::SIX_FIELDS => {
+                let cron = Cron::decode(&mut reader)?;
+                Recurrence::Cron(Cron { extension: Extension::decode(&mut reader)?, ..cron })
+            }
             other => return Err(Failure::invalid(format!("There is no kind of schedule {other}."))),
         };
         reader.end()?;
@@ -85,7 +140,7 @@ impl Cron {
         if transitions > CRON_TRANSITIONS_MAX || !valid_zone || minutes == 0 || hours == 0 {
             return Err(Failure::invalid("The schedule's time of day or time zone is invalid."));
         }
-        Ok(Cron { minutes, hours, days, months, weekdays, either, offsets })
+        Ok(Cron { minutes, hours, days, months, weekdays, either, offsets, extension: Extension::NONE })
     }
 
     /// The first tick at or after `from`, in epoch seconds.
@@ -99,7 +154,11 @@ impl Cron {
             }
             // Local time continues where the previous offset left off: times that a transition skips tick at the
             // transition, and repeated times tick once. An hourly schedule just follows the clock.
-            let previous = if self.hours == ALL_HOURS { offset } else { self.offsets[at.saturating_sub(1)].1 };
+            let previous = match self.offsets[at.saturating_sub(1)].1 {
+                _ if self.hours == ALL_HOURS => offset,
+                previous if self.extension.interval => previous.min(offset),
+                previous => previous,
+            };
             let resumed = start.saturating_add(previous);
             let local = if from <= start { resumed } else { resumed.max(from + offset) };
             Some((self.first_local(local, end + offset)? - offset).max(start))
@@ -112,13 +171,17 @@ impl Cron {
         let times = (0..DAY_MINUTES).filter(|minute| has(self.hours, minute / 60) && has(self.minutes, minute % 60));
         days.filter(|day| self.matches(*day))
             .flat_map(|day| times.clone().map(move |minute| day * DAY_SECONDS + minute * 60))
+            .filter(|minute| minute + 60 > from)
+            .flat_map(|minute| (0..60).filter(|second| has(self.extension.seconds, *second)).map(move |s| minute + s))
             .find(|time| *time >= from)
             .filter(|time| *time < to)
     }
 
     fn matches(&self, epoch_day: i64) -> bool {
         let Some(date) = DateTime::from_timestamp(epoch_day * DAY_SECONDS, 0) else { return false };
-        let (day, weekday) = (has(self.days, date.day()), has(self.weekdays, date.weekday().num_days_from_sunday()));
+        let (date, extension) = (date.date_naive(), self.extension);
+        let day = has(self.days, date.day()) || extension.has_day(date);
+        let weekday = has(self.weekdays, date.weekday().num_days_from_sunday()) || extension.has_weekday(date);
         has(self.months, date.month()) && if self.either { day || weekday } else { day && weekday }
     }
 }
@@ -139,7 +202,8 @@ mod tests {
     /// Half past the given hours in Berlin, in 2027.
     fn berlin(hours: u64) -> Cron {
         let offsets = vec![(i64::MIN, 3600), (at("2027-03-28T01:00"), 7200), (at("2027-10-31T01:00"), 3600)];
-        Cron { minutes: 1 << 30, hours, days: !0, months: !0, weekdays: !0, either: false, offsets }
+        let extension = Extension::NONE;
+        Cron { minutes: 1 << 30, hours, days: !0, months: !0, weekdays: !0, either: false, offsets, extension }
     }
 
     fn assert_ticks(cron: &Cron, ticks: &[&str]) {

@@ -2,11 +2,13 @@
 //!
 //! ```text
 //! schedule := 2 u8 · next_tick u64 · last_fired u64 · queue name length u32 · recurrence bytes · value bytes
+//!             · [1 u8]                                                          if it is exclusive
 //! ```
 
 use bytes::{BufMut, Bytes};
 
 use super::entries::BYTE_ARRAY;
+use super::jobs::Enqueued;
 use super::layout::{self, Queue};
 use super::recurrence::Recurrence;
 use super::{catalog, jobs};
@@ -16,8 +18,8 @@ use crate::base::planted::{self, Defect};
 use crate::kv::commands::expiry::{LATEST_SCHEDULED, Timer};
 use crate::kv::commands::step::{Abort, Step};
 use crate::kv::op::{Enqueue, Schedule};
-use crate::kv::record::EXPIRY;
 use crate::kv::record::mark::PRESENT;
+use crate::kv::record::{DATA, EXPIRY, end_of_prefix, key_in};
 
 /// Schedules whose queue is full stay due, so that the most overdue one gets the next free slot. Each tick reads them,
 /// so those beyond these bounds are postponed instead.
@@ -34,6 +36,7 @@ struct Stored {
     name_bytes: u32,
     recurrence: Bytes,
     value: Bytes,
+    exclusive: bool,
 }
 
 impl Stored {
@@ -45,7 +48,20 @@ impl Stored {
     fn decode(fields: &[u8]) -> Result<Stored, Failure> {
         let mut reader = Reader::new(Bytes::copy_from_slice(fields));
         let (next, last, name_bytes) = (reader.u64()?, reader.u64()?, reader.u32()?);
-        Ok(Stored { next, last, name_bytes, recurrence: reader.bytes()?, value: reader.bytes()? })
+        let (recurrence, value) = (reader.bytes()?, reader.bytes()?);
+        Ok(Stored { next, last, name_bytes, recurrence, value, exclusive: reader.u8() == Ok(1) })
+    }
+
+    /// Enqueues the job of the schedule `id` for `tick`. Returns false if an unfinished job prevents that.
+    fn enqueue(&self, step: &mut Step, queue: Queue, id: &[u8], tick: u64) -> Result<bool, Abort> {
+        if self.exclusive && !planted::is(Defect::ExclusiveTicksOverlap) {
+            let earlier = key_in(DATA, &queue.ticks(id));
+            if !step.overlay.keys(&earlier, &end_of_prefix(&earlier), 1)?.is_empty() {
+                return Ok(false);
+            }
+        }
+        let job = Enqueue { id: job_id(id, tick).into(), value: self.value.clone(), ..Enqueue::default() };
+        Ok(matches!(jobs::enqueue(step, queue, &job)?, Enqueued::Added))
     }
 
     fn write(&self, step: &mut Step, key: &[u8], wake_at: u64) -> Result<(), Failure> {
@@ -55,6 +71,7 @@ impl Stored {
         out.put_u32_le(self.name_bytes);
         put_bytes(&mut out, &self.recurrence);
         put_bytes(&mut out, &self.value);
+        out.extend(self.exclusive.then_some(1));
         let set_at = self.last.max(step.command.time_ms);
         if set_at > latest(step)? {
             set_latest(step, set_at)?;
@@ -65,7 +82,7 @@ impl Stored {
 
 /// Creates or replaces a schedule and returns its next tick.
 pub fn set(step: &mut Step, queue: Queue, schedule: &Schedule) -> Result<u64, Abort> {
-    let Schedule { options, id, recurrence, value } = schedule.clone();
+    let Schedule { options, id, recurrence, value, exclusive } = schedule.clone();
     layout::check_length(queue.0, &job_id(&id, u64::MAX)).map_err(Abort::Refused)?;
     let (key, now) = (queue.schedule(&id), step.command.time_ms);
     let previous = Stored::read(step, &key)?;
@@ -76,8 +93,20 @@ pub fn set(step: &mut Step, queue: Queue, schedule: &Schedule) -> Result<u64, Ab
     // Applications register their schedules at every start, which must not drop a tick that is due.
     let next = previous.as_ref().map(|previous| previous.next).filter(|next| *next <= now).unwrap_or(upcoming);
     catalog::create(step, &queue.prefix(), &queue.options(), &options)?;
-    Stored { next, last, name_bytes: queue.0.len() as u32, recurrence, value }.write(step, &key, next)?;
+    Stored { next, last, name_bytes: queue.0.len() as u32, recurrence, value, exclusive }.write(step, &key, next)?;
     Ok(next)
+}
+
+/// See [`QueueOp::RunSchedule`](crate::kv::op::QueueOp::RunSchedule). The regular ticks stay as they are.
+pub fn run_now(step: &mut Step, queue: Queue, id: &[u8]) -> Result<i64, Abort> {
+    let Some(schedule) = Stored::read(step, &queue.schedule(id))? else { return Ok(0) };
+    step.budget.spend(schedule.value.len());
+    // Its id must be neither that of an unfinished job nor that of the next tick, which may be overdue.
+    let mut time = step.command.time_ms.max(1);
+    while time == schedule.next || step.value(&queue.id(&job_id(id, time)))?.is_some() {
+        time += 1;
+    }
+    Ok(if schedule.enqueue(step, queue, id, time)? { time as i64 } else { -1 })
 }
 
 fn latest(step: &mut Step) -> Result<u64, Failure> {
@@ -137,7 +166,7 @@ pub fn fire_due(step: &mut Step) -> Result<bool, Failure> {
 }
 
 enum Fired {
-    /// With the advanced schedule.
+    /// With the advanced schedule. An exclusive one may have skipped the tick.
     Enqueued(Stored),
     /// The queue has no space.
     Blocked(Stored),
@@ -153,8 +182,7 @@ fn fire(step: &mut Step, key: &[u8]) -> Result<Fired, Failure> {
     step.budget.spend(schedule.value.len());
     step.position = step.extra_position();
     let now = step.command.time_ms;
-    let job = Enqueue { id: job_id(id, schedule.next).into(), value: schedule.value.clone(), ..Enqueue::default() };
-    match jobs::enqueue(step, Queue(name), &job) {
+    match schedule.enqueue(step, Queue(name), id, schedule.next) {
         Ok(_) if planted::is(Defect::TickEnqueuedTwice) => Ok(Fired::Enqueued(schedule)),
         Ok(_) => Ok(recurrence
             .after(now)
