@@ -68,12 +68,34 @@
   ([queue] (:inside (a-queue queue)))
   ([queue opts] (assoc (inside queue) :timeout-ms (timeout queue opts))))
 
+(defn- sources
+  "The inside of a queue, or a vector of those of several, which are checked against the `:weights`."
+  [queues {:keys [weights]}]
+  (let [several? (instance? java.util.List queues)
+        insides  (mapv inside (if several? queues [queues]))
+        refuse!  #(throw (errors/error :raft/invalid %2 {:key %1}))]
+    (cond
+      (empty? insides)
+      (refuse! :queues "Expected at least one queue, not an empty vector.")
+
+      (not-every? #(identical? (:rt (first insides)) (:rt %)) insides)
+      (refuse! :queues "The queues must belong to the same store.")
+
+      (not (apply distinct? (map :id insides)))
+      (refuse! :queues "Name each queue once; use :weights to favour one.")
+
+      (and weights (not= (count weights) (count insides)))
+      (refuse! :weights (str ":weights needs one weight for each queue: " (count insides) ", not " (count weights) "."))
+
+      :else (if several? insides (first insides)))))
+
 (defmacro ^:private blocking [what call]
   `(do (transaction/check-outside ~what)
        (deref ~call)))
 
 (def ^:private write-options #{:timeout-ms :while})
 (def ^:private put-options (conj write-options :delay-ms :at :id :replace?))
+(def ^:private work-options #{:threads :within-ms :grace-ms :interrupt? :weights :undecodable-ms :keep-alive?})
 (def ^:private queue-amounts {:limit #{:count :bytes}})
 
 ;; -------------------------------------------------------------------------------------------------------- queues
@@ -146,19 +168,32 @@
 
       :timeout-ms n   yields nil if no job arrives in time; by default, waits forever
       :within-ms n    an optional visibility timeout: requeues the job unless it is finished in time
+      :weights [n]    for a vector of queues; see below
+
+  `queue` can be a vector of queues of one store. The job then comes from the first that has one or, with `:weights`,
+  from one chosen in proportion to its weight; see [[queue-name]].
 
   A ready job is found however short the timeout. If the cluster is unreachable, a take with a timeout fails with
   `:raft/command-timeout` after the queue's command timeout."
   ([queue] (take! queue nil))
   ([queue opts]
    (transaction/check-outside "q/take!")
-   (dispatcher/take! (inside queue) (options/check! `take! #{:timeout-ms :within-ms} opts))))
+   (let [opts   (options/check! `take! #{:timeout-ms :within-ms :weights} opts)
+         source (sources queue opts)]
+     (if (vector? source)
+       ((requiring-resolve 'quorate.impl.queues.workers/take-any!) source opts)
+       (dispatcher/take! source opts)))))
 
 (defn take!!
   "Blocking [[take!]]: returns the job or nil, or throws."
   (^java.io.Closeable [queue] (take!! queue nil))
   (^java.io.Closeable [queue opts]
    @(take! queue opts)))
+
+(defn queue-name
+  "The name of the queue that `job` was taken from."
+  [job]
+  (:name (:queue (:inside (a-job job)))))
 
 (defn done!
   "Acknowledges (acks) and removes `job`. Returns a CompletableFuture of true. Fails with ex-info `:queues/lost` if
@@ -200,10 +235,13 @@
   ([job reason opts] (blocking "q/dead!!" (dead! job reason opts))))
 
 (defn release!
-  "Requeues `job` at its original position without counting the attempt. Otherwise like [[done!]]."
+  "Requeues `job` at its original position without counting the attempt. `:delay-ms` or `:at` postpones it; see
+  [[put!]]. Otherwise like [[done!]]."
   ([job] (release! job nil))
   ([job opts]
-   (job/settle! (a-job job) job/release (options/check! `release! write-options opts))))
+   (let [opts (options/check! `release! (conj write-options :delay-ms :at) opts)
+         due  (queue/postponement (:queue (:inside (a-job job))) opts)]
+     (job/settle! job (merge job/release due) opts))))
 
 (defn release!!
   "Blocking [[release!]]: returns true or throws."
@@ -223,10 +261,14 @@
   already finished it; the acknowledgement outlasts an outage. If `f` throws, the exception goes to `:error-fn` and the
   job is retried (see [[retry!]]), and eventually dead-lettered with the exception as its reason. `opts`:
 
-      :threads n     the number of workers (1)
-      :within-ms n   a visibility timeout, after which the job is retried with backoff
-      :grace-ms n    how long running jobs get when the workers (10000) or the store (2000) are closed
-      :interrupt? b  whether a worker that loses its job is interrupted (true)
+      :threads n          the number of workers (1)
+      :within-ms n        a visibility timeout, after which the job is retried with backoff
+      :grace-ms n         how long running jobs get when the workers (10000) or the store (2000) are closed
+      :interrupt? b       whether a worker that loses its job is interrupted (true)
+      :weights [n]        if `queue` is a vector of queues, their shares instead of strict order; see [[take!]]
+      :undecodable-ms n   how long a job that this process cannot decode is left to others without using an attempt
+                          (one hour); with 0, it fails like any other
+      :keep-alive? b      keeps the JVM running until the workers are closed, and drains them when it shuts down
 
   If a job times out, is cancelled or deleted, or the session may have expired, its thread is interrupted and
   `:error-fn` gets ex-info `:queues/lost`. With `:interrupt? false`, `f` runs on, possibly while another worker has the
@@ -238,7 +280,8 @@
   (^java.io.Closeable [queue f opts]
    (when-not (ifn? f)
      (throw (errors/error :raft/invalid (str "work! needs a function of a job, not " (pr-str (class f)) "."))))
-   (workers/start! (inside queue) f (options/check! `work! #{:threads :within-ms :grace-ms :interrupt?} opts))))
+   (let [opts (options/check! `work! work-options opts)]
+     (workers/start! (sources queue opts) f opts))))
 
 ;; ------------------------------------------------------------------------------------------------- managing jobs
 
@@ -351,10 +394,11 @@
   `[id tick-epoch-ms]`. Idempotent, so every process can call it at startup. Missed ticks collapse into one job. Returns
   a CompletableFuture of the next tick, an Instant. `opts` has either :every-ms or :cron:
 
-      :every-ms n   a fixed rate, at least 1000
-      :start-at t   its first tick; by default, ticks are aligned to the epoch
-      :cron s       a five-field cron expression, or a macro such as \"@daily\"
-      :zone z       its time zone, a ZoneId or a name (UTC)"
+      :every-ms n              a fixed rate, at least 1000
+      :start-at t              its first tick; by default, ticks are aligned to the epoch
+      :cron s                  a cron expression of five fields, or six with seconds first, or a macro like \"@daily\"
+      :zone z                  its time zone, a ZoneId or a name (UTC)
+      :skip-if-unfinished? b   skips a tick while the schedule's previous job is still in the queue"
   [queue id x opts]
   (schedules/schedule! (a-queue queue) id x opts))
 
@@ -362,6 +406,20 @@
   "Blocking [[schedule!]]: returns the next tick or throws."
   [queue id x opts]
   (blocking "q/schedule!!" (schedule! queue id x opts)))
+
+(defn run-schedule!
+  "Enqueues the recurring job `id` now, without changing its next tick. Returns a CompletableFuture of the job's id, or
+  of nil if it has `:skip-if-unfinished?` and its previous job is unfinished. Fails with ex-info `:raft/invalid` if
+  there is no such schedule. `opts`: `:while` and `:timeout-ms`."
+  ([queue id] (run-schedule! queue id nil))
+  ([queue id opts]
+   ((requiring-resolve 'quorate.impl.queues.schedules/run!)
+    (a-queue queue) id (options/check! `run-schedule! write-options opts))))
+
+(defn run-schedule!!
+  "Blocking [[run-schedule!]]: returns the id or nil, or throws."
+  ([queue id] (run-schedule!! queue id nil))
+  ([queue id opts] (blocking "q/run-schedule!!" (run-schedule! queue id opts))))
 
 (defn unschedule!
   "Deletes the recurring job `id`; jobs already enqueued remain. Returns a CompletableFuture of whether it existed."

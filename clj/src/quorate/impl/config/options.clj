@@ -8,7 +8,7 @@
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.suggest :as suggest])
   (:import (java.time ZoneId)
-           (java.util Map)))
+           (java.util List Map)))
 
 (set! *warn-on-reflection* true)
 
@@ -35,7 +35,13 @@
    :cron          ["a cron expression, such as \"0 3 * * *\"" string?]
    :zone          ["a ZoneId or its name, such as \"Europe/Paris\"" #(or (string? %) (instance? ZoneId %))]
    :replace?      flag
-   :state         [":ready, :delayed or :held" #{:ready :delayed :held}]
+   :successor?    flag
+   :state         [":ready, :delayed, :held or :blocked" #{:ready :delayed :held :blocked}]
+   :weights       ["a vector of positive integers" #(and (instance? List %) (seq %) (every? pos-int? %))]
+   :keep-alive?   flag
+   :concurrency   ["an integer from 1 to 1000" #(and (pos-int? %) (<= (long %) 1000))]
+   :retry-max-ms  ms
+   :retry-jitter  ["a number from 0 to 1" #(and (number? %) (<= 0.0 (double %) 1.0))]
    :grace-ms      ["a non-negative number of milliseconds" nat-int?]
    :auto-commit?  flag
    :offsets?      flag
@@ -57,7 +63,10 @@
    :cursor?       flag
    :revision      revision
    :seeds         ["a positive integer" pos-int?]
-   :seed          ["an integer" int?]})
+   :seed          ["an integer" int?]
+
+   :undecodable-ms      ["a non-negative number of milliseconds" nat-int?]
+   :skip-if-unfinished? flag})
 
 (def ^:private meanings
   "A description and a predicate for each option's valid values. Unlisted options accept anything, including nil."

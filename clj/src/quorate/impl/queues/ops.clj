@@ -18,9 +18,13 @@
 (defn- optional! [out bytes]
   (wire/blob! out (or bytes entries/no-bytes)))
 
-(defn- due! [out {:keys [delay-ms at]}]
+(defn check-due! [{:keys [delay-ms at]}]
+  (when (and delay-ms at)
+    (throw (errors/error :raft/invalid "Use either :delay-ms or :at, not both." {:key :at}))))
+
+(defn- due! [out {:keys [delay-ms at] :as opts}]
+  (check-due! opts)
   (cond
-    (and delay-ms at)   (throw (errors/error :raft/invalid "Use either :delay-ms or :at, not both." {:key :at}))
     at                  (-> out (wire/u8! 2) (wire/u64! (instants/epoch-ms at)))
     (pos-int? delay-ms) (-> out (wire/u8! 1) (wire/u64! delay-ms))
     :else               (wire/u8! out 0)))

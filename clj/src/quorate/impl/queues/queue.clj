@@ -93,6 +93,14 @@
                           :writes [(ops/enqueue queue value opts)]
                           :result #(result (nth [:added :duplicate :replaced] (ops/number %)) %))))))
 
+(defn postponement
+  "The options of release! that postpone a job. They are checked here, before the job starts to be settled."
+  [queue {:keys [delay-ms at] :as opts}]
+  (ops/check-due! opts)
+  (when (or at (pos-int? delay-ms))
+    (cluster-version/require! (:rt queue) 3 "Postponing a job")
+    (select-keys opts [:delay-ms :at])))
+
 ;; ----------------------------------------------------------------------------------------------- administration
 
 (defn- change-job!
