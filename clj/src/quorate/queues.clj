@@ -42,6 +42,7 @@
             [quorate.impl.queues.inspection :as inspection]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.layout :as layout]
+            [quorate.impl.queues.listing :as listing]
             [quorate.impl.queues.opening :as opening]
             [quorate.impl.queues.queue :as queue]
             [quorate.impl.queues.schedules :as schedules]
@@ -94,8 +95,9 @@
        (deref ~call)))
 
 (def ^:private write-options #{:timeout-ms :while})
-(def ^:private put-options (conj write-options :delay-ms :at :id :replace?))
+(def ^:private put-options (conj write-options :delay-ms :at :id :replace? :successor? :key))
 (def ^:private work-options #{:threads :within-ms :grace-ms :interrupt? :weights :undecodable-ms :keep-alive?})
+(def ^:private queue-options #{:attempts :retry-ms :retry-max-ms :retry-jitter :concurrency :dead :replace-options?})
 (def ^:private queue-amounts {:limit #{:count :bytes}})
 
 ;; -------------------------------------------------------------------------------------------------------- queues
@@ -107,6 +109,9 @@
       :limit {:count n :bytes n}   maximum unfinished jobs; at the limit, [[put!]] waits (backpressure)
       :attempts n                  attempts before a job is dead-lettered (5)
       :retry-ms n                  the initial retry backoff (1000), doubled after each failure
+      :retry-max-ms n              the longest backoff (one hour)
+      :retry-jitter x              shortens each backoff at random by up to this fraction, from 0 to 1 (0)
+      :concurrency n               the most jobs that are held at once in the whole cluster, from 1 to 1000
       :dead name                   the dead-letter queue ([name :dead])
       :timeout-ms n                this handle's command timeout (the node's :default-command-timeout); not stored
       :replace-options? b          if true, resets the stored options that `opts` omits. Unset, it warns once of a
@@ -116,11 +121,12 @@
   shows that the options have been changed or deleted since.
 
   `@queue` returns statistics from the local replica: the `:count` and `:bytes` of unfinished jobs, the number `:held`
-  by consumers, the revision of the `:oldest` ready job, the number of `:dead` letters, and the `:limit`."
+  by consumers, the revision of the `:oldest` ready job, the number of `:dead` letters, and the `:limit`. See also
+  [[stats]]."
   ([store name] (queue store name nil))
   ([store name opts]
    (let [rt   (node/store-runtime store)
-         opts (amounts/check! `queue #{:attempts :retry-ms :dead :timeout-ms :replace-options?} queue-amounts opts)]
+         opts (amounts/check! `queue (conj queue-options :timeout-ms) queue-amounts opts)]
      (opening/queue rt name (node/timeout-of rt opts)
                     (catalog/with-resets :queue (cond-> opts (nil? (:dead opts)) (dissoc :dead)))))))
 
@@ -132,11 +138,15 @@
       :at t           delays delivery until a wall-clock time: an Instant, Date, ZonedDateTime or OffsetDateTime
       :id k           a deduplication key: the put is idempotent while a job with this id exists
       :replace? b     replaces the job with this :id instead, unless a consumer holds it
+      :successor? b   like :replace?, but if the job is held, `x` is kept as its one successor and enqueued when that
+                      job is acknowledged or dead-lettered
+      :key k          an ordering key: jobs with the same key run one at a time, in the order they were enqueued
       :while grant    fences the put with a lock
       :timeout-ms n   overrides the queue's timeout
 
   If the queue is full, waits for capacity and fails with ex-info `:queues/full` at the timeout; an attempt already in
-  flight is allowed to finish. Waiting puts may be reordered."
+  flight is allowed to finish. Waiting puts may be reordered, even with the same :key; wait for each one if order
+  matters."
   ([queue x] (put! queue x nil))
   ([queue x opts]
    (let [opts (options/check! `put! put-options opts)]
@@ -148,7 +158,7 @@
   ([queue x opts] (blocking "q/put!!" (put! queue x opts))))
 
 (defn offer!
-  "Like [[put!]], but the result is `{:id id :status s}`, where s is :added, :duplicate or :replaced."
+  "Like [[put!]], but the result is `{:id id :status s}`, where s is :added, :duplicate, :replaced or :successor."
   ([queue x] (offer! queue x nil))
   ([queue x opts]
    (let [opts (options/check! `offer! put-options opts)]
@@ -285,28 +295,74 @@
 
 ;; ------------------------------------------------------------------------------------------------- managing jobs
 
+(defn stats
+  "Statistics from the local replica. Its cost grows with the number of jobs that are not ready.
+
+      :count :bytes                    all unfinished jobs
+      :ready :delayed :held :blocked   those in each state
+      :successors                      those that wait for the job with their :id
+      :dead                            the letters in its dead-letter queue
+      :completed :failed               the jobs acknowledged and the attempts retried or dead-lettered so far
+      :oldest-age-ms                   how long the first ready job has been due, or nil
+      :paused?                         see [[pause!]]
+      :limit :concurrency              if they are set"
+  [queue]
+  (inspection/stats (inside queue)))
+
+(defn pause!
+  "Stops the delivery of jobs to all consumers until [[resume!]]. Jobs that are held run on, and puts are accepted.
+  Returns a CompletableFuture of true."
+  [queue]
+  (transaction/check-outside "q/pause!")
+  (queue/pause! (inside queue)))
+
+(defn pause!!
+  "Blocking [[pause!]]: returns true or throws."
+  [queue]
+  (blocking "q/pause!!" (pause! queue)))
+
+(defn resume!
+  "Ends a [[pause!]], if there is one, and wakes the waiting consumers. Returns a CompletableFuture of true."
+  [queue]
+  (transaction/check-outside "q/resume!")
+  (queue/resume! (inside queue)))
+
+(defn resume!!
+  "Blocking [[resume!]]: returns true or throws."
+  [queue]
+  (blocking "q/resume!!" (resume! queue)))
+
 (defn jobs
   "Returns a page of jobs, `{:jobs [...] :next cursor}`, without taking them; see [[job]]. `:next` is nil on the last
-  page. Held jobs come first, then delayed and ready ones, each in the order they were enqueued. `opts`:
+  page. Held jobs come first, then delayed, ready and blocked ones, each in queue order. A job that changes its state
+  meanwhile may be missed or repeated. `opts`:
 
-      :state s        only :ready, :delayed or :held jobs
+      :state s        only :ready, :delayed, :held or :blocked jobs
+      :key k          only the jobs with this ordering key, in the order in which they will run
       :limit n        the page size (100), capped at 1000
       :after cursor   the previous page's :next, or a job's :cursor"
   ([queue] (jobs queue nil))
   ([queue opts]
    (transaction/check-outside "q/jobs")
-   (inspection/jobs (inside queue) (options/check! `jobs #{:state :limit :after} opts))))
+   (listing/jobs (inside queue) (options/check! `jobs #{:state :key :limit :after} opts))))
 
 (defn job
-  "Returns the job `id` as `{:id :state :attempts :value :cursor}`, or nil. A delayed job also has `:due-in-ms` or
-  `:at`. If the value cannot be decoded, `:undecodable` says why."
+  "Returns the job `id` as `{:id :state :attempts :value :cursor}`, or nil. Where they apply, it also has:
+
+      :due-in-ms or :at     when a delayed job is due; :at for a blocked job that is not due yet
+      :key                  its ordering key; a dead letter has its job's as :former-key
+      :error :failed-at     why and when its last attempt failed; a dead letter has :failed-at
+      :crashed?             true if that attempt ended in a crash, whose time is unknown
+      :holder :held-since   the server or client that holds it: its name or, if that is unknown here, its id
+      :successor?           true if a successor waits for it
+      :undecodable          why its value cannot be decoded"
   [queue id]
   (transaction/check-outside "q/job")
-  (inspection/job (inside queue) id))
+  (listing/job (inside queue) id))
 
 (defn cancel!
-  "Removes the job `id` in any state, interrupting a worker that is running it. Returns a CompletableFuture of whether
-  it existed. `opts`: `:while` and `:timeout-ms`."
+  "Removes the job `id` in any state, and its successor, interrupting a worker that is running it. Returns a
+  CompletableFuture of whether it existed. `opts`: `:while` and `:timeout-ms`."
   ([queue id] (cancel! queue id nil))
   ([queue id opts]
    (let [opts (options/check! `cancel! write-options opts)]
@@ -330,8 +386,8 @@
   (blocking "q/reschedule!!" (reschedule! queue id opts)))
 
 (defn purge!
-  "Removes all ready and delayed jobs, in batches. Returns a CompletableFuture of their number. `opts`: `:while` and
-  `:timeout-ms`, which apply to each batch."
+  "Removes all jobs that are not held, and all successors, in batches. Returns a CompletableFuture of their number.
+  `opts`: `:while` and `:timeout-ms`, which apply to each batch."
   ([queue] (purge! queue nil))
   ([queue opts]
    (transaction/check-outside "q/purge!")
@@ -575,7 +631,7 @@
     @(inspection/exists! (inside queue-or-log))))
 
 (defn options
-  "The options in effect for a queue or log; see [[queue]] and [[log]]."
+  "The options in effect for a queue or log; see [[queue]] and [[log]]. A paused queue has `:paused? true`."
   [queue-or-log]
   (if (log/log? queue-or-log)
     (log/options queue-or-log)
@@ -583,14 +639,14 @@
 
 (defn configure!
   "Changes the stored options of a queue or log for all processes, creating it if necessary. Each key of `opts` replaces
-  that option, and nil resets it; `:replace-options? true` resets all others. Returns a CompletableFuture of the new
-  [[options]]."
+  that option, and nil resets it; `:replace-options? true` resets all others, but does not resume a queue; only
+  `:paused?` does. Returns a CompletableFuture of the new [[options]]."
   [queue-or-log opts]
   (transaction/check-outside "q/configure!")
   (if (log/log? queue-or-log)
     (log/configure! queue-or-log opts)
     (->> opts
-         (amounts/check-changes! `configure! #{:attempts :retry-ms :dead :replace-options?} queue-amounts)
+         (amounts/check-changes! `configure! (conj queue-options :paused?) queue-amounts)
          (catalog/with-resets :queue)
          (queue/configure! (inside queue-or-log)))))
 

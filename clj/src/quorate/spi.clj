@@ -27,6 +27,7 @@
             [quorate.impl.node.kv-changes :as changes]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.past-keys :as past-keys]
+            [quorate.impl.node.reports :as reports]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.leases :as leases]
             [quorate.impl.queues.queue :as queue]
@@ -90,11 +91,7 @@
   "A future of `[{:name :reachable :url :status} ..]` for the other members, queried over the Raft transport. Needs no
   quorum. Releases before 0.4.0 report neither `:url` nor `:status`."
   ^CompletableFuture [node timeout-ms]
-  (node/request! (runtime node) abi/kind-member-reports :member-reports (byte-array 0) timeout-ms
-                 (fn [payload]
-                   (mapv (fn [report] (update report :status #(some-> % wire/utf-8 codec/read-text)))
-                         (codec/read-text (let [in (wire/buffer payload)]
-                                            (wire/utf-8 (wire/take-text in (.remaining in)))))))))
+  (reports/members! (runtime node) timeout-ms))
 
 (defn- change-front-ends! [{:keys [at-close] :as rt} change]
   (locking at-close

@@ -8,10 +8,23 @@
   (fn [& elements] (into [root] elements)))
 
 (def job
-  "`name state r p & id`: a job that is :ready, :held by a consumer, or due :later."
+  "`name state r p & id`: a job that is :ready, :held by a consumer, due :later, or \"blocked\" by an earlier one with
+  its ordering key. When a job is unblocked it gets a new `r p`, and a generated id is spelled out as `id :generated`.
+  `name \"successor\" id` is the job that follows the one with this id."
   (under :quorate.queues/queue))
 
 (def job-id "`name id`: `[r p]` of the job with this id (0.3.0: true)." (under :quorate.queues/id))
+
+(defn job-details
+  "`name & identity`: a job's ordering key, last error and more. `identity` is `id`, or `id :generated`."
+  [queue-name & identity]
+  (apply job-id queue-name :details identity))
+
+(defn ordered
+  "`name`, followed by a key: the first job with that ordering key. Followed by `key r p & id`: a blocked one."
+  [queue-name]
+  (job-id queue-name :key))
+
 (def schedule "`name id`: a recurring job." (under :quorate.queues/schedule))
 (def worker "`name uuid`: the server and threads of a running work!." (under :quorate.queues/worker))
 (def receipt "`uuid`: the receipt of a take, at cluster version 1." (under :quorate.queues/take))

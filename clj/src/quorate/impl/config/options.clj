@@ -39,6 +39,7 @@
    :state         [":ready, :delayed, :held or :blocked" #{:ready :delayed :held :blocked}]
    :weights       ["a vector of positive integers" #(and (instance? List %) (seq %) (every? pos-int? %))]
    :keep-alive?   flag
+   :paused?       flag
    :concurrency   ["an integer from 1 to 1000" #(and (pos-int? %) (<= (long %) 1000))]
    :retry-max-ms  ms
    :retry-jitter  ["a number from 0 to 1" #(and (number? %) (<= 0.0 (double %) 1.0))]

@@ -10,8 +10,10 @@
             [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
+            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.handles :as handles])
+            [quorate.impl.queues.handles :as handles]
+            [quorate.impl.queues.ops :as ops])
   (:import (java.nio ByteBuffer)
            (java.util Arrays)
            (quorate.impl Answer)))
@@ -41,16 +43,26 @@
 
 ;; ------------------------------------------------------------------------------------------------------ options
 
+(def default-retry-ms 1000)
+
+(def ^:private extended-paths
+  "The options of cluster version 3. The engine ignores them until the queue has been refreshed; see [[ops/refresh]]."
+  {:retry-max-ms         [:retry-max-ms]
+   :retry-jitter-percent [:retry-jitter]
+   :concurrency          [:concurrency]
+   :paused               [:paused?]})
+
 (def ^:private paths
-  {:attempts    [:attempts]
-   :retry-ms    [:retry-ms]
-   :dead        [:dead]
-   :limit-count [:limit :count]
-   :limit-bytes [:limit :bytes]
-   :limit-heft  [:limit :heft]
-   :keep-ms     [:keep :ms]
-   :keep-count  [:keep :count]
-   :keep-bytes  [:keep :bytes]})
+  (merge {:attempts    [:attempts]
+          :retry-ms    [:retry-ms]
+          :dead        [:dead]
+          :limit-count [:limit :count]
+          :limit-bytes [:limit :bytes]
+          :limit-heft  [:limit :heft]
+          :keep-ms     [:keep :ms]
+          :keep-count  [:keep :count]
+          :keep-bytes  [:keep :bytes]}
+         extended-paths))
 
 (defn- name->hex [x]
   (apply str (map #(format "%02x" %) (entries/element-bytes x))))
@@ -58,27 +70,46 @@
 (defn- hex->name [text]
   (entries/element-of (byte-array (map #(unchecked-byte (Long/parseLong % 16)) (re-seq #".." text)))))
 
+(defn- ->stored [k x]
+  (case k
+    :dead                 (name->hex x)
+    :retry-jitter-percent (Math/round (* 100.0 (double x)))
+    x))
+
+(defn- <-stored [k x]
+  (case k
+    :dead                 (hex->name x)
+    :retry-jitter-percent (/ (double x) 100.0)
+    x))
+
 (defn- merged
   "Applies `changes` to the `flat` options. Keys that a later release stored are kept."
   [flat changes]
   (reduce-kv (fn [flat k path]
                (if-some [x (get-in changes path)]
-                 (assoc flat k (if (= :dead k) (name->hex x) x))
+                 (assoc flat k (->stored k x))
                  (cond-> flat (contains? changes (first path)) (dissoc k))))
              (or flat {}) paths))
 
 (defn- nested [flat]
   (reduce-kv (fn [opts k x]
-               (cond-> opts (paths k) (assoc-in (paths k) (if (= :dead k) (hex->name x) x))))
+               (cond-> opts (paths k) (assoc-in (paths k) (<-stored k x))))
              {} flat))
 
 (defn storable
   "Those of `opts` that are stored, or nil if there are none."
   [opts]
-  (not-empty (select-keys opts [:attempts :retry-ms :dead :limit :keep])))
+  (not-empty (select-keys opts (map first (vals paths)))))
+
+(defn extended-option
+  "One of `opts` that is set and needs cluster version 3, or nil."
+  [opts]
+  (some (fn [[k]] (when (some? (get opts k)) k)) (vals extended-paths)))
 
 (def ^:private defaults
-  {:queue {:attempts nil, :retry-ms nil, :dead nil, :limit nil}, :log {:keep nil, :limit nil}})
+  "A pause is left out: a process that starts must not undo what an operator has done."
+  {:queue (zipmap [:attempts :retry-ms :retry-max-ms :retry-jitter :concurrency :dead :limit] (repeat nil))
+   :log   {:keep nil, :limit nil}})
 
 (defn with-resets
   "With `:replace-options?`, `opts` reset the options that they do not name."
@@ -112,11 +143,27 @@
     (log/info (str "Changed the options of the " (name kind) " " (pr-str (:name target)) " from "
                    (pr-str (nested before)) " to " (pr-str (nested after)) "."))))
 
+(defn- check-backoff! [{:keys [retry-ms retry-max-ms] :or {retry-ms default-retry-ms}} changes]
+  (when (and retry-max-ms
+             (some #(contains? changes %) [:retry-ms :retry-max-ms])
+             (< (long retry-max-ms) (long retry-ms)))
+    (throw (errors/error :raft/invalid
+                         (str ":retry-max-ms (" retry-max-ms ") must be at least the queue's :retry-ms (" retry-ms
+                              "); change both together.")
+                         {:key :retry-max-ms}))))
+
+(defn- refresh-writes [{:keys [rt] :as target} before after]
+  (when-let [k (some (comp extended-option nested) [after before])]
+    (cluster-version/require! rt 3 (str "The option " k))
+    [(ops/refresh target)]))
+
 (defn- swap-options!
   "One compare-and-set against `entry`. A future of the reduced options, or of the entry that was found instead."
-  [{:keys [rt prefix options-key timeout-ms] :as target} changes writes entry]
+  [{:keys [rt prefix options-key timeout-ms initial-options] :as target} changes writes entry]
   (let [before (some-> entry :value codec/decode)
-        after  (merged before changes)]
+        after  (merged (or before (merged nil initial-options)) changes)
+        writes (concat writes (refresh-writes target before after))]
+    (check-backoff! after changes)
     (futures/then (entries/submit! rt :configure
                                    [(if entry [:mod-revision options-key (:mod-revision entry)] [:absent options-key])]
                                    (into [[:declare prefix] [:put options-key (codec/encode after)]] writes)
@@ -129,7 +176,8 @@
 
 (defn configure!
   "Creates the target if necessary and merges `changes` into its options: each top-level key is replaced, or reset by
-  nil. `writes` follow in the same command. Returns a future of the stored options."
+  nil. `writes` follow in the same command. Returns a future of the stored options. If there are none yet, the
+  changes apply to the target's `:initial-options`."
   ^Answer [{:keys [rt options-key timeout-ms] :as target} changes writes]
   (handles/options-changed! target)
   (let [start (System/nanoTime)

@@ -80,17 +80,41 @@
                      " dead letters. Retry the rest once it has room, or raise its :limit.")
                 {:name name, :retried retried}))
 
-(defn- retry-one!
-  "A future of `n`, plus one if the letter was moved. It stays if its id is in use, or its job would be dropped."
-  [{:keys [rt timeout-ms] :as queue} dead n {:keys [key mod-revision place job opts]}]
+(defn- move!
+  "Has the engine move a letter's job, which keeps its ordering key and may be of any size."
+  [{:keys [rt timeout-ms] :as queue} dead n {:keys [place]}]
+  (futures/then (entries/submit! rt :retry-dead [] (ops/creating queue (ops/retry-dead queue dead place)) timeout-ms)
+                #(if (:succeeded? %) (+ (long n) (ops/number %)) (throw (full queue n)))))
+
+(defn- resend! [{:keys [rt timeout-ms] :as queue} dead n {:keys [key mod-revision place job opts]}]
   (let [guards (cond-> [[:mod-revision key mod-revision]] opts (conj [:absent (layout/id-key queue (:id opts))]))
-        writes [(ops/enqueue queue job opts) (ops/cancel dead nil place)]]
+        writes (conj (ops/creating queue (ops/enqueue queue job opts)) (ops/cancel dead nil place))]
     (futures/then (entries/submit! rt :retry-dead guards writes timeout-ms)
                   (fn [{:keys [succeeded? failed-guard]}]
                     (cond
                       succeeded?                             (inc (long n))
                       (< (long failed-guard) (count guards)) n
                       :else                                  (throw (full queue n)))))))
+
+(defn- retry-one!
+  "A future of `n`, plus one if the letter was moved. It stays if its id is in use or, unless it is the only one that
+  `opts` ask for, if it is too large to be sent."
+  [queue opts dead n letter]
+  (if (and (not (:unverified? letter)) (cluster-version/at-least? (:rt queue) 3))
+    (move! queue dead n letter)
+    (futures/handle (futures/attempt #(resend! queue dead n letter))
+                    (fn [moved failure]
+                      (cond
+                        (nil? failure)
+                        moved
+
+                        (or (contains? opts :id) (not= :raft/too-large (:error (ex-data failure))))
+                        (throw failure)
+
+                        :else
+                        (do (log/warn "Did not retry the letter" (pr-str (dead-letter/job-id (:position letter))) "in"
+                                      (pr-str (:name dead)) "-" (ex-message failure))
+                            n))))))
 
 (defn- trusted
   "Omits the letters that a producer without access to `queue` could have forged."
@@ -107,7 +131,7 @@
 (defn- retry-each! [queue opts dead n letters]
   (futures/iterate! (fn [[n [letter & more]]]
                       (if letter
-                        (futures/then (retry-one! queue dead n letter) #(vector % more))
+                        (futures/then (retry-one! queue opts dead n letter) #(vector % more))
                         (futures/done (reduced n))))
                     [n (trusted queue opts dead letters)]))
 

@@ -1,11 +1,8 @@
 (ns quorate.impl.queues.inspection
-  "Reads a queue's statistics and jobs without creating or taking anything."
+  "Reads a queue's statistics and finds its jobs, without creating or taking anything."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.dead-letter :as dead-letter]
-            [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.kv-read :as read]
-            [quorate.impl.codec.wire :as wire]
-            [quorate.impl.data.encoded :as encoded]
+            [quorate.impl.codec.job-details :as job-details]
             [quorate.impl.futures :as futures]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.layout :as layout])
@@ -16,7 +13,6 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const read-timeout-ms "Timeout for reads from the local replica." 10000)
-(def ^:private ^:const page-max "Maximum jobs per page." 1000)
 
 (defn local-options [queue]
   @(layout/options! (assoc queue :timeout-ms read-timeout-ms) :local))
@@ -30,7 +26,7 @@
                                    (comp boolean seq :entries)))))
 
 (defn- totals [{:keys [rt prefix all timeout-ms] :as queue}]
-  (or (some-> @(entries/total! rt :local prefix timeout-ms) (select-keys [:count :bytes]))
+  (or (some-> @(entries/total! rt :local prefix timeout-ms) (select-keys [:count :bytes :completed :failed]))
       @(layout/reduce-pages! queue :local all nil
                              (partial reduce (fn [sums {:keys [key value]}]
                                                (merge-with + sums {:count 1, :bytes (+ (count key) (count value))})))
@@ -44,18 +40,43 @@
         held                 (layout/count! queue :local held)
         dead                 (layout/count! queue :local (:all (layout/sibling queue dead)))
         [oldest]             (:entries @(layout/page! queue :local ready {:limit 1, :keys-only? true}))]
-    (cond-> (assoc (totals queue)
+    (cond-> (assoc (select-keys (totals queue) [:count :bytes])
                    :oldest (some-> oldest :key (entries/position-of ready) first)
                    :held   @held
                    :dead   @dead)
       limit (assoc :limit limit))))
 
+(defn oldest-age-ms
+  "How long the first ready job has been due, or nil. Blocks."
+  [queue]
+  (let [[entry] (:entries @(layout/page! queue :local (:ready queue) {:limit 1}))]
+    (when-let [due-ms (some-> entry :value layout/header :due-ms)]
+      (max 0 (- (System/currentTimeMillis) (long due-ms))))))
+
+(defn stats
+  "See [[quorate.queues/stats]]."
+  [queue]
+  (let [queue   (assoc queue :timeout-ms read-timeout-ms)
+        options (local-options queue)
+        total   (totals queue)
+        ;; One at a time, because a replica allows few concurrent counts.
+        others  (into {} (for [state [:held :delayed :blocked :successors]]
+                           [state @(layout/count! queue :local (get queue state))]))]
+    (merge {:completed 0, :failed 0}
+           total
+           others
+           {:ready         (max 0 (- (long (:count total)) (long (reduce + (vals others)))))
+            :dead          (:count (totals (layout/sibling queue (:dead options))))
+            :oldest-age-ms (oldest-age-ms queue)
+            :paused?       (true? (:paused? options))}
+           (select-keys options [:limit :concurrency]))))
+
 ;; ------------------------------------------------------------------------------------------------ finding a job
 
-(defn- at-place!
+(defn at-place!
   "A future of the entry of the job at `place`, in whichever state, or of nil."
-  [{:keys [rt ready delayed held timeout-ms] :as queue} place]
-  (let [ks    (mapv #(layout/key-at % place) [ready delayed held])
+  ^Answer [{:keys [rt ready delayed held blocked timeout-ms] :as queue} place]
+  (let [ks    (mapv #(layout/key-at % place) [ready delayed held blocked])
         found (fn [entries] (first (filter :value (map #(assoc %1 :key %2) entries ks))))]
     (futures/then (futures/all (mapv #(layout/read! queue :local %) ks))
                   (fn [entries]
@@ -77,52 +98,44 @@
                                         {:keys-only? true} (fn [_ entries] (some place-of entries)) nil)]
     (futures/then (futures/all (mapv search [ready held delayed ready])) #(some identity %))))
 
+(defn details!
+  "A future of the [[job-details/details]] of the job at `position`, or of nil."
+  ^Answer [queue position]
+  (futures/then (layout/read! queue :local (layout/details-key queue position)) (comp job-details/details :value)))
+
+(defn head!
+  "A future of the [[job-details/head]] of the encoded `ordering` key, or of nil."
+  ^Answer [queue consistency ordering]
+  (futures/then (layout/read! queue consistency (layout/head-key queue ordering)) (comp job-details/head :value)))
+
+(defn- moved-from!
+  "A future of the entry of the job that left `place` when it became the head of its ordering key, or of nil."
+  [queue place]
+  (let [position (entries/position-of place entries/no-bytes)
+        same?    #(= [(dead-letter/job-id position) :generated] (drop 2 (:position (layout/locate queue (:key %)))))]
+    (-> (details! queue position)
+        (futures/then #(some->> (:key %) (head! queue :local)))
+        (futures/then #(some->> (:place %) (at-place! queue)))
+        (futures/then #(when (and % (same? %)) %)))))
+
+(defn- generated! [queue id]
+  (when-let [place (layout/generated-place id)]
+    (futures/then (at-place! queue place) #(or % (moved-from! queue place)))))
+
+(defn- given! [queue id {:keys [value mod-revision]}]
+  (let [position (codec/decode value)]
+    (if (vector? position)
+      (at-place! queue (entries/key-suffix (conj position id)))
+      (futures/then (written-at! queue id mod-revision) #(some->> % (at-place! queue))))))
+
 (defn find!
   "A future of the entry of the job `id`, or of nil. A given id takes precedence over a generated one."
   ^Answer [queue id]
-  (-> (layout/read! queue :linearizable (layout/id-key queue id))
-      (futures/then (fn [{:keys [value mod-revision]}]
-                      (let [position (some-> value codec/decode)]
-                        (cond
-                          (vector? position) (entries/key-suffix (conj position id))
-                          position           (written-at! queue id mod-revision)
-                          :else              (layout/generated-place id)))))
-      (futures/then #(some->> % (at-place! queue)))))
-
-;; ---------------------------------------------------------------------------------------------- describing jobs
-
-(defn- due [{:keys [rt timeout-ms]} k]
-  (let [{:keys [ttl-ms expires-at]} @(entries/ask! rt (read/ttl-request encoded/coder (:local wire/consistencies) k)
-                                                   timeout-ms read/ttl-answer)]
-    (if expires-at {:at expires-at} {:due-in-ms (or ttl-ms 0)})))
-
-(defn- describe [{:keys [types all] :as queue} {k :key, value :value}]
-  (let [{:keys [state position]} (layout/locate queue k)]
-    (merge {:id       (dead-letter/job-id position)
-            :state    state
-            :attempts (layout/attempts value)
-            :cursor   (layout/bytes->text (layout/suffix-of all k))}
-           (try
-             {:value (codec/decode types value)}
-             (catch Exception e
-               {:value nil, :undecodable (or (ex-message e) (str e))}))
-           (when (= :delayed state)
-             (due queue k)))))
-
-(defn job
-  "See [[quorate.queues/job]]."
-  [queue id]
-  (some->> @(find! queue id) (describe queue)))
-
-(defn- cursor-key [{:keys [all]} cursor]
-  (layout/key-at all (or (layout/text->bytes cursor)
-                         (throw (errors/error :raft/invalid ":after must be the :next cursor of an earlier page."
-                                              {:key :after})))))
-
-(defn jobs
-  "See [[quorate.queues/jobs]]."
-  [queue {:keys [state limit after] :or {state :all, limit 100}}]
-  (let [page @(layout/page! queue :linearizable (get queue state)
-                            {:limit (min (long limit) (long page-max)), :after (some->> after (cursor-key queue))})
-        jobs (mapv #(describe queue %) (:entries page))]
-    {:jobs jobs, :next (when (:more? page) (:cursor (peek jobs)))}))
+  (let [marker! #(layout/read! queue % (layout/id-key queue id))
+        lookup! #(if (:value %) (given! queue id %) (generated! queue id))]
+    (futures/then (marker! :linearizable)
+                  (fn [marker]
+                    (if (:value marker)
+                      ;; The job moves if it is unblocked in the meantime.
+                      (futures/then (lookup! marker) #(or % (futures/then (marker! :local) lookup!)))
+                      (lookup! marker))))))

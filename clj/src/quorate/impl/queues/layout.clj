@@ -1,6 +1,7 @@
 (ns quorate.impl.queues.layout
   "Where a queue keeps its jobs, and how to read them; see also `quorate.impl.queues.entries`."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.codec.wire :as wire]
@@ -8,18 +9,23 @@
             [quorate.impl.futures :as futures]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries])
-  (:import (java.util Arrays Base64)
+  (:import (java.nio ByteBuffer ByteOrder)
+           (java.util Arrays Base64)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const header-bytes "See [[codec/numbers]]." 29)
+(def ^:private ^:const epoch-ms-min "Where a job has its times, 0.3.0 stored running sums." 1000000000000)
 
 (def ^:private ready-element (entries/element-bytes :ready))
 (def ^:private held-element (entries/element-bytes :held))
 (def ^:private delayed-element (entries/element-bytes :later))
+(def ^:private blocked-element (entries/element-bytes "blocked"))
+(def ^:private successor-element (entries/element-bytes "successor"))
 (def ^:private keyword-tag (Arrays/copyOf ^bytes ready-element 1))
+(def ^:private integer-tag (Arrays/copyOf (entries/element-bytes 0) 1))
 
 (defn key-at ^bytes [prefix suffix]
   (entries/replace-prefix suffix entries/no-bytes prefix))
@@ -28,16 +34,20 @@
   (entries/replace-prefix k prefix entries/no-bytes))
 
 (defn target
-  "A [[catalog/target]] with the prefixes of its `:ready`, `:delayed` and `:held` jobs, and of `:all` of them."
+  "A [[catalog/target]] with the prefixes of its `:ready`, `:delayed` and `:held` jobs, of `:all` of those, and of its
+  `:blocked` jobs and `:successors`."
   [rt queue-name timeout-ms opts]
   (let [{:keys [prefix] :as target} (catalog/target rt :queue queue-name timeout-ms)]
     (assoc target
            :types         (:types rt)
+           :options       (catalog/storable opts)
            :options-bytes (catalog/options-bytes opts)
            :all           (key-at prefix keyword-tag)
            :ready         (key-at prefix ready-element)
            :delayed       (key-at prefix delayed-element)
-           :held          (key-at prefix held-element))))
+           :held          (key-at prefix held-element)
+           :blocked       (key-at prefix blocked-element)
+           :successors    (key-at prefix successor-element))))
 
 (defn default-dead-name [queue]
   [(:name queue) :dead])
@@ -48,7 +58,7 @@
   (target rt queue-name timeout-ms nil))
 
 (defn with-defaults [queue opts]
-  (merge {:attempts 5, :retry-ms 1000, :dead (default-dead-name queue)} opts))
+  (merge {:attempts 5, :retry-ms catalog/default-retry-ms, :dead (default-dead-name queue)} opts))
 
 (defn options!
   "A future of the options in effect."
@@ -57,6 +67,25 @@
 
 (defn id-key ^bytes [queue id]
   (entries/key-bytes (queue-keys/job-id (:name queue) id)))
+
+(defn details-key
+  "The key of the details of the job at `position`, which stays the same when the job moves."
+  ^bytes [queue [_ _ & given :as position]]
+  (entries/key-bytes (apply queue-keys/job-details (:name queue)
+                            (or given [(dead-letter/job-id position) :generated]))))
+
+(defn ordered-prefix
+  "The prefix of the index of the jobs with the encoded `ordering` key."
+  ^bytes [queue ordering]
+  (key-at (entries/prefix-bytes (queue-keys/ordered (:name queue))) ordering))
+
+(defn head-key ^bytes [queue ordering]
+  (key-at (ordered-prefix queue ordering) (entries/key-suffix [])))
+
+(defn places-under
+  "The prefix of the keys that continue `prefix` with a place."
+  ^bytes [prefix]
+  (key-at prefix integer-tag))
 
 (defn generated-place
   "The place of the job whose generated id is `id`, or nil if `id` does not have that form."
@@ -72,13 +101,33 @@
   "The `:state`, `:position` and `:place` of the job with the key `k`."
   [queue k]
   (let [[stored & position] (entries/position-of k (:prefix queue))
-        state               (if (= :later stored) :delayed stored)]
+        state               (case stored :later :delayed, "blocked" :blocked, stored)]
     {:state state, :position position, :place (suffix-of (get queue state) k)}))
 
 (defn attempts
   "The attempts counted in a job's stored `value`. The top two bits are the engine's flags."
   ^long [value]
   (bit-and (long (or (first (codec/numbers value)) 0)) 0x3fffffff))
+
+(defn header
+  "What else the header of a job's stored `value` records, each nil if unknown: `:due-ms`, and the `:claimed-ms` and
+  `:node` of its last claim. `:unsettled?` says that this claim was not settled, and `:suspect?` that the one before it
+  was not either."
+  [^bytes value]
+  (when-let [[_ due-ms node claimed-ms] (codec/numbers value)]
+    (let [flags   (.getInt (.order (ByteBuffer/wrap value) ByteOrder/LITTLE_ENDIAN) 1)
+          time-of #(when (<= epoch-ms-min (long %)) %)]
+      {:due-ms     (time-of due-ms)
+       :claimed-ms (time-of claimed-ms)
+       :node       (when (and (time-of claimed-ms) (not= 0 node)) node)
+       :unsettled? (bit-test flags 31)
+       :suspect?   (bit-test flags 30)})))
+
+(defn letter?
+  "True if a job's stored `value` is a dead letter in the engine's format."
+  [^bytes value]
+  (let [start (if (codec/numbers value) header-bytes 0)]
+    (and (< start (alength value)) (== dead-letter/format-byte (aget value start)))))
 
 (defn payload
   "A job's stored `value` without its header."

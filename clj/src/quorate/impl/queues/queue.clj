@@ -47,6 +47,15 @@
     (str "Using the queue " (pr-str (:name queue)) " as its own dead-letter queue redelivers failed jobs forever."
          " Choose another queue for :dead.")))
 
+(defn- may-refresh?
+  "False for a client that may not administer the queue. Its commands cannot store options either."
+  [{:keys [rt timeout-ms] :as queue}]
+  (or (not (:client? rt))
+      (try
+        (:succeeded? @(entries/submit! rt :configure [] [(ops/refresh queue)] timeout-ms))
+        (catch clojure.lang.ExceptionInfo e
+          (if (= :raft/denied (:error (ex-data e))) false (throw e))))))
+
 (defn open
   "A new handle; programs use `quorate.impl.queues.opening`."
   [rt queue-name timeout-ms opts]
@@ -56,17 +65,32 @@
     (cluster-version/await-known! rt 2 timeout-ms)
     (catalog/open!! queue opts nil)
     (handle (cond-> queue
-              (compat/needed? queue) (assoc :known-options (atom (inspection/local-options queue))
-                                            :opened-at-version-1? true)))))
+              (catalog/extended-option opts) (assoc :refresh? (may-refresh? queue))
+              (compat/needed? queue)         (assoc :known-options (atom (inspection/local-options queue))
+                                                    :opened-at-version-1? true)))))
 
 (defn configure! ^Answer [queue changes]
   (when-let [message (dead-letter-loop queue changes)]
     (throw (errors/error :raft/invalid message {:key :dead})))
   (unnamed-options/named! queue changes)
-  (futures/then (catalog/configure! queue changes nil)
+  (futures/then (catalog/configure! queue (cond-> changes (contains? changes :paused?) (update :paused? #(when % true)))
+                                    nil)
                 (fn [stored]
                   (some-> (:known-options queue) (reset! stored))
                   (layout/with-defaults queue stored))))
+
+(defn pause!
+  "Like a put, this creates a missing queue with the handle's options."
+  ^Answer [queue]
+  (cluster-version/require! (:rt queue) 3 "Pausing a queue")
+  (futures/then (configure! (assoc queue :initial-options (:options queue)) {:paused? true}) (constantly true)))
+
+(defn resume! ^Answer [queue]
+  (cluster-version/require! (:rt queue) 3 "Resuming a queue")
+  (futures/then (catalog/options! queue :linearizable)
+                #(if (:paused? %)
+                   (futures/then (configure! queue {:paused? nil}) (constantly true))
+                   true)))
 
 ;; ---------------------------------------------------------------------------------------------------- enqueuing
 
@@ -76,22 +100,28 @@
 
 (defn enqueue!
   "Returns a future of `(view {:id :status})`, or nil in a transaction."
-  ^Answer [{:keys [rt name types timeout-ms] :as queue} x {:keys [at replace?] :as opts} view]
+  ^Answer [{:keys [rt name types timeout-ms] :as queue} x {:keys [at replace? successor?] :as opts} view]
+  (when (and successor? (not (contains? opts :id)))
+    (throw (errors/error :raft/invalid ":successor? needs the :id of the job to follow." {:key :successor?})))
   (when (and replace? (not (contains? opts :id)))
     (throw (errors/error :raft/invalid ":replace? needs the :id of the job to replace." {:key :replace?})))
+  (when (or successor? (some? (:key opts)))
+    (cluster-version/require! rt 3 (if successor? "A job with :successor?" "A job with :key")))
   (when (or at replace?)
     (cluster-version/require! rt 2 (if at "A job with :at" "Replacing a job")))
   (let [value   (codec/encode types x)
+        keyed?  (some? (:key opts))
         result  (fn [status outcome] (view {:id (:id opts (:revision outcome)), :status status}))
         request {:while      (:while opts)
                  :subscribe! #(watch-capacity! queue %)
                  :why-full   #(append/full "queue" name (select-keys (inspection/local-options queue) [:limit]))}]
-    (if (and (not at) (not replace?) (compat/needed? queue))
+    (if (and (not (or at replace? successor? keyed?)) (compat/needed? queue))
       (compat/enqueue! queue value timeout-ms opts request result)
       (append/add! queue timeout-ms
                    (assoc request
-                          :writes [(ops/enqueue queue value opts)]
-                          :result #(result (nth [:added :duplicate :replaced] (ops/number %)) %))))))
+                          ;; A job with a key refreshes its queue by itself.
+                          :writes (ops/creating (cond-> queue keyed? (dissoc :refresh?)) (ops/enqueue queue value opts))
+                          :result #(result (nth [:added :duplicate :replaced :successor] (ops/number %)) %))))))
 
 (defn postponement
   "The options of release! that postpone a job. They are checked here, before the job starts to be settled."
