@@ -54,21 +54,21 @@
 (defn- key-of [event]
   (ByteBuffer/wrap (wire/take-blob (doto (wire/buffer event) .get .getLong))))
 
+(defn- on-event! [arrivals rt notify changed ^bytes event]
+  (let [{:keys [^long backoff-ms wins fresh]} @arrivals
+        kind (long (aget event 0))]
+    (if (== notifier/deleted kind)
+      (let [k (key-of event)]
+        (swap! arrivals #(-> % (update :due disj k) (update :fresh disj k))))
+      (do (when changed (changed))
+          (if (and (== notifier/written kind) (pos? backoff-ms) (< (count fresh) tracked-max))
+            (do (swap! arrivals update :fresh conj (key-of event))
+                (start-timer! arrivals rt notify))
+            (notify wins))))))
+
 (defn watch!
-  "Calls `(notify ticket)`, which must not block, when `queue` is worth polling. Otherwise like [[notifier/register!]]."
-  [arrivals {:keys [rt ready]} notify]
-  (subscription/watch! rt ready true false
-                       (fn [^bytes event]
-                         (let [{:keys [^long backoff-ms wins fresh]} @arrivals
-                               kind (long (aget event 0))]
-                           (cond
-                             (== notifier/deleted kind)
-                             (let [k (key-of event)]
-                               (swap! arrivals #(-> % (update :due disj k) (update :fresh disj k))))
-
-                             (and (== notifier/written kind) (pos? backoff-ms) (< (count fresh) tracked-max))
-                             (do (swap! arrivals update :fresh conj (key-of event))
-                                 (start-timer! arrivals rt notify))
-
-                             :else
-                             (notify wins))))))
+  "Calls `(notify ticket)` when `queue` is worth polling, and before that, regardless of the backoff, `(changed)`
+  whenever a job may have arrived. Neither may block. Otherwise like [[notifier/register!]]."
+  ([arrivals queue notify] (watch! arrivals queue notify nil))
+  ([arrivals {:keys [rt ready]} notify changed]
+   (subscription/watch! rt ready true false #(on-event! arrivals rt notify changed %))))

@@ -52,6 +52,7 @@
 ;;     :released    the batches of them that are
 ;;     :phase       :new, :running, :retired, or :closed with the node
 ;; A taker's `:sent` counts the polls before its arrival. Its `:found-empty` completes when a later one comes up short.
+;; One that is `:once?` does not wait for jobs to arrive; see [[poll-once!]].
 
 (defn- done? [taker]
   (.isDone ^Answer (:out taker)))
@@ -170,11 +171,26 @@
                         (into [] (comp (remove later?) (keep :found-empty) (remove future-done?)) takers))
     (and (zero? (long in-flight)) (some later? takers))))
 
+(defn- dismiss!
+  "Gives `result` to the takers that poll only once and that poll `number` was `missing` jobs for. Returns true if
+  others of their kind are still waiting."
+  [{:keys [rt ^ArrayDeque waiting]} number missing result]
+  (let [[dismissed others?]
+        (locking waiting
+          (let [once      (filterv :once? waiting)
+                dismissed (into [] (comp (filter #(< (long (:sent %)) (long number))) (take missing)) once)]
+            (when (seq dismissed)
+              (.removeIf waiting (lambdas/predicate (comp (into #{} (map :out) dismissed) :out))))
+            [dismissed (< (count dismissed) (count once))]))]
+    (when (seq dismissed)
+      (runner/offer-each! (:callbacks rt) #(.complete ^Answer (:out %) result) dismissed))
+    others?))
+
 (defn- watch!
   "Registers the watch if consumers need it. Returns true if a job may have arrived unnoticed by the last poll."
   [{:keys [arrivals queue ^ArrayDeque waiting state] :as dispatcher}]
   (locking waiting
-    (when-not (or (:watch @state) (.isEmpty waiting))
+    (when-not (or (:watch @state) (every? :once? waiting))
       (swap! state assoc :notified true, :watch (arrivals/watch! arrivals queue #(notify! dispatcher %))))
     (:notified @state)))
 
@@ -192,8 +208,9 @@
   (end-command! dispatcher asked (when again? {:retry? true}))
   (when (or (= asked (count entries))
             (and again? (seq entries))
-            (let [unasked? (too-few! dispatcher number)]
-              (or (watch! dispatcher) unasked?)))
+            (let [others?  (dismiss! dispatcher number (- (long asked) (count entries)) (if again? :withheld :empty))
+                  unasked? (too-few! dispatcher number)]
+              (or (watch! dispatcher) unasked? others?)))
     (poll! dispatcher)))
 
 (defn- claim! [{:keys [rt timeout-ms] :as queue} n]
@@ -357,6 +374,21 @@
           (.completeExceptionally out e)))
       taker)
     taker))
+
+(defn poll-once!
+  "A future of a job, or else of :empty, or of :withheld if one may become available without an event. Completing it
+  withdraws the request. `opts` are those of [[job/assign!]]."
+  ^Answer [queue opts]
+  (let [out (Answer.)]
+    (poll! (enqueue! queue {:out out, :queue queue, :opts opts, :once? true}))
+    out))
+
+(defn quiet?
+  "True unless a job of `queue` may be on its way to a consumer or back to the cluster."
+  [{:keys [rt id]}]
+  (let [{:keys [state holdings]} (active/lookup rt id)]
+    (or (nil? holdings)
+        (and (= 0 (:in-flight @state)) (not (:unknown? @state)) (every? job/in-use? (holdings/jobs holdings))))))
 
 (defn take!
   "See [[quorate.queues/take!]]. Workers also pass `:on-lost`; see [[job/assign!]]."

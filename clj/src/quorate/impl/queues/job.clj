@@ -40,6 +40,7 @@
 ;;     :outage?    the cluster failed that transaction, so the attempt does not count
 ;;     :refused?   a fenced or rejected action failed, so the job must not be acknowledged by default
 ;;     :aborted?   its worker is closing
+;;     :undecodable?   decoding its own value failed
 ;;     :timer      the visibility timeout
 ;;     :on-lost    a worker's callback, `(fn [job error])`
 ;;     :outlast-outage?   its worker keeps it while the session is in doubt, unless it asks `held?`
@@ -62,8 +63,19 @@
 (def done {:kind :done})
 (def release {:kind :release})
 
+(def ^:private closed-reason "The job was closed unfinished on its last attempt.")
+
 (def closed
-  {:kind :retry, :ms 0, :closed? true, :reason (codec/encode "The job was closed unfinished on its last attempt.")})
+  {:kind :retry, :ms 0, :closed? true, :reason (codec/encode closed-reason)})
+
+(defn last-error
+  "The stored `reason` of a job that has attempts left, as it is shown. Only the cluster knows which attempt is the
+  last, so consumers word their reasons for the dead letter."
+  [reason]
+  (condp = reason
+    closed-reason                                   "The job was closed unfinished."
+    "A retry was requested after the last attempt." "A retry was requested."
+    reason))
 
 (defn- describe [^Throwable failure]
   (let [text (str (.getName (class failure)) (some->> (ex-message failure) (str ": ")))]
@@ -78,6 +90,11 @@
   "The action that retries after `ms`, or after the queue's backoff if that is nil."
   [job ms reason]
   {:kind :retry, :ms ms, :reason (encode-reason job reason)})
+
+(defn skip
+  "The action that leaves `job` to others for `ms`. From `limit-ms` after its first skip, that is a [[retry]]."
+  [job ms limit-ms reason]
+  {:kind :skip, :ms ms, :limit-ms limit-ms, :reason (encode-reason job reason)})
 
 (defn dead [job reason]
   {:kind :dead, :reason (encode-reason job reason)})
@@ -207,6 +224,12 @@
   [job]
   (and (= :held (:phase @(state job))) (session-alive? job)))
 
+(defn in-use?
+  "True if `job` has reached a consumer, and is not being settled."
+  [job]
+  (let [current @(state job)]
+    (and (= :held (:phase current)) (contains? current :on-lost))))
+
 (defn abort!
   "Makes [[finish!]] refund the attempt, however the holder ends."
   [job]
@@ -267,9 +290,24 @@
             first :timer future-cancel)
     (assoc-in job [:inside :queue] queue)))
 
+(defn decode
+  "Returns `(f value)`, where `f` is a further stage of decoding the value of `job`, such as a Java codec. If either
+  stage throws, the job is [[undecodable?]]."
+  [job f]
+  (try
+    (f @(:value (:inside job)))
+    (catch Throwable t
+      ;; A missing class is a LinkageError.
+      (when (or (instance? LinkageError t) (and (instance? Exception t) (not (instance? InterruptedException t))))
+        (swap! (state job) assoc :undecodable? true))
+      (throw t))))
+
+(defn undecodable? [job]
+  (true? (:undecodable? @(state job))))
+
 (defrecord-once Job [id attempt inside]
   IDeref
-  (deref [_] @(:value inside))
+  (deref [this] (decode this identity))
   Closeable
   (close [this]
     (transaction/check-outside "Closing a job")

@@ -25,36 +25,44 @@
   (some-> failure (log/debug "Failed to update the list of a queue's workers."))
   (not (or (node/closed? rt) (entries/rejected? failure))))
 
-(defn- deregister! [queue k]
+(defn- deregister! [queue k ^CompletableFuture gone]
   (futures/on-complete! (write! queue [:delete k])
                         (fn [_ failure]
-                          (when (and failure (continue? queue failure))
-                            (background/later! (:rt queue) check-ms #(deregister! queue k))))))
+                          (if (and failure (continue? queue failure))
+                            (background/later! (:rt queue) check-ms #(deregister! queue k gone))
+                            (.complete gone nil)))))
 
 (defn- maintain!
   "Runs one step at a time, so that a put cannot overtake the final delete. `state` has `:stopped?`, and the `:pause`
   between steps."
-  [{:keys [rt] :as queue} k value state]
+  [{:keys [rt] :as queue} k value state ^CompletableFuture gone]
   (futures/on-complete!
    (futures/then (futures/attempt #(layout/read! queue :local k))
                  #(when-not (:value %) (write! queue [:put k value {:while-alive? true}])))
    (fn [_ failure]
-     (when (continue? queue failure)
+     (if-not (continue? queue failure)
+       (.complete gone nil)
        (let [pause (CompletableFuture.)]
          (futures/on-complete! pause (fn [_ _]
-                                       (if (:stopped? @state) (deregister! queue k) (maintain! queue k value state))))
+                                       (if (:stopped? @state)
+                                         (deregister! queue k gone)
+                                         (maintain! queue k value state gone))))
          (if (:stopped? (swap! state assoc :pause pause))
            (.complete pause nil)
            (runner/cancel-with! pause (background/later! rt check-ms #(.complete pause nil)))))))))
 
 (defn register!
-  "Registers `threads` workers in the background. Returns an idempotent function that deregisters them."
+  "Registers `threads` workers in the background. Returns an idempotent function that deregisters them, and
+  returns a future of that."
   [{:keys [rt] :as queue} threads]
-  (let [state (atom {})]
+  (let [state (atom {})
+        gone  (CompletableFuture.)]
     (maintain! queue (entries/key-bytes (queue-keys/worker (:name queue) (random-uuid)))
                (codec/encode {:server (config/server-text (:this-server rt)), :threads threads})
-               state)
-    #(some-> ^CompletableFuture (:pause (swap! state assoc :stopped? true)) (.complete nil))))
+               state gone)
+    (fn []
+      (some-> ^CompletableFuture (:pause (swap! state assoc :stopped? true)) (.complete nil))
+      gone)))
 
 (defn- registration
   "Any client of the queue can write these keys, which must not break the listing of other queues."

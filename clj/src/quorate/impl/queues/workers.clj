@@ -1,10 +1,15 @@
 (ns quorate.impl.queues.workers
   "Worker threads that take jobs and pass them to a user function."
-  (:require [clojure.tools.logging :as log]
+  (:require [clojure.string :as str]
+            [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.node :as node]
+            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.job :as job]
+            [quorate.impl.queues.keep-alive :as keep-alive]
+            [quorate.impl.queues.selector :as selector]
+            [quorate.impl.queues.skipping :as skipping]
             [quorate.impl.queues.worker-registry :as registry]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.background :as background]
@@ -12,22 +17,36 @@
             [quorate.impl.threads.report :as report])
   (:import (java.io Closeable)
            (java.util Arrays)
+           (java.util.concurrent CompletableFuture)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private ^:const default-grace-ms "How long close waits for running jobs before interrupting them." 10000)
+(def ^:private ^:const default-undecodable-ms 3600000)
+(def ^:private ^:const unwind-ms "How long a JVM that shuts down waits for interrupted handlers." 2000)
 (def ^:private ^:const pause-ms "Delay after the store failed a worker." 500)
 (def ^:private no-space-pause-ms "Delay before a job is released because the store had no room." 5000)
 
 ;; A worker's `:state` is an atom of its pending take (`:taking`), its running `:job`, why that was `:lost`, and
 ;; whether the worker is `:stopping?` or even `:aborted?`. The atom's monitor keeps an interrupt from hitting the next
-;; job.
+;; job. The rest of a worker is shared by its pool: its `:queues`, their `skipping` states by id in `:skips`, and
+;; an atom of the `:selector`. A pool with one queue does without a selector until it has skipped a job.
 
-(defn- report! [{{:keys [rt name]} :queue} job failure]
+(defn- queue-of [job]
+  (:queue (:inside job)))
+
+(defn- report-data [{:keys [queues]} job]
+  {:key   (:id job)
+   :queue (cond
+            job           (:name (queue-of job))
+            (next queues) (mapv :name queues)
+            :else         (:name (first queues)))})
+
+(defn- report! [{:keys [rt] :as worker} job failure]
   (if (node/closed? rt)
     (log/debug failure "Closing the store aborted the job" (:id job))
-    (report/report! rt :work failure {:key (:id job), :queue name})))
+    (report/report! rt :work failure (report-data worker job))))
 
 (defn- on-lost! [{:keys [state interrupt?] :as worker} ^Thread thread job error]
   (locking state
@@ -49,7 +68,7 @@
   [{:keys [states]} {:keys [attempt inside]}]
   (when (> (long attempt) 1)
     (let [hung? (fn [{:keys [lost job]}]
-                  (and (= :timeout lost) (Arrays/equals ^bytes (:place inside) ^bytes (:place (:inside job)))))
+                  (and (= :timeout lost) (Arrays/equals ^bytes (:held inside) ^bytes (:held (:inside job)))))
           hung  (count (filter (comp hung? deref) states))]
       (when (>= (* 2 hung) (count states))
         (throw (errors/error :raft/overloaded
@@ -58,6 +77,14 @@
 
 (defn- no-space? [failure]
   (some #(= :raft/no-space (:error (ex-data %))) (take 10 (iterate ex-cause failure))))
+
+(defn- skip? [{:keys [rt undecodable-ms]} job]
+  (and (job/undecodable? job) (pos? undecodable-ms) (cluster-version/at-least? rt 3)))
+
+(defn- skip! [{:keys [skips undecodable-ms report-often!] :as worker} job failure]
+  (report-often! :work failure (report-data worker job))
+  (let [ms (skipping/skip! (skips (:id (queue-of job))) (:place (:inside job)))]
+    (job/skip job (min ms undecodable-ms) undecodable-ms failure)))
 
 (defn- handle!
   "Calls the handler. Returns the action for `job`, in case it is still held."
@@ -74,6 +101,7 @@
                                                    (try (Thread/sleep (long no-space-pause-ms))
                                                         (catch InterruptedException _ nil))
                                                    job/release)
+      (skip? worker job)                       (skip! worker job failure)
       :else                                    (do (report! worker job failure)
                                                    (job/retry job nil failure)))))
 
@@ -88,15 +116,29 @@
     (try
       ;; Close must not hang in an outage; the job is still settled afterwards.
       (when settling
-        (if aborted? (deref settling (:timeout-ms (:queue worker)) nil) @settling))
+        (if aborted? (deref settling (:timeout-ms (queue-of job)) nil) @settling))
+      (some-> @(:selector worker) (selector/settled! (queue-of job)))
       (catch clojure.lang.ExceptionInfo e
         (report! worker job e)))))
 
+(defn- selector!
+  "The pool's selector, or nil if it needs none now."
+  [{:keys [queues weights skips selector]}]
+  (when (or (next queues) (some skipping/active? (vals skips)))
+    (or @selector
+        (locking selector
+          (or @selector
+              (reset! selector (selector/open queues weights
+                                              (mapv #(partial skipping/may-poll! (skips (:id %)) %) queues))))))))
+
 (defn- next-job!
   "Blocks for a job, or returns nil if the worker is stopping."
-  [{:keys [queue within-ms interrupt? state] :as worker}]
+  [{:keys [queues within-ms interrupt? state] :as worker}]
   (let [on-lost (partial on-lost! worker (Thread/currentThread))
-        taking  (dispatcher/take! queue {:within-ms within-ms, :on-lost on-lost, :outlast-outage? (not interrupt?)})]
+        opts    {:within-ms within-ms, :on-lost on-lost, :outlast-outage? (not interrupt?)}
+        taking  (if-let [selector (selector! worker)]
+                  (selector/take! selector (Answer/claim) opts)
+                  (dispatcher/take! (first queues) opts))]
     (when (:stopping? (swap! state assoc :taking taking))
       (.complete taking nil))
     @taking))
@@ -112,29 +154,77 @@
           (= :raft/denied (:error (ex-data e))) (do (report! worker nil e) (stop! worker))
           :else                                 (do (report! worker nil e) (Thread/sleep (long pause-ms))))))))
 
+(defn- stop-all!
+  "Stops the workers, and aborts those that outlast `grace-ms`. Returns the threads of the latter."
+  [by-thread grace-ms]
+  (run! stop! (vals by-thread))
+  (doto (background/await-threads! (keys by-thread) grace-ms)
+    (->> (run! #(abort! (by-thread %) %)))))
+
 (deftype-once Workers [by-thread grace-ms]
   Closeable
   (close [_]
-    (run! stop! (vals by-thread))
-    (let [running (background/await-threads! (keys by-thread) grace-ms)]
-      (run! #(abort! (by-thread %) %) running)
+    (let [running (stop-all! by-thread grace-ms)]
       ;; Handlers that close their own workers would wait for each other.
       (when-not (contains? by-thread (Thread/currentThread))
         (run! interrupts/join! running)))))
 
+(defn- drain!
+  "Like closing, but releases the jobs of handlers that ignore their interrupt, since those end with the JVM."
+  [by-thread grace-ms]
+  (doseq [thread (background/await-threads! (stop-all! by-thread grace-ms) unwind-ms)]
+    (some-> (:job @(:state (by-thread thread))) (job/finish! job/release))))
+
+(defn- keep-alive! [{:keys [rt queues]} pool-name by-thread grace-ms ended leave!]
+  (try
+    (keep-alive/start! rt pool-name {:ended    ended
+                                     :drain!   #(drain! by-thread grace-ms)
+                                     :flushed? #(and (every? future-done? (leave!)) (every? dispatcher/quiet? queues))})
+    (catch IllegalStateException shutting-down
+      (run! stop! (vals by-thread))
+      (throw shutting-down))))
+
+(defn- pool [[{:keys [rt]} :as queues] f {:keys [threads weights within-ms interrupt? undecodable-ms]}]
+  {:rt             rt
+   :queues         queues
+   :weights        weights
+   :f              f
+   :within-ms      within-ms
+   :interrupt?     (not (false? interrupt?))
+   :undecodable-ms (or undecodable-ms default-undecodable-ms)
+   :report-often!  (report/often rt)
+   :skips          (into {} (map (fn [queue] [(:id queue) (atom nil)])) queues)
+   :selector       (atom nil)
+   :states         (vec (repeatedly (or threads 1) #(atom {})))})
+
 (defn start!
-  "See [[quorate.queues/work!]]."
-  ^Closeable [queue f {:keys [threads within-ms grace-ms interrupt?] :or {threads 1}}]
-  (let [states (vec (repeatedly threads #(atom {})))
-        leave! (registry/register! queue threads)
-        alive  (atom threads)
-        run    #(try (work! %) (finally (when (= 0 (swap! alive dec)) (leave!))))
-        start  (fn [n state]
-                 (let [worker {:queue queue, :f f, :within-ms within-ms, :state state, :states states
-                               :interrupt? (not (false? interrupt?))}]
-                   [(background/start-thread! (:rt queue) (str "quorate-work-" (:name queue) "-" n)
-                                              #(run worker)
-                                              (fn [_] (stop! worker))
-                                              {:grace-ms grace-ms, :abort! #(abort! worker %)})
-                    worker]))]
-    (Workers. (into {} (map-indexed start) states) (or grace-ms default-grace-ms))))
+  "See [[quorate.queues/work!]]. `source` is a queue, or a vector of queues."
+  ^Closeable [source f {:keys [grace-ms keep-alive?] :as opts}]
+  (let [{:keys [rt queues states selector] :as pool} (pool (if (vector? source) source [source]) f opts)
+        pool-name (str/join "+" (map :name queues))
+        ;; At shutdown, the period must not depend on whether another hook closes the store first.
+        grace-ms  (or grace-ms (when keep-alive? default-grace-ms))
+        leave!    (apply juxt (mapv #(registry/register! % (count states)) queues))
+        alive     (atom (count states))
+        ended     (CompletableFuture.)
+        end!      (fn []
+                    (leave!)
+                    (.complete ended nil)
+                    (some-> @selector selector/close!))
+        run       #(try (work! %) (finally (when (= 0 (swap! alive dec)) (end!))))
+        start     (fn [n state]
+                    (let [worker (assoc pool :state state)]
+                      [(background/start-thread! rt (str "quorate-work-" pool-name "-" n)
+                                                 #(run worker)
+                                                 (fn [_] (stop! worker))
+                                                 {:grace-ms grace-ms, :abort! #(abort! worker %)})
+                       worker]))
+        by-thread (into {} (map-indexed start) states)]
+    (when keep-alive?
+      (keep-alive! pool pool-name by-thread grace-ms ended leave!))
+    (Workers. by-thread (or grace-ms default-grace-ms))))
+
+(defn take-any!
+  "See [[quorate.queues/take!]], for a vector of queues."
+  ^Answer [queues opts]
+  (selector/take-any! queues opts))
