@@ -26,6 +26,9 @@
 (defn- stops-changing? [counts]
   (eventually #(let [before @counts] (Thread/sleep 700) (= before @counts))))
 
+(defn- listed-threads [queue]
+  (map :threads (:processes (registry/processes (:inside queue)))))
+
 (deftest strict-order-holds-under-a-backlog
   (let [high (fill! (fresh) (repeat 20 :high)), low (fill! (fresh) (cons :trigger (repeat 5 :low))), seen (atom [])]
     (with-open [_ (q/work! [high low] (fn [job]
@@ -48,7 +51,7 @@
     (with-claims
       (fn [claims]
         (with-open [_ (q/work! queues (fn [_] (swap! running inc) @finish) {:threads 4})]
-          (is (eventually (fn [] (every? #(= [4] (map :threads (:processes (registry/processes (:inside %))))) queues))))
+          (is (eventually #(= [[4] [4] [4]] (map listed-threads queues))))
           (is (stops-changing? claims) "An idle pool does not poll.")
           (run! #(fill! % (range 5)) (reverse queues))
           (is (eventually #(= 4 @running)))
@@ -56,7 +59,7 @@
           (is (= 4 (reduce + (map (comp :held deref) queues))))
           (deliver finish true)
           (is (eventually #(= 15 @running))))))
-    (is (eventually (fn [] (every? #(empty? (:processes (registry/processes (:inside %)))) queues))))))
+    (is (eventually #(empty? (mapcat listed-threads queues))))))
 
 (deftest a-stopped-queue-neither-stalls-a-pool-nor-makes-it-spin
   (doseq [cause [:paused :saturated]

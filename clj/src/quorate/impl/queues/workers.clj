@@ -79,12 +79,12 @@
   (some #(= :raft/no-space (:error (ex-data %))) (take 10 (iterate ex-cause failure))))
 
 (defn- skip? [{:keys [rt undecodable-ms]} job]
-  (and (job/undecodable? job) (pos? undecodable-ms) (cluster-version/at-least? rt 3)))
+  (and (job/undecodable? job) (pos? (long undecodable-ms)) (cluster-version/at-least? rt 3)))
 
 (defn- skip! [{:keys [skips undecodable-ms report-often!] :as worker} job failure]
   (report-often! :work failure (report-data worker job))
   (let [ms (skipping/skip! (skips (:id (queue-of job))) (:place (:inside job)))]
-    (job/skip job (min ms undecodable-ms) undecodable-ms failure)))
+    (job/skip job (min (long ms) (long undecodable-ms)) undecodable-ms failure)))
 
 (defn- handle!
   "Calls the handler. Returns the action for `job`, in case it is still held."
