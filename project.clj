@@ -95,7 +95,12 @@
                                ;; As on most machines. With less, CompletableFuture starts a thread for each task instead.
                                "-Djava.util.concurrent.ForkJoinPool.common.parallelism=2"]
                     :dependencies [[org.junit.jupiter/junit-jupiter-engine "5.11.4"]
-                                   [org.junit.platform/junit-platform-launcher "1.11.4"]]}
+                                   [org.junit.platform/junit-platform-launcher "1.11.4"]
+                                   ;; Its cron parser, which needs nothing but spring-core, is the reference for ours.
+                                   [org.springframework/spring-context "6.2.11"
+                                    :exclusions [org.springframework/spring-aop org.springframework/spring-beans
+                                                 org.springframework/spring-expression org.springframework/spring-jcl
+                                                 io.micrometer/micrometer-observation]]]}
              ;; For `make dist`: one jar with everything, all of it compiled.
              ;; An uberjar leaves out what comes from the profile :default.
              :server [:with-library {:dependencies       ~(vec (concat programs jetty standalone))

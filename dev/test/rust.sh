@@ -10,12 +10,12 @@ use_built_library() {
     export QUORATE_LIBRARY QUORATE_CHECK_HISTORY
 }
 
-build_rust() { cargo build "${cargo_options[@]}" --lib --bins --tests && use_built_library; }
+build_rust() { cargo build "${cargo_options[@]}" --lib --bins --tests --example next-ticks && use_built_library; }
 
 # What the JVM needs. The small test makes Cargo enable the same features as for `build_rust`.
 build_library() {
     [ -z "${QUORATE_LIBRARY:-}" ] || return 0
-    cargo build "${cargo_options[@]}" --lib --bin check-history --test dependencies && use_built_library
+    cargo build "${cargo_options[@]}" --lib --bin check-history --example next-ticks --test dependencies && use_built_library
 }
 
 # Cargo's options for the targets that the rules name.

@@ -2,14 +2,17 @@
   "Recurring jobs and the cron compiler."
   (:require [clojure.string :as str]
             [clojure.test :refer [are deftest is testing use-fixtures]]
-            [quorate.clusters :refer [error-of]]
+            [quorate.clusters :refer [error-of eventually]]
             [quorate.data :as d]
+            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.cron :as cron]
+            [quorate.impl.queues.schedules :as schedules]
             [quorate.locks :as l]
             [quorate.queues :as q]
+            [quorate.released.cron :as released]
             [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)
-           (java.time DayOfWeek Instant LocalDate LocalDateTime Month ZoneId ZoneOffset)
+           (java.time DayOfWeek Instant LocalDate LocalDateTime Month Year ZoneId ZoneOffset)
            (java.util Random)))
 
 (set! *warn-on-reflection* true)
@@ -107,9 +110,40 @@
     "@DAILY" "0 0 * * *", "@hourly" " 0\t*  * * * ", "@weekly" "0 0 * * 7", "@monthly" "0 0 1 * *"
     "@yearly" "0 0 1 jan *", "0 0 * * fri-sun" "0 0 * * 0,5,6")
   (are [text reason] (thrown-with-msg? ExceptionInfo reason (cron/parse text))
-    "" #"five fields", "0 0 0 * * *" #"five fields", "@reboot" #"@daily", "60 * * * *" #"minute must be from 0 to 59"
-    "*/0 * * * *" #"step", "*/90 * * * *" #":every-ms", "0 22-2 * * *" #"backwards", "1, * * * *" #"forms"
-    "0 0 30 feb *" #"never fire", "0 0 L * *" #"day of the month"))
+    "" #"five fields", "0 0 0 0" #"five fields", "@reboot" #"@daily", "60 * * * *" #"minute must be from 0 to 59"
+    "*/0 * * * *" #"step", "*/90 * * * *" #":every-ms", "1, * * * *" #"forms"
+    "0 0 30 feb *" #"never fire", "0 0 L * *" #"need six fields", "0 0 * * 5#2" #"need six fields"
+    "0 0 0 ? * 2 2030" #"Quartz's seventh field, the year.*1 for Sunday", "60 * * * * *" #"second must be from 0 to 59"
+    "0 0 0 31 apr ?" #"never fire", "0 0 0 L-31 * ?" #"L-n", "0 0 0 ? * 1#6" #"d#n", "0 0 0 32W * ?" #"from 1 to 31"))
+
+(deftest ranges-wrap-and-names-can-be-written-in-full
+  (doseq [seconds ["" "0 "]]
+    (are [a b] (= (cron/parse (str seconds a)) (cron/parse (str seconds b)))
+      "* 22-2 * * *"                       "* 22,23,0,1,2 * * *"
+      "50-10/7 21-6/4 * * *"               "50-57/7,4 21,1,5 * * *"
+      "0 0 30-2 nov-feb *"                 "0 0 30,31,1,2 11,12,1,2 *"
+      "0 0 28-3/2 10-4/3 *"                "0 0 28,30,1,3 10,1,4 *"
+      "0 0 * * fri-mon"                    "0 0 * * 5,6,0,1"
+      "0 0 * * fri-tue/2"                  "0 0 * * 5,0,2"
+      "0 0 * * 7-2"                        "0 0 * * 0,1,2"
+      "0 0 * * 6-0"                        "0 0 * * 6,7"
+      "0 0 * January,JULY Saturday-Sunday" "0 0 * 1,7 6,0"
+      "0 0 * april-May sunday-wednesday"   "0 0 * 4,5 0-3"))
+  (is (= (cron/parse "0 0 0 lw * FridayL,monday#2") (cron/parse "0 0 0 LW * 5L,1#2"))))
+
+(deftest what-the-previous-release-accepted-compiles-to-the-same-bytes
+  (let [random   (Random. 4)
+        offsets  (cron/offsets (ZoneId/of "Asia/Tehran") (Year/now ZoneOffset/UTC))
+        days     (concat (range 8) ["sun" "mon" "sat"])
+        texts    (concat ["@yearly" "@annually" "@monthly" "@weekly" "@daily" "@midnight" "@hourly"]
+                         (for [from days, to (cons nil days), step ["" "/1" "/2" "/3" "/7" "/8"]]
+                           (str "0 0 * * " from (some->> to (str "-")) step))
+                         (repeatedly 1000 #(:text (random-cron random))))
+        accepted (remove #(error-of (released/parse %)) texts)]
+    (is (< 1400 (count accepted)))
+    (is (= [] (remove #(= (seq (released/recurrence % "Asia/Tehran" offsets))
+                          (seq (schedules/recurrence {:cron %, :zone "Asia/Tehran"})))
+                      accepted)))))
 
 (def ^:private zones
   (mapv #(ZoneId/of %) ["UTC" "Europe/Berlin" "America/New_York" "America/Santiago" "Australia/Lord_Howe"
@@ -184,3 +218,81 @@
     (doseq [opts [nil {:every-ms 999} {:every-ms 1000, :cron "@daily"} {:every-ms 1000, :zone "UTC"}
                   {:every-ms 1000, :start-at 5} {:cron "@daily", :start-at start} {:cron "@daily", :zone "Mars"}]]
       (is (= :raft/invalid (error-of (q/schedule!! queue :a 1 opts))) (pr-str opts)))))
+
+(def ^:private far-off {:every-ms 5000, :start-at (Instant/parse "2100-01-01T00:00:00Z")})
+
+(defn- take-now [queue]
+  (q/take!! queue {:timeout-ms 60000}))
+
+(deftest six-fields-tick-by-the-second-and-are-listed
+  (let [queue (q/queue (store) :six)
+        even  {:cron "*/2 * * ? * *", :zone "Europe/Berlin"}]
+    (q/schedule!! queue :even 1 even)
+    (let [job (take-now queue)]
+      (is (= [1 :even 0] [@job (first (:id job)) (mod (second (:id job)) 2000)]))
+      (q/done!! job))
+    (is (= [(assoc even :id :even, :value 1)] (map #(dissoc % :next :last) (q/schedules queue))))
+    (doseq [never ["0 0 0 L-29 feb ?" "0 0 0 1 * mon#2" "0 0 0 LW * sun" "0 0 0 31W apr ?"]]
+      (is (thrown-with-msg? ExceptionInfo #"never run" (q/schedule!! queue :never 1 {:cron never})) never))
+    @(q/delete! queue)))
+
+(deftest ticks-are-skipped-while-the-previous-job-is-unfinished
+  (let [queue (q/queue (store) :skipping)
+        _     (q/schedule!! queue :a 1 {:every-ms 1000, :skip-if-unfinished? true})
+        job   (take-now queue)
+        shown #(first (q/schedules queue))
+        seen  (:next (shown))]
+    (is (true? (:skip-if-unfinished? (shown))))
+    (eventually #(.isAfter ^Instant (:next (shown)) seen))
+    (is (= [(:id job)] (map :id (:jobs (q/jobs queue)))))
+    (is (nil? (q/run-schedule!! queue :a)))
+    (q/done!! job)
+    (let [later (take-now queue)]
+      (is (< (inst-ms seen) (second (:id later))))
+      (q/schedule!! queue :a 1 (assoc far-off :skip-if-unfinished? false))
+      (is (not (contains? (shown) :skip-if-unfinished?)))
+      (is (some? (q/run-schedule!! queue :a)))
+      (q/done!! later))
+    @(q/delete! queue)))
+
+(deftest a-schedule-can-be-run-now
+  (let [queue (q/queue (store) :now {:limit {:count 2}})
+        tick  (q/schedule!! queue :a :work far-off)
+        ids   (mapv deref [(q/run-schedule! queue :a) (q/run-schedule! queue :a)])]
+    (is (= [:a :a] (map first (distinct ids))))
+    (is (= :queues/full
+           (error-of (q/run-schedule!! queue :a))
+           (error-of (d/dosync (store) (q/run-schedule! queue :a)))))
+    (is (= (zipmap ids (repeat :work))
+           (into {} (repeatedly 2 #(let [job (take-now queue)] (q/done!! job) [(:id job) @job])))))
+    (is (= [[tick nil]] (map (juxt :next :last) (q/schedules queue))))
+    (is (thrown-with-msg? ExceptionInfo #"no schedule :b" (q/run-schedule!! queue :b)))
+    (let [grant (l/acquire!! (store) :runner)]
+      @(l/release! grant)
+      (is (= :locks/lost
+             (error-of (q/run-schedule!! queue :a {:while grant}))
+             (error-of (d/dosync (store) (q/run-schedule! queue :a {:while grant}))))))
+    (testing "in a transaction"
+      (is (= :raft/invalid
+             (error-of (d/dosync (store) (q/put! queue 1) (q/run-schedule! queue :b)))
+             (error-of (d/dosync (store) (q/unschedule! queue :a) (q/run-schedule! queue :a)))))
+      (is (empty? (:jobs (q/jobs queue))))
+      (d/dosync (store) (q/run-schedule! queue :a) (q/schedule! queue :b :new far-off) (q/run-schedule! queue :b))
+      (is (= [:work :new] (map :value (:jobs (q/jobs queue))))))
+    @(q/delete! queue)))
+
+(deftest only-the-new-features-need-cluster-version-3
+  (let [queue   (q/queue (store) :versions)
+        require cluster-version/require!
+        needed  (fn [f]
+                  (let [version (atom 0)]
+                    (with-redefs [cluster-version/require! #(do (swap! version max %2) (require %1 %2 %3))]
+                      @(f))
+                    @version))]
+    (are [version opts] (= version (needed #(q/schedule! queue :a 1 opts)))
+      2 {:cron "0 22-6 29 February Friday-Monday"}
+      2 (assoc far-off :skip-if-unfinished? false)
+      3 (assoc far-off :skip-if-unfinished? true)
+      3 {:cron "0 0 0 29 2 ?"})
+    (is (= 3 (needed #(q/run-schedule! queue :a))))
+    @(q/delete! queue)))

@@ -1,6 +1,7 @@
 (ns quorate.impl.queues.schedules
   "Recurring jobs. This namespace only stores and lists schedules; the engine enqueues their jobs. See
-  `native/engine/src/kv/op.rs` for the layouts."
+  `native/engine/src/kv/op/queue.rs` for the commands, and `kv/commands/queues` for what is stored."
+  (:refer-clojure :exclude [run!])
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.instants :as instants]
@@ -10,6 +11,7 @@
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
             [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.queues.append :as append]
             [quorate.impl.queues.cron :as cron]
             [quorate.impl.queues.entries :as entries])
   (:import (java.nio ByteBuffer)
@@ -23,6 +25,8 @@
   (throw (errors/error :raft/invalid (apply str message) {:key k})))
 
 ;; ---------------------------------------------------------------------------------------------------- recurrences
+
+(def ^:private ^:const six-fields "The kind of recurrence that needs cluster version 3." 3)
 
 (defn- zone-of ^ZoneId [zone]
   (try
@@ -39,17 +43,24 @@
 (defn- calendar [{expression :cron, :keys [zone start-at]}]
   (when start-at
     (refuse! :start-at ":start-at applies only to :every-ms; omit it with :cron."))
-  (let [{:keys [minutes hours days months weekdays either?]} (cron/parse expression)
+  (let [{:keys [minutes hours days months weekdays either? seconds from-end nearest interval?] :as masks}
+        (cron/parse expression)
+
         zone                         (zone-of zone)
         {:keys [offset transitions]} (cron/offsets zone (Year/now ZoneOffset/UTC))
-        out (-> (wire/sink) (wire/u8! 2)
+        out (-> (wire/sink) (wire/u8! (if seconds six-fields 2))
                 (wire/u64! minutes) (wire/u32! hours) (wire/u32! days) (wire/u16! months) (wire/u8! weekdays)
                 (wire/u8! (if either? 1 0)) (wire/u32! offset) (wire/u16! (count transitions)))]
     (doseq [[at offset] transitions]
       (-> out (wire/u64! at) (wire/u32! offset)))
-    (wire/blob! out (codec/encode {:cron expression, :zone (.getId zone)}))))
+    (wire/blob! out (codec/encode {:cron expression, :zone (.getId zone)}))
+    (cond-> out
+      seconds (-> (wire/u64! seconds) (wire/u32! from-end) (wire/u32! nearest) (wire/u64! (:nth masks))
+                  (wire/u8! (if interval? 1 0))))))
 
-(defn- recurrence ^bytes [{:keys [every-ms cron] :as opts}]
+(defn recurrence
+  "Encodes when a schedule with these options ticks. Throws ex-info `:raft/invalid`."
+  ^bytes [{:keys [every-ms cron] :as opts}]
   (when (= (nil? every-ms) (nil? cron))
     (refuse! :cron "schedule! needs exactly one of :every-ms and :cron."))
   (wire/built (if cron (calendar opts) (fixed-rate opts))))
@@ -73,30 +84,67 @@
 ;; ------------------------------------------------------------------------------------------------------ schedules
 
 (defn- write!
-  "Returns a future of `(f result)`, or nil in a transaction."
-  ^Answer [{:keys [rt timeout-ms]} operation write opts f]
+  "Returns a future of `(f result)`, or nil in a transaction, which notes the change for [[run!]]."
+  ^Answer [{:keys [rt name timeout-ms]} operation id write opts f]
   (if-let [t (transaction/running-here)]
-    (entries/join! t rt (:while opts) {:writes [write]})
+    (entries/join! t rt (:while opts) {:writes [write], ::changed {[name id] operation}})
     (futures/then (entries/submit! rt operation [] [write] (:timeout-ms opts timeout-ms) (:while opts))
                   #(f (first (:results %))))))
 
+(defn- command [{:keys [element]} op]
+  (-> (wire/sink) (wire/u8! 14) (wire/blob! element) (wire/u8! op)))
+
+(defn- schedule-key [queue id]
+  (entries/key-bytes (queue-keys/schedule (:name queue) id)))
+
 (defn schedule!
   "See [[quorate.queues/schedule!]]."
-  ^Answer [{{:keys [rt element options-bytes types] :as queue} :inside} id x opts]
-  (let [opts  (options/check! 'schedule! #{:every-ms :start-at :cron :zone :while :timeout-ms} opts)
-        write (-> (wire/sink) (wire/u8! 14) (wire/blob! element) (wire/u8! 8)
-                  (wire/blob! options-bytes)
-                  (wire/blob! (entries/element-bytes id))
-                  (wire/blob! (recurrence opts))
-                  (wire/blob! (codec/encode types x))
-                  wire/built)]
-    (cluster-version/require! rt 2 "Scheduling a recurring job")
-    (write! queue :schedule [:raw write] opts #(Instant/ofEpochMilli (:value %)))))
+  ^Answer [{{:keys [rt options-bytes types] :as queue} :inside} id x opts]
+  (let [opts      (options/check! 'schedule! #{:every-ms :start-at :cron :zone :skip-if-unfinished? :while :timeout-ms}
+                                  opts)
+        ticks     (recurrence opts)
+        skip?     (:skip-if-unfinished? opts)
+        extension (cond skip?                                 "A schedule with :skip-if-unfinished?"
+                        (== six-fields (long (aget ticks 0))) "A cron expression of six fields")
+        write     (-> (command queue (if extension 10 8))
+                      (wire/blob! options-bytes)
+                      (wire/blob! (entries/element-bytes id))
+                      (wire/blob! ticks)
+                      (wire/blob! (codec/encode types x))
+                      (cond-> extension (wire/u8! (if skip? 1 0)))
+                      wire/built)]
+    (cluster-version/require! rt (if extension 3 2) (or extension "Scheduling a recurring job"))
+    (write! queue :schedule id [:raw write] opts #(Instant/ofEpochMilli (:value %)))))
+
+(defn run!
+  "See [[quorate.queues/run-schedule!]], which checks `opts`."
+  ^Answer [{{:keys [rt name timeout-ms] :as queue} :inside} id opts]
+  (cluster-version/require! rt 3 "Running a schedule now")
+  (let [writes  [[:raw (-> (command queue 11) (wire/blob! (entries/element-bytes id)) wire/built)]]
+        missing #(errors/error :raft/invalid
+                               (str "The queue " (pr-str name) " has no schedule " (pr-str id)
+                                    ". Create it with schedule! first.")
+                               {:name name, :schedule id})
+        full    #(append/full "queue" name {})]
+    (if-let [t (transaction/running-here)]
+      ;; A transaction discards the results of its writes, so a guard must detect a missing schedule. Guards see the
+      ;; state before the transaction.
+      (do (case (some #(get (::changed %) [name id]) (rseq (transaction/participants t)))
+            :schedule   nil
+            :unschedule (throw (missing))
+            nil         (entries/join! t rt nil {:guards  [[:exists (schedule-key queue id)]]
+                                                 :refused (fn [_] (throw (missing)))}))
+          (entries/join! t rt (:while opts) {:writes writes, :refused (fn [_] (throw (full)))}))
+      (futures/then (entries/submit! rt :run-schedule [] writes (:timeout-ms opts timeout-ms) (:while opts))
+                    (fn [{:keys [succeeded? results]}]
+                      (let [time (long (if succeeded? (:value (first results)) (throw (full))))]
+                        (cond (zero? time) (throw (missing))
+                              (pos? time)  [id time])))))))
 
 (defn unschedule!
   "See [[quorate.queues/unschedule!]]."
   ^Answer [{queue :inside} id]
-  (write! queue :unschedule [:delete (entries/key-bytes (queue-keys/schedule (:name queue) id))] nil :existed?))
+  (write! queue :unschedule id [:delete (schedule-key queue id)] nil :existed?))
 
 (defn describe
   "Decodes the stored value of the schedule `id` for a listing."
@@ -109,6 +157,8 @@
         value     (wire/take-blob in)]
     (merge {:id id, :next next-tick, :last last-tick}
            options
+           (when (and (.hasRemaining in) (== 1 (long (.get in))))
+             {:skip-if-unfinished? true})
            (try
              {:value (codec/decode types value)}
              (catch clojure.lang.ExceptionInfo e
