@@ -32,6 +32,8 @@ mod tests;
 mod watch;
 
 pub use commands::expiry::Lives;
+#[doc(hidden)]
+pub use commands::queues::Recurrence;
 pub(crate) use commands::queues::dead_letter_queue;
 pub use commands::queues::layout;
 pub use machine::KvMachine;

@@ -29,6 +29,7 @@ use crate::kv::op::{LogOp, QueueOp, Written};
 pub use catalog::read_total;
 use layout::{Log, Queue, State};
 pub(crate) use options::dead_letter_queue;
+pub use recurrence::Recurrence;
 
 /// Runs a command on the queue `name`.
 pub fn queue(step: &mut Step, name: &[u8], op: &QueueOp) -> Result<Written, Abort> {

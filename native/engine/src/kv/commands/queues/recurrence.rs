@@ -27,8 +27,16 @@ const HORIZON_SECONDS: i64 = 41 * 366 * DAY_SECONDS;
 const ALL_HOURS: u64 = (1 << 24) - 1;
 const ALL_MINUTES: u64 = (1 << 60) - 1;
 
+/// When a schedule ticks.
 pub enum Recurrence {
-    Interval { every_ms: u64, anchor_ms: u64 },
+    /// At a fixed rate.
+    Interval {
+        /// The time between ticks.
+        every_ms: u64,
+        /// The first tick, in epoch milliseconds.
+        anchor_ms: u64,
+    },
+    /// By the calendar.
     Cron(Cron),
 }
 
@@ -76,7 +84,7 @@ impl Extension {
             // A Saturday that begins a month is not moved into the month before.
             0 => has(self.nearest, day) || day > 1 && has(self.nearest, day - 1) || day == 3 && has(self.nearest, 1),
             1..=3 => has(self.nearest, day),
-            4 => has(self.nearest, day) || has(self.nearest, day + 1) || left <= 2 && has(self.nearest, 0),
+            4 => has(self.nearest, day) || left > 0 && has(self.nearest, day + 1) || left <= 2 && has(self.nearest, 0),
             _ => return has(self.from_end, left),
         };
         is_nearest || left == 0 && has(self.nearest, 0) || has(self.from_end, left)
@@ -224,6 +232,25 @@ mod tests {
     fn an_hourly_job_keeps_its_interval_across_transitions() {
         assert_ticks(&berlin(ALL_HOURS), &["2027-03-28T00:30", "2027-03-28T01:30", "2027-03-28T02:30"]);
         assert_ticks(&berlin(ALL_HOURS), &["2027-10-31T00:30", "2027-10-31T01:30", "2027-10-31T02:30"]);
+    }
+
+    #[test]
+    fn an_interval_keeps_ticking_in_the_repeated_hour() {
+        let cron = Cron { extension: Extension { interval: true, ..Extension::NONE }, ..berlin(0b1110) };
+        assert_ticks(&cron, &["2027-10-30T23:30", "2027-10-31T00:30", "2027-10-31T01:30", "2027-10-31T02:30"]);
+        assert_ticks(&cron, &["2027-03-28T00:30", "2027-03-28T01:00", "2027-03-28T01:30"]);
+    }
+
+    #[test]
+    fn the_nearest_working_day_stays_in_its_month_and_needs_the_day_to_exist() {
+        let nearest = |day: u32| {
+            let extension = Extension { nearest: 1 << day, ..Extension::NONE };
+            Cron { days: 0, offsets: vec![(i64::MIN, 0)], extension, ..berlin(1) }
+        };
+        // In 2027, 31 January is a Sunday, 30 April a Friday and 1 May a Saturday.
+        assert_ticks(&nearest(31), &["2026-12-31T00:30", "2027-03-31T00:30", "2027-05-31T00:30"]);
+        assert_ticks(&nearest(1), &["2027-04-01T00:30", "2027-05-03T00:30", "2027-06-01T00:30"]);
+        assert_ticks(&nearest(0), &["2027-01-29T00:30", "2027-02-26T00:30", "2027-03-31T00:30", "2027-04-30T00:30"]);
     }
 
     #[test]
