@@ -137,7 +137,7 @@ others() {
     check_with biome console_lints
     check_with tsc console_types
     check_with gofmt go_format
-    check_with mypy mypy --strict --cache-dir /dev/null tests/*/*.py
+    check_with mypy mypy --strict --cache-dir /dev/null tests/*/*.py examples/*/*.py
 }
 
 [ "${1:-}" = others ] || rust

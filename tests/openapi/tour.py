@@ -69,9 +69,11 @@ def queues() -> None:
     for number in range(9):
         call("enqueueJob", b"job", id=number)
     for what, rejected in [("Job", 6), ("DeadLetter", 2)]:
+        ticket = take(what)
+        call(f"renew{what}", job=ticket)
+        call(f"release{what}", job=ticket, delay=0)
         call(f"acknowledge{what}", job=take(what))
-        call(f"release{what}", job=take(what))
-        call(f"requeue{what}", job=take(what), delay=3600)
+        call(f"requeue{what}", b"why", job=take(what), delay=3600)
         for _ in range(rejected):
             call(f"reject{what}", b"why", job=take(what))
     call("listQueues", details=True, keys="edn")
@@ -86,6 +88,11 @@ def queues() -> None:
         call(f"purge{what}s")
     for operation_id in ["getQueue", "getQueueSummary", "listSchedules", "deleteSchedule", "purgeJobs", "deleteQueue"]:
         call(operation_id)
+
+
+def json_jobs() -> None:
+    call("enqueueJob", {"unit_price": {"$decimal": "9.90"}}, name="json", format="json")
+    assert call("takeJob", name="json", format="json", worker="tour").json() == {"unit_price": 9.9}
 
 
 def logs() -> None:
@@ -115,6 +122,6 @@ def cluster() -> None:
     call("revokeToken", force=True)
 
 
-for part in [keys, locks, queues, logs, cluster]:
+for part in [keys, locks, queues, json_jobs, logs, cluster]:
     part()
 assert not unvisited, f"Add these operations to the tour: {unvisited}"

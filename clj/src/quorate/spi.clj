@@ -243,14 +243,16 @@
 
 (defn lease!
   "Detaches a newly taken `job` from this process and holds it for `ms`. Returns a future of its ticket, a URL-safe
-  string that any server accepts."
-  ^CompletableFuture [job ms]
-  (leases/lease! job ms))
+  string that any server accepts. Listings show the string `holder`."
+  ^CompletableFuture [job ms holder]
+  (leases/lease! job ms holder))
 
-(defn leased-job!
-  "A future of the job with this `ticket`, to be finished with `quorate.queues`. Fails with `:queues/lost`."
-  ^CompletableFuture [queue ticket]
-  (leases/job! queue ticket))
+(defn settle-lease!
+  "Applies `action` to the job with this `ticket`. Its `:kind` is :done, :retry (with a `:reason`, after `:ms` or else
+  the backoff), :dead (with a `:reason`), :release (optionally after `:delay-ms` or `:at` a time) or :lease, which
+  renews the lease for `:ms`. Returns a future, which fails with `:queues/lost`."
+  ^CompletableFuture [queue ticket action]
+  (leases/settle! queue ticket action))
 
 (defn schedule-page
   "Up to `:limit` of `quorate.queues/schedules`, `:after` an id, as `{:schedules :more?}`. Large values shorten the

@@ -25,8 +25,9 @@
    :if-bulk #{"runTransaction" "listKeys"}
    :writes  #{"putKey" "deleteKey" "acquireLock" "renewLock" "releaseLock" "appendEntry"
               "enqueueJob" "cancelJob" "rescheduleJob" "cancelDeadLetter" "cancelFailedLetter"
-              "takeJob" "acknowledgeJob" "requeueJob" "releaseJob" "rejectJob"
-              "takeDeadLetter" "acknowledgeDeadLetter" "requeueDeadLetter" "releaseDeadLetter" "rejectDeadLetter"}
+              "takeJob" "renewJob" "acknowledgeJob" "requeueJob" "releaseJob" "rejectJob"
+              "takeDeadLetter" "renewDeadLetter" "acknowledgeDeadLetter" "requeueDeadLetter" "releaseDeadLetter"
+              "rejectDeadLetter"}
    :never   #{"getKey" "getExpiry" "getChanges" "listLocks" "getLock"
               "listSurvivors" "previewSplit" "listTokens" "getCompaction" "getProgress" "listClients"
               "getCaller" "getCluster" "listEvents" "getTrends" "getMetrics" "getNode" "getDescription"
@@ -88,7 +89,7 @@
     {:server     server-name
      :port       "http"
      :token      (or (:token notes) (when (:admitted notes) "anonymous"))
-     :address    (or (:quorate.ring/peer request) (:remote-addr request))
+     :address    (request/peer request)
      :operation  (:id route "unknown")
      :target     (or (:target notes) (some #(get path-params %) [:key :name :server :number]) prefix (when split? at))
      :keys       (given "keys")

@@ -62,7 +62,7 @@
 
 ;; --- reading
 
-(def ^:private depth-max "Arrays and objects within each other." 64)
+(def depth-max "Arrays and objects within each other." 64)
 (def ^:private shown-max "Characters of a client's value in a refusal." 200)
 
 (def ^:private parsers
@@ -85,13 +85,12 @@
     text
     (request/refuse 400 "The string " (shown text) " has an unpaired surrogate; send bytes as base64.")))
 
-(defn- number
+(defn- integral
   "JSON has one number type, so 30.0 is the integer 30. Beyond 2^53, the sender has probably rounded it."
-  [^JsonParser in]
-  (let [n (.getNumberValue in)]
-    (if (and (float? n) (< (Math/abs (double n)) 9.007199254740992E15) (== (double n) (Math/rint (double n))))
-      (long n)
-      n)))
+  [n]
+  (if (and (float? n) (< (Math/abs (double n)) 9.007199254740992E15) (== (double n) (Math/rint (double n))))
+    (long n)
+    n))
 
 (defn parser
   "A parser for a document that is too large to [[read]] at once."
@@ -99,24 +98,25 @@
   (.createParser ^JsonFactory @parsers from))
 
 (defn value
-  "The value that begins with the parser's present token."
-  [^JsonParser in]
-  (condp identical? (.currentToken in)
-    JsonToken/VALUE_STRING (whole-characters (.getText in))
-    JsonToken/START_OBJECT (loop [found {}]
-                             (if-let [k (.nextFieldName in)]
-                               (do (.nextToken in)
-                                   (recur (assoc found k (value in))))
-                               found))
-    JsonToken/START_ARRAY  (loop [found []]
-                             (if (identical? JsonToken/END_ARRAY (.nextToken in))
-                               found
-                               (recur (conj found (value in)))))
-    JsonToken/VALUE_TRUE   true
-    JsonToken/VALUE_FALSE  false
-    JsonToken/VALUE_NULL   nil
-    nil                    (request/refuse 400 "Invalid JSON: the body is empty.")
-    (number in)))
+  "The value that begins with the parser's present token. `(number n)` converts each number."
+  ([in] (value in integral))
+  ([^JsonParser in number]
+   (condp identical? (.currentToken in)
+     JsonToken/VALUE_STRING (whole-characters (.getText in))
+     JsonToken/START_OBJECT (loop [found {}]
+                              (if-let [k (.nextFieldName in)]
+                                (do (.nextToken in)
+                                    (recur (assoc found k (value in number))))
+                                found))
+     JsonToken/START_ARRAY  (loop [found []]
+                              (if (identical? JsonToken/END_ARRAY (.nextToken in))
+                                found
+                                (recur (conj found (value in number)))))
+     JsonToken/VALUE_TRUE   true
+     JsonToken/VALUE_FALSE  false
+     JsonToken/VALUE_NULL   nil
+     nil                    (request/refuse 400 "Invalid JSON: the body is empty.")
+     (number (.getNumberValue in)))))
 
 (defn cut-short?
   "Whether a parser failed only because its input ended. Jackson has an exception class for just some of these cases."
@@ -134,16 +134,17 @@
 (defn read
   "The value in the JSON `text`; objects are maps with strings as keys. Throws an ex-info for a bad request, with a
   message of one sentence, if it is no JSON, or more than one value."
-  [^String text]
-  (try
-    (with-open [in (.createParser ^JsonFactory @parsers text)]
-      (.nextToken in)
-      (let [found (value in)]
-        (when (.nextToken in)
-          (request/refuse 400 "Unexpected content after " (shown found) "; send one value."))
-        found))
-    (catch JsonProcessingException e
-      (request/refuse 400 "Invalid JSON: " (reason e) "."))))
+  ([text] (read text integral))
+  ([^String text number]
+   (try
+     (with-open [in (.createParser ^JsonFactory @parsers text)]
+       (.nextToken in)
+       (let [found (value in number)]
+         (when (.nextToken in)
+           (request/refuse 400 "Unexpected content after " (shown found) "; send one value."))
+         found))
+     (catch JsonProcessingException e
+       (request/refuse 400 "Invalid JSON: " (reason e) ".")))))
 
 (defn only
   "`item` if it is an object without other keys than `known`. Throws like [[read]]."

@@ -24,6 +24,7 @@
       :json     (of "application/json" {})
       :lines    (merge (of "application/x-ndjson" (types/named :LoadLine)) (content :bytes))
       :value    (content [:bytes :edn])
+      :job      (content [:value :json])
       :sentence (content [:text :Error])
       (if (vector? kind) (into {} (map content) kind) (of "application/json" (types/named kind))))))
 
@@ -37,6 +38,7 @@
    401 ["The token is missing, invalid or revoked" "WWW-Authenticate"]
    403 ["The token lacks the right, or the Host or Origin is rejected"]
    404 ["It does not exist, or this node does not support the request"]
+   406 ["JSON cannot express the job. It is leased all the same" "Job-Ticket" "Location"]
    408 ["The upload took too long"]
    409 ["It conflicts with the current state"]
    410 ["The job or lock ticket is no longer held, or that history is no longer kept"]
@@ -71,7 +73,8 @@
                                                      takes (views/parameters views method)))
            :responses   (responses route)}
     ;; No bytes are a valid value, but not valid JSON.
-    body              (assoc :requestBody {:required (not (#{:value :bytes :lines} body)), :content (content body)})
+    body              (assoc :requestBody {:required (not (#{:value :job :bytes :lines} body))
+                                           :content  (content body)})
     (= :public right) (assoc :security [])
     (= :admin right)  (assoc :description "Requires an admin token.")))
 

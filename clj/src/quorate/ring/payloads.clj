@@ -1,8 +1,10 @@
 (ns quorate.ring.payloads
-  "The values of jobs and log entries. A body is stored as bytes, or as the value it denotes if it is EDN."
+  "The values of jobs and log entries. A body is stored as bytes, or as the value it denotes if it is EDN or
+  the request has `format=json`."
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.common.text :refer [lower]]
+            [quorate.ring.json-values :as json-values]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.values :as values]
@@ -38,12 +40,21 @@
   [{:keys [headers]}]
   (str/starts-with? (lower (get headers "content-type" "")) edn-type))
 
+(defn json?
+  "Whether a request exchanges values as JSON. Its headers cannot say so: released clients send and accept
+  application/json, and mean bytes."
+  [{{:strs [format]} :params}]
+  (case format
+    nil    false
+    "json" true
+    (request/refuse 400 "format must be json, or omitted.")))
+
 (defn sent
   "The value that a client sent."
   [request octets]
-  (if (edn? request)
-    (read-edn "body" (values/body-text octets))
-    octets))
+  (cond (json? request) (json-values/read-value (values/body-text octets))
+        (edn? request)  (read-edn "body" (values/body-text octets))
+        :else           octets))
 
 (defn as-json
   "[[values/as-json]] for any value `x` from `handle`, a queue or log."
@@ -56,6 +67,11 @@
   (if (bytes? x)
     (response/answer 200 "application/octet-stream" x)
     (response/answer 200 edn-type (.getBytes (spi/write-edn handle x) StandardCharsets/UTF_8))))
+
+(defn json-answer
+  "Like [[answer]], for `format=json`."
+  [_ x]
+  (response/answer 200 "application/json" (json-values/write-value x)))
 
 (defn path-name
   "The name in a path `segment`, which is EDN if the query has `edn=true`."

@@ -19,6 +19,11 @@
   [status & sentence]
   (throw (ex-info (apply str sentence) {:error :ring/request :status status})))
 
+(defn peer
+  "The address that the request came from, which may be a proxy's."
+  [request]
+  (or (:quorate.ring/peer request) (:remote-addr request)))
+
 ;; --- the key
 
 (defn- hex-digit

@@ -69,6 +69,8 @@
    :at               [timestamp "When the job is due; after 1970."]
    :state            [(choice "ready" "delayed" "held") "Selects the jobs in one state."]
    :for              [(assoc (integer 1 86400) :default 60) "The visibility timeout in seconds."]
+   :worker           [(assoc nonempty :maxLength 128) "The worker's name, which listings show as the job's holder."]
+   :format           [(choice "json") "Convert between JSON and the values of JVM programs."]
    :every            [(integer 1 315360000) "Seconds between ticks. Either this or cron is required."]
    :start            [timestamp "The first tick of every."]
    :cron             [nonempty "A five-field cron expression."]
@@ -113,8 +115,11 @@
                 "Backup-Id"           [string "The id with which to confirm this backup."]
                 "Fencing-Token"       [natural "Grows with each holder of the lock."]
                 "Job-Status"          [(choice "added" "duplicate" "replaced") "What became of the job."]
+                "Job-Id"              [string "The job's id, percent-encoded, if it is a string." :optional]
+                "Job-Ref"             [string "Otherwise its ref, percent-encoded." :optional]
                 "Job-Ticket"          [string "The job parameter for settling it."]
                 "Attempt"             [positive "The number of this attempt."]
                 "Retry-After"         [natural "Seconds to wait."]
                 "WWW-Authenticate"    [string "A Bearer challenge."]}
-               (fn [[schema description]] {:description description, :required true, :schema schema})))
+               (fn [[schema description optional]]
+                 {:description description, :required (nil? optional), :schema schema})))

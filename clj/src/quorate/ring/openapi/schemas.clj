@@ -122,6 +122,7 @@
      :Letter       (object {} state id due letter payload)
      :LetterPage   (object {:jobs (arrays-of :Letter)} paged)
      :Purged       (object {:purged natural})
+     :Renewed      (object {:for positive})
      :Retried      (object {:retried natural})
      :Scheduled    (object {:next (doc timestamp "The first tick.")})
      :Schedule     (object {:next (nullable timestamp)} id payload

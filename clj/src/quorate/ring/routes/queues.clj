@@ -29,17 +29,25 @@
   {:subject #(vector kind (raw-name %)), :where {:name (complement str/blank?), :schedule seq}
    :check   (partial names/enter kind), :open open})
 
-(defn- worker-routes [id what content take!]
+(defn- worker-routes
+  "`taking` has what is particular to `take!`: its `:content`, and further `:takes` and `:errors`."
+  [id what take! {:keys [content takes errors]}]
   (with {:errors [410]}
         [:post "/take" :consume take! (str "take" id) (str "Take a " what)
-         {:takes   [:wait :for :X-Forwarded-Prefix]
-          :returns {200 ["Taken" content "Job-Ticket" "Attempt" "Location" "Content-Location"], 204 ["There is none"]}}]
+         {:takes   (into [:wait :for :worker :X-Forwarded-Prefix] takes)
+          :errors  (cons 410 errors)
+          :returns {200 ["Taken" content "Job-Id" "Job-Ref" "Job-Ticket" "Attempt" "Location" "Content-Location"]
+                    204 ["There is none"]}}]
         (below "/jobs/{job}"
+               [:put "" :consume leases/renew! (str "renew" id) (str "Renew the lease of a " what)
+                {:takes [:for], :returns (ok :Renewed)}]
                [:delete "" :consume leases/acknowledge! (str "acknowledge" id) (str "Acknowledge a " what)]
                [:post "/retry" :consume leases/retry! (str "requeue" id)
-                (str "Requeue a " what " after a failed attempt") {:takes [:delay], :body :ignored}]
+                (str "Requeue a " what " after a failed attempt; the body is the error")
+                {:takes [:delay], :body :bytes}]
                [:post "/release" :consume leases/release! (str "release" id)
-                (str "Requeue a " what " without counting the attempt") {:body :ignored}]
+                (str "Requeue or postpone a " what " without counting the attempt")
+                {:takes [:delay :at], :body :ignored}]
                [:post "/dead" :consume leases/reject! (str "reject" id)
                 (str "Give up on a " what "; the body is the reason") {:body :bytes}])))
 
@@ -56,7 +64,7 @@
   (below "/dead"
          (with {:open (dead-letters/opener queues/open)}
                (letter-routes "DeadLetter" "dead letters")
-               (worker-routes "DeadLetter" "dead letter" :Letter dead-letters/take!))
+               (worker-routes "DeadLetter" "dead letter" dead-letters/take! {:content :Letter}))
          ;; Letters that fail in turn cannot be taken again: deleting the queue would not reach a third level.
          (with {:open (dead-letters/opener (dead-letters/opener queues/open))}
                (below "/dead" (letter-routes "FailedLetter" "dead letters that failed in turn")))))
@@ -64,7 +72,7 @@
 (defn- one-queue-routes []
   [[:get "" :read queues/counts "getQueue" "Count jobs exactly" {:query :own, :returns (ok :QueueCounts)}]
    [:post "" :produce jobs/put! "enqueueJob" "Enqueue a job"
-    {:takes [:delay :at :id :replace], :body :value, :returns {201 ["The job's id" :text "Job-Status"]}}]
+    {:takes [:delay :at :id :replace :format], :body :job, :returns {201 ["The job's id" :text "Job-Status"]}}]
    [:delete "" :administer queues/delete! "deleteQueue" "Delete a queue"]
    [:get "/stats" :read queues/stats "getQueueSummary" "Read a queue's backlog and workers"
     {:returns (ok :QueueSummary)}]
@@ -80,7 +88,7 @@
    [:get "/schedules" :read schedules/listing "listSchedules" "List recurring jobs"
     {:takes [:limit :schedules/cursor], :returns (ok :SchedulePage)}]
    [:put "/schedules/{schedule}" :administer schedules/schedule! "putSchedule" "Create or replace a recurring job"
-    {:takes [:every :start :cron :zone :edn], :body :value, :returns (ok :Scheduled)}]
+    {:takes [:every :start :cron :zone :edn :format], :body :job, :returns (ok :Scheduled)}]
    [:delete "/schedules/{schedule}" :administer schedules/unschedule! "deleteSchedule" "Delete a recurring job"
     {:takes [:edn]}]])
 
@@ -92,7 +100,9 @@
          {:takes listing, :returns (ok :QueuePage)}]
         (with (named :queues queues/open)
               (below "/_queues/{name}"
-                     (one-queue-routes) (worker-routes "Job" "job" :value leases/take!) (dead-letter-routes)))))
+                     (one-queue-routes)
+                     (worker-routes "Job" "job" leases/take! {:content :job, :takes [:format], :errors [406]})
+                     (dead-letter-routes)))))
 
 (defn- one-log-routes []
   [[:get "" :read logs/read-page "readLog" "Read a log"
