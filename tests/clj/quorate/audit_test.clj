@@ -83,6 +83,8 @@
                  ["POST /_txn" (deletes 100) {:operation "runTransaction", :target "k100", :last "k199", :count 100}]
                  ["DELETE /_keys?prefix=[:a]&keys=edn" nil {:target "[:a]", :keys "edn", :count 0}]
                  ["POST /_queues/mail/purge" nil {:operation "purgeJobs", :target "mail", :count 1}]
+                 ["DELETE /_locks/l?fencing_token=7" nil
+                  {:operation "evictFromLock", :target "l", :parameters {:fencing_token "7"}, :status 404}]
                  ["GET /_backup" nil {:operation "downloadBackup", :outcome "ok"}]
                  ["POST /_compact" nil {:operation "startCompaction", :outcome "accepted"}]
                  [(str "DELETE /_tokens/" (:token alice)) nil {:target "<secret>", :outcome "failed", :status 404}]

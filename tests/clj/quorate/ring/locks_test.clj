@@ -241,6 +241,21 @@
     (quorate (:url *http*) "unlock" ":hung" (str (:token (:json lease))) "--keys" "edn")
     (is (not (l/locked? *store* :hung)))))
 
+(deftest an-evicted-holder-is-told-and-fenced-off-wherever-it-runs
+  (with-open [cluster (qt/cluster 1 api/patient)]
+    (let [store (qt/node cluster "a")
+          http  (api/serve store)]
+      (doseq [[holder lock-name] [[store [:stuck 1]] [(qt/client cluster) "a/b"]]]
+        (let [lost   (promise)
+              grant  (l/acquire!! holder lock-name {:on-lost #(deliver lost %)})
+              waiter (l/acquire! store lock-name)
+              _      (is (waiters? store lock-name 1))
+              [{listed :name, [{:keys [token]}] :holders}] (:details (data http "GET /_locks?keys=edn&details=true"))]
+          (is (= 204 (status http (str "DELETE /_locks/" (http/escaped listed) "?keys=edn&fencing_token=" token))))
+          (is (= :locks/lost (clusters/error-of (kv/put!! holder :k 1 {:while grant}))))
+          (is (some? (deref lost 60000 nil)))
+          (is (true? @(l/release! (deref waiter 60000 nil)))))))))
+
 (deftest contenders-on-all-servers-exclude-each-other-and-survive-a-failover
   (with-open [cluster (clusters/start 3 api/patient)]
     (let [https    (into {} (for [server ["a" "b" "c"]] [server (api/serve (qt/node cluster server))]))

@@ -43,7 +43,7 @@
   [answer queue job]
   (let [{:keys [id ref]} (jobs/shown-id queue (:id job))]
     (response/header answer (if id "Job-Id" "Job-Ref")
-                     (str/replace (URLEncoder/encode ^String (or id ref) StandardCharsets/UTF_8) "+" "%20"))))
+                     (str/replace (URLEncoder/encode (str (or id ref)) StandardCharsets/UTF_8) "+" "%20"))))
 
 (defn- give-back!
   "Requeues a job that the client never saw."
