@@ -37,15 +37,10 @@
 
 (defn- header [response field] (first (get (:headers response) field)))
 
-(defn- stored [prefix] (:entries (kv/scan!! *store* prefix)))
-
-(defn- details
-  "The bytes of what the engine knows of a queue's jobs, as text."
-  [queue]
-  (str/join (map #(slurp (:value %)) (stored [:quorate.queues/id (:name queue) :details]))))
+(defn- listed [queue] (first (:jobs (q/jobs queue))))
 
 (defn- ttl-seconds [queue]
-  (let [[held] (stored [:quorate.queues/queue (:name queue) :held])]
+  (let [[held] (:entries (kv/scan!! *store* [:quorate.queues/queue (:name queue) :held]))]
     (quot (long (:ttl-ms @(kv/ttl *store* (:key held)))) 1000)))
 
 ;; --- leases
@@ -106,7 +101,8 @@
                                                 (throw (ex-info what {:error :raft/unavailable}))))]
       (let [queue (doto (q/queue *store* (str "version-" version) {:attempts 1}) (q/put!! 1))
             job   (take-from queue "&worker=w")]
-        (is (= "" (details queue)))
+        (is (= :held (:state (listed queue))))
+        (is (not (str/includes? (str (:holder (listed queue))) "127.0.0.1")))
         (is (= [503 503 204] [(on "PUT" job) (on "POST" job "/release?delay=5") (on "POST" job "/release?delay=0")]))
         (is (= 204 (on "POST" (take-from queue) "/retry" "broken")))
         (is (= "broken" (:reason @(q/take!! (q/dead-letters queue)))))))))
@@ -149,13 +145,12 @@
     (let [job (call user "POST /_queues/held/take?for=600&worker=pod-7")]
       (is (= "1" (header job "Attempt")))
       (is (= 200 (on "PUT" job "?for=600")))
-      (is (str/includes? (details queue) "\"pod-7 (token mailer, from 127.0.0.1)\""))
-      (is (not (str/includes? (details queue) (:token user)))))))
+      (is (= "pod-7 (token mailer, from 127.0.0.1)" (:holder (listed queue)))))))
 
 (deftest the-body-of-a-retry-is-the-error
   (let [queue (doto (q/queue *store* "errors" {:attempts 2}) (q/put!! 1))]
     (is (= 204 (on "POST" (take-from queue) "/retry?delay=0" "first error")))
-    (is (str/includes? (details queue) "first error"))
+    (is (= "first error" (:error (listed queue))))
     (is (= 204 (on "POST" (take-from queue) "/retry" "KeyError: é")))
     (is (= "KeyError: é" (:reason @(q/take!! (q/dead-letters queue))))))
   (let [queue (q/queue *store* "odd-errors" {:attempts 1})]
