@@ -191,7 +191,7 @@
    (let [opts   (options/check! `take! #{:timeout-ms :within-ms :weights} opts)
          source (sources queue opts)]
      (if (vector? source)
-       ((requiring-resolve 'quorate.impl.queues.workers/take-any!) source opts)
+       (workers/take-any! source opts)
        (dispatcher/take! source opts)))))
 
 (defn take!!
@@ -469,8 +469,7 @@
   there is no such schedule. `opts`: `:while` and `:timeout-ms`."
   ([queue id] (run-schedule! queue id nil))
   ([queue id opts]
-   ((requiring-resolve 'quorate.impl.queues.schedules/run!)
-    (a-queue queue) id (options/check! `run-schedule! write-options opts))))
+   (schedules/run! (a-queue queue) id (options/check! `run-schedule! write-options opts))))
 
 (defn run-schedule!!
   "Blocking [[run-schedule!]]: returns the id or nil, or throws."

@@ -3,6 +3,7 @@
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [error-of eventually failure]]
             [quorate.impl.config :as config]
+            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited listed next-job]]
@@ -124,6 +125,8 @@
     (let [store (doto (qt/node cluster "a") (kv/put!! :ready true))
           queue (doto (q/queue store :mail {:attempts 3, :replace-options? true}) (q/put!! 1))
           job   (next-job queue)]
+      ;; No member is behind here, so the node first gives the leader time to raise the version.
+      (is (eventually #(failure (cluster-version/require! (:rt (:inside queue)) 3 "This"))))
       (is (= (repeat 7 3)
              (map :required-version
                   [(failure (q/put!! queue 1 {:key :k}))

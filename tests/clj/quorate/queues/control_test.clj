@@ -78,11 +78,18 @@
       (is (= [nil :b :c] (map #(:value (q/job queue %)) ids))))
     (is (= [:b :c] (drain queue)))
     (q/put!! queue 1 {:id :x})
-    (let [job (next-job queue)]
-      (d/dosync (store)
-        (q/put! queue 2 {:id :x, :successor? true})
-        (q/release! job {:at far})))
-    (is (= [[1 :delayed 0 true]] (listed queue (juxt :value :state :attempts :successor?))))))
+    (let [job  (next-job queue)
+          show #(listed queue (juxt :value :state :attempts :successor?))]
+      (d/dosync (store) (q/put! queue 2 {:id :x, :successor? true}))
+      (d/dosync (store) (q/release! job {:at far}))
+      (is (= [[1 :delayed 0 true]] (show)))
+      (testing "a job that the transaction requeues is no longer held"
+        (q/reschedule!! queue :x {:delay-ms 0})
+        (let [job (next-job queue)]
+          (d/dosync (store)
+            (q/put! queue 3 {:id :x, :successor? true})
+            (q/release! job)))
+        (is (= [[3 :ready 0 nil]] (show)))))))
 
 ;; ---------------------------------------------------------------------------------------------------- successors
 

@@ -38,7 +38,8 @@
       (dotimes [n 3] (q/put!! queue n {:delay-ms 36000000}))
       (q/dead!! (q/take!! queue) "why")
       (call http "POST /_queues/mail/take?for=3600&wait=20")
-      (is (= {:name "mail", :count 8, :ready 4, :delayed 3, :held 1, :dead 1, :workers 0, :writable false}
+      (is (= {:name "mail", :count 8, :ready 4, :delayed 3, :held 1, :dead 1, :workers 0, :writable false
+              :blocked 0, :successors 0, :completed 0, :failed 1}
              (dissoc (stats) :bytes :oldest_age_ms :processes)))
       (with-redefs [overview/count-max 2]
         (is (= [8 2 2 true] ((juxt :count :ready :delayed :capped) (stats))))))
