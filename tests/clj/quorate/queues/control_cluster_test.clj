@@ -119,9 +119,12 @@
     (let [queue (doto (q/queue (qt/node cluster "a") :mail) bury-a-large-job-and-a-small-one!)]
       (is (= [2 0] [(q/retry-dead!! queue) (:dead @queue)])))))
 
+(defn- cluster-at-version-2 ^java.io.Closeable []
+  (with-redefs [config/for-engine (comp #(assoc % :level 2) config/for-engine)]
+    (qt/cluster 1 config)))
+
 (deftest at-version-2-only-the-new-features-fail
-  (with-open [cluster (with-redefs [config/for-engine (comp #(assoc % :level 2) config/for-engine)]
-                        (qt/cluster 1 config))]
+  (with-open [cluster (cluster-at-version-2)]
     (let [store (doto (qt/node cluster "a") (kv/put!! :ready true))
           queue (doto (q/queue store :mail {:attempts 3, :replace-options? true}) (q/put!! 1))
           job   (next-job queue)]
