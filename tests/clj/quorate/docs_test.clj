@@ -26,7 +26,8 @@
   "The pages whose code runs."
   ["README.md" "docs/getting-started.md" "docs/clojure.md" "docs/distributed-data.md" "docs/locks.md" "docs/queues.md"
    "docs/schedules.md" "docs/logs.md" "docs/errors.md" "docs/testing.md" "docs/clients.md"
-   "docs/changing-a-reducer.md" "docs/replay.md" "docs/groups.md" "docs/partitions.md" "docs/workers.md" "docs/job-control.md"])
+   "docs/changing-a-reducer.md" "docs/replay.md" "docs/groups.md" "docs/partitions.md"
+   "docs/workers.md" "docs/job-control.md"])
 
 ;; -------------------------------------------------------------------------------------------------- reading a page
 
