@@ -4,11 +4,11 @@
             [quorate.clusters :as clusters :refer [error-of eventually failure]]
             [quorate.impl.config :as config]
             [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.queues.leases :as leases]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited listed next-job]]
             [quorate.raft :as raft]
-            [quorate.spi :as spi]
             [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)
@@ -105,9 +105,10 @@
 
 (deftest a-lease-shows-its-holder
   (with-open [cluster (qt/cluster 1 config)]
-    (let [queue (doto (q/queue (qt/node cluster "a") :mail) (q/put!! 1))]
-      (awaited (spi/lease! (next-job queue) 3600000))
-      (is (= [["a" nil]] (listed queue (juxt :holder :crashed?)))))))
+    (let [queue (doto (q/queue (qt/node cluster "a") :mail) (q/put!! 1) (q/put!! 2))]
+      (awaited (leases/lease! (next-job queue) 3600000 nil))
+      (awaited (leases/lease! (next-job queue) 3600000 "python-1"))
+      (is (= [["a" nil] ["python-1" nil]] (listed queue (juxt :holder :crashed?)))))))
 
 (defn- bury-a-large-job-and-a-small-one! [queue]
   (doseq [job [(byte-array (- (* 8 1024 1024) 100)) :small]]
