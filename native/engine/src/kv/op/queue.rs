@@ -136,7 +136,7 @@ impl Schedule {
     /// The first byte of a recurrence with six fields.
     pub(crate) const SIX_FIELDS: u8 = 3;
 
-    fn is_extended(&self) -> bool {
+    pub(crate) fn is_extended(&self) -> bool {
         self.exclusive || self.recurrence.first() == Some(&Schedule::SIX_FIELDS)
     }
 }

@@ -49,6 +49,8 @@ struct Claim<'a> {
     jobs: Vec<(Bytes, Bytes)>,
     /// Jobs that were left at the head of the queue.
     skipped: usize,
+    /// A job was dead-lettered since the ready ones were listed, so one that waited for it may have joined them.
+    is_stale: bool,
 }
 
 pub fn claim(step: &mut Step, queue: Queue, max: usize) -> Result<Written, Abort> {
@@ -66,8 +68,16 @@ pub fn claim(step: &mut Step, queue: Queue, max: usize) -> Result<Written, Abort
         return Ok(Written::Claimed { jobs: Vec::new(), again: true });
     }
     let (attempts, isolating) = (options.attempts, allowed == Allowed::NoSuspects);
-    let mut claim =
-        Claim { queue, attempts, isolating, highest_suspect: None, neighbours: None, jobs: Vec::new(), skipped: 0 };
+    let mut claim = Claim {
+        queue,
+        attempts,
+        isolating,
+        highest_suspect: None,
+        neighbours: None,
+        jobs: Vec::new(),
+        skipped: 0,
+        is_stale: false,
+    };
     let again = claim.fill(step, &ready, max.min(capacity))?;
     Ok(Written::Claimed { jobs: claim.jobs, again })
 }
@@ -87,7 +97,7 @@ impl Claim<'_> {
                     return Ok(true);
                 }
             }
-            if keys.len() < wanted {
+            if !std::mem::take(&mut self.is_stale) && keys.len() < wanted {
                 return Ok(self.skipped > 0);
             }
         }
@@ -124,6 +134,7 @@ impl Claim<'_> {
         let (attempt, suspect) = (header.taken + 1, header.unsettled);
         if u64::from(attempt) > self.attempts && !planted::is(Defect::ExhaustedJobClaimed) {
             dead_letters::add(step, self.queue, State::Ready, place, if suspect { CRASHED } else { EXHAUSTED })?;
+            self.is_stale = catalog::is_extended(step, self.queue)?;
             return Ok(true);
         }
         let isolate = suspect && u64::from(attempt) == self.attempts;

@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes};
 use super::details::Details;
 use super::entries::Header;
 use super::jobs::End;
-use super::layout::{self, Place, Queue, State};
+use super::layout::{self, ESCAPE, Place, Queue, State};
 use super::options::QueueOptions;
 use super::{catalog, jobs};
 use crate::base::codec::{Reader, put_bytes};
@@ -80,5 +80,6 @@ fn open(letter: &[u8], queue: Queue) -> Option<(Bytes, Bytes)> {
     let (_attempts, origin) = (reader.u32().ok()?, reader.bytes().ok()?);
     let (place, _reason) = (reader.bytes().ok()?, reader.bytes().ok()?);
     let id = Bytes::copy_from_slice(Place::parse(&place)?.id);
-    (origin == queue.0).then_some((id, reader.take(reader.remaining()).ok()?))
+    // A client can enqueue a letter of its own. An escape would turn the id into one of another queue.
+    (origin == queue.0 && !id.starts_with(&[ESCAPE])).then_some((id, reader.take(reader.remaining()).ok()?))
 }

@@ -11,7 +11,7 @@ use bytes::{BufMut, Bytes};
 
 use super::catalog;
 use super::entries::BYTE_ARRAY;
-use super::layout::{Place, Queue};
+use super::layout::{self, Place, Queue};
 use crate::base::codec::{Reader, put_bytes};
 use crate::base::error::Failure;
 use crate::kv::commands::step::Step;
@@ -50,7 +50,11 @@ impl Details {
         let is_extended = catalog::is_extended(step, queue)?;
         let Some(place) = Place::parse(place).filter(|_| is_extended) else { return Ok(Details::default()) };
         let stored = step.value(&queue.details(&place.identity()))?;
-        Ok(stored.and_then(|value| Details::decode(value.strip_prefix(&[BYTE_ARRAY])?).ok()).unwrap_or_default())
+        let details = stored.and_then(|value| Details::decode(value.strip_prefix(&[BYTE_ARRAY])?).ok());
+        // Ordering keys become part of the store's keys, whose length is limited.
+        let fits = |key: &Bytes| layout::check_job_length(queue.0, place.unmoved().id, key).is_ok();
+        let is_valid = |details: &Details| fits(&details.key) && details.successor.iter().all(|next| fits(&next.key));
+        Ok(details.filter(is_valid).unwrap_or_default())
     }
 
     /// Changes the details of the job at `place`, and returns the former ones. Only what cluster version 3 has added

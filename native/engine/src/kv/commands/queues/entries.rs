@@ -65,9 +65,15 @@ impl Header {
         (Header { taken: taken & TAKEN_MAX, unsettled, suspect, sums }, rest)
     }
 
-    /// What [`Header::due`] has recorded.
-    pub fn due_ms(self) -> u64 {
-        self.sums.count
+    /// Marks whether a blocked job or a successor has a delay. Otherwise a clock that goes back would give it one. Such
+    /// a job was never claimed, so this takes the place of [`Header::claimed_ms`].
+    pub fn waiting(self, now_ms: u64, due: Due) -> Header {
+        self.claimed_at((Header::default().due(due, now_ms).sums.count > now_ms).into())
+    }
+
+    /// Reverses [`Header::waiting`], and returns when the job is due.
+    pub fn done_waiting(self) -> (Header, Due) {
+        (self.claimed_at(0), if self.claimed_ms() == 0 { Due::Now } else { Due::At(self.sums.count) })
     }
 
     /// Records the node that claims a job. Jobs have no running size, so this takes its place.

@@ -67,11 +67,21 @@ pub fn enqueue(step: &mut Step, queue: Queue, job: &Enqueue) -> Result<Enqueued,
     Ok(result)
 }
 
+/// Creates a queue that does not exist, and returns its total. A handle does that after its queue was deleted, and all
+/// of its `options` must apply again.
+pub fn create(step: &mut Step, queue: Queue, options: &[u8]) -> Result<Total, Abort> {
+    let total = catalog::create(step, &queue.prefix(), &queue.options(), options)?;
+    if step.is_stamped() && options::are_extended(&step.value(&queue.options())?.unwrap_or_default()) {
+        catalog::extend(step, queue)?;
+    }
+    Ok(total)
+}
+
 /// Creates the queue with `options` if needed, and fails unless it has room. A job that `replaces` another does not add
 /// to the count.
 pub fn check_limit(step: &mut Step, queue: Queue, options: &[u8], replaces: bool) -> Result<(), Abort> {
     let prefix = queue.prefix();
-    let total = catalog::create(step, &prefix, &queue.options(), options)?;
+    let total = step.total(&prefix)?.map_or_else(|| create(step, queue, options), Ok)?;
     let limit = QueueOptions::read(step, queue)?.limit;
     let is_full = |total: Total| {
         let count = total.count.saturating_sub(planted::is(Defect::LimitOffByOne).into());
@@ -154,15 +164,15 @@ pub fn cancel(step: &mut Step, queue: Queue, job: &JobRef) -> Result<Option<Stat
 pub fn reschedule(step: &mut Step, queue: Queue, job: &JobRef, due: Due) -> Result<Option<State>, Abort> {
     let Some(Job { state, place, value }) = find(step, queue, job)? else { return Ok(None) };
     let (header, payload) = Header::split(&value);
-    let value = header.due(due, step.command.time_ms).join(payload);
+    let header = header.due(due, step.command.time_ms);
     match state {
         State::Held => {}
         State::Blocked => {
-            step.put(&queue.job(state, &place), &value)?;
+            step.put(&queue.job(state, &place), &header.waiting(step.command.time_ms, due).join(payload))?;
         }
         State::Ready | State::Later => {
             step.delete(&queue.job(state, &place))?;
-            store(step, queue, &place, &value, due)?;
+            store(step, queue, &place, &header.join(payload), due)?;
         }
     }
     Ok(Some(state))
@@ -199,7 +209,10 @@ fn remove_all(step: &mut Step, queue: Queue, states: &[State], removal: &mut Rem
         for key in removal.clear(step, &prefix)? {
             let place = &key[1 + prefix.len()..];
             free_id(step, queue, place)?;
-            remove_details(step, queue, *state, place, End::Cancelled)?;
+            let key = &Details::take(step, queue, place)?.key;
+            if !key.is_empty() {
+                Ordered { queue, key }.forget(step, *state, place)?;
+            }
             removal.count += 1;
         }
     }

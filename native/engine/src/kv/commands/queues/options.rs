@@ -84,6 +84,11 @@ impl QueueOptions {
     }
 }
 
+/// Whether a queue's `options` include any of cluster version 3.
+pub fn are_extended(options: &[u8]) -> bool {
+    tokens(options).any(|token| matches!(token, ":retry-max-ms" | ":retry-jitter-percent" | ":concurrency" | ":paused"))
+}
+
 /// The name of the dead-letter queue that a queue's `options` set.
 pub fn dead_letter_queue(options: &[u8]) -> Option<Vec<u8>> {
     field(options, ":dead").and_then(unhex).filter(|name| layout::check_length(name, b"").is_ok())

@@ -35,7 +35,8 @@ impl Ordered<'_> {
             self.set_head(step, place.revision, &encoded)?;
             return jobs::store(step, self.queue, &encoded, value, due);
         }
-        step.put(&self.queue.job(State::Blocked, &encoded), value)?;
+        let (header, payload) = Header::split(value);
+        step.put(&self.queue.job(State::Blocked, &encoded), &header.waiting(step.command.time_ms, due).join(payload))?;
         step.put(&self.entry(&encoded), &[BYTE_ARRAY])?;
         Ok(())
     }
@@ -43,8 +44,7 @@ impl Ordered<'_> {
     /// Follows the removal of the job that was in `state` at `place`.
     pub fn remove(self, step: &mut Step, state: State, place: &[u8]) -> Result<(), Abort> {
         if state == State::Blocked {
-            step.delete(&self.entry(place))?;
-            return Ok(());
+            return Ok(self.forget(step, state, place)?);
         }
         let Some((arrived, _)) = self.head(step)?.filter(|(_, head)| head == place) else { return Ok(()) };
         // Starting at the former head avoids the tombstones of all jobs before it.
@@ -57,8 +57,12 @@ impl Ordered<'_> {
                 return Ok(());
             }
         }
-        step.delete(&self.entry(&[END]))?;
-        Ok(())
+        Ok(self.forget(step, state, place)?)
+    }
+
+    /// [`Ordered::remove`] for a job that no other can follow.
+    pub fn forget(self, step: &mut Step, state: State, place: &[u8]) -> Result<(), Failure> {
+        step.delete(&self.entry(if state == State::Blocked { place } else { &[END] })).map(drop)
     }
 
     /// Makes the blocked job at `place` the head. Returns false if it is missing.
@@ -74,7 +78,9 @@ impl Ordered<'_> {
         };
         jobs::index_id(step, self.queue, Place { id: first.id, ..moved })?;
         self.set_head(step, first.revision, &moved.encode())?;
-        jobs::store(step, self.queue, &moved.encode(), &value, Due::At(Header::split(&value).0.due_ms()))?;
+        let (header, payload) = Header::split(&value);
+        let (header, due) = header.done_waiting();
+        jobs::store(step, self.queue, &moved.encode(), &header.join(payload), due)?;
         Ok(true)
     }
 

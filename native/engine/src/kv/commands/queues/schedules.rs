@@ -16,7 +16,7 @@ use crate::base::codec::{Reader, put_bytes};
 use crate::base::error::Failure;
 use crate::base::planted::{self, Defect};
 use crate::kv::commands::expiry::{LATEST_SCHEDULED, Timer};
-use crate::kv::commands::step::{Abort, Step};
+use crate::kv::commands::step::{Abort, Step, invalid};
 use crate::kv::op::{Enqueue, Schedule};
 use crate::kv::record::mark::PRESENT;
 use crate::kv::record::{DATA, EXPIRY, end_of_prefix, key_in};
@@ -37,19 +37,32 @@ struct Stored {
     recurrence: Bytes,
     value: Bytes,
     exclusive: bool,
+    /// Its queue is [extended](catalog::is_extended). Otherwise it is read as cluster version 2 reads it.
+    is_extended: bool,
 }
 
 impl Stored {
     /// `None` if the key is absent or does not hold a schedule.
     fn read(step: &mut Step, key: &[u8]) -> Result<Option<Stored>, Failure> {
-        Ok(step.value(key)?.and_then(|value| Stored::decode(value.strip_prefix(&[BYTE_ARRAY])?).ok()))
+        let stored = step.value(key)?.and_then(|value| Stored::decode(value.strip_prefix(&[BYTE_ARRAY])?).ok());
+        let Some(stored) = stored else { return Ok(None) };
+        let is_extended = match layout::split_schedule(key, stored.name_bytes as usize) {
+            Some((name, _)) => catalog::is_extended(step, Queue(name))?,
+            None => false,
+        };
+        Ok(Some(Stored { exclusive: stored.exclusive && is_extended, is_extended, ..stored }))
+    }
+
+    fn ticks(&self) -> Option<Recurrence> {
+        let is_known = self.is_extended || self.recurrence.first() != Some(&Schedule::SIX_FIELDS);
+        Recurrence::decode(self.recurrence.clone()).ok().filter(|_| is_known)
     }
 
     fn decode(fields: &[u8]) -> Result<Stored, Failure> {
         let mut reader = Reader::new(Bytes::copy_from_slice(fields));
         let (next, last, name_bytes) = (reader.u64()?, reader.u64()?, reader.u32()?);
         let (recurrence, value) = (reader.bytes()?, reader.bytes()?);
-        Ok(Stored { next, last, name_bytes, recurrence, value, exclusive: reader.u8() == Ok(1) })
+        Ok(Stored { next, last, name_bytes, recurrence, value, exclusive: reader.u8() == Ok(1), is_extended: false })
     }
 
     /// Enqueues the job of the schedule `id` for `tick`. Returns false if an unfinished job prevents that.
@@ -92,14 +105,21 @@ pub fn set(step: &mut Step, queue: Queue, schedule: &Schedule) -> Result<u64, Ab
     };
     // Applications register their schedules at every start, which must not drop a tick that is due.
     let next = previous.as_ref().map(|previous| previous.next).filter(|next| *next <= now).unwrap_or(upcoming);
-    catalog::create(step, &queue.prefix(), &queue.options(), &options)?;
-    Stored { next, last, name_bytes: queue.0.len() as u32, recurrence, value, exclusive }.write(step, &key, next)?;
+    if step.total(&queue.prefix())?.is_none() {
+        jobs::create(step, queue, &options)?;
+    }
+    let is_extended = schedule.is_extended() && catalog::extend(step, queue)?;
+    let name_bytes = queue.0.len() as u32;
+    Stored { next, last, name_bytes, recurrence, value, exclusive, is_extended }.write(step, &key, next)?;
     Ok(next)
 }
 
 /// See [`QueueOp::RunSchedule`](crate::kv::op::QueueOp::RunSchedule). The regular ticks stay as they are.
 pub fn run_now(step: &mut Step, queue: Queue, id: &[u8]) -> Result<i64, Abort> {
     let Some(schedule) = Stored::read(step, &queue.schedule(id))? else { return Ok(0) };
+    if step.budget.is_spent() {
+        return Err(invalid("This transaction does too much to also run a schedule. Use several transactions."));
+    }
     step.budget.spend(schedule.value.len());
     // Its id must be neither that of an unfinished job nor that of the next tick, which may be overdue.
     let mut time = step.command.time_ms.max(1);
@@ -130,7 +150,7 @@ fn follow_correction(step: &mut Step) -> Result<(), Failure> {
         }
         let Some(schedule) = Stored::read(step, &key)? else { continue };
         step.budget.spend(schedule.value.len());
-        let upcoming = Recurrence::decode(schedule.recurrence.clone()).ok().and_then(|ticks| ticks.after(now));
+        let upcoming = schedule.ticks().and_then(|ticks| ticks.after(now));
         let next = upcoming.map_or(schedule.next, |upcoming| upcoming.min(schedule.next));
         Stored { next, last: now, ..schedule }.write(step, &key, next)?;
     }
@@ -178,7 +198,7 @@ enum Fired {
 fn fire(step: &mut Step, key: &[u8]) -> Result<Fired, Failure> {
     let Some(schedule) = Stored::read(step, key)? else { return Ok(Fired::Ended) };
     let Some((name, id)) = layout::split_schedule(key, schedule.name_bytes as usize) else { return Ok(Fired::Ended) };
-    let Ok(recurrence) = Recurrence::decode(schedule.recurrence.clone()) else { return Ok(Fired::Ended) };
+    let Some(recurrence) = schedule.ticks() else { return Ok(Fired::Ended) };
     step.budget.spend(schedule.value.len());
     step.position = step.extra_position();
     let now = step.command.time_ms;

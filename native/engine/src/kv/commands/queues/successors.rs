@@ -10,7 +10,7 @@ use super::layout::{END, Place, Queue};
 use crate::base::error::Failure;
 use crate::base::planted::{self, Defect};
 use crate::kv::commands::step::{Abort, Step};
-use crate::kv::op::{Due, Enqueue};
+use crate::kv::op::Enqueue;
 
 fn key(queue: Queue, id: &[u8]) -> Vec<u8> {
     [&queue.successors(), id, &[END]].concat()
@@ -22,7 +22,8 @@ pub fn keep(step: &mut Step, queue: Queue, place: &[u8], job: &Enqueue) -> Resul
     jobs::check_limit(step, queue, &job.options, replaces)?;
     let arrival = Arrival { revision: step.command.index, position: step.position as u64, key: job.key.clone() };
     Details::update(step, queue, place, |details| details.successor = Some(arrival))?;
-    step.put(&key(queue, &job.id), &Header::default().due(job.due, step.command.time_ms).join(&job.value))?;
+    let now = step.command.time_ms;
+    step.put(&key(queue, &job.id), &Header::default().due(job.due, now).waiting(now, job.due).join(&job.value))?;
     Ok(())
 }
 
@@ -39,7 +40,9 @@ pub fn start(step: &mut Step, queue: Queue, id: &[u8], arrival: &Arrival, former
         true => Place { revision: arrival.revision, position: arrival.position, id },
         false => Place { revision: step.command.index, position: step.extra_position() as u64, id },
     };
-    jobs::add(step, queue, place, &arrival.key, &value, Due::At(Header::split(&value).0.due_ms()))
+    let (header, payload) = Header::split(&value);
+    let (header, due) = header.done_waiting();
+    jobs::add(step, queue, place, &arrival.key, &header.join(payload), due)
 }
 
 pub fn discard(step: &mut Step, queue: Queue, id: &[u8]) -> Result<(), Failure> {
