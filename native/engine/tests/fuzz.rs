@@ -108,6 +108,7 @@ fn fuzz_reads_answers_and_events() {
 
 const NAME: &[u8] = b"\x20name\0";
 const ID: &[u8] = b"\x20id\0";
+const KEY: &[u8] = b"\x20key\0";
 const PLACE: Place = Place { revision: 1, position: 0, id: ID };
 
 fn encoded(write: Write) -> Vec<u8> {
@@ -143,6 +144,11 @@ fn every_minute() -> Vec<u8> {
     cron
 }
 
+/// Every other second, also on the days that only six fields can express.
+fn six_fields() -> Vec<u8> {
+    [&[3], &every_minute()[1..], &[0x55; 8 + 4 + 4 + 8], &[1]].concat()
+}
+
 /// In an order in which most of them have an effect on a job at [`PLACE`].
 fn version_2_writes() -> Vec<Write> {
     let job = || JobRef { id: ID.into(), place: PLACE.encode().into() };
@@ -169,6 +175,33 @@ fn version_2_writes() -> Vec<Write> {
     ]
 }
 
+/// Likewise, for a queue in which the job at [`PLACE`] is ready.
+fn version_3_writes() -> Vec<Write> {
+    let settle = |settlement| on_queue(QueueOp::Settle { place: PLACE.encode().into(), settlement });
+    let job = Enqueue { key: KEY.into(), ..Enqueue::default() };
+    let exclusive = Schedule { id: ID.into(), recurrence: six_fields().into(), exclusive: true, ..Schedule::default() };
+    let (from, place) = (NAME.into(), PLACE.encode().into());
+    vec![
+        on_queue(QueueOp::Refresh),
+        on_queue(QueueOp::RetryDead { options: Bytes::new(), from, place }),
+        on_queue(QueueOp::Enqueue(job.clone())),
+        on_queue(QueueOp::Claim(1)),
+        settle(Settlement::Postpone(Due::At(0))),
+        on_queue(QueueOp::Claim(1)),
+        settle(Settlement::LeaseTo(5, bytes("holder"))),
+        on_queue(QueueOp::Enqueue(Enqueue { id: ID.into(), replace: true, successor: true, ..job })),
+        settle(Settlement::Skip { delay_ms: 0, limit_ms: 5, reason: bytes("why") }),
+        on_queue(QueueOp::RunSchedule(ID.into())),
+        on_queue(QueueOp::Schedule(exclusive)),
+    ]
+}
+
+/// The details of a job with an ordering key and a successor.
+fn details() -> Vec<u8> {
+    let key = [&[KEY.len() as u8, 0, 0, 0], KEY].concat();
+    [&[2][..], &key, &[0; 4 + 8 + 8 + 4 + 4], &[1; 1 + 8 + 8], &key].concat()
+}
+
 /// Clients can write anything to the keys that the engine interprets. If that made the store fail, it would fail on
 /// every member, and again after each restart.
 #[test]
@@ -182,12 +215,20 @@ fn fuzz_options_positions_and_schedules_in_a_store() {
         stored_schedule.concat(),
         every_second(),
         every_minute(),
+        six_fields(),
+        details(),
+        [&[2][..], &[0; 8], &PLACE.encode()].concat(),
+        [&[5, 0, 0, 0, 0, NAME.len() as u8, 0, 0, 0], NAME, b"\x05\0\0\0\x10\x80\x10\x80\0\0\0\0\0job"].concat(),
+        b"\x01{:retry-max-ms 5, :retry-jitter-percent 50, :concurrency 2, :paused false}".to_vec(),
     ];
+    samples.extend(version_3_writes().into_iter().map(encoded));
     samples.extend(version_2_writes().into_iter().step_by(2).map(encoded));
     let words = [" 18446744073709551615 ", " 18446744073709551616 ", " 0 ", " -1 ", " nil ", "é", "\""];
     let (queue, log, directory) = (Queue(NAME), Log(NAME), tempfile::tempdir().unwrap());
     let (job, entry) = (queue.job(State::Ready, &PLACE.encode()), [log.prefix(), PLACE.encode()].concat());
-    let keys = [queue.options(), queue.schedule(ID), job, log.options(), log.reader(ID), entry];
+    let mut keys = vec![queue.options(), queue.schedule(ID), job, log.options(), log.reader(ID), entry];
+    keys.extend([queue.details(ID), [&queue.successors(), ID, &[0]].concat()]);
+    keys.extend([vec![0], PLACE.encode()].map(|end| [queue.ordered(KEY), end].concat()));
     let (mut machine, _reader) = KvMachine::open(&directory.path().join("state")).unwrap();
     let mut index = 1;
     // The store's own caches and history grow, too.
@@ -196,8 +237,12 @@ fn fuzz_options_positions_and_schedules_in_a_store() {
         let overwrite = |key: Vec<u8>| Write::PutKeeping { key: key.into(), value: input.clone().into(), life: None };
         let tick = Upkeep::Tick { term: 1, elapsed_ms: 1_000 }.encode().to_vec();
         let mut bodies = vec![encoded(schedule(every_second())), encoded(schedule(input.clone()))];
-        bodies.extend(keys.clone().map(overwrite).map(encoded));
+        bodies.extend(keys.iter().cloned().map(overwrite).map(encoded));
         bodies.extend([tick.clone(), input]);
+        // Commands of version 3 switch on other rules for those of version 2.
+        if bodies.last().is_some_and(|input| input.len() % 3 > 0) {
+            bodies.extend(version_3_writes().into_iter().map(encoded));
+        }
         bodies.extend(version_2_writes().into_iter().map(encoded));
         bodies.extend([tick, encoded(on_queue(QueueOp::Delete)), encoded(on_log(LogOp::Delete))]);
         let commit = |body: Vec<u8>| {

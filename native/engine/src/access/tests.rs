@@ -7,7 +7,7 @@ use super::record::Record;
 use super::{Tokens, client_id, describe};
 use crate::base::error::{Code, Failure};
 use crate::kv::layout::{Queue, State};
-use crate::kv::op::Event;
+use crate::kv::op::{Due, Enqueue, Event, QueueOp, Schedule, Settlement, Txn, Write};
 use crate::partitions::hex;
 
 /// The SHA-256 of "abc", from FIPS 180-2.
@@ -137,6 +137,42 @@ fn a_producer_hears_that_a_job_has_left_but_sees_neither_it_nor_its_id() {
     assert_eq!(seen(Event::Put { revision: 7, key: job.clone().into(), create: 7, value: "secret".into() }), None);
     assert_eq!(seen(deletion(job)), Some(deletion(mail.jobs(State::Held))));
     assert_eq!(seen(deletion(other.job(State::Held, b""))), None);
+}
+
+#[test]
+fn the_queue_commands_of_version_3_need_their_roles() {
+    let (mail, other) = (Queue(b"\x20mail\0"), Queue(b"\x20other\0"));
+    let roles = ["produce", "consume", "administer"].map(|role| {
+        let record = format!("{{:hash \"{HASH}\", :{role}-hex [\"{}\"]}}", hex(&mail.prefix()));
+        configured(&[record]).unwrap().authenticate(Some("abc"), false).unwrap()
+    });
+    let allowed = |queue: Queue, op: &QueueOp| {
+        let txn =
+            Txn { writes: vec![Write::Queue { name: queue.0.to_vec().into(), op: op.clone() }], ..Txn::default() };
+        roles.each_ref().map(|rights| rights.check_command(&txn).is_ok())
+    };
+    let settle = |settlement| QueueOp::Settle { place: "p".into(), settlement };
+    let retry = |queue: Queue, options: String| QueueOp::RetryDead {
+        options: options.into(),
+        from: queue.dead_name().into(),
+        place: "p".into(),
+    };
+    let (consumer, administrator) = ([false, true, false], [false, false, true]);
+    for (op, expected) in [
+        (QueueOp::Enqueue(Enqueue { key: "k".into(), successor: true, ..Enqueue::default() }), [true, false, true]),
+        (settle(Settlement::Postpone(Due::Now)), consumer),
+        (settle(Settlement::Skip { delay_ms: 1, limit_ms: 1, reason: "why".into() }), consumer),
+        (settle(Settlement::LeaseTo(1, "holder".into())), consumer),
+        (QueueOp::Schedule(Schedule { exclusive: true, ..Schedule::default() }), administrator),
+        (QueueOp::RunSchedule("id".into()), administrator),
+        (QueueOp::RunSchedule(b"\xffx\0"[..].into()), [false; 3]),
+        (QueueOp::Refresh, administrator),
+        (retry(mail, String::new()), administrator),
+        (retry(other, String::new()), [false; 3]),
+        (retry(mail, format!("\u{1}{{:dead \"{}\"}}", hex(other.0))), [false; 3]),
+    ] {
+        assert_eq!([mail, other].map(|queue| allowed(queue, &op)), [expected, [false; 3]], "{op:?}");
+    }
 }
 
 #[test]

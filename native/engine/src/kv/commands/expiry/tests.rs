@@ -18,6 +18,8 @@ pub struct Store {
     pub revision: u64,
     /// The leader's wall clock.
     pub time_ms: u64,
+    /// The stamp of the next batch, from cluster version 3 on. Ticks advance it.
+    pub stamp_ms: Option<u64>,
     term: u64,
 }
 
@@ -25,13 +27,14 @@ impl Store {
     pub fn open(dir: &Path) -> Store {
         let (machine, reader) = open(dir);
         let revision = reader.revision();
-        Store { machine, reader, revision, time_ms: 0, term: 1 }
+        Store { machine, reader, revision, time_ms: 0, stamp_ms: None, term: 1 }
     }
 
     pub fn run(&mut self, node: u64, incarnation: u64, body: impl Into<bytes::Bytes>) -> Outcome {
         self.revision += 1;
         let id = CommandId { node, incarnation, sequence: self.revision };
-        let command = Committed { id, term: self.term, time_ms: self.time_ms, ..committed(self.revision, body) };
+        let Store { term, time_ms, stamp_ms, .. } = *self;
+        let command = Committed { id, term, time_ms, stamp_ms, ..committed(self.revision, body) };
         apply_noting(&mut self.machine, &[command], &[]).remove(0)
     }
 
@@ -46,6 +49,7 @@ impl Store {
     /// One tick of the current leader.
     pub fn tick(&mut self, elapsed_ms: u64) {
         let tick = Upkeep::Tick { term: self.term, elapsed_ms };
+        self.stamp_ms = self.stamp_ms.map(|ms| ms + elapsed_ms);
         assert_eq!(self.run(9, 1, tick.encode()), Ok(bytes::Bytes::new()));
     }
 

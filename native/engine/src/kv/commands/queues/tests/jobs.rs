@@ -3,16 +3,8 @@ use crate::base::error::Code;
 use crate::base::limits::{DECLARED_MAX, DELETE_RANGE_MAX, ENTRY_BYTES_MAX};
 use crate::base::machine::StateMachine;
 use crate::kv::layout::integer;
-use crate::kv::op::{Append, Due, GetAnswer, JobRef, Read};
+use crate::kv::op::{Append, GetAnswer, Read};
 use crate::kv::renumber_snapshot;
-
-fn retry(delay_ms: Option<u64>) -> Settlement {
-    Settlement::Retry { delay_ms, reason: "because".into() }
-}
-
-fn named(name: &str) -> JobRef {
-    JobRef { id: job(name).id, ..JobRef::default() }
-}
 
 #[test]
 fn a_transaction_sees_its_own_jobs_and_a_full_queue_writes_nothing() {

@@ -4,7 +4,6 @@ use super::*;
 use crate::base::command::CommandId;
 use crate::base::machine::Committed;
 use crate::base::storage::Storage;
-use crate::kv::op::{Due, JobRef};
 use crate::kv::tests::support::{Rng, STORAGE, apply_noting, committed};
 
 fn random_write(rng: &mut Rng, store: &Store) -> Write {
@@ -15,15 +14,19 @@ fn random_write(rng: &mut Rng, store: &Store) -> Write {
     let (n, id) = (rng.below(6) as u64, job(&rng.below(9).to_string()).id);
     let due = [Due::Now, Due::Now, Due::After(n), Due::At(store.revision * 100 + 900)][rng.below(4)];
     let settle = |settlement| QueueOp::Settle { place: place.clone(), settlement };
-    let op = match rng.below(24) {
-        0 => return edn(MAIL.options(), &format!("{{:attempts {n} :limit-count 6}}")),
+    let op = match rng.below(34) {
+        0 => {
+            let more =
+                ["", ":paused true", ":concurrency 2", ":retry-max-ms 900 :retry-jitter-percent 50"][rng.below(4)];
+            return edn(MAIL.options(), &format!("{{:attempts {n} :limit-count 9 {more}}}"));
+        }
         1 => return edn(EVENTS.options(), &format!("{{:keep-ms {n} :keep-count 9 :limit-heft 80}}")),
         2 => return edn(EVENTS.reader(&id), &format!("{{:at [999 0] :seen {{:count {n}}}}}")),
         3 => return Write::PutKeeping { key, value: vec![n as u8; rng.below(60)].into(), life: None },
         4 => return Write::Delete { key },
         5 => return logs::refresh(),
         6..=8 => return logs::append(),
-        9 => QueueOp::Schedule(schedules::every(n * 1000)),
+        9 => QueueOp::Schedule(Schedule { exclusive: rng.one_in(2), ..schedules::every(n * 1000) }),
         10 => QueueOp::Cancel(JobRef { id, place }),
         11 => QueueOp::Reschedule(JobRef { id, place }, due),
         12 => QueueOp::ReleaseExcept(vec![place]),
@@ -31,7 +34,17 @@ fn random_write(rng: &mut Rng, store: &Store) -> Write {
         14 => settle(Settlement::Lease(n)),
         15 => settle(Settlement::Retry { delay_ms: n.checked_sub(1), reason: id }),
         16..=19 => QueueOp::Claim(n as u32),
-        _ => QueueOp::Enqueue(Enqueue { id, due, replace: n == 0, ..job("job") }),
+        20 => settle(Settlement::Postpone(due)),
+        21 => settle(Settlement::Skip { delay_ms: n, limit_ms: n * 500, reason: id }),
+        22 => settle(Settlement::LeaseTo(n, id)),
+        23 => settle(Settlement::Dead(id)),
+        24 => QueueOp::RunSchedule(schedules::every(0).id),
+        25 => store.retries().pop().unwrap_or(QueueOp::Schedule(schedules::every_second())),
+        26 => [QueueOp::Refresh, QueueOp::Refresh, QueueOp::Purge, QueueOp::Delete][rng.below(4)].clone(),
+        _ => {
+            let (id, key) = (if n == 5 { Bytes::new() } else { id }, ["", "\x20k\0", "\x20l\0"][rng.below(3)].into());
+            QueueOp::Enqueue(Enqueue { id, due, key, replace: n < 3, successor: n < 2, ..job("job") })
+        }
     };
     on_queue(MAIL, op)
 }
@@ -61,7 +74,8 @@ fn replicas_agree_whatever_their_batches_caches_and_storage_engines() {
                 single.revision += 1;
                 let (index, body) = (single.revision, random_command(&mut rng, &single));
                 let id = CommandId { node: rng.below(2) as u64, incarnation: 1, sequence: index };
-                let command = Committed { id, term: 1, time_ms: index * 100, ..committed(index, body) };
+                let (time_ms, stamp_ms) = (index * 100, (seed % 2 == 1).then_some(index * 100));
+                let command = Committed { id, term: 1, time_ms, stamp_ms, seed: index, ..committed(index, body) };
                 outcomes.extend(apply_noting(&mut single.machine, std::slice::from_ref(&command), &[]));
                 commands.push(command);
             }

@@ -1,12 +1,25 @@
 use super::*;
-use crate::kv::op::Schedule;
+use crate::base::error::Code;
 
 pub fn every(ms: u64) -> Schedule {
     let recurrence = [&[1][..], &ms.to_le_bytes(), &[0; 8]].concat().into();
     Schedule { id: "\x20report\0".into(), recurrence, value: "job".into(), ..Schedule::default() }
 }
 
+/// The six fields `* * * * * *`, in UTC.
+pub fn every_second() -> Schedule {
+    let fields = [&[Schedule::SIX_FIELDS][..], &[0xff; 19], &[0; 11], &[0xff; 8], &[0; 17]];
+    Schedule { recurrence: fields.concat().into(), ..every(0) }
+}
+
 impl Store {
+    /// The number of jobs in all states after a tick that is `ms` later.
+    fn jobs_after(&mut self, ms: u64) -> usize {
+        self.time_ms += ms;
+        self.tick(0);
+        self.payloads(&MAIL.prefix()).len()
+    }
+
     /// Registers the schedule again, as a starting application does, and ticks.
     fn jobs_at(&mut self, time_ms: u64) -> usize {
         self.time_ms = time_ms;
@@ -72,4 +85,48 @@ fn schedules_take_turns_in_a_full_queue() {
         store.drain();
     }
     assert_eq!(served, "abcabc");
+}
+
+#[test]
+fn an_exclusive_schedule_skips_its_ticks_while_a_job_is_unfinished() {
+    let (_dir, mut store) = stamped();
+    store.ask(QueueOp::Schedule(Schedule { exclusive: true, ..every_second() }));
+    // Neither has an id of this schedule.
+    let similar = Schedule { id: b"\x20report\0\xffx\0"[..].into(), value: "other".into(), ..every(3_600_000) };
+    store.ask(QueueOp::Schedule(similar.clone()));
+    store.ask(QueueOp::RunSchedule(similar.id));
+    store.offer(job("report"));
+    assert_eq!(store.claim(9).len(), 2);
+    assert_eq!([(); 2].map(|()| store.jobs_after(1_000)), [3, 3]);
+    let held = store.next("job");
+    assert_eq!(store.jobs_after(1_000), 3);
+    store.write(held.settle(retry(Some(0))));
+    assert_eq!((store.jobs_after(1_000), store.ask(QueueOp::RunSchedule(every(0).id))), (3, -1));
+    store.settle_next("job", Settlement::Dead("why".into()));
+    assert_eq!([999, 1].map(|ms| store.jobs_after(ms)), [2, 3], "skipped ticks are not made up for");
+}
+
+#[test]
+fn running_a_schedule_now_leaves_its_ticks_as_they_are() {
+    let (_dir, mut store) = stamped();
+    let run = || QueueOp::RunSchedule(every(0).id);
+    assert_eq!(store.ask(run()), 0);
+    store.assert_empty();
+    let tick = store.ask(QueueOp::Schedule(every(1_000)));
+    store.time_ms = tick as u64;
+    assert_eq!([run(), run()].map(|op| store.ask(op)), [tick + 1, tick + 2]);
+    assert_eq!([0, 999, 1].map(|ms| store.jobs_after(ms)), [3, 3, 4]);
+    store.set_options("{:limit-count 4}");
+    assert!(!store.writes([on_queue(MAIL, run())]).succeeded());
+    assert_eq!(store.work().len(), 4);
+    store.assert_drained();
+}
+
+#[test]
+fn one_transaction_cannot_multiply_a_schedule_without_bound() {
+    let (_dir, mut store) = stamped();
+    store.ask(QueueOp::Schedule(Schedule { value: vec![0; 4 << 20].into(), ..every(1_000) }));
+    let txn = Txn { writes: vec![on_queue(MAIL, QueueOp::RunSchedule(every(0).id)); 20], ..Txn::default() };
+    assert_eq!(store.run(1, 1, txn.encode().unwrap()).unwrap_err().code, Code::Invalid);
+    store.assert_drained();
 }
