@@ -123,6 +123,17 @@ pub const ALL: &[Mutant] = &[
     Mutant { number: 102, name: "a congested link to the leader is not reported", focus: Focus::Liveness },
     Mutant { number: 103, name: "full disks take writes", focus: Focus::Space },
     Mutant { number: 104, name: "one small disk stops all writes", focus: Focus::Space },
+    Mutant { number: 105, name: "two jobs with one key are ready", focus: Focus::Queues },
+    Mutant { number: 106, name: "a key stays blocked", focus: Focus::Queues },
+    Mutant { number: 107, name: "a busy key stays in front", focus: Focus::Queues },
+    Mutant { number: 108, name: "a successor is dropped", focus: Focus::Queues },
+    Mutant { number: 109, name: "a paused queue delivers jobs", focus: Focus::Queues },
+    Mutant { number: 110, name: "a concurrency limit ignores held jobs", focus: Focus::Queues },
+    Mutant { number: 111, name: "consumers are not woken", focus: Focus::Queues },
+    Mutant { number: 112, name: "postponing uses an attempt", focus: Focus::Queues },
+    Mutant { number: 113, name: "a job is skipped forever", focus: Focus::Queues },
+    Mutant { number: 114, name: "a backoff ignores its cap", focus: Focus::Queues },
+    Mutant { number: 115, name: "the jobs of an exclusive schedule overlap", focus: Focus::Queues },
 ];
 
 /// How a defect was found.

@@ -66,7 +66,8 @@ fn command(id: u64, transfer: &Transfer, terms: Terms) -> Txn {
     let mut writes: Vec<_> = adds.chain([get(&transfer.legs[0])]).chain(receipts).chain(terms.writes).collect();
     if transfer.enqueues {
         let (options, value) = ("\u{1}{:attempts 100, :retry-ms 0}".into(), text(format_args!("job/{id}")));
-        let job = Enqueue { options, value, ..Enqueue::default() };
+        let key = if id.is_multiple_of(3) { "\x20ordered\0".into() } else { Bytes::new() };
+        let job = Enqueue { options, value, key, ..Enqueue::default() };
         writes.push(on_queue(QueueOp::Enqueue(job)));
     }
     writes.extend(transfer.drafts(id).map(|key| Write::Add { key, number: 1 }));

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_engine::kv::layout::{Queue, State};
+use quorate_engine::kv::op::Event;
 
 use crate::invariants::Stored;
 use crate::invariants::clock::Tick;
@@ -39,7 +41,16 @@ pub struct Observation<'a> {
     pub cases: Vec<&'static str>,
 }
 
-impl Observation<'_> {
+impl<'a> Observation<'a> {
+    /// The state, place and value of each job of `queue` that the command wrote, in order, except held ones.
+    pub fn jobs_written(&self, queue: Queue) -> impl Iterator<Item = (State, &'a [u8], &'a Bytes)> + use<'a> {
+        let prefixes = [State::Ready, State::Later, State::Blocked].map(|state| (state, queue.jobs(state)));
+        self.stored.changes.iter().filter_map(move |change| {
+            let Event::Put { key, value, .. } = change else { return None };
+            prefixes.iter().find_map(|(state, prefix)| Some((*state, key.strip_prefix(&prefix[..])?, value)))
+        })
+    }
+
     /// The entries under `prefix`, by the rest of their keys, except those of a longer name.
     pub fn below(&self, prefix: Vec<u8>) -> impl Iterator<Item = (&[u8], &Bytes)> {
         let (start, end) = (prefix.len(), [&prefix[..], &[0xff]].concat());

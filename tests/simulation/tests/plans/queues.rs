@@ -8,7 +8,10 @@ use quorate_simulation::runner;
 const CASES: &str = "done, duplicate, replaced, cancelled, rescheduled, queue full, queue deleted, holder lost, \
     lease expired, isolated, dead-lettered by a claim, dead-lettered by its holder, due after a delay, \
     due by the wall clock, tick enqueued, tick postponed, ticks collapsed, clock corrected, log full, log deleted, \
-    appended without options, trimmed after its readers, trimmed by count, trimmed by size, trimmed by age";
+    appended without options, trimmed after its readers, trimmed by count, trimmed by size, trimmed by age, \
+    blocked, unblocked, unblocked with a delay, successor started, successor kept its turn, paused, \
+    at the concurrency limit, postponed, skipped, skipped for too long, backoff capped, backoff with jitter, \
+    letter retried, letter retried with its key, tick skipped, schedule run, schedule not run";
 
 #[test]
 fn seeds_with_queues_hold_and_reach_every_case() {
