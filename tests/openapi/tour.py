@@ -90,6 +90,25 @@ def queues() -> None:
         call(operation_id)
 
 
+def job_control() -> None:
+    name = "control"
+    options = {"concurrency": 2, "retry_max_ms": 60000, "retry_jitter": 0.5}
+    call("setQueueOptions", options, name=name)
+    for job in ["first", "second"]:
+        call("enqueueJob", b"job", name=name, id=job, key="ada")
+    taken = call("takeJob", name="empty", weights="3,1", worker="tour", **{"or": [name]})
+    assert taken.headers["Job-Queue"] == name
+    call("enqueueJob", b"next", name=name, id="first", key="ada", successor=True)
+    assert [job["state"] for job in call("listJobs", name=name, key="ada").json()["jobs"]] == ["held", "blocked"]
+    call("pauseQueue", name=name)
+    assert call("getQueueSummary", name=name).json()["paused"]
+    assert options.items() <= call("getQueueOptions", name=name).json().items()
+    call("resumeQueue", name=name)
+    call("putSchedule", b"tick", name=name, cron="0 0 3 1 1 *", skip_if_unfinished=True)
+    call("runSchedule", name=name)
+    call("listSchedules", name=name)
+
+
 def json_jobs() -> None:
     call("enqueueJob", {"unit_price": {"$decimal": "9.90"}}, name="json", format="json")
     assert call("takeJob", name="json", format="json", worker="tour").json() == {"unit_price": 9.9}
@@ -122,6 +141,6 @@ def cluster() -> None:
     call("revokeToken", force=True)
 
 
-for part in [keys, locks, queues, json_jobs, logs, cluster]:
+for part in [keys, locks, queues, job_control, json_jobs, logs, cluster]:
     part()
 assert not unvisited, f"Add these operations to the tour: {unvisited}"

@@ -18,7 +18,8 @@
               "createToken" "revokeToken" "removeMember" "replaceMember" "transferLeadership"
               "movePartition" "unpinPartition" "recoverPartition" "splitPartition" "cancelSplit"
               "startCompaction" "downloadBackup" "recordBackup"
-              "deleteQueue" "purgeJobs" "setQueueOptions" "putSchedule" "deleteSchedule"
+              "deleteQueue" "purgeJobs" "setQueueOptions" "pauseQueue" "resumeQueue"
+              "putSchedule" "deleteSchedule" "runSchedule"
               "retryDeadLetters" "purgeDeadLetters" "retryFailedLetters" "purgeFailedLetters"
               "deleteLog" "setLogOptions" "deleteReader"}
    ;; These two are bulk operations in some forms.
@@ -63,7 +64,7 @@
 
 (def ^:private shown-parameters
   #{"prefix" "at" "keys" "edn" "all" "limit" "force" "to" "by" "replicas" "survivor" "backup" "empty" "revision"
-    "fencing_token" "ref" "upto" "every" "cron"})
+    "fencing_token" "ref" "upto" "every" "cron" "skip_if_unfinished"})
 
 (defn- parameters
   "The [[shown-parameters]] in `query`, as far as they can be decoded."

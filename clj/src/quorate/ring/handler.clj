@@ -45,9 +45,10 @@
   (try (router/match router request)
        (catch Exception thrown (assoc request :route nil, ::malformed thrown))))
 
-(defn- call-handler [context {{:keys [handler open query query-names]} :route, :keys [query-string] :as request}]
+(defn- call-handler
+  [context {{:keys [handler open query query-names query-lists]} :route, :keys [query-string] :as request}]
   (let [request (case query
-                  :listed (assoc request :params (request/parameters query-string query-names))
+                  :listed (assoc request :params (request/parameters query-string query-names nil query-lists))
                   :none   (do (request/no-query query-string) request)
                   :own    request)]
     (if open

@@ -15,10 +15,15 @@
 (def ^:private names-max "How many queues, and how many logs, get series." 200)
 (def ^:private budget-ms "How long a scrape may spend on them." 2000)
 
-(def ^:private gauges
+(def ^:private series
+  "A name that ends in _total is a counter's."
   {:queues [["quorate_queue_jobs" "Jobs in the queue, in any state." :count]
             ["quorate_queue_ready_jobs" "Jobs that wait for a worker." :ready]
             ["quorate_queue_held_jobs" "Jobs that workers hold." :held]
+            ["quorate_queue_blocked_jobs" "Jobs that wait for an earlier job with their ordering key." :blocked]
+            ["quorate_queue_paused" "1 if the queue is paused." #(if (:paused? %) 1 0)]
+            ["quorate_queue_completed_total" "Jobs acknowledged in the whole cluster." :completed]
+            ["quorate_queue_failed_total" "Attempts retried or dead-lettered in the whole cluster." :failed]
             ["quorate_queue_oldest_job_age_seconds" "How long the next ready job has waited."
              #(/ (double (:oldest-age-ms % 0)) 1e3)]
             ["quorate_queue_dead_letters" "Jobs in the queue's dead-letter queue." :dead]]
@@ -53,9 +58,10 @@
           (inspection/names kv kind {:consistency :local, :timeout-ms budget-ms})))
 
 (defn- families [kind found]
-  (str/join (for [[metric help value] (when (seq found) (gauges kind))]
-              (metrics/family metric help "gauge" (for [[labels summary] found]
-                                                    ["" labels (or (value summary) 0)])))))
+  (str/join (for [[metric help value] (when (seq found) (series kind))]
+              (metrics/family metric help (if (str/ends-with? metric "_total") "counter" "gauge")
+                              (for [[labels summary] found]
+                                ["" labels (or (value summary) 0)])))))
 
 (defn- sample
   "A future of `{:kind :text :complete?}`. It never fails: the other metrics matter most when the store is unreadable."
@@ -82,5 +88,5 @@
   [{{:keys [kv]} :store, :keys [grant command-timeout-ms operations-only?]}]
   (if (and kv (not operations-only?))
     (let [ms (min (long budget-ms) (quot (long command-timeout-ms) 2))]
-      (then (all (mapv #(sample kv grant % ms) (keys gauges))) text))
+      (then (all (mapv #(sample kv grant % ms) (keys series))) text))
     (done nil)))

@@ -150,18 +150,23 @@
 
 (defn parameters
   "The parameters in `query`, as a map from names to decoded texts; a plus is a space, as forms and most clients write
-  it. Rejects those that are not in `known`, and repeated ones. `hint` ends the message for an unknown one."
-  [query known & [hint]]
+  it. Rejects those that are not in `known`, and repeated ones, except that each of the `lists` has a vector of texts.
+  `hint` ends the message for an unknown one."
+  [query known & [hint lists]]
   (reduce (fn [found pair]
-            (let [[parameter value] (str/split pair #"=" 2)]
+            (let [[parameter value] (str/split pair #"=" 2)
+                  decoded           #(path-key (str/replace (str "/" value) "+" " "))]
               (cond (not-any? #{parameter} known)
                     (refuse 400 "Unknown parameter \"" parameter "\"; this request takes "
                             (if (seq known) (str/join ", " known) "none") hint ".")
 
+                    (contains? lists parameter)
+                    (update found parameter (fnil conj []) (decoded))
+
                     (contains? found parameter)
                     (refuse 400 "The parameter " parameter " may be given only once.")
 
-                    :else (assoc found parameter (path-key (str/replace (str "/" value) "+" " "))))))
+                    :else (assoc found parameter (decoded)))))
           {}
           (remove str/blank? (str/split (or query "") #"&"))))
 

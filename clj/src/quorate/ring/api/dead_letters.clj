@@ -32,10 +32,9 @@
   "Any value can be put on a dead-letter queue, so `letter` may not be a dead letter."
   [dead letter]
   (if (and (map? letter) (contains? letter :job))
-    (let [{:keys [job reason attempts id queue undecodable]} letter
-          text #(if (or (nil? %) (string? %)) % (spi/write-edn dead %))]
-      {:queue  (text queue)
-       :reason (text reason)
+    (let [{:keys [job reason attempts id queue undecodable]} letter]
+      {:queue  (jobs/as-text dead queue)
+       :reason (jobs/as-text dead reason)
        :job    (merge (jobs/shown-id dead id)
                       {:attempts attempts}
                       (if undecodable {:undecodable undecodable} (payloads/as-json dead job)))})
@@ -49,7 +48,7 @@
 (defn take!
   "Takes a dead letter."
   [context request]
-  (leases/take-as! #(response/json 200 (letter-json %1 %2)) context request))
+  (leases/take-as! #(response/json 200 (letter-json %1 %2)) [{:queue (:handle context)}] nil context request))
 
 (defn retry!
   "Uses the dead-letter queue that was authorized, even if the queue has been given another since."

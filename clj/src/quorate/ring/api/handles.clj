@@ -42,10 +42,13 @@
 
 ;; --- options
 
+(defn- checked [field x expected valid?]
+  (if (or (nil? x) (valid? x))
+    x
+    (request/refuse 400 field " must be " expected ", or null for the default, not " (json/shown x) ".")))
+
 (defn- amount [field n]
-  (if (or (nil? n) (pos-int? n))
-    n
-    (request/refuse 400 field " must be a positive integer, or null for the default, not " (json/shown n) ".")))
+  (checked field n "a positive integer" pos-int?))
 
 (defn- amounts [field measures given]
   (when (some? given)
@@ -63,11 +66,15 @@
 
 (defn- option [grant [field value]]
   (case field
-    "attempts" [:attempts (amount field value)]
-    "retry_ms" [:retry-ms (amount field value)]
-    "dead"     [:dead (dead-queue grant value)]
-    "limit"    [:limit (amounts field #{"count" "bytes" "heft"} value)]
-    "keep"     [:keep (amounts field #{"ms" "count" "bytes"} value)]))
+    "attempts"     [:attempts (amount field value)]
+    "retry_ms"     [:retry-ms (amount field value)]
+    "retry_max_ms" [:retry-max-ms (amount field value)]
+    "retry_jitter" [:retry-jitter (checked field value "a number from 0 to 1" #(and (number? %) (<= 0 (double %) 1)))]
+    "concurrency"  [:concurrency (checked field value "an integer from 1 to 1000" #(and (int? %) (<= 1 (long %) 1000)))]
+    "paused"       [:paused? (checked field value "true or false" boolean?)]
+    "dead"         [:dead (dead-queue grant value)]
+    "limit"        [:limit (amounts field #{"count" "bytes" "heft"} value)]
+    "keep"         [:keep (amounts field #{"ms" "count" "bytes"} value)]))
 
 (defn- shown-options [handle]
   (let [{:keys [dead] :as options} (queues/options handle)]

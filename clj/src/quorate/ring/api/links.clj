@@ -15,14 +15,15 @@
       (some-> (re-matches #"(?:/(?!\.\.?(?:/|$))[\w.~%:@+=\x{a1}-\x{10ffff}-]+)+" prefix) escape-url))))
 
 (defn locate
-  "`answer` with links to `reference`, which is relative to the request's URL. `Location` has to remain an absolute
-  path, because clients of 0.3.0 append it to the server's address."
-  [answer {:keys [^String uri prefix headers]} reference]
+  "`answer` with links to `reference`, which is relative to the request's URL and may start with one `../`.
+  `Location` has to remain an absolute path, because clients of 0.3.0 append it to the server's address."
+  [answer {:keys [uri prefix headers]} reference]
   (let [outer  (forwarded-prefix headers)
         prefix (some-> prefix escape-url)
         ;; Some proxies announce a prefix without stripping it.
         mount  (if (= outer prefix) prefix (str outer prefix))
-        parent (subs uri 0 (inc (.lastIndexOf uri "/")))]
+        up?    (str/starts-with? reference "../")
+        parent (str/replace-first uri (if up? #"(?<=/)[^/]*/[^/]*$" #"(?<=/)[^/]*$") "")]
     (-> answer
-        (response/header "Location" (str mount (escape-url (str parent reference))))
-        (response/header "Content-Location" (str "./" (escape-url reference))))))
+        (response/header "Location" (str mount (escape-url (str parent (cond-> reference up? (subs 3))))))
+        (response/header "Content-Location" (str (when-not up? "./") (escape-url reference))))))

@@ -27,7 +27,18 @@
 (defn configure!
   "Changes the stored options."
   [context request]
-  (handles/configure! context request #{"attempts" "retry_ms" "limit" "dead" "dead_edn"}))
+  (handles/configure! context request #{"attempts" "retry_ms" "retry_max_ms" "retry_jitter" "concurrency" "paused"
+                                        "limit" "dead" "dead_edn"}))
+
+(defn pause!
+  "Stops the delivery of jobs."
+  [{:keys [handle]} _]
+  (then (queues/pause! handle) (constantly handles/no-content)))
+
+(defn resume!
+  "Ends a pause, if there is one."
+  [{:keys [handle]} _]
+  (then (queues/resume! handle) (constantly handles/no-content)))
 
 (defn delete!
   "Deletes the queue."

@@ -1,6 +1,6 @@
 (ns quorate.ring.api.schedules
   "Recurring jobs, below `/_queues/NAME/schedules`."
-  (:require [quorate.impl.futures :refer [then]]
+  (:require [quorate.impl.futures :refer [otherwise then]]
             [quorate.queues :as queues]
             [quorate.ring.api.handles :as handles]
             [quorate.ring.api.jobs :as jobs]
@@ -24,11 +24,12 @@
 
         :else (request/refuse 400 "Specify either every, with an optional start, or cron, with an optional zone.")))
 
-(defn- shown [queue {:keys [id value undecodable next every-ms start-at cron zone]}]
+(defn- shown [queue {:keys [id value undecodable next every-ms start-at cron zone skip-if-unfinished?]}]
   (merge (jobs/shown-id queue id)
          {:next (some-> next str)}
          (if cron {:cron cron, :zone (str zone)} {:every-ms every-ms})
          (when start-at {:start (str start-at)})
+         (when skip-if-unfinished? {:skip-if-unfinished true})
          (if undecodable {:undecodable undecodable} (payloads/as-json queue value))))
 
 (defn listing
@@ -46,10 +47,24 @@
 (defn schedule!
   "Creates or replaces a recurring job."
   [{queue :handle} {:keys [params octets] :as request}]
-  (then (queues/schedule! queue (schedule-id request) (payloads/sent request octets) (recurrence params))
+  (then (queues/schedule! queue (schedule-id request) (payloads/sent request octets)
+                          (assoc (recurrence params) :skip-if-unfinished?
+                                 (request/flag "skip_if_unfinished" (params "skip_if_unfinished"))))
         #(response/json 200 {:next (str %)})))
+
+(def ^:private no-such-schedule "There is no such schedule.")
+
+(defn run-now!
+  "Enqueues a recurring job without changing its next tick."
+  [{queue :handle} request]
+  (-> (queues/run-schedule! queue (schedule-id request))
+      (then #(if %
+               (response/json 201 (jobs/shown-id queue %))
+               (response/sentence 409 (str "The schedule has skip_if_unfinished, and its previous job is still in the "
+                                           "queue; wait for that job, or cancel it."))))
+      (otherwise #(if (contains? (ex-data %) :schedule) (response/sentence 404 no-such-schedule) (throw %)))))
 
 (defn unschedule!
   "Deletes a recurring job."
   [{queue :handle} request]
-  (handles/found (queues/unschedule! queue (schedule-id request)) "There is no such schedule."))
+  (handles/found (queues/unschedule! queue (schedule-id request)) no-such-schedule))

@@ -1,6 +1,6 @@
 (ns quorate.ring.openapi.parameters
   "Parameters and headers. A keyword's namespace distinguishes parameters of the same name."
-  (:require [quorate.ring.openapi.types :refer [base64-of choice flag integer matching natural positive string
+  (:require [quorate.ring.openapi.types :refer [array base64-of choice flag integer matching natural positive string
                                                 timestamp]]
             [quorate.ring.times :as times]))
 
@@ -65,16 +65,23 @@
    :id               [string "A job id that the client chose. Excludes ref."]
    :ref              [nonempty "A generated job id, or the ref field of a listing."]
    :replace          [flag "Replace the waiting job with this id."]
+   :successor        [flag "Like replace, but if the job with this id is held, enqueue this one when it has finished."]
+   :job/key          [string "The ordering key: jobs with the same key run one at a time, in order."]
+   :key_edn          [nonempty "An ordering key that is not a string, as EDN. Excludes key."]
+   :or               [(assoc (array nonempty) :maxItems 31) "Further queues to take from, by falling priority."]
+   :weights          [(matching "[1-9][0-9]{0,6}(,[1-9][0-9]{0,6})*")
+                      "Each queue's share, up to 1000000, instead of strict priority."]
    :delay            [(integer 0 31536000) "Seconds until the job is due. Excludes at."]
    :at               [timestamp "When the job is due; after 1970."]
-   :state            [(choice "ready" "delayed" "held") "Selects the jobs in one state."]
+   :state            [(choice "ready" "delayed" "held" "blocked") "Selects the jobs in one state."]
    :for              [(assoc (integer 1 86400) :default 60) "The visibility timeout in seconds."]
    :worker           [(assoc nonempty :maxLength 128) "The worker's name, which listings show as the job's holder."]
    :format           [(choice "json") "Convert between JSON and the values of JVM programs."]
    :every            [(integer 1 315360000) "Seconds between ticks. Either this or cron is required."]
    :start            [timestamp "The first tick of every."]
-   :cron             [nonempty "A five-field cron expression."]
+   :cron             [nonempty "A cron expression of five fields, or six with seconds first, or a macro."]
    :zone             [nonempty "The time zone of cron; UTC by default."]
+   :skip_if_unfinished [flag "Skip a tick while the schedule's previous job is still in the queue."]
    :edn              [flag "The last path segment is the edn or ref field of a listing."]
    :schedules/cursor [nonempty "The next field of the previous page."]
    :log/after        [(matching (str "(last|" position "|\\s*)")) "An entry's id, or last for only new entries."]
@@ -114,9 +121,10 @@
                 "Content-Disposition" [string "A file name."]
                 "Backup-Id"           [string "The id with which to confirm this backup."]
                 "Fencing-Token"       [natural "Grows with each holder of the lock."]
-                "Job-Status"          [(choice "added" "duplicate" "replaced") "What became of the job."]
+                "Job-Status"          [(choice "added" "duplicate" "replaced" "successor") "What became of the job."]
                 "Job-Id"              [string "The job's id, percent-encoded, if it is a string." :optional]
                 "Job-Ref"             [string "Otherwise its ref, percent-encoded." :optional]
+                "Job-Queue"           [string "The name of the job's queue, percent-encoded."]
                 "Job-Ticket"          [string "The job parameter for settling it."]
                 "Attempt"             [positive "The number of this attempt."]
                 "Retry-After"         [natural "Seconds to wait."]

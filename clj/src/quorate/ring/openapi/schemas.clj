@@ -97,12 +97,21 @@
 
 (defn- queues []
   (let [id     {:id string, :ref (doc string "Replaces id if that was generated, or is not a string.")}
-        state  {:state (choice "ready" "delayed" "held"), :attempts natural}
+        state  {:state (choice "ready" "delayed" "held" "blocked"), :attempts natural}
         due    {:at timestamp, :due_in_ms natural}
+        extras {:key        (doc string "The ordering key; for a dead letter, that of its job.")
+                :key_edn    (doc string "Replaces key if that is not a string.")
+                :error      (doc string "Why the last attempt failed."), :failed_at timestamp
+                :crashed    (doc flag "The last attempt ended in a crash, whose time is unknown.")
+                :holder     string, :held_since timestamp
+                :successor  (doc flag "A successor waits for this job.")}
+        flow   {:concurrency (doc (integer 1 1000) "The most jobs that are held at once."), :paused flag}
         letter {:queue (nullable string), :reason (nullable string), :job (named :FailedJob)}
         limit  {:limit (named :QueueLimit)}]
     {:QueueLimit   (amounts :count :bytes)
-     :QueueOptions (doc (closed {} (update-vals (assoc limit :attempts positive, :retry_ms positive
+     :QueueOptions (doc (closed {} (update-vals (assoc (merge limit flow)
+                                                       :attempts positive, :retry_ms positive, :retry_max_ms positive
+                                                       :retry_jitter {:type "number", :minimum 0, :maximum 1}
                                                        :dead (assoc string :minLength 1))
                                                 nullable)
                                 {:dead_edn (doc {} "Replaces dead if that is not a string. PATCH ignores it.")})
@@ -112,21 +121,24 @@
                            limit)
      :Process      (object {:server string, :threads natural})
      :QueueSummary (object (merge writable {:name string, :processes (arrays-of :Process)}
-                                  (zipmap [:count :ready :delayed :held :dead :workers] (repeat natural)))
+                                  (zipmap [:count :ready :delayed :held :blocked :successors :dead :completed :failed
+                                           :workers]
+                                          (repeat natural)))
                            {:bytes natural, :oldest_age_ms (doc natural "How long the next ready job has been due.")}
-                           limit capped)
+                           limit flow capped)
      :QueuePage    (listing :queues :QueueSummary)
-     :Job          (object state id due payload)
+     :Job          (object state id due extras payload)
      :JobPage      (object {:jobs (arrays-of :Job)} paged)
      :FailedJob    (object {:attempts (nullable natural)} id payload)
-     :Letter       (object {} state id due letter payload)
+     :Letter       (object {} state id due extras letter payload)
      :LetterPage   (object {:jobs (arrays-of :Letter)} paged)
      :Purged       (object {:purged natural})
      :Renewed      (object {:for positive})
      :Retried      (object {:retried natural})
+     :Enqueued     (object {:ref (doc string "The job's ref.")})
      :Scheduled    (object {:next (doc timestamp "The first tick.")})
      :Schedule     (object {:next (nullable timestamp)} id payload
-                           {:cron string, :zone string, :every_ms natural, :start timestamp})
+                           {:cron string, :zone string, :every_ms natural, :start timestamp, :skip_if_unfinished flag})
      :SchedulePage (object {:schedules (arrays-of :Schedule)} paged)}))
 
 (defn- logs []

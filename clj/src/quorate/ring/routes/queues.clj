@@ -30,13 +30,14 @@
    :check   (partial names/enter kind), :open open})
 
 (defn- worker-routes
-  "`taking` has what is particular to `take!`: its `:content`, and further `:takes` and `:errors`."
-  [id what take! {:keys [content takes errors]}]
+  "`taking` has what is particular to `take!`: its `:content`, and further `:takes`, `:headers` and `:errors`."
+  [id what take! {:keys [content takes headers errors]}]
   (with {:errors [410]}
         [:post "/take" :consume take! (str "take" id) (str "Take a " what)
          {:takes   (into [:wait :for :worker :X-Forwarded-Prefix] takes)
           :errors  (cons 410 errors)
-          :returns {200 ["Taken" content "Job-Id" "Job-Ref" "Job-Ticket" "Attempt" "Location" "Content-Location"]
+          :returns {200 (into ["Taken" content "Job-Id" "Job-Ref" "Job-Ticket" "Attempt" "Location" "Content-Location"]
+                              headers)
                     204 ["There is none"]}}]
         (below "/jobs/{job}"
                [:put "" :consume leases/renew! (str "renew" id) (str "Renew the lease of a " what)
@@ -72,23 +73,29 @@
 (defn- one-queue-routes []
   [[:get "" :read queues/counts "getQueue" "Count jobs exactly" {:query :own, :returns (ok :QueueCounts)}]
    [:post "" :produce jobs/put! "enqueueJob" "Enqueue a job"
-    {:takes [:delay :at :id :replace :format], :body :job, :returns {201 ["The job's id" :text "Job-Status"]}}]
+    {:takes   [:delay :at :id :replace :successor :job/key :key_edn :format], :body :job
+     :returns {201 ["The job's id" :text "Job-Status"]}}]
    [:delete "" :administer queues/delete! "deleteQueue" "Delete a queue"]
    [:get "/stats" :read queues/stats "getQueueSummary" "Read a queue's backlog and workers"
     {:returns (ok :QueueSummary)}]
    [:get "/options" :inspect handles/options "getQueueOptions" "Read a queue's options"
     {:returns (ok :QueueOptions)}]
    [:patch "/options" :administer queues/configure! "setQueueOptions" "Change a queue's options" {:body :QueueOptions}]
-   [:get "/jobs" :read jobs/listing "listJobs" "List jobs" {:takes job-listing, :returns (ok :JobPage)}]
+   [:post "/pause" :administer queues/pause! "pauseQueue" "Stop delivering jobs"]
+   [:post "/resume" :administer queues/resume! "resumeQueue" "Deliver jobs again"]
+   [:get "/jobs" :read jobs/listing "listJobs" "List jobs"
+    {:takes (conj job-listing :job/key :key_edn), :returns (ok :JobPage)}]
    [:get "/job" :read jobs/one "getJob" "Read a job" {:takes [:id :ref], :returns (ok :Job)}]
    [:post "/cancel" :administer jobs/cancel! "cancelJob" "Cancel a job" {:takes [:id :ref]}]
    [:post "/reschedule" :administer jobs/reschedule! "rescheduleJob" "Change when a job is due"
     {:takes [:id :ref :delay :at]}]
-   [:post "/purge" :administer jobs/purge! "purgeJobs" "Remove all ready and delayed jobs" {:returns (ok :Purged)}]
+   [:post "/purge" :administer jobs/purge! "purgeJobs" "Remove all jobs that are not held" {:returns (ok :Purged)}]
    [:get "/schedules" :read schedules/listing "listSchedules" "List recurring jobs"
     {:takes [:limit :schedules/cursor], :returns (ok :SchedulePage)}]
    [:put "/schedules/{schedule}" :administer schedules/schedule! "putSchedule" "Create or replace a recurring job"
-    {:takes [:every :start :cron :zone :edn :format], :body :job, :returns (ok :Scheduled)}]
+    {:takes [:every :start :cron :zone :skip_if_unfinished :edn :format], :body :job, :returns (ok :Scheduled)}]
+   [:post "/schedules/{schedule}/run" :administer schedules/run-now! "runSchedule" "Enqueue a recurring job now"
+    {:takes [:edn], :returns {201 ["Enqueued" :Enqueued]}, :errors [409]}]
    [:delete "/schedules/{schedule}" :administer schedules/unschedule! "deleteSchedule" "Delete a recurring job"
     {:takes [:edn]}]])
 
@@ -101,7 +108,9 @@
         (with (named :queues queues/open)
               (below "/_queues/{name}"
                      (one-queue-routes)
-                     (worker-routes "Job" "job" leases/take! {:content :job, :takes [:format], :errors [406]})
+                     (worker-routes "Job" "job" leases/take!
+                                    {:content :job, :takes [:format :or :weights], :headers ["Job-Queue"]
+                                     :errors  [406]})
                      (dead-letter-routes)))))
 
 (defn- one-log-routes []

@@ -93,6 +93,9 @@
   [takes]
   (into [] (comp (map parameters/all) (filter #(= "query" (:in %))) (map :name)) takes))
 
+(defn- query-lists [takes]
+  (set (query-names (filter #(= "array" (:type (:schema (parameters/all %)))) takes))))
+
 (defn- problem [{:keys [right handler takes] :as route}]
   (cond (not (rights right)) (str "needs one of the rights " (vec (sort rights)))
         (not (fn? handler))  "needs a handler"
@@ -100,10 +103,12 @@
                   (some (fn [[k v]] (when-not ((choices k #{}) v) (str "has the unknown detail " k " " v))) route))))
 
 (defn routes
-  "`rows` as maps, each with its `:query-names`. Throws if one is incomplete or misspelled."
+  "`rows` as maps, each with its `:query-names`, of which the `:query-lists` may be repeated. Throws if one is
+  incomplete or misspelled."
   [& rows]
   (mapv (fn [{:keys [method path takes] :as route}]
           (when-let [problem (problem route)]
             (throw (IllegalArgumentException. (str "The route " method " " path " " problem "."))))
-          (merge {:starting :refuse, :query :listed, :query-names (query-names takes)} route))
+          (merge {:starting :refuse, :query :listed, :query-names (query-names takes), :query-lists (query-lists takes)}
+                 route))
         (expand rows)))
