@@ -118,3 +118,16 @@
   (is (= {:count 0, :bytes 0, :ready 0, :delayed 0, :held 0, :blocked 0, :successors 0, :dead 0, :completed 0
           :failed 0, :oldest-age-ms nil, :paused? false}
          (q/stats (fresh)))))
+
+(deftest only-a-dead-letter-speaks-of-the-last-attempt
+  (let [queue (fresh)
+        id    (q/put!! queue :x)
+        error #(:error (q/job queue id))]
+    (q/configure!! queue {:attempts 3})
+    (q/retry!! (next-job queue) {:delay-ms 0})
+    (is (= "A retry was requested." (error)))
+    (.close ^java.io.Closeable (next-job queue))
+    (let [job (next-job queue)]
+      (is (= "The job was closed unfinished." (error)))
+      (q/retry!! job))
+    (is (= "A retry was requested after the last attempt." (:reason @(next-job (q/dead-letters queue)))))))

@@ -11,6 +11,7 @@
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.holders :as holders]
             [quorate.impl.queues.inspection :as inspection]
+            [quorate.impl.queues.job :as job]
             [quorate.impl.queues.layout :as layout])
   (:import (java.time Instant)))
 
@@ -80,7 +81,7 @@
       {:error crash, :crashed? true}
 
       error
-      {:error (decoded "error" #(codec/decode types %) error), :failed-at (instant failed-ms)}
+      {:error (job/last-error (decoded "error" #(codec/decode types %) error)), :failed-at (instant failed-ms)}
 
       (and due-ms (layout/letter? value) (not= :delayed state))
       {:failed-at (instant due-ms)})))
