@@ -131,6 +131,11 @@ final class Clj {
         return required(map, name, Boolean.class);
     }
 
+    /** Looks up a boolean that is present only when it is true. */
+    static boolean flag(Object map, String name) {
+        return Boolean.TRUE.equals(get(map, name));
+    }
+
     private static <T> T required(Object map, String name, Class<T> type) {
         Object value = get(map, name);
         if (!type.isInstance(value)) {

@@ -3,6 +3,7 @@ package quorate.java;
 import clojure.lang.IDeref;
 import clojure.lang.IFn;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 
@@ -21,22 +22,39 @@ public final class Job<T> implements AutoCloseable {
     private static final IFn DEAD = Clj.function("quorate.queues", "dead!");
     private static final IFn RELEASE = Clj.function("quorate.queues", "release!");
     private static final IFn HELD = Clj.function("quorate.queues", "held?");
+    private static final IFn QUEUE_NAME = Clj.function("quorate.queues", "queue-name");
+    private static final IFn DECODE = Clj.function("quorate.impl.queues.job", "decode");
 
     private final Object inner;
+    private final KeySpace keys;
     private final Function<Object, T> read;
 
-    Job(Object inner, Function<Object, T> read) {
+    Job(Object inner, KeySpace keys, Function<Object, T> read) {
         this.inner = inner;
+        this.keys = keys;
         this.read = read;
     }
 
     /**
-     * Returns the payload.
+     * Decodes the payload. If that throws and a worker then fails, the job is left to other processes without using an
+     * attempt; see {@link WorkOption#skipUndecodableFor}.
      *
      * @return the value
      */
+    @SuppressWarnings("unchecked")
     public T value() {
-        return read.apply(Clj.call(((IDeref) inner)::deref));
+        // Only Quorate's own failures are translated; those of the codec reach the caller unchanged.
+        Clj.call(((IDeref) inner)::deref);
+        return (T) DECODE.invoke(inner, Clj.fn(read::apply));
+    }
+
+    /**
+     * Returns the name of the queue that the job was taken from.
+     *
+     * @return as passed to {@link KvStore#queue}
+     */
+    public String queueName() {
+        return keys.text(QUEUE_NAME.invoke(inner));
     }
 
     /**
@@ -122,6 +140,32 @@ public final class Job<T> implements AutoCloseable {
      */
     public CompletableFuture<Void> release() {
         return Clj.then(() -> RELEASE.invoke(inner), ended -> null);
+    }
+
+    /**
+     * Requeues the job after a delay without counting this attempt, for example because of a rate limit. Later jobs
+     * with the same {@link JobOption#key} wait for it.
+     *
+     * @param delay must not be negative
+     * @return a future that completes on commit
+     */
+    public CompletableFuture<Void> postpone(Duration delay) {
+        Args.given(delay, "delay");
+        return postpone(JobOption.delay(delay));
+    }
+
+    /**
+     * Like {@link #postpone(Duration)}, until a wall-clock time.
+     *
+     * @param time a time in the past means now
+     * @return a future that completes on commit
+     */
+    public CompletableFuture<Void> postpone(Instant time) {
+        return postpone(JobOption.at(time));
+    }
+
+    private CompletableFuture<Void> postpone(JobOption due) {
+        return Clj.then(() -> RELEASE.invoke(inner, Option.map(due)), ended -> null);
     }
 
     /** Returns the job to the queue, unless it is finished. The attempt counts; see {@link #release}. */

@@ -52,6 +52,30 @@ public final class JobOption extends Option {
     }
 
     /**
+     * Like {@link #replace}, but if a worker holds the job, the value is kept as its successor and enqueued when the
+     * job is acknowledged or dead-lettered. A job has at most one successor: a later one replaces it.
+     *
+     * @return the option
+     * @see JobQueue#offerSuccessor
+     */
+    public static JobOption successor() {
+        return new JobOption("successor", "successor?", true);
+    }
+
+    /**
+     * Sets an ordering key. Jobs with the same key run one at a time, in the order in which the cluster received them,
+     * across retries and crashes. Puts that wait for space in a full queue may be reordered, so wait for each put of a
+     * key before sending the next.
+     *
+     * @param key any string; EDN text in {@link KvStore#edn}
+     * @return the option
+     */
+    public static JobOption key(String key) {
+        Args.given(key, "key");
+        return new JobOption("key", "key", key);
+    }
+
+    /**
      * Fences the put: it fails with {@link QuorateException.Reason#LOST} unless the lock is still held.
      *
      * @param grant the lock

@@ -7,7 +7,6 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
 import java.util.Locale;
-import java.util.Objects;
 import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
@@ -29,8 +28,6 @@ import java.util.function.Function;
 public final class JobQueue<T> {
     private static final IFn QUEUE = Clj.function("quorate.queues", "queue");
     private static final IFn PUT = Clj.function("quorate.queues", "put!");
-    private static final IFn TAKE = Clj.function("quorate.queues", "take!");
-    private static final IFn WORK = Clj.function("quorate.queues", "work!");
     private static final IFn OFFER = Clj.function("quorate.queues", "offer!");
     private static final IFn JOBS = Clj.function("quorate.queues", "jobs");
     private static final IFn JOB = Clj.function("quorate.queues", "job");
@@ -47,6 +44,10 @@ public final class JobQueue<T> {
     private static final IFn OPTIONS = Clj.function("quorate.queues", "options");
     private static final IFn EXISTS = Clj.function("quorate.queues", "exists?");
     private static final IFn DELETE = Clj.function("quorate.queues", "delete!");
+    private static final IFn RUN_SCHEDULE = Clj.function("quorate.queues", "run-schedule!");
+    private static final IFn STATS = Clj.function("quorate.queues", "stats");
+    private static final IFn PAUSE = Clj.function("quorate.queues", "pause!");
+    private static final IFn RESUME = Clj.function("quorate.queues", "resume!");
 
     /**
      * Queue statistics from the local replica.
@@ -59,7 +60,7 @@ public final class JobQueue<T> {
     public record State(long jobs, long bytes, long held, long dead) {}
 
     /**
-     * A queue's stored options.
+     * A queue's stored options. See also {@link QueueControls}.
      *
      * @param attempts the attempts before a job is dead-lettered
      * @param retryAfter the initial retry backoff
@@ -99,7 +100,7 @@ public final class JobQueue<T> {
     }
 
     static <T> JobQueue<T> open(Object store, KeySpace keys, String name, Codec<T> codec, QueueOption... options) {
-        Option.refuse(options, "pass it to configure", "unlimited", "defaultDeadLetters");
+        Option.refuse(options, "pass it to configure", "unlimited", "defaultDeadLetters", "unlimitedConcurrency");
         Object queue = Clj.call(() -> QUEUE.invoke(store, keys.key(name), optionMap(keys, options)));
         return new JobQueue<>(queue, keys, job -> Bytes.write(codec, job), job -> Bytes.read(codec, job));
     }
@@ -107,6 +108,19 @@ public final class JobQueue<T> {
     private static IPersistentMap optionMap(KeySpace keys, QueueOption[] options) {
         IPersistentMap map = Option.map(options);
         return map == null ? null : Clj.with(map, "dead", keys.lookup(Clj.get(map, "dead")));
+    }
+
+    private IPersistentMap putOptions(JobOption[] options) {
+        IPersistentMap map = Option.map(options);
+        return map == null ? null : Clj.with(map, "key", keys.lookup(Clj.get(map, "key")));
+    }
+
+    Object inner() {
+        return queue;
+    }
+
+    Job<T> taken(Object job) {
+        return new Job<>(job, keys, read);
     }
 
     /**
@@ -119,7 +133,7 @@ public final class JobQueue<T> {
     public CompletableFuture<String> put(T value, JobOption... options) {
         Args.given(value, "value");
         Args.given(options, "options");
-        return Clj.then(() -> PUT.invoke(queue, write.apply(value), Option.map(options)), Object::toString);
+        return Clj.then(() -> PUT.invoke(queue, write.apply(value), putOptions(options)), Object::toString);
     }
 
     /**
@@ -132,7 +146,21 @@ public final class JobQueue<T> {
     public CompletableFuture<Offer> offer(T value, JobOption... options) {
         Args.given(value, "value");
         Args.given(options, "options");
-        return Clj.then(() -> OFFER.invoke(queue, write.apply(value), Option.map(options)), Offer::of);
+        return Clj.then(() -> OFFER.invoke(queue, write.apply(value), putOptions(options)), Offer::of);
+    }
+
+    /**
+     * Like {@link #offer} with {@link JobOption#successor}, but also reports whether the value became a successor.
+     *
+     * @param value the payload
+     * @param options must include {@link JobOption#id}
+     * @return the result, once committed; null in a transaction
+     */
+    public CompletableFuture<SuccessorOffer> offerSuccessor(T value, JobOption... options) {
+        Args.given(value, "value");
+        Args.given(options, "options");
+        IPersistentMap all = Clj.with(options.length == 0 ? Clj.map() : putOptions(options), "successor?", true);
+        return Clj.then(() -> OFFER.invoke(queue, write.apply(value), all), SuccessorOffer::of);
     }
 
     /**
@@ -144,8 +172,7 @@ public final class JobQueue<T> {
      * @return the job, which the caller must close
      */
     public CompletableFuture<Job<T>> take() {
-        Transactions.outside("take");
-        return Clj.handedOver(() -> TAKE.invoke(queue), job -> new Job<>(job, read));
+        return new Consumers(queue, null).take(this::taken);
     }
 
     /**
@@ -156,16 +183,13 @@ public final class JobQueue<T> {
      *     unreachable
      */
     public CompletableFuture<Optional<Job<T>>> poll(Duration time) {
-        Args.given(time, "time");
-        Transactions.outside("poll");
-        return Clj.handedOver(
-                () -> TAKE.invoke(queue, Clj.map("timeout-ms", Args.positiveMillis(time))),
-                job -> Optional.ofNullable(job).map(taken -> new Job<>(taken, read)));
+        return new Consumers(queue, null).poll(time, this::taken);
     }
 
     /**
      * Processes jobs in the background. A job is acknowledged when the worker returns. If the worker throws, the job is
-     * retried and eventually dead-lettered. A worker that loses its job is interrupted.
+     * retried and eventually dead-lettered. A worker that loses its job is interrupted. For several queues, see
+     * {@link WorkerPool}.
      *
      * @param threads the number of concurrent jobs
      * @param worker processes a job; it may acknowledge the job itself inside {@link KvStore#atomically}
@@ -181,18 +205,12 @@ public final class JobQueue<T> {
      *
      * @param threads the number of concurrent jobs
      * @param worker processes a job
-     * @param options a time limit for each job, and the grace period for closing
+     * @param options such as a time limit for each job, or the grace period for closing
      * @return a handle that stops the workers; closing the store also does
      */
     public Registration work(int threads, Action<Job<T>> worker, WorkOption... options) {
         Args.given(worker, "worker");
-        Args.given(options, "options");
-        IPersistentMap all = Clj.with(
-                Objects.requireNonNullElseGet(Option.map(options), Clj::map),
-                "threads",
-                Args.atLeast(1, threads, "threads"));
-        Object workers = Clj.call(() -> WORK.invoke(queue, Clj.action(job -> new Job<>(job, read), worker), all));
-        return () -> Clj.close(workers);
+        return new Consumers(queue, null).work(threads, Clj.action(this::taken, worker), options);
     }
 
     /**
@@ -265,11 +283,11 @@ public final class JobQueue<T> {
      * @return the page
      */
     public JobPage<T> jobs(String after, int limit) {
-        return page(null, after, limit);
+        return page(Clj.map(), after, limit);
     }
 
     /**
-     * Lists the jobs in one state. Blocks.
+     * Lists the jobs in one state, except {@link #blockedJobs}. Blocks.
      *
      * @param state the state
      * @param after null for the first page, then {@link JobPage#next}
@@ -278,13 +296,41 @@ public final class JobQueue<T> {
      */
     public JobPage<T> jobs(JobInfo.State state, String after, int limit) {
         Args.given(state, "state");
-        return page(Clj.key(state.name().toLowerCase(Locale.ROOT)), after, limit);
+        return page(Clj.map("state", Clj.key(state.name().toLowerCase(Locale.ROOT))), after, limit);
     }
 
-    private JobPage<T> page(Object state, String after, int limit) {
-        Object page = Clj.call(() ->
-                JOBS.invoke(queue, Clj.map("state", state, "after", after, "limit", Args.atLeast(1, limit, "limit"))));
-        return new JobPage<>(Clj.list(Clj.get(page, "jobs"), job -> new JobInfo<>(job, read)), Clj.text(page, "next"));
+    /**
+     * Lists the jobs that wait for an earlier one with the same {@link JobOption#key}. Blocks.
+     *
+     * @param after null for the first page, then {@link JobPage#next}
+     * @param limit the maximum page size, at least 1
+     * @return the page
+     */
+    public JobPage<T> blockedJobs(String after, int limit) {
+        return page(Clj.map("state", Clj.key("blocked")), after, limit);
+    }
+
+    /**
+     * Lists the jobs with one ordering key, in the order in which they will run. Blocks.
+     *
+     * @param key as passed to {@link JobOption#key}
+     * @param after null for the first page, then {@link JobPage#next}
+     * @param limit the maximum page size, at least 1
+     * @return the page
+     */
+    public JobPage<T> jobsWithKey(String key, String after, int limit) {
+        Args.given(key, "key");
+        return page(Clj.map("key", keys.key(key)), after, limit);
+    }
+
+    private JobPage<T> page(IPersistentMap filter, String after, int limit) {
+        IPersistentMap all = Clj.with(filter, "after", after, "limit", Args.atLeast(1, limit, "limit"));
+        Object page = Clj.call(() -> JOBS.invoke(queue, all));
+        return new JobPage<>(Clj.list(Clj.get(page, "jobs"), this::listed), Clj.text(page, "next"));
+    }
+
+    private JobInfo<T> listed(Object job) {
+        return new JobInfo<>(job, keys, read);
     }
 
     /**
@@ -295,11 +341,11 @@ public final class JobQueue<T> {
      */
     public Optional<JobInfo<T>> job(JobId id) {
         Args.given(id, "id");
-        return Optional.ofNullable(Clj.call(() -> JOB.invoke(queue, id.inner))).map(job -> new JobInfo<>(job, read));
+        return Optional.ofNullable(Clj.call(() -> JOB.invoke(queue, id.inner))).map(this::listed);
     }
 
     /**
-     * Removes a job. A worker that holds it can no longer finish it.
+     * Removes a job and its successor. A worker that holds it can no longer finish it.
      *
      * @param id the job's id
      * @return whether it existed; null in a transaction
@@ -338,7 +384,7 @@ public final class JobQueue<T> {
     }
 
     /**
-     * Removes all ready and delayed jobs.
+     * Removes all jobs that are not held, and all successors.
      *
      * @return how many were removed
      */
@@ -357,12 +403,39 @@ public final class JobQueue<T> {
      * @return the next tick, once committed; null in a transaction
      */
     public CompletableFuture<Instant> schedule(String id, T value, Recurrence recurrence) {
+        return schedule(id, value, recurrence, new ScheduleOption[0]);
+    }
+
+    /**
+     * Like {@link #schedule(String, Object, Recurrence)}, with options.
+     *
+     * @param id identifies the schedule in this queue
+     * @param value the payload of each job
+     * @param recurrence the ticks
+     * @param options replace those of an existing schedule
+     * @return the next tick, once committed; null in a transaction
+     */
+    public CompletableFuture<Instant> schedule(String id, T value, Recurrence recurrence, ScheduleOption... options) {
         Args.given(id, "id");
         Args.given(value, "value");
         Args.given(recurrence, "recurrence");
+        Args.given(options, "options");
         return Clj.then(
-                () -> SCHEDULE.invoke(queue, keys.key(id), write.apply(value), Schedule.options(recurrence)),
+                () -> SCHEDULE.invoke(queue, keys.key(id), write.apply(value), Schedule.options(recurrence, options)),
                 Instant.class::cast);
+    }
+
+    /**
+     * Enqueues a recurring job now, without changing its next tick. Fails with {@link QuorateException.Reason#INVALID}
+     * if there is no such schedule, and with {@link QuorateException.Reason#FULL} at once if the queue is full.
+     *
+     * @param id the schedule's id
+     * @return the job's id, or empty if {@link ScheduleOption#skipIfUnfinished} prevents it; null in a transaction
+     */
+    public CompletableFuture<Optional<JobId>> runSchedule(String id) {
+        Args.given(id, "id");
+        return Clj.then(
+                () -> RUN_SCHEDULE.invoke(queue, keys.key(id)), job -> Optional.ofNullable(job).map(JobId::new));
     }
 
     /**
@@ -400,6 +473,36 @@ public final class JobQueue<T> {
     }
 
     /**
+     * Like {@link #state}, in more detail. The cost grows with the number of jobs that are not ready.
+     *
+     * @return the current statistics
+     */
+    public QueueStats stats() {
+        return new QueueStats(Clj.call(() -> STATS.invoke(queue)));
+    }
+
+    /**
+     * Stops deliveries to all consumers until {@link #resume}, even across restarts. Held jobs run on, puts are
+     * accepted and schedules tick.
+     *
+     * @return a future that completes on commit
+     */
+    public CompletableFuture<Void> pause() {
+        Transactions.outside("pause");
+        return Clj.then(() -> PAUSE.invoke(queue), paused -> null);
+    }
+
+    /**
+     * Ends a {@link #pause}, if there is one.
+     *
+     * @return a future that completes on commit
+     */
+    public CompletableFuture<Void> resume() {
+        Transactions.outside("resume");
+        return Clj.then(() -> RESUME.invoke(queue), resumed -> null);
+    }
+
+    /**
      * Changes the stored options for all processes, creating the queue if necessary.
      *
      * @param changes the options to set; the others stay as they are
@@ -419,6 +522,15 @@ public final class JobQueue<T> {
      */
     public Options options() {
         return Options.of(keys, Clj.call(() -> OPTIONS.invoke(queue)));
+    }
+
+    /**
+     * Reads the stored options that {@link #options} omits, waiting for a quorum.
+     *
+     * @return the pause, the concurrency limit, and the cap and jitter of the backoff
+     */
+    public QueueControls controls() {
+        return QueueControls.of(Clj.call(() -> OPTIONS.invoke(queue)));
     }
 
     /**

@@ -54,6 +54,49 @@ public final class QueueOption extends Option {
     }
 
     /**
+     * Caps the retry backoff. With enough {@link #attempts}, a job can then outlast a long outage of another service.
+     *
+     * @param pause at least {@link #retryAfter}; defaults to one hour
+     * @return the option
+     */
+    public static QueueOption maxBackoff(Duration pause) {
+        Args.given(pause, "pause");
+        return new QueueOption("maxBackoff", "retry-max-ms", Args.positiveMillis(pause));
+    }
+
+    /**
+     * Shortens each backoff at random, so that jobs that failed together do not all return together.
+     *
+     * @param fraction the most that is taken off, from 0 to 1, rounded to hundredths; defaults to 0
+     * @return the option
+     */
+    public static QueueOption jitter(double fraction) {
+        if (!(fraction >= 0 && fraction <= 1)) {
+            throw QuorateException.invalid("jitter must be from 0 to 1, not " + fraction + ".");
+        }
+        return new QueueOption("jitter", "retry-jitter", fraction);
+    }
+
+    /**
+     * Limits how many jobs are held at once in the whole cluster. Lowering the limit interrupts nothing.
+     *
+     * @param jobs from 1 to 1000; unlimited by default
+     * @return the option
+     */
+    public static QueueOption concurrency(int jobs) {
+        return new QueueOption("concurrency", "concurrency", Args.atLeast(1, jobs, "concurrency"));
+    }
+
+    /**
+     * Undoes {@link #concurrency}. Only for {@link JobQueue#configure}.
+     *
+     * @return the option
+     */
+    public static QueueOption unlimitedConcurrency() {
+        return new QueueOption("unlimitedConcurrency", "concurrency", null);
+    }
+
+    /**
      * Sets the timeout for commands.
      *
      * @param time must be positive; defaults to {@code default-command-timeout}
@@ -95,7 +138,8 @@ public final class QueueOption extends Option {
 
     /**
      * Decides what happens to the stored options that this call omits. Without this option they stay, and opening
-     * warns once of a stored limit that this process does not name. It is not stored itself.
+     * warns once of a stored limit that this process does not name. It is not stored itself, and never resumes a
+     * paused queue.
      *
      * @param replace true to reset them, false to keep them silently
      * @return the option

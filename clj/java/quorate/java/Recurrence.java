@@ -71,7 +71,8 @@ public sealed interface Recurrence {
     /**
      * Ticks by the calendar.
      *
-     * @param expression five cron fields, such as {@code 0 3 * * *}
+     * @param expression five fields as in Unix cron, such as {@code 0 3 * * *}; six with the second first as in Spring,
+     *     such as {@code 0 0 18 LW * ?}; or a macro such as {@code @daily}. Unlike in Quartz, weekday 1 is Monday
      * @param zone its time zone
      * @return the recurrence
      */

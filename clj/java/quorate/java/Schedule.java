@@ -56,6 +56,15 @@ public final class Schedule<T> {
     }
 
     /**
+     * Tests whether the schedule has {@link ScheduleOption#skipIfUnfinished}.
+     *
+     * @return true if it skips ticks while an earlier job is unfinished
+     */
+    public boolean skipsIfUnfinished() {
+        return Clj.flag(inner, "skip-if-unfinished?");
+    }
+
+    /**
      * Returns the next tick.
      *
      * @return when the next job is enqueued
@@ -65,7 +74,7 @@ public final class Schedule<T> {
     }
 
     /**
-     * Returns the latest tick.
+     * Returns the latest tick, even if it was skipped.
      *
      * @return empty before the first
      */
@@ -78,11 +87,12 @@ public final class Schedule<T> {
         return "Schedule[id=" + id() + ", recurrence=" + recurrence() + ", next=" + next() + "]";
     }
 
-    static IPersistentMap options(Recurrence recurrence) {
+    static IPersistentMap options(Recurrence recurrence, ScheduleOption[] options) {
+        IPersistentMap given = Objects.requireNonNullElseGet(Option.map(options), Clj::map);
         if (recurrence instanceof Recurrence.Cron cron) {
-            return Clj.map("cron", cron.expression(), "zone", cron.zone());
+            return Clj.with(given, "cron", cron.expression(), "zone", cron.zone());
         }
         Recurrence.FixedRate rate = (Recurrence.FixedRate) recurrence;
-        return Clj.map("every-ms", Args.positiveMillis(rate.period()), "start-at", rate.start());
+        return Clj.with(given, "every-ms", Args.positiveMillis(rate.period()), "start-at", rate.start());
     }
 }

@@ -2,7 +2,7 @@ package quorate.java;
 
 import java.time.Duration;
 
-/** An option of {@link JobQueue#work(int, Action, WorkOption...)}. */
+/** An option of {@link JobQueue#work(int, Action, WorkOption...)} and {@link WorkerPool#start}. */
 public final class WorkOption extends Option {
     private WorkOption(String method, String name, Object value) {
         super(method, name, value);
@@ -23,7 +23,8 @@ public final class WorkOption extends Option {
      * Sets how long closing waits for running jobs. They are then interrupted and requeued without counting the
      * attempt.
      *
-     * @param time must not be negative; defaults to ten seconds, or two when the store closes
+     * @param time must not be negative; defaults to ten seconds, or two when the store closes without
+     *     {@link #keepAlive}
      * @return the option
      */
     public static WorkOption gracePeriod(Duration time) {
@@ -40,5 +41,28 @@ public final class WorkOption extends Option {
      */
     public static WorkOption interruptOnLoss(boolean interrupt) {
         return new WorkOption("interruptOnLoss", "interrupt?", interrupt);
+    }
+
+    /**
+     * Sets how long a job that this process cannot decode is left to other processes, such as a newer version during a
+     * rolling deploy. This applies if the worker throws after {@link Job#value} has failed, and uses no attempt.
+     * Afterwards, the job fails like any other.
+     *
+     * @param time counted from the first failure in any process; defaults to one hour, and zero turns skipping off
+     * @return the option
+     */
+    public static WorkOption skipUndecodableFor(Duration time) {
+        Args.given(time, "time");
+        return new WorkOption("skipUndecodableFor", "undecodable-ms", Args.millis(time));
+    }
+
+    /**
+     * Keeps the JVM running until the workers or their store are closed; otherwise workers are daemon threads. When the
+     * JVM shuts down, for example on SIGTERM, they stop taking jobs, and running ones get the {@link #gracePeriod}.
+     *
+     * @return the option
+     */
+    public static WorkOption keepAlive() {
+        return new WorkOption("keepAlive", "keep-alive?", true);
     }
 }
