@@ -11,6 +11,7 @@ import quorate.java.Recurrence;
 import quorate.java.Registration;
 import quorate.java.SharedMap;
 import quorate.java.SharedValue;
+import quorate.java.WorkOption;
 
 /** A recurring job that takes effect once per tick, however many instances are running. */
 @RestController
@@ -25,6 +26,7 @@ class Stocktake implements AutoCloseable {
         JobQueue<String> jobs = store.queue("stocktake", Codec.text());
         // Idempotent, so every instance can do this.
         jobs.schedule("regular", "all products", Recurrence.every(period)).join();
+        // Without keepAlive, an instance that has no web server would exit at once.
         worker = jobs.work(1, job -> {
             long items = products.values().stream().mapToLong(Product::stock).sum();
             // Acknowledging in the same transaction keeps a crash from counting the run twice.
@@ -32,7 +34,7 @@ class Stocktake implements AutoCloseable {
                 report.update(last -> new Report(last.runs() + 1, items));
                 return job.done();
             });
-        });
+        }, WorkOption.keepAlive());
     }
 
     @GetMapping("/report")
