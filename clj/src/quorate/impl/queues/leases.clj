@@ -1,7 +1,7 @@
 (ns quorate.impl.queues.leases
   "Jobs for external clients, such as HTTP clients. A client leases a job with a visibility timeout, and can renew or
   finish it on any server by presenting its *ticket*, a URL-safe encoding of the job's key suffix and the revision at
-  which it was first leased.
+  which it was first leased. A long suffix would not fit in a URL, so its ticket has only its start, and a digest.
 
   Each delivery creates the held key anew and each renewal rewrites it, so a ticket is valid while its revision lies
   between that key's creation and its last change."
@@ -14,16 +14,41 @@
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.layout :as layout]
             [quorate.impl.queues.ops :as ops])
-  (:import (java.util.concurrent CompletableFuture)))
+  (:import (java.security MessageDigest)
+           (java.util Arrays)
+           (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
+(def ^:private ^:const start-bytes "Covers the job's position, which few jobs share." 32)
+
+(defn- digest [place]
+  (layout/bytes->text (.digest (MessageDigest/getInstance "SHA-256") ^bytes place)))
+
+(defn- ticket-for [{:keys [rt]} ^bytes place revision]
+  ;; Older servers accept only whole suffixes, of up to 3072 bytes.
+  (if (<= (alength place) (if (cluster-version/at-least? rt 3) 256 3072))
+    (str (layout/bytes->text place) "." revision)
+    (str (layout/bytes->text (Arrays/copyOf place start-bytes)) "." (digest place) "." revision)))
+
 (defn- parsed
-  "Parses a ticket into `[key revision]`, or returns nil."
+  "Parses a ticket into the `:start` of its key, the `:hashed` suffix unless that is all of it, and the `:revision`.
+  Returns nil if it is malformed."
   [{:keys [held]} text]
-  (when-let [[_ place revision] (re-matches #"([A-Za-z0-9_-]{1,4096})\.([0-9]{1,18})" text)]
+  (when-let [[_ place hashed revision] (re-matches #"([\w-]{1,4096})(?:\.([\w-]{43}))?\.([0-9]{1,18})" text)]
     (when-let [place (layout/text->bytes place)]
-      [(layout/key-at held place) (parse-long revision)])))
+      (when (or (nil? hashed) (= start-bytes (count place)))
+        {:start (layout/key-at held place), :hashed hashed, :revision (parse-long revision)}))))
+
+(defn- key-of!
+  "A future of the key that a [[parsed]] ticket names, or of nil."
+  [{:keys [held] :as queue} {:keys [start hashed]}]
+  (if hashed
+    (layout/reduce-pages! queue :linearizable start {:keys-only? true}
+                          (fn [_ page]
+                            (some #(when (= hashed (digest (layout/suffix-of held (:key %)))) (reduced (:key %))) page))
+                          nil)
+    (futures/done start)))
 
 (defn lease!
   "Leases a newly taken `job` for `ms`, independently of this process. From cluster version 3 on, listings show the
@@ -33,7 +58,7 @@
                (cond-> {:kind :lease, :ms ms}
                  (and holder (cluster-version/at-least? (:rt queue) 3)) (assoc :holder (codec/encode holder)))
                nil
-               #(str (layout/bytes->text place) "." (:revision %))))
+               #(ticket-for queue place (:revision %))))
 
 (defn- lost-error [{:keys [name]}]
   (errors/error :queues/lost
@@ -44,12 +69,13 @@
 (defn- held!
   "A future of the held entry that `ticket` is valid for."
   [queue ticket]
-  (if-let [[k revision] (parsed queue ticket)]
-    (futures/then (layout/read! queue :linearizable k)
-                  (fn [{:keys [create-revision mod-revision] :as entry}]
-                    (if (and mod-revision (<= (long create-revision) (long revision) (long mod-revision)))
-                      (assoc entry :key k)
-                      (throw (lost-error queue)))))
+  (if-let [{:keys [revision] :as ticket} (parsed queue ticket)]
+    (-> (key-of! queue ticket)
+        (futures/then (fn [k] (when k (futures/then (layout/read! queue :linearizable k) #(assoc % :key k)))))
+        (futures/then (fn [{:keys [create-revision mod-revision] :as entry}]
+                        (if (and mod-revision (<= (long create-revision) (long revision) (long mod-revision)))
+                          entry
+                          (throw (lost-error queue))))))
     (futures/failed (lost-error queue))))
 
 (defn- check-version [{:keys [rt]} {:keys [kind delay-ms at]}]
