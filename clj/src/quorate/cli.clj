@@ -61,16 +61,26 @@
                   "list queues with their depth and workers" [0 0] (late 'quorate.cli.queues/list-queues)]
    "queues show" ["QUEUE [--keys edn]"
                   "show a queue's counts and options" [1 1] (late 'quorate.cli.queues/show)]
-   "queues jobs" ["QUEUE [--state ready|delayed|held] [--keys edn]"
+   "queues configure" [(str "QUEUE [--attempts N] [--retry-ms MS] [--retry-max-ms MS] [--retry-jitter FRACTION] "
+                            "[--concurrency N] [--keys edn]")
+                       "change a queue's options; the value default resets one" [1 1]
+                       (late 'quorate.cli.queues/configure)]
+   "queues pause" ["QUEUE [--keys edn]"
+                   "stop delivering jobs" [1 1] (late 'quorate.cli.queues/pause)]
+   "queues resume" ["QUEUE [--keys edn]"
+                    "deliver jobs again" [1 1] (late 'quorate.cli.queues/resume)]
+   "queues jobs" ["QUEUE [--state ready|delayed|held|blocked] [--key KEY] [--keys edn]"
                   "list jobs" [1 1] (late 'quorate.cli.queues/jobs)]
-   "queues put" ["QUEUE [VALUE] [--id ID] [--delay SECONDS] [--at TIME] [--value bytes|edn] [--keys edn]"
+   "queues put" ["QUEUE [VALUE] [--id ID] [--key KEY] [--delay SECONDS] [--at TIME] [--value bytes|edn] [--keys edn]"
                  "enqueue a job, by default from standard input" [1 2] (late 'quorate.cli.queues/put)]
    "queues cancel" ["QUEUE --id ID|--ref REF [--keys edn]"
                     "remove one job" [1 1] (late 'quorate.cli.queues/cancel)]
    "queues schedules" ["QUEUE [--keys edn]"
                        "list recurring jobs" [1 1] (late 'quorate.cli.queues/schedules)]
+   "queues run" ["QUEUE SCHEDULE [--edn] [--keys edn]"
+                 "enqueue a recurring job now; --edn reads its id as EDN" [2 2] (late 'quorate.cli.queues/run-schedule)]
    "queues purge" ["QUEUE [--keys edn]"
-                   "remove all ready and delayed jobs" [1 1] (late 'quorate.cli.queues/purge)]
+                   "remove all jobs that are not held" [1 1] (late 'quorate.cli.queues/purge)]
    "queues delete" ["QUEUE [--keys edn]"
                     "delete a queue with its schedules and dead letters" [1 1] (late 'quorate.cli.queues/delete)]
    "dead list" ["QUEUE [--keys edn]"

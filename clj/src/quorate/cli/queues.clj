@@ -3,6 +3,7 @@
   (:require [quorate.cli.arguments :as arguments]
             [quorate.cli.requests :as requests :refer [ask data]]
             [quorate.cli.tables :as tables]
+            [quorate.ring.json :as json]
             [quorate.tools.answers :refer [say stop]]
             [quorate.tools.http :as http]))
 
@@ -14,7 +15,9 @@
 (defn- summaries [{:keys [keyspace]} queues]
   (concat (tables/columns ["QUEUE" #(tables/key-text keyspace (:name %) nil), "JOBS" :count, "READY" :ready
                            "DELAYED" :delayed, "HELD" :held, "DEAD" :dead
-                           "OLDEST" #(some-> (:oldest-age-ms %) tables/duration), "WORKERS" :workers]
+                           "OLDEST" #(some-> (:oldest-age-ms %) tables/duration), "WORKERS" :workers
+                           "BLOCKED" :blocked, "COMPLETED" :completed, "FAILED" :failed
+                           "PAUSED" #(if (:paused? %) "yes" "no")]
                           queues)
           (tables/capped queues)))
 
@@ -26,9 +29,41 @@
         options (data context (target context queue "/options"))]
     (apply say context (assoc stats :options options) (concat (summaries context [stats]) (tables/options options)))))
 
+(defn- option-value [flag text]
+  (cond (= "default" text)                            nil
+        (re-matches #"[0-9]{1,18}" text)              (parse-long text)
+        (re-matches #"[0-9]{0,18}\.[0-9]{1,18}" text) (parse-double text)
+        :else (stop 2 flag " must be a non-negative number or default, not " text ".")))
+
+(defn configure [{:keys [options] :as context} [queue]]
+  (let [changes (into {} (for [option [:attempts :retry-ms :retry-max-ms :retry-jitter :concurrency]
+                               :let   [flag (str "--" (name option))]
+                               :when  (options flag)]
+                           [option (option-value flag (options flag))]))
+        path    (target context queue "/options")]
+    (when (empty? changes)
+      (stop 2 "Specify an option to change; see quorate queues configure --help."))
+    (ask context "PATCH" path {:body (.getBytes (json/write changes) "UTF-8")})
+    (let [stored (data context path)]
+      (say context stored (str "Options: " (json/write stored))))))
+
+(defn pause [context [queue]]
+  (ask context "POST" (target context queue "/pause"))
+  (say context {:paused queue}))
+
+(defn resume [context [queue]]
+  (ask context "POST" (target context queue "/resume"))
+  (say context {:resumed queue}))
+
+(defn- ordering-key
+  "The query parameter for `--key`, which is EDN whenever names are."
+  [{:keys [keyspace options]}]
+  {(if (= "edn" keyspace) :key_edn :key) (options "--key")})
+
 (defn put [{:keys [options] :as context} [queue value]]
   (let [id     (options "--id")
-        target (target context queue "" :id id, :at (options "--at"), :delay (arguments/whole context "--delay" 0 nil))
+        target (target context queue "" (assoc (ordering-key context) :id id, :at (options "--at")
+                                               :delay (arguments/whole context "--delay" 0 nil)))
         answer (ask context "POST" target (arguments/upload context value))
         status ((:header answer) "Job-Status")]
     (say context {(if id :id :ref) (http/text answer), :status status}
@@ -39,10 +74,14 @@
                        #(tables/columns columns (:jobs %))))
 
 (defn jobs [context [queue]]
-  (list-jobs context queue "/jobs" {:state (arguments/choice context "--state" ["ready" "delayed" "held"])}
+  (list-jobs context queue "/jobs"
+             (assoc (ordering-key context)
+                    :state (arguments/choice context "--state" ["ready" "delayed" "held" "blocked"]))
              ["REF" :ref, "ID" #(tables/stored (:id %) nil), "STATE" :state, "ATTEMPTS" :attempts
               "DUE" #(or (:at %) (some-> (:due-in-ms %) tables/duration))
-              "VALUE" (comp tables/excerpt tables/payload)]))
+              "VALUE" (comp tables/excerpt tables/payload)
+              "KEY" #(tables/excerpt (tables/payload {:value (:key %), :edn (:key-edn %)}))
+              "HOLDER" #(tables/stored (:holder %) nil), "ERROR" #(tables/excerpt (tables/stored (:error %) nil))]))
 
 (defn cancel [{{id "--id", ref "--ref"} :options, :as context} [queue]]
   (when (= (nil? id) (nil? ref))
@@ -64,6 +103,11 @@
                                                       "EVERY" #(some-> (:every-ms %) tables/duration), "NEXT" :next
                                                       "VALUE" (comp tables/excerpt tables/payload)])
                              :schedules)))
+
+(defn run-schedule [{:keys [options] :as context} [queue schedule]]
+  (let [path   (requests/named "/schedules" schedule "/run")
+        result (data context "POST" (target context queue path :edn (options "--edn")) nil)]
+    (say context result (tables/stored (:ref result) nil))))
 
 (defn dead-letters [context [queue]]
   (list-jobs context queue "/dead" nil

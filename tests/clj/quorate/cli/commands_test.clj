@@ -120,6 +120,28 @@
     (mail "queues" "delete")
     (is (not (q/exists? queue)))))
 
+(deftest queues-are-paused-and-configured
+  (let [queue (q/queue *store* :flow)
+        flow  #(apply object "queues" %1 ":flow" "--keys" "edn" %&)
+        table #(ok "queues" % ":flow" "--keys" "edn")]
+    (flow "configure" "--concurrency" 2 "--retry-jitter" "0.5" "--attempts" 9)
+    (flow "configure" "--attempts" "default")
+    (is (= [2 0.5 5] ((juxt :concurrency :retry-jitter :attempts) (q/options queue))))
+    (is (= [2 2] (for [flags [[] ["--attempts" "many"]]] (first (apply run *url* "queues" "configure" "flow" flags)))))
+    (doseq [k [7 7 8]]
+      (flow "put" 1 "--key" k))
+    (q/retry!! (q/take!! queue) {:delay-ms 3600000})
+    (q/done!! (q/take!! queue))
+    (flow "pause")
+    (is (re-find #"BLOCKED +COMPLETED +FAILED +PAUSED\n:flow .* 1 +1 +1 +yes" (table "show")))
+    (is (= ["delayed" "blocked"] (map :state (:jobs (flow "jobs" "--key" 7)))))
+    (is (re-find #"delayed .* 7 +- +A retry was requested" (table "jobs")))
+    (flow "resume")
+    (is (re-find #" no\n" (table "show")))
+    (q/schedule!! queue :digest 2 {:cron "0 3 1 1 *"})
+    (is (re-find #"^\[:digest " (:ref (flow "run" ":digest" "--edn"))))
+    (flow "delete")))
+
 (deftest logs-are-managed
   (let [log      (q/log *store* "events")
         entries  #(apply objects *url* "logs" "read" "events" %&)
