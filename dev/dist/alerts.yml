@@ -114,9 +114,16 @@ groups:
         annotations: {summary: "The cluster of the job {{ $labels.job }} has had no backup since it was bootstrapped or restored"}
       # Every server reports its own replica. These rules drop all labels that may differ between servers, such as pod.
       - alert: QuorateQueueStalled
-        expr: min by (job, cluster, namespace, queue) (quorate_queue_oldest_job_age_seconds) > 900
+        expr: >-
+          min by (job, cluster, namespace, queue) (quorate_queue_oldest_job_age_seconds) > 900
+          unless max by (job, cluster, namespace, queue) (quorate_queue_paused) == 1
         for: 5m
         annotations: {summary: "A job in the queue {{ $labels.queue }} has waited for more than 15 minutes"}
+      # Uses max like the rule above, so that a pause that silences it is always reported.
+      - alert: QuorateQueuePaused
+        expr: max by (job, cluster, namespace, queue) (quorate_queue_paused) == 1
+        for: 1h
+        annotations: {summary: "The queue {{ $labels.queue }} has been paused for an hour: resume it with quorate queues resume"}
       - alert: QuorateDeadLetters
         expr: max by (job, cluster, namespace, queue) (quorate_queue_dead_letters) > 0
         for: 5m

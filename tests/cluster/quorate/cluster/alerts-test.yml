@@ -202,6 +202,26 @@ tests:
         exp_alerts:
           - exp_labels: {queue: a}
             exp_annotations: {summary: "A job in the queue a has waited for more than 15 minutes"}
+  - name: a paused queue is not stalled, but a long pause is reported
+    interval: 1m
+    input_series:
+      - {series: 'quorate_queue_oldest_job_age_seconds{pod="a",queue="paused"}', values: '1000x70'}
+      - {series: 'quorate_queue_oldest_job_age_seconds{pod="a",queue="resumed"}', values: '1000x70'}
+      - {series: 'quorate_queue_paused{pod="a",queue="paused"}', values: '1x70'}
+      - {series: 'quorate_queue_paused{pod="a",queue="resumed"}', values: '1x40 0x29'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 40m, exp_samples: []}
+    alert_rule_test:
+      - eval_time: 70m
+        alertname: QuorateQueueStalled
+        exp_alerts:
+          - exp_labels: {queue: resumed}
+            exp_annotations: {summary: "A job in the queue resumed has waited for more than 15 minutes"}
+      - eval_time: 70m
+        alertname: QuorateQueuePaused
+        exp_alerts:
+          - exp_labels: {queue: paused}
+            exp_annotations: {summary: "The queue paused has been paused for an hour: resume it with quorate queues resume"}
   - name: DeadLetters fires for a, not for b
     interval: 1m
     input_series:
