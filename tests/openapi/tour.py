@@ -97,7 +97,7 @@ def job_control() -> None:
     for job in ["first", "second"]:
         call("enqueueJob", b"job", name=name, id=job, key="ada")
     taken = call("takeJob", name="empty", weights="3,1", worker="tour", **{"or": [name]})
-    assert taken.headers["Job-Queue"] == name
+    assert taken.headers["job-queue"] == [name]
     call("enqueueJob", b"next", name=name, id="first", key="ada", successor=True)
     assert [job["state"] for job in call("listJobs", name=name, key="ada").json()["jobs"]] == ["held", "blocked"]
     call("pauseQueue", name=name)
