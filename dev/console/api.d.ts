@@ -52,14 +52,18 @@ interface Catalog<Item> { details: Item[]; next?: string }
 interface Sized { name: string; count: number; bytes: number; capped?: boolean; writable?: boolean }
 interface Queue extends Sized {
   ready: number; delayed: number; held: number; dead: number; oldest_age_ms?: number;
+  blocked?: number; successors?: number; completed?: number; failed?: number; concurrency?: number; paused?: boolean;
   workers: number; processes: { server: string; threads: number }[];
 }
 interface Job extends Payload {
-  id?: string; ref?: string; state: 'ready' | 'delayed' | 'held'; attempts: number; at?: string; due_in_ms?: number;
+  id?: string; ref?: string; state: 'ready' | 'delayed' | 'blocked' | 'held'; attempts: number;
+  at?: string; due_in_ms?: number; key?: string; key_edn?: string; successor?: boolean;
+  error?: string; failed_at?: string; crashed?: boolean; holder?: string; held_since?: string;
 }
 interface Letter extends Job { queue?: string; reason?: string; job?: Job }
 interface Schedule extends Payload {
   id?: string; ref?: string; next?: string; cron?: string; zone?: string; every_ms?: number;
+  skip_if_unfinished?: boolean;
 }
 interface Log extends Sized { readers: number; lag: number }
 interface Reader { name?: string; edn?: string; behind: number; offset: number }
@@ -80,6 +84,7 @@ interface Responses {
   _logs: Catalog<Log>;
   _locks: Catalog<LockState>;
   '/stats': Queue & Log;
+  '/job': Job;
   '/jobs': { jobs: Job[]; next?: string };
   '/dead': { jobs: Letter[]; next?: string };
   '/schedules': { schedules: Schedule[]; next?: string };

@@ -38,7 +38,24 @@ interface Destination {
   open(signal: AbortSignal, parameters: URLSearchParams): View;
 }
 
-interface Plot { title: string; unit: string; series: [measure: Measure, label: string][] }
+type Column<Item> =
+  [title: string, cell: (item: Item) => Content, style?: 'number' | 'narrow' | 'medium' | 'wide' | 'actions'];
+
+/** An action on each selected row. */
+interface Bulk<Item> {
+  label: string;
+  /** Begins the report, before the number of rows. */
+  done: string;
+  /** Makes the action ask first. */
+  consequence?: string;
+  apply(item: Item): Promise<unknown>;
+}
+
+type Samples = Record<string, (number | null)[]> & { time_ms: number[] };
+interface Totals { time_ms: number; completed: number; failed: number }
+interface Plot {
+  title: string; unit: string; period?: string; series: [measure: Measure | 'completed' | 'failed', label: string][];
+}
 interface Address { keys: Space; key: string }
 interface Entry { revision: number; payload: Payload; writable?: boolean; expiry?: Expiry }
 

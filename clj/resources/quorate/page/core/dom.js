@@ -39,6 +39,10 @@ function update(node, wanted) {
       if (node.getAttribute(name) !== value) node.setAttribute(name, value);
     }
     node.onclick = wanted.onclick;
+    if (node instanceof HTMLInputElement && wanted instanceof HTMLInputElement) {
+      node.checked = wanted.checked;
+      node.indeterminate = wanted.indeterminate;
+    }
     patch(node, [...wanted.childNodes]);
   } else if (node.nodeValue !== wanted.nodeValue) {
     node.nodeValue = wanted.nodeValue;
@@ -58,7 +62,10 @@ export function patch(parent, ...content) {
     return index < 0 ? wanted : update(spare.splice(index, 1)[0], wanted);
   });
   for (const node of spare) node.remove();
+  const focused = document.activeElement;
   children.forEach((node, index) => {
     if (parent.childNodes[index] !== node) parent.insertBefore(node, parent.childNodes[index] ?? null);
   });
+  // A row loses the focus when it moves.
+  if (focused instanceof HTMLElement && focused !== document.activeElement) focused.focus({ preventScroll: true });
 }

@@ -35,11 +35,32 @@ export function duration(ms) {
     .slice(first, first + 2).filter(Boolean).join(' ');
 }
 
-/** Local time, with the date unless it is today. @param {number | string} when */
+/** @param {Intl.DateTimeFormatOptions} options */
+const clockFormat = options => new Intl.DateTimeFormat('en',
+  { hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23', ...options });
+
+const localClock = clockFormat({ timeZoneName: 'short' });
+
+/** The local time of day, with its zone. @param {number | string} when */
+export const clock = when => localClock.format(new Date(when));
+
+/** Local time with its zone, and with the date unless it is today. @param {number | string} when */
 export function time(when) {
   const date = new Date(when);
-  const clock = date.toTimeString().slice(0, 8);
-  return date.toDateString() === new Date().toDateString() ? clock : `${date.toLocaleDateString()} ${clock}`;
+  const today = date.toDateString() === new Date().toDateString();
+  return today ? clock(when) : `${date.toLocaleDateString()} ${clock(when)}`;
+}
+
+/** The date and time in a Java zone; undefined if the browser lacks it. @param {string} when @param {string} zone */
+export function timeIn(when, zone) {
+  const date = new Date(when);
+  const timeZone = zone === 'Z' ? 'UTC' : zone.replace(/^(?:UTC?|GMT)(?=[+-])/, '');
+  try {
+    return `${date.toLocaleDateString(undefined, { timeZone })} ${clockFormat({ timeZone }).format(date)} ${zone}`;
+  } catch (thrown) {
+    if (thrown instanceof RangeError) return undefined;
+    throw thrown;
+  }
 }
 
 /** @param {string} text @param {number} length */

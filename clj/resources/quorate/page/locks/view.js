@@ -1,19 +1,23 @@
-// Who holds and awaits which lock, and which clients are connected.
+// Who holds and awaits which lock, its release by an admin, and which clients are connected.
 
-import { get } from '../core/api.js';
+import { get, request } from '../core/api.js';
 import { h } from '../core/dom.js';
 import { count, none, shorten, visible } from '../core/format.js';
 import { allNames, listedName } from '../core/names.js';
-import { needAdmin, needTyped, state } from '../core/state.js';
+import { needAdmin, needQuorum, needTyped, state } from '../core/state.js';
+import { guardedButton } from '../ui/actions.js';
 import { live } from '../ui/live.js';
 import { catalog } from '../ui/paging.js';
 import { card, code, empty, muted, notice, since, table } from '../ui/widgets.js';
 
 const unfoldedMax = 3;
 
+/** @param {string} [server] */
+const who = server => server === 'http' ? 'HTTP client' : visible(server ?? 'unknown');
+
 /** @param {Contender} contender */
 const line = ({ server, token, since: when, note, note_edn }) => h('li', { 'data-id': token },
-  h('b', {}, server === 'http' ? 'HTTP client' : visible(server ?? 'unknown')), when && [' since ', since(when)],
+  h('b', {}, who(server)), when && [' since ', since(when)],
   h('div', { class: 'muted' }, shorten(note ?? note_edn ?? '', 200)));
 
 /** @param {Contender[]} listed @param {number} total */
@@ -27,6 +31,18 @@ function contenders(listed, total) {
   ];
 }
 
+/** The fencing token keeps a late click from evicting the next holder. @param {LockState} lock */
+const releaseButtons = lock => lock.holders.map(({ server, token }) => {
+  const { name, keys } = listedName(lock.name);
+  const subject = `lock ${visible(name)}${lock.holders.length > 1 ? ` (token ${token})` : ''}`;
+  const consequence = `Its holder (${who(server)}, fencing token ${token}) loses it at once, but may keep running. `
+    + 'Stop the holder first unless its writes are fenced.';
+  return h('div', { 'data-id': token }, guardedButton('Release', [`Release ${subject}?`, consequence], async () => {
+    await request('DELETE', `_locks/${encodeURIComponent(name)}`, { keys, fencing_token: token });
+    return `Released ${subject}.`;
+  }, { blocked: needQuorum(), subject }));
+});
+
 /** @param {LockState[]} locks @param {string} noMatch */
 const lockTable = (locks, noMatch) => table(locks, lock => lock.name,
   noMatch || (state.me?.admin ? 'No lock is held.' : 'No lock that your token can use is held.'), [
@@ -34,6 +50,7 @@ const lockTable = (locks, noMatch) => table(locks, lock => lock.name,
     ['Held by', lock => contenders(lock.holders, lock.holders.length), 'wide'],
     ['Waiting, in order', lock => contenders(lock.waiters, lock.waiting), 'wide'],
     ['Fencing token', lock => lock.holders.map(({ token }) => h('div', {}, token)), 'number'],
+    !needAdmin() && ['Actions', releaseButtons, 'actions'],
   ]);
 
 /** @param {Responses['_clients']} report */

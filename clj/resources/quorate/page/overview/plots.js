@@ -2,11 +2,11 @@
 
 import { get } from '../core/api.js';
 import { h, patch } from '../core/dom.js';
-import { quantity } from '../core/format.js';
 import { poll } from '../core/poll.js';
 import { state } from '../core/state.js';
-import { card, notice } from '../ui/widgets.js';
-import { chart, loadLibrary } from './chart.js';
+import { loadLibrary } from '../ui/chart.js';
+import { figure } from '../ui/figure.js';
+import { notice } from '../ui/widgets.js';
 
 /** @type {Plot[]} */
 const definitions = [
@@ -15,31 +15,6 @@ const definitions = [
   { title: 'HTTP requests', unit: '/s', series: [['writes', 'Writes'], ['reads', 'Reads']] },
   { title: 'HTTP response time', unit: ' ms', series: [['write_ms', 'Writes'], ['read_ms', 'Reads']] },
 ];
-
-/** @param {AbortSignal} signal @param {Plot} plot */
-function figure(signal, plot) {
-  const legend = h('div', { class: 'row legend' });
-  const canvas = h('div', { class: 'chart', role: 'img' });
-  /** @type {ReturnType<typeof chart> | undefined} */
-  let draw;
-
-  /** @param {Trends} trends @param {number} index */
-  const caption = (trends, index) => patch(legend, plot.series.map(([key, label], i) =>
-    h('span', { class: `series-${i}` }, `${label} `, h('b', {}, quantity(trends[key].at(index), plot.unit)))));
-
-  return {
-    node: card(plot.title, canvas, legend),
-    /** @param {Trends} trends @param {Awaited<ReturnType<typeof loadLibrary>>} library */
-    show(trends, library) {
-      const peak = Math.max(0, ...plot.series.flatMap(([key]) => trends[key].map(Number)));
-      canvas.ariaLabel = `${plot.title} in the last ten minutes: at most ${quantity(peak, plot.unit)}`;
-      canvas.hidden = !library;
-      caption(trends, -1);
-      draw ??= library && chart(library, canvas, plot, caption, signal);
-      draw?.(trends);
-    },
-  };
-}
 
 /** @param {AbortSignal} signal */
 export function plots(signal) {

@@ -26,14 +26,17 @@ function queueTable(queues, noMatch) {
   // These already show in their queue's row.
   const deadLetters = new Set(queues.map(({ name }) => `[${name} :dead]`));
   return table(queues.filter(q => !deadLetters.has(q.name)), q => q.name, noMatch || nothing('queue', 'job'), [
-    ['Queue', q => link('queue', q.name)],
+    ['Queue', q => [link('queue', q.name), q.paused && [' ', badge('Paused', 'warn')]]],
     ['Depth', q => count(q.count), 'number'],
     ['Ready', q => atLeast(q.ready, q), 'number'],
     ['Delayed', q => atLeast(q.delayed, q), 'number'],
+    ['Blocked', q => atLeast(q.blocked ?? 0, q), 'number'],
     ['In progress', q => atLeast(q.held, q), 'number'],
     ['Oldest job', q => duration(q.oldest_age_ms), 'number'],
     ['Workers', q => count(q.workers), 'number'],
     ['Dead letters', q => q.dead ? badge(count(q.dead), 'bad') : count(q.dead), 'number'],
+    ['Completed', q => count(q.completed), 'number'],
+    ['Failed', q => count(q.failed), 'number'],
   ]);
 }
 

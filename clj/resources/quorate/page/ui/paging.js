@@ -46,7 +46,7 @@ export function pager({ trail, next }, go) {
 export function paged(signal, load, items, render) {
   /** @type {string[]} */
   let trail = [];
-  const { node, refresh } = live(signal, attempt => loadPage(trail, paging => load(paging, attempt), items),
+  const { node, refresh, redraw } = live(signal, attempt => loadPage(trail, paging => load(paging, attempt), items),
     page => [page.next && !page.items.length ? empty('Nothing on this page.') : render(page.items), pager(page, go)]);
 
   /** @param {string[]} to */
@@ -55,7 +55,18 @@ export function paged(signal, load, items, render) {
     refresh();
   }
 
-  return { node, restart: () => go([]) };
+  return { node, redraw, restart: () => go([]) };
+}
+
+/** A field that calls `search` when the user stops typing. @param {string} label @param {() => void} search */
+export function searchForm(label, search) {
+  const field = input('search', { type: 'search', placeholder: label, 'aria-label': label });
+  let typing = 0;
+  field.oninput = () => {
+    clearTimeout(typing);
+    typing = setTimeout(search, 250);
+  };
+  return { node: form(search, { role: 'search' }, field), text: () => field.value };
 }
 
 /**
@@ -66,17 +77,11 @@ export function paged(signal, load, items, render) {
  * @param {(items: Item[], noMatch: string) => Content} render `noMatch` is empty unless the user is searching
  */
 export function catalog(signal, title, load, render) {
-  const label = `Search ${title.toLowerCase()}`;
-  const search = input('search', { type: 'search', placeholder: label, 'aria-label': label });
+  const search = searchForm(`Search ${title.toLowerCase()}`, () => restart());
   const { node, restart } = paged(signal,
-    (paging, attempt) => load({ ...paging, details: true, contains: search.value }, attempt),
-    page => page.details, items => render(items, search.value && 'No name matches your search.'));
-  let typing = 0;
-  search.oninput = () => {
-    clearTimeout(typing);
-    typing = setTimeout(restart, 250);
-  };
-  return card(title, node, form(restart, { role: 'search' }, search));
+    (paging, attempt) => load({ ...paging, details: true, contains: search.text() }, attempt),
+    page => page.details, items => render(items, search.text() && 'No name matches your search.'));
+  return card(title, node, search.node);
 }
 
 /**

@@ -9,6 +9,9 @@ export const empty = (...content) => h('p', { class: 'empty' }, content);
 /** @param {Content[]} content */
 export const muted = (...content) => h('span', { class: 'muted' }, content);
 
+/** A further line in a cell. @param {Content[]} content */
+export const detail = (...content) => h('div', { class: 'muted detail' }, content);
+
 /** @param {Content} content @param {Tone} tone */
 export const badge = (content, tone = 'plain') => h('span', { class: `badge ${tone}` }, content);
 
@@ -52,10 +55,11 @@ export const form = (submit, attributes, ...content) =>
 /**
  * @template T
  * @param {T[]} items @param {(item: T) => string | number} id @param {Content} whenEmpty
- * @param {[title: string, cell: (item: T) => Content, style?: 'number' | 'wide' | 'actions'][]} columns
+ * @param {(Column<T> | false)[]} wanted
  */
-export function table(items, id, whenEmpty, columns) {
+export function table(items, id, whenEmpty, wanted) {
   if (!items.length) return empty(whenEmpty);
+  const columns = wanted.filter(column => column !== false);
   return h('div', { class: 'scroll', 'data-id': 'table' }, h('table', {},
     h('thead', {}, h('tr', {}, columns.map(([title, , style]) => h('th', { scope: 'col', class: style }, title)))),
     h('tbody', {}, items.map(item => h('tr', { 'data-id': id(item) }, columns.map(([title, cell, style], index) =>

@@ -2,7 +2,7 @@
 
 /** @import uPlot from '../vendor/uplot.js' */
 import { h } from '../core/dom.js';
-import { quantity } from '../core/format.js';
+import { clock, quantity } from '../core/format.js';
 
 const height = 150;
 const spanSecondsMin = 60;
@@ -29,8 +29,8 @@ const colour = (name, alpha = '') => () => getComputedStyle(document.body).getPr
 const isolated = (plot, series) => [...plot.data[series]]
   .flatMap((value, i, all) => value !== null && (all[i - 1] ?? all[i + 1] ?? null) === null ? i : []);
 
-/** @param {uPlot} plot @param {Trends} trends */
-function markElections(plot, { term, time_ms }) {
+/** @param {uPlot} plot @param {Samples} samples */
+function markElections(plot, { term = [], time_ms }) {
   const { ctx, bbox } = plot;
   ctx.save();
   ctx.fillStyle = colour('bad')();
@@ -54,7 +54,7 @@ function options({ unit, series }) {
       y: { range: (_, _min, max) => [0, max * 1.1 || 1] },
     },
     axes: [
-      { ...axis, size: 24, space: 80, values: '{HH}:{mm}:{ss}' },
+      { ...axis, size: 24, space: 120, values: (_, ticks) => ticks.map(tick => clock(tick * 1000)) },
       { ...axis, size: 72, space: 24, values: (_, ticks) => ticks.map(tick => quantity(tick, unit)) },
     ],
     series: [{}, ...series.map((_, i) => ({
@@ -67,11 +67,11 @@ function options({ unit, series }) {
 /**
  * Returns the function that draws new samples.
  * @param {typeof uPlot} Library @param {HTMLElement} parent @param {Plot} definition
- * @param {(trends: Trends, index: number) => void} onPoint gets the sample under the pointer, or -1
+ * @param {(samples: Samples, index: number) => void} onPoint gets the sample under the pointer, or -1
  * @param {AbortSignal} signal
  */
 export function chart(Library, parent, definition, onPoint, signal) {
-  /** @type {Trends | undefined} */
+  /** @type {Samples | undefined} */
   let shown;
   const plot = new Library({
     ...options(definition), width: parent.clientWidth,
@@ -87,8 +87,8 @@ export function chart(Library, parent, definition, onPoint, signal) {
     resizes.disconnect();
     plot.destroy();
   });
-  return (/** @type {Trends} */ trends) => {
-    shown = trends;
-    plot.setData([trends.time_ms.map(ms => ms / 1000), ...definition.series.map(([key]) => trends[key])]);
+  return (/** @type {Samples} */ samples) => {
+    shown = samples;
+    plot.setData([samples.time_ms.map(ms => ms / 1000), ...definition.series.map(([key]) => samples[key])]);
   };
 }

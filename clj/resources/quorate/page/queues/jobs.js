@@ -1,0 +1,122 @@
+// Lists and finds a queue's jobs, and deletes or runs them.
+
+import { failure, get, post, request } from '../core/api.js';
+import { h } from '../core/dom.js';
+import { count, duration, plural, time, visible } from '../core/format.js';
+import { button, guardedButton, perform, toolbar } from '../ui/actions.js';
+import { paged, searchForm } from '../ui/paging.js';
+import { selection } from '../ui/selection.js';
+import { badge, card, code, detail, row, select, since, table } from '../ui/widgets.js';
+import { preview } from '../values/display.js';
+import { errorCell, keyCell } from './cells.js';
+import { conflict, idOf, ifMissing, mayChange, needChange, rowId, withRights } from './target.js';
+
+const states = { ready: 'Ready', delayed: 'Delayed', blocked: 'Blocked', held: 'In progress' };
+const crash = 'Its worker disappeared, or its lease expired.';
+
+/** @param {Job} job */
+const label = job => visible(idOf(job));
+
+/** @param {Target} target @param {Job} job */
+const cancel = ({ path, keys }, { id, ref }) =>
+  request('POST', `${path}/cancel`, { keys, id, ref }).catch(ifMissing('The job is no longer in the queue.'));
+
+/** @param {Target} target @param {Job} job */
+async function runNow({ path, keys }, { id, ref, state }) {
+  if (state !== 'delayed') throw conflict('The job is not delayed.');
+  await request('POST', `${path}/reschedule`, { keys, id, ref, delay: 0 })
+    .catch(ifMissing('The job is in progress or no longer in the queue.'));
+}
+
+/** The jobs whose ID is `text`. A generated one may lack its `#`. @param {Target} target @param {string} text */
+async function withId({ path, keys }, text, /** @type {AbortSignal} */ signal) {
+  const ref = /^(?:#|(?=\d+$))(.+)$/.exec(text)?.[1];
+  const found = await Promise.all([{ id: text }, ...ref ? [{ ref }] : []].map(query =>
+    get([path, '/job'], { keys, ...query }, signal).catch(thrown => {
+      // 400: the text cannot be an ID, but it may be a key.
+      if ([400, 404].includes(failure(thrown).status ?? 0)) return [];
+      throw thrown;
+    })));
+  return found.flat();
+}
+
+/**
+ * A page of the jobs whose ID or ordering key is `text`.
+ * @param {Target} target @param {string} text @param {Query} paging @param {AbortSignal} signal
+ */
+async function find(target, text, paging, signal) {
+  const [named, page] = await Promise.all([paging.cursor ? [] : withId(target, text, signal),
+    get([target.path, '/jobs'], { ...paging, keys: target.keys, key: text }, signal)]);
+  return { ...page, jobs: [...named.filter(job => job.key !== text), ...page.jobs] };
+}
+
+/** @param {Job} job */
+function stateCell({ state, at, due_in_ms, holder, held_since, successor }) {
+  return [
+    badge(states[state], state === 'held' ? 'good' : state === 'blocked' ? 'warn' : 'plain'),
+    state === 'blocked' && detail('by an earlier job with its key'),
+    holder && detail('by ', h('bdi', {}, visible(holder))),
+    held_since && detail('since ', since(held_since)),
+    state !== 'held' && (at ? detail(`due ${time(at)}`) : !!due_in_ms && detail(`due in ${duration(due_in_ms)}`)),
+    successor && detail('has a successor'),
+  ];
+}
+
+/** @param {AbortSignal} signal @param {Target} target */
+export function jobs(signal, target) {
+  const { path, keys, name } = target;
+  const filter = select('state', [['', 'All states'], ...Object.entries(states)]);
+  const search = searchForm('Find by ID or key', () => listing.restart());
+  const selected = selection('job', rowId, label, () => listing.redraw());
+  const listing = paged(signal, (paging, attempt) => withRights(target, attempt, () => search.text()
+    ? find(target, search.text(), paging, attempt)
+    : get([path, '/jobs'], { ...paging, keys, state: filter.value }, attempt)),
+  page => page.jobs.filter(job => !search.text() || !filter.value || job.state === filter.value), render);
+  filter.ariaLabel = 'State';
+  filter.onchange = listing.restart;
+
+  /** @param {Job} job */
+  function actions(job) {
+    const options = { blocked: needChange(target), subject: `job ${label(job)}` };
+    const run = () => perform(() => runNow(target, job).then(() => `Job ${label(job)} is due now.`));
+    const consequence = 'It will not be retried. A worker that already has it is not interrupted.';
+    return row(job.state === 'delayed' && mayChange(target) && button('Run now', run, options),
+      guardedButton('Delete', [`Delete job ${label(job)}?`, consequence], async () => {
+        await cancel(target, job);
+        selected.drop(job);
+        return 'Deleted the job.';
+      }, options));
+  }
+
+  /** @param {Job[]} found */
+  function render(found) {
+    const blocked = needChange(target);
+    const consequence = 'They will not be retried. Workers that already have them are not interrupted.';
+    const noMatch = `No ${filter.value && 'such '}job has exactly this ID or key. Dead letters are not searched.`;
+    return [
+      h('div', { class: 'split tools', 'data-id': 'tools' },
+        mayChange(target) && selected.bar(found, [
+          { label: 'Run now', done: 'Ended the delay of', apply: job => runNow(target, job) },
+          { label: 'Delete', done: 'Deleted', consequence, apply: job => cancel(target, job) },
+        ], blocked),
+        found.length > 0 && toolbar(guardedButton('Purge queue', [`Purge ${visible(name)}?`,
+          'All ready, delayed and blocked jobs will be deleted for good, not only those shown.'],
+        async () => {
+          const { purged } = await post(`${path}/purge`, { keys });
+          selected.clear();
+          return `Purged ${plural(purged, 'job')}.`;
+        }, { blocked }))),
+      table(found, rowId, search.text() ? noMatch : 'No jobs.', [
+        ['Job', job => mayChange(target) ? selected.box(job, code(idOf(job))) : code(idOf(job))],
+        ['State', stateCell, 'medium'],
+        ['Key', keyCell, 'narrow'],
+        ['Payload', job => preview(job, `Job ${label(job)}`), 'wide'],
+        ['Last error', job => errorCell(label(job), job.error ?? (job.crashed ? crash : ''), job.failed_at), 'wide'],
+        ['Attempts', job => count(job.attempts), 'number'],
+        ['Actions', actions, 'actions'],
+      ]),
+    ];
+  }
+
+  return card('Jobs', listing.node, row(search.node, filter));
+}
