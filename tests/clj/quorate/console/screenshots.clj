@@ -16,6 +16,23 @@
 (def ^:private details
   [["key" "data?keys=edn&key=[:orders+1002]"] ["queue" "queues?queue=mail"] ["log" "queues?log=:orders&keys=edn"]])
 
+(defn- populate-mail! [store server]
+  (let [mail (q/queue store "mail" {:attempts 10, :retry-ms 600000, :concurrency 4})
+        put! #(q/put!! mail {:template :receipt, :to (str %2 "@example.com"), :order %1}
+                       {:id (str "receipt-" %1), :key %2})]
+    (put! 1001 "ada")
+    (q/dead!! (q/take!! mail) "550 No such mailbox")
+    (put! 1002 "grace")
+    (user/fail-next-job! server (str "SocketTimeoutException: Read timed out after 30000 ms while waiting for the "
+                                     "greeting of smtp-relay-2.eu-west.example.com:587; 16 of 16 connections in use"))
+    (put! 1003 "alan")
+    (api/call server "POST /_queues/mail/take?for=900&worker=mailer-7f9c")
+    (q/put!! mail {:template :receipt, :order 1003} {:id "receipt-1003", :key "alan", :successor? true})
+    (q/put!! mail {:template :shipped, :order 1002} {:id "shipped-1002", :key "grace"})
+    (q/schedule!! mail "digest" {:template :digest} {:cron "0 3 * * *", :zone "Europe/Berlin"
+                                                     :skip-if-unfinished? true})
+    (q/schedule!! mail "bounces" {:template :bounces} {:every-ms 86400000})))
+
 (defn- populate! [cluster store server]
   (doseq [k ["config/checkout" "config/search" "flags/dark-mode" "sessions/7f3a" "motd"]]
     (api/call server (str "PUT /" k) :body {:enabled true, :regions ["eu-west" "us-east"], :timeout-ms 2500}))
@@ -26,11 +43,10 @@
     (q/append!! (q/log store :orders {:keep {:count 1000}}) order))
   (with-open [reader (q/reader (q/log store :orders) :billing)]
     (into [] (take 2) reader))
-  (doseq [[queue n] {"mail" 6, "thumbnails" 140, :billing/invoices 12}]
+  (populate-mail! store server)
+  (doseq [[queue n] {"thumbnails" 140, :billing/invoices 12}]
     (run! deref (mapv #(q/put! (q/queue store queue) {:template :receipt, :order %}) (range n))))
-  (doseq [reason ["550 No such mailbox" (java.net.SocketTimeoutException. "Read timed out")]]
-    (q/dead!! (q/take!! (q/queue store "mail")) reason))
-  (q/schedule!! (q/queue store "mail") "digest" {:template :digest} {:cron "0 3 * * *"})
+  (q/pause!! (q/queue store :billing/invoices))
   (q/work! (q/queue store "thumbnails") (fn [_] (Thread/sleep 5000)) {:threads 4, :grace-ms 1})
   (let [{:keys [token]} (api/with-token server {:name "billing", :locks [":invoicing"]})]
     (doseq [client ["billing-1" "billing-2" "billing-3"]]
@@ -46,6 +62,20 @@
     (api/call server "PUT /motd" :body "Welcome")
     (dotimes [_ (rand-int 6)] (api/call server "GET /motd"))
     (Thread/sleep 250)))
+
+(defn- mail-traffic!
+  "Works while the queue's page is open, because its plot begins there."
+  [store]
+  (let [mail (q/queue store "mail")]
+    (user/go! "queues?queue=mail")
+    (dotimes [i 60]
+      (dotimes [_ (+ 3 (long (* 2 (Math/sin (/ i 6.0)))))]
+        (q/put!! mail {:template :welcome, :user i})
+        (q/done!! (q/take!! mail)))
+      (when (= 40 i)
+        (q/put!! mail {:template :welcome, :user i})
+        (q/dead!! (q/take!! mail) "452 Mailbox full"))
+      (Thread/sleep 250))))
 
 (defn- capture! [directory state routes]
   (doseq [[view route] routes]
@@ -65,6 +95,10 @@
       (populate! cluster store server)
       (traffic! store server)
       (shoot! "busy" (concat views details))
+      (mail-traffic! store)
+      (browser/screen! 1280 1480)
+      (shoot! "busy" [["jobs" "queues?queue=mail"]])
+      (browser/screen! 1280 860)
       (user/go! "data?key=config/checkout")
       (user/press! "Edit" "Reformat")
       (shoot! "busy" [["editor" "data?key=config/checkout"]])

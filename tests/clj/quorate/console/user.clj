@@ -93,6 +93,12 @@
                         .filter(url => !url.startsWith(location.origin + location.pathname))")))
     (finally (leave!))))
 
+(defn fail-next-job!
+  "As an HTTP worker, takes a job of the queue `mail` and reports `error`."
+  [server error]
+  (let [job (:location (api/call server "POST /_queues/mail/take"))]
+    (is (= 204 (api/status server (str "POST " job "/retry") :body error)))))
+
 (def patient
   "A configuration under which an overloaded machine loses neither leaders nor sessions."
   (assoc api/patient :timeout-ms 3000, :heartbeat-ms 300))

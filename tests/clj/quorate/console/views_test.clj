@@ -40,7 +40,8 @@
         (into [] (take 2) reader))
       (with-open [_ (q/work! (q/queue store "idle" {:attempts 3}) identity {:threads 2})]
         (q/put!! (q/queue store "idle") 1)
-        (sees #":app/mail 1 1 0 0 \d[\d mins]+ 0 3" "idle 0 0 0 0 – 2 0" (re-pattern (str hostile "\" 30 .* 1 28"))))
+        (sees #":app/mail 1 1 0 0 0 \d[\d mins]+ 0 3" "idle 0 0 0 0 0 – 2 0 1 0"
+              (re-pattern (str hostile "\" 30 .* 1 28"))))
       (press! ":app/mail" "{:to \"ada\"}")
       (sees (str "Job ada of :app/mail " hostile) "digest every 1 h")
       (press! "Close" "Retry letter ada")
@@ -75,7 +76,18 @@
         (open! server "locks")
         (sees (re-pattern (str "nightly a since .*" hostile " HTTP client since .* backup \\d+"))
               #"billing-1 127.0.0.1:\d+ a"))
-      (sees #"nightly HTTP client .* Nobody"))))
+      (sees #"nightly HTTP client .* Nobody")
+      (testing "an admin releases a stuck lock, but not whoever holds it by then"
+        (let [holder #(first (:holders (api/data server "GET /_locks/nightly")))]
+          (press! "Release lock nightly")
+          (is (= 202 (api/status server "POST /_locks/nightly?ttl=9000&note=next")))
+          (is (= 204 (api/status server (str "DELETE /_locks/nightly?fencing_token=" (:token (holder))))))
+          (press! "Release")
+          (sees "no holder or waiter with this fencing token" "next Nobody")
+          (is (= "next" (:note (holder))))
+          (press! "Release lock nightly" "Release")
+          (sees "Released lock nightly." "No lock is held.")
+          (is (nil? (holder))))))))
 
 (defn- created-token! []
   (press! "Create")

@@ -28,26 +28,37 @@ async function runNow({ path, keys }, { id, ref, state }) {
     .catch(ifMissing('The job is in progress or no longer in the queue.'));
 }
 
-/** The jobs whose ID is `text`. A generated one may lack its `#`. @param {Target} target @param {string} text */
-async function withId({ path, keys }, text, /** @type {AbortSignal} */ signal) {
+/** A search tries each reading of its text, and some are invalid. @template T @param {T} nothing */
+const orElse = nothing => (/** @type {unknown} */ thrown) => {
+  if ([400, 404].includes(failure(thrown).status ?? 0)) return nothing;
+  throw thrown;
+};
+
+/**
+ * The jobs whose ID is `text`. A generated one may lack its `#`.
+ * @param {Target} target @param {string} text @param {AbortSignal} signal
+ */
+async function withId({ path, keys }, text, signal) {
   const ref = /^(?:#|(?=\d+$))(.+)$/.exec(text)?.[1];
-  const found = await Promise.all([{ id: text }, ...ref ? [{ ref }] : []].map(query =>
-    get([path, '/job'], { keys, ...query }, signal).catch(thrown => {
-      // 400: the text cannot be an ID, but it may be a key.
-      if ([400, 404].includes(failure(thrown).status ?? 0)) return [];
-      throw thrown;
-    })));
-  return found.flat();
+  const found = await Promise.all([{ id: text }, ...ref ? [{ ref }] : []]
+    .map(query => get([path, '/job'], { keys, ...query }, signal).catch(orElse(undefined))));
+  return found.filter(job => job !== undefined);
 }
 
 /**
- * A page of the jobs whose ID or ordering key is `text`.
+ * A page of the jobs whose ID is `text`, then of those with that string as their key, then of those with that EDN.
  * @param {Target} target @param {string} text @param {Query} paging @param {AbortSignal} signal
  */
-async function find(target, text, paging, signal) {
-  const [named, page] = await Promise.all([paging.cursor ? [] : withId(target, text, signal),
-    get([target.path, '/jobs'], { ...paging, keys: target.keys, key: text }, signal)]);
-  return { ...page, jobs: [...named.filter(job => job.key !== text), ...page.jobs] };
+async function find(target, text, { limit, cursor: position }, signal) {
+  const [by, cursor] = position ? JSON.parse(String(position)) : ['key'];
+  const keyed = get([target.path, '/jobs'], { keys: target.keys, limit, cursor, [by]: text }, signal);
+  const [named, page] = await Promise.all([position ? [] : withId(target, text, signal),
+    by === 'key' ? keyed : keyed.catch(orElse(undefined))]);
+  const next = page?.next ? [by, page.next] : by === 'key' && ['key_edn'];
+  return {
+    jobs: [...named.filter(job => (job.key ?? job.key_edn) !== text), ...page?.jobs ?? []],
+    next: next ? JSON.stringify(next) : undefined,
+  };
 }
 
 /** @param {Job} job */

@@ -2,7 +2,7 @@
 
 import { get, request } from '../core/api.js';
 import { h } from '../core/dom.js';
-import { atLeast, count, duration, size, visible } from '../core/format.js';
+import { atLeast, count, duration, plural, size, visible } from '../core/format.js';
 import { button, perform } from '../ui/actions.js';
 import { live } from '../ui/live.js';
 import { badge, muted, row, tiles } from '../ui/widgets.js';
@@ -16,7 +16,7 @@ import { throughput } from './throughput.js';
 const backlog = queue => [
   `${atLeast(queue.ready, queue)} ready, ${atLeast(queue.delayed, queue)} delayed`,
   !!queue.blocked && `, ${atLeast(queue.blocked, queue)} blocked`,
-  !!queue.successors && `, ${atLeast(queue.successors, queue)} as successors`,
+  !!queue.successors && `, ${plural(queue.successors, 'successor')}`,
 ];
 
 /** @param {Queue} queue */

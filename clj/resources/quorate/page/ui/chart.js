@@ -54,7 +54,7 @@ function options({ unit, series }) {
       y: { range: (_, _min, max) => [0, max * 1.1 || 1] },
     },
     axes: [
-      { ...axis, size: 24, space: 120, values: (_, ticks) => ticks.map(tick => clock(tick * 1000)) },
+      { ...axis, size: 26, space: 120, values: (_, ticks) => ticks.map(tick => clock(tick * 1000)) },
       { ...axis, size: 72, space: 24, values: (_, ticks) => ticks.map(tick => quantity(tick, unit)) },
     ],
     series: [{}, ...series.map((_, i) => ({
