@@ -11,6 +11,7 @@ PROSE_RULES = re.compile("|".join([
     # Parameters and fields that exclude or need each other.
     r"Specify ", r"needs the id", r"needs typed keys", r"cannot have else", r"Missing value",
     r"must be a string, not null", r"its own dead-letter queue", r"belongs to another lock", r"under the same name",
+    r"Name each queue once", r"weights needs one", r"Each weight must", r"Each or must name", r"must not be nil",
     # Strings with a syntax of their own.
     r"EDN", r"cannot be a key", r"ETag", r"Invalid ticket", r"[Cc]ron", r"Invalid position", r"after must be an",
     r"cursor is damaged", r"at must be a revision", r"is in the future",

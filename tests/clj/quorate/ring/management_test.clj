@@ -133,7 +133,7 @@
         taken   (ask :post "/_queues/mail/dead/take")]
     (is (= {"queue" "mail", "reason" "why", "job" {"attempts" 1, "value" "a"}}
            (update (json/read (:text taken)) "job" dissoc "ref")))
-    (is (= (json/read (:text taken)) (dissoc a "ref" "state" "attempts")))
+    (is (= (json/read (:text taken)) (dissoc a "ref" "state" "attempts" "failed_at")))
     (is (= 204 (status :delete (location taken))))
     (is (= 204 (status :post (str "/_queues/mail/dead/cancel?ref=" (escaped (b "ref"))))))
     (is (= {"retried" 1} (data :post (str "/_queues/mail/dead/retry?ref=" (escaped (c "ref")))))))
