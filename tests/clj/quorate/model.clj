@@ -8,6 +8,7 @@
             [quorate.data :as d]
             [quorate.model.atoms :as atoms]
             [quorate.model.faults :as faults]
+            [quorate.model.job-control :as job-control]
             [quorate.model.locks :as locks]
             [quorate.model.logs :as logs]
             [quorate.model.queues :as queues]
@@ -21,7 +22,7 @@
 
 (def steps
   "The kinds of step. `:args` lists the choices for each argument, and `:run` is a function of the world and a step."
-  (concat queues/steps logs/steps locks/steps atoms/steps faults/steps))
+  (concat queues/steps job-control/steps logs/steps locks/steps atoms/steps faults/steps))
 
 (defn plan
   "The first `n` steps for `seed`."
@@ -43,7 +44,7 @@
       (w/renew-canaries! world)
       ((runners (:op step)) world step))
     (reset! (:step world) :finish)
-    (doto world faults/recover! queues/finish! logs/finish! locks/finish! atoms/finish!)))
+    (doto world faults/recover! queues/finish! job-control/finish! logs/finish! locks/finish! atoms/finish!)))
 
 (defn- check-resources! [world baseline]
   (doseq [{:keys [ledger canary]} (vals @(:processes world))]

@@ -8,11 +8,11 @@
 (set! *warn-on-reflection* true)
 
 (deftest a-random-history-matches-the-model
-  (let [plan (model/plan 14 160)
+  (let [plan (model/plan 73 240)
         {:keys [commits violations]} (model/run plan 120 {:log-bytes clusters/log-bytes})]
     (is (= (set (map :op model/steps)) (set (map :op plan))) "choose a seed that covers every kind of step")
     (is (= [] violations))
-    (is (= #{:job :entry :lock} (set (keys commits))))))
+    (is (= #{:job :controlled :entry :lock} (set (keys commits))))))
 
 ;; Heap and RSS are left to `make churn`, because other tests share this JVM.
 (deftest deleted-queues-and-atoms-leave-nothing-behind

@@ -92,7 +92,7 @@
 
 ;; ----------------------------------------------------------------------------------------------------- consumers
 
-(defn- delivered!
+(defn delivered!
   "Records a delivery. Returns an atom, to be set before doing anything that may cost an attempt."
   [world job]
   (let [failed? (atom false)]
@@ -173,7 +173,7 @@
     (w/stop-all! world {:queue queue})
     (w/expect! world :delayed-jobs parked (set (map :id (listed opened))))))
 
-(defn- check-attempts!
+(defn check-attempts!
   "While no session ends, only a failure may increase a job's attempt count."
   [world id]
   (doseq [[before after] (partition 2 1 (w/matching {:job id} @(:history world)))
