@@ -30,6 +30,7 @@ partitions    no    60  -
 drop-in       no     7  drop-in
 data          no     7  bench.data
 queues        no    14  bench.queues
+jobs          no    14  bench.jobs
 java          no     7  bench.java
 waiting       no     7  bench.waiting
 timers        no     7  bench.timers
