@@ -40,11 +40,13 @@
      :done     (fn [k] (q/done!! (@jobs k)))
      :retry    (fn [k options] (q/retry!! (@jobs k) options))
      :dead     (fn [k reason] (q/dead!! (@jobs k) reason))
+     :postpone (fn [k] (invoke 'release! (@jobs k) {:delay-ms 1}))
      :forward  (fn [k to]
                  (let [target (queue to), job (@jobs k)]
                    (d/dosync store (q/done! job) (q/put! target @job))))
      :counts   (fn [k] ((juxt :count :held :dead) (synced (queue k))))
      :invoke   (fn [f k & args] (apply invoke f (queue k) args))
+     :ticks    (fn [k] (mapv #(update % :next str) (invoke 'schedules (queue k))))
      :append   (fn [spec x] (q/append!! (log spec) x))
      :read     (fn [spec reader-name n] (read-entries (log spec) reader-name n))
      :length   (fn [spec] (:count (synced (log spec))))

@@ -14,6 +14,16 @@
 (def ^:private version-2-commands
   [[:invoke 'delete! :kept] [:write :date-key] [:write :date-value] [:write :keep-ttl]])
 
+(def ^:private version-3-commands
+  [[:put :refused 1 {:key :k}]
+   [:put :refused 1 {:id 1, :successor? true}]
+   [:invoke 'pause! :refused]
+   [:invoke 'configure! :refused {:concurrency 1}]
+   [:invoke 'configure! :refused {:retry-max-ms 1000}]
+   [:invoke 'schedule! :refused :six 1 {:cron "0 0 0 1 1 *"}]
+   [:invoke 'schedule! :refused :exclusive 1 {:cron "0 0 1 1 *", :skip-if-unfinished? true}]
+   [:invoke 'run-schedule! :refused :exclusive]])
+
 (defn- answer [{:keys [members]} server command]
   ((@members server) command))
 
@@ -36,7 +46,33 @@
   (let [options {:keep {:ms week-ms}}]
     [[:events options] [:audit (when-not (@upgraded server) options)]]))
 
+;; ---------------------------------------------------------------------------------------------------- beforehand
+
+(defn- store-backlog!
+  "Leaves a job in each state. The member that is upgraded last holds one."
+  [run]
+  (doseq [id [:retried :dead :held :ready]]
+    (call run "a" :put :backlog id {:id id}))
+  (call run "a" :put :backlog :delayed {:id :delayed, :delay-ms week-ms})
+  (call run "a" :take :backlog)
+  (call run "a" :retry :backlog {:delay-ms week-ms})
+  (call run "b" :take :backlog)
+  (call run "b" :dead :backlog "no address")
+  (is (= :held (:id (call run "c" :take :backlog)))))
+
+(defn- store-schedules!
+  "Returns the listing of the cron schedule."
+  [run]
+  (call run "a" :invoke 'schedule! :ticks :fixed :tick {:every-ms 1000})
+  (call run "b" :invoke 'schedule! :yearly :leap-day :report {:cron "0 3 29 2 *", :zone "Europe/Berlin"})
+  (call run "c" :ticks :yearly))
+
 ;; ------------------------------------------------------------------------------------------------- at each stage
+
+(defn- check-refused! [run commands version]
+  (doseq [command commands]
+    (is (= {:error :raft/unavailable, :required-version version} (dissoc (answer run "a" command) :message))
+        (str "a mixed cluster refuses " command))))
 
 (defn- use-queues! [{:keys [tags] :as run} [x y z] tag]
   (testing "a job passes through all members, and frees its id"
@@ -150,6 +186,30 @@
     (is (= (set @tags) (drain! run (count @tags))))
     (is (= [0 0 0] (call run "b" :counts :kept)))))
 
+(defn- check-backlog!
+  "Works off the jobs of [[store-backlog!]] under the rules of cluster version 3."
+  [run]
+  (call run "a" :invoke 'configure! :backlog {:concurrency 1})
+  (is (every? #(call run "a" :invoke 'reschedule! :backlog % {:delay-ms 1}) [:retried :delayed]))
+  (is (= 1 (call run "a" :invoke 'retry-dead! :backlog)))
+  (let [{:keys [id]} (call run "b" :take :backlog)]
+    (is (nil? (call run "c" :invoke 'take! :backlog {:timeout-ms 1})))
+    (is (= :successor (:status (call run "a" :invoke 'offer! :backlog :successor {:id id, :successor? true}))))
+    (call run "b" :postpone :backlog))
+  (is (= [:dead :delayed :held :ready :retried :successor]
+         (sort (for [server (take 6 (cycle servers))]
+                 (let [{:keys [value]} (call run server :take :backlog)]
+                   (call run server :done :backlog)
+                   value)))))
+  (is (= [0 0 0] (call run "a" :counts :backlog))))
+
+(defn- check-schedules! [run listing]
+  (is (= listing (call run "a" :ticks :yearly)))
+  (let [id (call run "a" :invoke 'run-schedule! :yearly :leap-day)]
+    (is (= {:value :report, :id id, :attempt 1} (call run "b" :take :yearly))))
+  (call run "a" :invoke 'purge! :ticks)
+  (is (= :tick (:value (call run "c" :take :ticks))) "a schedule ticks on"))
+
 (defn- check-logs! [{:keys [tags] :as run}]
   (call run "a" :append [:control] 1)
   (call run "a" :read [:control] :billing 1)
@@ -166,13 +226,17 @@
     ;; In parallel, because a member's first open may wait for the version to rise.
     (is (every? #{[0 0 0]} (pmap #(call run % :counts :mail) servers)))
     (use-everything! run)
-    (doseq [order rotations]
-      (when (and (= 1 from) (seq @(:upgraded run)))
-        (doseq [command version-2-commands]
-          (is (= {:error :raft/unavailable, :required-version 2} (dissoc (answer run "a" command) :message))
-              (str "a mixed cluster refuses " command))))
-      (replace! run order)
-      (use-everything! run))
+    (store-backlog! run)
+    (let [listing (when (<= 2 from) (store-schedules! run))]
+      (doseq [order rotations]
+        (when (seq @(:upgraded run))
+          (when (< from 2) (check-refused! run version-2-commands 2))
+          (when (< from 3) (check-refused! run version-3-commands 3)))
+        (replace! run order)
+        (use-everything! run))
+      (when listing
+        (check-schedules! run listing)))
+    (check-backlog! run)
     (check-queues! run)
     (check-logs! run)
     (doseq [command version-2-commands]

@@ -4,7 +4,8 @@
   Every write has its own key and is sent once. An acknowledged write is lost if its key is missing. A write is doubled
   if its key has another revision than the acknowledgement, or was modified after it was created.
 
-  If the earlier release has clients, one of each release works throughout: see `quorate.cluster.upgrade-client`."
+  If the earlier release has clients, one of each release works throughout: see `quorate.cluster.upgrade-client`. The
+  old one also runs the workers of `quorate.cluster.upgrade-jobs`."
   (:require [clojure.edn :as edn]
             [clojure.java.io :as io]
             [clojure.string :as str]
@@ -12,6 +13,7 @@
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
+            [quorate.cluster.upgrade-jobs :as jobs]
             [quorate.clusters :as clusters]
             [quorate.kv :as kv])
   (:import (java.io File)
@@ -27,6 +29,7 @@
 (def ^:private ready-seconds "Time limit for a server to see a quorum; generous, since the processors may be busy." 400)
 (def ^:private settle-seconds "Time limit for the cluster to reach the new release's level." 60)
 (def ^:private clients-level "The cluster version that clients need." 2)
+(def ^:private job-control-level "The cluster version that ordering keys, pausing and the like need." 3)
 
 (def ^:private session-ms "The clients' session timeout: the default." 10000)
 
@@ -220,7 +223,7 @@
 
 (defn- replace-all
   "Replaces the servers one by one, and waits until each is ready."
-  [old new servers both]
+  [old new servers both job-run]
   (doseq [[i release] (steps old new)]
     (Thread/sleep (long calm-ms))
     (let [server (nth @servers i)
@@ -234,6 +237,8 @@
       (let [{upgraded true, outdated false} (group-by (comp boolean :new?) @servers)]
         (when (and outdated (< (:level old) (:level new)))
           (check-held-back old upgraded outdated))
+        (when (and outdated job-run (< (:level old) job-control-level))
+          (jobs/check-refused job-run))
         (when (and outdated (< (:level old) clients-level))
           (check-client-refused upgraded outdated))))))
 
@@ -259,16 +264,19 @@
         _       (System/setProperty "quorate.library" (:library new))
         waiting (future (clients/connect @servers :connect-timeout-ms (* 1000 ready-seconds)))
         both    (start-clients old new @servers)
+        job-run (when both {:old #(clients/ask-all (first both) %), :store @waiting, :check check})
+        stored  (some-> job-run jobs/prepare!)
         stop?   (atom false)
         load    (mapv #(future (write-until servers stop? %)) (range writers))]
     (try
       (check-clients-work both "before the upgrade")
-      (replace-all old new servers both)
+      (replace-all old new servers both job-run)
       (check-voters @servers "after the upgrade")
       (check-level @servers new)
       ;; Long enough for a session to expire, should the new servers not renew it.
       (Thread/sleep (long (if both (+ session-ms calm-ms) calm-ms)))
       (check-clients-work both "at the new level")
+      (some-> job-run (jobs/check-upgraded stored))
       (some-> both check-clients-finish)
       (finally
         (reset! stop? true)

@@ -4,6 +4,7 @@
   Each counts up a key, watches both counters, sends each number to the other as a job, and holds a lock and an
   ephemeral key. Nothing is retried: any error, gap or repetition is a failure."
   (:require [clojure.edn :as edn]
+            [quorate.cluster.upgrade-worker :as worker]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
@@ -73,14 +74,17 @@
   "Connects with the EDN map `options`, and answers one command per line until its input ends."
   [options own other]
   (let [{:keys [store state] :as client} (connect (edn/read-string options) own other)
-        working (delay (future (work! client)))]
+        working (delay (future (work! client)))
+        execute (worker/worker store)]
     (try
-      (doseq [line (take-while some? (repeatedly read-line))]
-        (prn (case (edn/read-string line)
+      (doseq [line (take-while some? (repeatedly read-line))
+              :let [command (edn/read-string line)]]
+        (prn (case command
                :report (report client)
                :start  (do @working (report client))
                :stop   (do (swap! state assoc :stop? true) @@working (report client))
-               :final  (final-state client))))
+               :final  (final-state client)
+               (execute command))))
       (finally
         (kv/close store)
         (shutdown-agents)))))
