@@ -83,12 +83,12 @@
 (defn- move!
   "Has the engine move a letter's job, which keeps its ordering key and may be of any size."
   [{:keys [rt timeout-ms] :as queue} dead n {:keys [place]}]
-  (futures/then (entries/submit! rt :retry-dead [] (ops/creating queue (ops/retry-dead queue dead place)) timeout-ms)
+  (futures/then (entries/submit! rt :retry-dead [] [(ops/retry-dead queue dead place)] timeout-ms)
                 #(if (:succeeded? %) (+ (long n) (ops/number %)) (throw (full queue n)))))
 
 (defn- resend! [{:keys [rt timeout-ms] :as queue} dead n {:keys [key mod-revision place job opts]}]
   (let [guards (cond-> [[:mod-revision key mod-revision]] opts (conj [:absent (layout/id-key queue (:id opts))]))
-        writes (conj (ops/creating queue (ops/enqueue queue job opts)) (ops/cancel dead nil place))]
+        writes [(ops/enqueue queue job opts) (ops/cancel dead nil place)]]
     (futures/then (entries/submit! rt :retry-dead guards writes timeout-ms)
                   (fn [{:keys [succeeded? failed-guard]}]
                     (cond

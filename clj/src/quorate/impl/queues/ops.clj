@@ -101,8 +101,3 @@
   "Must follow each write of options that sets or removes one of cluster version 3, in the same command."
   [queue]
   (write (begin queue 13)))
-
-(defn creating
-  "The writes for a `command` that creates the queue with its handle's options, if it does not exist."
-  [queue command]
-  (cond-> [command] (:refresh? queue) (conj (refresh queue))))

@@ -47,15 +47,6 @@
     (str "Using the queue " (pr-str (:name queue)) " as its own dead-letter queue redelivers failed jobs forever."
          " Choose another queue for :dead.")))
 
-(defn- may-refresh?
-  "False for a client that may not administer the queue. Its commands cannot store options either."
-  [{:keys [rt timeout-ms] :as queue}]
-  (or (not (:client? rt))
-      (try
-        (:succeeded? @(entries/submit! rt :configure [] [(ops/refresh queue)] timeout-ms))
-        (catch clojure.lang.ExceptionInfo e
-          (if (= :raft/denied (:error (ex-data e))) false (throw e))))))
-
 (defn open
   "A new handle; programs use `quorate.impl.queues.opening`."
   [rt queue-name timeout-ms opts]
@@ -65,9 +56,8 @@
     (cluster-version/await-known! rt 2 timeout-ms)
     (catalog/open!! queue opts nil)
     (handle (cond-> queue
-              (catalog/extended-option opts) (assoc :refresh? (may-refresh? queue))
-              (compat/needed? queue)         (assoc :known-options (atom (inspection/local-options queue))
-                                                    :opened-at-version-1? true)))))
+              (compat/needed? queue) (assoc :known-options (atom (inspection/local-options queue))
+                                            :opened-at-version-1? true)))))
 
 (defn configure! ^Answer [queue changes]
   (when-let [message (dead-letter-loop queue changes)]
@@ -119,8 +109,7 @@
       (compat/enqueue! queue value timeout-ms opts request result)
       (append/add! queue timeout-ms
                    (assoc request
-                          ;; A job with a key refreshes its queue by itself.
-                          :writes (ops/creating (cond-> queue keyed? (dissoc :refresh?)) (ops/enqueue queue value opts))
+                          :writes [(ops/enqueue queue value opts)]
                           :result #(result (nth [:added :duplicate :replaced :successor] (ops/number %)) %))))))
 
 (defn postponement

@@ -18,7 +18,7 @@
 //! [::readers name], [::old name], [::mark name uuid]    retention state of 0.3.0
 //! ```
 //!
-//! Clients of 0.4.0 list only the states that are keywords, and their tokens may read only the prefixes of that release.
+//! Clients of 0.4.0 list only the states that are keywords, and their tokens may read only that release's prefixes.
 
 use bytes::BufMut;
 
