@@ -14,10 +14,10 @@ import { throughput } from './throughput.js';
 
 /** @param {Queue} queue */
 const backlog = queue => [
-  `${atLeast(queue.ready, queue)} ready, ${atLeast(queue.delayed, queue)} delayed`,
-  !!queue.blocked && `, ${atLeast(queue.blocked, queue)} blocked`,
-  !!queue.successors && `, ${plural(queue.successors, 'successor')}`,
-];
+  `${atLeast(queue.ready, queue)} ready`, `${atLeast(queue.delayed, queue)} delayed`,
+  queue.blocked && `${atLeast(queue.blocked, queue)} blocked`,
+  queue.successors && plural(queue.successors, 'successor'),
+].flatMap(part => part ? part.replace(' ', '\u00a0') : []).join(', ');
 
 /** @param {Queue} queue */
 function waitingFor({ ready, paused, held, concurrency = Infinity }) {

@@ -48,6 +48,7 @@ function markElections(plot, { term = [], time_ms }) {
 function options({ unit, series }) {
   const axis = { font, stroke: colour('muted'), grid: { stroke: colour('line'), width: 1 }, ticks: { show: false } };
   return {
+    padding: [null, 44, null, null], // room for half of the last time
     height, legend: { show: false }, cursor: { y: false, drag: { x: false } },
     scales: {
       x: { range: (_, from, to) => [Math.min(from, to - spanSecondsMin), to] },
