@@ -100,14 +100,14 @@
   (with-server [store server]
     (let [queue (q/queue store "mail")]
       (run! #(q/dead!! (taken! queue %) "Failed") ["x" "y" "z"])
-      (run! #(q/put!! queue 1 {:id %, :delay-ms day}) ["a" "b" "c" "d"])
+      (run! #(q/put!! queue 1 {:id %, :delay-ms day}) ["d" "b" "c" "a"])
       (open! server "queues?queue=mail")
       (sees-disabled "Delete selected jobs" "Select some jobs")
-      (tick! "job a" "job d")
+      (tick! "job d" "job a")
       (testing "the selection and the focus follow a row that moves"
         (q/reschedule!! queue "d" {:delay-ms 0})
-        (sees "d Ready")
-        (is (= ["Select job d" true] (value "[document.activeElement.ariaLabel, document.activeElement.checked]"))))
+        (sees #"a Delayed .* d Ready")
+        (is (= ["Select job a" true] (value "[document.activeElement.ariaLabel, document.activeElement.checked]"))))
       (press! "Run now selected jobs")
       (sees "Ended the delay of 1 of 2 jobs." "d: The job is not delayed." "1 selected")
       (is (= ["Select job d"] (value "all('tbody :checked').map(e => e.ariaLabel)")))
