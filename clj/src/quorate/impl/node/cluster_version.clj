@@ -32,6 +32,7 @@
              (let [new (assoc old
                               :version (max (long level) (long (:version old)))
                               :behind  level-behind
+                              :client? (:client? rt)
                               :leader? (some? leader))]
                (cond-> (assoc new :observed now) (not= old new) (assoc :since now)))))))
 
@@ -40,12 +41,13 @@
 
 (defn- held-back?
   "True if the version is not about to rise. The members of a new cluster, at version 0, count as behind until they
-  first answer. At version 0 with nobody behind, this node is merely catching up, however long that takes."
-  [{:keys [version behind leader? since]}]
+  first answer. At version 0 with nobody behind, this node is merely catching up, however long that takes.
+  A client is not told who is behind, and a gateway of an earlier release would call its command malformed."
+  [{:keys [version behind client? leader? since]}]
   (and leader?
        (let [overdue? (< grace-ns (- (System/nanoTime) (long since)))]
          (if (pos? (long version))
-           (or (seq behind) overdue?)
+           (or client? (seq behind) overdue?)
            (and (seq behind) overdue?)))))
 
 (defn- reached-now? [rt version]
