@@ -221,11 +221,13 @@
 
 (defn retry!
   "Requeues (nacks) `job` for another attempt after `:delay-ms`, or by default the queue's backoff. After its last
-  attempt, the job is dead-lettered instead. Otherwise like [[done!]]."
+  attempt, the job is dead-lettered instead. `:reason`, as for [[dead!]], becomes its last error. Otherwise like
+  [[done!]]."
   ([job] (retry! job nil))
   ([job opts]
-   (let [opts (options/check! `retry! (conj write-options :delay-ms) opts)]
-     (job/settle! (a-job job) (job/retry job (:delay-ms opts) "A retry was requested after the last attempt.") opts))))
+   (let [opts (options/check! `retry! (conj write-options :delay-ms :reason) {:reason ["any value" any?]} opts)
+         why  (:reason opts "A retry was requested after the last attempt.")]
+     (job/settle! (a-job job) (job/retry job (:delay-ms opts) why) opts))))
 
 (defn retry!!
   "Blocking [[retry!]]: returns true or throws."

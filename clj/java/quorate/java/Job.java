@@ -123,6 +123,17 @@ public final class Job<T> implements AutoCloseable {
     }
 
     /**
+     * Like {@link #retry()}, and records why the attempt failed.
+     *
+     * @param reason becomes the job's {@link JobInfo#lastError last error}, or the reason of its dead letter
+     * @return a future that completes on commit
+     */
+    public CompletableFuture<Void> fail(String reason) {
+        Args.given(reason, "reason");
+        return Clj.then(() -> RETRY.invoke(inner, Clj.map("reason", reason)), ended -> null);
+    }
+
+    /**
      * Moves the job to the {@link JobQueue#deadLetters dead letters}.
      *
      * @param reason any string

@@ -119,6 +119,12 @@
           :failed 0, :oldest-age-ms nil, :paused? false}
          (q/stats (fresh)))))
 
+(deftest a-retry-can-say-why
+  (let [queue (fresh)
+        id    (q/put!! queue :x)]
+    (q/retry!! (next-job queue) {:reason (IllegalStateException. "Mailbox full")})
+    (is (= "java.lang.IllegalStateException: Mailbox full" (:error (q/job queue id))))))
+
 (deftest only-a-dead-letter-speaks-of-the-last-attempt
   (let [queue (fresh)
         id    (q/put!! queue :x)

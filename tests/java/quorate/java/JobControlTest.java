@@ -153,7 +153,8 @@ class JobControlTest {
 
         // Without the cap, the second backoff would be at least 45 minutes.
         queue.reschedule(ID, Duration.ZERO).join();
-        next(queue).retry().join();
+        next(queue).fail("Mailbox full").join();
+        assertEquals(Optional.of("Mailbox full"), queue.job(ID).orElseThrow().lastError());
         Duration backoff = queue.job(ID).orElseThrow().dueIn().orElseThrow();
         assertTrue(backoff.toMinutes() < 40, backoff::toString);
     }
