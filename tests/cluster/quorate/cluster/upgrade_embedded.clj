@@ -12,7 +12,8 @@
 (set! *warn-on-reflection* true)
 
 (defn- launch [library classpath options]
-  (let [^List command (conj process/java (str "-Dquorate.library=" library) "-cp" (str classpath ":tests/clj")
+  ;; An earlier release has its own version of the member.
+  (let [^List command (conj process/java (str "-Dquorate.library=" library) "-cp" (str "tests/clj:" classpath)
                             "clojure.main" "-m" "quorate.released.member" (pr-str options))]
     (.start (.redirectError (ProcessBuilder. command) ProcessBuilder$Redirect/INHERIT))))
 
