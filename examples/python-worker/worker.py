@@ -2,6 +2,7 @@
 import http.client
 import json
 import logging
+import math
 import os
 import signal
 import socket
@@ -24,13 +25,13 @@ class Job:
     id: str  # the same in every attempt, so it can serve as an idempotency key
     attempt: int
     value: Any
-    lost: threading.Event  # set if the job was cancelled or its lease expired; long handlers should check it
+    lost: threading.Event  # set if the job was cancelled or its lease may have expired; long handlers should check it
 
 
 @dataclass
 class Postpone(Exception):
     """Raise this to run the job again later, without using an attempt."""
-    seconds: int
+    seconds: float
 
 
 @dataclass
@@ -68,13 +69,26 @@ class Worker:
         return None
 
     def renew(self, path: str, finished: threading.Event, lost: threading.Event) -> None:
+        """A timer sets `lost`, because a worker that is cut off is not told when its lease expires."""
+        def start_timer(since: float) -> threading.Timer:
+            timer = threading.Timer(since + self.lease - time.monotonic(), lost.set)
+            timer.daemon = True
+            timer.start()
+            return timer
+
+        expiry = start_timer(time.monotonic())
         while not finished.wait(self.renew_every):
+            sent = time.monotonic()
             response = self.request("PUT", f"{path}?for={self.lease}")
             if response and response.status == 410:
                 lost.set()
-                return
-            if response and response.status != 200:
+                break
+            if response and response.status == 200:
+                expiry.cancel()
+                expiry = start_timer(sent)
+            elif response:
                 log.error("Failed to renew a lease: %r", response.body)
+        expiry.cancel()
 
     def settle(self, method: str, path: str, body: bytes = b"") -> None:
         """Outlasts an outage. A worker that is stopping gives up after one lease, and the job is redelivered."""
@@ -96,12 +110,12 @@ class Worker:
             job_id = unquote(taken.headers.get("Job-Id") or taken.headers.get("Job-Ref", ""))
             handler(Job(job_id, int(taken.headers["Attempt"]), json.loads(taken.body, parse_float=Decimal), lost))
         except Postpone as postpone:
-            self.settle("POST", f"{path}/release?delay={postpone.seconds}")
+            self.settle("POST", f"{path}/release?delay={math.ceil(postpone.seconds)}")
         except Exception:
             log.exception("A job failed.")
             self.settle("POST", f"{path}/retry", traceback.format_exc().encode(errors="replace")[-8192:])
-        else:
-            self.settle("DELETE", path)
+        else:  # a handler that returned because of `lost` has not finished, and the lease may have survived
+            self.settle(*(("POST", f"{path}/release") if lost.is_set() else ("DELETE", path)))
         finally:
             finished.set()
 

@@ -22,7 +22,7 @@ def handle(job: Job) -> None:
     if job.value == "fail":
         raise KeyError("no such customer")
     if job.value == "postpone":
-        raise Postpone(3600)
+        raise Postpone(3599.5)
     if job.value == "wait":
         sys.stdin.readline()
     elif job.value == "wait until lost":

@@ -96,7 +96,8 @@
 
 (def ^:private write-options #{:timeout-ms :while})
 (def ^:private put-options (conj write-options :delay-ms :at :id :replace? :successor? :key))
-(def ^:private work-options #{:threads :within-ms :grace-ms :interrupt? :weights :undecodable-ms :keep-alive?})
+(def ^:private work-options
+  #{:threads :within-ms :grace-ms :interrupt? :weights :undecodable-ms :skip-unknown-tags? :keep-alive?})
 (def ^:private queue-options #{:attempts :retry-ms :retry-max-ms :retry-jitter :concurrency :dead :replace-options?})
 (def ^:private queue-amounts {:limit #{:count :bytes}})
 
@@ -280,6 +281,7 @@
       :weights [n]        if `queue` is a vector of queues, their shares instead of strict order; see [[take!]]
       :undecodable-ms n   how long a job that this process cannot decode is left to others without using an attempt
                           (one hour); with 0, it fails like any other
+      :skip-unknown-tags? b   a failed job also counts as undecodable if it has an unknown tag or record type
       :keep-alive? b      keeps the JVM running until the workers are closed, and drains them when it shuts down
 
   If a job times out, is cancelled or deleted, or the session may have expired, its thread is interrupted and
@@ -287,7 +289,7 @@
   same job; after an outage, its job is acknowledged if the session has survived and [[held?]] never returned false.
 
   Closing the result or the store stops taking jobs. Jobs still running after the grace period are interrupted and
-  requeued without counting the attempt."
+  requeued without counting the attempt. Closing the result waits for their handlers to end."
   (^java.io.Closeable [queue f] (work! queue f nil))
   (^java.io.Closeable [queue f opts]
    (when-not (ifn? f)

@@ -62,6 +62,14 @@
           (is (= 1 (exit-status process)))
           (said? "Cannot take jobs: 401"))))))
 
+(deftest a-worker-that-is-cut-off-gives-its-job-up
+  (let [script (str "import threading, worker\n"
+                    "cut = worker.Worker('work', ['http://127.0.0.1:" (first (clusters/free-ports 1)) "'], 1, 0.2)\n"
+                    "lost = threading.Event()\n"
+                    "threading.Thread(target=cut.renew, args=('/job', lost, lost)).start()\n"
+                    "lost.wait()\n")]
+    (with-process ["python3" "-c" script] nil (fn [process _] (is (= 0 (exit-status process)))))))
+
 (deftest a-java-record-survives-a-round-trip-through-python
   (with-open [cluster (qt/cluster 1 api/patient)]
     (with-process (scripted (:url (api/serve (qt/node cluster "a")))) nil

@@ -65,6 +65,17 @@
   (with-redefs [cluster-version/at-least? (fn [_ version] (< version 3))]
     (is (fails-at-once? reject nil))))
 
+(deftest a-tag-without-a-reader-is-skipped-only-on-request
+  (let [queue  (fresh {:attempts 1})
+        handle #(when (tagged-literal? (:order @%)) (throw (ClassCastException.)))]
+    (q/put!! queue {:order (tagged-literal 'app/order 1)})
+    (with-open [_ (q/work! queue handle {:skip-unknown-tags? true})]
+      (is (eventually #(< 1 (count (errors-of queue))))))
+    (is (zero? (:dead @queue)))
+    (with-open [_ (q/work! queue handle)]
+      (is (eventually #(= 1 (:dead @queue))))))
+  (is (fails-at-once? #(throw (Exception. (str @%))) {:skip-unknown-tags? true})))
+
 (deftest a-pool-yields-the-head-and-sweeps-only-if-nobody-takes-it
   (let [queue  (doto (fresh) (q/put!! :job))
         place  (:place (:inside (doto (support/next-job queue) q/release!!)))

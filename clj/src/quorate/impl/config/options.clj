@@ -67,6 +67,7 @@
    :seed          ["an integer" int?]
 
    :undecodable-ms      ["a non-negative number of milliseconds" nat-int?]
+   :skip-unknown-tags?  flag
    :skip-if-unfinished? flag})
 
 (def ^:private meanings

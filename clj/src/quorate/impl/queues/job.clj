@@ -305,6 +305,13 @@
 (defn undecodable? [job]
   (true? (:undecodable? @(state job))))
 
+(defn has-unknown-tag?
+  "True if the value of `job` has been decoded, and contains a tag for which this process has no reader."
+  [{{:keys [value]} :inside}]
+  ;; The handler's failure, which may be that of decoding, is reported by the caller.
+  (let [decoded (when (realized? value) (try @value (catch Throwable _ nil)))]
+    (boolean (some tagged-literal? (tree-seq coll? seq decoded)))))
+
 (defrecord-once Job [id attempt inside]
   IDeref
   (deref [this] (decode this identity))

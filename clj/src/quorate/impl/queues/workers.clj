@@ -24,7 +24,7 @@
 
 (def ^:private ^:const default-grace-ms "How long close waits for running jobs before interrupting them." 10000)
 (def ^:private ^:const default-undecodable-ms 3600000)
-(def ^:private ^:const unwind-ms "How long a JVM that shuts down waits for interrupted handlers." 2000)
+(def ^:private ^:const unwind-ms "How long interrupted handlers get to end." 2000)
 (def ^:private ^:const pause-ms "Delay after the store failed a worker." 500)
 (def ^:private no-space-pause-ms "Delay before a job is released because the store had no room." 5000)
 
@@ -78,8 +78,10 @@
 (defn- no-space? [failure]
   (some #(= :raft/no-space (:error (ex-data %))) (take 10 (iterate ex-cause failure))))
 
-(defn- skip? [{:keys [rt undecodable-ms]} job]
-  (and (job/undecodable? job) (pos? (long undecodable-ms)) (cluster-version/at-least? rt 3)))
+(defn- skip? [{:keys [rt undecodable-ms skip-unknown-tags?]} job]
+  (and (or (job/undecodable? job) (and skip-unknown-tags? (job/has-unknown-tag? job)))
+       (pos? (long undecodable-ms))
+       (cluster-version/at-least? rt 3)))
 
 (defn- skip! [{:keys [skips undecodable-ms report-often!] :as worker} job failure]
   (report-often! :work failure (report-data worker job))
@@ -167,6 +169,9 @@
     (let [running (stop-all! by-thread grace-ms)]
       ;; Handlers that close their own workers would wait for each other.
       (when-not (contains? by-thread (Thread/currentThread))
+        (doseq [thread (background/await-threads! running unwind-ms)]
+          (log/warn "Closing the workers waits for a handler that ignores its interrupt, and keeps its job meanwhile:"
+                    (pr-str (:job @(:state (by-thread thread)))) "Give its I/O a timeout, or poll held?."))
         (run! interrupts/join! running)))))
 
 (defn- drain!
@@ -184,18 +189,19 @@
       (run! stop! (vals by-thread))
       (throw shutting-down))))
 
-(defn- pool [[{:keys [rt]} :as queues] f {:keys [threads weights within-ms interrupt? undecodable-ms]}]
-  {:rt             rt
-   :queues         queues
-   :weights        weights
-   :f              f
-   :within-ms      within-ms
-   :interrupt?     (not (false? interrupt?))
-   :undecodable-ms (or undecodable-ms default-undecodable-ms)
-   :report-often!  (report/often rt)
-   :skips          (into {} (map (fn [queue] [(:id queue) (atom nil)])) queues)
-   :selector       (atom nil)
-   :states         (vec (repeatedly (or threads 1) #(atom {})))})
+(defn- pool [[{:keys [rt]} :as queues] f {:keys [threads weights within-ms interrupt? undecodable-ms] :as opts}]
+  {:rt                 rt
+   :queues             queues
+   :weights            weights
+   :f                  f
+   :within-ms          within-ms
+   :interrupt?         (not (false? interrupt?))
+   :undecodable-ms     (or undecodable-ms default-undecodable-ms)
+   :skip-unknown-tags? (:skip-unknown-tags? opts)
+   :report-often!      (report/often rt)
+   :skips              (into {} (map (fn [queue] [(:id queue) (atom nil)])) queues)
+   :selector           (atom nil)
+   :states             (vec (repeatedly (or threads 1) #(atom {})))})
 
 (defn start!
   "See [[quorate.queues/work!]]. `source` is a queue, or a vector of queues."
