@@ -35,6 +35,18 @@ pub fn waking<T>(
     Ok(result)
 }
 
+/// Follows the withdrawal of the job that was in `state` at `place`. If that was the last ready one, consumers may have
+/// been [woken](wake) by it, and would sleep on.
+pub fn withdrawn(step: &mut Step, queue: Queue, state: State, place: &[u8]) -> Result<(), Failure> {
+    if state == State::Ready
+        && catalog::is_extended(step, queue)?
+        && step.overlay.last_key(&queue.jobs(state))?.is_some_and(|last| last[1..] < *queue.job(state, place))
+    {
+        wake(step, queue)?;
+    }
+    Ok(())
+}
+
 /// Consumers wake only for a write of a ready job, and those that are backing off only if that job is still ready a
 /// moment later. So this rewrites the last one.
 pub fn wake(step: &mut Step, queue: Queue) -> Result<(), Failure> {

@@ -8,7 +8,7 @@ use super::entries::Header;
 use super::layout::{self, Place, Queue, State};
 use super::options::{self, QueueOptions};
 use super::ordering::Ordered;
-use super::successors;
+use super::{flow, successors};
 use crate::base::error::Failure;
 use crate::base::planted::{self, Defect};
 use crate::kv::commands::step::{Abort, Step};
@@ -135,6 +135,9 @@ pub fn remove(step: &mut Step, queue: Queue, state: State, place: &[u8], end: En
 
 /// Lets the jobs proceed that have waited for the one that was at `place`.
 fn remove_details(step: &mut Step, queue: Queue, state: State, place: &[u8], end: End) -> Result<(), Abort> {
+    if end == End::Cancelled {
+        flow::withdrawn(step, queue, state, place)?;
+    }
     let Details { key, successor, .. } = Details::take(step, queue, place)?;
     // First, because the successor may be the next job with that key.
     if let (Some(arrival), Some(Place { id, .. })) = (successor, Place::parse(place)) {
@@ -172,6 +175,7 @@ pub fn reschedule(step: &mut Step, queue: Queue, job: &JobRef, due: Due) -> Resu
         }
         State::Ready | State::Later => {
             step.delete(&queue.job(state, &place))?;
+            flow::withdrawn(step, queue, state, &place)?;
             store(step, queue, &place, &header.join(payload), due)?;
         }
     }

@@ -111,11 +111,6 @@ impl Queue<'_> {
         key("id", &[self.0, id, &[END]])
     }
 
-    /// The prefix of the ids of the jobs that the schedule `id` has enqueued.
-    pub(super) fn ticks(self, id: &[u8]) -> Vec<u8> {
-        key("id", &[self.0, &[VECTOR], id, &[INTEGER]])
-    }
-
     /// The key of the details of the job with `identity`.
     pub fn details(self, identity: &[u8]) -> Vec<u8> {
         key("id", &[self.0, b"\x21\x01details\0", identity, &[END]])

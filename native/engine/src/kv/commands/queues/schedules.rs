@@ -19,7 +19,7 @@ use crate::kv::commands::expiry::{LATEST_SCHEDULED, Timer};
 use crate::kv::commands::step::{Abort, Step, invalid};
 use crate::kv::op::{Enqueue, Schedule};
 use crate::kv::record::mark::PRESENT;
-use crate::kv::record::{DATA, EXPIRY, end_of_prefix, key_in};
+use crate::kv::record::{DATA, EXPIRY, key_in};
 
 /// Schedules whose queue is full stay due, so that the most overdue one gets the next free slot. Each tick reads them,
 /// so those beyond these bounds are postponed instead.
@@ -28,6 +28,9 @@ const WAITING_BYTES_MAX: usize = 4 << 20;
 const POSTPONE_MS: u64 = 10_000;
 /// As in cron, a clock that goes back further than this was wrong before, and schedules follow the new time.
 const CORRECTION_MS: u64 = 3 * 3_600_000;
+/// An id such as `[:invoice 7]` is not that of a job of the schedule `:invoice`, since its number is not a time within
+/// these twenty years of the present.
+const TICKS_WITHIN_MS: u64 = 20 * 366 * 86_400_000;
 
 struct Stored {
     next: u64,
@@ -68,8 +71,9 @@ impl Stored {
     /// Enqueues the job of the schedule `id` for `tick`. Returns false if an unfinished job prevents that.
     fn enqueue(&self, step: &mut Step, queue: Queue, id: &[u8], tick: u64) -> Result<bool, Abort> {
         if self.exclusive && !planted::is(Defect::ExclusiveTicksOverlap) {
-            let earlier = key_in(DATA, &queue.ticks(id));
-            if !step.overlay.keys(&earlier, &end_of_prefix(&earlier), 1)?.is_empty() {
+            let around = [tick.saturating_sub(TICKS_WITHIN_MS), tick.saturating_add(TICKS_WITHIN_MS)];
+            let [from, to] = around.map(|time| key_in(DATA, &queue.id(&job_id(id, time))));
+            if !step.overlay.keys(&from, &to, 1)?.is_empty() {
                 return Ok(false);
             }
         }

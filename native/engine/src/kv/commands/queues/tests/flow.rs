@@ -75,3 +75,15 @@ fn the_options_of_a_command_that_creates_the_queue_all_apply() {
         store.delete_all(on_queue(MAIL, QueueOp::Delete));
     }
 }
+
+/// A consumer that is backing off ignores a job that is gone again.
+#[test]
+fn withdrawing_the_last_ready_job_repeats_the_wake_up() {
+    let (_dir, mut store) = stamped();
+    store.set_options("{:concurrency 9}");
+    store.offer_all(["a", "b", "c", "d", "e"].map(job));
+    assert!(!store.wakes(on_queue(MAIL, QueueOp::Cancel(named("b")))));
+    assert!(store.wakes(on_queue(MAIL, QueueOp::Cancel(named("e")))));
+    assert!(store.wakes(on_queue(MAIL, QueueOp::Reschedule(named("d"), Due::After(9)))));
+    assert!(store.wakes(enqueue(Enqueue { replace: true, due: Due::After(9), ..job("c") })));
+}

@@ -130,3 +130,14 @@ fn one_transaction_cannot_multiply_a_schedule_without_bound() {
     assert_eq!(store.run(1, 1, txn.encode().unwrap()).unwrap_err().code, Code::Invalid);
     store.assert_drained();
 }
+
+#[test]
+fn a_job_whose_id_merely_resembles_a_tick_does_not_stop_an_exclusive_schedule() {
+    use crate::kv::layout;
+    let (_dir, mut store) = stamped();
+    store.time_ms = 1_800_000_000_000;
+    store.ask(QueueOp::Schedule(Schedule { exclusive: true, ..every_second() }));
+    let id = layout::pair(&every(0).id, &layout::integer(7));
+    store.offer(Enqueue { id: id.into(), ..job("other") });
+    assert_eq!([(); 2].map(|()| store.ask(QueueOp::RunSchedule(every(0).id))), [1_800_000_000_000, -1]);
+}
