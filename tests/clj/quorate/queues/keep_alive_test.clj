@@ -31,6 +31,7 @@
                                :finishes      (do @stopping# (Thread/sleep 200))
                                :sleeps        (Thread/sleep 600000)
                                :hangs         (.acquireUninterruptibly (java.util.concurrent.Semaphore. 0))
+                               :exits         (System/exit 3)
                                :close-workers (.close @workers#)
                                :close-store   (quorate.kv/close ~'store)))
                            {:threads 4, :keep-alive? true, :grace-ms ~grace-ms}))
@@ -65,6 +66,15 @@
         (is (= 143 (exit-status process)))
         (is (= [[:sleeps :ready 0] [:hangs :ready 0]] (listed queue (juxt :value :state :attempts))))
         (is (eventually #(empty? (:processes (registry/processes (:inside queue))))))))))
+
+(deftest a-job-that-ends-the-jvm-uses-its-attempt
+  (let [queue (fresh {:attempts 1})]
+    (with-child (program queue 600000 nil)
+      (fn [process _]
+        (q/put!! queue :exits)
+        (is (= 3 (exit-status process)))
+        (is (eventually #(= ["The handler called System.exit."]
+                            (listed (q/dead-letters queue) (comp :reason :value)))))))))
 
 (deftest closing-lets-the-jvm-exit
   (doseq [value [:close-workers :close-store]

@@ -26,7 +26,7 @@
 ;; The state of one pool and queue is nil before the first skip, and then has:
 ;;     :skipped      maps the fingerprints of skipped jobs to when each was first found untaken, or to nil
 ;;     :skipped-at   the time of the last skip
-;;     :sweep-end    when the last sweep ends
+;;     :sweep-end    when the last sweep ends, after `:sweep-ms`
 ;;     :yielding     `{:since :head :head-since}` while the pool yields
 
 (defn- now-ms ^long []
@@ -64,7 +64,13 @@
     (max delay-min-ms (sweep-left (swap! state remember (fingerprint place) now) now))))
 
 (defn- sweep [state ^long now ^long ms]
-  (assoc state :yielding nil, :sweep-end (+ now (min sweep-max-ms (max sweep-min-ms ms)))))
+  (let [ms (min sweep-max-ms (max sweep-min-ms ms))]
+    (assoc state :yielding nil, :sweep-end (+ now ms), :sweep-ms ms)))
+
+(defn- needed-ms
+  "Twice the last sweep if that was still skipping jobs when it ended, and so has not got past them."
+  ^long [{:keys [skipped-at sweep-end sweep-ms]}]
+  (if (and sweep-end (< (- (long sweep-end) (long skipped-at)) delay-min-ms)) (* 2 (long sweep-ms)) 0))
 
 (defn- saw-head
   "The state after seeing the job `id`, or none, at the head of the queue."
@@ -78,7 +84,7 @@
       ;; The others may only be busy with long jobs. A sweep then holds them up for a fraction of one.
       (<= head-start-ms (- now head-since))
       (let [untaken-since (long (or (get skipped id) head-since))]
-        (sweep (assoc-in state [:skipped id] untaken-since) now (quot (- now untaken-since) 4)))
+        (sweep (assoc-in state [:skipped id] untaken-since) now (max (needed-ms state) (quot (- now untaken-since) 4))))
 
       (<= yield-max-ms (- now since))
       (sweep state now 0)

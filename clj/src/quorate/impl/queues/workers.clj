@@ -174,11 +174,22 @@
                     (pr-str (:job @(:state (by-thread thread)))) "Give its I/O a timeout, or poll held?."))
         (run! interrupts/join! running)))))
 
+(defn- exits? [^Thread thread]
+  (some (fn [^StackTraceElement frame]
+          (and (= "java.lang.Runtime" (.getClassName frame)) (= "exit" (.getMethodName frame))))
+        (.getStackTrace thread)))
+
 (defn- drain!
-  "Like closing, but releases the jobs of handlers that ignore their interrupt, since those end with the JVM."
+  "Like closing, but releases the jobs of handlers that ignore their interrupt, since those end with the JVM. A job that
+  has itself ended the JVM uses its attempt, or it would do so for ever."
   [by-thread grace-ms]
-  (doseq [thread (background/await-threads! (stop-all! by-thread grace-ms) unwind-ms)]
-    (some-> (:job @(:state (by-thread thread))) (job/finish! job/release))))
+  (let [exiting (filter exits? (keys by-thread))
+        job-of  #(:job @(:state (by-thread %)))]
+    (run! stop! (vals by-thread))
+    (doseq [job (keep job-of exiting)]
+      (job/finish! job (job/retry job nil "The handler called System.exit.")))
+    (doseq [thread (background/await-threads! (stop-all! (apply dissoc by-thread exiting) grace-ms) unwind-ms)]
+      (some-> (job-of thread) (job/finish! job/release)))))
 
 (defn- keep-alive! [{:keys [rt queues]} pool-name by-thread grace-ms ended leave!]
   (try
