@@ -95,7 +95,8 @@ def job_control() -> None:
     call("setQueueOptions", {"concurrency": 2, "retry_max_ms": 60000, "retry_jitter": 0.5})
     for job in ["first", "second"]:
         call("enqueueJob", b"job", name=name, id=job, key="ada")
-    taken = call("takeJob", name="empty", weights="3,1", worker="tour", **{"or": [name]})
+    others: dict[str, Any] = {"or": [name]}
+    taken = call("takeJob", name="empty", weights="3,1", worker="tour", **others)
     assert taken.headers["job-queue"] == [name]
     call("enqueueJob", b"next", name=name, id="first", key="ada", successor=True)
     assert [job["state"] for job in call("listJobs", name=name, key="ada").json()["jobs"]] == ["held", "blocked"]
