@@ -280,7 +280,7 @@
       :interrupt? b       whether a worker that loses its job is interrupted (true)
       :weights [n]        if `queue` is a vector of queues, their shares instead of strict order; see [[take!]]
       :undecodable-ms n   how long a job that this process cannot decode is left to others without using an attempt
-                          (one hour); with 0, it fails like any other
+                          (one hour if the queue has other workers, else 0); with 0, it fails like any other
       :skip-unknown-tags? b   a failed job also counts as undecodable if it has an unknown tag or record type
       :keep-alive? b      keeps the JVM running until the workers are closed, and drains them when it shuts down
 

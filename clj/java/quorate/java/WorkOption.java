@@ -48,7 +48,8 @@ public final class WorkOption extends Option {
      * rolling deploy. This applies if the worker throws after {@link Job#value} has failed, and uses no attempt.
      * Afterwards, the job fails like any other.
      *
-     * @param time counted from the first failure in any process; defaults to one hour, and zero turns skipping off
+     * @param time counted from the first failure in any process; zero turns skipping off. The default is one hour while
+     *     the queue has other workers, and zero otherwise
      * @return the option
      */
     public static WorkOption skipUndecodableFor(Duration time) {

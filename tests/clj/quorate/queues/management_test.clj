@@ -245,7 +245,7 @@
      (reset! support/readable? false)
      (try
        (is (string? (first (listed queue :undecodable))))
-       (with-open [_ (q/work! queue deref {:undecodable-ms 0})]
+       (with-open [_ (q/work! queue deref)]
          (is (eventually #(= 1 (:dead @queue)))))
        (let [[{:keys [job undecodable attempts]}] (listed (q/dead-letters queue))]
          (is (= [nil true 2] [job (string? undecodable) attempts])))

@@ -6,6 +6,7 @@
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.skipping :as skipping]
+            [quorate.impl.queues.worker-registry :as registry]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [errors-of fresh listed]]
             [quorate.test :as qt])
@@ -14,6 +15,8 @@
 (set! *warn-on-reflection* true)
 
 (use-fixtures :once support/fixture)
+
+(def ^:private patient {:undecodable-ms 3600000})
 
 (defn- old-process ^Closeable []
   (qt/client qt/*cluster* {:readers  {'app/order (fn [_] (throw (Exception. "Unknown version.")))}
@@ -34,7 +37,7 @@
                                (swap! lines inc)
                                (log* logger level thrown message)))]
       (with-open [old (old-process)
-                  _   (q/work! (q/queue old (:name queue)) #(swap! old-jobs conj @%) {:threads 2})]
+                  _   (q/work! (q/queue old (:name queue)) #(swap! old-jobs conj @%) (assoc patient :threads 2))]
         (is (eventually #(= [:plain] @old-jobs)))
         (is (eventually #(<= 40 (count (errors-of queue)))))
         (q/put!! queue :later)
@@ -61,20 +64,33 @@
 (deftest other-failures-use-an-attempt
   (is (fails-at-once? reject {:undecodable-ms 0}))
   (with-open [other (support/next-job (doto (fresh) (q/put!! :other)))]
-    (is (fails-at-once? (fn [job] @job (reject other)) nil)))
+    (is (fails-at-once? (fn [job] @job (reject other)) patient)))
   (with-redefs [cluster-version/at-least? (fn [_ version] (< version 3))]
-    (is (fails-at-once? reject nil))))
+    (is (fails-at-once? reject patient))))
+
+(deftest by-default-a-job-is-skipped-only-if-the-queue-has-other-workers
+  (is (fails-at-once? reject nil))
+  (let [queue (fresh {:attempts 1}), busy (promise), proceed (promise), done (promise)]
+    (q/put!! queue :slow)
+    (with-open [_ (q/work! queue #(if (= :slow @%) (do (deliver busy true) @proceed) (deliver done (:attempt %))))]
+      @busy
+      (with-open [_ (q/work! queue reject)]
+        (is (eventually #(= [2] (map :threads (:processes (registry/processes (:inside queue)))))))
+        (q/put!! queue :new)
+        (is (eventually #(seq (errors-of queue))))
+        (deliver proceed true)
+        (is (= 1 (deref done 60000 nil)))))))
 
 (deftest a-tag-without-a-reader-is-skipped-only-on-request
   (let [queue  (fresh {:attempts 1})
         handle #(when (tagged-literal? (:order @%)) (throw (ClassCastException.)))]
     (q/put!! queue {:order (tagged-literal 'app/order 1)})
-    (with-open [_ (q/work! queue handle {:skip-unknown-tags? true})]
+    (with-open [_ (q/work! queue handle (assoc patient :skip-unknown-tags? true))]
       (is (eventually #(< 1 (count (errors-of queue))))))
     (is (zero? (:dead @queue)))
-    (with-open [_ (q/work! queue handle)]
+    (with-open [_ (q/work! queue handle patient)]
       (is (eventually #(= 1 (:dead @queue))))))
-  (is (fails-at-once? #(throw (Exception. (str @%))) {:skip-unknown-tags? true})))
+  (is (fails-at-once? #(throw (Exception. (str @%))) (assoc patient :skip-unknown-tags? true))))
 
 (deftest a-pool-yields-the-head-and-sweeps-only-if-nobody-takes-it
   (let [queue  (doto (fresh) (q/put!! :job))
@@ -103,7 +119,7 @@
 (deftest a-pool-leaves-a-returning-job-alone-during-the-head-start
   (let [queue (doto (fresh) (q/put!! :job)), calls (atom 0)]
     (with-redefs [skipping/now-ms (fn ^long [] 0)]
-      (with-open [_ (q/work! queue #(do (swap! calls inc) (reject %)))]
+      (with-open [_ (q/work! queue #(do (swap! calls inc) (reject %)) patient)]
         (is (eventually #(and (pos? @calls) (= [:ready] (listed queue :state)))))
         (Thread/sleep 600)
         (is (= 1 @calls (:attempt (support/next-job queue))))))))

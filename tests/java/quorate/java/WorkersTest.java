@@ -62,7 +62,8 @@ class WorkersTest {
         updated.put(new NewNotice(NewChannel.MAIL)).join();
 
         List<String> seen = new CopyOnWriteArrayList<>();
-        Registration oldWorkers = old.work(1, job -> seen.add("old " + job.value().channel()));
+        WorkOption patient = WorkOption.skipUndecodableFor(Duration.ofHours(1));
+        Registration oldWorkers = old.work(1, job -> seen.add("old " + job.value().channel()), patient);
         until(() -> updated.stats().completed() == 1);
         assertEquals(0, updated.stats().dead());
         String error = updated.job(ID).orElseThrow().lastError().orElseThrow();

@@ -78,10 +78,22 @@
 (defn- no-space? [failure]
   (some #(= :raft/no-space (:error (ex-data %))) (take 10 (iterate ex-cause failure))))
 
-(defn- skip? [{:keys [rt undecodable-ms skip-unknown-tags?]} job]
+(defn- other-workers?
+  "Whether another pool works on the queue of `job`. In doubt it says so, because skipping loses nothing."
+  [{:keys [states]} job]
+  (try
+    (< (count states) (long (transduce (map :threads) + (:processes (registry/processes (queue-of job))))))
+    (catch Exception e
+      (log/debug e "Failed to list the workers of a queue.")
+      true)))
+
+(defn- skip?
+  "By default, a pool that is alone fails such a job as release 0.4.0 did."
+  [{:keys [rt undecodable-ms skip-alone? skip-unknown-tags?] :as worker} job]
   (and (or (job/undecodable? job) (and skip-unknown-tags? (job/has-unknown-tag? job)))
        (pos? (long undecodable-ms))
-       (cluster-version/at-least? rt 3)))
+       (cluster-version/at-least? rt 3)
+       (or skip-alone? (other-workers? worker job))))
 
 (defn- skip! [{:keys [skips undecodable-ms report-often!] :as worker} job failure]
   (report-often! :work failure (report-data worker job))
@@ -208,6 +220,7 @@
    :within-ms          within-ms
    :interrupt?         (not (false? interrupt?))
    :undecodable-ms     (or undecodable-ms default-undecodable-ms)
+   :skip-alone?        (some? undecodable-ms)
    :skip-unknown-tags? (:skip-unknown-tags? opts)
    :report-often!      (report/often rt)
    :skips              (into {} (map (fn [queue] [(:id queue) (atom nil)])) queues)
