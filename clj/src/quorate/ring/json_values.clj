@@ -144,7 +144,7 @@
   [octets]
   (let [text (or (values/text-of octets) (inexpressible "it is binary data"))]
     (try (json/read text)
-         (catch ExceptionInfo e (inexpressible "its bytes are not JSON (" (str/replace (ex-message e) #"\.$" "") ")")))
+         (catch ExceptionInfo e (inexpressible "its bytes are not JSON (" (ex-message e) ")")))
     octets))
 
 (defn write-value
