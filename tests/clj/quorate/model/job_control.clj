@@ -1,11 +1,12 @@
 (ns quorate.model.job-control
-  "The model of ordering keys, successors, postponing, pausing, the concurrency limit and schedules, all on one queue.
+  "The model of ordering keys, successors, postponing, skipping, pausing, the concurrency limit and schedules.
 
   A job never runs out of attempts, so it ends only in a transaction that the ledger records, or by being cancelled.
   The model has the `:ordered` jobs of each key and the `:offers` for each deduplication id, both oldest first, the ids
   that `:runs` of schedules returned, the number of the current `:pause`, the `:concurrency`, and `:held-max`, which
   exceeds that while jobs from before it was lowered are still held."
   (:require [quorate.data :as d]
+            [quorate.impl.queues.job :as job]
             [quorate.model.faults :as faults]
             [quorate.model.queues :as queues]
             [quorate.model.world :as w]
@@ -147,11 +148,12 @@
       (check-turn! world queue job)
       (case (when first? script)
         :throw    (w/fail!)
-        :postpone (postpone! world job)
+        ;; A job that cannot be decoded is postponed too, and so uses no attempt either.
+        :postpone (if (some-> id odd?) (job/decode job (fn [_] (w/fail!))) (postpone! world job))
         :hang     (do (w/hang! world tags) (end! world process job delivery))
         (end! world process job delivery))
       (catch Throwable e
-        (reset! (:failed? delivery) (not (instance? InterruptedException e)))
+        (reset! (:failed? delivery) (not (or (instance? InterruptedException e) (job/undecodable? job))))
         (w/check-failure! world e)
         (throw e)))))
 
@@ -159,7 +161,8 @@
   (let [process (w/process world server)
         queue   (handle world step)
         tags    {:role :worker, :server (:server process), :queue queue-name}
-        workers (q/work! queue #(run-job! world process queue tags %) {:threads 3, :grace-ms 20})]
+        workers (q/work! queue #(run-job! world process queue tags %)
+                         {:threads 3, :grace-ms 20, :undecodable-ms 3600000})]
     (w/spawn! world tags (fn [stop] @stop (w/close! workers)))))
 
 (defn- check-while-held!
