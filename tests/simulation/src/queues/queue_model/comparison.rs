@@ -39,9 +39,11 @@ impl QueueModel {
 
     fn compare_letters(&mut self, seen: &Observation) -> Result<(), Rejection> {
         let (name, dying) = (Queue(self.name).dead_name(), std::mem::take(&mut self.dying));
-        let written: BTreeMap<_, _> =
+        let mut written: BTreeMap<_, _> =
             seen.jobs_written(Queue(&name)).map(|(_, place, value)| (place, &value[HEADER_BYTES..])).collect();
         let wraps = |(letter, job): (&&[u8], &Job)| letter.ends_with(&job.value) && attempts_in(letter) == job.attempts;
+        // An earlier letter is rewritten to wake the consumers of its queue.
+        written.retain(|place, letter| !self.letters.get(*place).is_some_and(|job| wraps((letter, job))));
         let same = written.len() == dying.len() && written.values().zip(&dying).all(wraps);
         ensure(same, || format!("the dead letters of {dying:?} are {written:?}"))?;
         self.letters.extend(written.into_keys().map(Bytes::copy_from_slice).zip(dying));
