@@ -21,7 +21,7 @@ ci:    ## run all tests and the linters, as CI does
 	@.ci/run
 release-check:    ## run everything long, for hours: PARTS="seeds mutants torture disks models fuzz upgrades ..."
 	@dev/release-check.sh $(PARTS)
-bench:    ## run benchmarks and write target/bench/report.md: PARTS="engine ycsb ..." QUICK=1; see docs/benchmarks.md
+bench:    ## run benchmarks and write target/bench/report.md: PARTS="engine side-by-side ..." QUICK=1; see docs/benchmarks.md
 	@$(BENCHMARK)
 jar: deps    ## build the jars for other projects, fully optimised, with the native library of this machine
 	@dev/jar.sh
@@ -75,7 +75,7 @@ memory: deps    # load, kill, restart and serve stores of four times the memory 
 churn: deps    # create and delete queues, atoms and clients, and check that memory stays flat: COUNT=100000
 	@JVM_OPTS="-Xms256m -Xmx256m -XX:+AlwaysPreTouch -XX:TieredStopAtLevel=1" lein run -m quorate.churn $(or $(COUNT),100000)
 	@QUORATE_CLIENT_CHURN=$(or $(COUNT),100000) cargo test --locked --profile checks -p quorate-engine --test node short_lived_clients
-bench-drop-in bench-coordination bench-clients bench-store bench-ycsb bench-partitions bench-report:
+bench-side-by-side bench-publish bench-drop-in bench-coordination bench-clients bench-store bench-ycsb bench-partitions bench-report:
 	@PARTS=$(@:bench-%=%) $(BENCHMARK)
 profile: deps    # optional, before `make jar` or `make dist`: record a profile for profile-guided optimization (20 minutes)
 	@dev/profile.sh

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the benchmarks in PARTS and writes the report. Arguments go to every part. docs/benchmarks.md has the variables.
 # If a part is missing, fails or takes too long, the script names it and continues. It exits with 0 only if all parts
-# were measured. PARTS=report only writes the report.
+# were measured. PARTS=report only writes the report, and PARTS=publish copies the figures of side-by-side to the docs.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit 1
 
@@ -22,8 +22,8 @@ http          yes   14  bench.http
 pauses        yes    7  bench.pauses
 peers         yes   45  bench.peers
 coordination  yes   14  bench.coordination
-clients       no    30  bench.clients
-ycsb          no    60  bench.ycsb
+side-by-side  no    45  bench.side-by-side
+idle-clients  no     7  bench.idle-clients
 store         no   180  bench.store
 outages       no    30  bench.outages
 partitions    no    60  -
@@ -58,6 +58,7 @@ trap 'stop; exit 130' INT
 trap 'stop; exit 143' TERM HUP
 
 build() { cargo build --locked --profile "$QUORATE_PROFILE" "$@"; }
+server_classpath() { [ -n "${QUORATE_CLASSPATH:-}" ] || QUORATE_CLASSPATH=$(lein server-classes | tail -n 1); }
 
 # launch PART MINUTES NAMESPACE: builds what the part needs, then becomes its process. Builds have no time limit.
 launch() {
@@ -71,7 +72,7 @@ launch() {
         # shellcheck source=/dev/null
         [ ! -f "benches/$part/prepare.sh" ] || . "benches/$part/prepare.sh"
         [ -n "${QUORATE_LIBRARY:-}" ] || { build -p quorate-bridge; QUORATE_LIBRARY=$built/libquorate.so; }
-        [ -n "${QUORATE_CLASSPATH:-}" ] || QUORATE_CLASSPATH=$(lein server-classes | tail -n 1)
+        server_classpath
         libraries=$(benches/classpath.sh "$part")
         command=("${launcher[@]}" java --enable-native-access=ALL-UNNAMED "-Dquorate.library=$QUORATE_LIBRARY"
             -cp "$QUORATE_CLASSPATH:$libraries" clojure.main -m bench.main "$namespace")
@@ -90,6 +91,10 @@ status() {
 measure() {
     local began=$SECONDS minutes namespace outcome
     printf '\n== %s\n' "$1" >&2
+    case $1 in
+        ycsb) status "$1" 0 "removed: use side-by-side"; return ;;
+        clients) status "$1" 0 "removed: use side-by-side, or idle-clients"; return ;;
+    esac
     if ! read -r _ _ minutes namespace < <(awk -v part="$1" '$1 == part' <<<"$table"); then
         status "$1" 0 "missing: there is no such part (choose from:$(awk 'NF { printf " %s", $1 }' <<<"$table"))"
         return
@@ -111,6 +116,11 @@ measure() {
     child=
     status "$1" $((SECONDS - began)) "$outcome"
 }
+
+if [ "${PARTS:-}" = publish ]; then
+    server_classpath || exit 1
+    exec java -cp "$QUORATE_CLASSPATH:benches/clojure" clojure.main -m bench.side-by-side.publish "$out"
+fi
 
 [ -n "${BENCH:-}" ] || build -p quorate-bench || exit 1
 export BENCH=${BENCH:-$built/quorate-bench}

@@ -5,7 +5,7 @@
 
   Rows:
   - `bytes`: byte arrays, with a reducer that counts; three JVMs
-  - `edn`: maps of 128 bytes, with a reducer that keeps them under their keys; three JVMs
+  - `edn`: maps of 128 bytes, with the same reducer; three JVMs
   - `kv`: puts; three JVMs
   - `bytes-engine-followers`: like `bytes`, but with followers in Rust, which shows the cost of the leader's JVM alone
   - `engine` and `engine-kv`: three processes in Rust

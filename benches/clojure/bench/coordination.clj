@@ -1,5 +1,5 @@
 (ns bench.coordination
-  "Compares locks, queues and atoms with ZooKeeper and Curator. Each system runs three servers in a JVM of its own, and
+  "Compares locks with ZooKeeper and Curator. Each system runs three servers and their clients in a JVM of its own, and
   the two are loaded alternately."
   (:require [bench.harness :as harness]
             [bench.process :as process]))
@@ -8,8 +8,7 @@
 
 (def ^:private cases
   "Workloads and thread counts. Those that are compared with each other are adjacent."
-  [["put" 1] ["own-lock" 1] ["put" 48] ["own-lock" 48] ["one-lock" 24] ["one-lock" 480] ["swap" 3] ["swap" 48]
-   ["queue" 1] ["queue" 48] ["get-local" 48]])
+  [["put" 1] ["own-lock" 1] ["put" 48] ["own-lock" 48] ["one-lock" 24] ["one-lock" 480]])
 
 (def defaults {:systems ["quorate" "curator"], :only (distinct (map first cases)), :rounds 4, :seconds 1})
 

@@ -3,8 +3,7 @@
   client of `quorate.load`, and with wrk if it is installed. A closed loop: each connection sends its next request after
   the last answer.
 
-  With etcd installed, the same writes go to three of its servers, too: through its JSON gateway by wrk, and, if go is
-  there to build it, by etcd's own client (`benches/clojure/go`).
+  With etcd installed, the same writes go to three of its servers, too: through its JSON gateway, by wrk.
 
   `more` has the processor time per request: of this process (client_us; not with wrk) and of
   the three servers together (servers_us), both from the kernel."
@@ -94,14 +93,6 @@
   (let [script (doto (io/file (harness/lasting-directory "wrk") "load.lua") (spit (wrk-script what)))]
     (figures "wrk" "-t1" (str "-c" n) (str "-d" seconds "s") "-s" script (str "http://127.0.0.1:" port "/"))))
 
-(defn- etcd-client
-  "Builds etcd's own client."
-  []
-  (let [program (io/file (harness/lasting-directory "go") "etcd-client")]
-    (process/execute! ["go" "build" "-o" program "."] :directory "benches/clojure/go")
-    (fn [{:keys [n seconds bytes port]}]
-      (figures program (str "127.0.0.1:" port) n seconds bytes keys-count))))
-
 ;; -------------------------------------------------------------------------------------------------------------- rows
 
 (defn- measured!
@@ -113,7 +104,7 @@
         [s o]   (map #(/ (- %1 %2) (max 1 (:operations figures))) (cpu) before)]
     (harness/row! (-> (merge (dissoc figures :operations) (select-keys what [:variant :n :bytes :round]))
                       (assoc :system system
-                             :versus (if (:system what) [] [{:system "etcd gateway (wrk)"} {:system "etcd grpc"}]))
+                             :versus (if (:system what) [] [{:system "etcd gateway (wrk)"}]))
                       (update :more assoc :servers_us s, :client_us (when (= own-client client) o))))))
 
 (defn- until-sent!
@@ -138,13 +129,12 @@
 (defn- start-etcd!
   "Returns a function that measures etcd's writes like those described. It does nothing if etcd or wrk is missing."
   []
-  (if (and (servers/etcd-version) (process/installed? "wrk"))
-    (let [clients (cond-> [["etcd gateway (wrk)" wrk]] (process/installed? "go") (conj ["etcd grpc" (etcd-client)]))
-          ;; As Quorate's, far above any pause.
-          etcd    (servers/start! :etcd :environment {"ETCD_ELECTION_TIMEOUT" 2000})
-          target  {:system :etcd, :port (:client (servers/leader etcd))}]
+  (if (and (servers/version :etcd) (process/installed? "wrk"))
+    ;; The election timeout is far above any pause, like Quorate's.
+    (let [etcd   (servers/start! :etcd :environment {"ETCD_ELECTION_TIMEOUT" 2000})
+          target {:system :etcd, :port (:client (servers/leader etcd))}]
       (wrk (assoc target :variant "PUT", :n 64, :bytes 128, :seconds 5))
-      (fn [what] (run! #(measured! etcd % (merge what target)) clients)))
+      (fn [what] (measured! etcd ["etcd gateway (wrk)" wrk] (merge what target))))
     (do (println "etcd is left out: it needs the programs etcd and wrk.")
         (fn [_]))))
 

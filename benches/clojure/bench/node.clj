@@ -2,11 +2,11 @@
   "A process of a benchmark: a node of a cluster in a JVM, which on request leads and drives the load. The benchmarks
   start it. It answers EDN questions on stdin until that ends.
 
-      {:op :start :name :servers {name address} :dir :machine :bytes|:edn|:kv :config {...}}
+      {:op :start :name :servers {name address} :dir :machine :bytes|:edn|:registers|:kv :config {...}}
       {:op :lead}  {:op :facts}
       {:op :load :kind :bytes|:edn|:kv :n :seconds :warm-up :bytes}
       {:op :keys :count :bytes :n}
-      {:op :fill :mib}  {:op :collect :seconds :between-ms}  {:op :write :kind :edn|:kv :seconds}  {:op :gaps}"
+      {:op :fill :mib}  {:op :collect :seconds :between-ms}  {:op :write :kind :registers|:kv :seconds}  {:op :gaps}"
   (:require [bench.heap :as heap]
             [bench.process :as process]
             [bench.writers :as writers]
@@ -32,9 +32,9 @@
 
 (defn- machine [kind]
   (case kind
-    :bytes {:reducer counting, :initial-state 0}
-    :edn   {:reducer registers, :initial-state {}}
-    :kv    {:machine :kv}))
+    (:bytes :edn) {:reducer counting, :initial-state 0}
+    :registers    {:reducer registers, :initial-state {}}
+    :kv           {:machine :kv}))
 
 (defn- start! [{:keys [name servers dir machine-kind config]}]
   (let [node (raft/start (merge {:this-server name, :servers servers, :log-directory (io/file dir name), :log-level :error}
@@ -80,7 +80,8 @@
         k (str "key-" (rem (long i) 1000))]
     (case kind
       :kv  (kv/put!! store k i {:timeout-ms write-patience-ms})
-      :edn (let [answer (promise)]
+      :registers
+           (let [answer (promise)]
              (raft/new-entry node {:op :set, :key k, :value i} (fn [x] (deliver answer x)) write-patience-ms)
              (when (instance? Throwable @answer)
                (throw @answer))))))

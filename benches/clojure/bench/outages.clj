@@ -33,7 +33,7 @@
 
 (defn- start! [system number router?]
   {:system  system
-   :title   (if (= :etcd system) (str "etcd " (servers/etcd-version)) "Quorate")
+   :title   (if (= :etcd system) (str "etcd " (servers/version :etcd)) "Quorate")
    :servers (atom (servers/start! system
                                   :size size
                                   :hosts (when router? (mapv #(hosts/create! number %) (range size)))

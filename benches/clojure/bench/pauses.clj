@@ -18,7 +18,7 @@
 
 (def ^:private between-ms "Pause between two collections." 700)
 (def ^:private config {:timeout-ms 500, :heartbeat-ms 50})
-(def ^:private variants {"state in the JVM" :edn, "state in the engine" :kv})
+(def ^:private variants {"state in the JVM" :registers, "state in the engine" :kv})
 
 (defn- within
   "How many of the sorted `times` are during one of `pauses`."

@@ -52,7 +52,6 @@
    "ratis"     {:name "Apache Ratis", :node #(java-peer cluster/heap)}
    "microraft" {:name "MicroRaft", :node #(java-peer cluster/heap)}
    "hashicorp" {:name "hashicorp/raft", :node go-peer}
-   "etcd"      {:name "etcd", :node go-peer}
    ;; It has no transport, so its nodes share a process. A cold one does not answer with 1,024 commands in flight.
    "fluree"    {:name "fluree/raft", :variant "edn", :processes 1, :warm-in-flight 64, :volatile? true
                 :node #(java-peer cluster/heap (System/getenv "FLUREE_RAFT_JAR") "benches/peers/clojure")}))

@@ -1,6 +1,6 @@
 (ns bench.servers
-  "Runs the standalone servers of Quorate, etcd or ZooKeeper on loopback, with their default durability: an fsync on a
-  quorum."
+  "Runs the standalone servers of Quorate, etcd, NATS or Valkey on loopback. Each syncs a write before it acknowledges
+  it."
   (:require [bench.harness :as harness]
             [bench.process :as process]
             [clojure.java.io :as io]
@@ -10,38 +10,53 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private etcd (or (System/getenv "ETCD") "etcd"))
+(def ^:private programs
+  "The variable that names a system's program, and its name on the PATH."
+  {:etcd ["ETCD" "etcd"], :nats ["NATS_SERVER" "nats-server"], :valkey ["VALKEY_SERVER" "valkey-server"]})
 
-(defn etcd-version
-  "Nil if etcd is missing."
-  []
-  (when (or (System/getenv "ETCD") (process/installed? etcd))
-    (re-find #"\d\S+" (process/line! (process/start! "etcd" [etcd "--version"])))))
+(defn- installed [system]
+  (let [[variable name] (programs system)]
+    (or (System/getenv variable) (when (process/installed? name) name))))
+
+(defn- program [system]
+  (let [[variable name] (programs system)]
+    (or (installed system)
+        (throw (ex-info (str name " is missing. Install it, set " variable ", or leave it out with SYSTEMS.") {})))))
+
+(defn version
+  "The version of a system other than Quorate; nil if it is missing."
+  [system]
+  (when-let [path (installed system)]
+    (re-find #"\d[\d.]+" (process/line! (process/start! (name system) [path "--version"])))))
 
 (defn- url [port-key server]
   (str "http://" (:host server "127.0.0.1") ":" (port-key server)))
 
-(defn- quorate-command [{:keys [dir host client http jvm launcher] :as server} all]
-  (concat (process/java jvm) ["quorate.cli.Main" "serve" "--port" http "--client-port" client "--data-dir" dir]
+(defn- quorate-command [{:keys [dir host client http jvm build launcher] :as server} all]
+  (concat (process/java jvm build) ["quorate.cli.Main" "serve" "--port" http "--client-port" client "--data-dir" dir]
           (when launcher ["--host" host])
           (when (next all) ["--cluster" (str/join "," (map #(url :http %) (remove #{server} all)))])))
 
 (defn- etcd-command [{:keys [id dir] :as server} all]
-  (when-not (etcd-version)
-    (throw (ex-info "etcd is missing. Install it, set ETCD to its path, or leave it out with SYSTEMS." {})))
-  [etcd "--name" id "--data-dir" dir "--logger" "zap" "--log-level" "error"
+  [(program :etcd) "--name" id "--data-dir" dir "--logger" "zap" "--log-level" "error"
    "--listen-client-urls" (url :client server) "--advertise-client-urls" (url :client server)
    "--listen-peer-urls" (url :peer server) "--initial-advertise-peer-urls" (url :peer server)
    "--initial-cluster" (str/join "," (map #(str (:id %) "=" (url :peer %)) all))])
 
-(defn- zookeeper-command [{:keys [id dir client jvm]} all]
-  (let [config (doto (io/file dir "zoo.cfg") io/make-parents)]
-    (spit (io/file dir "myid") id)
-    (spit config (str/join "\n" (into ["tickTime=2000" "initLimit=10" "syncLimit=5" "admin.enableServer=false"
-                                       (str "dataDir=" dir) (str "clientPort=" client) "clientPortAddress=127.0.0.1"]
-                                      (map #(str "server." (:id %) "=127.0.0.1:" (:peer %) ":" (:election %)))
-                                      all)))
-    (conj (process/java jvm) "org.apache.zookeeper.server.quorum.QuorumPeerMain" config)))
+(defn- nats-command [{:keys [id dir client peer http]} all]
+  (let [config (doto (io/file dir "nats.conf") io/make-parents)]
+    (spit config (str "server_name: s" id "\nlisten: \"127.0.0.1:" client "\"\nhttp: \"127.0.0.1:" http "\"\n"
+                      ;; By default, NATS syncs every two minutes.
+                      "jetstream {store_dir: " (pr-str (str dir)) ", sync_interval: always}\n"
+                      "cluster {name: bench, listen: \"127.0.0.1:" peer "\", routes: ["
+                      (str/join "," (map #(str "\"nats://127.0.0.1:" (:peer %) "\"") all)) "]}\n"))
+    [(program :nats) "--config" config]))
+
+(defn- valkey-command [{:keys [^File dir client] :as server} [primary]]
+  (.mkdirs dir)
+  (concat [(program :valkey) "--bind" "127.0.0.1" "--port" client "--dir" dir "--save" ""
+           "--appendonly" "yes" "--appendfsync" "always" "--repl-diskless-sync-delay" 0]
+          (when-not (= server primary) ["--replicaof" "127.0.0.1" (:client primary)])))
 
 (defn- quorate-role [server]
   (#{:leader :follower} (keyword (second (re-find #":role :(\w+)" (slurp (str (url :http server) "/_node")))))))
@@ -52,15 +67,25 @@
     #"(?m)^etcd_server_has_leader 1" :follower
     nil))
 
-(defn- zookeeper-role [{:keys [client]}]
+(defn- nats-role
+  "The role in JetStream's metadata group. Each stream has a leader of its own."
+  [{:keys [id] :as server}]
+  (when-let [[_ leader] (re-find #"\"leader\":\s*\"s(\d+)\"" (slurp (str (url :http server) "/jsz")))]
+    (if (= leader (str id)) :leader :follower)))
+
+(defn- valkey-role [{:keys [client]}]
   (with-open [socket (doto (Socket. "127.0.0.1" (int client)) (.setSoTimeout 5000))]
-    (.write (.getOutputStream socket) (.getBytes "srvr"))
-    (keyword (second (re-find #"Mode: (\w+)" (slurp socket))))))
+    (.write (.getOutputStream socket) (.getBytes "INFO replication\r\nQUIT\r\n"))
+    (condp re-find (slurp socket)
+      #"role:master"           :leader
+      #"master_link_status:up" :follower
+      nil)))
 
 (def ^:private systems
-  {:quorate   [quorate-command quorate-role]
-   :etcd      [etcd-command etcd-role]
-   :zookeeper [zookeeper-command zookeeper-role]})
+  {:quorate [quorate-command quorate-role]
+   :etcd    [etcd-command etcd-role]
+   :nats    [nats-command nats-role]
+   :valkey  [valkey-command valkey-role]})
 
 (defn- reachable [f server]
   (process/check-alive! server)
@@ -72,6 +97,14 @@
   [server]
   (harness/wait-for (str "the server on port " (:http server))
                     (fn [] (reachable #(slurp (str (url :http %) "/_health")) server))))
+
+(defn metric
+  "The value of a Quorate server's metric without labels; nil if it has none, or does not answer."
+  [server name]
+  (some->> (reachable #(slurp (str (url :http %) "/metrics")) server)
+           (re-find (re-pattern (str "(?m)^" name " (\\S+)")))
+           second
+           parse-double))
 
 (defn by-role
   "Waits for one leader with all others following, and returns `{:leader [server], :follower [server ...]}`."
@@ -94,13 +127,13 @@
 (defn start!
   "Starts `size` servers of `system`, with additional `arguments`, and waits for their leader. Returns the processes,
   each with its `:dir`, its `:client` port and that `:address`, and for Quorate its `:http` port. Servers of Quorate and
-  etcd can run on `hosts` from `bench.outages.hosts`."
-  [system & {:keys [size environment jvm arguments hosts], :or {size 3, jvm process/heap}}]
+  etcd can run on `hosts` from `bench.outages.hosts`. `build` has the `:classpath` and `:library` of another Quorate."
+  [system & {:keys [size environment jvm build arguments hosts], :or {size 3, jvm process/heap}}]
   (let [[command role] (systems system)
         parent (harness/temporary-directory)
         all    (mapv #(merge {:id %, :dir (io/file parent (str %)), :jvm jvm, :http (harness/free-http-port)
-                              :host "127.0.0.1"}
-                             (zipmap [:client :peer :election] (repeatedly harness/free-port))
+                              :host "127.0.0.1", :build build}
+                             (zipmap [:client :peer] (repeatedly harness/free-port))
                              (get hosts (dec %)))
                      (range 1 (inc size)))
         start! (fn [{:keys [id host client launcher] :as server}]

@@ -1,4 +1,4 @@
-// Command peers-go is a node of a system written in Go, for the comparison with quorate: hashicorp/raft with raft-wal, or etcd. It
+// Command peers-go is a node of a system written in Go, for the comparison with quorate: hashicorp/raft with raft-wal. It
 // answers questions on stdin until that closes. Answers begin with "= ", failures with "! "; logs go to stderr.
 //
 //	facts                               = leads=BOOLEAN term=N applied=N
@@ -34,12 +34,11 @@ type node interface {
 // systems are started with the node's index, the addresses of all on loopback, and a directory of its own.
 var systems = map[string]func(index int, addresses []string, dir string) (node, error){
 	"hashicorp": startHashicorp,
-	"etcd":      startEtcd,
 }
 
 func main() {
 	if len(os.Args) != 6 || systems[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "peers-go hashicorp|etcd INDEX PORTS DIR FAST")
+		fmt.Fprintln(os.Stderr, "peers-go hashicorp INDEX PORTS DIR FAST")
 		os.Exit(2)
 	}
 	if err := run(os.Args[1], os.Args[2], os.Args[3], os.Args[4]); err != nil {

@@ -6,9 +6,7 @@
   (:import (java.util Collection)
            (java.util.logging Level Logger)
            (org.apache.curator.framework CuratorFramework CuratorFrameworkFactory)
-           (org.apache.curator.framework.recipes.atomic DistributedAtomicLong)
            (org.apache.curator.framework.recipes.locks InterProcessMutex)
-           (org.apache.curator.framework.recipes.queue SimpleDistributedQueue)
            (org.apache.curator.retry RetryNTimes)
            (org.apache.curator.test InstanceSpec TestingCluster)
            (org.apache.zookeeper.client FourLetterWordMain)))
@@ -46,14 +44,9 @@
 (defn- workloads [clients]
   (dotimes [i 48]
     (.forPath (.create (on clients i)) (str "/k" i) load/payload))
-  {:put       (fn [i] #(.forPath (.setData (on clients i)) (str "/k" i) load/payload))
-   :get-local (fn [i] #(.forPath (.getData (on clients i)) (str "/k" i)))
-   :own-lock  (fn [i] (lock (on clients i) (str "/own" i)))
-   :one-lock  (fn [i] (lock (on clients i) "/one"))
-   :swap      (fn [i] (let [counter (DistributedAtomicLong. (on clients i) "/n" (RetryNTimes. 1000 1))]
-                        #(while (not (.succeeded (.increment counter))))))
-   :queue     (fn [i] (let [jobs (SimpleDistributedQueue. (on clients i) "/jobs")]
-                        #(doto jobs (.offer load/payload) .take)))})
+  {:put      (fn [i] #(.forPath (.setData (on clients i)) (str "/k" i) load/payload))
+   :own-lock (fn [i] (lock (on clients i) (str "/own" i)))
+   :one-lock (fn [i] (lock (on clients i) "/one"))})
 
 (defn -main []
   (System/setProperty "zookeeper.admin.enableServer" "false")

@@ -1,4 +1,4 @@
-(ns bench.clients.idle
+(ns bench.idle-clients.process
   "A process with many idle Quorate clients, each with its own connection, session, lock and watch."
   (:require [bench.process :as process]
             [quorate.kv :as kv]

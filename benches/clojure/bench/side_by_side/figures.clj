@@ -1,0 +1,147 @@
+(ns bench.side-by-side.figures
+  "Turns the rows of `bench.side-by-side` into ratios and Markdown tables."
+  (:require [clojure.string :as str])
+  (:import (java.util Locale)))
+
+(def titles
+  "The cases, in the order of the tables."
+  (array-map "put-1"      "Puts, 1 in flight"
+             "put-64"     "Puts, 64 in flight"
+             "put-1024"   "Puts, 1,024 in flight"
+             "threads-64" "Puts, 64 blocking threads"
+             "clients-64" "Puts, 64 separate clients"
+             "far-put-1"  "Puts, 1 thread, 20 ms away"
+             "far-put-16" "Puts, 16 threads, 20 ms away"
+             "million"    "Puts, 1,024 in flight, a million keys"
+             "get-64"     "Gets, 64 in flight"
+             "jobs-8"     "Jobs, 8 workers"
+             "jobs-64"    "Jobs, 64 workers"
+             "far-jobs-8" "Jobs, 8 workers, 20 ms away"))
+
+(def headline-cases (remove #{"threads-64" "far-put-1" "million"} (keys titles)))
+
+(def headline-systems ["quorate" "etcd" "nats" "valkey"])
+
+(def system-titles
+  (array-map "quorate" "Quorate", "etcd" "etcd", "nats" "NATS", "valkey" "Valkey", "0.4.0" "Quorate 0.4.0"
+             "4-partitions" "Quorate, 4 partitions", "fjall" "Quorate, fjall"))
+
+(defn spread
+  "The `:median`, `:least` and `:most` of `values`; nil without any."
+  [values]
+  (when-let [sorted (not-empty (vec (sort values)))]
+    (let [n (count sorted)]
+      {:median (/ (+ (sorted (quot n 2)) (sorted (quot (dec n) 2))) 2.0), :least (first sorted), :most (peek sorted)})))
+
+(defn figure
+  "The [[spread]] of `(f row)` over the rounds of one system and case."
+  [rows system variant f]
+  (spread (keep f (filter #(= [system variant] [(:system %) (:variant %)]) rows))))
+
+(defn p99-ms [row]
+  (/ (:p99_us row) 1000.0))
+
+(def server-mib (comp :server_mib :more))
+
+(defn number
+  "`x` with three significant digits at least, unless it is whole."
+  [x]
+  (let [x (double x)]
+    (String/format Locale/ROOT (cond (or (<= 100 x) (== x (Math/rint x))) "%,.0f", (<= 10 x) "%.1f", :else "%.2f")
+                   (object-array [x]))))
+
+;; ------------------------------------------------------------------------------------------------------ ratios
+
+(defn- versus
+  ([title variant other] (versus title variant other :ops_per_s))
+  ([title variant other f]
+   {:title title, :of [["quorate" variant] [other variant]], :value #(/ (f %1) (f %2))}))
+
+(defn- partitioned [title variant]
+  (assoc (versus title variant nil) :of [["4-partitions" variant] ["quorate" variant]]))
+
+(def ^:private comparisons
+  [(versus "Puts ÷ etcd, 16 threads, 20 ms away" "far-put-16" "etcd")
+   ;; A round trip includes a commit, so it is the time of a lone put over the same link.
+   {:title "Round trips per job and worker, 20 ms away", :of [["quorate" "far-jobs-8"] ["quorate" "far-put-1"]]
+    :value (fn [jobs put] (/ (* 1e6 (:n jobs)) (:ops_per_s jobs) (:p50_us put)))}
+   (versus "Jobs ÷ pipelined Valkey, 8 workers" "jobs-8" "valkey")
+   (versus "Jobs ÷ pipelined Valkey, 64 workers" "jobs-64" "valkey")
+   (versus "Puts ÷ pipelined Valkey, 64 in flight" "put-64" "valkey")
+   (versus "Puts ÷ pipelined Valkey, 1,024 in flight" "put-1024" "valkey")
+   (versus "Puts ÷ etcd, 64 in flight" "put-64" "etcd")
+   (versus "Linearizable gets ÷ etcd, 64 in flight" "get-64" "etcd")
+   (versus "Puts ÷ 0.4.0, 64 in flight" "put-64" "0.4.0")
+   (versus "Puts ÷ 0.4.0, a million keys" "million" "0.4.0")
+   (versus "A server's memory ÷ 0.4.0's" "put-64" "0.4.0" server-mib)
+   (versus "A server's memory ÷ 0.4.0's, a million keys" "million" "0.4.0" server-mib)
+   (partitioned "Puts, four partitions ÷ one log, 64 in flight" "put-64")
+   (partitioned "Gets, four partitions ÷ one log, 64 in flight" "get-64")])
+
+(defn ratios
+  "The `:title` and `:value` of each ratio that the `rows` of one round allow."
+  [rows]
+  (let [found (into {} (map (juxt (juxt :system :variant) identity)) rows)]
+    (for [{:keys [title of value]} comparisons
+          :when (every? found of)]
+      {:title title, :value (double (apply value (map found of)))})))
+
+;; ------------------------------------------------------------------------------------------------------ tables
+
+(defn- table [head lines]
+  (let [line #(str "| " (str/join " | " %) " |")]
+    (str/join "\n" (concat [(line head) (str "|" (str/join (repeat (count head) "---|")))] (map line lines)))))
+
+(defn- with-range [{:keys [median least most]}]
+  (cond-> (number median) (not= (number least) (number most)) (str " (" (number least) "–" (number most) ")")))
+
+(def ^:private guarantees
+  [["A write is synced on" "a majority" "a majority" "a majority; not the default" "2 of 3; not the default"]
+   ["Reads" "linearizable" "linearizable" "may be stale" "not checked against a failover"]
+   ["Failover" "Raft" "Raft" "Raft" "none in this setup"]
+   ["Workers prefetch jobs" "no" "" "yes" "yes"]])
+
+(defn- compared
+  "A cell for each of the headline's systems, in which the `best` median of `f` is bold."
+  [rows variant f best note]
+  (let [medians (map #(:median (figure rows % variant f)) headline-systems)
+        winner  (some->> (remove nil? medians) seq (apply best))]
+    (map (fn [system median]
+           (when median
+             (str (if (= winner median) (str "**" (number (Math/rint median)) "**") (number (Math/rint median)))
+                  (note system))))
+         headline-systems medians)))
+
+(defn headline
+  "The README's table."
+  [rows]
+  (let [title (fn [system]
+                (let [version (some #(when (= system (:system %)) (:version (:more %))) rows)]
+                  (str/trim (str (system-titles system) " " version))))]
+    (table (cons "Per second (p99 in ms)" (map title headline-systems))
+           (concat (for [variant headline-cases]
+                     (cons (titles variant)
+                           (compared rows variant :ops_per_s max
+                                     #(str " (" (number (:median (figure rows % variant p99-ms))) ")"))))
+                   [(cons "A server's memory" (compared rows "put-64" server-mib min (constantly " MiB")))]
+                   guarantees))))
+
+(defn ratio-table [rows]
+  (let [by-title (group-by :title (mapcat ratios (vals (group-by :round rows))))]
+    (table ["Ratio within a round" "Median (range)"]
+           (for [{:keys [title]} comparisons
+                 :when (by-title title)]
+             [title (with-range (spread (map :value (by-title title))))]))))
+
+(defn details
+  "A table with a line for each case and system."
+  [rows]
+  (table ["Case" "System" "Per second" "p99 in ms" "Servers' CPU µs" "Client's CPU µs" "Server's MiB" "Client's MiB"
+          "Snapshots"]
+         (for [[variant title] titles
+               [system name]   system-titles
+               :let  [of #(figure rows system variant %)]
+               :when (of :ops_per_s)]
+           (concat [title name (with-range (of :ops_per_s)) (with-range (of p99-ms))]
+                   (for [k [:server_cpu_us :client_cpu_us :server_mib :client_mib :snapshots]]
+                     (number (:median (of (comp k :more)))))))))

@@ -1,0 +1,67 @@
+(ns quorate.side-by-side-test
+  "The arithmetic, the tables and the delayed link of `make bench-side-by-side`."
+  (:require [clojure.java.io :as io]
+            [clojure.string :as str]
+            [clojure.test :refer [deftest is]])
+  (:import (java.net InetAddress ServerSocket Socket)
+           (java.util Random)))
+
+;; The benchmarks are not on the class path of the tests.
+(doseq [file ["harness" "side_by_side/figures" "side_by_side/link" "side_by_side/plot" "side_by_side/publish"]
+        :let [namespace (symbol (str "bench." (str/escape file {\/ \., \_ \-})))]]
+  (load-file (str "benches/clojure/bench/" file ".clj"))
+  (dosync (alter @#'clojure.core/*loaded-libs* conj namespace)))
+
+(alias 'harness 'bench.harness)
+(alias 'figures 'bench.side-by-side.figures)
+(alias 'link 'bench.side-by-side.link)
+(alias 'publish 'bench.side-by-side.publish)
+
+(defn- row [system variant round rate & {:as others}]
+  (merge {:system system, :variant variant, :round round, :ops_per_s rate, :p99_us 2500, :more {:server_mib 100}}
+         others))
+
+(defn- lines [text]
+  (set (str/split-lines text)))
+
+(deftest ratios-are-formed-within-a-round
+  (let [rows (concat (map #(row "quorate" "get-64" %1 %2) [1 2 3] [100 400 900])
+                     (map #(row "etcd" "get-64" %1 %2) [2 1] [50 20]))]
+    (is (= ["| Linearizable gets ÷ etcd, 64 in flight | 6.50 (5–8) |"]
+           (drop 2 (str/split-lines (figures/ratio-table rows))))
+        "a round without the other system has no ratio")))
+
+(deftest round-trips-are-counted-in-lone-puts
+  (is (= [{:title "Round trips per job and worker, 20 ms away", :value 4.0}]
+         (figures/ratios [(row "quorate" "far-jobs-8" 1 80, :n 8) (row "quorate" "far-put-1" 1 39, :p50_us 25000)]))))
+
+(deftest the-headline-marks-the-winner-of-each-line
+  (let [table (lines (figures/headline [(row "quorate" "put-64" 1 21000.4, :more {:server_mib 340})
+                                        (row "valkey" "put-64" 1 22000, :more {:server_mib 42})
+                                        (row "quorate" "jobs-8" 1 900)
+                                        (row "nats" "jobs-8" 1 800)]))]
+    (is (table "| Puts, 64 in flight | 21,000 (2.50) |  |  | **22,000** (2.50) |"))
+    (is (table "| Jobs, 8 workers | **900** (2.50) |  | 800 (2.50) |  |"))
+    (is (table "| A server's memory | 340 MiB |  |  | **42** MiB |"))))
+
+(deftest the-docs-have-a-place-for-each-table
+  (doseq [[file section] [["README.md" "headline"] ["docs/benchmark-results.md" "ratios"]
+                          ["docs/benchmark-results.md" "details"]]
+          :let [replaced #(publish/replace-section %1 section %2)
+                before   (slurp file)]]
+    (is (str/includes? (replaced before "a new table") "\na new table\n"))
+    (is (= (replaced before "the last") (replaced (replaced before "the first") "the last")))))
+
+(deftest the-link-delays-data-and-keeps-it-intact
+  (harness/scoped
+   #(with-open [listener (ServerSocket. 0 1 (InetAddress/getLoopbackAddress))
+                client   (Socket. (InetAddress/getLoopbackAddress) (int (link/open! (.getLocalPort listener) 200)))
+                server   (.accept listener)]
+      (let [sent  (doto (byte-array 300000) (->> (.nextBytes (Random. 1))))
+            echo  (future (io/copy (.getInputStream server) (.getOutputStream server)))
+            began (System/nanoTime)]
+        (.write (.getOutputStream client) ^bytes sent)
+        (is (= (seq sent) (seq (.readNBytes (.getInputStream client) (count sent)))))
+        (is (<= 200e6 (- (System/nanoTime) began)))
+        (.close client)
+        (is (nil? (deref echo 60000 :open)) "a close reaches the server")))))
