@@ -6,6 +6,8 @@
   poll, so no job is missed. However short its timeout, a consumer is told that the queue is empty only after a poll
   sent after its call has come up short.
 
+  A poll also carries the acknowledgements of the workers that it is for; see `acks`.
+
   A queue has a dispatcher only while this process waits for or holds its jobs."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
@@ -14,6 +16,7 @@
             [quorate.impl.lambdas :as lambdas]
             [quorate.impl.node :as node]
             [quorate.impl.node.claims :as claims]
+            [quorate.impl.queues.acks :as acks]
             [quorate.impl.queues.active :as active]
             [quorate.impl.queues.arrivals :as arrivals]
             [quorate.impl.queues.compat :as compat]
@@ -34,16 +37,19 @@
 
 (def ^:private ^:const waiting-max "Maximum waiting consumers per queue in this process." 65536)
 (def ^:private ^:const take-max "Maximum jobs per poll." 1024)
-(def ^:private ^:const in-flight-max "Maximum concurrent polls. Allowing several saves late arrivals a round trip." 8)
+(def ^:private ^:const in-flight-max
+  "Concurrent polls beyond which only workers poll, whose threads bound them. Several save late arrivals a round trip."
+  8)
 (def ^:private ^:const tick-ms "Interval for retrying polls, checking held jobs and retiring when idle." 250)
 (def ^:private ^:const client-check-ms "Interval for checking held jobs over the network." 2000)
 
-;; A dispatcher's `:waiting` holds takers, and its monitor also guards the atom `:state`:
+;; A dispatcher's `:waiting` holds takers, and its monitor also guards `:acks` and the atom `:state`:
 ;;     :in-flight   outstanding commands
 ;;     :asked       the jobs they request
 ;;     :sent        total polls
 ;;     :notified    truthy if a job arrived since the last poll; see [[arrivals/polled!]]
 ;;     :watch       an id or nil
+;;     :ran-dry?    a poll has come up short since the last tick
 ;;     :retry?      the next tick should poll
 ;;     :unknown?    a failed poll may have taken jobs
 ;;     :behind?     jobs were released because the open structures could not catch up
@@ -146,16 +152,19 @@
                                (locking waiting (swap! state assoc :notified ticket))
                                (poll! dispatcher)))))
 
+(defn- worker? [taker]
+  (:on-lost (:opts taker)))
+
 (defn- begin-poll!
-  "Reserves a poll and returns `[job-count poll-number ticket]`, or nil if none is needed or allowed."
+  "Reserves a poll and returns `[job-count poll-number ticket]`, or nil if none is needed or allowed. The caller
+  holds the monitor."
   [{:keys [^ArrayDeque waiting state]}]
-  (locking waiting
-    (prune! waiting)
-    (let [{:keys [^long in-flight ^long asked ^long sent notified]} @state
-          n (min (- (.size waiting) asked) (long take-max))]
-      (when (and (pos? n) (< in-flight in-flight-max) (not (:unknown? @state)))
-        (swap! state assoc :in-flight (inc in-flight), :asked (+ asked n), :sent (inc sent), :notified nil)
-        [n (inc sent) notified]))))
+  (prune! waiting)
+  (let [{:keys [^long in-flight ^long asked ^long sent notified unknown?]} @state
+        n (min (- (.size waiting) asked) (long take-max))]
+    (when (and (pos? n) (or (< in-flight in-flight-max) (worker? (.peekLast waiting))) (not unknown?))
+      (swap! state assoc :in-flight (inc in-flight), :asked (+ asked n), :sent (inc sent), :notified nil)
+      [n (inc sent) notified])))
 
 (defn- end-command! [{:keys [waiting state]} asked flags]
   (locking waiting
@@ -190,6 +199,7 @@
   "Registers the watch if consumers need it. Returns true if a job may have arrived unnoticed by the last poll."
   [{:keys [arrivals queue ^ArrayDeque waiting state] :as dispatcher}]
   (locking waiting
+    (swap! state assoc :ran-dry? true)
     (when-not (or (:watch @state) (every? :once? waiting))
       (swap! state assoc :notified true, :watch (arrivals/watch! arrivals queue #(notify! dispatcher %))))
     (:notified @state)))
@@ -203,7 +213,7 @@
     (node/closed? rt)           (fail-all! dispatcher (node/closed-error rt))
     :else                       (log/debug failure "Taking jobs failed; trying again.")))
 
-(defn- polled! [dispatcher [asked number ticket] {[{:keys [entries again?]}] :results}]
+(defn- polled! [dispatcher [asked number ticket] {:keys [entries again?]}]
   (arrivals/polled! (:arrivals dispatcher) (when-not again? ticket) (seq entries))
   (end-command! dispatcher asked (when again? {:retry? true}))
   (when (or (= asked (count entries))
@@ -228,22 +238,71 @@
                     (claim! queue n)))
     (claim! queue n)))
 
+(defn- await-poll!
+  "Delivers the jobs of `claiming`, a future of the outcome of `poll`, or of nil to repeat that at once."
+  [dispatcher [asked :as poll] sent-ns claiming]
+  (-> claiming
+      (futures/then #(when % (deliver! dispatcher % sent-ns)))
+      (futures/on-complete! (fn [outcome failure]
+                              (try
+                                (cond
+                                  failure (do (end-command! dispatcher asked (when (entries/in-doubt? failure)
+                                                                               {:unknown? true}))
+                                              (throw failure))
+                                  outcome (polled! dispatcher poll (first (:results outcome)))
+                                  :else   (do (end-command! dispatcher asked {:retry? true})
+                                              (poll! dispatcher)))
+                                (catch Throwable t
+                                  (failed! dispatcher t)))))))
+
+(defn- wake-workers!
+  "Follows the callbacks that deliver their next jobs, so that each worker wakes up only once."
+  [{:keys [rt waiting acks]} settlements]
+  (runner/offer-each! (:callbacks rt)
+                      (fn [settlements]
+                        (locking waiting (acks/waking! acks settlements))
+                        (run! #(.complete ^Answer (:out %) nil) settlements))
+                      [settlements]))
+
+(defn- acknowledge-and-claim! [{{:keys [rt timeout-ms] :as queue} :queue, :as dispatcher} settlements [n :as poll]]
+  (let [sent-ns (System/nanoTime)]
+    (futures/on-complete!
+     (futures/attempt #(entries/submit! rt :take (acks/guards settlements)
+                                        (conj (acks/writes settlements) (ops/claim queue n)) timeout-ms))
+     (fn [{:keys [succeeded? results] :as outcome} failure]
+       (if succeeded?
+         (run! job/applied! settlements)
+         (acks/resend! settlements failure))
+       ;; The acknowledgements may be why the command was rejected, or had no budget left for the claim.
+       (let [{:keys [entries again?] :as claimed} (peek results)]
+         (await-poll! dispatcher poll sent-ns
+                      (if (and failure (not (entries/rejected? failure)))
+                        (futures/failed failure)
+                        (futures/done (when (and succeeded? (or (seq entries) (not again?)))
+                                        (assoc outcome :results [claimed]))))))
+       (when succeeded?
+         (wake-workers! dispatcher settlements))))))
+
 (defn- poll!
-  "Polls for the waiting consumers that are not covered yet."
-  [dispatcher]
-  (when-let [[asked :as poll] (begin-poll! dispatcher)]
-    (let [sent-ns (System/nanoTime)]
-      (-> (futures/attempt #(claim-when-current! dispatcher asked))
-          (futures/then #(deliver! dispatcher % sent-ns))
-          (futures/on-complete! (fn [outcome failure]
-                                  (try
-                                    (when failure
-                                      (end-command! dispatcher asked (when (entries/in-doubt? failure)
-                                                                       {:unknown? true}))
-                                      (throw failure))
-                                    (polled! dispatcher poll outcome)
-                                    (catch Throwable t
-                                      (failed! dispatcher t)))))))))
+  "Polls for the waiting consumers that are not covered yet, and sends the queued acknowledgements."
+  [{:keys [waiting acks state] :as dispatcher}]
+  (let [[settlements poll] (locking waiting
+                             (when-not (acks/defer! acks)
+                               [(acks/drain! acks) (begin-poll! dispatcher)]))]
+    (if (and settlements poll (not (:behind? @state)))
+      (acknowledge-and-claim! dispatcher settlements poll)
+      (do (run! job/send! settlements)
+          (when poll
+            (await-poll! dispatcher poll (System/nanoTime)
+                         (futures/attempt #(claim-when-current! dispatcher (first poll)))))))))
+
+(defn woken!
+  "Must be called once a worker has stopped waiting for the `ack` that it passed to a take."
+  [{:keys [^Answer out] :as ack}]
+  (when-let [{:keys [waiting acks] :as dispatcher} @(:dispatcher ack)]
+    (.complete out nil)
+    (when (locking waiting (acks/woken! acks ack))
+      (poll! dispatcher))))
 
 (defn- recover!
   "Releases whatever failed polls have taken, once the others have been answered."
@@ -260,14 +319,20 @@
 (defn- settled? [{:keys [state holdings]}]
   (and (= 0 (:in-flight @state)) (holdings/none? holdings)))
 
+(defn- unwatch-if-needless!
+  "Under a backlog, the watch only costs two events per job. A poll that comes up short registers it again."
+  [{:keys [rt ^ArrayDeque waiting state]}]
+  (let [[{:keys [ran-dry? ^long asked]}] (swap-vals! state dissoc :ran-dry?)]
+    (when (or (.isEmpty waiting) (and (not ran-dry?) (<= (.size waiting) asked)))
+      (some->> (:watch (first (swap-vals! state dissoc :watch))) (notifier/remove! rt)))))
+
 (defn- retire-if-idle! [{:keys [rt queue ^ArrayDeque waiting state] :as dispatcher}]
   (locking waiting
     (prune! waiting)
-    (when (.isEmpty waiting)
-      (some->> (:watch (first (swap-vals! state dissoc :watch))) (notifier/remove! rt))
-      (when (and (= :running (:phase @state)) (settled? dispatcher) (not (:unknown? @state)))
-        (swap! state assoc :phase :retired)
-        (active/remove! rt (:id queue))))))
+    (when (and (.isEmpty waiting) (= :running (:phase @state)) (settled? dispatcher) (not (:unknown? @state)))
+      (swap! state assoc :phase :retired)
+      (active/remove! rt (:id queue)))
+    (unwatch-if-needless! dispatcher)))
 
 (defn- check-holdings! [{:keys [rt queue holdings state]}]
   (run! job/check-session! (holdings/jobs holdings))
@@ -321,6 +386,7 @@
   (let [dispatcher {:rt       rt
                     :queue    (assoc queue :timeout-ms job/background-timeout-ms)
                     :waiting  (ArrayDeque.)
+                    :acks     (acks/acks)
                     :holdings (holdings/holdings)
                     :arrivals (arrivals/arrivals)
                     :state    (atom {:phase :new, :in-flight 0, :asked 0, :sent 0})
@@ -347,6 +413,8 @@
               (background/later! rt tick-ms #(tick! dispatcher)))
             (when-not (= :retired phase)
               (.add waiting (assoc taker :sent sent))
+              (when-let [ack (:ack (:opts taker))]
+                (acks/queue! (:acks dispatcher) ack dispatcher))
               dispatcher)))
         (recur queue taker))))
 
@@ -391,7 +459,7 @@
         (and (= 0 (:in-flight @state)) (not (:unknown? @state)) (every? job/in-use? (holdings/jobs holdings))))))
 
 (defn take!
-  "See [[quorate.queues/take!]]. Workers also pass `:on-lost`; see [[job/assign!]]."
+  "See [[quorate.queues/take!]]. Workers also pass `:on-lost`, see [[job/assign!]], and their last job's `:ack`."
   ^Answer [queue {:keys [timeout-ms] :as opts}]
   (let [out        (Answer/claim)
         ;; Workers never abandon a wait.

@@ -101,8 +101,8 @@
 
 ;; ----------------------------------------------------------------------------------------------------- settling
 
-(defn- guards [{:keys [inside]}]
-  [[:mod-revision (:held inside) (:token inside)]])
+(defn guard [{:keys [inside]}]
+  [:mod-revision (:held inside) (:token inside)])
 
 (defn- writes! ^Answer [job action]
   (if (compat/needed? (queue job))
@@ -111,7 +111,7 @@
 
 (defn- submit! ^Answer [job {:keys [kind] :as action} timeout-ms grant]
   (futures/then (futures/attempt #(writes! job action))
-                #(entries/submit! (runtime job) (if (= :lease kind) :take kind) (guards job) % timeout-ms grant)))
+                #(entries/submit! (runtime job) (if (= :lease kind) :take kind) [(guard job)] % timeout-ms grant)))
 
 (defn- begin!
   "Moves a held job to the phase :ending. Returns its state, or nil if it was not held."
@@ -152,13 +152,25 @@
     (and refused? (= done action)) closed
     :else                          action))
 
+(defn settlement
+  "The first half of [[finish!]], or nil if there is nothing to do. The caller must [[send!]] it, or else apply its
+  `:action`, call [[applied!]] and complete `:out`."
+  [job action]
+  (swap! (state job) assoc :dropped? true)
+  (when-let [{:keys [intent enlisted] :as before} (begin! job)]
+    {:job job, :action (final-action before action), :repeated? (or intent enlisted), :out (Answer.)}))
+
+(defn send! ^Answer [{:keys [job action repeated? out]}]
+  (persist! job action repeated? out))
+
+(defn applied! [{:keys [job]}]
+  (end! job :ended))
+
 (defn finish!
   "Settles `job` for a holder that has moved on, however long that takes. An action that the holder already asked for
   takes precedence. Returns a future, which fails with ex-info `:queues/lost`, or nil if there is nothing to do."
   ^Answer [job action]
-  (swap! (state job) assoc :dropped? true)
-  (when-let [{:keys [intent enlisted] :as before} (begin! job)]
-    (persist! job (final-action before action) (or intent enlisted) (Answer.))))
+  (some-> (settlement job action) send!))
 
 (defn abandon!
   "Ends `job` without a command and returns true, unless its holder has asked to settle it. The caller releases it."
@@ -185,7 +197,7 @@
                    {:settles (:inside job)
                     :action  action
                     :first?  true
-                    :guards  (guards job)
+                    :guards  [(guard job)]
                     :writes  (when-not earlier @(writes! job action))
                     :refused (fn [_]
                                (end! job :lost)

@@ -150,7 +150,7 @@
         (throw t)))))
 
 (defn settled!
-  "Makes the next round poll `queue`. Settling a job may have freed another, whose event may still be on its way."
+  "Makes the next round poll `queue`. Settling a job may free another, whose event would come too late."
   [{:keys [sources]} queue]
   (doseq [source sources, :when (identical? queue (:queue source))]
     (.incrementAndGet ^AtomicLong (:changes source))))

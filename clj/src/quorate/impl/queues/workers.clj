@@ -3,8 +3,10 @@
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.queues.acks :as acks]
             [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.keep-alive :as keep-alive]
@@ -119,22 +121,6 @@
       :else                                    (do (report! worker job failure)
                                                    (job/retry job nil failure)))))
 
-(defn- process! [{:keys [state] :as worker} job]
-  (let [{:keys [stopping?]} (locking state (swap! state assoc :job job, :lost nil))
-        settling            (job/finish! job (if (and (not stopping?) (job/runnable? job))
-                                               (handle! worker job)
-                                               job/release))
-        {:keys [aborted?]}  (locking state
-                              (Thread/interrupted)
-                              (swap! state dissoc :job :taking))]
-    (try
-      ;; Close must not hang in an outage; the job is still settled afterwards.
-      (when settling
-        (if aborted? (deref settling (:timeout-ms (queue-of job)) nil) @settling))
-      (some-> @(:selector worker) (selector/settled! (queue-of job)))
-      (catch clojure.lang.ExceptionInfo e
-        (report! worker job e)))))
-
 (defn- selector!
   "The pool's selector, or nil if it needs none now."
   [{:keys [queues weights skips selector]}]
@@ -145,28 +131,77 @@
               (reset! selector (selector/open queues weights
                                               (mapv #(partial skipping/may-poll! (skips (:id %)) %) queues))))))))
 
-(defn- next-job!
-  "Blocks for a job, or returns nil if the worker is stopping."
-  [{:keys [queues within-ms interrupt? state] :as worker}]
-  (let [on-lost (partial on-lost! worker (Thread/currentThread))
-        opts    {:within-ms within-ms, :on-lost on-lost, :outlast-outage? (not interrupt?)}
-        taking  (if-let [selector (selector! worker)]
-                  (selector/take! selector (Answer/claim) opts)
-                  (dispatcher/take! (first queues) opts))]
-    (when (:stopping? (swap! state assoc :taking taking))
-      (.complete taking nil))
-    @taking))
+(defn- take!
+  "A future of the next job. If there is an `ack`, it is sent before or with the claim."
+  ^Answer [{:keys [queues take-opts] :as worker} ack]
+  (let [opts   (assoc take-opts :ack ack)
+        taking (futures/attempt #(if-let [selector (selector! worker)]
+                                   (selector/take! selector (Answer/claim) opts)
+                                   (dispatcher/take! (first queues) opts)))]
+    (some-> ack acks/send-unless-queued!)
+    taking))
 
-(defn- work! [{:keys [state] :as worker}]
-  (while (not (:stopping? @state))
+(defn- withdraw! [^Answer taking]
+  (.complete taking nil)
+  (futures/then taking #(some-> % (job/finish! job/release))))
+
+(defn- run-job!
+  "Returns the job's settlement, or nil if it needs none."
+  [{:keys [state within-ms take-opts] :as worker} job]
+  (let [{:keys [stopping?]} (locking state (swap! state assoc :job job, :lost nil))]
+    (job/settlement job (if (and (not stopping?) (job/runnable? job))
+                          ;; The timeout starts only now, because the job may have waited for the last one's settlement.
+                          (do (when within-ms (job/assign! job (queue-of job) (assoc take-opts :within-ms within-ms)))
+                              (handle! worker job))
+                          job/release))))
+
+(defn- await-settled! [worker job {:keys [out] :as ack} aborted?]
+  (try
     (try
-      (some->> (next-job! worker) (process! worker))
-      (catch InterruptedException _ nil)
-      (catch clojure.lang.ExceptionInfo e
-        (cond
-          (errors/closed? e)                    (stop! worker)
-          (= :raft/denied (:error (ex-data e))) (do (report! worker nil e) (stop! worker))
-          :else                                 (do (report! worker nil e) (Thread/sleep (long pause-ms))))))))
+      ;; Close must not hang in an outage; the job is still settled afterwards.
+      (if aborted? (deref out (:timeout-ms (queue-of job)) nil) @out)
+      (finally (dispatcher/woken! ack)))
+    (catch clojure.lang.ExceptionInfo e
+      (report! worker job e))))
+
+(defn- process!
+  "Runs and settles `job`. Returns the take that was sent with the settlement, if any."
+  [{:keys [state] :as worker} job]
+  (let [settlement                   (run-job! worker job)
+        {:keys [stopping? aborted?]} (locking state
+                                       (Thread/interrupted)
+                                       (swap! state dissoc :job :taking))]
+    (some-> @(:selector worker) (selector/settled! (queue-of job)))
+    (when-let [ack (some-> settlement acks/offer!)]
+      (let [taking (if stopping? (do (acks/send-unless-queued! ack) nil) (take! worker ack))]
+        (try
+          (await-settled! worker job ack aborted?)
+          taking
+          (catch Throwable t
+            (some-> taking withdraw!)
+            (throw t)))))))
+
+(defn- await-job!
+  "Blocks for the job of `taking`, or returns nil if the worker is stopping and has not got one."
+  [{:keys [state]} ^Answer taking]
+  (when (:stopping? (swap! state assoc :taking taking))
+    (.complete taking nil))
+  @taking)
+
+(defn- work! [{:keys [state interrupt?] :as worker}]
+  (let [worker (assoc worker :take-opts {:on-lost         (partial on-lost! worker (Thread/currentThread))
+                                         :outlast-outage? (not interrupt?)})]
+    (while (not (:stopping? @state))
+      (try
+        (loop [taking (take! worker nil)]
+          (when-let [taking (some->> (await-job! worker taking) (process! worker))]
+            (recur taking)))
+        (catch InterruptedException _ nil)
+        (catch clojure.lang.ExceptionInfo e
+          (cond
+            (errors/closed? e)                    (stop! worker)
+            (= :raft/denied (:error (ex-data e))) (do (report! worker nil e) (stop! worker))
+            :else                                 (do (report! worker nil e) (Thread/sleep (long pause-ms)))))))))
 
 (defn- stop-all!
   "Stops the workers, and aborts those that outlast `grace-ms`. Returns the threads of the latter."
