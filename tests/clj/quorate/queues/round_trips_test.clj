@@ -5,6 +5,7 @@
             [quorate.impl.data.change :as change]
             [quorate.impl.futures :as futures]
             [quorate.impl.queues.active :as active]
+            [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.job :as job]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited errors-of fresh listed]])
@@ -70,6 +71,25 @@
                           (finally (.complete answers nil)))
                         (is (eventually #(= (* 2 threads) @started)) "One round of answers starts a job on each.")))
         (.release turns 1000)))))
+
+(deftest workers-that-wake-together-share-a-command
+  (let [queue (fresh), acks (atom []), woken! dispatcher/woken!, [slow? late] [(atom true) (promise)]
+        {:keys [rt id]} (:inside queue)
+        queued #(let [{:keys [waiting acks]} (active/lookup rt id)] (locking waiting (count (:queued acks))))
+        [running finish] [(atom 0) (promise)]]
+    (run! deref (mapv #(q/put! queue %) (range 24)))
+    (with-open [_ (q/work! queue (fn [_] (swap! running inc) @finish) {:threads 8})]
+      (is (eventually #(= 8 @running)))
+      ;; The first worker to be answered is slow to wake up.
+      (with-redefs [dispatcher/woken! (fn [ack] (when (compare-and-set! slow? true false) @late) (woken! ack))]
+        (intercepting (fn [command submit] (swap! acks conj (:acks command)) (submit))
+                      (fn []
+                        (try
+                          (deliver finish true)
+                          (is (eventually #(= 7 (queued))))
+                          (finally (deliver late true)))
+                        (is (eventually #(= 24 (:completed (q/stats queue)))))))))
+    (is (some #{7} @acks))))
 
 (deftest a-job-and-its-timeout-start-after-the-last-settlement
   (let [queue  (filled 2 {:retry-ms 3600000})
