@@ -25,12 +25,12 @@
   `put-64` is first, so that every system has done the same when its memory is read."
   [{:name "put-64", :workload "put", :n 64, :share 1, :systems (conj stores "0.4.0" "4-partitions")}
    {:name "put-1024", :workload "put", :n 1024, :share 1, :systems stores}
-   {:name "threads-64", :workload "put-blocking", :n 64, :share 1/5, :systems ["quorate"]}
-   {:name "clients-64", :workload "put-blocking", :n 64, :clients 64, :share 1/5, :systems stores}
+   {:name "threads-64", :workload "put-blocking", :n 64, :share 3/20, :systems ["quorate"]}
+   {:name "clients-64", :workload "put-blocking", :n 64, :clients 64, :share 3/20, :systems stores}
    {:name "put-1", :workload "put", :n 1, :share 1/8, :systems stores}
-   {:name "jobs-64", :workload "jobs", :n 64, :share 1/4, :systems queues}
-   {:name "jobs-8", :workload "jobs", :n 8, :share 1/4, :systems queues}
-   {:name "get-64", :workload "get", :n 64, :share 1/6, :systems (conj stores "4-partitions")}
+   {:name "jobs-64", :workload "jobs", :n 64, :share 1/5, :systems queues}
+   {:name "jobs-8", :workload "jobs", :n 8, :share 1/5, :systems queues}
+   {:name "get-64", :workload "get", :n 64, :share 1/8, :systems (conj stores "4-partitions")}
    {:name "far-put-1", :workload "put-blocking", :n 1, :far? true, :share 1/20, :systems ["quorate"]}
    {:name "far-put-16", :workload "put-blocking", :n 16, :far? true, :share 1/8, :systems stores}
    {:name "far-jobs-8", :workload "jobs", :n 8, :far? true, :share 1/8, :systems queues}
