@@ -112,8 +112,10 @@
   (harness/wait-for "one leader with all other servers following"
                     (fn []
                       (let [roles (group-by #(reachable (:role %) %) servers)]
-                        (when (= [1 (dec (count servers))] (map (comp count roles) [:leader :follower]))
-                          roles)))))
+                        (if (= [1 (dec (count servers))] (map (comp count roles) [:leader :follower]))
+                          roles
+                          ;; Answering takes CPU time from a JVM that is still starting.
+                          (Thread/sleep 200))))))
 
 (defn leader [servers]
   (first (:leader (by-role servers))))

@@ -4,7 +4,7 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is]])
   (:import (java.net InetAddress ServerSocket Socket)
-           (java.util Random)))
+           (java.util Arrays Random)))
 
 ;; The benchmarks are not on the class path of the tests.
 (doseq [file ["harness" "side_by_side/figures" "side_by_side/link" "side_by_side/plot" "side_by_side/publish"]
@@ -61,7 +61,8 @@
             echo  (future (io/copy (.getInputStream server) (.getOutputStream server)))
             began (System/nanoTime)]
         (.write (.getOutputStream client) ^bytes sent)
-        (is (= (seq sent) (seq (.readNBytes (.getInputStream client) (count sent)))))
-        (is (<= 200e6 (- (System/nanoTime) began)))
+        (let [echoed (.readNBytes (.getInputStream client) (count sent))]
+          (is (<= 200e6 (- (System/nanoTime) began)))
+          (is (Arrays/equals ^bytes sent echoed)))
         (.close client)
         (is (nil? (deref echo 60000 :open)) "a close reaches the server")))))
