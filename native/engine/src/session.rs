@@ -139,7 +139,8 @@ numbered! {
         /// Start a watch: `from_revision u64 (0: from now) · flags u8 · key or prefix (u32 length, bytes)` → `watch
         /// u64`. Flags: 1 for one key instead of a prefix, plus 2 for a progress event after each batch of transactions
         /// that changed something for the watch. If the host polls too slowly, such a watch also gets `5 u8 · 0 u64` in
-        /// place of the first event that is dropped; the compacted event follows when the gap ends.
+        /// place of the first event that is dropped; the compacted event follows when the gap ends. Plus 4 if put
+        /// events may omit their values.
         Watch = 5,
         /// End a watch: `watch u64`. Empty answer.
         Unwatch = 6,

@@ -134,6 +134,9 @@ pub const ALL: &[Mutant] = &[
     Mutant { number: 113, name: "a job is skipped forever", focus: Focus::Queues },
     Mutant { number: 114, name: "a backoff ignores its cap", focus: Focus::Queues },
     Mutant { number: 115, name: "the jobs of an exclusive schedule overlap", focus: Focus::Queues },
+    Mutant { number: 116, name: "a pipelined batch applies without its predecessor", focus: Focus::Clients },
+    Mutant { number: 117, name: "a pipelined batch evicts earlier results", focus: Focus::Clients },
+    Mutant { number: 118, name: "a client does not start over after a gap", focus: Focus::Clients },
 ];
 
 /// How a defect was found.

@@ -150,7 +150,9 @@ pub const UNDO_BYTES_MAX: usize = 256 << 20;
 /// The same for all of them together; at the limit the largest fails.
 pub const UNDO_TOTAL_BYTES_MAX: usize = 8 * UNDO_BYTES_MAX;
 /// Bytes of pages that sled keeps in its cache, as they are on disk; in memory they are two to three times as large.
-pub const SLED_CACHE_BYTES: u64 = 64 << 20;
+pub const SLED_CACHE_BYTES: u64 = 48 << 20;
+/// Bytes of the cache that spares overwrites the read of the old entry, at 32 bytes for each key.
+pub const SUMMARY_CACHE_BYTES: usize = 48 << 20;
 /// Databases that a process may keep open because they could not be closed after a disk error; then it must be
 /// restarted.
 pub const KEPT_DATABASES_MAX: usize = 8;
@@ -158,9 +160,12 @@ pub const KEPT_DATABASES_MAX: usize = 8;
 pub const SEALED_BYTES_MAX: u64 = 1 << 30;
 /// Changed keys that the key-value store collects in memory before it writes them to sled; as many again may be in
 /// the process of being written. At the limit, applying waits.
-pub const UNWRITTEN_KEYS_MAX: usize = 32_768;
+pub const UNWRITTEN_KEYS_MAX: usize = 196_608;
 /// Bytes of such changes, including overhead; one call may exceed it.
 pub const UNWRITTEN_BYTES_MAX: usize = 16 << 20;
+/// The same for small entries, if the memory budget and the disk allow. The more of them are collected, the more are
+/// overwritten before they are stored, and the more share a page.
+pub const UNWRITTEN_SMALL_BYTES_MAX: usize = 48 << 20;
 /// Bytes of blocks that fjall keeps in its cache.
 pub const FJALL_CACHE_BYTES: u64 = 64 << 20;
 /// Bytes of changes that fjall collects in memory before it writes them as a table.
@@ -211,6 +216,8 @@ pub const CLIENT_SESSION_MS_MAX: u64 = 300_000;
 pub const CLIENT_HANDSHAKES_MAX: usize = 1_024;
 /// Largest message of a client, in bytes.
 pub const CLIENT_REQUEST_BYTES_MAX: usize = ENTRY_BYTES_MAX + (64 << 10);
+/// Batches that one client has sent to a partition and that are not answered yet.
+pub const CLIENT_BATCHES_IN_FLIGHT_MAX: usize = 32;
 /// Reads that one client has sent to its gateway; further ones wait in the client.
 pub const CLIENT_READS_MAX: usize = 1_024;
 /// Lock keys that one renewal of a client has looked up.

@@ -12,6 +12,7 @@ pub mod machine;
 pub mod memory;
 pub mod meter;
 pub mod numbered;
+pub mod pipelined;
 pub mod planted;
 pub mod registrations;
 pub mod revision;

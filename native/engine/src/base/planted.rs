@@ -225,6 +225,12 @@ pub enum Defect {
     BackoffUncapped = 114,
     /// An exclusive schedule enqueues a job beside an unfinished one.
     ExclusiveTicksOverlap = 115,
+    /// Replicas apply a client's pipelined batch although its predecessor is missing.
+    PipelineIgnoresGap = 116,
+    /// A pipelined batch evicts the results of its predecessors.
+    PipelineEvictsResults = 117,
+    /// A client does not start over from its oldest command after a gap.
+    PipelineSkipsResend = 118,
 }
 
 #[cfg(feature = "planted")]

@@ -1,7 +1,8 @@
 //! Client registrations: the replicated state that makes a client's retries idempotent (Raft dissertation §6.3).
 //!
-//! A client registers before its first write and gets an incarnation that is never reused. It always resends from its
-//! oldest unanswered command, so the highest applied sequence number is enough to recognise a duplicate.
+//! A client registers before its first write and gets an incarnation that is never reused. Each batch either begins
+//! with its oldest unanswered command or names its predecessor ([`super::pipelined`]), so the highest applied sequence
+//! number is enough to recognise a duplicate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -114,6 +115,11 @@ impl Registrations {
         (registration.last, registration.epoch) = (sequence, self.counters.epoch);
         self.changed.insert(client);
         Verdict::New
+    }
+
+    /// Whether the commands of `client` have taken effect up to `sequence`.
+    pub fn has_reached(&self, client: u64, sequence: u64) -> bool {
+        self.all.get(&client).is_some_and(|registration| registration.last >= sequence)
     }
 
     /// Refreshes the registration of the sender of an unnumbered command. False if that has ended.

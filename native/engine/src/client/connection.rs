@@ -18,7 +18,7 @@ use super::watches::Watches;
 use super::writer::{Queue, Reply, Writer};
 use crate::base::error::{Code, Failure};
 use crate::node::state::pending::Due;
-use crate::protocol::{Inbound, Outbound, PING, Request, Response, Written};
+use crate::protocol::{Inbound, Outbound, PING, Request, Response, VERSION_MIN, Written};
 
 /// A gateway that sends nothing for this long is abandoned, so that the client has another within three seconds.
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
@@ -28,8 +28,10 @@ const SLOW: Duration = Duration::from_secs(1);
 struct Connection<'a> {
     state: &'a State,
     queue: &'a Queue,
-    /// The writes in flight by partition, and when they were sent.
-    writing: BTreeMap<u16, (Reply, Instant)>,
+    /// The version of the protocol.
+    version: u16,
+    /// The writes in flight by partition and id, and when they were sent.
+    writing: BTreeMap<(u16, u64), (Reply, Instant)>,
     last_sent: Instant,
     /// Events that wait for the rest of their transactions. The gateway's budget bounds them.
     events: Vec<(u64, Bytes)>,
@@ -38,10 +40,10 @@ struct Connection<'a> {
 /// Returns when the client has closed in good order. Fails when it needs another gateway.
 pub async fn run(state: &State, inbound: Inbound, outbound: Outbound, idle_max: Duration) -> Result<(), Failure> {
     *state.download.lock() = Download::new(inbound.received.clone());
-    let queue = &Queue::default();
-    let writers = state.for_each_window(|window| Writer { state, window, queue, idle_max }.run());
-    let connection =
-        Connection { state, queue, writing: BTreeMap::new(), last_sent: Instant::now(), events: Vec::new() };
+    let (queue, version) = (&Queue::default(), inbound.version().unwrap_or(VERSION_MIN));
+    let writers = state.for_each_window(|window| Writer { state, window, queue, version, idle_max }.run());
+    let (writing, events) = (BTreeMap::new(), Vec::new());
+    let connection = Connection { state, queue, version, writing, last_sent: Instant::now(), events };
     tokio::select! {
         biased;
         closed = writers => closed,
@@ -93,11 +95,11 @@ impl Connection<'_> {
         let (reads, mut requests, (held, writes)) = {
             let (mut watches, mut reads) = self.watches_and_reads();
             let writes: (Vec<_>, Vec<_>) = writes.into_iter().partition(|(to, ..)| watches.is_expected_in(*to));
-            (reads.take(&routes, &self.state.requests), watches.take_requests(), writes)
+            (reads.take(&routes, &self.state.requests), watches.take_requests(self.version), writes)
         };
         self.queue.lock().extend(held);
         for (partition, write, reply) in writes {
-            self.writing.insert(partition, (reply, Instant::now()));
+            self.writing.insert((partition, write.id()), (reply, Instant::now()));
             requests.push(Request::Write(partition, write));
         }
         requests.extend(reads.into_iter().map(Request::Read));
@@ -110,6 +112,20 @@ impl Connection<'_> {
             self.last_sent = Instant::now();
         }
         requests.iter().try_for_each(|request| outbound.push(request))
+    }
+
+    fn written(&mut self, partition: u16, id: u64, result: Result<Written, Failure>) -> Result<(), Failure> {
+        let write = self.writing.remove(&(partition, id));
+        let (reply, sent) = write.ok_or_else(|| Failure::invalid("The server answered an unknown write."))?;
+        if sent.elapsed() >= SLOW {
+            self.state.probes.lock().suspect(1 << partition);
+        }
+        if matches!(&result, Ok(Written::Executed(all)) if all.iter().any(|(_, index, _)| *index > 0)) {
+            self.state.probes.lock().written(partition);
+        }
+        // The writer waits for as long as this connection lasts.
+        drop(reply.send(result));
+        Ok(())
     }
 
     fn receive(&mut self, response: Response, due: &mut Vec<Due>) -> Result<(), Failure> {
@@ -125,7 +141,7 @@ impl Connection<'_> {
                 let (routes, watched) = (state.routes(), state.watches.lock().partitions());
                 let writes = self.writing.iter().filter(|(_, (_, sent))| sent.elapsed() >= SLOW);
                 let reads = state.reads.lock().waiting_for(&routes, SLOW);
-                state.probes.lock().heartbeat(writes.fold(reads, |set, (number, _)| set | 1 << number), watched);
+                state.probes.lock().heartbeat(writes.fold(reads, |set, ((number, _), _)| set | 1 << number), watched);
                 state.probed.notify_waiters();
                 if let Some(description) = description {
                     state.announce("election", |view| {
@@ -133,18 +149,8 @@ impl Connection<'_> {
                     });
                 }
             }
-            Response::Written(partition, result) => {
-                let write = self.writing.remove(&partition);
-                let (reply, sent) = write.ok_or_else(|| Failure::invalid("The server answered an unknown write."))?;
-                if sent.elapsed() >= SLOW {
-                    state.probes.lock().suspect(1 << partition);
-                }
-                if matches!(&result, Ok(Written::Executed(all)) if all.iter().any(|(_, index, _)| *index > 0)) {
-                    state.probes.lock().written(partition);
-                }
-                // The writer waits for as long as this connection lasts.
-                drop(reply.send(result));
-            }
+            Response::Written(partition, result) => self.written(partition, 0, result)?,
+            Response::Pipelined(partition, id, result) => self.written(partition, id, result)?,
             Response::Read(id, outcome) if is_probe(id) => {
                 state.probes.lock().answered(id, outcome);
                 state.probed.notify_waiters();

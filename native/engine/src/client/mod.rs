@@ -4,7 +4,7 @@
 //! failover means connecting to another server and sending everything unanswered again.
 //!
 //! Dependencies point one way: `session` → `handle` → `run`, `coordinated` → `search`, `rejoin` → `dial`,
-//! `connection` → `writer` → `state` → the others.
+//! `connection` → `writer` → `pipeline`, `state` → the others.
 
 mod connection;
 mod coordinated;
@@ -13,6 +13,7 @@ mod discovery;
 mod download;
 mod handle;
 mod lineage;
+mod pipeline;
 mod probes;
 mod reads;
 mod rejoin;

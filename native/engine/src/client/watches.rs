@@ -12,7 +12,7 @@ use crate::kv::op::{Barrier, Event, Read};
 use crate::kv::{self, WatchSink};
 use crate::node::state::routed_watches::{RoutedWatches, Standing, Subscriptions};
 use crate::partitions::{Routes, end_of};
-use crate::protocol::{Changes, Query, Request, Subscription};
+use crate::protocol::{Changes, Query, Request, Subscription, VERSION_MIN};
 
 struct Watch {
     /// Its `from` follows the watch's own events.
@@ -208,15 +208,18 @@ impl Watches {
         self.moved |= self.routed.remove(&mut self.subscribed, id);
     }
 
-    /// The requests that bring the gateway up to date.
-    pub fn take_requests(&mut self) -> Vec<Request> {
+    /// The requests that bring the gateway up to date, in this `version` of the protocol.
+    pub fn take_requests(&mut self, version: u16) -> Vec<Request> {
         let Subscribed { partitions, last_id, sent, ended, .. } = &mut self.subscribed;
         let mut requests = mem::take(ended);
         if sent < last_id {
             for (number, partition) in (0..).zip(partitions) {
                 let new = partition.watches.range(*sent + 1..).filter(|(id, _)| !partition.denied.contains(id));
-                let new: Vec<_> = new.map(|(_, watch)| watch.resumed()).collect();
-                requests.extend((!new.is_empty()).then_some(Request::Watch(number, new)));
+                let new: Vec<_> = new.map(|(_, watch)| (watch.resumed(), watch.sink.wants_values())).collect();
+                requests.extend((!new.is_empty()).then(|| match version {
+                    VERSION_MIN => Request::Watch(number, new.into_iter().map(|(one, _)| one).collect()),
+                    _ => Request::WatchV2(number, new),
+                }));
             }
             *sent = *last_id;
         }

@@ -165,7 +165,13 @@ impl RemoteWatches {
         let (Event::Put { revision, key, .. } | Event::Delete { revision, key }) = event else { return };
         for id in self.interest.of(key).filter(|id| *id <= covered) {
             let Some(watch) = self.watches.get(&id).filter(|watch| watch.from <= *revision) else { continue };
-            if self.owing.contains(&id) || !watch.sink.event(event.encode()) {
+            let encoded = || match event {
+                Event::Put { create, .. } if !watch.sink.wants_values() => {
+                    Event::put_bytes(*revision, key, *create, &[])
+                }
+                _ => event.encode(),
+            };
+            if self.owing.contains(&id) || !watch.sink.event(encoded()) {
                 self.owing.insert(id);
             }
             concerned.insert(id);

@@ -29,6 +29,7 @@ use crate::session::Polled;
 /// Flags of a watch, see [`crate::session::Op::Watch`].
 const WATCH_EXACT: u8 = 1;
 const WATCH_PROGRESS: u8 = 2;
+const WATCH_WITHOUT_VALUES: u8 = 4;
 /// The event that opens a gap, see [`crate::session::Op::Watch`].
 const DROPPING: [u8; 9] = [5, 0, 0, 0, 0, 0, 0, 0, 0];
 /// The target of the LOG records that hold entries of the audit log.
@@ -221,6 +222,7 @@ struct Watch {
     events: Arc<Events>,
     id: u64,
     progress: bool,
+    values: bool,
     /// Its last event was refused.
     dropping: AtomicBool,
 }
@@ -256,6 +258,10 @@ impl WatchSink for Watch {
 
     fn wants_progress(&self) -> bool {
         self.progress
+    }
+
+    fn wants_values(&self) -> bool {
+        self.values
     }
 }
 
@@ -294,7 +300,8 @@ impl HostWatches {
         let (id, from, flags, key) = (self.next_id()?, reader.u64()?, reader.u8()?, reader.bytes()?);
         reader.end()?;
         let (exact, progress) = (flags & WATCH_EXACT != 0, flags & WATCH_PROGRESS != 0);
-        let watch = Watch { events: self.events.clone(), id, progress, dropping: AtomicBool::new(false) };
+        let values = flags & WATCH_WITHOUT_VALUES == 0;
+        let watch = Watch { events: self.events.clone(), id, progress, values, dropping: AtomicBool::new(false) };
         let started = self.source.add(kv::Watch::new(from, exact, &key, Arc::new(watch)))?;
         self.open.lock().insert(id, Open::Plain(started));
         Ok(id.to_le_bytes().to_vec())
@@ -365,7 +372,13 @@ mod tests {
     #[test]
     fn a_watch_with_progress_hears_of_a_gap_once_and_before_later_answers() {
         let events = Arc::new(Events::new("a".into()));
-        let watch = |id, progress| Watch { events: events.clone(), id, progress, dropping: AtomicBool::new(false) };
+        let watch = |id, progress| Watch {
+            events: events.clone(),
+            id,
+            progress,
+            values: true,
+            dropping: AtomicBool::new(false),
+        };
         let (cache, plain, mut out) = (watch(1, true), watch(2, false), vec![0; 64 << 20]);
         for _ in 0..2 {
             events.completed((0..EVENTS_MAX as u64).map(|ticket| (ticket, Ok(Bytes::new()))).collect());

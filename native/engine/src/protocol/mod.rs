@@ -22,6 +22,7 @@ use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::partitions::Routes;
 
+pub use crate::base::pipelined::Pipelined;
 pub use channel::{Inbound, Outbound, open};
 pub use renewals::{Renew, RenewalResponse, Renewed};
 
@@ -134,7 +135,7 @@ pub struct Description {
 pub enum Request {
     /// Keeps the connection open.
     Ping,
-    /// A write to a partition. The next one must wait for the [`Response::Written`].
+    /// A write to a partition. Unless it is [`Write::Pipelined`], all earlier ones must have been answered.
     Write(u16, Write),
     /// A read or a barrier.
     Read(Query),
@@ -142,6 +143,8 @@ pub enum Request {
     Watch(u16, Vec<Subscription>),
     /// Ends a watch on a partition.
     Unwatch(u16, u64),
+    /// Since version 2: [`Request::Watch`], each with whether its events need their values.
+    WatchV2(u16, Vec<(Subscription, bool)>),
 }
 
 /// A request that goes through a partition's log. All are idempotent.
@@ -153,9 +156,18 @@ pub enum Write {
     Unregister(u64),
     /// Applies commands.
     Execute(Commands),
+    /// Since version 2 and cluster version 3: applies commands if the previous batch has been applied.
+    Pipelined(Pipelined, Commands),
 }
 
-/// A batch of commands, beginning with the oldest that the client still waits for.
+impl Write {
+    /// Tells a partition's writes in flight apart: the `after` of a pipelined one, or 0.
+    pub fn id(&self) -> u64 {
+        if let Write::Pipelined(place, _) = self { place.after } else { 0 }
+    }
+}
+
+/// A batch of commands. Unless it is pipelined, it begins with the oldest that the client still waits for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Commands {
     /// From [`Written::Registered`].
@@ -221,6 +233,13 @@ pub fn too_many_watches() -> Failure {
     Failure::new(Code::Overloaded, "The server's clients have too many watches. Close some, or add a server.")
 }
 
+/// The outcome of a command that was applied, but whose result the server does not have.
+pub fn result_lost() -> Failure {
+    let message = "The cluster processed the command once, but this server no longer has its result, for example after \
+                   a restart. Read the data to see its effect.";
+    Failure::new(Code::Timeout, message)
+}
+
 /// A message to the client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Response {
@@ -238,6 +257,15 @@ pub enum Response {
     Routes(Routes),
     /// Since version 2, if the [`Options`] ask for it: follows the [`Welcome`], and is sent again when it changes.
     Roster(Roster),
+    /// Since version 2: [`Response::Written`] for the pipelined write with this [id](Write::id).
+    Pipelined(u16, u64, Result<Written, Failure>),
+}
+
+impl Response {
+    /// The response to the write with this [id](Write::id).
+    pub fn written(partition: u16, id: u64, result: Result<Written, Failure>) -> Response {
+        if id == 0 { Response::Written(partition, result) } else { Response::Pipelined(partition, id, result) }
+    }
 }
 
 /// Watch events in whole transactions, and the position from which to resume.

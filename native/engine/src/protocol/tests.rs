@@ -53,7 +53,10 @@ impl Random {
     fn request(&mut self) -> Request {
         let (partition, id, body) = (self.number() as u16, self.number(), self.bytes());
         let bodies = self.list(|random| (random.number(), random.bytes()));
-        match self.number() % 7 {
+        let place = Pipelined { after: self.number(), low_water: self.number() };
+        match self.number() % 9 {
+            7 => Request::Write(partition, Write::Pipelined(place, Commands { incarnation: id, bodies })),
+            8 => Request::WatchV2(partition, self.list(|random| (random.subscription(), random.flag()))),
             0 => Request::Ping,
             1 => Request::Write(partition, Write::Register),
             2 => Request::Write(partition, Write::Unregister(id)),
@@ -82,7 +85,8 @@ impl Random {
         let (partition, id) = (self.number() as u16, self.number());
         let events = self.list(|random| (random.number(), random.bytes()));
         let executed = self.list(|random| (random.number(), random.number(), random.outcome()));
-        match self.number() % 7 {
+        match self.number() % 8 {
+            7 => Response::Pipelined(partition, id, Ok(Written::Executed(executed))),
             6 => {
                 let servers = vec![("a".into(), Advertised::At("a:2".into())), ("b".into(), Advertised::Unknown)];
                 Response::Roster(Roster { servers, ancestors: self.list(|random| [random.number() as u8; 16]) })

@@ -34,6 +34,11 @@ impl TakesEffectOnce {
         self.bodies.get(&body).copied()
     }
 
+    /// Whether some state machine has seen the command with this `sequence` number of the sender `node`.
+    pub fn has_seen(&self, node: u64, sequence: u64) -> bool {
+        self.ids.keys().any(|id| (id.node, id.sequence) == (node, sequence))
+    }
+
     /// Whether the command with this body took effect on any node.
     pub fn took_effect(&self, body: u64) -> bool {
         self.bodies.contains_key(&body)

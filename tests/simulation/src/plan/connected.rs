@@ -15,6 +15,17 @@ pub const CONNECTED: Range<u64> = 600_000_001..700_000_000;
 /// Most clients have connected by this time, in ms.
 const CONNECTED_MS: u64 = 1_500;
 
+/// No run applies so many commands, so it takes no snapshot.
+const KEEPING_COMMANDS: u64 = 1_000_000;
+
+impl Plan {
+    /// Whether all servers keep their caches of results throughout.
+    pub(crate) fn keeps_results(&self) -> bool {
+        let is_flap = |fault: &Fault| matches!(fault.kind, Kind::Client { fault: ClientFault::Flap, .. });
+        self.snapshot_commands >= KEEPING_COMMANDS && self.faults.iter().all(is_flap)
+    }
+}
+
 pub(super) fn plan(seed: u64) -> Plan {
     let rng = &mut Rng::new(seed).split(40);
     let mut plan = if seed.is_multiple_of(4) { partitioned::plan(seed) } else { undivided(seed, rng) };
@@ -36,6 +47,13 @@ pub(super) fn plan(seed: u64) -> Plan {
             straggler(application, back).into_iter().map(move |(after, kind)| Fault { at: at + after, kind })
         };
         plan.faults = (0..fleet.applications).flat_map(staged).collect();
+    }
+    // Responses are lost while several batches are in flight, but the servers keep all results.
+    if seed % 16 == 10 {
+        (plan.snapshot_commands, plan.log_bytes) = (KEEPING_COMMANDS, 64 << 20);
+        plan.fleet = Some(Fleet { think_ms: 15, ..fleet });
+        let flap = |application| Kind::Client { application, fault: ClientFault::Flap, ms: 3_000 };
+        plan.faults = (0..fleet.applications).map(|number| Fault { at: 3_000, kind: flap(number) }).collect();
     }
     plan.faults.sort_by_key(|fault| fault.at);
     plan.duration_ms = plan.faults.iter().map(|fault| fault.at + 1_000).fold(plan.duration_ms, u64::max);

@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::records::Recorder;
+use super::records::{Losses, Recorder};
 use crate::bank::Teller;
 use crate::chance::NodeChance;
 use crate::disk::Power;
@@ -103,6 +103,8 @@ impl Application {
             let _entered = (enter(chance.clone()), runtime.enter());
             (Arc::new(Client::start_inline(config, Arc::new(recorder.clone()), wire)?), Instant::now())
         };
+        recorder.caller(|caller| caller.id = client.id());
+        shared.lock().remote.losses = Losses::of(plan);
         let (started, watches) = ((shared.lock().now, begun), BTreeMap::new());
         let locks = Locks::new(|notices| client.coordinator(notices));
         self.process = Some(Process { client, locks, recorder, watches, closing: None, chance, started, runtime });

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use quorate_engine::kv::WatchSink;
 use quorate_engine::kv::op::{Event, GetAnswer, TxnOutcome, Written};
 use quorate_engine::machine::Outcome;
+use quorate_engine::protocol::result_lost;
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
 use tokio::time::Instant;
@@ -19,6 +20,7 @@ use crate::invariants::client_history::{Claim, History, Operation};
 use crate::invariants::client_watch::{Seen, Watch};
 use crate::invariants::{Holds, Violation};
 use crate::partitioned::operations::number;
+use crate::plan::{CONNECTED, Plan};
 use crate::world::{Shared, World};
 
 /// The records of all client processes of a run.
@@ -26,15 +28,41 @@ use crate::world::{Shared, World};
 pub struct Records {
     /// How often each case occurred.
     pub cases: BTreeMap<&'static str, u64>,
+    /// What a lost result may be due to.
+    pub(super) losses: Losses,
     pub(super) processes: Vec<Caller>,
     pub(super) histories: BTreeMap<u16, History>,
     /// Each with its group.
     pub(super) watches: Vec<(u16, Watch)>,
 }
 
+/// When a server may answer that it has applied a command, but no longer has its result.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Losses {
+    /// At any time: commands may be rerouted under other numbers, so they cannot be traced.
+    #[default]
+    Unchecked,
+    /// Only if that is true. Otherwise, a later batch has passed over the command.
+    IfApplied,
+    /// Never, because no server restarts or installs a snapshot.
+    Never,
+}
+
+impl Losses {
+    pub fn of(plan: &Plan) -> Losses {
+        match plan.seed {
+            seed if !CONNECTED.contains(&seed) => Losses::Unchecked,
+            _ if plan.keeps_results() => Losses::Never,
+            _ => Losses::IfApplied,
+        }
+    }
+}
+
 /// What one process knows.
 #[derive(Default)]
 pub(super) struct Caller {
+    /// The id of its client.
+    pub id: u64,
     /// Calls without a response, by id, each with the time by which it must have one.
     pub open: BTreeMap<u64, (Call, u64)>,
     /// The accepted writes of the history, by ticket.
@@ -182,6 +210,9 @@ impl Recorder {
             Ok(answer) => self.note(format_args!("ends {}: {:x}", call.id, crate::command::hash(answer))),
             Err(failure) => self.note(format_args!("fails {}: {:?} {}", call.id, failure.code, failure.message)),
         }
+        if outcome.as_ref().is_err_and(|failure| *failure == result_lost()) {
+            self.record(|world| check_lost_result(world, call));
+        }
         self.record(|world| {
             let (done, records) = (world.stamp(), &mut world.remote);
             let recorded = match (records.processes[self.process].open.remove(&call.id), outcome) {
@@ -199,6 +230,21 @@ impl Recorder {
             self.record(|_| Err(Violation::new("answered_once", format!("{call:?} got no response"))));
         }
     }
+}
+
+fn check_lost_result(world: &World, call: Call) -> Holds {
+    let caller = &world.remote.processes[call.process];
+    // In the root group, a ticket is a sequence number.
+    let sequence =
+        caller.tickets.iter().find(|(_, one)| one.id == call.id && one.group == 0).map(|(ticket, _)| *ticket);
+    let what = match world.remote.losses {
+        Losses::Never => "did not get its original result",
+        Losses::IfApplied if sequence.is_some_and(|sequence| !world.judge.once.has_seen(caller.id, sequence)) => {
+            "was passed over while its client waited"
+        }
+        Losses::IfApplied | Losses::Unchecked => return Ok(()),
+    };
+    Err(Violation::new("client_writes", format!("{call:?} {what}")))
 }
 
 /// Records the events of the watch at `place` in [`Records::watches`].

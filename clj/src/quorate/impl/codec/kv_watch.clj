@@ -9,13 +9,15 @@
 
 (defn watch-request
   "The body of op-watch. With `progress?` the watch also gets a progress event after each batch of transactions that
-  changed its keys."
-  ^bytes [coder from-revision prefix? progress? k]
-  (-> (wire/sink)
-      (wire/u64! from-revision)
-      (wire/u8! (+ (if prefix? 0 1) (if progress? 2 0)))
-      (wire/blob! (if prefix? (prefix-bytes coder k) (key-bytes coder k)))
-      wire/built))
+  changed its keys. Without `values?`, put events may have empty values."
+  (^bytes [coder from-revision prefix? progress? k]
+   (watch-request coder from-revision prefix? progress? true k))
+  (^bytes [coder from-revision prefix? progress? values? k]
+   (-> (wire/sink)
+       (wire/u64! from-revision)
+       (wire/u8! (+ (if prefix? 0 1) (if progress? 2 0) (if values? 0 4)))
+       (wire/blob! (if prefix? (prefix-bytes coder k) (key-bytes coder k)))
+       wire/built)))
 
 (defn revision-of
   "The revision of an event."

@@ -222,11 +222,18 @@
       5 (gap! cache source true)
       nil)))
 
+(defn- register! [rt request f]
+  (kv-watches/register! rt request (constantly #(runner/guarded "Failed to decode a watch event." (f %)))))
+
 (defn watch!
   "Watches the encoded key or prefix `k` and returns the watch's id. `f` gets each raw event on the events thread."
   [rt k prefix? progress? f]
-  (kv-watches/register! rt (watch/watch-request encoded/coder 0 prefix? progress? k)
-                        (constantly #(runner/guarded "Failed to decode a watch event." (f %)))))
+  (register! rt (watch/watch-request encoded/coder 0 prefix? progress? k) f))
+
+(defn watch-keys!
+  "Like [[watch!]] on `prefix`, for an `f` that ignores values. They are not sent, unless the server is of 0.4.0."
+  [rt prefix f]
+  (register! rt (watch/watch-request encoded/coder 0 true false false prefix) f))
 
 (defn unwatch!
   "Ends `watch`, which may be nil or belong to a closed node."

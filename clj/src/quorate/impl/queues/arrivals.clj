@@ -71,4 +71,4 @@
   whenever a job may have arrived. Neither may block. Otherwise like [[notifier/register!]]."
   ([arrivals queue notify] (watch! arrivals queue notify nil))
   ([arrivals {:keys [rt ready]} notify changed]
-   (subscription/watch! rt ready true false #(on-event! arrivals rt notify changed %))))
+   (subscription/watch-keys! rt ready #(on-event! arrivals rt notify changed %))))

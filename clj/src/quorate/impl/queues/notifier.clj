@@ -15,7 +15,7 @@
   `:raft/shutdown`."
   [rt prefix deletions? notify]
   (let [other (if deletions? written deleted)]
-    (subscription/watch! rt prefix true false #(when-not (== (long other) (long (aget ^bytes % 0))) (notify)))))
+    (subscription/watch-keys! rt prefix #(when-not (== (long other) (long (aget ^bytes % 0))) (notify)))))
 
 (defn remove!
   "Removes a watch created by [[register!]]."

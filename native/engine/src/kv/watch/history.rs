@@ -26,9 +26,18 @@ impl Change {
 
     /// The event for watches.
     pub fn event(&self) -> Vec<u8> {
+        self.encode(|value| value)
+    }
+
+    /// The same with an empty value.
+    pub fn event_without_value(&self) -> Vec<u8> {
+        self.encode(|_| &[])
+    }
+
+    fn encode(&self, shown: fn(&[u8]) -> &[u8]) -> Vec<u8> {
         // An entry that the overlay just created is always long enough to parse.
         match self.stored.as_deref().and_then(|stored| Record::parse(stored).ok()) {
-            Some(record) => Event::put_bytes(self.revision, self.user_key(), record.create, record.value),
+            Some(record) => Event::put_bytes(self.revision, self.user_key(), record.create, shown(record.value)),
             None => Event::delete_bytes(self.revision, self.user_key()),
         }
     }

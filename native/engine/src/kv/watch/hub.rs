@@ -25,6 +25,11 @@ pub trait WatchSink: Send + Sync {
         false
     }
 
+    /// Whether put events need their values. If not, they may be empty. Always the same answer.
+    fn wants_values(&self) -> bool {
+        true
+    }
+
     /// Whether the watch is limited elsewhere, as those of clients are, and so does not count towards the node's limit.
     #[doc(hidden)]
     fn has_own_quota(&self) -> bool {
@@ -98,6 +103,11 @@ impl Watch {
         let key = change.user_key();
         let matches = if self.exact { key == self.key } else { key.starts_with(&self.key) };
         matches && change.revision >= self.from
+    }
+
+    /// Delivers `change`. False when its sink refuses.
+    pub fn offer(&self, change: &Change) -> bool {
+        self.sink.event(if self.sink.wants_values() { change.event() } else { change.event_without_value() })
     }
 
     /// Tells the watch that it has every change up to `revision`, if it wants to know. False when its sink refuses.
@@ -205,7 +215,7 @@ impl Hub {
             if change.revision < watch.from || self.owing.contains(&id) {
                 continue;
             }
-            if !watch.sink.event(change.event()) {
+            if !watch.offer(change) {
                 self.owing.insert(id);
             } else if watch.sink.wants_progress() {
                 concerned.insert(id);

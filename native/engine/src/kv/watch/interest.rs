@@ -1,6 +1,6 @@
 //! Finds the watches of a key without checking each watch.
 
-use std::collections::HashMap;
+use foldhash::HashMap;
 
 use crate::kv::prefixes::Prefixes;
 

@@ -117,7 +117,7 @@ impl Backlog {
         for change in &self.changes {
             let concerned = interest.of(change.user_key()).map(|position| &watches[position as usize]);
             for watch in concerned.filter(|watch| watch.from <= change.revision) {
-                watch.sink.event(change.event());
+                watch.offer(change);
             }
         }
         watches.iter_mut().for_each(|watch| watch.from = watch.from.max(self.current + 1));
@@ -125,5 +125,5 @@ impl Backlog {
 }
 
 fn replay(watch: &Watch, changes: &[Change]) -> bool {
-    changes.iter().filter(|change| watch.wants(change)).all(|change| watch.sink.event(change.event()))
+    changes.iter().filter(|change| watch.wants(change)).all(|change| watch.offer(change))
 }

@@ -23,7 +23,6 @@ use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::placed::other_layout;
 use crate::node::apply::shared::{Numbered, Shared};
 use crate::node::apply::until_closed::UntilClosed;
-use crate::node::state::client_results::Admitted;
 use crate::node::state::divergence::BatchClock;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Due, MAPPED, Reply};
@@ -35,6 +34,7 @@ use crate::runtime::worker::Worker;
 use crate::snapshot::{OpenSnapshot, SnapshotDir};
 
 use self::revival::Revival;
+use self::round::Round;
 
 /// Entries read back from the log at once.
 const RANGE_ENTRIES: u64 = 256;
@@ -269,13 +269,13 @@ impl Applier {
                 round.ends_period = self.clock.passes(decoded.time_ms, self.shared.divergence.own.period_ms());
                 self.books.raise(decoded.level)?;
                 round.commands.reserve(decoded.commands.count());
+                round.clients.reserve(if self.books.clients.all.is_empty() { 0 } else { decoded.commands.count() });
                 decoded.commands.for_each(|command| {
                     let numbered = !self.books.is_unnumbered(&command);
                     let local = numbered && self.is_local(&command.id);
                     let verdict = self.books.admit(&command);
-                    if verdict == Verdict::New && numbered && command.id.is_client() {
-                        let index = self.books.applied.index;
-                        round.clients.push(Admitted { id: command.id, low_water: command.low_water, index });
+                    if numbered && command.id.is_client() {
+                        round.note_client(&command, verdict, &self.books);
                     }
                     match verdict {
                         Verdict::New => round.commands.push(Committed {
@@ -307,6 +307,7 @@ impl Applier {
         self.shared.pace.clone().pass(Stage::Apply).await;
         // Before the machine sees the commands: a host may answer at once.
         self.shared.clients.update(self.next_log_index(), &self.books.clients, &round.clients);
+        self.shared.clients.note_gaps(&round.gaps);
         self.publish_numbered();
         let notes = match self.books.changes() {
             Ok(notes) => notes,
@@ -547,36 +548,6 @@ async fn read_log(log: Option<LogStore>, first: u64, last: u64) -> Result<Vec<En
     }
 }
 
-#[derive(Default)]
-struct Round {
-    commands: Vec<Committed>,
-    stale: Vec<u64>,
-    /// Those of `commands` that came from clients.
-    clients: Vec<Admitted>,
-    /// Commands of a partition's users that came before.
-    repeated: Vec<CommandId>,
-    /// Its last batch is the first after the end of a period: all members take a digest then.
-    ends_period: bool,
-}
-
-impl Round {
-    fn client_results(&self, answer: &Answer) -> Vec<(CommandId, Outcome)> {
-        let (Answer::Now(outcomes), false) = (answer, self.clients.is_empty()) else { return Vec::new() };
-        let results = self.commands.iter().zip(outcomes).filter(|(command, _)| command.id.is_client());
-        results.map(|(command, outcome)| (command.id, outcome.clone())).collect()
-    }
-
-    /// Exchanges the first two commands when the first is of this node.
-    fn disorder(&mut self) {
-        if let [first, second, ..] = self.commands.as_mut_slice()
-            && first.local
-        {
-            std::mem::swap(first, second);
-            std::mem::swap(&mut first.index, &mut second.index);
-        }
-    }
-}
-
 /// Not `Closed`: the consensus core and its log are being restarted.
 fn log_is_away() -> Failure {
     Failure::new(Code::Unavailable, "The log is being reopened.")
@@ -617,5 +588,6 @@ pub fn contain(whose: &str, code: impl FnOnce()) {
 }
 
 mod revival;
+mod round;
 #[cfg(test)]
 mod tests;

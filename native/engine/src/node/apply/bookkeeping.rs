@@ -11,6 +11,7 @@ use crate::base::command::{Command, UNNUMBERED, UNNUMBERED_VERSION};
 use crate::base::dedup::{SessionTable, Verdict, Window};
 use crate::base::error::{Code, Failure};
 use crate::base::machine::{Note, Notes};
+use crate::base::pipelined::{PIPELINED_VERSION, Pipelined};
 use crate::base::planted::{self, Defect};
 use crate::base::registrations::Registrations;
 use crate::kv::op::Upkeep;
@@ -192,6 +193,10 @@ impl Books {
             return self.admit_renewal(command);
         }
         if command.id.is_client() {
+            let is_early = |place: Pipelined| !self.clients.has_reached(command.id.node, place.after);
+            if self.pipelined(command).is_some_and(is_early) && !planted::is(Defect::PipelineIgnoresGap) {
+                return Verdict::Stale;
+            }
             let verdict = self.clients.admit(command);
             self.applied.index += u64::from(verdict == Verdict::New);
             return verdict;
@@ -222,6 +227,11 @@ impl Books {
             self.applied.index += 1;
         }
         verdict
+    }
+
+    /// The place of `command` in its client's pipeline, unless its batch begins with the oldest unanswered command.
+    pub fn pipelined(&self, command: &Command) -> Option<Pipelined> {
+        Pipelined::of(command).filter(|_| command.id.is_client() && self.level >= PIPELINED_VERSION)
     }
 
     /// Whether `command` is a renewal that no submission window knows about.

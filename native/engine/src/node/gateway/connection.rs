@@ -17,9 +17,11 @@ use super::reads::Reads;
 use super::watches::Watches;
 use super::writes::{self, Destination};
 use crate::base::error::{Code, Failure};
-use crate::base::limits::{CLIENT_READS_MAX, CLIENT_RESPONSE_BYTES_MAX, CLIENT_WATCH_BYTES_MAX};
+use crate::base::limits::{
+    CLIENT_BATCHES_IN_FLIGHT_MAX, CLIENT_READS_MAX, CLIENT_RESPONSE_BYTES_MAX, CLIENT_WATCH_BYTES_MAX,
+};
 use crate::base::planted::{self, Defect};
-use crate::protocol::{Description, Inbound, Outbound, PING, Request, Response, Roster};
+use crate::protocol::{Description, Inbound, Outbound, PING, Request, Response, Roster, Write};
 
 /// The client is sent away after this many heartbeats without a leader. The lease covers only the root group.
 const LEADERLESS_HEARTBEATS_MAX: u32 = 3;
@@ -32,8 +34,8 @@ struct Connection<'a> {
     watches: Watches<'a>,
     /// Writes and listings in progress.
     work: FuturesUnordered<BoxFuture<'a, ()>>,
-    /// Partitions whose write has not been answered.
-    writing: BTreeSet<u16>,
+    /// The partition and id of each write that has not been answered.
+    writing: BTreeSet<(u16, u64)>,
     write_bytes: Allowance,
     /// Reads that have not been answered.
     reading: usize,
@@ -124,19 +126,24 @@ impl<'a> Connection<'a> {
         Ok(())
     }
 
+    fn has_room_for(&self, partition: u16, write: &Write) -> bool {
+        let in_flight = self.writing.range((partition, 0)..=(partition, u64::MAX)).count();
+        in_flight < CLIENT_BATCHES_IN_FLIGHT_MAX && !self.writing.contains(&(partition, write.id()))
+    }
+
     fn handle(&mut self, request: Request) -> Result<(), Failure> {
         match request {
             Request::Ping => {}
-            Request::Write(partition, write) if !self.writing.contains(&partition) => {
+            Request::Write(partition, write) if self.has_room_for(partition, &write) => {
                 self.caller.check_partition(partition)?;
-                self.writing.insert(partition);
+                self.writing.insert((partition, write.id()));
                 let to = Destination { partition, watched: self.watches.any_in(partition) };
                 match self.write_bytes.hold(writes::size(&write)) {
                     Some(held) => {
                         let serving = writes::serve(self.gateway, self.caller, self.outbox, to, write);
                         self.work.push(serving.map(move |()| drop(held)).boxed());
                     }
-                    None => self.outbox.push(Response::Written(partition, Err(writes::no_room()))),
+                    None => self.outbox.push(Response::written(partition, write.id(), Err(writes::no_room()))),
                 }
             }
             Request::Read(query) if self.reading < CLIENT_READS_MAX => {
@@ -144,7 +151,10 @@ impl<'a> Connection<'a> {
                 self.work.extend(self.reads.begin(query));
             }
             Request::Write(..) | Request::Read(_) => return Err(Failure::invalid("Too many requests are in flight.")),
-            Request::Watch(partition, subscriptions) => self.watches.add(partition, &subscriptions)?,
+            Request::Watch(partition, all) => {
+                self.watches.add(partition, &Vec::from_iter(all.into_iter().map(|one| (one, true))))?;
+            }
+            Request::WatchV2(partition, subscriptions) => self.watches.add(partition, &subscriptions)?,
             Request::Unwatch(partition, id) => self.watches.remove(partition, id),
         }
         Ok(())
@@ -159,7 +169,8 @@ impl<'a> Connection<'a> {
         }
         for response in responses {
             match response {
-                Response::Written(partition, _) => drop(self.writing.remove(&partition)),
+                Response::Written(partition, _) => drop(self.writing.remove(&(partition, 0))),
+                Response::Pipelined(partition, id, _) => drop(self.writing.remove(&(partition, id))),
                 Response::Read(..) => self.reading -= 1,
                 _ => {}
             }

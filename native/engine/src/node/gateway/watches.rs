@@ -29,6 +29,7 @@ struct Sink {
     partition: u16,
     id: u64,
     progress: bool,
+    values: bool,
 }
 
 impl WatchSink for Sink {
@@ -48,6 +49,10 @@ impl WatchSink for Sink {
 
     fn wants_progress(&self) -> bool {
         self.progress
+    }
+
+    fn wants_values(&self) -> bool {
+        self.values
     }
 
     fn has_own_quota(&self) -> bool {
@@ -116,30 +121,31 @@ impl<'a> Watches<'a> {
         drop(select_all(changes).await);
     }
 
-    /// Starts watches. A failure ends the connection; clients check rights and their own limit beforehand.
-    pub fn add(&mut self, partition: u16, subscriptions: &[Subscription]) -> Result<(), Failure> {
+    /// Starts watches, with or without values. A failure ends the connection; clients check rights and their own limit
+    /// beforehand.
+    pub fn add(&mut self, partition: u16, subscriptions: &[(Subscription, bool)]) -> Result<(), Failure> {
         if usize::from(partition) >= self.partitions.len() {
             return Err(Failure::invalid(format!("There is no partition {partition}.")));
         }
-        subscriptions.iter().try_for_each(|one| self.admit(partition, one))?;
+        subscriptions.iter().try_for_each(|(one, _)| self.admit(partition, one))?;
         let (target, watches) = (&self.caller.target, &mut self.partitions[usize::from(partition)].watches);
-        let watch = |one: &Subscription| {
+        let watch = |(one, values): &(Subscription, bool)| {
             let (rights, outbox) = (self.caller.rights.clone(), self.outbox.clone());
-            let sink = Sink { rights, outbox, partition, id: one.id, progress: one.progress };
+            let sink = Sink { rights, outbox, partition, id: one.id, progress: one.progress, values: *values };
             Watch::new(one.from, one.exact, &one.key, Arc::new(sink))
         };
         match (target.link(partition), &target.reader) {
             // Under one lock, so that a transaction reaches all of them at once.
             (Some(link), _) => link.watches.send_modify(|remote| {
                 let heard = link.heard.load(Ordering::Acquire);
-                for one in subscriptions {
-                    let id = remote.watch(watch(one), one.from <= heard);
+                for wanted @ (one, _) in subscriptions {
+                    let id = remote.watch(watch(wanted), one.from <= heard);
                     watches.insert(one.id, (id, one.cost()));
                 }
             }),
             (None, Some(reader)) => {
                 let ids = reader.watch_all(subscriptions.iter().map(watch).collect())?;
-                watches.extend(subscriptions.iter().zip(ids).map(|(one, id)| (one.id, (id, one.cost()))));
+                watches.extend(subscriptions.iter().zip(ids).map(|((one, _), id)| (one.id, (id, one.cost()))));
             }
             (None, None) => return Err(Failure::invalid("There is no key-value store to watch.")),
         }

@@ -14,6 +14,7 @@ use super::outbox::Outbox;
 use crate::base::command::UNNUMBERED;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_COMMANDS_MAX, CLIENT_SESSION_MS_MAX};
+use crate::base::pipelined::{PIPELINED_VERSION, Pipelined};
 use crate::kv::op::{Decide, GetAnswer, KeyRange, Prepare, Read, TwoPhase, Txn, TxnId, Upkeep};
 use crate::node::core::Core;
 use crate::node::partitions::{calls, watching};
@@ -38,7 +39,7 @@ pub struct Destination {
 
 /// What `write` counts towards the gateway's budget, in bytes.
 pub fn size(write: &Write) -> usize {
-    let Write::Execute(commands) = write else { return 0 };
+    let (Write::Execute(commands) | Write::Pipelined(_, commands)) = write else { return 0 };
     commands.bodies.iter().map(|(_, body)| body.len() + size_of::<(u64, Bytes)>()).sum()
 }
 
@@ -49,16 +50,18 @@ pub fn no_room() -> Failure {
 
 /// Performs `write` within a bounded time, and queues the response.
 pub async fn serve(gateway: &Gateway, caller: &Caller, outbox: &Outbox, to: Destination, write: Write) {
+    let id = write.id();
     let result = match write {
-        Write::Execute(commands) => execute(gateway, caller, to, commands).await,
+        Write::Execute(commands) => execute(gateway, caller, to, None, commands).await,
+        Write::Pipelined(place, commands) => execute(gateway, caller, to, Some(place), commands).await,
         control => gateway.on_core(relay(caller.target.clone(), caller.id, to, control).boxed()).await,
     };
     let size = |(_, _, outcome): &Executed| outcome.as_ref().map_or_else(|failure| failure.message.len(), Bytes::len);
     let bytes = if let Ok(Written::Executed(all)) = &result { all.iter().map(size).sum() } else { 0 };
-    if !outbox.offer(Response::Written(to.partition, result), bytes) {
+    if !outbox.offer(Response::written(to.partition, id, result), bytes) {
         // The results stay cached for the retry.
         let failure = Failure::new(Code::Unavailable, "Too many responses are waiting to be sent.");
-        outbox.push(Response::Written(to.partition, Err(failure)));
+        outbox.push(Response::written(to.partition, id, Err(failure)));
     }
 }
 
@@ -66,13 +69,18 @@ async fn execute(
     gateway: &Gateway,
     caller: &Caller,
     mut to: Destination,
+    place: Option<Pipelined>,
     mut batch: Commands,
 ) -> Result<Written, Failure> {
+    let span = batch.bodies.first().zip(batch.bodies.last()).map(|((first, _), (last, _))| (*first, *last));
     if batch.bodies.len() > BATCH_COMMANDS_MAX
         || !batch.bodies.is_sorted_by(|(one, _), (next, _)| one < next)
-        || batch.bodies.last().is_some_and(|(sequence, _)| *sequence >= UNNUMBERED)
+        || span.is_some_and(|(first, last)| last >= UNNUMBERED || place.is_some_and(|place| !place.fits(first, last)))
     {
         return Err(Failure::invalid("The batch has too many commands, or invalid sequence numbers."));
+    }
+    if place.is_some() {
+        caller.target.require(PIPELINED_VERSION, "A pipelined write")?;
     }
     let mut refused: Vec<Executed> = Vec::new();
     let mut audited = Batch::new(&caller.trail, &caller.target, caller.id, to.partition, batch.incarnation);
@@ -94,7 +102,11 @@ async fn execute(
     }
     // A keepalive must not wait for watches.
     to.watched &= batch.bodies.iter().any(|(_, body)| Upkeep::decode(body).is_none());
-    let relaying = relay(caller.target.clone(), caller.id, to, Write::Execute(batch));
+    let write = match place {
+        Some(place) => Write::Pipelined(place, batch),
+        None => Write::Execute(batch),
+    };
+    let relaying = relay(caller.target.clone(), caller.id, to, write);
     let mut written = if to.partition == 0 { relaying.await } else { gateway.on_core(relaying.boxed()).await }?;
     if let Written::Executed(executed) = &mut written {
         audited.finish(executed);

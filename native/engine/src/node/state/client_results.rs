@@ -10,7 +10,10 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_COMMANDS_MAX, CLIENT_RESULT_BYTES_MAX, KEPT_OUTCOME_BYTES_MAX};
 use crate::base::machine::Outcome;
 use crate::base::registrations::{Counters, Registration, Registrations};
-use crate::protocol::Executed;
+use crate::protocol::{Executed, result_lost};
+
+/// The results of one client. They can take two responses, because several batches may be in flight.
+const CLIENT_BYTES_MAX: usize = 2 * KEPT_OUTCOME_BYTES_MAX;
 
 /// A client's command that is about to be applied.
 pub struct Admitted {
@@ -42,6 +45,8 @@ struct Client {
     /// In ascending order of sequence numbers.
     slots: VecDeque<Slot>,
     bytes: usize,
+    /// The highest `after` of a pipelined batch that had no effect.
+    gap: u64,
 }
 
 #[derive(Default)]
@@ -92,6 +97,22 @@ impl ClientResults {
         if removed {
             self.changed.notify_waiters();
         }
+    }
+
+    /// Records pipelined batches that had no effect, each as one of its commands and its `after`.
+    pub fn note_gaps(&self, gaps: &[(CommandId, u64)]) {
+        if gaps.is_empty() {
+            return;
+        }
+        let mut table = self.table.lock();
+        gaps.iter().for_each(|(id, after)| table.change(id, |client| client.gap = client.gap.max(*after)));
+        drop(table);
+        self.changed.notify_waiters();
+    }
+
+    /// Whether the pipelined batch of `client` that follows `after`, or a later one, has arrived too early.
+    pub fn has_gap(&self, client: u64, after: u64) -> bool {
+        self.table.lock().clients.get(&client).is_some_and(|client| client.gap >= after)
     }
 
     /// Stores the state machine's `outcomes`. Those that nobody waits for are dropped.
@@ -177,14 +198,14 @@ impl Table {
                 break;
             }
             self.bytes -= client.bytes;
-            *client = Client::new(client.registration);
+            *client = Client { gap: client.gap, ..Client::new(client.registration) };
         }
     }
 }
 
 impl Client {
     fn new(registration: Registration) -> Client {
-        Client { registration, slots: VecDeque::new(), bytes: 0 }
+        Client { registration, slots: VecDeque::new(), bytes: 0, gap: 0 }
     }
 
     fn reserve(&mut self, command: &Admitted) {
@@ -206,12 +227,15 @@ impl Client {
     }
 
     fn position(&self, sequence: u64) -> Option<usize> {
-        self.slots.binary_search_by_key(&sequence, |slot| slot.sequence).ok()
+        // Sequence numbers rarely have gaps.
+        let guess = usize::try_from(sequence.checked_sub(self.slots.front()?.sequence)?).ok();
+        let guess = guess.filter(|at| self.slots.get(*at).is_some_and(|slot| slot.sequence == sequence));
+        guess.or_else(|| self.slots.binary_search_by_key(&sequence, |slot| slot.sequence).ok())
     }
 
     fn fill(&mut self, sequence: u64, mut outcome: Outcome) {
         let Some(at) = self.position(sequence).filter(|at| self.slots[*at].outcome.is_none()) else { return };
-        if self.bytes + size(&outcome) > KEPT_OUTCOME_BYTES_MAX {
+        if self.bytes + size(&outcome) > CLIENT_BYTES_MAX || size(&outcome) > KEPT_OUTCOME_BYTES_MAX {
             let message = format!(
                 "The command was applied, but the results of this client's batch exceed {KEPT_OUTCOME_BYTES_MAX} \
                  bytes. Keep fewer commands with large results in flight."
@@ -224,12 +248,21 @@ impl Client {
 
     fn executed(&self, sequence: u64) -> Option<Executed> {
         let Some(slot) = self.position(sequence).map(|at| &self.slots[at]) else {
-            let message = "The cluster processed the command once, but this server no longer has its result, for \
-                           example after a restart. Read the data to see its effect.";
-            return Some((sequence, 0, Err(Failure::new(Code::Timeout, message))));
+            return Some((sequence, 0, Err(result_lost())));
         };
         Some((sequence, slot.index, slot.outcome.clone()?))
     }
+}
+
+/// The first of `executed` that fit into one response. The client asks again for the others.
+pub fn fit_response(mut executed: Vec<Executed>) -> Vec<Executed> {
+    let mut bytes = 0;
+    let fitting = executed.iter().take_while(|(.., outcome)| {
+        bytes += size(outcome);
+        bytes <= KEPT_OUTCOME_BYTES_MAX
+    });
+    executed.truncate(fitting.count().max(1));
+    executed
 }
 
 fn size(outcome: &Outcome) -> usize {

@@ -24,6 +24,8 @@ const AGEING_BYTES: u64 = 4 << 10;
 struct Inbox {
     /// By cost plus `now` at their arrival, then by arrival.
     waiting: BTreeMap<(u64, u64), Forwarded>,
+    /// The place of each client's last waiting group.
+    latest: BTreeMap<u64, (u64, u64)>,
     /// Grows by [`AGEING_BYTES`] with each group that is taken.
     now: u64,
     arrivals: u64,
@@ -34,6 +36,22 @@ struct Inbox {
 /// Forwarded commands that wait for the proposer of a leader.
 #[derive(Default)]
 pub struct ForwardQueue(Mutex<Inbox>);
+
+impl Inbox {
+    fn remove(&mut self, place: (u64, u64)) -> Option<Forwarded> {
+        let group = self.waiting.remove(&place)?;
+        self.commands -= group.commands.len();
+        self.bytes -= bytes_of(&group.commands);
+        if let Some(sender) = sender_of(&group.commands).filter(|sender| self.latest.get(sender) == Some(&place)) {
+            self.latest.remove(&sender);
+        }
+        Some(group)
+    }
+}
+
+fn sender_of(commands: &[Command]) -> Option<u64> {
+    commands.first().map(|command| command.id.node)
+}
 
 fn bytes_of(commands: &[Command]) -> usize {
     commands.iter().map(|command| command.body.len()).sum()
@@ -50,8 +68,8 @@ impl ForwardQueue {
         self.insert(commands, 0)
     }
 
-    /// As [`ForwardQueue::push`], for senders that have one group in flight each. Small groups overtake large ones, but
-    /// not for ever, and displace them from a full queue.
+    /// As [`ForwardQueue::push`], for clients. Small groups overtake other clients' large ones, but not for ever, and
+    /// displace them from a full queue. Each client's groups keep their order.
     pub fn push_fairly(&self, commands: Vec<Command>) -> Result<oneshot::Receiver<Result<(), Failure>>, Failure> {
         let cost = bytes_of(&commands).max(commands.len() * (BATCH_BYTES_MAX / BATCH_COMMANDS_MAX));
         self.insert(commands, cost as u64)
@@ -63,13 +81,15 @@ impl ForwardQueue {
             return Err(Failure::invalid(format!("Too many commands were forwarded at once: {}.", commands.len())));
         }
         let mut inbox = self.0.lock();
-        let place = (inbox.now + cost, inbox.arrivals);
+        let client = sender_of(&commands).filter(|_| cost > 0);
+        let start = client.and_then(|client| inbox.latest.get(&client)).map_or(0, |(finish, _)| *finish);
+        let place = (inbox.now.max(start) + cost, inbox.arrivals);
         while inbox.commands + commands.len() > IN_FLIGHT_MAX || inbox.bytes + bytes > IN_FLIGHT_BYTES_MAX {
-            let last = inbox.waiting.last_entry().filter(|last| *last.key() > place).ok_or_else(overloaded)?.remove();
-            inbox.commands -= last.commands.len();
-            inbox.bytes -= bytes_of(&last.commands);
+            let last = inbox.waiting.last_key_value().map(|(last, _)| *last).filter(|last| *last > place);
+            let last = last.and_then(|last| inbox.remove(last)).ok_or_else(overloaded)?;
             drop(last.reply.send(Err(overloaded())));
         }
+        inbox.latest.extend(client.map(|client| (client, place)));
         inbox.arrivals += 1;
         inbox.commands += commands.len();
         inbox.bytes += bytes;
@@ -82,17 +102,15 @@ impl ForwardQueue {
     pub fn pop(&self, room_commands: usize, room_bytes: usize) -> Option<Forwarded> {
         let mut inbox = self.0.lock();
         loop {
-            let first = inbox.waiting.first_entry()?;
-            let (count, bytes) = (first.get().commands.len(), bytes_of(&first.get().commands));
+            let (&place, first) = inbox.waiting.first_key_value()?;
+            let (count, bytes) = (first.commands.len(), bytes_of(&first.commands));
             // Its sender has given up and will resend. Proposing both copies would feed an overload.
-            let abandoned = first.get().reply.is_closed();
+            let abandoned = first.reply.is_closed();
             if !abandoned && (count > room_commands || bytes > room_bytes) {
                 return None;
             }
-            let next = first.remove();
+            let next = inbox.remove(place)?;
             inbox.now += AGEING_BYTES;
-            inbox.commands -= count;
-            inbox.bytes -= bytes;
             if !abandoned {
                 return Some(next);
             }
@@ -119,6 +137,15 @@ mod tests {
 
     fn next(queue: &ForwardQueue) -> u64 {
         queue.pop(usize::MAX, usize::MAX).unwrap().commands[0].id.node
+    }
+
+    #[test]
+    fn a_client_does_not_overtake_itself() {
+        let queue = ForwardQueue::default();
+        let _replies = [(1, 900), (1, 1), (2, 2)].map(|(node, count)| queue.push_fairly(group(node, count)).unwrap());
+        let sizes = [(); 3].map(|()| queue.pop(usize::MAX, usize::MAX).unwrap().commands.len());
+        assert_eq!(sizes, [2, 900, 1]);
+        assert!(queue.0.lock().latest.is_empty());
     }
 
     #[test]

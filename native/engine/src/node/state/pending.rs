@@ -342,6 +342,13 @@ impl Pending {
         window.next_send.max(window.base) < window.base + window.slots.len() as u64
     }
 
+    /// The size of the next command to be sent, if there is one.
+    pub fn next_unsent_bytes(&self) -> Option<usize> {
+        let window = self.window.lock();
+        let unsent = window.slots.iter().skip(window.next_send.saturating_sub(window.base) as usize);
+        unsent.flatten().next().map(|slot| slot.body.len())
+    }
+
     /// Sends `sequence` and everything after it again.
     pub fn rewind(&self, sequence: u64) {
         let mut window = self.window.lock();

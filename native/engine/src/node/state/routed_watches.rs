@@ -61,6 +61,10 @@ impl WatchSink for Labelled {
     fn wants_progress(&self) -> bool {
         self.1.wants_progress()
     }
+
+    fn wants_values(&self) -> bool {
+        self.1.wants_values()
+    }
 }
 
 struct Routed {

@@ -9,16 +9,17 @@ use tokio::time::{sleep, timeout};
 use crate::base::command::{CLIENT_INCARNATIONS, Command, CommandId};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::REGISTRATIONS_MAX;
+use crate::base::pipelined::{PIPELINED_VERSION, Pipelined};
 use crate::base::registrations::Control;
 use crate::node::core::Core;
-use crate::node::state::client_results::Lookup;
+use crate::node::state::client_results::{Lookup, fit_response};
 use crate::node::tasks::reads;
 use crate::protocol::{Commands, REQUIRED_CLUSTER_VERSION, Write, Written};
 
 /// The pause before a failed proposal is repeated.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// Performs `write` for `client`, within a bounded time. Must run on the core thread, unless it is an `Execute`.
+/// Performs `write` for `client`, within a bounded time. Must run on the core thread, unless it has commands.
 pub async fn write(replica: &Arc<Core>, client: u64, write: Write) -> Result<Written, Failure> {
     replica.require(REQUIRED_CLUSTER_VERSION, "A client")?;
     let within = commit_timeout(replica);
@@ -29,8 +30,15 @@ pub async fn write(replica: &Arc<Core>, client: u64, write: Write) -> Result<Wri
             timeout(within, commit(replica, &command)).await.ok().map(|()| Written::Expired)
         }
         // This incarnation is reserved for `Control`, and lower ones for members.
-        Write::Execute(commands) if commands.incarnation <= CLIENT_INCARNATIONS => Some(Written::Expired),
-        Write::Execute(commands) => execute(replica, client, commands).await,
+        Write::Execute(commands) | Write::Pipelined(_, commands) if commands.incarnation <= CLIENT_INCARNATIONS => {
+            Some(Written::Expired)
+        }
+        Write::Execute(commands) => execute(replica, client, None, commands).await,
+        // A partition's version can lag behind the cluster's. The client sends the commands again.
+        Write::Pipelined(..) if replica.applier.progress.borrow().level < PIPELINED_VERSION => {
+            Some(Written::Executed(Vec::new()))
+        }
+        Write::Pipelined(place, commands) => execute(replica, client, Some(place), commands).await,
     };
     written.ok_or_else(|| Failure::new(Code::Unavailable, "No leader committed the write in time."))
 }
@@ -78,13 +86,13 @@ async fn register(replica: &Arc<Core>, client: u64) -> Result<Written, Failure> 
     })
 }
 
-async fn execute(replica: &Core, client: u64, commands: Commands) -> Option<Written> {
+async fn execute(replica: &Core, client: u64, place: Option<Pipelined>, commands: Commands) -> Option<Written> {
     let Commands { incarnation, bodies } = commands;
     let sequences: Vec<u64> = bodies.iter().map(|(sequence, _)| *sequence).collect();
     let results = &replica.applier.clients;
     let lookup = || results.lookup(client, incarnation, &sequences);
     if lookup() == Lookup::Unapplied {
-        let low_water = sequences.first().copied().unwrap_or(0);
+        let low_water = place.map_or_else(|| sequences.first().copied().unwrap_or(0), Pipelined::encode);
         let command =
             |(sequence, body)| Command { id: CommandId { node: client, incarnation, sequence }, low_water, body };
         let commands: Vec<Command> = bodies.into_iter().map(command).collect();
@@ -94,6 +102,9 @@ async fn execute(replica: &Core, client: u64, commands: Commands) -> Option<Writ
         loop {
             let changed = results.changed.notified();
             match lookup() {
+                Lookup::Unapplied if place.is_some_and(|place| results.has_gap(client, place.after)) => {
+                    return Lookup::Applied(Vec::new());
+                }
                 Lookup::Unapplied => changed.await,
                 Lookup::Applied(some) if some.len() < sequences.len() => changed.await,
                 complete => return complete,
@@ -102,7 +113,7 @@ async fn execute(replica: &Core, client: u64, commands: Commands) -> Option<Writ
     };
     match timeout(replica.call_timeout(), answered).await.unwrap_or_else(|_| lookup()) {
         Lookup::Expired => Some(Written::Expired),
-        Lookup::Applied(executed) => Some(Written::Executed(executed)),
+        Lookup::Applied(executed) => Some(Written::Executed(fit_response(executed))),
         Lookup::Unapplied => None,
     }
 }

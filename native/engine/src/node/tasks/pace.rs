@@ -18,22 +18,28 @@ const LARGE_COMMANDS: usize = 512;
 /// So is a batch with this many payload bytes.
 const LARGE_BYTES: usize = BATCH_BYTES_MAX / 2;
 
-/// The send schedule of one proposer.
+/// The send schedule of one proposer or client.
 pub struct Pace {
     /// When the next batch may go although one is in flight.
     next: Instant,
     /// Whether commands may wait for that.
     held: bool,
+    in_flight_max: usize,
 }
 
 impl Pace {
     pub fn new() -> Pace {
-        Pace { next: Instant::now(), held: false }
+        Pace::with_limit(PROPOSALS_IN_FLIGHT_MAX)
+    }
+
+    /// For a sender that may have so many batches in flight.
+    pub fn with_limit(in_flight_max: usize) -> Pace {
+        Pace { next: Instant::now(), held: false, in_flight_max }
     }
 
     /// Whether a batch may go now, with `in_flight` others on their way.
     pub fn may_go(&mut self, in_flight: usize) -> bool {
-        let room = in_flight < PROPOSALS_IN_FLIGHT_MAX;
+        let room = in_flight < self.in_flight_max;
         let go = room && (in_flight == 0 || self.next <= Instant::now());
         self.held = room && !go;
         go

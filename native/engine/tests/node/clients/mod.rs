@@ -11,6 +11,7 @@ mod monitoring;
 mod no_space;
 mod ordering;
 mod outages;
+mod pipelining;
 mod raw;
 mod rejoining;
 mod renewals;

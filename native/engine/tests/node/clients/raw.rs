@@ -47,6 +47,15 @@ impl Raw {
         }
     }
 
+    /// The next response to a pipelined write, and its id.
+    pub async fn pipelined(&mut self) -> Result<(u64, Result<Written, Failure>), Failure> {
+        loop {
+            if let Response::Pipelined(_, id, written) = self.0.next().await? {
+                return Ok((id, written));
+            }
+        }
+    }
+
     pub async fn register(&mut self) -> u64 {
         let Ok(Written::Registered(incarnation)) = self.write(0, Write::Register).await else { panic!("refused") };
         incarnation

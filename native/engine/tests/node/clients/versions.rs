@@ -15,7 +15,8 @@ use quorate_engine::transport::wire::{Duplex, Listener, Wire};
 use quorate_engine::{Code, Failure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex, split};
 
-use super::support::{LAYOUTS, LONG, TOKEN, increment, lock, run};
+use super::pipelining::{ROUND_TRIP, far_client, slowest_of_staggered_writes};
+use super::support::{LAYOUTS, LONG, TOKEN, client_config, increment, lock, run};
 use crate::support::Events;
 use crate::support::fleet::{client_address, pass};
 use crate::support::network::APP;
@@ -77,6 +78,17 @@ fn a_client_falls_back_to_version_1_and_tries_2_again_with_its_next_connection()
         fleet.network.cut(APP);
         increment(&client).await.unwrap();
         assert_eq!(*old.offered.lock(), [2, 1, 2]);
+    });
+}
+
+#[test]
+fn in_version_1_a_client_keeps_one_batch_in_flight() {
+    run(LAYOUTS[0], async |fleet| {
+        fleet.network.set_latency(far_client);
+        let old = OldServer { wire: fleet.network.wire(APP), upgraded: Arc::default(), offered: Arc::default() };
+        let client = Client::start_inline(client_config(&["a"]), Arc::new(Events::default()), Arc::new(old)).unwrap();
+        client.barrier(Consistency::Linearizable, LONG).await.unwrap();
+        assert!(slowest_of_staggered_writes(&client, "n").await > ROUND_TRIP * 3 / 2);
     });
 }
 

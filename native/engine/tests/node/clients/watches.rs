@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quorate_engine::client::Client;
@@ -11,6 +12,7 @@ use quorate_engine::config::ClientConfig;
 use quorate_engine::kv::WatchSink;
 use quorate_engine::kv::op::{Event, Txn, Write};
 use quorate_engine::limits::CLIENT_RESPONSE_BYTES_MAX;
+use quorate_engine::session::Consistency;
 use tokio::time::Instant;
 
 use super::support::{LAYOUTS, LONG, TOKEN, get_locally, increment, run};
@@ -230,4 +232,37 @@ fn stalled_clients_lose_their_backlogs_before_another_loses_an_event() {
         assert!(stalled.iter().any(|(_, seen)| seen.changes().contains(&0)));
         assert_eq!(seen.changes(), written);
     });
+}
+
+struct Values(bool, Mutex<Vec<Bytes>>);
+
+impl WatchSink for Values {
+    fn event(&self, event: Vec<u8>) -> bool {
+        if let Event::Put { value, .. } = Event::decode(event.into()).unwrap() {
+            self.1.lock().push(value);
+        }
+        true
+    }
+
+    fn wants_values(&self) -> bool {
+        self.0
+    }
+}
+
+#[test]
+fn a_watch_that_needs_no_values_is_sent_none() {
+    for layout in LAYOUTS {
+        run(layout, async |fleet| {
+            let client = fleet.connect(&["b"]).await;
+            let put = async || outcome(client.write(command(&Txn::put("x", "payload")), LONG).await).revision;
+            let (past, sinks) = (put().await, [true, false].map(|wanted| Arc::new(Values(wanted, Mutex::default()))));
+            for sink in &sinks {
+                client.watch(past, true, b"x", sink.clone()).unwrap();
+            }
+            client.barrier(Consistency::Linearizable, LONG).await.unwrap();
+            put().await;
+            until(|| sinks.iter().all(|sink| sink.1.lock().len() == 2)).await;
+            assert_eq!(sinks.map(|sink| sink.1.lock().concat()), [b"payloadpayload".to_vec(), Vec::new()]);
+        });
+    }
 }
