@@ -43,6 +43,7 @@ mod out_of_service;
 mod partitions;
 mod public;
 mod read_replicas;
+mod read_rounds;
 mod reclaiming;
 mod recovery;
 mod relays;

@@ -1,4 +1,4 @@
-//! How a leader confirms that it is still the leader: it asks all voters, and each answers for itself.
+//! How a leader confirms that it is still the leader: it asks the voters, and each answers for itself.
 //!
 //! openraft's own confirmation is not sufficient. It treats the answer to one append request as the answer to all
 //! requests whose entries it covers (`drain_acked` in its `replication/inflight_append_queue.rs`), including later
@@ -22,6 +22,9 @@ use crate::transport::Peers;
 
 use super::APPEND;
 use super::codec::{Request, decode, encode_request};
+
+/// How long the voters that answered first in the last round have, before the others are asked too.
+pub const HEAD_START: Duration = Duration::from_millis(2);
 
 /// The vote and the quorums that a leadership check needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,16 +52,26 @@ impl LeaderState {
     }
 }
 
-/// Asks every other voter whether this node is still its leader, and returns once a majority agrees: then nobody else
-/// was elected before this call. A voter that agrees votes for nobody else for one election timeout. Fails with
-/// `Unavailable`.
-pub async fn confirm(peers: &Peers, leader_state: &LeaderState, within: Duration) -> Result<(), Failure> {
+/// Asks the other voters whether this node is still their leader, and returns the first majority that agrees: then
+/// nobody else was elected before this call. A voter that agrees votes for nobody else for one election timeout. Those
+/// that are `preferred`, if any, get a [`HEAD_START`]. Fails with `Unavailable`.
+pub async fn confirm(
+    peers: &Peers,
+    leader_state: &LeaderState,
+    preferred: &BTreeSet<u64>,
+    within: Duration,
+) -> Result<BTreeSet<u64>, Failure> {
     let (me, body) = (leader_state.vote.leader_id.node_id, leader_state.request()?);
     let others = leader_state.addresses.iter().filter(|(id, _)| **id != me);
     let mut asked: FuturesUnordered<_> = others
         .map(|(id, address)| {
             let body = body.clone();
-            async move { (*id, agrees(peers, *id, address, body, within).await) }
+            async move {
+                if !preferred.is_empty() && !preferred.contains(id) {
+                    tokio::time::sleep(HEAD_START).await;
+                }
+                (*id, agrees(peers, *id, address, body, within).await)
+            }
         })
         .collect();
     let (mut agreed, mut refusal) = (BTreeSet::from([me]), None);
@@ -69,7 +82,7 @@ pub async fn confirm(peers: &Peers, leader_state: &LeaderState, within: Duration
             None => return Err(unconfirmed(refusal)),
         }
     }
-    Ok(())
+    Ok(agreed)
 }
 
 /// Whether this leader is handing over its leadership. It then accepts no writes and sends no heartbeats, so that

@@ -30,7 +30,7 @@ use openraft::network::RaftNetworkFactory;
 
 pub use acknowledged::Forgot;
 pub use client::Client;
-pub use confirm::{LeaderState, confirm, hands_over};
+pub use confirm::{HEAD_START, LeaderState, confirm, hands_over};
 pub use inbound::RaftInbound;
 pub use promise::still_leads;
 pub use receive::{SnapshotReceiver, SnapshotSink};

@@ -71,6 +71,11 @@ impl<T> ReadLanes<T> {
         state.lanes.entry(lane).or_default().push_front(read);
     }
 
+    /// The first read of the next lane, if one is waiting.
+    pub fn try_next(&self) -> Option<(Lane, T)> {
+        self.state.lock().pop()
+    }
+
     /// Waits for the first read of the next lane. `None` once the lanes are closed and empty.
     pub async fn next(&self) -> Option<(Lane, T)> {
         loop {

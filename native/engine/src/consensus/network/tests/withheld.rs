@@ -157,7 +157,8 @@ async fn an_answer_confirms_the_request_that_it_answers_and_no_later_one() {
     let raft = scene.leader.raft.clone();
     let believed = tokio::spawn(async move { raft.get_read_linearizer(ReadPolicy::ReadIndex).await });
     let (peers, leader_state) = (scene.leader.peers.clone(), scene.leader_state());
-    let mut confirmed = tokio::spawn(async move { confirm(&peers, &leader_state, SOON).await });
+    let mut confirmed =
+        tokio::spawn(async move { confirm(&peers, &leader_state, &Default::default(), SOON).await.map(drop) });
     sleep(Duration::from_millis(50)).await;
     scene.say(Says::Nothing, Says::Entries);
     timeout(SOON, write).await.unwrap().unwrap().unwrap();

@@ -1,32 +1,46 @@
 //! Rounds in which the voters confirm that this node still leads. Only one runs at a time; reads that arrive meanwhile
 //! share the next. A lease counts from the last round.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use openraft::vote::RaftLeaderId;
 use openraft::{ReadPolicy, ServerState};
+use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
-use crate::consensus::network::{LeaderState, confirm, hands_over};
+use crate::consensus::network::{HEAD_START, LeaderState, confirm, hands_over};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::lease::LeaderLease;
 use crate::raft_types::{LeaderId, LogId};
 use crate::runtime::chance::Moment;
 
+/// Under load, rounds are a third of the cost of reads. So in between, they ask only the majority that answered first.
+const ASK_ALL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Runs rounds on request, until dropped.
 pub(super) async fn run(core: &Core) {
+    let (mut fastest, mut asked_all) = (BTreeSet::new(), Instant::now());
     loop {
         let askers = core.reads.askers().await;
-        let outcome = round(core).await;
+        let began = Instant::now();
+        if began - asked_all >= ASK_ALL_INTERVAL {
+            (fastest, asked_all) = (BTreeSet::new(), began);
+        }
+        let outcome = round(core, &mut fastest).await;
+        // On slower links, a head start would only add to the latency.
+        if began.elapsed() >= HEAD_START || outcome.is_err() {
+            fastest.clear();
+        }
         // Some callers may have given up meanwhile.
         askers.into_iter().for_each(|asker| drop(asker.send(outcome.clone())));
     }
 }
 
 /// Returns the log index that must be applied for reads that arrived before this call.
-async fn round(core: &Core) -> Result<u64, Failure> {
+async fn round(core: &Core, fastest: &mut BTreeSet<u64>) -> Result<u64, Failure> {
     let (raft, begun) = (core.raft()?, Moment::now());
     let within = Duration::from_millis(core.config.election_timeout_ms);
     if planted::is(Defect::LateAnswerConfirms) {
@@ -38,7 +52,7 @@ async fn round(core: &Core) -> Result<u64, Failure> {
         return Err(Failure::new(Code::Unavailable, "The leader is transferring its leadership."));
     }
     core.silence.check()?;
-    confirm(&core.network.peers, &leader_state, within).await?;
+    *fastest = confirm(&core.network.peers, &leader_state, fastest, within).await?;
     let leader = leader_state.vote.leader_id.to_committed();
     core.reads.set_lease(LeaderLease { leader, begun });
     match leader_state.committed {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -11,7 +12,9 @@ use super::{RETRY, reroute};
 use crate::base::error::{Code, Failure};
 use crate::kv::op::{Read, open_envelope};
 use crate::kv::{Counting, KvReader};
+use crate::node::apply::applier::deliver;
 use crate::node::core::Core;
+use crate::node::state::pending::Due;
 use crate::node::state::read_lanes::Lane;
 use crate::node::state::read_queue::{Then, Waiting};
 use crate::node::state::unread::{self, Charge};
@@ -20,6 +23,34 @@ use crate::runtime::chance::is_inline;
 use crate::runtime::delays::Stage;
 use crate::runtime::worker::{Worker, pause};
 
+/// Answers wait for the gets that are queued behind them, up to this number and this long.
+const ANSWERS_MAX: usize = 64;
+const ANSWERS_LINGER: Duration = Duration::from_micros(250);
+
+/// Answers that are delivered together, so that their consumer is woken once and sends them in one packet.
+#[derive(Default)]
+struct Answers {
+    due: Vec<Due>,
+    since: Option<Instant>,
+}
+
+impl Answers {
+    fn add(&mut self, answer: Option<Due>) {
+        self.since.get_or_insert_with(Instant::now);
+        self.due.extend(answer);
+    }
+
+    fn are_due(&self) -> bool {
+        self.due.len() >= ANSWERS_MAX || self.since.is_some_and(|since| since.elapsed() >= ANSWERS_LINGER)
+    }
+
+    fn deliver(&mut self, core: &Core) {
+        if self.since.take().is_some() {
+            deliver(self.due.drain(..), core.observer.as_ref());
+        }
+    }
+}
+
 /// Starts the worker. It ends when the node's read queue is closed.
 pub fn spawn_reader(core: &Arc<Core>, reader: KvReader) -> Result<Worker, Failure> {
     core.reads.lanes.set_open(true);
@@ -27,8 +58,14 @@ pub fn spawn_reader(core: &Arc<Core>, reader: KvReader) -> Result<Worker, Failur
 }
 
 async fn serve(core: Arc<Core>, reader: KvReader) {
-    let mut started = false;
-    while let Some((lane, (one, mut counting, charge))) = core.reads.lanes.next().await {
+    let (mut started, mut answers) = (false, Answers::default());
+    loop {
+        let waiting = core.reads.lanes.try_next();
+        if answers.are_due() || !waiting.as_ref().is_some_and(|(_, (one, ..))| is_get(one.then.body())) {
+            answers.deliver(&core);
+        }
+        let next = if waiting.is_some() { waiting } else { core.reads.lanes.next().await };
+        let Some((lane, (one, mut counting, charge))) = next else { return };
         let (ticket, operation) = (one.ticket, one.then.body());
         // Requests that were answered meanwhile (timed out, closed) need no disk access.
         if core.requests.deadline(ticket).is_none() {
@@ -49,6 +86,7 @@ async fn serve(core: Arc<Core>, reader: KvReader) {
                 Err(failure) if is_transient(&failure, operation) && has_time() => counting = None,
                 outcome => break outcome,
             }
+            answers.deliver(&core);
             pause(RETRY).await;
         };
         match (outcome.transpose(), &one.then) {
@@ -57,7 +95,7 @@ async fn serve(core: Arc<Core>, reader: KvReader) {
             (Some(Ok(response)), _) if unread::needs_charge(&response) => {
                 answer_large(&core, lane, one, response.into(), charge);
             }
-            (Some(outcome), _) => core.answer(ticket, outcome.map(Bytes::from)),
+            (Some(outcome), _) => answers.add(core.requests.finish(ticket, outcome.map(Bytes::from))),
         }
     }
 }
@@ -89,6 +127,10 @@ fn answer_large(core: &Arc<Core>, lane: Lane, one: Waiting, response: Bytes, cha
         }
     };
     runtime.spawn(waiting.boxed());
+}
+
+fn is_get(operation: &[u8]) -> bool {
+    matches!(Read::decode(open_envelope(operation).1), Ok(Read::Get { .. }))
 }
 
 /// One step of a count. `None` if it needs more, or has to wait for the counts of other users.
