@@ -1,7 +1,9 @@
 //! Values by prefix. Finding those that cover a key takes one look-up for each length of a prefix, however many there
 //! are.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
+
+use foldhash::HashMap;
 
 /// A value for each of some prefixes.
 pub struct Prefixes<V> {
@@ -12,7 +14,7 @@ pub struct Prefixes<V> {
 
 impl<V> Default for Prefixes<V> {
     fn default() -> Prefixes<V> {
-        Prefixes { values: HashMap::new(), lengths: BTreeMap::new() }
+        Prefixes { values: HashMap::default(), lengths: BTreeMap::new() }
     }
 }
 

@@ -122,7 +122,7 @@ fn records<R: Read>(mut payload: PayloadReader<R>) -> impl Iterator<Item = Resul
     let mut digest = Digest::default();
     std::iter::from_fn(move || {
         let record = payload.next(digest).transpose()?;
-        Some(record.inspect(|record| digest.enter(&key_in(record.space, &record.key), &record.stored)))
+        Some(record.inspect(|record| _ = digest.enter(&key_in(record.space, &record.key), &record.stored)))
     })
 }
 

@@ -11,5 +11,6 @@ mod quotas;
 mod slot;
 pub mod split;
 mod step;
+pub mod summaries;
 mod two_phase;
 mod waiters;

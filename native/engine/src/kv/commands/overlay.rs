@@ -1,17 +1,19 @@
 //! The effects of one `apply` call before they become visible: each command sees those before it.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry as Place;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::queue_heads::{self, First, QueueHeads};
 use super::slot::{self, Earlier, Slot};
 use super::split::change_log;
+use super::summaries::{Summaries, Summary};
 use crate::base::error::Failure;
 use crate::base::limits::{DECLARED_MAX, REUSED_ITEMS_MAX};
+use crate::base::memory;
 use crate::kv::record::clock::{CLOCK, Clock};
 use crate::kv::record::coordination;
 use crate::kv::record::mark::{Mark, PRESENT};
@@ -27,12 +29,17 @@ use crate::kv::watch::history::Change;
 
 /// After reading this much of the store, the overlay releases what it can.
 const LOADED_BYTES_MAX: usize = 8 << 20;
+/// Unless memory is short, [`Effects`] for so many keys are reused: each job touches several.
+const REUSED_SLOTS_MAX: usize = 2_048;
+/// About what each of those takes.
+const ITEM_BYTES: usize = 400;
 
 /// A layer on top of everything else, for the duration of one `apply` call.
 pub struct Overlay<'a> {
     shared: &'a Arc<Shared>,
     declared: &'a mut Declared,
     queue_heads: &'a mut QueueHeads,
+    summaries: &'a mut Summaries,
     pub coordination: &'a mut Coordination,
     /// An intent is being applied. It must not be refused because its session has ended since it was prepared.
     pub finishing: bool,
@@ -65,7 +72,8 @@ pub struct Effects {
 impl Effects {
     /// Nothing but their memory, for [`Overlay::new`].
     pub fn spent(mut self) -> Effects {
-        if REUSED_ITEMS_MAX < self.slots.capacity().max(self.changes.capacity()) {
+        let items = self.slots.capacity().max(self.changes.capacity());
+        if items > REUSED_ITEMS_MAX && (items > REUSED_SLOTS_MAX || memory::is_too_large_to_keep(items * ITEM_BYTES)) {
             return Effects::default();
         }
         self.changed.clear();
@@ -80,6 +88,7 @@ impl<'a> Overlay<'a> {
     pub fn new(
         shared: &'a Arc<Shared>,
         (declared, queue_heads, coordination): (&'a mut Declared, &'a mut QueueHeads, &'a mut Coordination),
+        summaries: &'a mut Summaries,
         mut effects: Effects,
         commands: usize,
     ) -> Overlay<'a> {
@@ -91,6 +100,7 @@ impl<'a> Overlay<'a> {
             shared,
             declared,
             queue_heads,
+            summaries,
             coordination,
             finishing: false,
             slots,
@@ -193,17 +203,38 @@ impl<'a> Overlay<'a> {
 
     /// [`Overlay::put`] of an entry that ends as `mark` says.
     pub fn put_until(&mut self, key: &[u8], value: &[u8], mark: Option<Mark>, revision: u64) -> Result<bool, Failure> {
+        if mark.is_none() && self.overwrite_unread(key, value, revision) {
+            return Ok(true);
+        }
         let mut scratch = std::mem::take(&mut self.value_scratch);
         let (full, slot) = self.slot(DATA, key)?;
         let old = slot.now.as_deref().map(Record::parse).transpose()?;
         let create = old.map_or(revision, |old| old.create);
-        let stored = Record { create, modified: revision, value }.store(&mut scratch);
-        let stored = if let Some(mark) = mark { mark.put_on(&stored) } else { stored };
+        let stored = Record { create, modified: revision, value }.store_with(mark, &mut scratch);
         let former = slot.set(Some(stored.clone()));
         self.value_scratch = scratch;
         let existed = former.is_some();
         self.changed(Change { revision, key: full, stored: Some(stored) }, former)?;
         Ok(existed)
+    }
+
+    /// Replaces an entry whose summary is cached, unless a total or a split needs all of it. False if it did not.
+    fn overwrite_unread(&mut self, key: &[u8], value: &[u8], revision: u64) -> bool {
+        let is_tracked = self.coordination.ownership.tracking.span.is_some();
+        if is_tracked || self.declared.covering(key).next().is_some() {
+            return false;
+        }
+        let Some(Summary { create, fingerprint, bytes }) = self.summaries.get(key) else { return false };
+        let full = self.full_key(DATA, key);
+        // Summaries are as of the start of the call.
+        let Place::Vacant(place) = self.slots.entry(full.clone()) else { return false };
+        let released = || Earlier::Released { fingerprint, bytes: bytes as usize };
+        let stored = Record { create, modified: revision, value }.store(&mut self.value_scratch);
+        place.insert(Slot { before: released(), now: Some(stored.clone()), changed: true });
+        self.check_changeable(key);
+        self.former.push((full.clone(), released()));
+        self.effects.changes.push(Change { revision, key: full, stored: Some(stored) });
+        true
     }
 
     /// Removes a key; returns whether it was there.
@@ -310,12 +341,17 @@ impl<'a> Overlay<'a> {
         }
     }
 
-    /// Notes a change of an entry that was `former`.
-    fn changed(&mut self, change: Change, former: Option<SharedBytes>) -> Result<(), Failure> {
-        let (key, Coordination { ownership, unsettled, .. }) = (change.user_key(), &*self.coordination);
+    fn check_changeable(&self, key: &[u8]) {
+        let Coordination { ownership, unsettled, .. } = &*self.coordination;
         debug_assert!(!ownership.moved.contains(key), "sealed keys never change");
         debug_assert!(ownership.check_open().is_ok(), "only imports change a child before it opens");
         debug_assert!(!unsettled.locks(key), "only its own transaction changes a key that an intent has locked");
+    }
+
+    /// Notes a change of an entry that was `former`.
+    fn changed(&mut self, change: Change, former: Option<SharedBytes>) -> Result<(), Failure> {
+        let key = change.user_key();
+        self.check_changeable(key);
         self.index_expiry(key, former.as_ref(), change.stored.as_ref())?;
         change_log::record(self, &change, former.as_deref())?;
         if former.is_some() != change.stored.is_some() {
@@ -369,8 +405,7 @@ impl<'a> Overlay<'a> {
 
     /// Updates the total `full` for `change`.
     fn count(&mut self, full: &SharedBytes, change: &Change, former: Option<&[u8]>) -> Result<(), Failure> {
-        let slot = self.slot(TOTAL, &full[1..])?.1;
-        let Some(stored) = slot.now.clone() else { return Ok(()) };
+        let Some(stored) = self.total(&full[1..])? else { return Ok(()) };
         let record = Record::parse(&stored)?;
         let mut total = Total::of(&record)?;
         if let Some(former) = former {
@@ -379,11 +414,9 @@ impl<'a> Overlay<'a> {
         if let Some(now) = &change.stored {
             total.add(&change.key, now);
         }
-        let value = total.value();
-        let former =
-            slot.set(Some(Record { modified: change.revision, value: &value, ..record }.store(&mut Vec::new())));
-        self.former.push((full.clone(), Earlier::Held(former)));
-        Ok(())
+        let stored =
+            Record { modified: change.revision, value: &total.value(), ..record }.store(&mut self.value_scratch);
+        self.set(TOTAL, &full[1..], Some(stored))
     }
 
     /// Counts an entry that is appended below `prefix`. Returns the sums with it; they are 0 unless the prefix is declared.
@@ -401,14 +434,12 @@ impl<'a> Overlay<'a> {
         if self.declared.get_mut(prefix).is_none() {
             return Ok(None);
         }
-        let (full, slot) = self.slot(TOTAL, prefix)?;
-        let Some(stored) = slot.now.clone() else { return Ok(None) };
+        let Some(stored) = self.total(prefix)? else { return Ok(None) };
         let record = Record::parse(&stored)?;
         let mut total = Total::of(&record)?;
         change(&mut total);
-        let former = slot.set(Some(Record { value: &total.value(), ..record }.store(&mut Vec::new())));
-        self.former.push((full, Earlier::Held(former)));
-        Ok(Some(total))
+        let stored = Record { value: &total.value(), ..record }.store(&mut self.value_scratch);
+        self.set(TOTAL, prefix, Some(stored)).map(|()| Some(total))
     }
 
     /// Keeps a total for `prefix` from now on; returns whether there was one before. The inner error is a refusal.
@@ -467,11 +498,17 @@ impl<'a> Overlay<'a> {
         Ok(total)
     }
 
-    fn slot(&mut self, space: u8, key: &[u8]) -> Result<(SharedBytes, &mut Slot), Failure> {
+    /// The key with its space byte. It is allocated only once in a call.
+    fn full_key(&mut self, space: u8, key: &[u8]) -> SharedBytes {
         self.key_scratch.clear();
         self.key_scratch.push(space);
         self.key_scratch.extend_from_slice(key);
-        let full = SharedBytes::from(self.key_scratch.as_slice());
+        let full = self.key_scratch.as_slice();
+        self.slots.get_key_value(full).map_or_else(|| full.into(), |(known, _)| known.clone())
+    }
+
+    fn slot(&mut self, space: u8, key: &[u8]) -> Result<(SharedBytes, &mut Slot), Failure> {
+        let full = self.full_key(space, key);
         // Only on the way to another of the users' keys, when the last change is completely recorded.
         if self.loaded > LOADED_BYTES_MAX && space == DATA && !self.slots.contains_key(&full) {
             slot::release(&mut self.slots, &mut self.former);
@@ -490,7 +527,8 @@ impl<'a> Overlay<'a> {
 
     /// The combined effects; updates `meta` accordingly.
     pub fn finish(self, meta: &mut Meta) -> Effects {
-        let Overlay { mut slots, mut effects, .. } = self;
+        let Overlay { mut slots, mut effects, declared, summaries, shared, .. } = self;
+        summaries.fit(shared.shares() as usize);
         effects.changed.reserve(slots.len());
         effects.before.reserve(slots.len());
         for (key, Slot { before, now, changed }) in slots.drain() {
@@ -504,8 +542,11 @@ impl<'a> Overlay<'a> {
                     Some(SharedBytes::default())
                 }
             };
-            if let Some(now) = &now {
-                meta.enter(&key, now);
+            let fingerprint = now.as_ref().map(|now| meta.enter(&key, now));
+            if key[0] == DATA {
+                // Entries that a total counts, such as jobs, are read anyway, and would only evict others.
+                let plain = now.as_deref().filter(|_| declared.covering(&key[1..]).next().is_none());
+                summaries.update(&key[1..], plain.zip(fingerprint).and_then(Summary::of));
             }
             effects.changed.push((key.clone(), now));
             effects.before.push((key, before));

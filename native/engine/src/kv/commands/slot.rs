@@ -3,7 +3,7 @@
 //! A few small commands can delete gigabytes, and how much they do must not depend on memory. So the overlay lets go of
 //! the previous values: the store below it stays unchanged until the end of the call, and can be read again.
 
-use std::collections::HashMap;
+use foldhash::HashMap;
 
 use crate::kv::record::{DATA, SharedBytes, fingerprint};
 

@@ -15,6 +15,7 @@ use crate::kv::commands::execute::{Outcomes, execute};
 use crate::kv::commands::expiry;
 use crate::kv::commands::overlay::{Effects, Overlay};
 use crate::kv::commands::queue_heads::QueueHeads;
+use crate::kv::commands::summaries::Summaries;
 use crate::kv::reader::KvReader;
 use crate::kv::record::totals::Declared;
 use crate::kv::record::{Meta, NOTE, NOTE_END, SharedBytes, fingerprint, key_in};
@@ -42,6 +43,7 @@ pub struct KvMachine {
     notes: HashMap<Vec<u8>, u64>,
     declared: Declared,
     queue_heads: QueueHeads,
+    summaries: Summaries,
     coordination: Coordination,
     /// The memory of the last call.
     spent: Effects,
@@ -73,7 +75,7 @@ impl KvMachine {
         let mut meta = self.meta;
         let kept = (&mut self.declared, &mut self.queue_heads, &mut self.coordination);
         let spent = std::mem::take(&mut self.spent);
-        let mut overlay = Overlay::new(&self.shared, kept, spent, commands.len());
+        let mut overlay = Overlay::new(&self.shared, kept, &mut self.summaries, spent, commands.len());
         let (mut outcomes, mut encoded) = (Vec::with_capacity(commands.len()), Outcomes::of(commands.len()));
         for command in commands {
             if command.index <= meta.revision {

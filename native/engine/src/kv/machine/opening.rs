@@ -9,6 +9,7 @@ use super::KvMachine;
 use crate::base::error::Failure;
 use crate::base::machine::{Reviver, StateMachine};
 use crate::kv::commands::expiry::Lives;
+use crate::kv::commands::summaries::Summaries;
 use crate::kv::reader::KvReader;
 use crate::kv::record::totals::Declared;
 use crate::kv::record::{NOTE, NOTE_END, TOTAL, TOTAL_END, fingerprint};
@@ -85,7 +86,7 @@ impl KvMachine {
         drop(visible);
         let behind = Behind::start(store, shared.clone(), drive).inspect_err(|_| shared.visible.write().db = None)?;
         *reader.behind.lock() = Arc::downgrade(&behind);
-        let (notes, declared, queue_heads, coordination, spent, broken) = Default::default();
+        let (notes, declared, queue_heads, summaries, coordination, spent, broken) = Default::default();
         let dir = dir.to_owned();
         let mut machine = KvMachine {
             behind,
@@ -96,6 +97,7 @@ impl KvMachine {
             notes,
             declared,
             queue_heads,
+            summaries,
             coordination,
             spent,
             broken,
@@ -114,7 +116,7 @@ impl KvMachine {
 
     fn set_caches(&mut self, Caches { notes, declared, lives, coordination }: Caches) {
         (self.notes, self.declared, self.queue_heads) = (notes, declared, Default::default());
-        self.coordination = coordination;
+        (self.summaries, self.coordination) = (Summaries::default(), coordination);
         // A reopened machine may be behind what readers have seen.
         if self.meta.revision >= self.reader.revision() {
             self.publish_ownership();

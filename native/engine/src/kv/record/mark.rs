@@ -86,11 +86,15 @@ impl Mark {
 
     /// Appends this mark to the unmarked entry `stored`.
     pub fn put_on(&self, stored: &[u8]) -> SharedBytes {
-        let mut marked = Vec::with_capacity(stored.len() + MARK_BYTES);
-        marked.extend_from_slice(stored);
-        marked.extend_from_slice(&self.0);
-        marked[FLAG_AT] |= FLAG;
+        let mut marked = stored.to_vec();
+        self.append_to(&mut marked);
         SharedBytes::from(marked)
+    }
+
+    /// The same in place.
+    pub fn append_to(&self, stored: &mut Vec<u8>) {
+        stored.extend_from_slice(&self.0);
+        stored[FLAG_AT] |= FLAG;
     }
 
     /// The expiry index key for the entry `key`, without the keyspace byte.

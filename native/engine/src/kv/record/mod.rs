@@ -68,11 +68,17 @@ impl<'a> Record<'a> {
 
     /// Encodes the entry; `scratch` is reused memory.
     pub fn store(&self, scratch: &mut Vec<u8>) -> SharedBytes {
+        self.store_with(None, scratch)
+    }
+
+    /// [`Record::store`] for an entry that may expire.
+    pub fn store_with(&self, mark: Option<mark::Mark>, scratch: &mut Vec<u8>) -> SharedBytes {
         scratch.clear();
         scratch.reserve(HEADER_BYTES + self.value.len());
         scratch.put_u64_le(self.create);
         scratch.put_u64_le(self.modified);
         scratch.put_slice(self.value);
+        mark.inspect(|mark| mark.append_to(scratch));
         SharedBytes::from(scratch.as_slice())
     }
 }
@@ -124,10 +130,12 @@ impl Digest {
         self.sum = self.sum.wrapping_sub(fingerprint);
     }
 
-    /// Adds the entry or total `stored` under `key`, which begins with its space byte.
-    pub fn enter(&mut self, key: &[u8], stored: &[u8]) {
+    /// Adds the entry or total `stored` under `key`, which begins with its space byte. Returns its fingerprint.
+    pub fn enter(&mut self, key: &[u8], stored: &[u8]) -> u64 {
+        let fingerprint = fingerprint(key, stored);
         self.count = self.count.wrapping_add(u64::from(key[0] == DATA));
-        self.sum = self.sum.wrapping_add(fingerprint(key, stored));
+        self.sum = self.sum.wrapping_add(fingerprint);
+        fingerprint
     }
 
     /// Reverses [`Digest::enter`].
@@ -192,10 +200,10 @@ pub struct Meta {
 }
 
 impl Meta {
-    /// Accounts for a new record of the replicated state.
-    pub fn enter(&mut self, key: &[u8], stored: &[u8]) {
-        self.entries.enter(key, stored);
+    /// Accounts for a new record of the replicated state, and returns its fingerprint.
+    pub fn enter(&mut self, key: &[u8], stored: &[u8]) -> u64 {
         self.bytes += (key.len() + stored.len()) as u64;
+        self.entries.enter(key, stored)
     }
 
     /// Reverses [`Meta::enter`].

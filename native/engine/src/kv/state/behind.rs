@@ -16,7 +16,7 @@ use super::compaction::{self, Compacted, Compactor};
 use super::layers::{Fill, GATHERING_MAX, Layer};
 use super::shared::{Discard, Mode, Shared};
 use crate::base::error::{Code, Failure};
-use crate::base::limits::COMPACTION_REQUESTS_MAX;
+use crate::base::limits::{COMPACTION_REQUESTS_MAX, UNWRITTEN_SMALL_BYTES_MAX};
 use crate::base::machine::Alarm;
 use crate::kv::storage::{Closing, Store};
 use crate::runtime::panics::{self, Panic};
@@ -26,7 +26,11 @@ use crate::runtime::room::Room;
 const PAUSE_SHARE: u32 = 4;
 /// How long dropping the machine waits for the last layer.
 const STOP_PATIENCE: Duration = Duration::from_secs(3);
+/// So many keys take a small part of that to write.
+const QUICK_LAYER_KEYS: usize = 32_768;
 
+/// A layer grows beyond the usual size only up to this fraction of the free disk space.
+const ROOM_SHARE: u64 = 32;
 /// How often a layer that has no room on the disk is tried again.
 const ROOM_POLL: Duration = Duration::from_millis(200);
 
@@ -72,6 +76,7 @@ struct Work {
 #[derive(Default)]
 struct State {
     stopping: bool,
+    stopped_at: Option<Instant>,
     intact: bool,
     closing: Option<Closing>,
     /// The requests for the next compaction.
@@ -103,6 +108,13 @@ pub fn guarded_read<T>(
         )))
     });
     result.inspect_err(|failure| writer().iter().for_each(|behind| behind.read_failed(failure)))
+}
+
+/// An engine that meets a full disk must be reopened, and serves no reads meanwhile. Half of the spare is the store's,
+/// since it must be able to take deletes.
+fn check_room(layer: &Layer, room: Room) -> Result<(), Failure> {
+    let doing = "No space left on the disk: storing the latest changes";
+    room.after_deleting(room.spare() / 2).check(2 * layer.bytes() as u64, doing)
 }
 
 impl Behind {
@@ -175,11 +187,11 @@ impl Behind {
         }
     }
 
-    /// Whether the fresh layer has gathered changes for long enough, or is half full.
+    /// Whether the fresh layer has gathered changes for long enough, or is nearly full.
     fn is_due(&self, fill: Fill) -> bool {
         let mut state = self.state.lock();
         let since = *state.gathering.get_or_insert_with(tokio::time::Instant::now);
-        let due = since.elapsed() >= self.gathering() || matches!(fill, Fill::Half | Fill::Full);
+        let due = since.elapsed() >= self.gathering() || matches!(fill, Fill::High | Fill::Full);
         if due {
             state.gathering = None;
         }
@@ -282,11 +294,11 @@ impl Behind {
         }
     }
 
-    /// Writes everything and closes the store; the next start checks it unless the machine is `intact`. Waits up to a
-    /// time limit, after which the writer finishes alone.
+    /// Writes what there is time for and closes the store; the next start checks it unless the machine is `intact`.
+    /// Waits up to a time limit, after which the writer finishes alone.
     pub fn stop(&self, intact: bool) {
         let mut state = self.state.lock();
-        (state.stopping, state.intact) = (true, intact);
+        (state.stopping, state.stopped_at, state.intact) = (true, Some(Instant::now()), intact);
         state.closing = (!state.ended).then(Closing::begin);
         self.work.notify_one();
         let limit = Instant::now() + STOP_PATIENCE;
@@ -342,11 +354,20 @@ impl Behind {
                 self.guarded(|| self.continue_check());
             }
         }
-        write();
+        if self.has_time_for_last_layer() {
+            write();
+        }
         self.close();
         let mut state = self.state.lock();
         (state.ended, state.closing) = (true, None);
         self.news.notify_all();
+    }
+
+    /// The last layer is left to the log if it is large and the one before it has used up much of [`STOP_PATIENCE`]. A
+    /// store that closes in time is unlocked and need not be checked when it opens.
+    fn has_time_for_last_layer(&self) -> bool {
+        let waited = self.state.lock().stopped_at.map_or(Duration::ZERO, |at| at.elapsed());
+        waited < STOP_PATIENCE / 4 || self.shared.visible.read().layers.keys() <= QUICK_LAYER_KEYS
     }
 
     /// Waits until there is work; `None` when the writer must end. The fresh layer has had changes `since` that time.
@@ -357,7 +378,7 @@ impl Behind {
             let layer = match self.fill() {
                 Fill::Empty => None,
                 Fill::Some => Some(*since.get_or_insert(now) + self.gathering()),
-                Fill::Half | Fill::Full => Some(now),
+                Fill::High | Fill::Full => Some(now),
             };
             let layer = state.retry.or(layer);
             let compaction = if state.compacting || state.requests.is_empty() { state.next_step } else { Some(now) };
@@ -450,7 +471,8 @@ impl Behind {
     /// Seals, writes and settles one layer; false when there was none, or no room for it.
     fn write_layer(&self, Open { store, compactor }: &mut Open) -> Result<bool, Failure> {
         let sealed = self.seal();
-        let lack = sealed.as_ref().and_then(|layer| self.check_room(layer).err());
+        let room = sealed.as_ref().and(self.shared.volume.get()).and_then(|dir| Room::at(dir));
+        let lack = sealed.as_ref().zip(room).and_then(|(layer, room)| check_room(layer, room).err());
         let layer = sealed.filter(|_| lack.is_none());
         self.state.lock().retry = lack.as_ref().map(|_| Instant::now() + ROOM_POLL);
         *self.shared.lack_of_room.lock() = lack;
@@ -458,24 +480,28 @@ impl Behind {
             self.news.notify_all();
             return Ok(false);
         };
-        store.write(&layer.changes(), &layer.meta, &mut |took| self.pause(took * PAUSE_SHARE))?;
+        self.size_layers(room);
+        store.write(&layer.changes(), &layer.meta, &mut |took, changes| {
+            layer.note_written(changes);
+            self.pause(took * PAUSE_SHARE);
+        })?;
         self.settle(&layer);
         compactor.changed(store);
         self.schedule(compactor);
         Ok(true)
     }
 
-    /// An engine that meets a full disk must be reopened, and serves no reads meanwhile. Half of the spare is the
-    /// store's, since it must be able to take deletes.
-    fn check_room(&self, layer: &Layer) -> Result<(), Failure> {
-        let Some(room) = self.shared.volume.get().and_then(|dir| Room::at(dir)) else { return Ok(()) };
-        let doing = "No space left on the disk: storing the latest changes";
-        room.after_deleting(room.spare() / 2).check(2 * layer.bytes() as u64, doing)
+    /// Layers are large only while the disk has plenty of `room`. Stores that share a node share that size.
+    fn size_layers(&self, room: Option<Room>) {
+        let bytes = room.map_or(u64::MAX, |room| room.free / ROOM_SHARE).min(UNWRITTEN_SMALL_BYTES_MAX as u64);
+        self.shared.visible.write().layers.allow((bytes / self.shared.shares()) as usize);
     }
 
     /// Pauses between two parts of a layer, unless the next layer is filling up or somebody waits for this one.
     fn pause(&self, time: Duration) {
         let mut state = self.state.lock();
+        // Each part makes room in the fresh layer.
+        self.news.notify_all();
         let hurried = self.drive != Drive::Thread || state.stopping || state.awaited > 0 || state.compacting;
         if !hurried && matches!(self.fill(), Fill::Empty | Fill::Some) {
             self.work.wait_for(&mut state, time);
@@ -492,5 +518,7 @@ impl Behind {
 
     pub fn settle(&self, layer: &Arc<Layer>) {
         self.shared.visible.write().layers.settle(layer);
+        drop(self.state.lock());
+        self.news.notify_all();
     }
 }

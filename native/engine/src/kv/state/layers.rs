@@ -4,22 +4,24 @@
 //! to the storage, and then removes it. Data only moves from newer layers to older ones, so a reader that starts at the
 //! newest misses nothing.
 
-use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::slots::Slots;
-use crate::base::limits::{UNWRITTEN_BYTES_MAX, UNWRITTEN_KEYS_MAX};
+use crate::base::limits::{UNWRITTEN_BYTES_MAX, UNWRITTEN_KEYS_MAX, UNWRITTEN_SMALL_BYTES_MAX};
 use crate::base::memory::{Claim, UNWRITTEN};
 use crate::kv::record::{DATA, Meta, SharedBytes};
 use crate::kv::storage::{Change, Order};
 
 /// Memory used by a slot besides its bytes.
 const OVERHEAD_BYTES: usize = 192;
+/// Entries up to this size count as small. The storage spends more on their number than on their bytes.
+const SMALL_BYTES_MAX: usize = 1 << 10;
 /// Each layer costs several syncs, so no memory budget makes it smaller than this.
 const LAYER_BYTES_MIN: usize = 256 << 10;
 
-/// How long a layer that is less than half full collects changes, so that repeated writes of a key become one.
+/// How long a layer that is not nearly full collects changes, so that repeated writes of a key become one.
 const GATHERING: Duration = Duration::from_secs(1);
 /// It collects as long again for each so many writes that it has spared the storage, if it has as many keys: a few are cheap to write, ...
 const SPARED_WRITES: u32 = 512;
@@ -34,13 +36,15 @@ pub struct Layer {
     pub meta: Meta,
     calls: u64,
     bytes: usize,
+    /// The part of `bytes` that entries take which are not small.
+    large_bytes: usize,
     /// Set by each call, so that the fill never changes without the writer being told.
     bytes_max: usize,
     claim: Claim<UNWRITTEN>,
     /// Writes of users' keys that a later one has replaced.
     spared: u32,
-    /// Keys that do not exist below this layer, so deleting them needs no tombstone. Most locks and jobs end here.
-    created: HashSet<SharedBytes>,
+    /// Once it is sealed: how many of its changes the storage has.
+    written: AtomicUsize,
 }
 
 impl Layer {
@@ -54,29 +58,41 @@ impl Layer {
         self.slots.iter().map(|(key, stored)| (key.clone(), stored.clone())).collect()
     }
 
+    /// Notes that so many more `changes` are in the storage.
+    pub fn note_written(&self, changes: usize) {
+        self.written.fetch_add(changes, Ordering::Relaxed);
+    }
+
     fn set(&mut self, (key, stored): Change, was_absent: bool) {
         let (len, is_data) = (key.len(), key.first() == Some(&DATA));
-        if stored.is_none() && self.created.remove(&key) {
-            self.bytes -= self.slots.remove(&key).map_or(0, |former| slot_bytes(len, &former));
-            return;
+        let bytes = slot_bytes(len, &stored);
+        let (former, remains) = self.slots.set(key, stored, was_absent);
+        if remains {
+            self.count(bytes, usize::wrapping_add);
         }
-        let created = (was_absent && stored.is_some()).then(|| key.clone());
-        self.bytes += slot_bytes(len, &stored);
-        if let Some(former) = self.slots.insert(key, stored) {
-            self.bytes -= slot_bytes(len, &former);
-            self.spared = self.spared.saturating_add(u32::from(is_data));
-        } else {
-            self.created.extend(created);
+        if let Some(former) = former {
+            self.count(slot_bytes(len, &former), usize::wrapping_sub);
+            self.spared = self.spared.saturating_add(u32::from(is_data && remains));
         }
     }
 
-    fn fill(&self) -> Fill {
-        let reached =
-            |share: usize| self.slots.len() >= UNWRITTEN_KEYS_MAX / share || self.bytes >= self.bytes_max / share;
+    fn count(&mut self, slot_bytes: usize, change: fn(usize, usize) -> usize) {
+        self.bytes = change(self.bytes, slot_bytes);
+        if slot_bytes > OVERHEAD_BYTES + SMALL_BYTES_MAX {
+            self.large_bytes = change(self.large_bytes, slot_bytes);
+        }
+    }
+
+    fn fill(&self, bytes_max: usize) -> Fill {
+        let reached = |quarters: usize| {
+            self.slots.len() >= UNWRITTEN_KEYS_MAX / 4 * quarters
+                || self.bytes >= bytes_max / 4 * quarters
+                || self.large_bytes >= UNWRITTEN_BYTES_MAX / 4 * quarters
+        };
         match self.calls {
             0 => Fill::Empty,
-            _ if reached(1) => Fill::Full,
-            _ if reached(2) => Fill::Half,
+            _ if reached(4) => Fill::Full,
+            _ if reached(3) => Fill::High,
             _ => Fill::Some,
         }
     }
@@ -91,8 +107,8 @@ fn slot_bytes(key: usize, stored: &Option<SharedBytes>) -> usize {
 pub enum Fill {
     Empty,
     Some,
-    /// It should be written now.
-    Half,
+    /// Three quarters: it should be written now.
+    High,
     /// Nothing more may be applied until it is sealed.
     Full,
 }
@@ -102,11 +118,20 @@ pub enum Fill {
 pub struct Layers {
     fresh: Layer,
     sealed: Option<Arc<Layer>>,
+    /// See [`Layers::allow`].
+    allowed_bytes: usize,
 }
 
 impl Layers {
+    /// Beyond the usual size, the fresh layer grows only as fast as the sealed one is written. Writes that outpace the
+    /// storage are then slowed evenly, instead of stopping for as long as a large layer takes.
     pub fn fill(&self) -> Fill {
-        self.fresh.fill()
+        let extra = self.fresh.bytes_max.saturating_sub(UNWRITTEN_BYTES_MAX);
+        let withheld = self.sealed.as_ref().map_or(0, |sealed| {
+            let all = sealed.slots.len().max(1);
+            extra / all * all.saturating_sub(sealed.written.load(Ordering::Relaxed))
+        });
+        self.fresh.fill(self.fresh.bytes_max - withheld)
     }
 
     /// The size of the changes that are not in the storage yet.
@@ -114,7 +139,12 @@ impl Layers {
         self.fresh.bytes + self.sealed.as_ref().map_or(0, |sealed| sealed.bytes)
     }
 
-    /// How long after its first change the fresh layer is written, unless it is half full before.
+    /// The number of keys in the fresh layer.
+    pub fn keys(&self) -> usize {
+        self.fresh.slots.len()
+    }
+
+    /// How long after its first change the fresh layer is written, unless it fills up before.
     pub fn gathering(&self) -> Duration {
         let spared = self.fresh.spared.min(self.fresh.slots.len() as u32);
         (GATHERING * (1 + spared / SPARED_WRITES)).min(GATHERING_MAX)
@@ -135,7 +165,13 @@ impl Layers {
         self.fresh.meta = meta;
         self.fresh.calls += 1;
         self.fresh.claim.hold(self.fresh.bytes);
-        self.fresh.bytes_max = self.fresh.claim.allowance().clamp(LAYER_BYTES_MIN, UNWRITTEN_BYTES_MAX);
+        let bytes_max = self.allowed_bytes.clamp(UNWRITTEN_BYTES_MAX, UNWRITTEN_SMALL_BYTES_MAX);
+        self.fresh.bytes_max = self.fresh.claim.allowance().clamp(LAYER_BYTES_MIN, bytes_max);
+    }
+
+    /// Lets layers of small entries grow beyond the usual size, up to `bytes`.
+    pub fn allow(&mut self, bytes: usize) {
+        self.allowed_bytes = bytes;
     }
 
     /// The layer to write to the storage, if there is one; later changes go to a new layer.
@@ -220,17 +256,43 @@ mod tests {
             );
         };
         assert_eq!(layers.fill(), Fill::Empty);
-        (0..UNWRITTEN_KEYS_MAX * 2).for_each(|n| put(&mut layers, n % 100, n % 50));
+        (0..100_000).for_each(|n| put(&mut layers, n % 100, n % 50));
         assert_eq!(layers.fill(), Fill::Some);
-        (0..UNWRITTEN_KEYS_MAX / 2).for_each(|n| put(&mut layers, n, 1));
-        assert_eq!(layers.fill(), Fill::Half);
-        (0..UNWRITTEN_KEYS_MAX).for_each(|n| put(&mut layers, n, 1));
+        (0..100_000).for_each(|n| put(&mut layers, n, 1));
+        assert_eq!(layers.fill(), Fill::Full, "at the usual size");
+        layers.allow(usize::MAX);
+        put(&mut layers, 0, 1);
+        assert_eq!(layers.fill(), Fill::Some);
+        (100_000..UNWRITTEN_KEYS_MAX / 4 * 3).for_each(|n| put(&mut layers, n, 1));
+        assert_eq!(layers.fill(), Fill::High);
+        (UNWRITTEN_KEYS_MAX / 4 * 3..UNWRITTEN_KEYS_MAX).for_each(|n| put(&mut layers, n, 1));
         assert_eq!(layers.fill(), Fill::Full);
         let mut layers = Layers::default();
+        layers.allow(usize::MAX);
         put(&mut layers, 1, UNWRITTEN_BYTES_MAX);
         assert_eq!(layers.fill(), Fill::Full);
         put(&mut layers, 1, 1);
         assert_eq!(layers.fill(), Fill::Some);
+    }
+
+    #[test]
+    fn a_large_layer_grows_only_as_fast_as_the_sealed_one_is_written() {
+        let (mut layers, mut keys) = (Layers::default(), 0..);
+        let mut fill_up = |layers: &mut Layers| {
+            while layers.fill() != Fill::Full {
+                let key = SharedBytes::from(format!("{:08}", keys.next().unwrap()).as_str());
+                layers.enter([(key, Some(SharedBytes::from(vec![0; 824])))], &[], meta(1));
+            }
+            layers.fresh.bytes >> 20
+        };
+        layers.allow(usize::MAX);
+        assert_eq!(fill_up(&mut layers), 48);
+        let sealed = layers.seal().unwrap();
+        assert_eq!(fill_up(&mut layers), 16);
+        sealed.note_written(sealed.slots.len() / 2);
+        assert_eq!(fill_up(&mut layers), 32);
+        layers.settle(&sealed);
+        assert_eq!(fill_up(&mut layers), 48);
     }
 
     #[test]

@@ -118,7 +118,7 @@ impl Draft {
     /// Makes the records durable as the state `meta`.
     pub fn finish(mut self, meta: &Meta) -> Result<Finished, Failure> {
         self.flush()?;
-        self.generation.engine.write(&[], meta, &mut |_| ())?;
+        self.generation.engine.write(&[], meta, &mut |_, _| ())?;
         self.generation.engine.checkpoint()?;
         Ok(Finished { generation: self.generation, meta: *meta })
     }

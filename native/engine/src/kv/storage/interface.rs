@@ -17,6 +17,9 @@ pub type Entries<'a> = Box<dyn Iterator<Item = Result<Stored, Failure>> + 'a>;
 /// The records of a range, ascending, unaffected by later writes.
 pub type Snapshot = Box<dyn Iterator<Item = Result<Stored, Failure>> + Send>;
 
+/// Told how long a part of a batch took to write, and how many changes it had. It may yield the processor.
+pub type Pause<'a> = &'a mut dyn FnMut(Duration, usize);
+
 /// The range that contains every key.
 pub const ALL: (&[u8], &[u8]) = (&[0], &[u8::MAX]);
 
@@ -41,8 +44,8 @@ pub trait Engine: Send {
     fn reader(&self) -> Arc<dyn Reader>;
 
     /// Stores `changes` and `meta` atomically. On return they are durable, as is everything loaded before. A slow
-    /// engine calls `pause` now and then with the time it has worked, to yield the processor.
-    fn write(&mut self, changes: &[Change], meta: &Meta, pause: &mut dyn FnMut(Duration)) -> Result<(), Failure>;
+    /// engine calls `pause` after each part.
+    fn write(&mut self, changes: &[Change], meta: &Meta, pause: Pause) -> Result<(), Failure>;
 
     /// Adds `changes` to a store that is being built, which is discarded after a crash.
     fn load(&mut self, changes: &[Change]) -> Result<(), Failure>;

@@ -3,11 +3,10 @@
 use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::directory::{self, Listing, Location};
 use super::generation::{Draft, Finished, Generation};
-use super::interface::{Change, Check, Reader};
+use super::interface::{Change, Check, Pause, Reader};
 use super::rewrite::{Progress, Rewrite};
 use super::upgrade::copy_if_oversized;
 use super::verify::Sweep;
@@ -95,7 +94,7 @@ impl Store {
     }
 
     /// See [`super::interface::Engine::write`].
-    pub fn write(&mut self, changes: &[Change], meta: &Meta, pause: &mut dyn FnMut(Duration)) -> Result<(), Failure> {
+    pub fn write(&mut self, changes: &[Change], meta: &Meta, pause: Pause) -> Result<(), Failure> {
         if let Some(Ok(rewrite)) = &mut self.rewrite
             && let Err(failure) = rewrite.follow(self.current.engine.reader().as_ref(), changes)
         {

@@ -53,7 +53,7 @@ impl Model {
             changes.insert(key, value);
         }
         self.meta.revision += 1;
-        store.write(&changes.into_iter().collect::<Vec<Change>>(), &self.meta, &mut |_| ()).unwrap();
+        store.write(&changes.into_iter().collect::<Vec<Change>>(), &self.meta, &mut |_, _| ()).unwrap();
     }
 
     fn check(&mut self, store: &Store) {

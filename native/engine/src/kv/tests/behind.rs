@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use super::support::*;
 use crate::base::error::Code;
-use crate::base::limits::UNWRITTEN_KEYS_MAX;
+use crate::base::limits::UNWRITTEN_BYTES_MAX;
 use crate::base::machine::StateMachine;
 use crate::kv::op::{Read, Txn};
 use crate::kv::record::{META, Meta};
 use crate::kv::state::behind::Drive;
 use crate::kv::state::layers::Layer;
 use crate::kv::storage::Check;
+use crate::kv::storage::Closing;
 use crate::kv::{KvMachine, KvReader};
 
 const KEYS: usize = 60;
@@ -72,7 +73,7 @@ impl Stepped {
                 Some((layer, Step::Partly(put + 20), calls))
             }
             Some((layer, Step::Partly(_), calls)) => {
-                store.write(&layer.changes(), &layer.meta, &mut |_| ()).unwrap();
+                store.write(&layer.changes(), &layer.meta, &mut |_, _| ()).unwrap();
                 self.written = calls;
                 Some((layer, Step::Written, calls))
             }
@@ -243,7 +244,7 @@ fn applying_waits_when_the_layer_is_full_and_goes_on_when_it_is_not() {
     let (mut machine, reader) = open(dir.path());
     let behind = machine.behind.clone();
     let store = behind.lock().unwrap();
-    let puts: Vec<Txn> = (0..UNWRITTEN_KEYS_MAX).map(|n| Txn::put(n.to_string(), "v")).collect();
+    let puts: Vec<Txn> = (0..16).map(|n| Txn::put(n.to_string(), vec![0; UNWRITTEN_BYTES_MAX / 16])).collect();
     let next = puts.len() as u64 + 1;
     apply(&mut machine, 1, &puts);
     let waiting = thread::spawn(move || {
@@ -252,13 +253,37 @@ fn applying_waits_when_the_layer_is_full_and_goes_on_when_it_is_not() {
     });
     thread::sleep(Duration::from_millis(100));
     assert!(!waiting.is_finished());
-    assert_eq!(reader.entries() as usize, UNWRITTEN_KEYS_MAX);
+    assert_eq!(reader.entries(), 16);
     behind.seal().unwrap();
     eventually("applying before the sealed layer is written", || reader.revision() == next);
     drop(store);
     waiting.join().unwrap();
     let (_machine, reader) = open(dir.path());
-    assert_eq!(reader.entries() as usize, UNWRITTEN_KEYS_MAX + 1);
+    assert_eq!(reader.entries(), 17);
+}
+
+#[test]
+fn closing_leaves_a_large_last_layer_to_the_log_if_the_writer_was_busy() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut machine, _reader) = open(dir.path());
+    put(&mut machine, 1, "stored", "v");
+    machine.checkpoint().unwrap();
+    let behind = machine.behind.clone();
+    let store = behind.lock().unwrap();
+    put(&mut machine, 2, "sealed", "v");
+    behind.seal().unwrap();
+    let puts: Vec<Txn> = (0..70_000).map(|n| Txn::put(n.to_string(), "v")).collect();
+    apply(&mut machine, 3, &puts);
+    // The writer has time to start on the sealed layer, and to wait for the store.
+    thread::sleep(Duration::from_secs(1));
+    let closing = thread::spawn(move || drop(machine));
+    eventually("closing", Closing::any);
+    thread::sleep(Duration::from_secs(1));
+    drop(store);
+    closing.join().unwrap();
+    drop(behind);
+    let (_machine, reader) = open(dir.path());
+    assert_eq!((reader.revision(), reader.entries()), (2, 2));
 }
 
 #[test]

@@ -74,7 +74,7 @@ impl Model {
             }
         }
         self.meta.revision += 1;
-        store.write(&changes.into_iter().collect::<Vec<Change>>(), &self.meta, &mut |_| ()).unwrap();
+        store.write(&changes.into_iter().collect::<Vec<Change>>(), &self.meta, &mut |_, _| ()).unwrap();
     }
 
     fn compare(&self, store: &Store, from: &SharedBytes, end: &SharedBytes, limit: usize) {

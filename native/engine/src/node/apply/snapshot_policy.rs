@@ -12,6 +12,8 @@ use crate::node::apply::shared::Progress;
 
 /// This much log justifies a snapshot of a smaller state, however few the commands.
 const LOG_BYTES: u64 = 256 << 20;
+/// Up to that size, the log grows to this multiple of the last snapshot, so that snapshots take little of the CPU time.
+const LOG_FACTOR: u64 = 4;
 /// raft-engine indexes every retained entry in memory, at about 50 bytes each. Only unbatched writes to a large state
 /// reach this number before the log has the snapshot's size.
 const LOG_ENTRIES_MAX: u64 = 2_000_000;
@@ -27,7 +29,7 @@ pub fn is_due(config: &NodeConfig, progress: &Progress, logged: u64) -> bool {
         // A node has many partitions, so each log must stay small.
         (progress.snapshot_bytes / 2, config.log_bytes)
     } else {
-        (progress.snapshot_bytes, LOG_BYTES)
+        (progress.snapshot_bytes.max(LOG_BYTES.min(progress.snapshot_bytes.saturating_mul(LOG_FACTOR))), LOG_BYTES)
     };
     let fixed = config.snapshot_commands_fixed || config.snapshot_commands != SNAPSHOT_COMMANDS;
     let amortized = logged >= least || entries >= LOG_ENTRIES_MAX;
@@ -99,7 +101,7 @@ mod tests {
     #[test]
     fn snapshot_work_is_linear_in_the_data_loaded() {
         for record_bytes in [20, 144, 100_000] {
-            assert!((10_000_000..=20_000_000).contains(&load(&defaults(), record_bytes, 100).1));
+            assert!((2_000_000..=20_000_000).contains(&load(&defaults(), record_bytes, 100).1));
             assert!((10_000_000..=30_000_000).contains(&load(&defaults().of_partition(1), record_bytes, 100).1));
         }
         let rare = NodeConfig { snapshot_commands: u64::MAX, ..defaults() };
@@ -110,6 +112,17 @@ mod tests {
     fn a_threshold_that_was_set_is_followed_even_if_it_equals_the_default() {
         assert_eq!(load(&NodeConfig { snapshot_commands: 50_000, ..defaults() }, 144, 100).0, 200);
         assert_eq!(load(&NodeConfig { snapshot_commands_fixed: true, ..defaults() }, 144, 100).0, 100);
+    }
+
+    #[test]
+    fn a_small_state_waits_for_four_times_its_size_of_log_but_for_no_more_than_the_limit() {
+        for (snapshot_mb, log_mb) in [(10, 40), (100, 256), (1_000, 1_000)] {
+            let progress =
+                Progress { index: SNAPSHOT_COMMANDS, snapshot_bytes: snapshot_mb << 20, ..Progress::default() };
+            assert!(
+                is_due(&defaults(), &progress, log_mb << 20) && !is_due(&defaults(), &progress, (log_mb << 20) - 1)
+            );
+        }
     }
 
     #[test]

@@ -82,7 +82,7 @@ pub fn create(step: &mut Step, queue: Queue, options: &[u8]) -> Result<Total, Ab
 pub fn check_limit(step: &mut Step, queue: Queue, options: &[u8], replaces: bool) -> Result<(), Abort> {
     let prefix = queue.prefix();
     let total = step.total(&prefix)?.map_or_else(|| create(step, queue, options), Ok)?;
-    let limit = QueueOptions::read(step, queue)?.limit;
+    let limit = QueueOptions::read_limit(step, queue)?;
     let is_full = |total: Total| {
         let count = total.count.saturating_sub(planted::is(Defect::LimitOffByOne).into());
         limit.is_reached_by(Sums { count: if replaces { 0 } else { count }, bytes: total.bytes, weight: 0 })

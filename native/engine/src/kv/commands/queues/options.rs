@@ -46,7 +46,6 @@ impl Limit {
 }
 
 pub struct QueueOptions {
-    pub limit: Limit,
     pub attempts: u64,
     retry_ms: u64,
     retry_max_ms: u64,
@@ -60,6 +59,11 @@ pub struct QueueOptions {
 }
 
 impl QueueOptions {
+    /// The limit alone, which is all that an enqueue needs.
+    pub fn read_limit(step: &mut Step, queue: Queue) -> Result<Limit, Failure> {
+        Ok(Limit::parse(&step.value(&queue.options())?.unwrap_or_default()))
+    }
+
     pub fn read(step: &mut Step, queue: Queue) -> Result<QueueOptions, Failure> {
         let value = step.value(&queue.options())?.unwrap_or_default();
         let extended: &[u8] = if catalog::is_extended(step, queue)? { &value } else { b"" };
@@ -68,7 +72,6 @@ impl QueueOptions {
             jitter_percent: number(extended, ":retry-jitter-percent").unwrap_or(0).min(100),
             paused: field(extended, ":paused") == Some("true"),
             concurrency: number(extended, ":concurrency").map(|limit| limit.clamp(1, CONCURRENCY_MAX) as usize),
-            limit: Limit::parse(&value),
             attempts: number(&value, ":attempts").unwrap_or(ATTEMPTS).max(1),
             retry_ms: number(&value, ":retry-ms").unwrap_or(RETRY_MS),
             dead: dead_letter_queue(&value),

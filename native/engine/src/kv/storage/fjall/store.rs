@@ -12,7 +12,7 @@ use super::reader::Tree;
 use super::{integrity, long_keys};
 use crate::base::error::{Code, Failure};
 use crate::kv::record::{META, Meta};
-use crate::kv::storage::interface::{Change, Check, Engine, Reader};
+use crate::kv::storage::interface::{Change, Check, Engine, Pause, Reader};
 use crate::kv::storage::verify::verify;
 
 /// While fjall's worker is merging tables, the memtable may grow to this multiple of its size.
@@ -81,7 +81,7 @@ impl Engine for Fjall {
         self.tree.clone()
     }
 
-    fn write(&mut self, changes: &[Change], meta: &Meta, _pause: &mut dyn FnMut(Duration)) -> Result<(), Failure> {
+    fn write(&mut self, changes: &[Change], meta: &Meta, _pause: Pause) -> Result<(), Failure> {
         self.batches += 1;
         let meta = Meta { batches: self.batches, ..*meta };
         self.change(changes, |Tree { db, records, .. }| {

@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::cache::Cache;
 use super::database::{Database, check_few_kept, check_not_kept, sled_failure};
@@ -21,7 +21,7 @@ use super::values::{FILE_BYTES, Values, unflag};
 use crate::base::error::{Code, Failure};
 use crate::kv::record::{META, Meta, Phase};
 use crate::kv::storage::directory::sync_dir;
-use crate::kv::storage::interface::{ALL, Change, Check, Engine, Reader};
+use crate::kv::storage::interface::{ALL, Change, Check, Engine, Pause, Reader};
 use crate::kv::storage::verify::Tally;
 
 /// How many keys of a layer are written without a pause.
@@ -49,7 +49,7 @@ impl Engine for Sled {
 
     /// Writes key by key, the metadata last; after a crash [`Sled::finish_layers`] completes it. A single batch would
     /// block all reads and keep everything that it replaces in memory.
-    fn write(&mut self, changes: &[Change], meta: &Meta, pause: &mut dyn FnMut(Duration)) -> Result<(), Failure> {
+    fn write(&mut self, changes: &[Change], meta: &Meta, pause: Pause) -> Result<(), Failure> {
         let bytes: usize = changes.iter().filter_map(|(_, stored)| Some(stored.as_ref()?.len())).sum();
         let changes = self.values.separate(changes).map_err(|error| values_failure(&error))?;
         self.values.sync().map_err(|error| values_failure(&error))?;
@@ -60,7 +60,7 @@ impl Engine for Sled {
             let begun = Instant::now();
             self.put_all(part)?;
             if part.len() == LAYER_PART {
-                pause(begun.elapsed());
+                pause(begun.elapsed(), part.len());
             }
         }
         self.end_layer(meta)?;

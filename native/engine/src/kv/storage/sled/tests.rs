@@ -8,7 +8,7 @@ use crate::kv::tests::support::{copy_store, open};
 
 fn batch(keys: usize) -> (Vec<Change>, Meta) {
     let mut meta = Meta { revision: 1, ..Meta::default() };
-    let keys = (0..keys).map(|n| format!("d{n:04}")).inspect(|key| meta.enter(key.as_bytes(), &[1; 20]));
+    let keys = (0..keys).map(|n| format!("d{n:04}")).inspect(|key| _ = meta.enter(key.as_bytes(), &[1; 20]));
     (keys.map(|key| (key.as_str().into(), Some((&[1; 20]).into()))).collect(), meta)
 }
 
@@ -17,7 +17,7 @@ fn a_half_written_batch_is_completed_after_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     let (mut sled, _) = Sled::open(dir.path(), 1, Check::Quick).unwrap();
     let ((changes, meta), db, mut crashes) = (batch(400), sled.db.clone(), 0);
-    let mut crash = |_| {
+    let mut crash = |_, _| {
         db.flush().unwrap();
         let copy = tempfile::tempdir().unwrap();
         copy_store(dir.path(), copy.path());
@@ -32,7 +32,7 @@ fn a_half_written_batch_is_completed_after_a_crash() {
 fn a_store_that_an_earlier_release_left_half_installed_starts_empty() {
     let dir = tempfile::tempdir().unwrap();
     let (mut sled, _) = Sled::open(dir.path(), 1, Check::Quick).unwrap();
-    sled.write(&batch(9).0, &Meta { phase: Phase::Installing, ..Meta::default() }, &mut |_| ()).unwrap();
+    sled.write(&batch(9).0, &Meta { phase: Phase::Installing, ..Meta::default() }, &mut |_, _| ()).unwrap();
     drop(sled);
     let (_machine, reader) = open(dir.path());
     assert_eq!(crate::kv::tests::support::scan_all(&reader, b"", 0), []);
