@@ -83,16 +83,21 @@
         (assoc :system system, :variant name, :n n)
         (update :more assoc :keys (:keys turn), :leader_changed (not= roles (servers/by-role cluster))))))
 
+(defn- first-time? [seen workload]
+  (not (contains? (first (swap-vals! seen conj workload)) workload)))
+
 (defn- turn!
   "Measures the cases of one system on a new cluster. Returns their rows."
   [{:keys [system client] :as turn} round options]
   (let [cluster  (systems/start! system (:keys turn))
         version  (systems/version system (first cluster))
-        ;; Only a JVM client needs it: the servers' request path is native. Workers run the most JVM code.
+        has-jobs (atom #{})
+        ;; Only a JVM client needs it: the servers' request path is native. Workers run the most JVM code, and their
+        ;; warm-up also outlasts the deferred flush of the puts before them, so every cluster gets it.
         warm-up! (fn [{:keys [workload] :as load}]
-                   (when (and client (not (contains? (first (swap-vals! (:warm client) conj workload)) workload)))
+                   (when (and client (first-time? (if (= "jobs" workload) has-jobs (:warm client)) workload))
                      (load/run-for! client (assoc load :n 64, :keys (min 64 (:keys turn)))
-                                    (* (:warm-up options) (if (= "jobs" workload) 3 1)))))
+                                    (* (:warm-up options) (if (= "jobs" workload) 5 1)))))
         leader   (servers/leader cluster)]
     (harness/scoped #(load/run-for! (or client (systems/start-client! system nil))
                                     {:workload "fill", :n 1024, :keys (:keys turn)
