@@ -51,7 +51,8 @@
 ;; ----------------------------------------------------------------------------------------------------- runtime
 
 (defrecord-once Inside
-  [handle pending closing machine config monitor callbacks applied registered validate strict? types client? states])
+  [handle pending closing machine config monitor callbacks applied registered validate strict? types client? states
+   queues])
 
 (defn runtime
   "The map `m` as a runtime."

@@ -4,6 +4,7 @@
             [quorate.clusters :refer [eventually]]
             [quorate.impl.data.change :as change]
             [quorate.impl.futures :as futures]
+            [quorate.impl.queues.acks :as acks]
             [quorate.impl.queues.active :as active]
             [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.job :as job]
@@ -56,7 +57,7 @@
 
 (deftest no-worker-waits-for-the-round-trip-of-another
   (doseq [[ending outcome] {:returning identity, :throwing (fn [_] (throw (Exception. "expected")))}
-          :let [threads 20, queue (filled (* 3 threads) {:retry-ms 3600000})
+          :let [threads 8, queue (filled (* 3 threads) {:retry-ms 3600000})
                 started (atom 0), turns (Semaphore. 0), answers (CompletableFuture.)]]
     (testing ending
       (with-open [_ (q/work! queue #(do (swap! started inc) (.acquire turns) (outcome %)) {:threads threads})]
@@ -71,6 +72,48 @@
                           (finally (.complete answers nil)))
                         (is (eventually #(= (* 2 threads) @started)) "One round of answers starts a job on each.")))
         (.release turns 1000)))))
+
+(defn- in-flight [queue]
+  (let [{:keys [rt id]} (:inside queue)]
+    (:in-flight @(:state (active/lookup rt id)))))
+
+(deftest a-large-pool-shares-eight-polls
+  (doseq [busy [0 1]
+          :let [threads 40, queue (filled (* 3 threads)), started (atom 0), turns (Semaphore. 0)
+                commands (atom 0), answers (CompletableFuture.), {:keys [rt id]} (:inside queue)
+                waiting #(let [{:keys [waiting]} (active/lookup rt id)] (locking waiting (count waiting)))]]
+    (with-open [_ (q/work! queue (fn [_] (swap! started inc) (.acquire turns)) {:threads threads})]
+      (is (eventually #(and (= threads @started) (= 0 (in-flight queue)))))
+      (intercepting (fn [_ submit] (swap! commands inc) (held-back (submit) answers))
+                    (fn []
+                      (try
+                        (dotimes [n (- threads busy)]
+                          (.release turns)
+                          (eventually #(= (inc n) (waiting))))
+                        (when (zero? busy)
+                          (is (eventually #(= threads (:completed (q/stats queue)))) "None waits for an answer."))
+                        (is (>= 8 @commands))
+                        (finally (.complete answers nil)))
+                      (is (eventually #(= (- (* 2 threads) busy) @started)) "None waits for a busy handler.")))
+      (.release turns 1000))))
+
+(deftest strict-order-chooses-a-queue-after-the-acknowledgement
+  (let [high (fresh), low (filled 3), seen (atom []), commands (atom [])]
+    ;; The worker cannot have heard of a job that arrives just before its acknowledgement.
+    (intercepting (fn [{:keys [acks] :as command} submit]
+                    (when (and (= 1 acks) (= 1 (count (swap! commands conj command))))
+                      (q/put!! high :urgent))
+                    (submit))
+                  #(with-open [_ (q/work! [high low] (fn [job] (swap! seen conj @job)))]
+                     (is (eventually (fn [] (= 4 (count @seen)))))))
+    (is (= [0 :urgent 1 2] @seen))))
+
+(deftest a-worker-that-stops-waiting-before-its-acknowledgement-is-queued-blocks-no-poll
+  (let [queue (filled 3), ack (acks/offer! (job/settlement (q/take!! queue) job/done))]
+    (dispatcher/woken! ack)
+    (q/done!! (awaited (dispatcher/take! (:inside queue) {:ack ack})))
+    (with-open [^Closeable job (awaited (q/take! queue))]
+      (is (= 2 @job)))))
 
 (deftest workers-that-wake-together-share-a-command
   (let [queue (fresh), acks (atom []), woken! dispatcher/woken!, [slow? late] [(atom true) (promise)]

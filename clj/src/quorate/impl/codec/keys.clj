@@ -360,7 +360,7 @@
   "A long when it fits, otherwise a BigInt."
   [^ByteBuffer in]
   (let [marker (- (bit-and (long (.get in (.position in))) 0xff) 0x80)]
-    (if (< -8 marker 8)
+    (if (< (abs marker) 8)
       (do (.get in)
           (next-small in (abs marker) (neg? marker)))
       (plain-integer (next-integer in)))))

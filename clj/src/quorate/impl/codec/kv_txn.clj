@@ -182,13 +182,12 @@
                           (bad "write: :delete takes no options, since a deleted key has no expiry" write))
         [kind k v life] (if (and (= 4 (count found)) (#{:put :add} (nth found 0)))
                           found
-                          (parts write-forms write #{:delete :get :declare :undeclare :raw} 3))]
+                          (parts write-forms write #{:delete :get :declare :undeclare} 3))]
     (case kind
       :put    (put! coder out k v life write)
       :delete (do (wire/u8! out 2)
                   (wire/blob! out (key-bytes coder k)))
       :add    (add! coder out k v life write)
-      :raw    (if (bytes? k) (wire/raw! out k) (bad write-forms write))
       :undeclare (do (wire/u8! out 11)
                      (wire/blob! out (prefix-bytes coder k)))
       :declare (do (wire/u8! out 7)
@@ -201,6 +200,9 @@
   (case (nth (items write) 0 nil)
     :append (append! coder out write)
     :take   (take! coder out write)
+    :raw    (let [found (items write)
+                  bytes (nth found 1 nil)]
+              (if (and (= 2 (count found)) (bytes? bytes)) (wire/raw! out bytes) (bad write-forms write)))
     (key-write! coder out write)))
 
 (defn- check-size
@@ -264,8 +266,9 @@
          (wire/u16! 0) wire/built))))
 
 (defn- taken [coder ^ByteBuffer in]
-  (vec (repeatedly (.getInt in) (fn [] {:key   (key-of coder (wire/take-blob in))
-                                        :value (value-of coder (wire/take-blob in))}))))
+  (mapv (fn [_] {:key   (key-of coder (wire/take-blob in))
+                 :value (value-of coder (wire/take-blob in))})
+        (range (.getInt in))))
 
 (defn- result [coder ^ByteBuffer in]
   (case (long (.get in))

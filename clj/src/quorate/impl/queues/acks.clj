@@ -4,7 +4,7 @@
   That command is only a shortcut. Unless it succeeds, each acknowledgement is sent again on its own.
 
   Workers that one answer wakes tend to finish together. A dispatcher therefore does not poll until the last of them has
-  woken up, which never waits for the cluster or for a handler."
+  woken up, which never waits for the cluster or for a handler, or until enough of them are ready."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.queues.compat :as compat]
             [quorate.impl.queues.entries :as entries]
@@ -16,6 +16,10 @@
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
+
+(def ^:private ^:const enough
+  "So many acknowledgements do not wait for more. The servers then work on them while the other workers run."
+  16)
 
 ;; -------------------------------------------------------------------------------------------------- the worker
 
@@ -47,6 +51,9 @@
     (vreset! (:dispatcher ack) dispatcher)
     (.add queued settlement)))
 
+(defn queued? [{:keys [^ArrayList queued]}]
+  (not (.isEmpty queued)))
+
 (defn drain!
   "Removes and returns the queued settlements, or nil."
   [{:keys [^ArrayList queued]}]
@@ -67,8 +74,8 @@
 
 (defn defer!
   "Returns true if a poll must be left to the last worker that wakes up."
-  [{:keys [^HashSet waking ^AtomicBoolean deferred]}]
-  (when-not (.isEmpty waking)
+  [{:keys [^ArrayList queued ^HashSet waking ^AtomicBoolean deferred]}]
+  (when-not (or (.isEmpty waking) (>= (.size queued) enough))
     (.set deferred true)
     true))
 

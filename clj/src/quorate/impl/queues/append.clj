@@ -38,10 +38,10 @@
   (futures/then (futures/done nil) (fn [_] (when limits (limits)))))
 
 (defn- submit! [{:keys [rt]} timeout-ms {:keys [writes limits check] :as request}]
-  (let [send! #(entries/submit! rt :append (into (if check [(first check)] []) %) writes timeout-ms (:while request))]
+  (let [send! #(entries/submit! rt :append (if check (into [(first check)] %) %) writes timeout-ms (:while request))]
     (if limits
       (futures/then (limit-guards request) send!)
-      (send! nil))))
+      (send! []))))
 
 (defn- attempt!
   "Submits the request once. Completes `out`, or calls `(on-full seen)`; see [[backpressure/seen]]."

@@ -25,6 +25,7 @@
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.queues.ops :as ops]
+            [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
@@ -38,7 +39,7 @@
 (def ^:private ^:const waiting-max "Maximum waiting consumers per queue in this process." 65536)
 (def ^:private ^:const take-max "Maximum jobs per poll." 1024)
 (def ^:private ^:const in-flight-max
-  "Concurrent polls beyond which only workers poll, whose threads bound them. Several save late arrivals a round trip."
+  "Maximum concurrent polls. Several save late arrivals a round trip, but each may fill an eighth of the result cache."
   8)
 (def ^:private ^:const tick-ms "Interval for retrying polls, checking held jobs and retiring when idle." 250)
 (def ^:private ^:const client-check-ms "Interval for checking held jobs over the network." 2000)
@@ -59,6 +60,8 @@
 ;;     :phase       :new, :running, :retired, or :closed with the node
 ;; A taker's `:sent` counts the polls before its arrival. Its `:found-empty` completes when a later one comes up short.
 ;; One that is `:once?` does not wait for jobs to arrive; see [[poll-once!]].
+
+(defrecord-once Dispatcher [rt queue waiting acks holdings arrivals state lane])
 
 (defn- done? [taker]
   (.isDone ^Answer (:out taker)))
@@ -115,10 +118,11 @@
   "Delivers each job in its own callback, so that consumers do not block each other."
   [{:keys [rt] :as dispatcher} jobs attempts-max]
   (let [exhausted? #(and attempts-max (> (long (:attempt %)) (long attempts-max)))
-        usable     (filterv (complement exhausted?) jobs)]
+        usable     (filterv (complement exhausted?) jobs)
+        takers     (next-takers! dispatcher (count usable))]
     (runner/offer-each! (:callbacks rt)
-                        (fn [[job taker]] (hand-over! dispatcher job taker))
-                        (mapv vector usable (concat (next-takers! dispatcher (count usable)) (repeat nil))))
+                        #(hand-over! dispatcher (nth usable %) (nth takers % nil))
+                        (vec (range (count usable))))
     (doseq [job jobs, :when (exhausted? job)]
       (job/finish! (update job :attempt dec)
                    (job/dead job "On every attempt, the job was released or its process exited.")))))
@@ -152,19 +156,28 @@
                                (locking waiting (swap! state assoc :notified ticket))
                                (poll! dispatcher)))))
 
-(defn- worker? [taker]
-  (:on-lost (:opts taker)))
+(defn- room?
+  "True if a poll for `n` jobs may be sent now. Workers get the last few only in batches large enough to leave some for
+  those that are still busy, which would otherwise wait a whole round trip."
+  [{:keys [acks holdings]} ^long in-flight ^long asked ^long n]
+  (let [free (- in-flight-max in-flight)]
+    (and (pos? free)
+         (or (< in-flight free)
+             (not (acks/queued? acks))
+             (>= (* n free) (- (holdings/size holdings) asked))))))
 
 (defn- begin-poll!
-  "Reserves a poll and returns `[job-count poll-number ticket]`, or nil if none is needed or allowed. The caller
-  holds the monitor."
-  [{:keys [^ArrayDeque waiting state]}]
+  "Reserves a poll and returns `[job-count poll-number ticket]`, :later if another must end first, or nil if none is
+  needed or allowed. The caller holds the monitor."
+  [{:keys [^ArrayDeque waiting state] :as dispatcher}]
   (prune! waiting)
   (let [{:keys [^long in-flight ^long asked ^long sent notified unknown?]} @state
         n (min (- (.size waiting) asked) (long take-max))]
-    (when (and (pos? n) (or (< in-flight in-flight-max) (worker? (.peekLast waiting))) (not unknown?))
-      (swap! state assoc :in-flight (inc in-flight), :asked (+ asked n), :sent (inc sent), :notified nil)
-      [n (inc sent) notified])))
+    (when (and (pos? n) (not unknown?))
+      (if (room? dispatcher in-flight asked n)
+        (do (swap! state assoc :in-flight (inc in-flight), :asked (+ asked n), :sent (inc sent), :notified nil)
+            [n (inc sent) notified])
+        :later))))
 
 (defn- end-command! [{:keys [waiting state]} asked flags]
   (locking waiting
@@ -240,7 +253,7 @@
 
 (defn- await-poll!
   "Delivers the jobs of `claiming`, a future of the outcome of `poll`, or of nil to repeat that at once."
-  [dispatcher [asked :as poll] sent-ns claiming]
+  [{:keys [waiting acks] :as dispatcher} [asked :as poll] sent-ns claiming]
   (-> claiming
       (futures/then #(when % (deliver! dispatcher % sent-ns)))
       (futures/on-complete! (fn [outcome failure]
@@ -253,7 +266,9 @@
                                   :else   (do (end-command! dispatcher asked {:retry? true})
                                               (poll! dispatcher)))
                                 (catch Throwable t
-                                  (failed! dispatcher t)))))))
+                                  (failed! dispatcher t)))
+                              (when (locking waiting (acks/queued? acks))
+                                (poll! dispatcher))))))
 
 (defn- wake-workers!
   "Follows the callbacks that deliver their next jobs, so that each worker wakes up only once."
@@ -288,7 +303,9 @@
   [{:keys [waiting acks state] :as dispatcher}]
   (let [[settlements poll] (locking waiting
                              (when-not (acks/defer! acks)
-                               [(acks/drain! acks) (begin-poll! dispatcher)]))]
+                               (let [poll (begin-poll! dispatcher)]
+                                 (when-not (identical? :later poll)
+                                   [(acks/drain! acks) poll]))))]
     (if (and settlements poll (not (:behind? @state)))
       (acknowledge-and-claim! dispatcher settlements poll)
       (do (run! job/send! settlements)
@@ -299,8 +316,9 @@
 (defn woken!
   "Must be called once a worker has stopped waiting for the `ack` that it passed to a take."
   [{:keys [^Answer out] :as ack}]
+  ;; Also without a dispatcher: another thread may be about to queue the ack, and must not expect this call again.
+  (.complete out nil)
   (when-let [{:keys [waiting acks] :as dispatcher} @(:dispatcher ack)]
-    (.complete out nil)
     (when (locking waiting (acks/woken! acks ack))
       (poll! dispatcher))))
 
@@ -391,7 +409,7 @@
                     :arrivals (arrivals/arrivals)
                     :state    (atom {:phase :new, :in-flight 0, :asked 0, :sent 0})
                     :lane     (task-queues/lane (:pool rt))}]
-    (assoc dispatcher :close! #(close! dispatcher), :drain! #(drain! dispatcher))))
+    (assoc (map->Dispatcher dispatcher) :close! #(close! dispatcher), :drain! #(drain! dispatcher))))
 
 ;; ------------------------------------------------------------------------------------------------------- taking
 

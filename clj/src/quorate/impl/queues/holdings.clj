@@ -26,6 +26,9 @@
 (defn jobs [^Map holdings]
   (locking holdings (vec (.toArray (.values holdings)))))
 
+(defn size ^long [^Map holdings]
+  (long (locking holdings (.size holdings))))
+
 (defn none? [^Map holdings]
   (locking holdings (.isEmpty holdings)))
 

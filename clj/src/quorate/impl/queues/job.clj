@@ -298,9 +298,10 @@
   "Prepares `job` for a consumer with the handle `queue`, replacing any earlier assignment, and returns it."
   [job queue {:keys [within-ms on-lost outlast-outage?]}]
   (let [timer (when within-ms (background/later! (:rt queue) within-ms #(time-out! job within-ms (some? on-lost))))]
-    (some-> (swap-vals! (state job) assoc :timer timer, :on-lost on-lost, :outlast-outage? outlast-outage?)
-            first :timer future-cancel)
-    (assoc-in job [:inside :queue] queue)))
+    (some-> (swap-vals! (state job)
+                        #(-> % (assoc :timer timer) (assoc :on-lost on-lost) (assoc :outlast-outage? outlast-outage?)))
+            (nth 0) :timer future-cancel)
+    (assoc job :inside (assoc (:inside job) :queue queue))))
 
 (defn decode
   "Returns `(f value)`, where `f` is a further stage of decoding the value of `job`, such as a Java codec. If either
@@ -324,6 +325,8 @@
   (let [decoded (when (realized? value) (try @value (catch Throwable _ nil)))]
     (boolean (some tagged-literal? (tree-seq coll? seq decoded)))))
 
+(defrecord-once Inside [queue held place token sent-ns forget! raw value state])
+
 (defrecord-once Job [id attempt inside]
   IDeref
   (deref [this] (decode this identity))
@@ -345,12 +348,5 @@
   is called once it is settled or lost."
   [{:keys [types held] :as queue} {k :key, raw :value} {:keys [token sent-ns forget!]}]
   (->Job (dead-letter/job-id (entries/position-of k held)) (max 1 (layout/attempts raw))
-         {:queue   queue
-          :held    k
-          :place   (layout/suffix-of held k)
-          :token   token
-          :sent-ns sent-ns
-          :forget! forget!
-          :raw     raw
-          :value   (delay (codec/decode types raw))
-          :state   (atom {:phase :held})}))
+         (->Inside queue k (layout/suffix-of held k) token sent-ns forget! raw (delay (codec/decode types raw))
+                   (atom {:phase :held}))))

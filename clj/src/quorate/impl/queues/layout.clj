@@ -8,7 +8,8 @@
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.futures :as futures]
             [quorate.impl.queues.catalog :as catalog]
-            [quorate.impl.queues.entries :as entries])
+            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.reloadable :refer [defrecord-once]])
   (:import (java.nio ByteBuffer ByteOrder)
            (java.util Arrays Base64)
            (quorate.impl Answer)))
@@ -33,12 +34,16 @@
 (defn suffix-of ^bytes [prefix k]
   (entries/replace-prefix k prefix entries/no-bytes))
 
+;; Every job reads these fields many times, and a map of this size is a slow hash map.
+(defrecord-once Target [rt kind name timeout-ms id prefix element options-key types options options-bytes all ready
+                        delayed held blocked successors])
+
 (defn target
   "A [[catalog/target]] with the prefixes of its `:ready`, `:delayed` and `:held` jobs, of `:all` of those, and of its
   `:blocked` jobs and `:successors`."
   [rt queue-name timeout-ms opts]
   (let [{:keys [prefix] :as target} (catalog/target rt :queue queue-name timeout-ms)]
-    (assoc target
+    (assoc (map->Target target)
            :types         (:types rt)
            :options       (catalog/storable opts)
            :options-bytes (catalog/options-bytes opts)
@@ -107,7 +112,7 @@
 (defn attempts
   "The attempts counted in a job's stored `value`. The top two bits are the engine's flags."
   ^long [value]
-  (bit-and (long (or (first (codec/numbers value)) 0)) 0x3fffffff))
+  (bit-and (long (nth (codec/numbers value) 0 0)) 0x3fffffff))
 
 (defn header
   "What else the header of a job's stored `value` records, each nil if unknown: `:due-ms`, and the `:claimed-ms` and

@@ -32,7 +32,7 @@
 (defn number
   "The numeric result of a command's first write."
   ^long [outcome]
-  (:value (first (:results outcome))))
+  (:value (nth (:results outcome) 0)))
 
 (defn enqueue
   "Results in 0 (added), 1 (duplicate), 2 (replaced) or 3 (kept as a successor). `opts` are those of put!."

@@ -108,9 +108,9 @@
     (if (and (not (or at replace? successor? keyed?)) (compat/needed? queue))
       (compat/enqueue! queue value timeout-ms opts request result)
       (append/add! queue timeout-ms
-                   (assoc request
-                          :writes [(ops/enqueue queue value opts)]
-                          :result #(result (nth [:added :duplicate :replaced :successor] (ops/number %)) %))))))
+                   (-> request
+                       (assoc :writes [(ops/enqueue queue value opts)])
+                       (assoc :result #(result (nth [:added :duplicate :replaced :successor] (ops/number %)) %)))))))
 
 (defn postponement
   "The options of release! that postpone a job. They are checked here, before the job starts to be settled."

@@ -13,7 +13,7 @@
             [quorate.impl.queues.selector :as selector]
             [quorate.impl.queues.skipping :as skipping]
             [quorate.impl.queues.worker-registry :as registry]
-            [quorate.impl.reloadable :refer [deftype-once]]
+            [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.report :as report])
@@ -34,6 +34,8 @@
 ;; whether the worker is `:stopping?` or even `:aborted?`. The atom's monitor keeps an interrupt from hitting the next
 ;; job. The rest of a worker is shared by its pool: its `:queues`, their `skipping` states by id in `:skips`, and
 ;; an atom of the `:selector`. A pool with one queue does without a selector until it has skipped a job.
+
+(defrecord-once Worker [rt queues weights f within-ms skips selector states state take-opts])
 
 (defn- queue-of [job]
   (:queue (:inside job)))
@@ -124,7 +126,7 @@
 (defn- selector!
   "The pool's selector, or nil if it needs none now."
   [{:keys [queues weights skips selector]}]
-  (when (or (next queues) (some skipping/active? (vals skips)))
+  (when (or (next queues) (skipping/active? (val (first skips))))
     (or @selector
         (locking selector
           (or @selector
@@ -148,7 +150,7 @@
 (defn- run-job!
   "Returns the job's settlement, or nil if it needs none."
   [{:keys [state within-ms take-opts] :as worker} job]
-  (let [{:keys [stopping?]} (locking state (swap! state assoc :job job, :lost nil))]
+  (let [{:keys [stopping?]} (locking state (swap! state #(-> % (assoc :job job) (assoc :lost nil))))]
     (job/settlement job (if (and (not stopping?) (job/runnable? job))
                           ;; The timeout starts only now, because the job may have waited for the last one's settlement.
                           (do (when within-ms (job/assign! job (queue-of job) (assoc take-opts :within-ms within-ms)))
@@ -164,16 +166,27 @@
     (catch clojure.lang.ExceptionInfo e
       (report! worker job e))))
 
+(defn- claim-with-ack?
+  "In strict order, a queue may be passed over only on news that is more recent than the end of `job`. The answer to its
+  settlement brings that, or else a poll of the first queue, which [[selector/settled!]] ensures for a job from there."
+  [{:keys [queues weights skips]} job]
+  (or (nil? (next queues))
+      (some? weights)
+      (let [{:keys [id] :as queue} (first queues)]
+        (and (identical? queue (queue-of job)) (not (skipping/active? (skips id)))))))
+
 (defn- process!
   "Runs and settles `job`. Returns the take that was sent with the settlement, if any."
   [{:keys [state] :as worker} job]
   (let [settlement                   (run-job! worker job)
         {:keys [stopping? aborted?]} (locking state
                                        (Thread/interrupted)
-                                       (swap! state dissoc :job :taking))]
+                                       (swap! state #(-> % (assoc :job nil) (assoc :taking nil))))]
     (some-> @(:selector worker) (selector/settled! (queue-of job)))
     (when-let [ack (some-> settlement acks/offer!)]
-      (let [taking (if stopping? (do (acks/send-unless-queued! ack) nil) (take! worker ack))]
+      (let [taking (if (and (not stopping?) (claim-with-ack? worker job))
+                     (take! worker ack)
+                     (do (acks/send-unless-queued! ack) nil))]
         (try
           (await-settled! worker job ack aborted?)
           taking
@@ -278,7 +291,7 @@
                     (some-> @selector selector/close!))
         run       #(try (work! %) (finally (when (= 0 (swap! alive dec)) (end!))))
         start     (fn [n state]
-                    (let [worker (assoc pool :state state)]
+                    (let [worker (map->Worker (assoc pool :state state))]
                       [(background/start-thread! rt (str "quorate-work-" pool-name "-" n)
                                                  #(run worker)
                                                  (fn [_] (stop! worker))
