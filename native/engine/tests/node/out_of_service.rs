@@ -96,7 +96,7 @@ fn a_store_that_waits_for_room_is_reported_as_full_and_fails_its_reads() {
     volume.fill("filler");
     volume.give_back("filler", 3 << 20);
     // More keys than the store keeps in memory.
-    for batch in 0..18 {
+    for batch in 0..42 {
         let put = |key| Write::Put { key: format!("{batch}/{key}").into(), value: Bytes::new() };
         let txn = Txn { writes: (0..4_096).map(put).collect(), ..Txn::default() };
         block_on(cluster.node("a").write(command(&txn), LONG * 4)).unwrap();

@@ -219,14 +219,16 @@ fn a_small_disk_recovers(storage: Storage, mib: u64, tune: fn(&mut NodeConfig)) 
     cluster.sees("c", "precious", "v");
     let small = cluster.node("c");
     // The log can take the whole disk before the store writes anything.
-    put_all(&cluster, "a", 0..480);
+    // Without partitions, this is also more than both of its layers hold.
+    let count = if small.partitions().is_empty() { 640 } else { 480 };
+    put_all(&cluster, "a", 0..count);
     eventually(small, "the report", || mentions(&small.report(), "Delete data, or add at least"));
     if small.partitions().is_empty() {
         eventually(small, "the way out", || mentions(&small.report(), "another member's state needs"));
     }
     eventually(small, "a local read", || cluster.get_within("c", "precious", Consistency::Local, LONG).is_ok());
     assert!(small.index() < cluster.node("a").index() || !small.partitions().is_empty());
-    delete(cluster.node("a"), 20..480);
+    delete(cluster.node("a"), 20..count);
     cluster.put("a", "after", "v").unwrap();
     let caught_up = || matches!(cluster.get_within("c", "after", Consistency::Local, LONG), Ok(Some(_)));
     eventually(small, "its recovery", caught_up);
