@@ -274,8 +274,8 @@ fn closing_leaves_a_large_last_layer_to_the_log_if_the_writer_was_busy() {
     behind.seal().unwrap();
     let puts: Vec<Txn> = (0..70_000).map(|n| Txn::put(n.to_string(), "v")).collect();
     apply(&mut machine, 3, &puts);
-    // The writer has time to start on the sealed layer, and to wait for the store.
-    thread::sleep(Duration::from_secs(1));
+    // The writer gathers changes for a second. Then it starts on the sealed layer, and waits for the store.
+    thread::sleep(Duration::from_secs(2));
     let closing = thread::spawn(move || drop(machine));
     eventually("closing", Closing::any);
     thread::sleep(Duration::from_secs(1));
