@@ -1,10 +1,12 @@
 (ns quorate.docs-test
   "Tests the documentation: the code in its pages runs, and its tables match the program.
 
-  A page's Clojure blocks run in order in one namespace:
+  Each page has a test for each of its languages, such as `clojure-in-locks` and `java-in-locks`.
 
-  - `; => VALUE` after a form is its expected result; words may follow. `...` in VALUE, also in a string, matches any
-    rest.
+  - Clojure blocks run in order in one namespace. `; => VALUE` after a form is its expected result; words may follow.
+    `...` in VALUE, also in a string, matches any rest.
+  - Java blocks become one program, with the usual packages imported. A block that begins with `static` or `@` holds
+    members of its class; the others run in order in `main`. `// TEXT` after a `println` is the expected line.
   - Paths \"/tmp/quorate...\" and \"data/...\" are replaced by a temporary directory.
   - Ports in addresses \"127.0.0.1:PORT\" are replaced by free ones."
   (:require [clojure.java.io :as io]
@@ -22,12 +24,10 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private pages
-  "The pages whose code runs."
-  ["README.md" "docs/getting-started.md" "docs/clojure.md" "docs/distributed-data.md" "docs/locks.md" "docs/queues.md"
-   "docs/schedules.md" "docs/logs.md" "docs/errors.md" "docs/testing.md" "docs/clients.md"
-   "docs/changing-a-reducer.md" "docs/replay.md" "docs/groups.md" "docs/partitions.md"
-   "docs/workers.md" "docs/job-control.md"])
+(def ^:private not-run
+  "By language, the pages whose code is a fragment, or is run by another test."
+  {"clojure" #{"configuration" "embedding-http" "security"}
+   "java"    #{"README" "embedding-http" "shedlock" "spring-boot" "testing"}})
 
 ;; -------------------------------------------------------------------------------------------------- reading a page
 
@@ -124,7 +124,6 @@
 (defn- run-page [page text]
   (let [home (create-ns (gensym "quorate.docs-test.page"))]
     (try
-      (is (seq (blocks "clojure" text)) "A page without code does not belong in the list.")
       (binding [*ns* home, *warn-on-reflection* false]
         (refer-clojure)
         (doseq [[line code] (blocks "clojure" text)]
@@ -132,20 +131,19 @@
       (finally
         (remove-ns (ns-name home))))))
 
-(deftest the-code-of-the-pages-runs
-  (doseq [page pages]
-    (testing page
-      (is (nil? (try (on-page page (fn [text] (run-page page text) nil))
-                     (catch Throwable t t)))))))
-
 ;; ------------------------------------------------------------------------------------------------------------ Java
+
+(def ^:private usual-imports
+  (for [package ["java.net" "java.nio.charset" "java.nio.file" "java.time" "java.util" "java.util.concurrent"
+                 "java.util.concurrent.locks" "quorate.java"]]
+    (str "import " package ".*;\n")))
 
 (defn- java-program
   "The source of a class `Page`, from imports, members and the body of `main`."
   [code]
   (let [{:keys [imports members steps]}
         (group-by #(condp re-find % #"\Aimport " :imports, #"\A(static|@)" :members, :steps) code)]
-    (str (str/join imports)
+    (str (str/join (concat usual-imports imports))
          "public final class Page {\n" (str/join "\n" members)
          "public static void main(String[] arguments) throws Exception {\n" (str/join "\n" steps) "}\n}\n")))
 
@@ -172,14 +170,20 @@
       (finally (System/setOut out)))
     (str/split-lines (str said))))
 
-(deftest the-java-of-its-page-prints-what-the-page-says
-  (on-page "docs/java.md"
-    (fn [text]
-      (clusters/with-directory
-       (fn [directory]
-         (let [program (compiled (java-program (map second (blocks "java" text))) directory)]
-           (is (= (map second (re-seq #"println\(.*\);\s+// (.+)" text))
-                  (printed-by program)))))))))
+(defn- run-java [_page text]
+  (clusters/with-directory
+   (fn [directory]
+     (let [code (map second (blocks "java" text))]
+       (is (= (map second (re-seq #"println\(.*\);\s+// (.+)" (str/join code)))
+              (remove empty? (printed-by (compiled (java-program code) directory)))))))))
+
+(doseq [^File page     (cons (io/file "README.md") (sort (.listFiles (io/file "docs"))))
+        :let           [[_ title] (re-matches #"(.*)\.md" (.getName page))]
+        :when          (and title (not= "docs/README.md" (str page)))
+        [language run] {"clojure" run-page, "java" run-java}
+        :when          (and (seq (blocks language (slurp page))) (not (contains? (not-run language) title)))
+        :let           [check #(is (nil? (on-page page (fn [text] (run page text) nil))))]]
+  (intern *ns* (with-meta (symbol (str language "-in-" title)) {:test check})))
 
 ;; ---------------------------------------------------------------------------------------------- tables and the code
 
