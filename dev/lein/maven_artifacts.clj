@@ -7,10 +7,10 @@
             [leiningen.core.classpath :as classpath]
             [leiningen.core.eval :as eval]
             [leiningen.core.main :as main]
+            [leiningen.integrations :as integrations]
+            [leiningen.jars :as jars]
             [leiningen.pom :as pom])
-  (:import (java.io ByteArrayOutputStream File PrintStream)
-           (java.util.jar JarEntry JarOutputStream)
-           (java.util.spi ToolProvider)))
+  (:import (java.io File)))
 
 (xml/alias-uri 'maven pom/pom-uri)
 
@@ -25,12 +25,28 @@
   [path]
   (not (or (server-file? path) (re-find #"^(?!quorate/).*\.class$|^done$" path))))
 
-(defn- artifacts
-  "Describes each artifact. `:include?` selects its files from the directories in `:contents` and `:sources`."
-  [{:keys [root group version target-path] :as project}]
-  (let [library-and (fn [profile]
-                      (into [[(symbol group "quorate") version]]
-                            (get-in (meta project) [:profiles profile :dependencies])))
+(defn- javadoc! [{:keys [java-source-paths target-path] :as project}]
+  (jars/delete-tree! (io/file target-path "javadoc"))
+  (jars/jdk-tool! "javadoc" "-quiet" "-Xdoclint:none" "-notimestamp" "-windowtitle" "Quorate"
+                  "-d" (io/file target-path "javadoc")
+                  "-classpath" (str/join File/pathSeparator (classpath/get-classpath project))
+                  (filter #(re-find #"quorate/(java|jni)/.*\.java$" (str %))
+                          (mapcat (comp file-seq io/file) java-source-paths))))
+
+(defn- module-descriptor! [{:keys [root version compile-path target-path] :as project}]
+  (let [modules (filter #(re-find #"/(clojure|junit|opentest4j|apiguardian)-[^/]*\.jar$" %)
+                        (classpath/get-classpath project))]
+    (jars/jdk-tool! "javac" "-proc:none" "--release" "17" "--module-version" version
+                    "--module-path" (str/join File/pathSeparator modules)
+                    "--patch-module" (str "quorate=" compile-path)
+                    "-d" (io/file target-path "module")
+                    (io/file root "clj/module/module-info.java"))))
+
+(defn- core-artifacts
+  "Describes each artifact. `:include?` selects its files from the directories in `:contents` and `:sources`.
+  `:build!` runs first, with the jars of Quorate's artifacts that this one needs, and all other dependencies."
+  [{:keys [root target-path] :as project}]
+  (let [library-and (fn [profile] (cons :quorate (get-in (meta project) [:profiles profile :dependencies])))
         ;; No sources beside the classes: Clojure would recompile them wherever a repackaged jar loses its
         ;; timestamps, as in a Spring Boot fat jar.
         compiled    (cons (:compile-path project) (:resource-paths project))
@@ -38,13 +54,14 @@
     [{:name         "quorate"
       :description  (:description project)
       :dependencies (:dependencies (:without-profiles (meta project)))
+      :build!       (fn [_ _] (javadoc! project) (module-descriptor! project))
       :contents     compiled
       :extra        {"module-info.class" (io/file target-path "module/module-info.class")}
       :sources      sources
       :docs         (io/file target-path "javadoc")
       :include?     library-file?}
      {:name         "quorate-server"
-      :description  "Quorate's HTTP API, web page, command line and load generator."
+      :description  "Quorate's HTTP API, console, command line and load generator."
       :dependencies (library-and :programs)
       :contents     compiled
       :sources      sources
@@ -58,9 +75,30 @@
       :docs         (io/file root "docs")
       :include?     any?}]))
 
+(defn- own-name
+  "The name of the artifact if `dependency` is one of Quorate's own, written `:name` or `[:name & options]`."
+  [dependency]
+  (let [id (if (keyword? dependency) dependency (first dependency))]
+    (when (keyword? id) (name id))))
+
+(defn- with-needed
+  "The artifacts with these `names` and those that they depend on, each after its dependencies."
+  ([all names] (with-needed all names []))
+  ([all names dependents]
+   (distinct
+    (mapcat (fn [name]
+              (let [artifact (first (filter #(= name (:name %)) all))
+                    path     (conj dependents name)]
+                (when-not artifact
+                  (main/abort (str "There is no artifact " name ", only " (str/join ", " (map :name all)) ".")))
+                (when (some #{name} dependents)
+                  (main/abort (str "These artifacts depend on each other: " (str/join ", " path) ".")))
+                (concat (with-needed all (keep own-name (:dependencies artifact)) path) [artifact])))
+            names))))
+
 (defn- pom-xml
   "A minimal pom. Leiningen's own would name this machine's repositories and directories."
-  [{:keys [group version license url]} {:keys [name description dependencies]}]
+  [{:keys [group version license url scm developers]} {:keys [name description dependencies]}]
   (xml/indent-str
    (xml/sexp-as-element
     [::maven/project {:xmlns pom/pom-uri}
@@ -72,7 +110,18 @@
      [::maven/description description]
      (when url [::maven/url url])
      [::maven/licenses [::maven/license [::maven/name (:name license)] [::maven/url (:url license)]]]
-     (#'pom/xml-tags :dependencies dependencies)])))
+     (when (seq developers)
+       [::maven/developers (for [{:keys [name email]} developers]
+                             [::maven/developer [::maven/name name] [::maven/email email]])])
+     (when scm
+       [::maven/scm
+        [::maven/connection (str "scm:git:" scm)]
+        [::maven/developerConnection (str "scm:git:" scm)]
+        [::maven/url (str/replace scm #"\.git$" "")]])
+     (#'pom/xml-tags :dependencies (for [dependency dependencies]
+                                     (if-let [own (own-name dependency)]
+                                       (into [(symbol group own) version] (when (vector? dependency) (rest dependency)))
+                                       dependency)))])))
 
 (defn- manifest [name version]
   (str "Manifest-Version: 1.0\n"
@@ -80,56 +129,22 @@
        "Implementation-Version: " version "\n"
        "Automatic-Module-Name: " (str/replace name "-" ".") "\n"))
 
-(defn- write-jar!
-  "Writes a reproducible jar: `extra`, a map from path to content, and the files in `folders` that pass `include?`."
-  [jar folders include? extra]
-  (io/make-parents jar)
-  (let [files (into extra
-                    (for [folder folders
-                          file   (file-seq (io/file folder))
-                          :let   [path (str (.relativize (.toPath (io/file folder)) (.toPath ^File file)))]
-                          :when  (and (.isFile ^File file) (include? path))]
-                      [path file]))]
-    (with-open [out (JarOutputStream. (io/output-stream jar))]
-      ;; JarInputStream finds the manifest only at the start.
-      (doseq [[path content] (sort-by (fn [[path]] [(not= "META-INF/MANIFEST.MF" path) path]) files)]
-        (.putNextEntry out (doto (JarEntry. ^String path) (.setTimeLocal (java.time.LocalDateTime/of 2020 1 1 0 0))))
-        (io/copy content out)))))
-
-(defn- jdk-tool! [name & arguments]
-  (let [output (ByteArrayOutputStream.)
-        out    (PrintStream. output true)]
-    (when-not (zero? (.run ^ToolProvider (.get (ToolProvider/findFirst name)) out out (into-array (map str arguments))))
-      (main/abort (str name " failed:\n" output)))))
-
-(defn- javadoc! [{:keys [java-source-paths target-path] :as project}]
-  (apply jdk-tool! "javadoc" "-quiet" "-Xdoclint:none" "-notimestamp" "-windowtitle" "Quorate"
-         "-d" (io/file target-path "javadoc")
-         "-classpath" (str/join File/pathSeparator (classpath/get-classpath project))
-         (filter #(re-find #"quorate/(java|jni)/.*\.java$" (str %))
-                 (mapcat (comp file-seq io/file) java-source-paths))))
-
-(defn- module-descriptor! [{:keys [root version compile-path target-path] :as project}]
-  (let [modules (filter #(re-find #"/(clojure|junit|opentest4j|apiguardian)-[^/]*\.jar$" %)
-                        (classpath/get-classpath project))]
-    (jdk-tool! "javac" "-proc:none" "--release" "17" "--module-version" version
-               "--module-path" (str/join File/pathSeparator modules)
-               "--patch-module" (str "quorate=" compile-path)
-               "-d" (io/file target-path "module")
-               (io/file root "clj/module/module-info.java"))))
+(defn- file-of [{:keys [target-path version]} {:keys [name]} ending]
+  (io/file target-path (str name "-" version ending)))
 
 (defn- write-artifact!
-  "Writes an artifact's files to `folder`, and returns them as arguments for pomegranate."
-  [{:keys [root group version] :as project} folder {:keys [name contents extra sources docs include?] :as artifact}]
-  (let [file    (fn [ending] (io/file folder (str name "-" version ending)))
-        pom     (pom-xml project artifact)
-        licence {"META-INF/LICENSE" (io/file root "LICENSE")}]
-    (write-jar! (file ".jar") contents include?
-                (merge licence extra {"META-INF/MANIFEST.MF" (manifest name version)
-                                      ;; tools.deps reads it from a jar given as :local/root.
-                                      (str "META-INF/maven/" group "/" name "/pom.xml") pom}))
-    (write-jar! (file "-sources.jar") sources include? licence)
-    (write-jar! (file "-javadoc.jar") [docs] any? licence)
+  "Writes an artifact's files, and returns them as arguments for pomegranate."
+  [{:keys [root group version] :as project} {:keys [name contents extra sources docs include?] :as artifact}]
+  (let [file     (partial file-of project artifact)
+        pom      (pom-xml project artifact)
+        licence  {"META-INF/LICENSE" (io/file root "LICENSE")}
+        included (fn [folders] (into licence (filter (comp include? key)) (jars/files folders)))]
+    (jars/write! (file ".jar") (merge (included contents) extra
+                                      {"META-INF/MANIFEST.MF" (manifest name version)
+                                       ;; tools.deps reads it from a jar given as :local/root.
+                                       (str "META-INF/maven/" group "/" name "/pom.xml") pom}))
+    (jars/write! (file "-sources.jar") (included sources))
+    (jars/write! (file "-javadoc.jar") (merge licence (jars/files [docs])))
     (spit (file ".pom") pom)
     {:coordinates  [(symbol group name) version]
      :pom-file     (file ".pom")
@@ -137,18 +152,28 @@
                     [:classifier "sources" :extension "jar"] (file "-sources.jar")
                     [:classifier "javadoc" :extension "jar"] (file "-javadoc.jar")}}))
 
+(defn- build! [project all artifact]
+  (when-let [f (:build! artifact)]
+    (let [needed (with-needed all [(:name artifact)])]
+      (f (map #(file-of project % ".jar") (butlast needed))
+         ;; Its own come first, so that their versions win.
+         (vals (reduce (fn [chosen [id :as dependency]] (if (chosen id) chosen (assoc chosen id dependency)))
+                       (array-map)
+                       (remove own-name (mapcat :dependencies (reverse needed)))))))))
+
 (defn write!
   "See `leiningen.published/published`."
-  [{:keys [target-path local-repo] :as project} & [install]]
-  (eval/prep project)
-  (javadoc! project)
-  (module-descriptor! project)
-  (doseq [artifact (artifacts project)
-          :let     [files (write-artifact! project target-path artifact)
-                    maven (io/file target-path "maven")]]
-    (if install
-      (apply aether/install :local-repo local-repo (mapcat identity files))
-      ;; Keeps the resolver's metadata out of the user's local repository.
-      (apply aether/deploy :repository {"maven" {:url (str (.toURI maven))}}
-             :local-repo (io/file target-path "notes") (mapcat identity files)))
-    (main/info (if install "Installed" "Wrote") (str (get (:artifact-map files) [:extension "jar"])))))
+  [{:keys [target-path local-repo] :as project} & arguments]
+  (let [install?  (some #{"install"} arguments)
+        all       (concat (core-artifacts project) (integrations/artifacts project))
+        artifacts (doall (with-needed all (or (seq (remove #{"install"} arguments)) (map :name all))))]
+    (eval/prep project)
+    (doseq [artifact artifacts]
+      (build! project all artifact)
+      (let [files (mapcat identity (write-artifact! project artifact))]
+        (if install?
+          (apply aether/install :local-repo local-repo files)
+          ;; Keeps the resolver's metadata out of the user's local repository.
+          (apply aether/deploy :repository {"maven" {:url (str (.toURI (io/file target-path "maven")))}}
+                 :local-repo (io/file target-path "notes") files)))
+      (main/info (if install? "Installed" "Wrote") (str (file-of project artifact ".jar"))))))

@@ -2,10 +2,13 @@
   "The Leiningen task `published`. Its implementation is loaded on demand, so other tasks do not wait for it."
   (:require [clojure.java.io :as io]))
 
-(def ^:private parts (io/file (.getParent (io/file *file*)) "maven_artifacts.clj"))
+(def ^:private folder (.getParent (io/file *file*)))
 
 (defn published
-  "Write all artifacts to the Maven repository target/lein/maven, or with `install` to the local Maven repository."
+  "Write artifacts to the Maven repository target/lein/maven, or with `install` to the local Maven repository.
+
+  Further arguments name artifacts, such as quorate-server: only they and those that they need are built."
   [project & arguments]
-  (load-file (str parts))
+  (doseq [part ["jars" "integrations" "maven_artifacts"]]
+    (load-file (str (io/file folder (str part ".clj")))))
   (apply (ns-resolve 'leiningen.maven-artifacts 'write!) project arguments))

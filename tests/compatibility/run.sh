@@ -28,7 +28,7 @@ mkdir -p "$results"
 lein with-profile +test native-library
 QUORATE_LIBRARY=$(realpath -- "${QUORATE_LIBRARY:-${CARGO_TARGET_DIR:-target}/${QUORATE_PROFILE:-checks}/libquorate.so}")
 export QUORATE_LIBRARY
-lein update-in : assoc :target-path "\"$work\"" -- published >/dev/null
+lein update-in : assoc :target-path "\"$work\"" -- published quorate-server quorate-fluree >/dev/null
 jars=$(printf '%s:' "$work"/quorate-*[0-9].jar)
 
 # dependencies PROFILE: the jars of other projects, so nothing of the source tree.
