@@ -1,4 +1,4 @@
-# Prometheus alerts. docs/monitoring.md explains each metric.
+# Prometheus alerts. docs/reference/metrics.md explains each metric.
 # The alerts on queues and logs need a token from: quorate token prometheus --metrics
 groups:
   - name: quorate

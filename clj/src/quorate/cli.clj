@@ -196,6 +196,7 @@
         (= "load" command)    (:help ((late 'quorate.load.options/parse) ["--help"]))
         (subcommands command) (overview (subcommands command))
         :else                 (str (usage command) "\n\n  " (second (described command))
+                                   (some->> ((late 'quorate.cli.details/of) command) (str "\n\n"))
                                    (when-not (offline command) (str "\n\n" connection-help)))))
 
 (defn- command-line

@@ -9,22 +9,14 @@
             [quorate.raft.configuration]
             [quorate.ring.config :as server-config]
             [quorate.ring.flags :as flags]
-            [quorate.settings-manual :as manual]
             [quorate.spi.settings :as server]
             [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)
 
-(deftest the-tables-of-the-manual-are-current
-  (doseq [page manual/pages]
-    (when (System/getenv "QUORATE_REWRITE")
-      (spit page (manual/current page)))
-    (is (true? (= (slurp page) (manual/current page)))
-        (str page " is stale; run this test with QUORATE_REWRITE=1."))))
-
 (deftest every-setting-is-described
   (is (= #{:engine :spin-us :machine} (set (map :key (remove :doc settings/all)))) "these are not for users")
-  (let [manual    (str/join (map slurp manual/pages))
+  (let [manual    (slurp "docs/reference/settings.md")
         docstring (:doc (meta (the-ns 'quorate.raft.configuration)))]
     (doseq [{:keys [key doc]} (settings/rows :node :store :client)
             :when doc]

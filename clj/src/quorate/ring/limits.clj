@@ -7,7 +7,7 @@
 (def ^:private rows (filter (comp :http :in) settings/rows))
 
 (def defaults
-  "The default of each limit. docs/configuration.md describes them."
+  "The default of each limit. docs/reference/settings.md describes them."
   (into {} (map (juxt :key :default)) rows))
 
 (def ranges

@@ -2,6 +2,7 @@
   "Assembles the OpenAPI 3.1 description, `/_openapi.json`. `make openapi` tests it against the server."
   (:require [clojure.string :as str]
             [quorate.ring.json :as json]
+            [quorate.ring.openapi.descriptions :as descriptions]
             [quorate.ring.openapi.parameters :as parameters]
             [quorate.ring.openapi.schemas :as schemas]
             [quorate.ring.openapi.types :as types]
@@ -34,23 +35,25 @@
     headers (assoc :headers (into {} (for [header headers] [header {:$ref (str "#/components/headers/" header)}])))))
 
 (def ^:private errors
-  {400 ["An invalid path, parameter, header or body, or a request that spans partitions"]
+  {400 ["An invalid path, parameter, header or body, a watched prefix that spans partitions, or a refused split key"]
    401 ["The token is missing, invalid or revoked" "WWW-Authenticate"]
    403 ["The token lacks the right, or the Host or Origin is rejected"]
    404 ["It does not exist, or this node does not support the request"]
    406 ["JSON cannot express the job. It is leased all the same" "Job-Ticket" "Location"]
-   408 ["The upload took too long"]
-   409 ["It conflicts with the current state"]
+   408 ["The upload took longer than HTTP_BODY_MS, or stalled for HTTP_IDLE_MS; the message says which"]
+   409 [(str "It conflicts with the current state: a member cannot be removed, a token exists or is the last one, add "
+             "found no integer, a while ticket is still waiting, or the change needs force=true")]
    410 ["The job or lock ticket is no longer held, or that history is no longer kept"]
    412 ["A precondition failed"]
    413 ["The body is too large"]
-   414 ["The URL is too long"]
+   414 ["The URL exceeds HTTP_HEADER_BYTES"]
    415 ["The body has a Content-Encoding or an ambiguous type, or middleware consumed it"]
    417 ["An Expect other than 100-continue"]
-   431 ["The headers are too large"]
+   431 ["The headers exceed HTTP_HEADER_BYTES"]
    500 ["A bug, or data that cannot be decoded"]
-   501 ["A Transfer-Encoding other than chunked"]
-   503 ["No quorum, overload, a full queue, or a server that starts or stops. A write may still take effect"
+   501 ["A Transfer-Encoding other than chunked, or a method in lower case"]
+   503 [(str "No quorum within COMMAND_TIMEOUT_MS, overload, a full queue or log, a feature that awaits an upgrade, or "
+             "a server that starts or stops. A write may still take effect")
         "Retry-After"]
    505 ["A protocol other than HTTP/1"]
    507 ["The write adds data, and the disks or the quota are full. Nothing was written"]})
@@ -73,10 +76,11 @@
                                                      takes (views/parameters views method)))
            :responses   (responses route)}
     ;; No bytes are a valid value, but not valid JSON.
-    body              (assoc :requestBody {:required (not (#{:value :job :bytes :lines} body))
-                                           :content  (content body)})
-    (= :public right) (assoc :security [])
-    (= :admin right)  (assoc :description "Requires an admin token.")))
+    body                  (assoc :requestBody {:required (not (#{:value :job :bytes :lines} body))
+                                               :content  (content body)})
+    (= :public right)     (assoc :security [])
+    (= :admin right)      (assoc :description "Requires an admin token.")
+    (descriptions/all id) (update :description #(str (some-> % (str " ")) (descriptions/all id)))))
 
 (def documented
   "The routes as the documentation shows them."

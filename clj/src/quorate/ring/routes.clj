@@ -1,5 +1,5 @@
 (ns quorate.ring.routes
-  "The route table. Dispatch, access control, the OpenAPI description and the reference in docs/http-api.md all follow
+  "The route table. Dispatch, access control, the OpenAPI description and docs/reference/routes.md all follow
   from it. `quorate.ring.routes.table` explains a row."
   (:require [clojure.string :as str]
             [quorate.ring.api.backups :as backups]

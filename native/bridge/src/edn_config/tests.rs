@@ -65,10 +65,12 @@ fn what_is_absent_or_nil_has_its_default() {
     assert!(config.forward);
 }
 
-/// The rows of the manual's tables as `(key, default, values)`, with the engine's name for the key. The JVM's table of
-/// settings generates them, and `settings_test.clj` keeps them current.
-fn documented(page: &str) -> Vec<(String, String, String)> {
-    let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(page)).unwrap();
+/// The rows in a chapter of the reference as `(key, default, values)`, with the engine's name for the key. The JVM's
+/// table of settings generates them, and `reference_test.clj` keeps them current.
+fn documented(chapter: &str) -> Vec<(String, String, String)> {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/settings.md");
+    let page = std::fs::read_to_string(file).unwrap();
+    let tables = page.split("\n## ").find(|text| text.starts_with(chapter)).unwrap();
     let row = |line: &str| {
         let mut cells = line.strip_prefix("| `:")?.split('|').map(|cell| cell.trim().replace('`', ""));
         let key = match cells.next()?.as_str() {
@@ -78,14 +80,14 @@ fn documented(page: &str) -> Vec<(String, String, String)> {
         };
         Some((key, cells.next()?, cells.next()?))
     };
-    page.lines().filter_map(row).collect()
+    tables.lines().filter_map(row).collect()
 }
 
 #[test]
 fn defaults_and_ranges_are_those_of_the_jvms_settings() {
     let client = |more: &str| format!(r#"{{:engine :client :name "app" :servers ["a:1"] {more}}}"#);
     let mut compared = 0;
-    for (page, text) in [("configuration.md", with as fn(&str) -> String), ("clients.md", client)] {
+    for (chapter, text) in [("Members", with as fn(&str) -> String), ("Clients", client)] {
         let engine = |more: &str| read(text(more).as_bytes()).map(|settings| settings.engine);
         let shown = |more: &str| match engine(more).unwrap() {
             Engine::Client(config) => format!("{:?}", (config.insecure, config.session_ms, config.pause_ms)),
@@ -100,7 +102,7 @@ fn defaults_and_ranges_are_those_of_the_jvms_settings() {
             Engine::Node(config) => config.validate().is_ok(),
             other => panic!("{other:?}"),
         };
-        for (key, default, values) in documented(page) {
+        for (key, default, values) in documented(chapter) {
             if engine(&format!(":{key} 1")).is_err_and(|failure| failure.message.contains("is unknown")) {
                 continue; // Only the JVM uses it.
             }

@@ -108,7 +108,7 @@
              (is (< 30 (count wanted)))
              (is (eventually #(empty? (absent))))
              (testing "and the manual lists every metric"
-               (is (empty? (remove (names (slurp "docs/monitoring.md"))
+               (is (empty? (remove (names (slurp "docs/reference/metrics.md"))
                                    (map second (re-seq #"# TYPE (\S+)" (text))))))))))))))
 
 (deftest routes-without-a-token-name-no-tls-files

@@ -1,10 +1,9 @@
 (ns quorate.ring.routes-test
-  "The route table: its rights are enforced, it rejects incomplete rows, and the manual lists it."
+  "The route table: its rights are enforced, and it rejects incomplete rows."
   (:require [clojure.string :as str]
             [clojure.test :refer [are deftest is]]
             [quorate.ring.api.tickets :as tickets]
             [quorate.ring.json :as json]
-            [quorate.ring.openapi :as openapi]
             [quorate.ring.routes :as routes]
             [quorate.ring.routes.table :as table]
             [quorate.ring.servers :refer [answer ask send! server status]]
@@ -77,18 +76,3 @@
     [:get "/_x" :read identity {:subjct :uri}]    #"unknown detail :subjct"
     [:get "/_x" :admin identity {:offline :fast}] #"unknown detail :offline :fast"
     [:get "/_x" :admin identity {:takes [:x]}]    #"undeclared parameter :x"))
-
-(defn- reference []
-  (str "| Request | Purpose | Right | Query |\n|---|---|---|---|\n"
-       (str/join (for [{:keys [method path summary right query-names]} openapi/documented]
-                   (format "| `%s %s` | %s | %s | %s |\n" (str/upper-case (name method)) path summary (name right)
-                           (str/join ", " (map #(str "`" % "`") query-names)))))))
-
-(deftest the-manual-lists-every-route
-  (let [file    "docs/http-api.md"
-        page    (slurp file)
-        table   #"(?m)^\| Request \| Purpose \| Right .*\n(?:\|.*\n)+"
-        current (reference)]
-    (when (System/getenv "QUORATE_REWRITE")
-      (spit file (str/replace page table (constantly current))))
-    (is (= current (re-find table (slurp file))) "Run this test with QUORATE_REWRITE=1 to update the page.")))

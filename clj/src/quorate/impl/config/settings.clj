@@ -58,7 +58,7 @@
           (4096), and the address to [`:advertise`](clients.md#server-discovery)"}
    {:key :transport, :in #{:node}, :inherited? true, :type [:native :user], :default-text "by `:send-rpc-fn`"
     :doc "The engine's TCP transport, or your `:send-rpc-fn`. With the latter, heartbeats pass through the JVM, so a
-          long garbage collection can trigger an election"}
+          long garbage collection can trigger an election. `:user` if there is a `:send-rpc-fn` and several servers"}
    {:key :send-rpc-fn, :in #{:node}, :inherited? true, :type :function
     :doc "A custom transport; see [From fluree/raft](from-fluree-raft.md)"}
 
@@ -142,7 +142,7 @@
 
 (def ^:private state-machine
   [{:key :reducer, :in #{:node :group}, :valid ["a function (fn [state entry ctx] [state' result])" ifn?]
-    :doc "A pure `(fn [state entry ctx] [state' result])`; see [Clojure](clojure.md#your-own-state-machine). `ctx` has
+    :doc "A pure `(fn [state entry ctx] [state' result])`; see [State machines](state-machines.md). `ctx` has
           `:index`, `:term`, `:id`, `:time-ms` (the leader's clock) and `:seed` (random, but the same on every node)"}
    {:key :initial-state, :in #{:node :group}, :type :any, :default-text "nil"
     :doc "The reducer's initial state"}
@@ -241,10 +241,11 @@
    {:key :snapshot-timeout-ms, :in #{:node :group}, :type :ms, :default 60000, :engine true
     :doc "Time limit for a snapshot of your state machine"}
    {:key :log-keep-entries, :in #{:node :group}, :type :count, :default 20000, :engine true
-    :doc "Entries retained before a snapshot. Raise it if short outages cause snapshot transfers"}
+    :doc "Entries retained before a snapshot. Raise it if short outages cause snapshot transfers. With
+          `:snapshot-write`, the default is `:log-history` times `:snapshot-threshold`, and at least 1000"}
    {:key :log-keep-bytes, :in #{:node :group}, :type :bytes, :default 33554432, :engine true
     :doc "Size limit for those entries: this or eight times the snapshot, whichever is larger, up to 1 GiB. A short log
-          reuses its files, which speeds up writes"}
+          reuses its files, which speeds up writes. With `:snapshot-write`, the default is 1 GiB"}
    {:key :keep-history, :in #{:node :group}, :type :count, :default 0, :engine true
     :doc "Entries to retain, with their snapshots, for [history and replay](replay.md)"}
    {:key :history-retention-ms, :in #{:node :group :server}, :type :ms, :range [0], :default 0, :engine true
@@ -269,11 +270,11 @@
   [{:key :leader-change-fn, :in #{:node :group :client}, :type :function
     :doc "A [leader watch](clojure.md#leadership) registered at startup"}
    {:key :error-fn, :in #{:node :group :client}, :type :function
-    :doc "`(fn [{:keys [where error message instant]}])`, called when a callback throws or [watches](clojure.md#watch)
+    :doc "`(fn [{:keys [where error message instant]}])`, called when a callback throws or [watches](keys.md#watch)
           lose contact with the cluster"}
    {:key :listener-backlog-bytes, :in #{:node :group :client}, :inherited? true, :type :bytes
     :default-text "shared by the process"
-    :doc "A fixed bound on the data that waits for each [slow listener](clojure.md#slow-listeners)"}
+    :doc "A fixed bound on the data that waits for each [slow listener](keys.md#slow-listeners)"}
    {:key :close-fn, :in #{:node :group :client}, :type :function
     :doc "Called without arguments at the end of `close`"}
    {:key :log-level, :in #{:node :client}, :inherited? true, :default :info, :engine true

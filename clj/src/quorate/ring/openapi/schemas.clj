@@ -12,7 +12,7 @@
 (def ^:private paged {:next (doc string "The cursor of the next page; absent on the last.")})
 (def ^:private hinted {:hint (doc string "Points an empty listing to data in another keyspace.")})
 (def ^:private writable {:writable (doc flag "Whether the caller may change it.")})
-(def ^:private capped {:capped (doc flag "A count stopped at its limit, so it is a lower bound.")})
+(def ^:private capped {:capped (doc flag "A count stopped at 10,000 jobs or contenders, or at 4,096 readers.")})
 (def ^:private any-key {:key string, :key_base64 (doc base64 "Replaces key if that cannot be written as text.")})
 
 (def ^:private value
@@ -84,10 +84,12 @@
 (defn- locks []
   (let [line {:holders (arrays-of :Contender), :waiters (arrays-of :Contender)}]
     {:Contender   (object {:token natural}
-                          {:server string, :ttl natural, :note string, :note_edn string, :undecodable string
+                          {:server (doc string "http for a ticket."), :ttl natural, :note string, :note_edn string
+                           :undecodable string
                            :since  (doc timestamp "When it got the lock or began to wait, on its own server's clock.")})
      :Lock        (object line capped)
-     :LockSummary (object (merge line writable {:name string, :waiting natural}) capped)
+     :LockSummary (doc (object (merge line writable {:name string, :waiting natural}) capped)
+                       "The first 20 holders and waiters; waiting counts all. With over 10,000, it shows none.")
      :LockPage    (listing :locks :LockSummary)
      :Lease       (object {:held flag, :ticket string, :ttl natural}
                           {:token (doc natural "The fencing token, if held."), :ahead natural})}))
@@ -121,9 +123,11 @@
                            limit)
      :Process      (object {:server string, :threads natural})
      :QueueSummary (object (merge writable {:name string, :processes (arrays-of :Process)}
-                                  (zipmap [:count :ready :delayed :held :blocked :successors :dead :completed :failed
-                                           :workers]
-                                          (repeat natural)))
+                                  (zipmap [:count :ready :delayed :held :blocked :successors] (repeat natural))
+                                  {:dead      (doc natural "Letters in its dead-letter queue, even of other queues.")
+                                   :completed (doc natural "Jobs acknowledged so far.")
+                                   :failed    (doc natural "Attempts retried or dead-lettered so far.")
+                                   :workers   (doc natural "Threads of JVM workers, idle or busy; not other takers.")})
                            {:bytes natural, :oldest_age_ms (doc natural "How long the next ready job has been due.")}
                            limit flow capped)
      :QueuePage    (listing :queues :QueueSummary)
@@ -153,7 +157,10 @@
                          capped {:unconfigured flag})
      :LogPage    (listing :logs :LogSummary)
      :LogEntry   (object {:id string} payload)
-     :LogEntries (object {:entries (arrays-of :LogEntry), :missed natural, :next string} {:restored flag})
+     :LogEntries (object {:entries (arrays-of :LogEntry), :next string
+                          :missed  (doc natural "Entries that were removed before this reader saw them.")}
+                         {:restored (doc flag "The cluster was restored or recovered, or the log deleted, since "
+                                         "after was issued.")})
      :Reader     (object {:behind natural, :offset (nullable natural)} {:name string, :edn string})
      :Readers    (object {:readers (arrays-of :Reader)})}))
 
@@ -184,7 +191,8 @@
     {:Error      (object {:error string})
      :Status     (doc (partial-object {} {:name string, :role string, :leader text, :term natural, :problem text})
                       "The fields vary by release; see docs/monitoring.md.")
-     :Member     (object {:name string, :url text, :reachable flag}
+     :Member     (object {:name string, :url (doc text "Null for a member without HTTP.")
+                          :reachable (doc flag "False if it did not respond within 0.7 s.")}
                          {:raft_port (nullable natural), :version text, :status (nullable (named :Status))})
      :Foreigner  (object {:name string, :url text, :cluster_id {}})
      :Partition  (partial-object {:partition positive} {:servers strings, :leader text, :pinned flag, :bytes natural})

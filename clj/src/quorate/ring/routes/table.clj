@@ -45,14 +45,17 @@
 (set! *warn-on-reflection* true)
 
 (def rights
-  "What a route can require of its caller."
-  #{:public  ; nothing
-    :token   ; any valid token; the handler shows only what that may see
-    :admin
-    :per-key ; the rights to each key in the body
-    :read :write
-    ;; For queues and logs; see `Action` in the engine.
-    :inspect :produce :consume :administer})
+  "What a route can require of its caller, and who has that right. For the roles, see `Action` in the engine."
+  (array-map :public     "Anyone"
+             :token      "Any valid token; the response shows only what it may see"
+             :read       "A token that may read the key, prefix, lock, queue or log"
+             :write      "A token that may write to it"
+             :per-key    "A token that may read or write each key in the body"
+             :inspect    "A token with any role for the queue or log, or one that may read it"
+             :produce    "A token with that role for the queue or log, or one that may write to it"
+             :consume    "The same, for this role"
+             :administer "The same, for this role"
+             :admin      "An admin token, which has all other rights too"))
 
 (def ^:private choices
   "The details, with their values if those are few."
@@ -97,7 +100,7 @@
   (set (query-names (filter #(= "array" (:type (:schema (parameters/all %)))) takes))))
 
 (defn- problem [{:keys [right handler takes] :as route}]
-  (cond (not (rights right)) (str "needs one of the rights " (vec (sort rights)))
+  (cond (not (rights right)) (str "needs one of the rights " (vec (sort (keys rights))))
         (not (fn? handler))  "needs a handler"
         :else (or (some #(when-not (parameters/all %) (str "takes the undeclared parameter " %)) takes)
                   (some (fn [[k v]] (when-not ((choices k #{}) v) (str "has the unknown detail " k " " v))) route))))
