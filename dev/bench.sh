@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the benchmarks in PARTS and writes the report. Arguments go to every part. docs/benchmarks.md has the variables.
+# Runs the benchmarks in PARTS and writes the report. Arguments go to every part. benches/README.md has the variables.
 # If a part is missing, fails or takes too long, the script names it and continues. It exits with 0 only if all parts
 # were measured. PARTS=report only writes the report, and PARTS=publish copies the figures of side-by-side to the docs.
 set -uo pipefail

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154  # dev/bench.sh reads this file
-# Installs the systems that are measured below target, unless variables name them. docs/benchmarks.md has the variables.
+# Installs the systems that are measured below target, unless variables name them. benches/README.md has the variables.
 # shellcheck source=benches/programs.sh
 . benches/programs.sh
 programs=$PWD/target/side-by-side

@@ -1,5 +1,5 @@
 (ns bench.harness
-  "Shared by the benchmarks: rows, latencies, ports, directories and cleanup. docs/benchmarks.md describes a row."
+  "Shared by the benchmarks: rows, latencies, ports, directories and cleanup. benches/README.md describes a row."
   (:require [clojure.java.io :as io]
             [clojure.stacktrace :as stacktrace]
             [clojure.walk :as walk]

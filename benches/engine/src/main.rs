@@ -2,7 +2,7 @@
 //! benchmarks.
 //!
 //! `quorate-bench PART` appends rows to `target/bench/PART.jsonl`, and `quorate-bench report` reads all these files.
-//! `dev/bench.sh` runs both; see `docs/benchmarks.md`.
+//! `dev/bench.sh` runs both; see `benches/README.md`.
 
 mod ask;
 mod cluster;
