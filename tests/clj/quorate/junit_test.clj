@@ -1,5 +1,5 @@
 (ns quorate.junit-test
-  "The JUnit tests of tests/java pass, as does the one in docs/testing.md, and the extension closes its clusters."
+  "The JUnit tests of tests/java pass, as do those in docs/testing.md, and the extension closes its clusters."
   (:require [clojure.core.async] ; or the first state machine loads it within a JUnit timeout
             [clojure.java.io :as io]
             [clojure.test :refer [deftest is use-fixtures]]
@@ -78,9 +78,19 @@
         :when      class-name]
   (intern *ns* (with-meta (symbol class-name) {:test #(check-class file class-name)})))
 
-(deftest the-junit-test-of-the-page-passes
-  (let [[_ code] (re-find #"(?s)```java\n(.*?)```" (slurp "docs/testing.md"))]
-    (is (= [1 []] (outcome-of-source "VisitsTest" code)))))
+(def ^:private page-imports
+  "import static org.junit.jupiter.api.Assertions.*;
+   import java.util.List;
+   import org.junit.jupiter.api.Test;
+   import org.junit.jupiter.api.extension.RegisterExtension;
+   import quorate.java.*;
+   import quorate.java.junit.ClusterExtension;")
+
+(deftest the-junit-tests-of-the-page-pass
+  (let [blocks (map second (re-seq #"(?s)```java\n(.*?)```" (slurp "docs/testing.md")))]
+    (is (seq blocks))
+    (doseq [code blocks]
+      (is (= [1 []] (outcome-of-source (second (re-find #"class (\w+)" code)) (str page-imports code)))))))
 
 (def ^:private shared-cluster
   "import static org.junit.jupiter.api.Assertions.assertSame;
