@@ -20,14 +20,15 @@
   (:import (clojure.lang LineNumberingPushbackReader)
            (java.io ByteArrayOutputStream File PrintStream StringReader)
            (java.net URL URLClassLoader)
+           (java.util.function LongConsumer)
            (javax.tools ToolProvider)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private not-run
   "By language, the pages whose code is a fragment, or is run by another test."
-  {"clojure" #{"configuration" "embedding-http" "security"}
-   "java"    #{"README" "embedding-http" "shedlock" "spring-boot" "testing"}})
+  {"clojure" #{"configuration" "embedding-http" "getting-started" "security"}
+   "java"    #{"README" "embedding-http" "getting-started" "shedlock" "spring-boot" "testing"}})
 
 ;; -------------------------------------------------------------------------------------------------- reading a page
 
@@ -108,28 +109,34 @@
           (is (like? said found) (str at "\nreturned " (pr-str found) "\nand not  " (pr-str said))))
         (recur behind end)))))
 
+(defn- closing-nodes
+  "Calls `(f)`, and closes the nodes and clients that it leaves open."
+  [f]
+  (let [alive (set (raft/running))]
+    (try (f)
+         (finally (run! raft/close (remove alive (raft/running)))))))
+
 (defn- on-page
   "Calls `(f text)` with the text of `page`. Its data go to a temporary directory, and its nodes are closed at the end."
   [page f]
-  (let [alive (set (raft/running))]
-    (clusters/with-directory
-     (fn [directory]
-       (try
-         ;; Longer timeouts than in the page, since other tests use the machine, too.
-         (with-redefs [config/defaults (assoc config/defaults :default-command-timeout 20000)]
-           (f (elsewhere (slurp page) directory)))
-         (finally
-           (run! raft/close (remove alive (raft/running)))))))))
+  (clusters/with-directory
+   (fn [directory]
+     ;; Longer timeouts than in the page, since other tests use the machine, too.
+     (closing-nodes #(with-redefs [config/defaults (assoc config/defaults :default-command-timeout 20000)]
+                       (f (elsewhere (slurp page) directory)))))))
 
-(defn- run-page [page text]
+(defn- in-new-namespace [f]
   (let [home (create-ns (gensym "quorate.docs-test.page"))]
     (try
       (binding [*ns* home, *warn-on-reflection* false]
         (refer-clojure)
-        (doseq [[line code] (blocks "clojure" text)]
-          (run-block page line code)))
+        (f))
       (finally
         (remove-ns (ns-name home))))))
+
+(defn- run-page [page text]
+  (in-new-namespace #(doseq [[line code] (blocks "clojure" text)]
+                       (run-block page line code))))
 
 ;; ------------------------------------------------------------------------------------------------------------ Java
 
@@ -170,12 +177,32 @@
       (finally (System/setOut out)))
     (str/split-lines (str said))))
 
-(defn- run-java [_page text]
+(defn- run-program
+  "Compiles the Java blocks `code`, calls `(prepare class)`, and checks what the program prints."
+  [code prepare]
   (clusters/with-directory
    (fn [directory]
-     (let [code (map second (blocks "java" text))]
-       (is (= (map second (re-seq #"println\(.*\);\s+// (.+)" (str/join code)))
-              (remove empty? (printed-by (compiled (java-program code) directory)))))))))
+     (is (= (map second (re-seq #"println\(.*\);\s+// (.+)" (str/join code)))
+            (remove empty? (printed-by (doto (compiled (java-program code) directory) prepare))))))))
+
+(defn- run-java [_page text]
+  (run-program (map second (blocks "java" text)) identity))
+
+(defn run-together
+  "Runs the Clojure, Java and shell blocks of `text` in the order of the page; the last by calling `(sh line code)`."
+  [page text sh]
+  (let [others (into {} (for [[language run] {"clojure" (partial run-block page), "sh" sh}
+                              [line code]    (blocks language text)]
+                          [line #(run line code)]))
+        ;; The Java program calls back for the other blocks, so that its variables last through them.
+        steps  (into (sorted-map) (concat (blocks "java" text)
+                                          (for [line (keys others)] [line (str "other.accept(" line ");\n")])))
+        other  (reify LongConsumer (accept [_ line] ((others line))))]
+    (closing-nodes
+     (fn []
+       (in-new-namespace
+        #(run-program (cons "static public java.util.function.LongConsumer other;" (vals steps))
+                      (fn [^Class program] (.set (.getField program "other") nil other))))))))
 
 (doseq [^File page     (cons (io/file "README.md") (sort (.listFiles (io/file "docs"))))
         :let           [[_ title] (re-matches #"(.*)\.md" (.getName page))]

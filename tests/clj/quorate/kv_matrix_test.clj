@@ -1,6 +1,6 @@
 (ns quorate.kv-matrix-test
   "Every write with every expiry option, with and without a lock, a limit and partitions: it works, or is refused with
-  the reason. `docs/clojure.md` has the same table."
+  the reason. `docs/keys.md` has the same table."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.clusters :refer [client? eventually]]
             [quorate.impl.codec.wire :refer [utf-8]]
