@@ -55,12 +55,15 @@
     :doc "The data directory. Each node needs its own"}
    {:key :clients, :in #{:node}, :type :any ; Checked separately, so that its tokens are never printed.
     :doc "`{:listen \"host:port\"}` opens the client port. Optional: [`:tokens`](security.md), `:max` connections
-          (4096), and the address to [`:advertise`](clients.md#server-discovery)"}
+          (4096; as many again may be open for late keepalives), and the address
+          to [`:advertise`](clients.md#server-discovery)"}
    {:key :transport, :in #{:node}, :inherited? true, :type [:native :user], :default-text "by `:send-rpc-fn`"
     :doc "The engine's TCP transport, or your `:send-rpc-fn`. With the latter, heartbeats pass through the JVM, so a
           long garbage collection can trigger an election. `:user` if there is a `:send-rpc-fn` and several servers"}
    {:key :send-rpc-fn, :in #{:node}, :inherited? true, :type :function
-    :doc "A custom transport; see [From fluree/raft](from-fluree-raft.md)"}
+    :doc "A custom transport; see [From fluree/raft](from-fluree-raft.md). A single server without an address,
+          `:listen` or `:tls` can grow over either transport: it uses TCP for servers that are added with a
+          `host:port`. With an address, it needs `:transport :user` to use this function"}
 
    {:key :name, :in #{:server}, :variable "NAME", :plain-name :ignored, :type :text, :placeholder "NAME"
     :default-text "`HOST:PORT`"
