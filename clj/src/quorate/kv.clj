@@ -36,8 +36,7 @@
   The `raw-` functions are for servers that store bytes for their clients: keys and values are plain byte arrays. Raw
   and typed keys never collide, because the first byte of each stored key says which kind it is."
   (:refer-clojure :exclude [get])
-  (:require [clojure.pprint :as pprint]
-            [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.split-keys :as split-keys]
@@ -62,11 +61,11 @@
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.splits :as splits]
             [quorate.impl.per-node :refer [defstate]]
+            [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.in-transaction :as in-transaction]
             [quorate.raft :as raft])
-  (:import (java.io Writer)
-           (java.util Map)))
+  (:import (java.util Map)))
 
 (set! *warn-on-reflection* true)
 
@@ -679,10 +678,7 @@
 
 ;; ----------------------------------------------------------------------------------------------------- printing
 
-(defmethod print-method Store [store ^Writer out]
-  (.write out (str "#<quorate.kv/Store " (raft/summary store) ">")))
-
-(defmethod pprint/simple-dispatch Store [x] (pr x))
+(printing/print-as! Store #(str "quorate.kv/Store " (raft/summary %)))
 
 (comment
   (def store (open {:this-server "server1", :servers ["server1"], :log-directory "/tmp/quorate-kv"}))

@@ -51,8 +51,7 @@
 
   All times are milliseconds."
   (:refer-clojure :exclude [sync])
-  (:require [clojure.pprint :as pprint]
-            [quorate.impl.codec :as codec]
+  (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.config :as config]
@@ -74,10 +73,11 @@
             [quorate.impl.node.printing]
             [quorate.impl.node.rpc :as rpc]
             [quorate.impl.node.submissions :as submissions]
+            [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.replay.history :as history])
   (:import (clojure.lang AFn IFn)
-           (java.io Closeable Writer)
+           (java.io Closeable)
            (quorate.impl Running)))
 
 (set! *warn-on-reflection* true)
@@ -486,7 +486,7 @@
          {:keys [config] :as source} (history/source node (dissoc opts :from :to))
          types (codec/types config)]
      (history/check-range from to)
-     (eduction (map (partial history/shown types (= :kv (:machine config)))) (history/entries source from to)))))
+     (history/shown-entries types (= :kv (:machine config)) (history/entries source from to)))))
 
 (defn state-at
   "The state of the reducer after the entry `index`, 0 for the initial one. It applies the entries since the last
@@ -682,10 +682,4 @@
          (when leader (str ", leader " leader))
          (when index (str ", index " index)))))
 
-(defmethod print-method Node [node ^Writer out]
-  (.write out (str "#<quorate.raft/Node " (summary node) ">")))
-
-(defmethod print-dup Node [node out]
-  (print-method node out))
-
-(defmethod pprint/simple-dispatch Node [x] (pr x))
+(printing/print-as! Node #(str "quorate.raft/Node " (summary %)))

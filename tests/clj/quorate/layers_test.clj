@@ -12,11 +12,11 @@
 (def ^:private utilities
   "All of `impl` that the server may use."
   '[jni impl impl.version impl.reloadable impl.optional impl.lambdas impl.futures impl.log-queue impl.audit
-    impl.per-node])
+    impl.per-node impl.printing])
 
 (def ^:private library
   (into utilities '[impl.codec impl.threads impl.tokens impl.config impl.machine impl.fluree impl.node impl.data
-                    impl.locks impl.queues impl.logs impl.replay raft kv data locks queues backup replay
+                    impl.locks impl.queues impl.logs impl.replay raft kv data locks queues async backup replay
                     impl.testing test spi]))
 
 (def ^:private server '[http common ring tools load cli])

@@ -15,11 +15,13 @@
             [quorate.impl.data.watches :as watches]
             [quorate.impl.node :as node]
             [quorate.impl.node.notices :as notices]
+            [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
   (:import (clojure.lang IAtom2 IBlockingDeref IReference IRef)
            (java.io Closeable)
            (quorate.impl.data EntryMap EntrySet NewCell)
-           (quorate.impl.data.cache Cache Source)))
+           (quorate.impl.data.cache Cache Source)
+           (quorate.impl.data.handle Handle)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -227,6 +229,15 @@
       (when on-close (on-close this))
       (finally
         (handle/unpin! pin)))))
+
+(defn- summary
+  "Shows the last cached value, because a `deref` of a closed reference may have to wait for the cluster."
+  [^Ref ref]
+  (let [^Handle h (.-h ref)]
+    (str "quorate.data/" (case (first (.-id h)) :atom "Atom", :map "Map", :set "Set") " " (pr-str (.-structure-name h))
+         " " (printing/preview #(cache/value (cache/state (handle/last-source h)))))))
+
+(printing/print-as! Ref summary)
 
 (defn structure?
   "True if `x` is a distributed atom, map or set."

@@ -8,6 +8,7 @@
             [quorate.impl.locks.ticker :as ticker]
             [quorate.impl.locks.wait-queues :as wait-queues]
             [quorate.impl.node :as node]
+            [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.interrupts :as interrupts]
@@ -118,6 +119,8 @@
   Closeable
   (close [_]
     (wait-queues/forget! rt id)))
+
+(printing/print-as! Leader (fn [ref] (str "quorate.locks/Leader " (printing/preview #(deref ref)))))
 
 (defn- publisher
   "Returns a function that publishes delayed leaders, each with its entry, to the atom `inner` in order. It uses a lane

@@ -18,13 +18,14 @@
             [quorate.impl.machine.session :as session]
             [quorate.impl.node :as node]
             [quorate.impl.node.coordination :as coordination]
+            [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.in-transaction :as in-transaction]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.io Closeable Writer)
+  (:import (java.io Closeable)
            (quorate.impl Answer)
            (quorate.impl.threads.pending Immediate)))
 
@@ -167,8 +168,8 @@
     (release! this)
     nil))
 
-(defmethod print-method Grant [{:keys [name token inside]} ^Writer out]
-  (.write out (str "#<quorate.locks/Grant " (pr-str name) " " token " " (clojure.core/name @(:state inside)) ">")))
+(printing/print-as! Grant (fn [{:keys [token inside], lock-name :name}]
+                            (str "quorate.locks/Grant " (pr-str lock-name) " " token " " (name @(:state inside)))))
 
 (defn- owner-check
   "Returns a function that warns once if `thread`, which alone can unlock `grant`, has ended. The lock is not released,

@@ -11,6 +11,7 @@
             [quorate.impl.logs.usage :as usage]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.printing :as printing]
             [quorate.impl.queues.amounts :as amounts]
             [quorate.impl.queues.append :as append]
             [quorate.impl.queues.catalog :as catalog]
@@ -22,7 +23,6 @@
             [quorate.impl.queues.unnamed-options :as unnamed-options]
             [quorate.impl.reloadable :refer [defrecord-once]])
   (:import (clojure.lang IDeref)
-           (java.io Writer)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
@@ -49,8 +49,7 @@
   IDeref
   (deref [_] (state inside)))
 
-(defmethod print-method Log [{:keys [name]} ^Writer out]
-  (.write out (str "#<quorate.queues/Log " (pr-str name) ">")))
+(printing/print-as! Log #(str "quorate.queues/Log " (pr-str (:name %))))
 
 (defn log?
   "True if `x` is a log."

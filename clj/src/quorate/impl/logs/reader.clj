@@ -13,9 +13,10 @@
             [quorate.impl.logs.reader-ownership :as ownership]
             [quorate.impl.logs.reader-position :as position]
             [quorate.impl.logs.reads :as reads]
+            [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [defrecord-once deftype-once]])
   (:import (clojure.lang IReduceInit Seqable)
-           (java.io Closeable Writer)
+           (java.io Closeable)
            (java.util Iterator NoSuchElementException)
            (java.util.concurrent Semaphore)
            (quorate.impl Answer)))
@@ -90,9 +91,9 @@
   Closeable
   (close [_] (close! inside)))
 
-(defmethod print-method Reader [^Reader reader ^Writer out]
-  (let [{:keys [log name]} (.-inside reader)]
-    (.write out (str "#<quorate.queues/Reader " (pr-str (:name log)) " " (pr-str name) ">"))))
+(printing/print-as! Reader (fn [^Reader reader]
+                             (let [{:keys [log name]} (.-inside reader)]
+                               (str "quorate.queues/Reader " (pr-str (:name log)) " " (pr-str name)))))
 
 (defn reader?
   "True if `x` is a log reader."
@@ -118,6 +119,11 @@
   [^Reader handle]
   (let [reader (.-inside handle)]
     (ownership/held? reader @(:lease reader))))
+
+(defn deleted?
+  "True if the reader has ended because it was forgotten, or its log was deleted."
+  [^Reader handle]
+  (= :deleted @(:state (.-inside handle))))
 
 (defn with-offsets
   "A view of the same reader that delivers entries for [[seen-up-to!]]. For Java, where that changes the element type."
@@ -149,7 +155,9 @@
       (commits/join! t reader lease mark)
 
       :else
-      (do (commits/consume! lease mark)
+      ;; The consumers of a channel commit from several threads.
+      (do (locking lease
+            (commits/consume! lease (max-key position/number @(:consumed lease) mark)))
           (commits/commit! reader lease (:timeout-ms (:log reader)))))))
 
 (defn- commit-delivered! [reader lease]

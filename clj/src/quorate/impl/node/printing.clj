@@ -1,9 +1,8 @@
 (ns quorate.impl.node.printing
   "Short printed forms of futures and of a node's runtime."
-  (:require [clojure.pprint :as pprint]
-            [quorate.impl.node])
-  (:import (java.io Writer)
-           (quorate.impl Answer)
+  (:require [quorate.impl.node]
+            [quorate.impl.printing :as printing])
+  (:import (quorate.impl Answer)
            (quorate.impl.node Inside)))
 
 (set! *warn-on-reflection* true)
@@ -14,15 +13,8 @@
     (.isCompletedExceptionally answer) (try (.join answer) nil
                                             (catch Exception e
                                               (str "failed: " (ex-message (or (ex-cause e) e)))))
-    :else                              (binding [*print-length* 10, *print-level* 4]
-                                         (pr-str (.join answer)))))
+    :else                              (printing/preview #(.join answer))))
 
-(defmethod print-method Answer [answer ^Writer out]
-  (.write out (str "#<quorate/Answer " (answer-summary answer) ">")))
+(printing/print-as! Answer #(str "quorate/Answer " (answer-summary %)))
 
-(defmethod pprint/simple-dispatch Answer [x] (pr x))
-
-(defmethod print-method Inside [rt ^Writer out]
-  (.write out (str "#<quorate/Runtime " (:name rt) ">")))
-
-(defmethod pprint/simple-dispatch Inside [x] (pr x))
+(printing/print-as! Inside #(str "quorate/Runtime " (:name %)))

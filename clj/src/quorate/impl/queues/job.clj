@@ -12,6 +12,7 @@
             [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.coordination :as coordination]
+            [quorate.impl.printing :as printing]
             [quorate.impl.queues.compat :as compat]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.layout :as layout]
@@ -19,7 +20,7 @@
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.background :as background])
   (:import (clojure.lang IDeref)
-           (java.io Closeable Writer)
+           (java.io Closeable)
            (java.nio.charset StandardCharsets)
            (quorate.impl Answer)))
 
@@ -336,9 +337,9 @@
     (finish! this closed)
     nil))
 
-(defmethod print-method Job [{:keys [id attempt] :as job} ^Writer out]
-  (.write out (str "#<quorate.queues/Job " (pr-str id) " of " (pr-str (:name (queue job))) ", attempt " attempt ", "
-                   (name (:phase @(state job))) ">")))
+(printing/print-as! Job (fn [{:keys [id attempt] :as job}]
+                          (str "quorate.queues/Job " (pr-str id) " of " (pr-str (:name (queue job))) ", attempt "
+                               attempt ", " (name (:phase @(state job))))))
 
 (defn job? [x]
   (instance? Job x))

@@ -7,6 +7,7 @@
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
             [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.printing :as printing]
             [quorate.impl.queues.append :as append]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.compat :as compat]
@@ -21,7 +22,6 @@
             [quorate.impl.queues.unnamed-options :as unnamed-options]
             [quorate.impl.reloadable :refer [defrecord-once]])
   (:import (clojure.lang IDeref)
-           (java.io Writer)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
@@ -31,8 +31,7 @@
   IDeref
   (deref [_] (inspection/statistics inside)))
 
-(defmethod print-method Queue [{:keys [name]} ^Writer out]
-  (.write out (str "#<quorate.queues/Queue " (pr-str name) ">")))
+(printing/print-as! Queue #(str "quorate.queues/Queue " (pr-str (:name %))))
 
 (defn queue? [x]
   (instance? Queue x))

@@ -123,6 +123,13 @@
                 (java.util.Arrays/copyOfRange ^bytes (.bytes body) (.from body) (.to body))
                 (codec/decode-span types body))}))
 
+(defn shown-entries
+  "A reducible of the [[shown]] form of `entries`. Not an eduction, which printers would try to traverse as a seq."
+  [types kv? entries]
+  (reify IReduceInit
+    (reduce [_ f init]
+      (reduce #(f %1 (shown types kv? %2)) init entries))))
+
 ;; -------------------------------------------------------------------------------------------------------- states
 
 (defn- state-before!

@@ -7,11 +7,12 @@
             [quorate.impl.config.client :as client-config]
             [quorate.impl.fluree.channels :as channels]
             [quorate.impl.node.closing :as closing]
+            [quorate.impl.printing :as printing]
             [quorate.impl.testing.network :as network]
             [quorate.impl.threads.runner :as runner]
             [quorate.kv :as kv]
             [quorate.raft :as raft])
-  (:import (java.io Closeable File Writer)
+  (:import (java.io Closeable File)
            (java.lang ProcessHandle)
            (java.net InetAddress ServerSocket)
            (java.nio.file Files)
@@ -307,8 +308,8 @@
         (close! cluster)
         (throw t)))))
 
-(defmethod print-method Cluster [{:keys [servers nodes]} ^Writer out]
+(defn- summary [{:keys [servers nodes]}]
   (let [nodes @nodes]
-    (.write out (str "#<quorate.test/Cluster "
-                     (str/join "; " (map #(if-let [node (nodes %)] (raft/summary node) (str % " down")) servers))
-                     ">"))))
+    (str/join "; " (map #(if-let [node (nodes %)] (raft/summary node) (str % " down")) servers))))
+
+(printing/print-as! Cluster #(str "quorate.test/Cluster " (summary %)))
