@@ -17,7 +17,7 @@ public class Cell {
 
     /**
      * An entry as the store sent it, with its encoded {@code key}; {@code decode} makes its value from {@code name} and
-     * {@code bytes}.
+     * {@code bytes}; see {@link Decoder}.
      */
     public Cell(long revision, byte[] key, Object name, byte[] bytes, IFn decode) {
         this.size = key.length + bytes.length;
@@ -44,7 +44,7 @@ public class Cell {
                 }
             }
         }
-        return value;
+        return value instanceof Decoder.Provisional provisional ? provisional.value() : value;
     }
 
     /** The value, or the result of calling {@code otherwise} with the failure if it cannot be decoded. */

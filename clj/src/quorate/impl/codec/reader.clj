@@ -14,13 +14,13 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.jdk-types :as jdk-types]
             [quorate.impl.codec.tokens :as tokens])
-  (:import (clojure.lang Compiler IPersistentMap IRecord PersistentQueue RT)
+  (:import (clojure.lang Compiler IPersistentMap IRecord IType PersistentQueue RT)
            (java.io ByteArrayInputStream IOException InputStream PushbackReader Reader Writer)
            (java.lang.reflect Method)
            (java.nio.charset StandardCharsets)
            (java.time Instant)
            (java.util Base64 Date)
-           (quorate.impl Dates EdnBytes TextReader UnknownRecord)))
+           (quorate.impl Dates EdnBytes TextReader UnknownRecord UsedClasses)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -72,7 +72,7 @@
     (catch ClassNotFoundException _ nil)
     (catch LinkageError _ nil)))
 
-(defn- class-named
+(defn class-named
   "The class `class-name`, or nil. `RT/classForName` first looks for the latest class evaluated in this JVM, which class
   path loaders do not know; but not if the loader is a DynamicClassLoader, whose first result the JVM also caches. So
   this tries Clojure's loader first, then the thread's, which may know more jars."
@@ -99,7 +99,10 @@
                           (merge {:error :raft/undecodable, :tag tag} (ex-data t))
                           t))]
     (try
-      (read-it form)
+      (let [value (read-it form)]
+        (when (or (instance? IRecord value) (instance? IType value))
+          (UsedClasses/used (.getName (class value)) (class value)))
+        value)
       (catch Exception e (throw (failed e)))
       (catch AssertionError e (throw (failed e))))))
 
@@ -107,8 +110,10 @@
   "The record for `#tag value`; nil if it is not a record, or its class is missing."
   [tag value]
   (when (and (map? value) (record-tag? tag))
-    (when-let [factory (record-factory tag)]
-      (read-tag tag #(.invoke factory nil (object-array [%])) value))))
+    (if-let [factory (record-factory tag)]
+      (read-tag tag #(.invoke factory nil (object-array [%])) value)
+      (do (UsedClasses/used (name tag) (class-named (name tag)))
+          nil))))
 
 (defn- unknown-tag [tag value]
   (or (record tag value)

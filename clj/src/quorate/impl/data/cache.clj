@@ -14,6 +14,7 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
+            [quorate.impl.codec.reader :as reader]
             [quorate.impl.data.observer :as observer]
             [quorate.impl.data.view :as view]
             [quorate.impl.futures :as futures]
@@ -27,7 +28,7 @@
            (java.util.concurrent CompletableFuture)
            (java.util.concurrent.atomic AtomicLong AtomicReference)
            (quorate.impl Answer)
-           (quorate.impl.data Cell)))
+           (quorate.impl.data Cell Decoder)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -133,7 +134,8 @@
       [source false]
       (let [source (Source. id (.incrementAndGet ^AtomicLong (.-numbers cache))
                             (volatile! [nil 0])
-                            view (partial (.-decode cache) view) pipeline (volatile! nil) (volatile! [])
+                            view (Decoder. (partial (.-decode cache) view) reader/class-named)
+                            pipeline (volatile! nil) (volatile! [])
                             (volatile! nil) (AtomicReference.) (volatile! nil) (volatile! false) (volatile! false)
                             (volatile! nil))]
         (begin-loading! cache source)

@@ -24,6 +24,7 @@
            (java.nio ByteBuffer)
            (java.util LinkedHashSet)
            (java.util.concurrent Future)
+           (quorate.impl.data Decoder)
            (quorate.impl.data.cache Cache Source)))
 
 (set! *warn-on-reflection* true)
@@ -43,6 +44,9 @@
 ;; `:confirmed` belongs to `quorate.impl.data.freshness`.
 (defn- usage [^Source source]
   (.-usage source))
+
+(defn- decoder ^Decoder [^Source source]
+  (.-decode source))
 
 (defn source-name
   "The name with which `source` was opened."
@@ -256,6 +260,7 @@
       ;; Closing the node ends the wait without a state.
       (when-not (cache/state source)
         (throw (node/closed-error (.-rt ^Cache cache))))
+      (.checkClasses (decoder source))
       (vreset! (.-source h) source)
       pin
       (catch Throwable t
@@ -285,6 +290,7 @@
   (node/check-not-failed (.-rt ^Cache (.-cache h)))
   (let [source (last-source h)
         source (if (cache/evicted? source) (:source (doto (open! h timeout-ms) release!)) source)]
+    (.checkMissingClasses (decoder source))
     (if (and (lagging/await! (.-cache h) source timeout-ms) (cache/evicted? source))
       (recur h timeout-ms)
       source)))
