@@ -53,7 +53,8 @@
             [quorate.impl.data.ref :as ref]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]))
+            [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.node.pumps :as pumps]))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -166,18 +167,24 @@
 
 ;; ------------------------------------------------------------------------------------------------------- changing
 
+(defn- structure [x]
+  (if (ref/structure? x)
+    x
+    (throw (errors/error :raft/invalid
+                         (str "Expected an atom, map or set of quorate.data, not " (pr-str (class x)) ".")))))
+
 (defn send
   "An asynchronous `swap!`. Returns a CompletableFuture of the new value. Functions run on one of the node's threads,
   in the order they were sent to this ref."
   [ref f & args]
-  (ref/send! ref (bound-fn* (fn [value] (apply f value args)))))
+  (ref/send! (structure ref) (bound-fn* (fn [value] (apply f value args)))))
 
 (defn add!
   "Atomically increments the counter in the atom `ref` by the integer `n`; a missing value counts as 0. Increments
   never conflict. Returns a CompletableFuture of the new value, which fails with ex-info `:data/no-number` if the value
   is not an integer or the sum overflows 64 bits. In a transaction, returns nil and does not count as a read."
   [ref n]
-  (ref/add! ref n))
+  (ref/add! (structure ref) n))
 
 (defn add!!
   "Blocking [[add!]]: returns the new value or throws."
@@ -190,7 +197,7 @@
   a CompletableFuture of true. Deletion is atomic for up to 10,000 cached entries whose keys fit in one transaction.
   `ref` stays open."
   [ref]
-  (ref/delete! ref))
+  (ref/delete! (structure ref)))
 
 (defn delete!!
   "Blocking [[delete!]]: returns true or throws."
@@ -254,18 +261,25 @@
   "Blocks until the watches on `ref` have processed every change acknowledged before this call. Intended for tests.
   Returns nil."
   [ref]
-  (ref/await! ref))
+  (ref/await! (structure ref)))
 
 (defn changes
   "Returns a change feed of `[old new]` pairs for `ref`, starting from what `@ref` shows now, like a watch. Reducing or
   iterating blocks for the next change until the feed or the store is closed. Not thread-safe. Changes are coalesced for
   a consumer more than 1,024 changes behind, or if memory is short; see `:listener-backlog-bytes`."
   ^java.io.Closeable [ref]
-  (apply feed/feed (ref/handle-of ref)))
+  (apply feed/feed (ref/handle-of (structure ref))))
 
 (defn chan
-  "Pipes `feed`, a result of [[changes]], into the core.async channel `ch` with backpressure. Closing either closes the
-  other. Returns `ch`."
+  "Pipes `feed` into the core.async channel `ch` with backpressure, and returns `ch`. `feed` is a result of [[changes]],
+  or an atom, map or set whose changes are wanted. Closing the channel closes the feed, and closing the feed or the
+  store closes the channel. So does a failure, which goes to `:error-fn` with `:where :channel`. For queues and logs,
+  see `quorate.async`."
   [feed ch]
-  (feed/pipe! feed ch)
-  ch)
+  (when-not (or (feed/feed? feed) (ref/structure? feed))
+    (throw (errors/error :raft/invalid
+                         (str "d/chan takes an atom, map or set, or a feed from d/changes, not " (pr-str (class feed))
+                              ". For a queue, use quorate.async/jobs, and for a log, quorate.async/entries."))))
+  (when-not (pumps/writable? ch)
+    (throw (errors/error :raft/invalid (str "d/chan needs a core.async channel, not " (pr-str (class ch)) "."))))
+  (feed/pipe! (cond-> feed (ref/structure? feed) changes) ch))

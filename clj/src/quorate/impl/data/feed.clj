@@ -8,8 +8,8 @@
             [quorate.impl.data.view :as view]
             [quorate.impl.fluree.channels :as channels]
             [quorate.impl.node :as node]
-            [quorate.impl.reloadable :refer [deftype-once]]
-            [quorate.impl.threads.background :as background])
+            [quorate.impl.node.pumps :as pumps]
+            [quorate.impl.reloadable :refer [deftype-once]])
   (:import (clojure.lang IReduceInit Seqable)
            (java.io Closeable)
            (java.util.concurrent Semaphore TimeUnit)
@@ -58,19 +58,18 @@
     (observer/for-feed! observer (.-rt ^Cache cache))
     (Feed. cache pin observer closed)))
 
+(defn feed? [x]
+  (instance? Feed x))
+
 (defn pipe!
-  "Pipes `feed` into the core.async channel `ch` with backpressure. Closing either closes the other."
+  "Pipes `feed` into the core.async channel `ch` with backpressure, and returns `ch`. Closing either closes the other."
   [^Feed feed ch]
-  (let [put!   (channels/function :>!!)
-        close! (channels/function :close!)]
-    (background/start-thread! (.-rt ^Cache (.-cache feed)) "quorate-feed"
-                              (fn []
-                                (try
-                                  (reduce (fn [_ change] (when-not (put! ch change) (reduced nil))) nil feed)
-                                  (finally
-                                    (.close feed)
-                                    (close! ch))))
-                              #(.interrupt ^Thread %))))
+  (let [put! (channels/function :>!!)]
+    (pumps/start! (.-rt ^Cache (.-cache feed)) "quorate-feed" ch
+                  (fn [_]
+                    (with-open [feed feed]
+                      (reduce (fn [_ change] (when-not (put! ch change) (reduced nil))) nil feed)))
+                  {:stop! #(.interrupt ^Thread %)})))
 
 (defn- next-state!
   "Blocks for the observer's next state, or returns nil at the deadline. Throws ex-info `:raft/shutdown`."
