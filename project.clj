@@ -1,5 +1,6 @@
 ;; The project's own tasks live beside this file; they need no plugin.
-(doseq [task ["native_library" "native_resources" "compiled_classes" "server_classes" "ring_server" "published" "plain_repl"]]
+(doseq [task ["native_library" "native_resources" "compiled_classes" "server_classes" "ring_server" "published"
+              "notices" "plain_repl"]]
   (load-file (str (.getParent (clojure.java.io/file *file*)) "/dev/lein/" task ".clj")))
 
 ;; What the ring server and the loader need; programs that use the library do not get it.
@@ -21,6 +22,9 @@
 
 ;; Only the standalone server chooses where Jetty logs. Applications bring their own SLF4J provider.
 (def standalone '[[org.slf4j/slf4j-jdk14 "2.0.17"]])
+
+;; The classes are the same for all tasks, so they are compiled without further profiles, such as :repl.
+(def compile-classes ["with-profile" "default,compiled" "compiled-classes"])
 
 (defproject quorate "0.5.0"
   :description "Replicated, durable state inside a JVM: Raft in Rust, driven from Clojure."
@@ -84,8 +88,7 @@
                         :dependencies [[org.junit.jupiter/junit-jupiter-api "5.11.4"]]}
              ;; `lein run`, `lein ring` and `lein repl` start from compiled classes.
              :compiled {:compile-path ~(leiningen.compiled-classes/path (.getParent (clojure.java.io/file *file*)))
-                        ;; The classes are the same for all tasks, so they are compiled without further profiles, such as :repl.
-                        :prep-tasks ^:replace ["native-library" ["with-profile" "default,compiled" "compiled-classes"]]}
+                        :prep-tasks ^:replace ["native-library" ~compile-classes]}
              ;; Only a REPL loads user.clj; a server and the tests start without it.
              :repl {:source-paths ["clj/dev"]}
              :test {:cargo-features ["echo"]
@@ -107,8 +110,12 @@
                                      :auto-clean         false
                                      :main               ^:skip-aot quorate.cli.Main
                                      :manifest           {"Enable-Native-Access" "ALL-UNNAMED"}
-                                     :uberjar-exclusions [#"module-info\.class$"]
+                                     :prep-tasks         ^:replace ["native-resources" ["notices" "native"]
+                                                                    ["notices" "server"] ~compile-classes]
+                                     ;; The task `notices` collects the dependencies' files, which share these names.
+                                     :uberjar-exclusions [#"module-info\.class$" #"^META-INF/(LICENSE\.txt|NOTICE)"]
                                      :uberjar-name       "quorate-server.jar"}]
              ;; For the task `published`. `native-resources` puts the native library there.
              :with-library [:compiled {:resource-paths ["target/jar-resources"]
-                                       :prep-tasks     ^:replace ["native-resources" ["with-profile" "default,compiled" "compiled-classes"]]}]})
+                                       :prep-tasks     ^:replace ["native-resources" ["notices" "native"]
+                                                                  ~compile-classes]}]})

@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 
 lein uberjar
 
-version=$(sed -n 's/^(defproject quorate "\(.*\)"$/\1/p' project.clj)
+version=$(dev/version.sh)
 name=quorate-$version
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
@@ -14,5 +14,6 @@ mkdir -p "$folder/$name/bin" "$folder/$name/lib"
 cp bin/quorate "$folder/$name/bin/"
 cp target/lein/quorate-server.jar "$folder/$name/lib/"
 cp dev/dist/* LICENSE "$folder/$name/"
+(cd "$folder" && jar --extract --file "$name/lib/quorate-server.jar" META-INF/licenses && mv META-INF/licenses "$name/")
 tar -C "$folder" -czf "target/$name.tar.gz" "$name"
 echo "target/$name.tar.gz"

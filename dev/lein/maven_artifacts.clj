@@ -161,10 +161,26 @@
                        (array-map)
                        (remove own-name (mapcat :dependencies (reverse needed)))))))))
 
+(defn- release-details
+  "What the publisher states in the environment; see docs/publishing.md."
+  []
+  (let [given     #(not-empty (System/getenv (str "QUORATE_" %)))
+        developer (fn [text]
+                    (if-let [[_ name email] (re-matches #"\s*(\S.*?)\s+<(\S+)>\s*" text)]
+                      {:name name, :email email}
+                      (main/abort "QUORATE_DEVELOPERS must have the form 'NAME <EMAIL>; NAME <EMAIL>'.")))]
+    (into {}
+          (filter val)
+          {:group      (given "GROUP")
+           :url        (given "URL")
+           :scm        (given "SCM")
+           :developers (some->> (some-> (given "DEVELOPERS") (str/split #";")) (mapv developer))})))
+
 (defn write!
   "See `leiningen.published/published`."
   [{:keys [target-path local-repo] :as project} & arguments]
-  (let [install?  (some #{"install"} arguments)
+  (let [project   (merge project (release-details))
+        install?  (some #{"install"} arguments)
         all       (concat (core-artifacts project) (integrations/artifacts project))
         artifacts (doall (with-needed all (or (seq (remove #{"install"} arguments)) (map :name all))))]
     (eval/prep project)

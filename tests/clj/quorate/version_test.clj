@@ -8,7 +8,7 @@
 (deftest builds-and-manual-agree-on-the-version
   (are [file pattern] (= #{version/current} (set (map second (re-seq pattern (slurp file)))))
     "Cargo.toml"              #"(?m)^version = \"(.+)\""
-    "project.clj"             #"\(defproject quorate \"(.+)\""
+    "project.clj"             #"\(defproject \S+ \"(.+)\""
     "examples/bank/pom.xml"   #"<artifactId>quorate</artifactId>\s*<version>(.+)</version>"
     "docs/deployment.md"      #"quorate-(\d+\.\d+\.\d+)"
     "docs/getting-started.md" #"(?:quorate[-a-z :{/\"]*|<version>)(\d+\.\d+\.\d+)"))
