@@ -1,0 +1,45 @@
+name: Tests
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  linux:
+    name: All tests and linters on Linux
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    container:
+      # dev/deps.sh installs Debian's packages.
+      image: rust:1.95-bookworm
+      # Tests kill servers and wait for them to disappear, trace them with strace, and start Chromium.
+      options: --init --cap-add=SYS_PTRACE --shm-size=2g
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          # Some tests build earlier releases.
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Install the toolchains
+        run: |
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+          apt-get update
+          apt-get install -y --no-install-recommends openjdk-17-jdk-headless
+          rustup component add clippy rustfmt
+      # Java takes the home directory from the user database, and scripts must find the same ~/.m2.
+      - run: HOME=/root make ci
+      - if: failure()
+        uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
+        with:
+          name: test-logs
+          path: target/tests
+          retention-days: 14
