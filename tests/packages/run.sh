@@ -1,18 +1,16 @@
 #!/usr/bin/env bash
-# Gets Quorate in each way that docs/getting-started.md names, from an empty folder, and runs a program with it that writes and reads a value.
-# The jars are those of `make jar` and `lein uberjar`. The last line is "N passed, N failed".
+# Gets Quorate in each way that docs/installation.md names, from an empty folder, and runs a program with it that writes and reads a value.
+# The jars are those of `make jar` or `make dist`. The last line is "N passed, N failed".
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 root=$PWD
 # shellcheck source=tests/check.sh
 . tests/check.sh
 
-version=$(sed -n 's/^(defproject quorate "\(.*\)"$/\1/p' project.clj)
+version=$(dev/version.sh)
 published=$root/target/lein/maven
 jar=$root/target/lein/quorate-$version.jar
-for file in "$jar" target/lein/quorate-server.jar; do
-    [ -f "$file" ] || { echo "There is no $file: run make jar and lein uberjar." >&2; exit 2; }
-done
+[ -f "$jar" ] || { echo "There is no $jar: run make jar." >&2; exit 2; }
 # What Maven and others fetch from Maven Central stays for the next run; Quorate does not.
 m2=$root/target/packages/m2
 rm -rf "$m2/quorate"
@@ -21,6 +19,7 @@ mkdir -p "$m2"
 export QUORATE_LIBRARY=$work/library/libquorate.so
 mkdir -p "$work/library"
 (cd "$work/library" && jar --extract --file "$jar" native && cp "native/linux-$(uname -m | sed 's/arm64/aarch64/')/libquorate.so" .)
+[ "target/quorate-$version.tar.gz" -nt "$jar" ] || dev/dist.sh >"$work/dist" 2>&1 || { cat "$work/dist" >&2; exit 2; }
 [ "$(java -XshowSettings:properties -version 2>&1 | sed -n 's/ *java.specification.version = //p')" -lt 24 ] \
     || export JDK_JAVA_OPTIONS=--enable-native-access=ALL-UNNAMED
 
@@ -270,6 +269,20 @@ read_only() {
     stored hidden "$mounts" bash -c 'hello -Djava.io.tmpdir=data'
 }
 
+## Sources, and the hosted smoke test
+
+with_sources() {
+    here sources
+    java -cp "${jar%.jar}-sources.jar:$(classpath)" clojure.main - <<END
+(require 'clojure.repl 'quorate.kv)
+(assert (not (instance? clojure.lang.DynamicClassLoader (.getClassLoader (class quorate.kv/open)))) "It was compiled again.")
+(assert (.startsWith (clojure.repl/source-fn 'quorate.kv/open) "(defn open"))
+(shutdown-agents)
+END
+}
+
+smoke_test() { here smoke && java -cp "$root/target/lein/quorate-server.jar" "$root/tests/packages/SmokeTest.java"; }
+
 ## Other languages and JDKs
 
 kotlin() {
@@ -306,15 +319,19 @@ check "Maven" maven
 check "a JPMS module" jpms
 check "a Spring Boot fat jar" fat_jar boot "" 'quorate\.'
 check "a Spring Boot fat jar that unpacks Clojure" fat_jar boot-unpacked \
-    "$(sed -n '/^<requiresUnpack>/,/^<.requiresUnpack>/p' docs/java.md)" 'quorate\.|clojure\.core[$]'
+    "$(sed -n '/^<requiresUnpack>/,/^<.requiresUnpack>/p' docs/*.md)" 'quorate\.|clojure\.core[$]'
 check "a fluree/raft program with one changed dependency" fluree
 check "Gradle" gradle_build
 check "a JVM made by jlink" jlink_image
 check "a temporary folder that is mounted noexec" no_exec
 check "a container that is read-only but for the data" read_only
+check "with the sources jar, a REPL shows sources and compiles nothing" with_sources
+check "the smoke test of the hosted workflow" smoke_test
 check "Kotlin" kotlin
 check "Scala" scala
 for jdk in /usr/lib/jvm/*; do
     if [ ! -L "$jdk" ] && "$jdk/bin/javac" --release 17 -version >/dev/null 2>&1; then check "the JDK ${jdk##*/}" other_jdk "$jdk"; fi
 done
+# shellcheck source=tests/packages/publishing.sh
+. tests/packages/publishing.sh
 summary
