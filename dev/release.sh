@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds what users get: target/quorate-VERSION.jar, the Maven repository target/lein/maven, and the archive with the program `quorate`. All have
-# native libraries for Linux and macOS on both processors, or for the PLATFORMS named.
+# native libraries for every platform of docs/platforms.md, or for the PLATFORMS named.
 # For profile-guided optimization, run `make profile` first.
 set -euo pipefail
 cd "$(dirname "$0")/.."

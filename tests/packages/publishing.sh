@@ -51,8 +51,8 @@ bundle_is_built() {
     # The trace shows the arguments of every command.
     bash -x dev/bundle.sh "$work/bundle.zip" 2>&1 | tee "$work/said"
     if grep -F "$passphrase" "$work/said"; then return 1; fi
-    mkdir "$work/bundle" && cd "$work/bundle"
-    jar --extract --file ../bundle.zip
+    mkdir "$work/bundle"
+    (cd "$work/bundle" && jar --extract --file ../bundle.zip)
 }
 
 artifact_names() {
