@@ -70,6 +70,9 @@ final class Bytes {
         if (value != null && codec instanceof EdnCodec<T> edn) {
             return made(edn.fromData().apply(value), "decode");
         }
+        if (codec instanceof MixedCodec<T> mixed && value != null && !(value instanceof byte[])) {
+            return made(mixed.decodeData(value), "decode");
+        }
         return value == null ? null : made(codec.decode(of(value, "This value").clone()), "decode");
     }
 

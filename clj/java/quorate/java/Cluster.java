@@ -29,6 +29,7 @@ public final class Cluster {
     private static final IFn TRANSFER = Clj.function("quorate.raft", "transfer-leader!");
     private static final IFn ADD_WATCH = Clj.function("quorate.raft", "add-leader-watch");
     private static final IFn REMOVE_WATCH = Clj.function("quorate.raft", "remove-leader-watch");
+    private static final IFn OBSERVE = Clj.function("quorate.impl.node", "observe-requests!");
     private static final IFn SAVE = Clj.function("quorate.backup", "save!");
 
     /**
@@ -205,6 +206,21 @@ public final class Cluster {
      */
     public String metrics() {
         return (String) Clj.call(() -> METRICS.invoke(node));
+    }
+
+    /**
+     * Reports the latency and outcome of each later request of this store or client, for a metrics library. That
+     * includes the requests behind shared data, locks and workers, so one call may cause several, or none if a cache
+     * answers it. Requests are timed only while there is a listener.
+     *
+     * @param listener must be quick and thread-safe, and must not use the store. Its exceptions go to
+     *     {@link ServerOptions#onError}
+     * @return a handle that removes the listener; requests that are in flight are still reported
+     */
+    public Registration observeRequests(Consumer<Request> listener) {
+        Args.given(listener, "listener");
+        IFn stop = (IFn) Clj.call(() -> OBSERVE.invoke(node, Clj.action(Request::new, listener::accept)));
+        return stop::invoke;
     }
 
     /**

@@ -150,6 +150,24 @@ public interface Codec<T> {
                 unchecked(write, "encode", QuorateException::invalid));
     }
 
+    /**
+     * Derives a codec that still writes bytes, but can also read values that were stored as data: by a Clojure program,
+     * or over HTTP with {@code format=json}. Structures and queues use it; {@link #decode} is unchanged.
+     *
+     * @param read gets the value as the HTTP API would show it in JSON: a string, number, boolean, list, or map with
+     *     string keys, in which the keyword {@code :unit-price} is {@code unit_price}. It may throw checked exceptions
+     *     as in {@link #asChecked}
+     * @return the codec
+     * @throws QuorateException if this codec stores data itself, like {@link #edn} and {@link #record}
+     */
+    default Codec<T> orData(Conversion<Object, T> read) {
+        Args.given(read, "read");
+        if (this instanceof EdnCodec) {
+            throw QuorateException.invalid("This codec already reads data; call orData only on a codec of bytes.");
+        }
+        return new MixedCodec<>(this, unchecked(read, "decode", QuorateException::undecodable));
+    }
+
     private static <A, B> Function<A, B> unchecked(
             Conversion<A, B> conversion, String verb, BiFunction<String, Throwable, QuorateException> wrap) {
         return value -> {

@@ -4,6 +4,8 @@ import clojure.lang.IDeref;
 import clojure.lang.IFn;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 
@@ -73,6 +75,18 @@ public final class Job<T> implements AutoCloseable {
      */
     public JobId jobId() {
         return new JobId(Clj.get(inner, "id"));
+    }
+
+    /**
+     * Returns the tick for which a {@link JobQueue#schedule schedule} enqueued this job. It is the same in every
+     * attempt, so it can serve as an idempotency key.
+     *
+     * @return the time of the tick or of {@link JobQueue#runSchedule}; empty for a job that was put by Java or HTTP
+     */
+    public Optional<Instant> tick() {
+        return Clj.get(inner, "id") instanceof List<?> id && id.size() == 2 && id.get(1) instanceof Long millis
+                ? Optional.of(Instant.ofEpochMilli(millis))
+                : Optional.empty();
     }
 
     /**

@@ -71,7 +71,7 @@ public final class QuorateException extends RuntimeException {
             this.codes = List.of(codes);
         }
 
-        private static Reason of(String code) {
+        static Reason of(String code) {
             return Arrays.stream(values())
                     .filter(reason -> reason.codes.contains(code))
                     .findFirst()

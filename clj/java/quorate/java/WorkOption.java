@@ -1,6 +1,7 @@
 package quorate.java;
 
 import java.time.Duration;
+import java.util.concurrent.ThreadFactory;
 
 /** An option of {@link JobQueue#work(int, Action, WorkOption...)} and {@link WorkerPool#start}. */
 public final class WorkOption extends Option {
@@ -55,6 +56,18 @@ public final class WorkOption extends Option {
     public static WorkOption skipUndecodableFor(Duration time) {
         Args.given(time, "time");
         return new WorkOption("skipUndecodableFor", "undecodable-ms", Args.millis(time));
+    }
+
+    /**
+     * Creates the workers' threads with a factory, such as {@code Thread.ofVirtual().factory()}. Each thread runs many
+     * jobs, one after the other. If the factory throws or returns null, starting fails and no worker keeps running.
+     *
+     * @param factory called once for each worker; by default, workers are daemon platform threads
+     * @return the option
+     */
+    public static WorkOption threadFactory(ThreadFactory factory) {
+        Args.given(factory, "factory");
+        return new WorkOption("threadFactory", "thread-factory", factory);
     }
 
     /**

@@ -29,6 +29,7 @@
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.results :as results]
             [quorate.impl.machine.session :as session]
+            [quorate.impl.node.observers :as observers]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
@@ -52,7 +53,7 @@
 
 (defrecord-once Inside
   [handle pending closing machine config monitor callbacks applied registered validate strict? types client? states
-   queues])
+   queues observers])
 
 (defn runtime
   "The map `m` as a runtime."
@@ -63,6 +64,7 @@
                         :validate   (:validate config)
                         :strict?    (= :strict (:compat config))
                         :client?    (config/client? config)
+                        :observers  (atom nil)
                         :routes     (atom (partitions/table (:routes parameters)))))))
 
 (defn not-a-store
@@ -251,10 +253,6 @@
   (when (.get ^AtomicBoolean (.-closing rt))
     (throw (closed-error rt (errors/from-code abi/code-closed "The node is closed.")))))
 
-(defn- register! [^Inside rt kind body timeout-ms waiter]
-  (check-open rt)
-  (pending/registering (.-pending rt) (session/submit! (.-handle rt) kind body timeout-ms) waiter))
-
 (defn call!
   "Calls the user's `callback`, unless it is nil, with `x`. Reports exceptions."
   [rt callback x]
@@ -283,6 +281,26 @@
       (when-not (runner/offer! callbacks run!)
         (run!))))
   true)
+
+(defmacro ^:private observing
+  "Evaluates `body`, which submits a request of `kind` for the local `waiter`, and times it if anybody is listening."
+  [[rt kind waiter] & body]
+  `(if-let [listeners# @(.-observers ~rt)]
+     (observers/submit! listeners# (partial call! ~rt) (partial pass! ~rt) ~kind ~waiter (fn [~waiter] ~@body))
+     (do ~@body)))
+
+(defn register!
+  "Submits `body` as `kind`, for `waiter`. Returns the ticket. Throws ex-info if the request is not accepted."
+  [^Inside rt kind body timeout-ms waiter]
+  (observing [rt kind waiter]
+    (check-open rt)
+    (pending/registering (.-pending rt) (session/submit! (.-handle rt) kind body timeout-ms) waiter)))
+
+(defn observe-requests!
+  "Passes each later request to `listener` when it ends; see `quorate.impl.node.observers`. Returns a function that
+  stops that."
+  [node listener]
+  (observers/add! (:observers (:quorate.raft/runtime node)) listener))
 
 (defn strict?
   "True with `:compat :strict`, which asks for fluree/raft's own behaviour."
@@ -346,14 +364,17 @@
   a `callback`, which would hear of a bundle's failure. With `raw?`, `body` is the user's byte array, checked by
   [[codec/check-bytes]]."
   [^Inside rt raw? ^bytes body callback persist id timeout-ms]
-  (check-open rt)
   (let [^Pending p (.-pending rt)
         waiter     (EntryWaiter. rt callback persist id)
         first-byte (if raw? (int codec/format-bytes) Outbox/NO_FIRST)]
-    (when-not (and callback (.hold ^Outbox (.-outbox p) first-byte body (long timeout-ms) waiter))
-      (if raw?
-        (pending/registering p (session/submit-bytes! (.-handle rt) body timeout-ms) waiter)
-        (register! rt abi/kind-command body timeout-ms waiter)))))
+    (observing [rt abi/kind-command waiter]
+      (check-open rt)
+      (when-not (and callback (.hold ^Outbox (.-outbox p) (int first-byte) body (long timeout-ms) waiter))
+        (pending/registering p
+                             (if raw?
+                               (session/submit-bytes! (.-handle rt) body timeout-ms)
+                               (session/submit! (.-handle rt) abi/kind-command body timeout-ms))
+                             waiter)))))
 
 (deftype-once RequestWaiter [rt kind operation ^CompletableFuture answer decode]
   pending/Waiter
@@ -415,19 +436,13 @@
    (request! rt abi/kind-barrier :sync (barrier-request opts stored-key) (timeout-of rt opts)
              (fn [payload] (.getLong (wire/buffer payload))))))
 
-(defn- immediate [waiter]
-  (reify
-    quorate.impl.threads.pending.Immediate
-    pending/Waiter
-    (done! [_ result] (pending/done! waiter result))
-    (failed! [_ ticket code message] (pending/failed! waiter ticket code message))))
-
 (defn immediate-read!
   "Submits `body` as a read or barrier `kind`. Returns a CompletableFuture of the revision in its answer. That is
   completed on the events thread, so what depends on it must not block or call the user's code."
   ^CompletableFuture [rt kind body timeout-ms]
   (let [done (CompletableFuture.)]
-    (register! rt kind body timeout-ms (immediate (RequestWaiter. rt kind :sync done #(.getLong (wire/buffer %)))))
+    (register! rt kind body timeout-ms
+               (observers/immediate (RequestWaiter. rt kind :sync done #(.getLong (wire/buffer %)))))
     done))
 
 (defn immediate-barrier!
@@ -451,7 +466,7 @@
 (defn last-snapshot!
   "Like [[snapshot!]], for close. It bypasses the callbacks thread, whose callbacks may be waiting for that close."
   ^Answer [rt timeout-ms]
-  (request-snapshot! rt timeout-ms immediate))
+  (request-snapshot! rt timeout-ms observers/immediate))
 
 (defn control
   "The engine's synchronous answer to `op`."

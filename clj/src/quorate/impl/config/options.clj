@@ -8,7 +8,8 @@
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.suggest :as suggest])
   (:import (java.time ZoneId)
-           (java.util List Map)))
+           (java.util List Map)
+           (java.util.concurrent ThreadFactory)))
 
 (set! *warn-on-reflection* true)
 
@@ -67,6 +68,7 @@
    :seed          ["an integer" int?]
 
    :undecodable-ms      ["a non-negative number of milliseconds" nat-int?]
+   :thread-factory      ["a java.util.concurrent.ThreadFactory" #(instance? ThreadFactory %)]
    :skip-unknown-tags?  flag
    :skip-if-unfinished? flag})
 

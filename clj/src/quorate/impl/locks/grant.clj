@@ -15,7 +15,6 @@
             [quorate.impl.locks.outage :as outage]
             [quorate.impl.locks.ticker :as ticker]
             [quorate.impl.locks.wait-queues :as wait-queues]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.node :as node]
             [quorate.impl.node.coordination :as coordination]
             [quorate.impl.printing :as printing]
@@ -46,8 +45,7 @@
   (when (node/closed? rt)
     (throw (node/closed-error rt)))
   (let [command (txn/command entries/encoded {:then [write]})]
-    (pending/register! (:pending rt) #(session/submit! (:handle rt) abi/kind-command command command-timeout-ms)
-                       waiter)))
+    (node/register! rt abi/kind-command command command-timeout-ms waiter)))
 
 ;; ------------------------------------------------------------------------------------------------ removing keys
 

@@ -277,7 +277,7 @@
 
 (defn start!
   "See [[quorate.queues/work!]]. `source` is a queue, or a vector of queues."
-  ^Closeable [source f {:keys [grace-ms keep-alive?] :as opts}]
+  ^Closeable [source f {:keys [grace-ms keep-alive? thread-factory] :as opts}]
   (let [{:keys [rt queues states selector] :as pool} (pool (if (vector? source) source [source]) f opts)
         pool-name (str/join "+" (map :name queues))
         ;; At shutdown, the period must not depend on whether another hook closes the store first.
@@ -295,9 +295,16 @@
                       [(background/start-thread! rt (str "quorate-work-" pool-name "-" n)
                                                  #(run worker)
                                                  (fn [_] (stop! worker))
-                                                 {:grace-ms grace-ms, :abort! #(abort! worker %)})
+                                                 {:grace-ms grace-ms
+                                                  :abort!   #(abort! worker %)
+                                                  :factory  thread-factory})
                        worker]))
-        by-thread (into {} (map-indexed start) states)]
+        by-thread (try
+                    (into {} (map-indexed start) states)
+                    (catch Throwable t
+                      (run! #(stop! {:state %}) states)
+                      (end!)
+                      (throw t)))]
     (when keep-alive?
       (keep-alive! pool pool-name by-thread grace-ms ended leave!))
     (Workers. by-thread (or grace-ms default-grace-ms))))

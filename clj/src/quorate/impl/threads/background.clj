@@ -2,11 +2,12 @@
   "Timers and threads that belong to a node and end with it, so that none keeps running, or pins the class loader,
   after an application is undeployed."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.futures :as futures]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util Map)
-           (java.util.concurrent CancellationException CompletableFuture ConcurrentHashMap)))
+           (java.util.concurrent CancellationException CompletableFuture ConcurrentHashMap ThreadFactory)))
 
 (set! *warn-on-reflection* true)
 
@@ -58,18 +59,24 @@
 
 ;; ------------------------------------------------------------------------------------------------------ threads
 
+(defn- new-thread ^Thread [^ThreadFactory factory thread-name f]
+  (if factory
+    (or (.newThread factory f)
+        (throw (errors/error :raft/invalid "The thread factory returned no thread; raise its limit, or use fewer.")))
+    (runner/daemon thread-name f)))
+
 (defn start-thread!
   "Starts and returns a daemon thread that calls `f`. When the node starts closing, `(stop! thread)` asks `f` to return;
-  it must be idempotent and must not block. `opts` can give the thread its own `:grace-ms`, and an `(abort! thread)`
-  that replaces the interrupt at the end of that period."
+  it must be idempotent and must not block. `opts` can give the thread its own `:grace-ms`, an `(abort! thread)`
+  that replaces the interrupt at the end of that period, and a `:factory` that creates and names it."
   (^Thread [rt thread-name f stop!] (start-thread! rt thread-name f stop! nil))
   (^Thread [{{:keys [^Map threads phase]} :background} thread-name f stop! opts]
-   (let [thread (runner/daemon thread-name
-                               (fn []
-                                 (try
-                                   (f)
-                                   (catch InterruptedException _ nil)
-                                   (finally (.remove threads (Thread/currentThread))))))]
+   (let [thread (new-thread (:factory opts) thread-name
+                            (fn []
+                              (try
+                                (f)
+                                (catch InterruptedException _ nil)
+                                (finally (.remove threads (Thread/currentThread))))))]
      (.put threads thread (merge {:stop! stop!, :abort! #(.interrupt ^Thread %)} opts))
      (.start thread)
      (when-not (= :open @phase)
