@@ -189,10 +189,15 @@ fn a_follower_abandons_a_split_that_would_get_it_killed() {
         let txn = Txn { writes: (0..10).map(put).collect(), ..Txn::default() };
         block_on(cluster.node("a").write(command(&txn), LONG)).unwrap();
     }
+    // Most keys arrive at the very end, too late for a follower that does not look ahead.
+    let put = |key| Write::Put { key: format!("z{key}").into(), value: "v".into() };
+    let txn = Txn { writes: (0..2_000).map(put).collect(), ..Txn::default() };
+    block_on(cluster.node("a").write(command(&txn), LONG)).unwrap();
     let options = || SplitOptions { force: true, ..SplitOptions::default() };
     let split = || block_on(cluster.node("a").split("k".into(), options(), LONG * 4)).map(drop);
     memory::set_limit(384 << 20);
-    memory::record_resident(370 << 20);
+    // Leaves room for 2,000 of the 3,000 keys.
+    memory::record_resident((360 << 20) - 70_000);
     let refusal = split().unwrap_err();
     assert!(refusal.message.contains("On c: This server's memory limit has no room"), "{refusal}");
     memory::record_resident(300 << 20);

@@ -180,10 +180,17 @@
     (is (re-find #"memory limit has no room for a copy of the store in sled" error)))
   server)
 
-(defn- split! [server k]
-  (let [path (str "/_partitions/split?at=" k)]
+(defn- split!
+  "Like a compaction, a split may be abandoned because its copy does not fit. Both servers must survive it."
+  [server other k]
+  (let [path   (str "/_partitions/split?at=" k)
+        split? #(re-find #"\"exists\":true" (curl server path))
+        unfit  #(re-find #"was cancelled.*memory limit has no room for a copy.*" (process/report server))]
     (curl server (str path "&force=true&replicas=2") "-X" "POST")
-    (await! "the split" server #(re-find #"\"exists\":true" (curl server path)))
+    (await! "the split" other #(or (not (process/alive? server))
+                                   (and (not (str/includes? (curl server "/_cluster") "\"split\":"))
+                                        (or (unfit) (split?)))))
+    (some->> (unfit) (println "The split"))
     server))
 
 (defn- live-through [lab variables engine value-bytes]
@@ -198,9 +205,9 @@
       (step "backup" #(back-up! server data))
       (step "compaction" #(compact! server))
       (process/terminate server))
-    (let [server (step (str "switch to " other) #(start {"STORAGE" other}))]
-      (step "new server" #(start joining))
-      (step "split" #(split! server (key-of data (quot (:keys data) 2))))
+    (let [server (step (str "switch to " other) #(start {"STORAGE" other}))
+          joined (step "new server" #(start joining))]
+      (step "split" #(split! server joined (key-of data (quot (:keys data) 2))))
       (phase lab (str engine ", " value-bytes " bytes: delete") #(delete! server data)))))
 
 (deftest a-server-stays-within-its-memory-limit

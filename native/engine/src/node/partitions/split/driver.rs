@@ -2,6 +2,7 @@
 //! id, so another server can take over at any point, and a deposed driver does no harm.
 
 use std::future::pending;
+use std::ptr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -77,8 +78,13 @@ async fn drive_if_leading(core: &Arc<Core>, map: &Map, plan: &Plan) {
     let driver = Driver { core, map, plan, replica: &replica, parent, child, total_keys: AtomicU64::new(0) };
     if !replica.leads() {
         progress(0);
-        if let Err(failure) = driver.protect_follower().await {
-            tracing::debug!("Split {} could not be abandoned yet: {failure}", plan.id);
+        if plan.phase == Phase::Copying && driver.is_memory_limited() {
+            return tokio::select! {
+                biased;
+                _ = leadership.changed() => {}
+                () = driver.protect_follower() => {}
+                () = driver.measure() => {}
+            };
         }
         drop(replica);
         return drop(timeout(core.partition_poll_interval(), leadership.changed()).await);
@@ -182,7 +188,7 @@ impl Driver<'_> {
         }
         let SplitProgress { total_bytes, copied_bytes, .. } = self.core.applier.links.splits.lock().progress;
         let remaining = total_bytes.unwrap_or(0).saturating_sub(copied_bytes);
-        self.check_memory(|copied| self.total_keys.load(Relaxed).saturating_sub(copied))?;
+        self.check_memory(|copied| self.keys_after(copied))?;
         let free = self.core.space.free_bytes().unwrap_or(u64::MAX);
         let missing = (self.core.space.reserve_bytes() + COPIES * remaining).saturating_sub(free);
         if missing == 0 {
@@ -201,10 +207,30 @@ impl Driver<'_> {
         checked.map_err(|lack| Failure::invalid(format!("On {}: {}", self.core.config.name, lack.message)))
     }
 
-    /// Abandons a copy that is about to get this follower killed. Its limit and engine may differ from the leader's.
-    async fn protect_follower(&self) -> Result<(), Failure> {
-        if self.plan.phase == Phase::Copying
-            && let Err(lack) = self.check_memory(|copied| copied.min(FOLLOWER_MARGIN_KEYS))
+    /// The keys that are left to copy; 0 until they are counted.
+    fn keys_after(&self, copied: u64) -> u64 {
+        self.total_keys.load(Relaxed).saturating_sub(copied)
+    }
+
+    /// Whether a copy can be too large for this server's memory.
+    fn is_memory_limited(&self) -> bool {
+        self.check_memory(|_| u32::MAX.into()).is_err()
+    }
+
+    /// Checks a follower's memory for as long as it has this replica. Its limit and engine may differ from the leader's.
+    async fn protect_follower(&self) {
+        while partition_service::replica(self.core, self.plan.child).is_ok_and(|now| ptr::eq(&*now, self.replica)) {
+            if let Err(failure) = self.abandon_if_too_large().await {
+                tracing::debug!("Split {} could not be abandoned yet: {failure}", self.plan.id);
+            }
+            sleep(self.core.partition_poll_interval()).await;
+        }
+    }
+
+    /// It must look ahead to the last key: a follower that applies slowly may get much of the copy after the cutover,
+    /// when there is no way back.
+    async fn abandon_if_too_large(&self) -> Result<(), Failure> {
+        if let Err(lack) = self.check_memory(|copied| self.keys_after(copied).max(copied.min(FOLLOWER_MARGIN_KEYS)))
             && self.untrack().await?
         {
             calls::control(self.core, Control::Split(self.plan.id, Step::Abort(lack.message))).await?;
@@ -320,7 +346,7 @@ impl Driver<'_> {
         cleared
     }
 
-    /// Finds the total for the status while the copy runs. Never returns.
+    /// Finds the total for the status and the checks while the copy runs. Never returns.
     async fn measure(&self) {
         if self.plan.phase != Phase::Copying {
             return pending().await;
