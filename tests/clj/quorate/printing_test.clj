@@ -25,8 +25,11 @@
 
 (def ^:private forever-ms "A printer that waits for the cluster outlasts the test." 3600000)
 
+(def ^:private ^:dynamic *writing?* "A write checks that its value can be read back." false)
+
 (def ^:private config
   {:default-command-timeout forever-ms
+   :readers                 {'test/broken (fn [_] (when-not *writing?* (throw (ex-info "Obsolete" {}))))}
    :clients                 {:tokens [{:token token, :name "all", :admin? true}]}})
 
 (def ^:private printers
@@ -50,6 +53,8 @@
         log   (q/log store name)
         entry (kv/put! store :key 1)]
     @entry
+    (binding [*writing?* true]
+      (kv/put!! store [:broken 1] (tagged-literal 'test/broken 1)))
     {:store   store
      :raw     (kv/raw store)
      :node    (:node store)
@@ -60,6 +65,7 @@
      :atom    (d/atom store :atom {:a 1})
      :closed  (with-open [^Closeable closed (d/atom store :closed 1)] closed)
      :map     (d/map store :map)
+     :broken  [(d/atom store [:broken 1]) (d/map store :broken)]
      :set     (d/set store :set)
      :members (d/members store nil)
      :feed    (d/changes (d/atom store :atom))
@@ -112,9 +118,8 @@
                    (is (= [] (remove (set (map class (vals system))) (handle-types)))
                        "Add an instance of each new handle to this test.")
                    (is (= [] (problems system)))
-                   (is (= ["#<quorate.data/Atom :atom {:a 1}>" "#<quorate.data/Set :set #{}>"
-                           "#<quorate.queues/Queue :client>" "#<quorate.queues/Log :client>"]
-                          (map #(str/trim ((:pprint printers) (system [:client %]))) [:atom :set :queue :log])))
+                   (is (= "[#<Ref@: {:a 1}> #<quorate.queues/Queue :client>]\n"
+                          (str/replace ((:pprint printers) (mapv #(system [:client %]) [:atom :queue])) #"@\w+" "@")))
                    (evict! client (system [:client :closed]))
                    (qt/pause! cluster "a")
                    (is (= [] (problems system)) "in an outage")

@@ -1,5 +1,5 @@
 (ns quorate.impl.printing
-  "Short printed forms of handles, whose fields are of no use to a reader and may include a token."
+  "Printed forms of handles, whose fields are of no use to a reader and may include a token."
   (:require [clojure.pprint :as pprint])
   (:import (java.io Writer)))
 
@@ -15,11 +15,18 @@
     (defmethod pprint/simple-dispatch type [x] (write x *out*))
     (defmethod pprint/code-dispatch type [x] (write x *out*))))
 
-(defn preview
-  "The beginning of the value of `(f)` as text, or why it failed."
-  [f]
-  (try
-    (binding [*print-length* 10, *print-level* 4, *print-dup* false]
-      (pr-str (f)))
-    (catch Exception e
-      (str "failed: " (ex-message e)))))
+(defn print-as-reference!
+  "Prints an instance of `type` as Clojure prints its references, but with `(value instance)` in place of a `deref`, and
+  with the exception if that throws."
+  [^Class type value]
+  (let [state  (fn [x] (try {:status :ready, :val (value x)} (catch Exception e {:status :failed, :val e})))
+        pretty (fn [x]
+                 (pprint/cl-format true
+                                   (format "~<#<%s@%x: ~;~w~;>~:>" (.getSimpleName type) (System/identityHashCode x))
+                                   [(:val (state x))]))]
+    (defmethod print-method type [x ^Writer out]
+      (.write out (format "#object[%s 0x%x " (.getName type) (System/identityHashCode x)))
+      (print-method (state x) out)
+      (.write out "]"))
+    (defmethod pprint/simple-dispatch type [x] (pretty x))
+    (defmethod pprint/code-dispatch type [x] (pretty x))))

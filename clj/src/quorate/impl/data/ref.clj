@@ -20,8 +20,7 @@
   (:import (clojure.lang IAtom2 IBlockingDeref IReference IRef)
            (java.io Closeable)
            (quorate.impl.data EntryMap EntrySet NewCell)
-           (quorate.impl.data.cache Cache Source)
-           (quorate.impl.data.handle Handle)))
+           (quorate.impl.data.cache Cache Source)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -230,14 +229,17 @@
       (finally
         (handle/unpin! pin)))))
 
-(defn- summary
-  "Shows the last cached value, because a `deref` of a closed reference may have to wait for the cluster."
+(defn- printed-value
+  "The last cached value, because a `deref` of a closed reference may have to wait for the cluster. A transaction sees
+  its own writes."
   [^Ref ref]
-  (let [^Handle h (.-h ref)]
-    (str "quorate.data/" (case (first (.-id h)) :atom "Atom", :map "Map", :set "Set") " " (pr-str (.-structure-name h))
-         " " (printing/preview #(cache/value (cache/state (handle/last-source h)))))))
+  (let [value (if (transaction/running-here) @ref (cache/value (cache/state (handle/last-source (.-h ref)))))]
+    ;; An entry that cannot be decoded must fail now, and not halfway through the printing.
+    (when (instance? EntryMap value)
+      (run! val (take (or *print-length* Long/MAX_VALUE) value)))
+    value))
 
-(printing/print-as! Ref summary)
+(printing/print-as-reference! Ref printed-value)
 
 (defn structure?
   "True if `x` is a distributed atom, map or set."

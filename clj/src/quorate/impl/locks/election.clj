@@ -120,7 +120,7 @@
   (close [_]
     (wait-queues/forget! rt id)))
 
-(printing/print-as! Leader (fn [ref] (str "quorate.locks/Leader " (printing/preview #(deref ref)))))
+(printing/print-as-reference! Leader deref)
 
 (defn- publisher
   "Returns a function that publishes delayed leaders, each with its entry, to the atom `inner` in order. It uses a lane

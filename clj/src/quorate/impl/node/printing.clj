@@ -13,7 +13,8 @@
     (.isCompletedExceptionally answer) (try (.join answer) nil
                                             (catch Exception e
                                               (str "failed: " (ex-message (or (ex-cause e) e)))))
-    :else                              (printing/preview #(.join answer))))
+    :else                              (binding [*print-length* 10, *print-level* 4, *print-dup* false]
+                                         (pr-str (.join answer)))))
 
 (printing/print-as! Answer #(str "quorate/Answer " (answer-summary %)))
 
