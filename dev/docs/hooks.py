@@ -16,6 +16,7 @@ from mkdocs.structure.pages import Page
 ROOT = Path(__file__).resolve().parents[2]
 GITHUB = MarkdownIt("commonmark").enable("table")
 IMAGES = (".png", ".svg")
+CODE = re.compile(r"`[^`]*`")
 # Code is matched too, so that what looks like a link inside it is left alone.
 LINK = re.compile(r"(?ms)^ *```.*?^ *```|`[^`\n]*`|\]\((?!\w+:|#)(?P<path>[^)#\s]+)")
 PAIR = re.compile(r"(?m)^( *)(```clojure\n(?:(?! *```).*\n)*\1```\n)\n\1(```java\n(?:(?! *```).*\n)*\1```$)")
@@ -92,7 +93,7 @@ def with_wide_lists(markdown: str) -> str:
         elif token.type == "table_open":
             # GitHub needs the backslash even inside code.
             for n in range(first, end):
-                lines[n] = re.sub(r"`[^`]*`", lambda code: code[0].replace("\\|", "|"), lines[n])
+                lines[n] = CODE.sub(lambda code: code[0].replace("\\|", "|"), lines[n])
     return "\n".join(lines)
 
 
@@ -143,6 +144,9 @@ def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Fil
     uri = page.file.src_uri
     if uri not in sources:
         return markdown
+    if uri.startswith(("repository/", "reference/routes", "reference/clojure")):
+        # Their many short headings would otherwise outrank the guides.
+        page.meta.setdefault("search", {"boost": 0.3})
     here = posixpath.dirname(uri) or "."
     linked = with_links(markdown, sources[uri], lambda path: posixpath.relpath(address(path), here))
     return with_tabs(with_wide_lists(linked))

@@ -32,8 +32,8 @@ extra: {generator: false}
 extra_css: [site.css]
 
 plugins:
-  # Parts of names such as :session-ms, kv/put! and DATA_DIR are words too.
-  - search: {separator: '[\s\-_,:!?=\[\]()"`/]+|\.(?!\d)'}
+  # Names such as session-ms and DATA_DIR stay whole: their parts are too common to find anything.
+  - search: {separator: '[\s,:;!?=\[\](){}"`/]+|\.(?!\d)'}
 
 markdown_extensions:
   - tables
@@ -50,7 +50,6 @@ nav:
       - first-state-machine.md
       - installation.md
       - comparison.md
-      - platforms.md
   - Concepts:
       - guarantees.md
       - clients.md
@@ -61,9 +60,9 @@ nav:
       - Data:
           - keys.md
           - distributed-data.md
-          - locks.md
           - logs.md
-      - Jobs:
+      - Coordination:
+          - locks.md
           - queues.md
           - workers.md
           - job-control.md
@@ -73,7 +72,7 @@ nav:
           - changing-a-reducer.md
           - replay.md
           - from-fluree-raft.md
-      - Languages and frameworks:
+      - Your application:
           - java.md
           - spring-boot.md
           - shedlock.md
@@ -81,7 +80,7 @@ nav:
           - core-async.md
           - http-api.md
           - embedding-http.md
-      - testing.md
+          - testing.md
   - Operate:
       - deployment.md
       - configuration.md
@@ -103,6 +102,7 @@ nav:
       - Java API: javadoc/index.html
       - errors.md
       - limits.md
+      - platforms.md
       - Changelog: repository/CHANGELOG.md
   - Internals:
       - Architecture: repository/ARCHITECTURE.md
