@@ -2,7 +2,8 @@
   "Implements the Leiningen task `notices`: lists the third-party code that Quorate ships, with its licence texts.
 
   A component is `{:name, :source, :license (an SPDX expression), :authors, :texts}`. The texts are its own licence
-  files; dev/licenses has the standard texts for components that come without any."
+  files. dev/licenses has the standard texts for components that come without any, and as ARTIFACT.txt the notices
+  that a jar leaves out (`:more-texts`)."
   (:require [clojure.data.json :as json]
             [clojure.data.xml :as xml]
             [clojure.java.io :as io]
@@ -40,14 +41,14 @@
 
 (defn- with-texts
   "Ends the build if the component's licence is unknown or not accepted, or if its text is nowhere to be found."
-  [{:keys [name license texts] :as component}]
+  [{:keys [name license texts more-texts] :as component}]
   (let [licenses (or (some-> license not-empty chosen)
                      (main/abort (str name (if (seq license) (str " has the licence " license) " states no licence")
                                       ". Remove the dependency, or if Quorate may ship it, accept its licence in "
                                       "dev/lein/third_party.clj.")))
         standard #(or (kept-text %)
                       (main/abort (str name " comes without its licence. Add the text as dev/licenses/" % ".txt.")))]
-    (assoc component :texts (vec (distinct (concat (or (seq texts) (map standard licenses)) (:more-texts component)))))))
+    (assoc component :texts (vec (concat (or (seq texts) (map standard licenses)) more-texts)))))
 
 (defn- license-file?
   "Leaves out the licences of code that is not compiled, and the GPL where it is an alternative."
