@@ -1,6 +1,7 @@
 (ns quorate.reference-test
   "The generated pages in docs/reference are current. With QUORATE_REWRITE=1, these tests rewrite them."
-  (:require [clojure.string :as str]
+  (:require [clojure.java.io :as io]
+            [clojure.string :as str]
             [clojure.test :refer [deftest is]]
             [quorate.cli :as cli]
             [quorate.cli.details :as details]
@@ -29,6 +30,13 @@
 (deftest every-description-belongs-to-a-route-or-command
   (is (empty? (remove (set (map :id openapi/documented)) (keys descriptions/all))))
   (is (empty? (remove @#'cli/commands (keys @#'details/texts)))))
+
+(deftest every-namespace-for-applications-is-in-the-reference
+  (is (= (set (map first docstrings/namespaces))
+         (set (for [file  (.list (io/file "clj/src/quorate"))
+                    :let  [[_ title] (re-matches #"(.*)\.clj" file)]
+                    :when (and title (not (#{"cli" "load" "spi"} title)))]
+                (symbol (str "quorate." title)))))))
 
 (deftest settings-are-current (check "settings" (settings/page)))
 (deftest routes-are-current (check "routes" (routes/page)))

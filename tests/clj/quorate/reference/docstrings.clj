@@ -7,7 +7,7 @@
 
 (def namespaces
   "The public namespaces, with the aliases that the manual gives them."
-  '[[quorate.kv kv] [quorate.data d] [quorate.locks l] [quorate.queues q] [quorate.raft raft]
+  '[[quorate.kv kv] [quorate.data d] [quorate.locks l] [quorate.queues q] [quorate.async qa] [quorate.raft raft]
     [quorate.backup backup] [quorate.replay replay] [quorate.test qt] [quorate.ring ring]])
 
 (defn- title
