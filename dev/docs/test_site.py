@@ -15,13 +15,26 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
-from markdown_it import MarkdownIt
+import hooks
+from markdown import markdown
 
 SITE = Path("target/site")
 
 
 def structure(html: str) -> Counter[str]:
     return Counter(re.findall(r"<(h[1-6]|ul|ol|li|pre|table|tr|td|blockquote|strong|em|img)[ >]", html))
+
+
+class Hooks(unittest.TestCase):
+    def test_lists_and_tables_as_github_accepts_them(self) -> None:
+        page = "Steps:\n1. One\n   ```sh\n   ls\n   ```\n2. Two\n   - a\n     - b\n\n| A |\n|---|\n| `x\\|y` |\n"
+        html = markdown(hooks.with_wide_lists(page), extensions=["tables", "sane_lists", "pymdownx.superfences"])
+        self.assertEqual(structure(hooks.GITHUB.render(page)), structure(html))
+        self.assertIn("<code>x|y</code>", html)
+
+    def test_anchors_are_githubs(self) -> None:
+        headings = ["A key's TTL: 1.5 s", "kv/put!", "kv/put!!", "a - b_c"]
+        self.assertEqual(["a-keys-ttl-15-s", "kvput", "kvput-1", "a---b_c"], [hooks.slugify(h, "-") for h in headings])
 
 
 class Pages(unittest.TestCase):
@@ -33,7 +46,7 @@ class Pages(unittest.TestCase):
             built = (SITE / str(address).replace("README", "index")).with_suffix(".html").read_text()
             with self.subTest(str(page)):
                 self.assertEqual(
-                    structure(MarkdownIt("commonmark").enable("table").render(page.read_text())),
+                    structure(hooks.GITHUB.render(page.read_text())),
                     structure(built[built.index("<article") : built.index("</article>")]),
                 )
 
