@@ -90,6 +90,7 @@ jvm_tests() {
     . dev/test/jobs.sh
     if [ "$form" = long ]; then start_jvms 3; else start_jvms 1; fi
     await
+    trap - EXIT # there is nothing left to kill, which would count as a failure
     while read -r prefix; do
         grep -qF $'\t'"$prefix" "$run/results" || echo "No test has a name that begins like this." | record_failure "$prefix"
     done < <(grep -v '^!' "$run/rules")

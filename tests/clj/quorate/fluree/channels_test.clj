@@ -119,7 +119,7 @@
 (def ^:private script
   "The program for a process without core.async on its class path."
   '(do
-     (require '[quorate.raft :as raft])
+     (require '[quorate.raft :as raft] 'quorate.async)
      (assert (nil? (clojure.java.io/resource "clojure/core/async.clj")))
      (let [state (atom {})
            node  (raft/start {:this-server "s", :servers ["s"], :log-directory DIRECTORY, :log-level :error
@@ -133,6 +133,7 @@
              :rpc      (:leader (got (fn [cb] (raft/invoke-rpc node :raft-state nil cb))))
              :channels [(raft/event-chan node) (get-in node [:config :command-chan])]
              :async    (error (fn [] (raft/raft-state-async node)))
+             :result   (error (fn [] (quorate.async/result (java.util.concurrent.CompletableFuture.))))
              :stub     (error (fn [] (raft/new-entry {:config {:command-chan :some}} 1 nil)))
              :given    (error (fn [] (raft/start {:this-server "t", :servers ["t"], :log-directory OTHER, :state-machine (fn [_ _])
                                                   :command-chan :some})))
@@ -151,7 +152,7 @@
           out     (future (slurp (.getInputStream process)))]
       (is (.waitFor process 120 TimeUnit/SECONDS))
       (is (= {:entry 2, :state "s", :rpc "s", :channels [nil nil], :async :raft/invalid, :stub :raft/invalid, :given :raft/config
-              :kept {:a 1, :b 2}, :closed :closed}
+              :result :raft/invalid, :kept {:a 1, :b 2}, :closed :closed}
              (read-string (str @out " nil")))
           (slurp errors)))))
 
