@@ -11,4 +11,4 @@
     "project.clj"             #"\(defproject \S+ \"(.+)\""
     "examples/bank/pom.xml"   #"<artifactId>quorate</artifactId>\s*<version>(.+)</version>"
     "docs/deployment.md"      #"quorate-(\d+\.\d+\.\d+)"
-    "docs/getting-started.md" #"(?:quorate[-a-z :{/\"]*|<version>)(\d+\.\d+\.\d+)"))
+    "docs/installation.md"    #"(?:quorate[-a-z :{/\"]*|<version>)(\d+\.\d+\.\d+)"))
