@@ -1,7 +1,8 @@
 (ns quorate.ring.logging
   "The server's log: one line per event on stderr, by java.util.logging. System properties of the JVM take precedence.
   This namespace configures logging when it is loaded, so it must be the first one that the main namespace requires."
-  (:require [clojure.java.io :as io]
+  (:require [quorate.ring.log-factory :as log-factory] ; first: the others load tools.logging
+            [clojure.java.io :as io]
             [clojure.string :as str]
             [quorate.common.text :as text]
             [quorate.impl.audit :as audit]
@@ -11,8 +12,6 @@
            (java.util.logging ConsoleHandler ErrorManager Formatter Handler Level LogManager LogRecord Logger)))
 
 (set! *warn-on-reflection* true)
-
-(def ^:private jul-factory "clojure.tools.logging.impl/jul-factory")
 
 (defn- configured? []
   (or (System/getProperty "java.util.logging.config.file")
@@ -91,7 +90,7 @@
   "Lets the audit log write to its handlers itself. Otherwise it would share the queue of other lines, and would end as
   soon as the JVM begins to exit, which resets all loggers while the server still serves."
   []
-  (when (= jul-factory (System/getProperty "clojure.tools.logging.factory"))
+  (when (= log-factory/jul-factory (System/getProperty "clojure.tools.logging.factory"))
     (let [logger   (Logger/getLogger audit/logger-name)
           own      (vec (.getHandlers logger))
           handlers (audit-handlers logger own)
@@ -120,9 +119,6 @@
 (defn configure
   "Sets all logging properties that are not set yet."
   []
-  ;; Jetty brings SLF4J's API, which tools.logging prefers even if it has no provider and discards every line.
-  (when-not (System/getProperty "clojure.tools.logging.factory")
-    (System/setProperty "clojure.tools.logging.factory" jul-factory))
   (when-not (configured?)
     (with-open [settings (io/input-stream (io/resource "quorate/logging.properties"))]
       (.readConfiguration (LogManager/getLogManager) settings))
