@@ -21,12 +21,14 @@ ci:    ## run all tests and the linters, as CI does
 	@.ci/run
 release-check:    ## run everything long, for hours: PARTS="seeds mutants torture disks models fuzz upgrades ..."
 	@dev/release-check.sh $(PARTS)
-bench:    ## run benchmarks and write target/bench/report.md: PARTS="engine side-by-side ..." QUICK=1; see docs/benchmarks.md
+bench:    ## run benchmarks and write target/bench/report.md: PARTS="engine side-by-side ..." QUICK=1; see benches/README.md
 	@$(BENCHMARK)
 jar: deps    ## build the jars for other projects, fully optimised, with the native library of this machine
 	@dev/jar.sh
 dist: deps    ## build the jar and the archive for Linux and macOS on x86-64 and ARM64, over an hour the first time: PLATFORMS="linux-x86_64 ..."
 	@PLATFORMS="$(PLATFORMS)" dev/release.sh
+docs: deps    ## build the manual as a searchable site in target/site
+	@dev/docs/build.sh
 help-all:    ## list the other targets, such as the parts of release-check
 	@sed -n 's/^\([a-z-]*\): .* # \(.*\)/make \1\t\2/p' Makefile | expand -t 26
 
@@ -36,21 +38,27 @@ build: deps    # build the native library and the Java classes
 	@lein do native-library, javac
 servers:    # build everything that `lein ring server` needs
 	@dev/build-servers.sh
+archive: deps    # build the server's archive for this machine only: target/quorate-VERSION.tar.gz
+	@dev/dist.sh
+bundle: deps    # build a signed bundle for Maven Central, and upload nothing; see docs/publishing.md
+	@dev/bundle.sh
+test-versions:    # run the quick JVM tests on JDK 17 and 25, with Clojure 1.11 and 1.12
+	@dev/deps.sh ci && tests/versions/run.sh long
 test-clients:    # run the kv, data, lock, queue, log and model tests through clients: ON="embedded partitioned server"
 	@dev/test.sh only $(addprefix clients/,$(or $(ON),embedded partitioned server))
 test-released:    # run the tests and examples of earlier releases against the current jars: RELEASE="0.3.0 0.4.0" ONLY=regex
 	@dev/deps.sh ci && tests/compatibility/run.sh $(RELEASE)
 test-deployments: deps    # run the systemd, Compose and Kubernetes files as local processes, with rolling restarts under load
 	@QUORATE_ALL_DEPLOYMENTS=1 $(LONG_TEST) quorate.cluster.deployment-test
-test-packages:    # get Quorate in each way there is, from empty folders: deps.edn, Leiningen, Maven, Gradle (3 minutes after `make jar`)
+test-packages:    # get Quorate in each way there is, from empty folders: deps.edn, Leiningen, Maven, Gradle (10 minutes after `make jar`)
 	@dev/deps.sh packages
 	@tests/packages/run.sh
 test-platforms: deps    # test the libraries for other platforms with emulators (5 minutes after `make dist`): JVMS="more programs java"
 	@tests/platforms/run.sh $(JVMS)
 fix: deps    # format the Rust sources and apply clippy's automatic fixes
 	@dev/fix.sh
-generate:    # rewrite the files and tables that are derived from the engine's numbers, the settings and the routes
-	@QUORATE_REWRITE=1 dev/test.sh only rust/bridge/bindings/ quorate.settings-test quorate.ring.routes-test
+generate:    # rewrite the files and tables that are derived from the engine's numbers, and the manual's reference
+	@QUORATE_REWRITE=1 dev/test.sh only rust/bridge/bindings/ quorate.reference-test
 clean: deps    # delete all build output
 	@lein clean && cargo clean
 upgrade: deps    # upgrade three servers of an earlier release one by one, under load, beside old and new clients: FROM=0.4.0

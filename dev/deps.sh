@@ -28,6 +28,8 @@ missing_packages() {
     if [ "$purpose" = packages ]; then
         command -v mvn >/dev/null || echo maven
         command -v gradle >/dev/null || echo gradle
+        command -v gpg >/dev/null || echo gnupg
+        command -v python3 >/dev/null || echo python3
     fi
     [ "$purpose" = ci ] || return 0
     # For tests/stock-ring on Debian machines that cannot reach Clojars. Elsewhere Leiningen downloads Ring.
@@ -45,7 +47,7 @@ missing_packages() {
     command -v faketime >/dev/null || echo faketime
     # For examples/bank.
     command -v mvn >/dev/null || echo maven
-    # For tests/openapi.
+    # For tests/openapi and the manual's site.
     python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
     # Reads the Compose file and the Kubernetes manifest.
     python3 -c 'import yaml' 2>/dev/null || /usr/bin/python3 -c 'import yaml' 2>/dev/null || echo python3-yaml
@@ -86,6 +88,29 @@ install_biome() {
     fail "Could not install biome $version with micromamba or npm. Put it on the PATH."
 }
 
+# Checks the hosted workflows.
+install_actionlint() {
+    if PATH=$PATH:target/actionlint/bin command -v actionlint >/dev/null; then return; fi
+    local version=1.7.12
+    if command -v micromamba >/dev/null; then
+        micromamba create --quiet --yes --prefix "$PWD/target/actionlint" --channel conda-forge actionlint=$version && return
+    else
+        GOBIN=$PWD/target/actionlint/bin go install github.com/rhysd/actionlint/cmd/actionlint@v$version && return
+    fi
+    fail "Could not install actionlint $version with micromamba or Go. Put it on the PATH."
+}
+
+# For tests/versions.
+install_newest_jdk() {
+    # shellcheck source=dev/jdks.sh
+    . "$(dirname "$0")/jdks.sh"
+    [ -z "$(find_jdk QUORATE_NEWEST_JDK $newest_java)" ] || return 0
+    if command -v micromamba >/dev/null; then
+        micromamba create --quiet --yes --prefix "$PWD/target/jdk-$newest_java" --channel conda-forge openjdk=$newest_java && return
+    fi
+    fail "Could not install JDK $newest_java with micromamba. Install it, and name its home directory in QUORATE_NEWEST_JDK."
+}
+
 # extract PACKAGE PATH: puts one program of a Debian package in target/PROGRAM. Installing it would start a server.
 extract() {
     local package=$1 path=$2 program=${2##*/} download
@@ -124,7 +149,9 @@ if [ -n "$missing" ]; then
     [ -z "$still" ] || fail "Still missing after the installation: ${still//$'\n'/ }"
 fi
 [ "$purpose" = ci ] || exit 0
+install_actionlint
 install_biome
+install_newest_jdk
 install_promtool
 install_typescript
 extract nginx usr/sbin/nginx

@@ -33,6 +33,7 @@ http openapi
 http test-console
 $(releases | awk '{ print "upgrades upgrade FROM=" $1 }')
 upgrades test-released
+versions test-versions
 packages jar
 packages test-packages
 deployments test-deployments

@@ -8,7 +8,7 @@ export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
 # shellcheck source=dev/short-jvms.sh
 . dev/short-jvms.sh
 export JAVA_TOOL_OPTIONS=$short_jvm
-PATH=$PWD/target/typescript/bin:$PATH:$PWD/target/biome/bin # see dev/deps.sh
+PATH=$PWD/target/typescript/bin:$PATH:$PWD/target/biome/bin:$PWD/target/actionlint/bin # see dev/deps.sh
 failed=()
 classes=$(mktemp -d)
 trap 'rm -rf "$classes"' EXIT
@@ -134,10 +134,12 @@ others() {
     # Optional: neither Debian nor conda-forge packages it.
     [ -z "${CLJ_KONDO:-}" ] || check clj-kondo clj-kondo --lint clj tests
     check_with shellcheck shellcheck -x .ci/run bin/* dev/*.sh dev/*/*.sh tests/*.sh tests/*/*.sh benches/*.sh benches/*/*.sh
+    check_with actionlint actionlint .github/workflows/*.yml
     check_with biome console_lints
     check_with tsc console_types
     check_with gofmt go_format
     check_with mypy mypy --strict --cache-dir /dev/null tests/*/*.py examples/*/*.py
+    check "the manual's site" env QUORATE_CLASSPATH="$classpath" dev/docs/test.sh
 }
 
 [ "${1:-}" = others ] || rust

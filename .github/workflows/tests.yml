@@ -29,6 +29,11 @@ jobs:
           # Some tests build earlier releases.
           fetch-depth: 0
           persist-credentials: false
+      - id: newest-jdk
+        uses: actions/setup-java@be666c2fcd27ec809703dec50e508c2fdc7f6654 # v5.2.0
+        with:
+          distribution: temurin
+          java-version: 25
       - name: Install the toolchains
         run: |
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
@@ -36,7 +41,11 @@ jobs:
           apt-get install -y --no-install-recommends openjdk-17-jdk-headless
           rustup component add clippy rustfmt
       # Java takes the home directory from the user database, and scripts must find the same ~/.m2.
-      - run: HOME=/root make ci
+      - run: |
+          export JAVA_HOME=/usr/lib/jvm/java-17-openjdk-amd64
+          HOME=/root PATH="$JAVA_HOME/bin:$PATH" make ci
+        env:
+          QUORATE_NEWEST_JDK: ${{ steps.newest-jdk.outputs.path }}
       - if: failure()
         uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:

@@ -14,38 +14,20 @@ case $form in
     long) rules=tests/quick.txt ;;
     *) echo "Usage: $0 [short|long]" >&2 && exit 2 ;;
 esac
-oldest_java=17 newest_java=25
 oldest_clojure=1.11.4 newest_clojure=1.12.3
 
 export QUORATE_PROFILE=${QUORATE_PROFILE:-checks} LC_ALL=C.UTF-8
 tier=quick limit_s=${QUORATE_TEST_SECONDS:-900}
 # shellcheck source=tests/check.sh
 . tests/check.sh
+# shellcheck source=dev/jdks.sh
+. dev/jdks.sh
 # shellcheck source=dev/short-jvms.sh
 . dev/short-jvms.sh
 # shellcheck source=dev/test/rust.sh
 . dev/test/rust.sh
 # shellcheck source=dev/test/jvm.sh
 . dev/test/jvm.sh
-
-feature_of() { sed -n 's/^JAVA_VERSION="\([0-9]*\).*/\1/p' "$1/release" 2>/dev/null; }
-
-# find_jdk VARIABLE VERSION: prints the home that the variable names, or else that of an installed JDK of this version, if any.
-find_jdk() {
-    local named=${!1:-} home
-    if [ -n "$named" ]; then
-        [ -x "$named/bin/javac" ] || { echo "$1 must be the home directory of a JDK, but $named has no bin/javac." >&2 && return 1; }
-        echo "$named"
-        return
-    fi
-    for home in "${JAVA_HOME:-}" /usr/lib/jvm/* /opt/java/* /Library/Java/JavaVirtualMachines/*/Contents/Home \
-        "$HOME"/.sdkman/candidates/java/* "$HOME"/.jdks/*; do
-        if [ -x "$home/bin/javac" ] && [ "$(feature_of "$home")" = "$2" ]; then
-            echo "$home"
-            return
-        fi
-    done
-}
 
 # Prints the jars of a version of Clojure. Leiningen takes seconds to start, so its answer is kept.
 clojure_jars() {

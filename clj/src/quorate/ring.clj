@@ -1,5 +1,5 @@
 (ns quorate.ring
-  "The HTTP API and status page for an embedded node: [[serve]] starts a server, and [[handler]] mounts them in yours.
+  "The HTTP API and console for an embedded node: [[serve]] starts a server, and [[handler]] mounts them in yours.
 
   A store from `quorate.kv/open` gets all routes. A node with its own state machine gets the operational ones: health,
   status, metrics, membership and backups.
