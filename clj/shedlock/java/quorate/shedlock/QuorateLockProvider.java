@@ -1,0 +1,216 @@
+package quorate.shedlock;
+
+import java.lang.System.Logger.Level;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.Executor;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import net.javacrumbs.shedlock.core.AbstractSimpleLock;
+import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.support.LockException;
+import net.javacrumbs.shedlock.support.Utils;
+import quorate.java.KvStore;
+import quorate.java.PutOption;
+import quorate.java.QuorateException;
+import quorate.java.QuorateException.Reason;
+import quorate.java.Txn;
+import quorate.java.Written;
+
+/**
+ * Keeps ShedLock's locks in Quorate. Thread-safe.
+ *
+ * <p>A held lock is a key with a TTL, whose value identifies one acquisition. The cluster measures the TTL, so the
+ * instances' clocks need not agree, and a name that is never used again leaves nothing behind. Unlocking and extending
+ * compare the value, so they never affect a later holder.
+ */
+public final class QuorateLockProvider implements ExtensibleLockProvider {
+    /** The start of each lock's key, unless another is given. */
+    public static final String DEFAULT_KEY_PREFIX = "shedlock/";
+
+    private static final System.Logger LOG = System.getLogger(QuorateLockProvider.class.getName());
+    private static final Duration SHORTEST_TTL = Duration.ofMillis(1);
+    private static final Executor AFTER_A_PAUSE = CompletableFuture.delayedExecutor(1, TimeUnit.SECONDS);
+    private static final int MAX_PENDING_RELEASES = 1024;
+
+    private final KvStore store;
+    private final String keyPrefix;
+    private final Semaphore pendingReleases = new Semaphore(MAX_PENDING_RELEASES);
+
+    /**
+     * Creates a provider with the {@link #DEFAULT_KEY_PREFIX}.
+     *
+     * @param store a client or a server, which the caller closes
+     */
+    public QuorateLockProvider(KvStore store) {
+        this(store, DEFAULT_KEY_PREFIX);
+    }
+
+    /**
+     * Creates a provider with its own keys, for applications that share a cluster.
+     *
+     * @param store a client or a server, which the caller closes
+     * @param keyPrefix put before the name of each lock
+     */
+    public QuorateLockProvider(KvStore store, String keyPrefix) {
+        this.store = Objects.requireNonNull(store, "store");
+        this.keyPrefix = Objects.requireNonNull(keyPrefix, "keyPrefix");
+    }
+
+    /**
+     * Acquires a lock if it is free.
+     *
+     * @param configuration the lock's name and durations
+     * @return empty if the lock is held
+     * @throws LockException if the cluster refuses, or does not answer within the store's command timeout. Should the
+     *     request take effect after all, the lock is released in the background
+     */
+    @Override
+    public Optional<SimpleLock> lock(LockConfiguration configuration) {
+        String key = keyPrefix + configuration.getName();
+        byte[] owner = (Utils.getHostname() + " " + UUID.randomUUID()).getBytes(StandardCharsets.UTF_8);
+        long sent = System.nanoTime();
+        try {
+            Written written = await(store.put(key, owner, PutOption.ifAbsent(), ttl(configuration.getLockAtMostFor())));
+            return written.succeeded() ? Optional.of(new HeldLock(configuration, key, owner, sent)) : Optional.empty();
+        } catch (QuorateException failure) {
+            if (failure.reason() == Reason.COMMAND_TIMEOUT) {
+                // Otherwise a lock that nobody knows of could stop the task everywhere for all of lockAtMostFor.
+                new Release(key, owner, Duration.ZERO, sent).retryInBackground();
+            }
+            throw failed("acquire", key, failure);
+        }
+    }
+
+    private static PutOption ttl(Duration time) {
+        return PutOption.expiresAfter(time.compareTo(SHORTEST_TTL) < 0 ? SHORTEST_TTL : time);
+    }
+
+    /** What is left of {@code time}, counted from a value of {@link System#nanoTime}. */
+    private static Duration left(Duration time, long since) {
+        return time.minusNanos(System.nanoTime() - since);
+    }
+
+    /** Ignores interrupts, so that an interrupted task still unlocks. The command timeout bounds the wait. */
+    private static Written await(CompletableFuture<Written> write) {
+        try {
+            return write.join();
+        } catch (CompletionException wrapper) {
+            throw wrapper.getCause() instanceof QuorateException failure ? failure : wrapper;
+        }
+    }
+
+    private static boolean isTemporary(Throwable failure) {
+        return failure instanceof QuorateException known
+                && switch (known.reason()) {
+                    case UNAVAILABLE, COMMAND_TIMEOUT, OVERLOADED -> true;
+                    default -> false;
+                };
+    }
+
+    private static LockException failed(String verb, String key, QuorateException cause) {
+        return new LockException("Failed to " + verb + " the lock " + key + ". " + cause.getMessage(), cause);
+    }
+
+    private final class HeldLock extends AbstractSimpleLock {
+        private final String key;
+        private final byte[] owner;
+
+        // The TTL began between these two, so each duration is counted from the one that errs on the safe side.
+        private final long sent;
+        private final long confirmed = System.nanoTime();
+
+        HeldLock(LockConfiguration configuration, String key, byte[] owner, long sent) {
+            super(configuration);
+            this.key = key;
+            this.owner = owner;
+            this.sent = sent;
+        }
+
+        @Override
+        protected void doUnlock() {
+            Release release = new Release(key, owner, lockConfiguration.getLockAtLeastFor(), confirmed);
+            try {
+                await(release.send());
+            } catch (QuorateException failure) {
+                if (!isTemporary(failure)) {
+                    throw failed("release", key, failure);
+                }
+                LOG.log(Level.WARNING, "The lock {0} will be released when the cluster is available again.", key);
+                release.retryInBackground();
+            }
+        }
+
+        @Override
+        protected Optional<SimpleLock> doExtend(LockConfiguration extended) {
+            if (left(lockConfiguration.getLockAtMostFor(), sent).isNegative()) {
+                // The key may outlive its time, and ShedLock does not unlock after a failed extension.
+                doUnlock();
+                return Optional.empty();
+            }
+            long now = System.nanoTime();
+            Txn renewal = new Txn().ifValue(key, owner).put(key, owner, ttl(extended.getLockAtMostFor()));
+            try {
+                return await(store.transact(renewal)).succeeded()
+                        ? Optional.of(new HeldLock(extended, key, owner, now))
+                        : Optional.empty();
+            } catch (QuorateException failure) {
+                // The owner is unchanged, so this lock can be unlocked whether or not the extension takes effect.
+                throw failed("extend", key, failure);
+            }
+        }
+    }
+
+    /** Ends one acquisition, once {@code atLeast} has passed. It is safe to send any number of times. */
+    private final class Release {
+        private final String key;
+        private final byte[] owner;
+        private final Duration atLeast;
+        private final long since;
+
+        Release(String key, byte[] owner, Duration atLeast, long since) {
+            this.key = key;
+            this.owner = owner;
+            this.atLeast = atLeast;
+            this.since = since;
+        }
+
+        CompletableFuture<Written> send() {
+            Duration rest = left(atLeast, since);
+            Txn ifOurs = new Txn().ifValue(key, owner);
+            return store.transact(
+                    rest.isNegative() || rest.isZero() ? ifOurs.delete(key) : ifOurs.put(key, owner, ttl(rest)));
+        }
+
+        /** Has no deadline, because a TTL does not run down during an outage. */
+        void retryInBackground() {
+            if (pendingReleases.tryAcquire()) {
+                retry();
+            } else {
+                LOG.log(Level.WARNING, "Too many releases are pending, so the lock {0} is left to expire.", key);
+            }
+        }
+
+        private void retry() {
+            CompletableFuture.supplyAsync(this::send, AFTER_A_PAUSE)
+                    .thenCompose(sending -> sending)
+                    .whenComplete((written, failure) -> {
+                        if (failure != null && isTemporary(failure.getCause())) {
+                            retry();
+                            return;
+                        }
+                        pendingReleases.release();
+                        if (failure != null) {
+                            LOG.log(Level.WARNING, "The lock {0} is left to expire: {1}", key, failure.getMessage());
+                        }
+                    });
+        }
+    }
+}

@@ -1,0 +1,2 @@
+/** A lock provider for ShedLock. See {@link quorate.shedlock.QuorateLockProvider}. */
+package quorate.shedlock;
