@@ -1,0 +1,212 @@
+package quorate.spring;
+
+import java.lang.annotation.Annotation;
+import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
+import java.lang.reflect.Type;
+import java.time.DateTimeException;
+import java.time.Duration;
+import java.time.ZoneId;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Objects;
+import java.util.function.Function;
+import org.springframework.aop.framework.autoproxy.AutoProxyUtils;
+import org.springframework.aop.scope.ScopedProxyUtils;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.beans.factory.config.EmbeddedValueResolver;
+import org.springframework.boot.convert.DurationStyle;
+import org.springframework.core.GenericTypeResolver;
+import org.springframework.core.MethodIntrospector;
+import org.springframework.core.ResolvableType;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.core.annotation.AnnotationUtils;
+import org.springframework.scheduling.annotation.Async;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
+import quorate.java.Codec;
+import quorate.java.Job;
+import quorate.java.QuorateException;
+import quorate.java.Recurrence;
+
+/** Finds and checks the annotated methods. It looks at the beans' types, so it also finds those of lazy beans. */
+final class JobHandlerScanner {
+    private final ConfigurableListableBeanFactory beans;
+    private final EmbeddedValueResolver placeholders;
+
+    JobHandlerScanner(ConfigurableListableBeanFactory beans) {
+        this.beans = beans;
+        placeholders = new EmbeddedValueResolver(beans);
+    }
+
+    List<JobHandler> scan() {
+        List<JobHandler> handlers = new ArrayList<>();
+        for (String name : beans.getBeanNamesForType(Object.class)) {
+            Class<?> type = ScopedProxyUtils.isScopedTarget(name) ? null : targetClass(name);
+            if (type != null) {
+                handlers.addAll(find(name, type, QuorateListener.class, this::listener));
+                handlers.addAll(find(name, type, QuorateScheduled.class, this::schedule));
+            }
+        }
+        handlers.forEach(handler -> checkScheduleIsAlone(handler, handlers));
+        return handlers;
+    }
+
+    private Class<?> targetClass(String name) {
+        String scoped = ScopedProxyUtils.getTargetBeanName(name);
+        return AutoProxyUtils.determineTargetClass(beans, beans.containsBeanDefinition(scoped) ? scoped : name);
+    }
+
+    private interface Parser<A> {
+        /** Returns null for a disabled handler. */
+        JobHandler parse(A annotation, Target target);
+    }
+
+    private record Target(Object bean, Class<?> type, Method method) {}
+
+    private <A extends Annotation> List<JobHandler> find(String name, Class<?> type, Class<A> kind, Parser<A> parser) {
+        if (!AnnotationUtils.isCandidateClass(type, kind)) {
+            return List.of();
+        }
+        MethodIntrospector.MetadataLookup<A> lookup =
+                method -> AnnotatedElementUtils.findMergedAnnotation(method, kind);
+        List<JobHandler> handlers = new ArrayList<>();
+        MethodIntrospector.selectMethods(type, lookup).forEach((method, annotation) -> {
+            Target target = new Target(beans.getBean(name), ClassUtils.getUserClass(type), method);
+            try {
+                handlers.add(parser.parse(annotation, target));
+            } catch (IllegalArgumentException | DateTimeException | QuorateException mistake) {
+                String where = "@" + kind.getSimpleName() + " on " + ClassUtils.getQualifiedMethodName(method);
+                throw new SetupException(where + " is invalid.", mistake.getMessage());
+            }
+        });
+        handlers.removeIf(Objects::isNull);
+        return handlers;
+    }
+
+    private JobHandler listener(QuorateListener listener, Target target) {
+        String codecBean = resolve(listener.codec());
+        Type payload = payloadType(target);
+        return new JobHandler(
+                target.bean(),
+                target.method(),
+                invocable(target),
+                required("queue", listener.queue()),
+                codecBean.isEmpty()
+                        ? beans.getBean(QuorateCodecs.class).forType(payload)
+                        : beans.getBean(codecBean, Codec.class),
+                count("threads", required("threads", listener.threads())),
+                optional(listener.timeout(), text -> duration("timeout", text)),
+                optional(listener.attempts(), text -> count("attempts", text)),
+                null);
+    }
+
+    private JobHandler schedule(QuorateScheduled scheduled, Target target) {
+        String cron = resolve(scheduled.cron());
+        String every = resolve(scheduled.every());
+        String zone = resolve(scheduled.zone());
+        if (cron.equals(QuorateScheduled.DISABLED) || every.equals(QuorateScheduled.DISABLED)) {
+            return null;
+        }
+        check(cron.isEmpty() != every.isEmpty(), "Set either cron or every.");
+        check(zone.isEmpty() || every.isEmpty(), "Remove zone, which applies only to cron.");
+        check(
+                Arrays.stream(target.method().getParameterTypes()).allMatch(Job.class::equals),
+                "Remove the method's parameters; it can take only a Job<?>.");
+        return new JobHandler(
+                target.bean(),
+                target.method(),
+                invocable(target),
+                required("name", scheduled.name()),
+                Codec.text(),
+                1,
+                optional(scheduled.timeout(), text -> duration("timeout", text)),
+                optional(scheduled.attempts(), text -> count("attempts", text)),
+                every.isEmpty()
+                        ? Recurrence.cron(cron, ZoneId.of(zone.isEmpty() ? "UTC" : zone))
+                        : Recurrence.every(duration("every", every)));
+    }
+
+    /** The type of the value parameter, or else the type argument of the Job. Bytes if neither says. */
+    private static Type payloadType(Target target) {
+        List<ResolvableType> parameters = Arrays.stream(target.method().getGenericParameterTypes())
+                .map(type -> ResolvableType.forType(GenericTypeResolver.resolveType(type, target.type())))
+                .toList();
+        List<ResolvableType> values = parameters.stream().filter(type -> type.toClass() != Job.class).toList();
+        check(values.size() <= 1, "The method can take only the job's value and the Job.");
+        if (!values.isEmpty()) {
+            return values.get(0).getType();
+        }
+        ResolvableType ofJob = parameters.isEmpty() ? ResolvableType.NONE : parameters.get(0).getGeneric();
+        return ofJob.resolve() == null ? byte[].class : ofJob.getType();
+    }
+
+    /** The method to call on the bean, such that the advice of its proxy applies. */
+    private static Method invocable(Target target) {
+        Method method = target.method();
+        check(
+                method.getReturnType() == void.class
+                        && !AnnotatedElementUtils.hasAnnotation(method, Async.class)
+                        && !AnnotatedElementUtils.hasAnnotation(target.type(), Async.class),
+                "The method must return void and not be @Async, because the job is acknowledged when it returns.");
+        check(
+                !AopUtils.isCglibProxy(target.bean()) || !Modifier.isFinal(method.getModifiers()),
+                "The method must not be final, because the bean's proxy has to override it.");
+        // Spring's own search misses a generic interface, such as Consumer<Mail>, behind a JDK proxy.
+        Method invocable = Arrays.stream(target.bean().getClass().getInterfaces())
+                .flatMap(type -> Arrays.stream(type.getMethods()))
+                .filter(declared -> AopUtils.getMostSpecificMethod(declared, target.type()).equals(method))
+                .findFirst()
+                .orElseGet(() -> AopUtils.selectInvocableMethod(method, target.bean().getClass()));
+        ReflectionUtils.makeAccessible(invocable);
+        return invocable;
+    }
+
+    private static void checkScheduleIsAlone(JobHandler handler, List<JobHandler> all) {
+        for (JobHandler other : all) {
+            if (handler.recurrence() != null && other != handler && other.queue().equals(handler.queue())) {
+                throw new SetupException(
+                        ClassUtils.getQualifiedMethodName(handler.method()) + " and "
+                                + ClassUtils.getQualifiedMethodName(other.method()) + " both use the queue "
+                                + handler.queue() + ".",
+                        "Give each @QuorateScheduled method a name of its own.");
+            }
+        }
+    }
+
+    private String resolve(String attribute) {
+        String text = Objects.requireNonNullElse(placeholders.resolveStringValue(attribute), "").strip();
+        check(!text.contains("${"), "Define the property in " + attribute + ".");
+        return text;
+    }
+
+    private String required(String name, String attribute) {
+        String text = resolve(attribute);
+        check(!text.isEmpty(), "Set " + name + ".");
+        return text;
+    }
+
+    private <T> T optional(String attribute, Function<String, T> parse) {
+        String text = resolve(attribute);
+        return text.isEmpty() ? null : parse.apply(text);
+    }
+
+    private static int count(String name, String text) {
+        check(text.matches("[1-9][0-9]{0,8}"), "Set " + name + " to a positive number, not " + text + ".");
+        return Integer.parseInt(text);
+    }
+
+    private static Duration duration(String name, String text) {
+        Duration time = DurationStyle.detectAndParse(text);
+        check(!time.isNegative() && !time.isZero(), "Set " + name + " to a positive duration, not " + text + ".");
+        return time;
+    }
+
+    private static void check(boolean condition, String remedy) {
+        if (!condition) {
+            throw new IllegalArgumentException(remedy);
+        }
+    }
+}

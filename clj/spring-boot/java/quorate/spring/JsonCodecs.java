@@ -1,0 +1,54 @@
+package quorate.spring;
+
+import java.lang.reflect.Type;
+import java.util.Locale;
+import java.util.function.Supplier;
+import java.util.regex.Pattern;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.function.SingletonSupplier;
+import quorate.java.Codec;
+
+/** The default codecs. Jackson is looked up on first use, so an application that stores no JSON does not need it. */
+final class JsonCodecs implements QuorateCodecs {
+    private static final Pattern NORMALIZED_FIELD = Pattern.compile("[a-z][\\w-]*");
+    private static final Pattern WORD_BOUNDARY = Pattern.compile("(?<=[a-z0-9])(?=[A-Z])|-");
+
+    private final Supplier<QuorateCodecs> jackson;
+
+    JsonCodecs(BeanFactory beans) {
+        jackson = SingletonSupplier.of(() -> findJackson(beans));
+    }
+
+    @Override
+    public Codec<?> forType(Type type) {
+        if (type == byte[].class) {
+            return Codec.bytes();
+        }
+        return type == String.class ? Codec.text().orData(String.class::cast) : jackson.get().forType(type);
+    }
+
+    /** If both versions are on the class path, the one that has a mapper bean is the application's. */
+    private static QuorateCodecs findJackson(BeanFactory beans) {
+        ClassLoader loader = JsonCodecs.class.getClassLoader();
+        boolean has3 = ClassUtils.isPresent("tools.jackson.databind.json.JsonMapper", loader);
+        boolean has2 = ClassUtils.isPresent("com.fasterxml.jackson.databind.ObjectMapper", loader);
+        if (has3 && (Jackson3Codecs.hasMapper(beans) || !has2 || !Jackson2Codecs.hasMapper(beans))) {
+            return Jackson3Codecs.from(beans);
+        }
+        if (has2) {
+            return Jackson2Codecs.from(beans);
+        }
+        throw new SetupException(
+                "Quorate needs Jackson to store values as JSON.",
+                "Add spring-boot-starter-json (Boot 3) or spring-boot-starter-jackson (Boot 4),"
+                        + " or define a QuorateCodecs bean.");
+    }
+
+    /** The name that a field has after it was posted with {@code format=json}. See {@link Codec#orData}. */
+    static String normalized(String field) {
+        return NORMALIZED_FIELD.matcher(field).matches()
+                ? WORD_BOUNDARY.matcher(field).replaceAll("_").toLowerCase(Locale.ROOT)
+                : field;
+    }
+}

@@ -1,0 +1,93 @@
+package quorate.spring;
+
+import io.micrometer.core.instrument.binder.MeterBinder;
+import java.io.IOException;
+import net.javacrumbs.shedlock.core.LockProvider;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.boot.actuate.endpoint.SanitizingFunction;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.Import;
+import org.springframework.core.env.Environment;
+import org.springframework.integration.support.locks.LockRegistry;
+import quorate.java.KvStore;
+import quorate.shedlock.QuorateLockProvider;
+
+/** Configures a {@link KvStore} and what builds on it. Each bean gives way to one that the application defines. */
+@AutoConfiguration
+@ConditionalOnProperty(name = "quorate.enabled", matchIfMissing = true)
+@EnableConfigurationProperties(QuorateProperties.class)
+@Import({Boot3HealthConfiguration.class, Boot4HealthConfiguration.class})
+public final class QuorateAutoConfiguration {
+    QuorateAutoConfiguration() {}
+
+    @Bean
+    StoreFactory quorateStoreFactory(QuorateProperties properties, Environment environment) {
+        return new StoreFactory(properties, environment.getProperty("spring.application.name", "client"));
+    }
+
+    @Bean
+    @ConditionalOnMissingBean
+    KvStore quorateStore(StoreFactory factory, ObjectProvider<QuorateClientCustomizer> customizers) throws IOException {
+        return factory.open(customizers.orderedStream().toList());
+    }
+
+    @Bean
+    @ConditionalOnMissingBean
+    QuorateCodecs quorateCodecs(BeanFactory beans) {
+        return new JsonCodecs(beans);
+    }
+
+    @Bean
+    @ConditionalOnProperty(name = "quorate.jobs.enabled", matchIfMissing = true)
+    JobWorkers quorateJobWorkers(KvStore store, QuorateProperties properties, ConfigurableApplicationContext context) {
+        return new JobWorkers(store, properties.getJobs(), context);
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(LockRegistry.class)
+    static class LockRegistryConfiguration {
+        @Bean
+        @ConditionalOnMissingBean(LockRegistry.class)
+        QuorateLockRegistry quorateLockRegistry(KvStore store, QuorateProperties properties) {
+            return new QuorateLockRegistry(store, properties.getLocks().getPrefix());
+        }
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(value = LockProvider.class, name = "quorate.shedlock.QuorateLockProvider")
+    static class ShedLockConfiguration {
+        @Bean
+        @ConditionalOnMissingBean(LockProvider.class)
+        QuorateLockProvider quorateLockProvider(KvStore store, QuorateProperties properties) {
+            return new QuorateLockProvider(store, properties.getShedlock().getKeyPrefix());
+        }
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(MeterBinder.class)
+    static class MetricsConfiguration {
+        @Bean
+        @ConditionalOnMissingBean
+        QuorateMetrics quorateMetrics(KvStore store) {
+            return new QuorateMetrics(store);
+        }
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(SanitizingFunction.class)
+    static class SanitizingConfiguration {
+        /** Hides the token in the endpoints env and configprops, even if they are told to show values. */
+        @Bean
+        SanitizingFunction quorateTokenSanitizer() {
+            return data -> data.getKey().matches("(?i)quorate[._]token") ? data.withSanitizedValue() : data;
+        }
+    }
+}

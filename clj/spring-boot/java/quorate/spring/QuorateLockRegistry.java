@@ -1,0 +1,55 @@
+package quorate.spring;
+
+import java.util.Objects;
+import java.util.UUID;
+import org.springframework.integration.support.locks.ExpirableLockRegistry;
+import quorate.java.FencedLock;
+import quorate.java.KvStore;
+
+/**
+ * Quorate's {@link FencedLock}s as a lock registry for Spring Integration 6 and 7. A lock lasts as long as its holder's
+ * session, so it has no TTL to choose or renew. The registry keeps no state, however many keys it is asked for.
+ *
+ * <p>With version 7, refer to it as a {@code LockRegistry<?>}. This class cannot name that type argument, because
+ * version 6 has none.
+ */
+public final class QuorateLockRegistry implements ExpirableLockRegistry {
+    private final KvStore store;
+    private final String prefix;
+
+    /**
+     * Creates a registry.
+     *
+     * @param store a client or a server, which the caller closes
+     * @param prefix put before each key to name its lock; may be empty
+     */
+    public QuorateLockRegistry(KvStore store, String prefix) {
+        this.store = Objects.requireNonNull(store, "store");
+        this.prefix = Objects.requireNonNull(prefix, "prefix");
+    }
+
+    /**
+     * Returns the lock for a key. All objects for the same key are interchangeable.
+     *
+     * @param key a string, number, UUID or enum constant; only its text counts
+     * @return a reentrant lock, whose {@code unlock} throws if it was lost
+     * @throws IllegalArgumentException for other keys, whose text might differ between instances
+     */
+    @Override
+    public FencedLock obtain(Object key) {
+        Objects.requireNonNull(key, "key");
+        if (!(key instanceof CharSequence || key instanceof Number || key instanceof UUID || key instanceof Enum)) {
+            throw new IllegalArgumentException("A lock key must be a string, number, UUID or enum constant, not a "
+                    + key.getClass().getName() + ". Pass its id instead.");
+        }
+        return store.fencedLock(prefix + key);
+    }
+
+    /**
+     * Does nothing, because an unused lock takes no space here or in the cluster.
+     *
+     * @param age ignored
+     */
+    @Override
+    public void expireUnusedOlderThan(long age) {}
+}

@@ -1,0 +1,27 @@
+package quorate.spring;
+
+import java.util.LinkedHashMap;
+import java.util.Map;
+import quorate.java.KvStore;
+import quorate.java.Status;
+
+/** Whether this instance is in contact with a quorum. It uses only what the store already knows, so it never blocks. */
+record StoreHealth(boolean up, Map<String, Object> details) {
+    static StoreHealth of(KvStore store) {
+        Status status = store.status();
+        boolean up = status.leader() != null;
+        Map<String, Object> details = new LinkedHashMap<>();
+        details.put("name", status.name());
+        details.put("role", status.role().name());
+        if (up) {
+            details.put("leader", status.leader());
+        }
+        if (status.problem() != null) {
+            details.put("problem", status.problem());
+        } else if (!up) {
+            boolean closed = status.role() == Status.Role.CLOSED;
+            details.put("problem", closed ? "The store is closed." : "No leader is known.");
+        }
+        return new StoreHealth(up, details);
+    }
+}
