@@ -5,7 +5,7 @@
   <parent>
     <groupId>org.springframework.boot</groupId>
     <artifactId>spring-boot-starter-parent</artifactId>
-    <version>3.5.16</version>
+    <version>4.2.0</version>
     <relativePath/>
   </parent>
   <groupId>shop</groupId>
@@ -15,12 +15,12 @@
   <dependencies>
     <dependency>
       <groupId>quorate</groupId>
-      <artifactId>quorate</artifactId>
+      <artifactId>quorate-spring-boot-starter</artifactId>
       <version>0.5.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>
-      <artifactId>spring-boot-starter-web</artifactId>
+      <artifactId>spring-boot-starter-webmvc</artifactId>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>

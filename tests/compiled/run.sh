@@ -69,14 +69,6 @@ the_tests_of_the_maven_project_pass() {
     grep -h 'tests=' "$work"/bank/target/surefire-reports/*.xml | grep -q 'tests="2" errors="0" skipped="0" failures="0"'
 }
 
-spring_boot_example() {
-    maven_repository
-    cp -r examples/spring-boot "$work/shop"
-    (cd "$work/shop" && mvn -B -q -Dmaven.repo.local="$work/m2" package)
-    tests/compiled/spring-boot.sh "$work/shop/target/shop.jar" \
-        "$library:$server:$dependencies$(jars '/(httpcore|jetty|slf4j|jackson|tools.cli)')"
-}
-
 # The server's namespaces are in the other jar.
 only_the_library() {
     cat >"$work/all.clj" <<END
@@ -195,7 +187,9 @@ check "a module that requires quorate runs" on_the_module_path
 check "a fluree/raft program runs with quorate-fluree" fluree_program
 check "the tests with Ring's own adapter pass" stock_ring
 check "the tests of examples/bank pass, with Maven" the_tests_of_the_maven_project_pass
-check "the Spring Boot fat jar waits for its cluster and survives an outage" spring_boot_example
+# From here, so that the jars are built only once.
+check "the Spring Boot starter and the ShedLock provider pass tests/integrations" \
+    env QUORATE_MAVEN_REPOSITORY="$work/maven" tests/integrations/run.sh
 check "lein ring server serves, from the archive of classes" lein_ring_serves
 check "it refuses in one sentence" lein_ring_refuses
 check "classes of former sources are deleted, unless they may be in use" unused_classes_are_deleted

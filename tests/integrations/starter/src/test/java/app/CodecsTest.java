@@ -1,0 +1,76 @@
+package app;
+
+import static app.Apps.STORE;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import com.fasterxml.jackson.annotation.JsonProperty;
+import com.fasterxml.jackson.annotation.JsonSubTypes;
+import com.fasterxml.jackson.annotation.JsonTypeInfo;
+import java.math.BigDecimal;
+import java.time.Instant;
+import java.util.List;
+import org.junit.jupiter.api.Test;
+import org.springframework.context.ApplicationContext;
+import org.springframework.core.ParameterizedTypeReference;
+import quorate.java.Codec;
+import quorate.java.Edn;
+import quorate.java.Job;
+import quorate.java.QuorateException;
+import quorate.java.QuorateException.Reason;
+import quorate.spring.QuorateCodecs;
+
+class CodecsTest {
+    record Line(BigDecimal unitPrice, @JsonProperty("itemCode") String item) {}
+
+    record Order(Instant placedAt, List<Line> orderLines) {}
+
+    @JsonTypeInfo(use = JsonTypeInfo.Id.NAME, property = "type")
+    @JsonSubTypes(@JsonSubTypes.Type(value = Paid.class, name = "paid"))
+    sealed interface Event {}
+
+    record Paid(int cents) implements Event {}
+
+    private static final Order ORDER = new Order(Instant.EPOCH, List.of(new Line(new BigDecimal("9.90"), "nails")));
+
+    /** As the server stores a job that is posted with format=json. example.sh posts a real one. */
+    private static final String POSTED = """
+            {:placed-at "1970-01-01T00:00:00Z", :order-lines [{:unit-price 9.90M, :item-code "nails"}], :newer 1}""";
+
+    private static <T> T readData(ApplicationContext app, String edn, Class<T> type) {
+        STORE.queue("data", Codec.edn()).put(Edn.read(edn)).join();
+        try (Job<T> job = STORE.queue("data", app.getBean(QuorateCodecs.class).of(type)).take().join()) {
+            job.done().join();
+            return job.value();
+        }
+    }
+
+    @Test
+    void theyUseTheApplicationsMapper() {
+        try (var app = Apps.unconfigured(Apps.Everything.class)
+                .properties(Apps.servers(Apps.CLUSTER))
+                .run("--spring.jackson.property-naming-strategy=KEBAB_CASE")) {
+            Codec<Order> codec = app.getBean(QuorateCodecs.class).of(Order.class);
+            assertThat(codec.encode(ORDER)).asString().contains("\"placed-at\":\"1970-01-01T00:00:00Z\"");
+            assertThat(codec.decode(codec.encode(ORDER))).isEqualTo(ORDER);
+            assertThat(readData(app, POSTED, Order.class)).isEqualTo(ORDER);
+        }
+    }
+
+    @Test
+    void theyWorkWithoutAMapperBean() {
+        try (var app = Apps.client().run()) {
+            QuorateCodecs codecs = app.getBean(QuorateCodecs.class);
+            assertThat(codecs.of(Order.class).encode(ORDER)).asString().contains("\"placedAt\":\"1970-01-01T");
+            assertThat(readData(app, POSTED, Order.class)).isEqualTo(ORDER);
+            assertThat(readData(app, "\"text\"", String.class)).isEqualTo("text");
+            assertThat(codecs.of(String.class).encode("text")).asString().isEqualTo("text");
+
+            Codec<List<Event>> events = codecs.of(new ParameterizedTypeReference<>() {});
+            assertThat(events.decode(events.encode(List.of(new Paid(7))))).containsExactly(new Paid(7));
+            assertThatThrownBy(() -> events.decode(new byte[] {'{'}))
+                    .isInstanceOfSatisfying(
+                            QuorateException.class, e -> assertThat(e.reason()).isEqualTo(Reason.UNDECODABLE));
+        }
+    }
+}

@@ -1,0 +1,81 @@
+package app;
+
+import static app.Apps.STORE;
+import static app.Apps.client;
+import static app.Apps.until;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatIllegalArgumentException;
+
+import java.lang.ref.WeakReference;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.locks.Lock;
+import org.junit.jupiter.api.Test;
+import org.springframework.integration.leader.DefaultCandidate;
+import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
+import org.springframework.integration.support.locks.LockRegistry;
+
+/** Uses the raw type, because only Spring Integration 7 has a type parameter. */
+@SuppressWarnings({"rawtypes", "unchecked"})
+class LockRegistryTest {
+    @Test
+    void instancesExcludeEachOther() throws Throwable {
+        try (var first = client().run("--quorate.locks.prefix=shop/");
+                var second = client().run("--quorate.locks.prefix=shop/")) {
+            LockRegistry ours = first.getBean(LockRegistry.class);
+            LockRegistry theirs = second.getBean(LockRegistry.class);
+            ours.executeLocked(7, Duration.ofMinutes(1), () -> {
+                assertThat(theirs.obtain("7").tryLock()).isFalse();
+                assertThat(STORE.fencedLock("shop/7").isLocked()).isTrue();
+                assertThat(ours.obtain("7").tryLock()).isTrue();
+                ours.obtain(7L).unlock();
+            });
+            until(() -> !STORE.fencedLock("shop/7").isLocked());
+            assertThatIllegalArgumentException().isThrownBy(() -> ours.obtain(new Object()));
+        }
+    }
+
+    @Test
+    void itElectsOneLeaderAfterTheOther() {
+        try (var first = client().run(); var second = client().run()) {
+            var leader = new LockRegistryLeaderInitiator(first.getBean(LockRegistry.class), new DefaultCandidate());
+            var standby = new LockRegistryLeaderInitiator(second.getBean(LockRegistry.class), new DefaultCandidate());
+            leader.start();
+            until(leader.getContext()::isLeader);
+            standby.start();
+            assertThat(standby.getContext().isLeader()).isFalse();
+            leader.stop();
+            until(standby.getContext()::isLeader);
+            standby.stop();
+        }
+    }
+
+    @Test
+    void aHundredThousandNamesLeaveNothing() {
+        try (var app = client().run("--quorate.locks.prefix=many/")) {
+            List<WeakReference<Object>> used = use(app.getBean(LockRegistry.class));
+            until(() -> {
+                System.gc();
+                return used.stream().allMatch(reference -> reference.refersTo(null));
+            });
+            until(() -> STORE.catalog().locks().stream().noneMatch(name -> name.startsWith("many/")));
+        }
+    }
+
+    /** Locks only some, because each lock costs two commits. */
+    private static List<WeakReference<Object>> use(LockRegistry registry) {
+        List<WeakReference<Object>> used = new ArrayList<>();
+        for (int i = 0; i < 100_000; i++) {
+            String key = "key-" + i;
+            Lock lock = registry.obtain(key);
+            if (i % 500 == 0) {
+                lock.lock();
+                lock.unlock();
+            }
+            used.add(new WeakReference<>(key));
+            used.add(new WeakReference<>(lock));
+        }
+        return used;
+    }
+}
