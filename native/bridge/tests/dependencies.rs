@@ -1,5 +1,8 @@
 //! The engine must build and run without a JVM: nothing that it depends on, however indirectly, is `jni`.
+//! Its code for particular operating systems is in one module.
 
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 fn tree(package: &str) -> String {
@@ -14,4 +17,24 @@ fn the_engine_depends_on_no_jni_and_the_bridge_does() {
     let names_jni = |tree: &str| tree.lines().any(|line| line.starts_with("jni"));
     assert!(!names_jni(&tree("quorate-engine")));
     assert!(names_jni(&tree("quorate-bridge")));
+}
+
+fn sources(dir: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir).expect("the sources exist").map(|entry| entry.expect("they can be listed").path());
+    paths.flat_map(|path| if path.is_dir() { sources(&path) } else { vec![path] }).collect()
+}
+
+/// The build for Windows is rare, so this notices first. Tests run only on Linux, and may use anything.
+#[test]
+fn only_the_platform_module_names_an_operating_system() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/src");
+    let is_test = |path: &Path| path.strip_prefix(&root).is_ok_and(|path| path.to_string_lossy().contains("tests"));
+    let is_specific = |path: &Path| {
+        let source = fs::read_to_string(path).expect("the sources are text");
+        let code = source.split("\nmod tests {").next().unwrap_or_default();
+        ["os::unix", "os::fd", "os::windows", "rustix", "winapi", "target_os"].iter().any(|name| code.contains(name))
+    };
+    let mut found: Vec<_> = sources(&root).into_iter().filter(|path| !is_test(path) && is_specific(path)).collect();
+    found.sort();
+    assert_eq!(found, ["unix.rs", "windows.rs"].map(|name| root.join("runtime/platform").join(name)));
 }

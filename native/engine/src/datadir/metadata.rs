@@ -3,8 +3,9 @@
 
 use std::fmt::Write;
 use std::fs::File;
-use std::os::unix::fs::MetadataExt;
 use std::time::UNIX_EPOCH;
+
+use crate::runtime::platform;
 
 /// Facts about the directory itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,7 +37,7 @@ impl FileId {
     pub fn of(lock: &File) -> std::io::Result<FileId> {
         let metadata = lock.metadata()?;
         let born = metadata.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
-        Ok(FileId { inode: metadata.ino(), born: born.map_or(0, |born| born.as_nanos() as u64) })
+        Ok(FileId { inode: platform::inode(lock)?, born: born.map_or(0, |born| born.as_nanos() as u64) })
     }
 
     /// Whether both are the same file, as far as the file system can tell.

@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use crate::base::error::Failure;
+use crate::runtime::platform;
 
 /// The total length of the files below `directory`; those deleted meanwhile count as empty. Fails with `Io`.
 pub fn bytes_in(directory: &Path) -> Result<u64, Failure> {
@@ -14,7 +14,7 @@ pub fn bytes_in(directory: &Path) -> Result<u64, Failure> {
 
 /// As [`bytes_in`], but the space that they take on the disk: both storage engines have sparse files.
 pub fn allocated_in(directory: &Path) -> Result<u64, Failure> {
-    total(directory, |file| file.blocks() * 512)
+    total(directory, platform::allocated_bytes)
 }
 
 fn total(directory: &Path, size: fn(&fs::Metadata) -> u64) -> Result<u64, Failure> {

@@ -54,6 +54,7 @@ use crate::runtime::chance::random_u64;
 use crate::runtime::delays::Pace;
 use crate::runtime::disk::{Disk, OsDisk};
 use crate::runtime::panics::task_failure;
+use crate::runtime::platform;
 use crate::runtime::watch;
 use crate::runtime::worker::Worker;
 use crate::snapshot::SnapshotDir;
@@ -145,6 +146,10 @@ pub fn open(
     if let Within::Node(node) = &within {
         // While the group's directory still says whether it was closed.
         node.shared_wal.ready()?;
+    }
+    if let Some(caveat) = platform::CAVEAT {
+        static SAID: std::sync::Once = std::sync::Once::new();
+        SAID.call_once(|| tracing::warn!("{caveat}"));
     }
     let mut data = DataDir::open_on(disk.clone(), &config.data_dir, &config.name)?;
     kind::check(&mut data, &machine, &config)?;

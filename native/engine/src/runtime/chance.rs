@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
 use crate::base::error::Failure;
 use crate::base::planted::{self, Defect};
+use crate::runtime::platform;
 
 /// The source of random numbers and wall-clock time for one thread.
 pub trait Chance {
@@ -67,18 +67,11 @@ pub fn random_u64() -> Result<u64, Failure> {
     Ok(u64::from_le_bytes(bytes))
 }
 
-/// The clock that continues while the machine is suspended: on macOS, unlike Linux, that is `CLOCK_MONOTONIC`
-/// (clock_gettime(3)).
-#[cfg(target_os = "linux")]
-const SINCE_BOOT: ClockId = ClockId::Boottime;
-#[cfg(not(target_os = "linux"))]
-const SINCE_BOOT: ClockId = ClockId::Monotonic;
-
 /// A moment on a clock that continues while the machine is suspended. `Instant`s, tokio's and the standard library's,
 /// use one that stops then.
 #[derive(Clone, Copy, Debug)]
 pub enum Moment {
-    /// Time since the machine was booted.
+    /// Time on the system's clock.
     Real(Duration),
     /// Time on tokio's clock, and how long the machine had been suspended.
     Simulated(Instant, Duration),
@@ -89,11 +82,8 @@ impl Moment {
     pub fn now() -> Moment {
         match CHANCE.with_borrow(Clone::clone) {
             Some(chance) => Moment::Simulated(Instant::now(), chance.suspended()),
-            None => {
-                let clock = if planted::is(Defect::LeaseForgetsSuspension) { ClockId::Monotonic } else { SINCE_BOOT };
-                let since = clock_gettime(clock);
-                Moment::Real(Duration::new(since.tv_sec as u64, since.tv_nsec as u32))
-            }
+            None if planted::is(Defect::LeaseForgetsSuspension) => Moment::Real(platform::monotonic_time()),
+            None => Moment::Real(platform::time_with_suspensions()),
         }
     }
 

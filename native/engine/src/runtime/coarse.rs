@@ -1,15 +1,13 @@
 //! A cheap clock: the kernel's time of its last tick. Reading the exact time costs as much as the rest of a
 //! submission.
 
-#[cfg(target_os = "linux")]
 use std::sync::OnceLock;
 use std::time::Duration;
 
-#[cfg(target_os = "linux")]
-use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
 use crate::runtime::chance::is_inline;
+use crate::runtime::platform;
 
 /// Longest time between two ticks of a kernel (`HZ=100`).
 pub const TICK_MAX: Duration = Duration::from_millis(10);
@@ -23,18 +21,10 @@ pub fn deadline(timeout: Duration) -> Instant {
     ticks() + TICK_MAX + timeout
 }
 
-/// Only Linux has a clock of ticks.
-#[cfg(not(target_os = "linux"))]
-fn ticks() -> Instant {
-    Instant::now()
-}
-
 /// The last tick, up to one tick late: it is measured relative to one exact reading, which was later than its tick.
-#[cfg(target_os = "linux")]
 fn ticks() -> Instant {
     static BEGAN: OnceLock<(Instant, Duration)> = OnceLock::new();
-    let tick = clock_gettime(ClockId::MonotonicCoarse);
-    let tick = Duration::new(tick.tv_sec as u64, tick.tv_nsec as u32);
+    let Some(tick) = platform::last_tick() else { return Instant::now() };
     let (began, first) = BEGAN.get_or_init(|| (std::time::Instant::now().into(), tick));
     *began + tick.saturating_sub(*first)
 }

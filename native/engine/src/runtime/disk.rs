@@ -4,8 +4,9 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
+
+use crate::runtime::platform;
 
 /// What direct writes are aligned to, in bytes: the largest sector of disks in use.
 pub const BLOCK_BYTES: usize = 4 << 10;
@@ -113,11 +114,6 @@ pub fn write_all_at(file: &dyn DiskFile, mut offset: u64, mut bytes: &[u8]) -> i
     Ok(())
 }
 
-/// The kernel writes cached changes of the same range first, and drops the range from the cache (`iomap_dio_rw`). So reads and writes
-/// through other descriptors see direct writes, and the reverse.
-#[cfg(target_os = "linux")]
-const DIRECT: i32 = rustix::fs::OFlags::DIRECT.bits().cast_signed();
-
 /// The operating system's files.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsDisk;
@@ -130,16 +126,13 @@ impl Disk for OsDisk {
             Open::Read | Open::ReadWrite => &mut options,
             Open::Create => options.create(true).truncate(true),
             Open::CreateNew => options.create_new(true),
-            #[cfg(target_os = "linux")]
-            Open::Direct => std::os::unix::fs::OpenOptionsExt::custom_flags(&mut options, DIRECT),
-            #[cfg(not(target_os = "linux"))]
-            Open::Direct => return Err(io::ErrorKind::Unsupported.into()),
+            Open::Direct => platform::bypass_cache(&mut options)?,
         };
         Ok(Box::new(options.open(path)?))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        platform::rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
@@ -149,41 +142,36 @@ impl Disk for OsDisk {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         // Private parents would lock out a user who is later given `dir`.
         dir.parent().map_or(Ok(()), fs::create_dir_all)?;
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
+        platform::create_private_dir(dir)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        File::open(dir)?.sync_all()
+        platform::sync_dir(dir)
     }
 
     /// Some network and user-space file systems report no size.
     fn space(&self, dir: &Path) -> io::Result<Option<DiskSpace>> {
-        let stats = rustix::fs::statvfs(dir)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize).min(i64::MAX as u64);
-        let space = DiskSpace { free_bytes: bytes(stats.f_bavail), total_bytes: bytes(stats.f_blocks) };
+        let (free, total) = platform::space(dir)?;
+        let space = DiskSpace { free_bytes: free.min(i64::MAX as u64), total_bytes: total.min(i64::MAX as u64) };
         Ok(Some(space).filter(|space| space.total_bytes > 0))
     }
 }
 
 impl DiskFile for File {
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        std::os::unix::fs::FileExt::read_at(self, into, offset)
+        platform::FileExt::read_at(self, into, offset)
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
-        std::os::unix::fs::FileExt::write_at(self, bytes, offset)
+        platform::FileExt::write_at(self, bytes, offset)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         File::set_len(self, len)
     }
 
-    #[cfg(target_os = "linux")]
     fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
-        match rustix::fs::fallocate(self, rustix::fs::FallocateFlags::empty(), offset, len) {
-            Err(rustix::io::Errno::OPNOTSUPP) => extend(self, offset + len),
-            outcome => Ok(outcome?),
-        }
+        if platform::preallocate(self, offset, len)? { Ok(()) } else { extend(self, offset + len) }
     }
 
     fn len(&self) -> io::Result<u64> {

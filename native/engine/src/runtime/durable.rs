@@ -1,7 +1,6 @@
 //! Helpers for durable files: durable directory names, and threads that may block on the disk.
 
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::mpsc;
@@ -14,16 +13,17 @@ use crate::base::error::Failure;
 use crate::runtime::chance::is_inline;
 use crate::runtime::disk::Disk;
 use crate::runtime::panics::task_failure;
+use crate::runtime::platform;
 
 /// Creates `dir` and its missing parents, and makes their names durable up to two levels above `dir`, even if they
 /// existed: a log is lost if its directory is gone after a power cut. Fails with the operating system's error.
 pub fn make_dir(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.create_dir(dir)?;
-    let device = dir.metadata()?.dev();
+    let (device, _) = platform::identity(dir)?;
     for above in dir.ancestors().skip(1).take(3) {
         let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
         // Beyond the mount point nothing was created, and the file system may not support fsync.
-        if above.metadata().is_ok_and(|above| above.dev() != device) {
+        if platform::identity(above).is_ok_and(|(other, _)| other != device) {
             break;
         }
         match disk.sync_dir(above) {
@@ -73,7 +73,7 @@ pub fn blocking<T: Send + 'static>(
 #[allow(clippy::unwrap_used)]
 mod tests {
     use std::fs::{self, Permissions};
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     use super::*;
     use crate::runtime::disk::OsDisk;

@@ -9,6 +9,7 @@ pub mod durable;
 pub mod histogram;
 pub mod panics;
 pub mod pipe;
+pub mod platform;
 pub mod repetitions;
 pub mod room;
 pub mod stopwatch;

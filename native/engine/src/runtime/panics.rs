@@ -118,7 +118,8 @@ fn install_hook() {
 }
 
 fn must_withhold(info: &PanicHookInfo<'_>) -> bool {
-    let in_storage = || info.location().is_some_and(|location| location.file().split('/').any(is_storage_crate));
+    let in_storage =
+        || info.location().is_some_and(|location| location.file().split(['/', '\\']).any(is_storage_crate));
     let sensitive = WITHHOLD_ALL.load(Ordering::Relaxed) || CATCHING.get() || in_storage();
     // A simulation has no real data, and its own hook must see every panic.
     sensitive && !info.payload().is::<&'static str>() && !is_inline()
@@ -132,7 +133,7 @@ fn is_storage_crate(directory: &str) -> bool {
 
 /// `location` from the crate's directory on.
 fn shortened(location: &Location<'_>) -> String {
-    let file = location.file();
+    let file = location.file().replace('\\', "/");
     let directory = file.rfind("/src/").and_then(|source| file[..source].rfind('/'));
     format!("{}:{}", &file[directory.map_or(0, |slash| slash + 1)..], location.line())
 }

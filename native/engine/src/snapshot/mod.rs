@@ -14,12 +14,12 @@ mod tests;
 mod write;
 
 use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::base::error::Failure;
 use crate::raft_types::SnapshotMeta;
+use crate::runtime::platform::FileExt;
 
 pub use dir::{Checked, Older, SnapshotDir, all_heads, check_all, open_metered, open_whole};
 pub use format::Payload;

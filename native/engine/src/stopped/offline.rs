@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::base::error::{Code, Failure};
@@ -15,6 +14,7 @@ use crate::kv::{self, KvMachine};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::tasks::forming;
 use crate::raft_types::LogId;
+use crate::runtime::platform;
 use crate::snapshot::{self, Older};
 
 const GROUP: &str = "group-0";
@@ -315,7 +315,7 @@ fn copy_dir(from: &Path, to: &Path, counter: &Counter) -> io::Result<()> {
             copy_dir(&entry.path(), &target, counter)?;
         } else {
             let mut file = io::BufReader::with_capacity(COPY_BYTES, counter.wrap(File::open(entry.path())?));
-            let mut copy = File::options().write(true).create(true).truncate(true).mode(0o600).open(&target)?;
+            let mut copy = platform::create_private_file(&target)?;
             io::copy(&mut file, &mut copy)?;
         }
     }

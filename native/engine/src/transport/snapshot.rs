@@ -1,7 +1,5 @@
 //! Sends a snapshot: the file in chunks, as fast as the receiver accepts them.
 
-use std::os::unix::fs::FileExt;
-
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::time::{Duration, timeout};
@@ -10,6 +8,7 @@ use crate::base::codec::Reader;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::runtime::durable::blocking;
+use crate::runtime::platform::FileExt;
 use crate::snapshot::SnapshotFile;
 
 use super::frame::{Frame, FrameReader, FrameSink, decode_outcome, kind};

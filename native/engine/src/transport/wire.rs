@@ -13,6 +13,7 @@ use super::validity::Validity;
 use crate::base::error::Code;
 use crate::config::plain_text_refused;
 use crate::runtime::chance::random_u64;
+use crate::runtime::platform;
 
 /// The reading half of a connection.
 pub type ReadHalf = Box<dyn AsyncRead + Send + Sync + Unpin>;
@@ -120,7 +121,7 @@ pub(super) async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
     // One name may stand for several servers, and the resolver would always put the same one first.
     let preferred = resolved.first().map(SocketAddr::is_ipv4);
     resolved.sort_by_cached_key(|one| (Some(one.is_ipv4()) != preferred, random_u64().unwrap_or(0)));
-    configured(TcpStream::connect(&resolved[..]).await?)
+    configured(platform::connect(&resolved).await?)
 }
 
 /// Listens on the first usable address to which `address` resolves.
@@ -145,13 +146,11 @@ fn bind_first(addresses: impl IntoIterator<Item = SocketAddr>) -> io::Result<Tcp
     Err(reason)
 }
 
-/// Binds with SO_REUSEADDR, so that a restart need not wait for old connections to leave TIME_WAIT (two live
-/// listeners still exclude each other), and with keep-alive, which accepted sockets inherit, so that the connection
-/// of a vanished peer ends.
+/// Binds so that a restart need not wait for old connections, and with keep-alive, which accepted sockets inherit, so
+/// that the connection of a vanished peer ends.
 fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    #[cfg(unix)]
-    socket.set_reuseaddr(true)?;
+    platform::allow_rebinding(&socket)?;
     socket.set_keepalive(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)

@@ -12,6 +12,7 @@ use std::io;
 use memmap2::MmapMut;
 
 use crate::runtime::disk::{BLOCK_BYTES, DiskFile, read_exact_at, write_all_at};
+use crate::runtime::platform;
 
 /// Bytes of a large page of memory, and the most of one write; a larger batch takes several.
 const LARGE_BYTES: usize = 2 << 20;
@@ -85,8 +86,7 @@ impl Memory {
 /// Twice as long as a large page, so that a whole one lies within. Only what is written to takes memory.
 fn around_a_large_page() -> io::Result<MmapMut> {
     let map = MmapMut::map_anon(2 * LARGE_BYTES)?;
-    #[cfg(target_os = "linux")]
-    if let Err(error) = map.advise(memmap2::Advice::HugePage) {
+    if let Err(error) = platform::use_huge_pages(&map) {
         tracing::debug!(target: "quorate::log", "Huge pages are unavailable for the log buffer: {error}");
     }
     Ok(map)

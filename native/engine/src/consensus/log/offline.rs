@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use protobuf::Message;
@@ -17,6 +16,7 @@ use super::state::corrupt;
 use crate::base::error::{Code, Failure};
 use crate::raft_types::{Entry, LogId, Payload, Vote};
 use crate::runtime::disk::OsDisk;
+use crate::runtime::platform::FileExt;
 
 const REWRITTEN: &str = "rewrite";
 

@@ -13,6 +13,7 @@ use super::scan::FILE_HEADER;
 use super::sync_monitor::SyncMonitor;
 use crate::base::planted::{self, Defect};
 use crate::runtime::disk::{Disk, DiskFile, Open};
+use crate::runtime::platform;
 
 /// The most bytes of one write to a spare file; raft-engine writes the rest with further ones. Linux caches a file in folios as
 /// large as the write that made them, up to 2 MiB, and ext4 visits every block of a folio when it syncs a part
@@ -211,7 +212,7 @@ fn is_full(error: &io::Error) -> bool {
 pub(super) fn system_error(error: raft_engine::Error) -> Result<io::Error, raft_engine::Error> {
     match error {
         raft_engine::Error::Io(error) if !is_full(&error) => Ok(error),
-        raft_engine::Error::Io(_) | raft_engine::Error::TryAgain(_) => Ok(rustix::io::Errno::NOSPC.into()),
+        raft_engine::Error::Io(_) | raft_engine::Error::TryAgain(_) => Ok(platform::disk_full()),
         other => Err(other),
     }
 }

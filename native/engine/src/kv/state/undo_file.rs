@@ -3,10 +3,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek, SeekFrom, Write};
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use crate::kv::record::SharedBytes;
+use crate::runtime::platform::FileExt;
 
 /// The name that the file has for a moment.
 const NAME: &str = "undo";

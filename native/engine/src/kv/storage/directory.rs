@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::sled;
 use crate::base::error::{Code, Failure};
 use crate::base::storage::Storage;
+use crate::runtime::platform::sync_dir;
 
 const LOCK: &str = "lock";
 const INCOMPLETE: &str = "incomplete";
@@ -148,11 +149,6 @@ pub fn lock(root: &Path) -> Result<File, Failure> {
             Err(Failure::new(Code::Locked, message))
         }
     }
-}
-
-/// Makes the names in `dir` durable.
-pub fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }
 
 fn names(dir: &Path) -> io::Result<Vec<String>> {

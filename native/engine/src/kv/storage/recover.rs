@@ -3,14 +3,13 @@
 //! The storage never has the only copy, so a damaged store does not prevent a start: its directory is set aside for
 //! inspection, and the store starts empty. A full disk is not damage.
 
-use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::directory::{Closing, storage_of, sync_dir};
+use super::directory::{Closing, storage_of};
 use super::interface::{Check, Reader};
 use super::removal;
 use super::store::{Step, Store};
@@ -19,6 +18,7 @@ use crate::base::limits::SET_ASIDE_MAX;
 use crate::base::storage::Storage;
 use crate::runtime::chance::wall_ms;
 use crate::runtime::panics;
+use crate::runtime::platform::{self, sync_dir};
 
 /// How long to wait for the locks of a store that was just closed: its last reader or background thread releases them.
 const UNLOCK_WAIT: Duration = Duration::from_secs(5);
@@ -131,7 +131,7 @@ fn set_aside(dir: &Path) -> Result<PathBuf, Failure> {
     let mut names = (u128::from(wall_ms())..).map(|stamp| removal::beside(dir, &format!(".corrupt-{stamp}")));
     let aside = names.find(|aside| !aside.exists()).unwrap_or_default();
     let io = |error| Failure::io(format!("Setting {} aside as {}", dir.display(), aside.display()), &error);
-    fs::rename(dir, &aside).and_then(|()| sync_dir(removal::parent(dir))).map_err(io)?;
+    platform::rename(dir, &aside).and_then(|()| sync_dir(removal::parent(dir))).map_err(io)?;
     // Keeps repeated damage from filling the disk.
     removal::set_aside_from(dir)?.iter().rev().skip(SET_ASIDE_MAX).try_for_each(|older| removal::remove(older))?;
     Ok(aside)

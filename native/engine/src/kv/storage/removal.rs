@@ -4,8 +4,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::directory::{self, Listing, Location, sync_dir};
+use super::directory::{self, Listing, Location};
 use crate::base::error::Failure;
+use crate::runtime::platform::{self, sync_dir};
 
 /// The path of `dir` with `suffix` added to its name.
 pub(super) fn beside(dir: &Path, suffix: &str) -> PathBuf {
@@ -21,10 +22,11 @@ pub(super) fn parent(dir: &Path) -> &Path {
 /// Deletes the closed store in `dir`. It is renamed first, so that a crash leaves all of it or nothing that would be
 /// opened. Fails with `Locked`, `Io`.
 pub(super) fn delete(dir: &Path) -> Result<(), Failure> {
-    let _lock = directory::lock(dir)?;
+    let lock = directory::lock(dir)?;
     finish_deleting(dir)?;
-    let renamed = fs::rename(dir, beside(dir, ".deleted")).and_then(|()| sync_dir(parent(dir)));
-    renamed.map_err(|error| Failure::io(format!("Deleting {}", dir.display()), &error))?;
+    let io = |error| Failure::io(format!("Deleting {}", dir.display()), &error);
+    let _lock = platform::rename_locked(dir, &beside(dir, ".deleted"), lock).map_err(io)?;
+    sync_dir(parent(dir)).map_err(io)?;
     finish_deleting(dir)
 }
 

@@ -13,6 +13,7 @@ use super::verify::Sweep;
 use crate::base::error::Failure;
 use crate::base::storage::Storage;
 use crate::kv::record::{Meta, Phase};
+use crate::runtime::platform;
 
 /// How much one step of a verification reads.
 const VERIFICATION_STEP_BYTES: usize = 1 << 20;
@@ -48,7 +49,7 @@ impl Store {
         let listing = Listing::of(dir).map_err(io)?;
         if !listing.leftovers.is_empty() {
             // The process may have died before it had synced the commit.
-            directory::sync_dir(dir).map_err(io)?;
+            platform::sync_dir(dir).map_err(io)?;
             listing.leftovers.iter().for_each(Location::discard);
         }
         let highest = listing.highest_number();

@@ -1,6 +1,5 @@
 //! Opens fjall's files, and tells damage from failures of the disk.
 
-use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,6 +12,7 @@ use super::integrity;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{FJALL_CACHE_BYTES, FJALL_MEMTABLE_BYTES, FJALL_OPEN_FILES_MAX};
 use crate::base::memory::{self, Claim, ENGINES};
+use crate::runtime::platform;
 
 const KEYSPACE: &str = "records";
 /// fjall runs one compaction per flush, so this leaves seven of every eight to the lower levels.
@@ -54,7 +54,7 @@ impl Memory {
 pub fn create(dir: &Path, shares: u64) -> Result<(), Failure> {
     open_or_create(dir, shares, &Memory::new(shares))?;
     // fjall does not sync the names of its keyspaces.
-    let synced = File::open(dir.join("keyspaces")).and_then(|keyspaces| keyspaces.sync_all());
+    let synced = platform::sync_dir(&dir.join("keyspaces"));
     synced.map_err(|error| Failure::io(format!("Syncing {}", dir.display()), &error))
 }
 

@@ -2,10 +2,11 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use fjall::{Keyspace, OwnedWriteBatch};
+
+use crate::runtime::platform::FileExt;
 
 /// Markers sort after all records.
 const MARKERS: u8 = u8::MAX;

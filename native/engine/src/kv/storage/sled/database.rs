@@ -7,7 +7,6 @@
 
 use std::io::{self, ErrorKind};
 use std::ops::Deref;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,6 +23,7 @@ use crate::base::limits::KEPT_DATABASES_MAX;
 use crate::kv::record::SharedBytes;
 use crate::kv::storage::interface::{Entries, Order, Reader, Snapshot, Stored};
 use crate::runtime::panics::os_error_in;
+use crate::runtime::platform;
 
 /// The databases that this process never drops, by [`identity`].
 static KEPT: Mutex<Vec<Option<(u64, u64)>>> = Mutex::new(Vec::new());
@@ -63,7 +63,7 @@ fn io_code(error: &io::Error) -> Code {
 
 /// The device and inode of the main file in `dir`. Its path is reused when a store is set aside.
 fn identity(dir: &Path) -> Option<(u64, u64)> {
-    dir.join("db").metadata().ok().map(|file| (file.dev(), file.ino()))
+    platform::identity(&dir.join("db")).ok()
 }
 
 /// The main file of the database in `dir`, if this process can never close it.

@@ -7,10 +7,11 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::BufMut;
+
+use crate::runtime::platform::FileExt;
 
 pub const NAME: &str = "durable";
 const MAGIC: &[u8; 4] = b"QKVD";

@@ -40,7 +40,9 @@ pub fn write(dir: &Path, record_bytes: u64) -> io::Result<()> {
     if bytes(&files)? > SEALED_BYTES_MAX {
         return Ok(());
     }
-    fs::write(dir.join(NAME), encode(&files, record_bytes)?)
+    // On Windows, only the handle that holds the lock can read the file.
+    let open = |path: &Path| if path == dir.join("db") { database.try_clone() } else { File::open(path) };
+    fs::write(dir.join(NAME), encode(&files, record_bytes, open)?)
 }
 
 /// The size of the records, if the store in `dir` is unchanged since it was sealed. Removes the seal, because later
@@ -48,7 +50,8 @@ pub fn write(dir: &Path, record_bytes: u64) -> io::Result<()> {
 pub fn take(dir: &Path) -> Option<u64> {
     let (found, files) = (fs::read(dir.join(NAME)).ok()?, files(dir).ok()?);
     let record_bytes = u64::from_le_bytes(found.get(16..24)?.try_into().ok()?);
-    let same = starts_alike(&found, &files) && encode(&files, record_bytes).is_ok_and(|now| now == found);
+    let same = starts_alike(&found, &files)
+        && encode(&files, record_bytes, |path| File::open(path)).is_ok_and(|now| now == found);
     (same && fs::remove_file(dir.join(NAME)).is_ok()).then_some(record_bytes)
 }
 
@@ -80,10 +83,10 @@ fn bytes(files: &[PathBuf]) -> io::Result<u64> {
     files.iter().map(|path| Ok(path.metadata()?.len())).sum()
 }
 
-fn encode(files: &[PathBuf], record_bytes: u64) -> io::Result<Vec<u8>> {
+fn encode(files: &[PathBuf], record_bytes: u64, open: impl Fn(&Path) -> io::Result<File>) -> io::Result<Vec<u8>> {
     let (mut sum, mut buffer) = (crc32fast::Hasher::new(), vec![0; BUFFER_BYTES]);
     for path in files {
-        let mut file = File::open(path)?;
+        let mut file = open(path)?;
         sum.update(path.file_name().unwrap_or_default().as_encoded_bytes());
         sum.update(&file.metadata()?.len().to_le_bytes());
         loop {

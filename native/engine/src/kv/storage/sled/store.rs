@@ -20,9 +20,9 @@ use super::value_files::ValueFiles;
 use super::values::{FILE_BYTES, Values, unflag};
 use crate::base::error::{Code, Failure};
 use crate::kv::record::{META, Meta, Phase};
-use crate::kv::storage::directory::sync_dir;
 use crate::kv::storage::interface::{ALL, Change, Check, Engine, Pause, Reader};
 use crate::kv::storage::verify::Tally;
+use crate::runtime::platform::{open_to_sync, sync_dir};
 
 /// How many keys of a layer are written without a pause.
 const LAYER_PART: usize = 128;
@@ -115,7 +115,7 @@ impl Sled {
         let config = sled::Config::new().path(dir).cache_capacity(cache.capacity()).flush_every_ms(None);
         let db = Database::new(config.open().map_err(|error| sled_failure(&opening, &error))?, dir, cache, files);
         let io = |error| Failure::io(&opening, &error);
-        let file = File::open(dir.join("db")).map_err(io)?;
+        let file = open_to_sync(&dir.join("db")).map_err(io)?;
         let mark = DurableMark::open(dir).map_err(io)?;
         let journal = Journal::open(dir).map_err(io)?;
         let values = Values::open(db.files.clone()).map_err(io)?;
@@ -273,7 +273,7 @@ impl Sled {
 
 /// False when sled has removed the file in the meantime.
 fn sync_if_there(path: &Path) -> io::Result<bool> {
-    match File::open(path) {
+    match open_to_sync(path) {
         Ok(file) => file.sync_all().map(|()| true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),

@@ -9,7 +9,6 @@
 use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, BufReader, ErrorKind, Read, Write};
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -19,6 +18,7 @@ use parking_lot::Mutex;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{KEY_BYTES_MAX, STORED_BYTES_MAX};
 use crate::kv::record::{DATA, HEADER_BYTES, STATE_END, SharedBytes};
+use crate::runtime::platform::FileExt;
 
 /// The directory of these files, beside sled's own.
 pub const NAME: &str = "values";

@@ -23,8 +23,8 @@ use bytes::Buf;
 
 use super::value_files::{Pointer, ValueFiles, may_have_pointer, write_entry};
 use crate::kv::record::{Meta, Phase, REVISION_MAX};
-use crate::kv::storage::directory::sync_dir;
 use crate::kv::storage::interface::Change;
+use crate::runtime::platform::sync_dir;
 
 /// Records up to this size stay in sled.
 const INLINE_BYTES_MAX: usize = 512;

@@ -1,0 +1,17 @@
+//! Everything that the engine does differently on Unix and on Windows. Both modules have the same items.
+//!
+//! Code elsewhere must also work under these rules of Windows, not all of which Wine enforces:
+//! - A lock also keeps the process's other handles from reading the file.
+//! - Only a handle that may write can sync a file; see [`open_to_sync`].
+//! - A directory cannot be renamed while a file in it is open; see [`rename_locked`].
+//! - [`FileExt`] moves the file's cursor, so do not mix it with `Read` or `Write` afterwards.
+
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
+
+#[cfg(unix)]
+pub use unix::*;
+#[cfg(windows)]
+pub use windows::*;
