@@ -84,7 +84,6 @@ while read -r home; do
     check "a missing library is explained" 0 -cp "$classes" -Djava.library.path="$work/empty" quorate.jni.LoaderTest missing
     check "a system without a library in the jar is told which have one" 0 -cp "$classes:$work/native.jar" -Djava.library.path="$work/empty" \
         -Dos.arch=riscv64 quorate.jni.LoaderTest elsewhere "$os-$arch"
-    check "Windows is told to use WSL" 0 -cp "$classes:$work/native.jar" -Djava.library.path="$work/empty" -Dos.name="Windows 11" quorate.jni.LoaderTest windows
     check "a wrong path is explained" 0 -cp "$classes" -Dquorate.library="$work/no.so" quorate.jni.LoaderTest nowhere
     check "a file that is no library is explained" 0 -cp "$classes" quorate.jni.LoaderTest garbage
     check "many threads load once" 0 "${given[@]}" quorate.jni.LoaderTest threads

@@ -16,7 +16,7 @@ import java.util.stream.Collectors;
  * {@code native/linux-x86_64/libquorate.so}), which is first copied to a temporary file.
  *
  * <p>The JVM allows only one class loader to load a given library file; a second one gets an error that says so. If the
- * library comes from the jar, any number of class loaders can use it, and they share one instance.
+ * library comes from the jar, any number of class loaders can use it, and they share one instance, except on Windows.
  *
  * <p>From JDK 24 on the JVM warns when a library is loaded, unless it is started with
  * {@code --enable-native-access=ALL-UNNAMED} or from a jar with {@code Enable-Native-Access: ALL-UNNAMED} in its manifest.
@@ -29,7 +29,7 @@ public final class NativeLibrary {
 
     /** What a jar can hold under {@code native/}. */
     private static final List<String> FILES = List.of("linux-x86_64/libquorate.so", "linux-aarch64/libquorate.so",
-        "macos-aarch64/libquorate.dylib", "macos-x86_64/libquorate.dylib");
+        "macos-aarch64/libquorate.dylib", "macos-x86_64/libquorate.dylib", "windows-x86_64/quorate.dll");
 
     private static final String WAY_OUT =
         "name another directory with -Djava.io.tmpdir=PATH, or the library itself with -D" + PROPERTY + "=PATH.";
@@ -113,7 +113,12 @@ public final class NativeLibrary {
             if (in == null) {
                 throw missing(resource, tried);
             }
-            return loadCopy(in, resource);
+            if (os().equals("windows")) {
+                loadWindowsCopy(in);
+            } else {
+                loadCopy(in);
+            }
+            return "jar:" + resource;
         } catch (IOException e) {
             throw invalid("The native library cannot be copied out of the jar to " + temporary()
                 + ": " + (new File(temporary()).isDirectory() ? e.getMessage() : "there is no such directory")
@@ -123,10 +128,6 @@ public final class NativeLibrary {
 
     /** Says what to do on this system, and for which others the class path has a library. */
     private static QuorateException missing(String resource, List<String> tried) {
-        if (os().equals("windows")) {
-            return invalid("Quorate has no native library for Windows: run the program in WSL, "
-                + "the Windows Subsystem for Linux.", null);
-        }
         ClassLoader loader = NativeLibrary.class.getClassLoader();
         String others = FILES.stream().filter(file -> loader.getResource("native/" + file) != null)
             .map(file -> file.substring(0, file.indexOf('/'))).collect(Collectors.joining(", "));
@@ -141,7 +142,7 @@ public final class NativeLibrary {
             + " (cargo build --release -p quorate-bridge) and name its file with -D" + PROPERTY + "=PATH.", null);
     }
 
-    private static String loadCopy(InputStream in, String resource) throws IOException {
+    private static void loadCopy(InputStream in) throws IOException {
         Path copy = Files.createTempFile("quorate-", "-" + fileName()).toAbsolutePath();
         copy.toFile().deleteOnExit();
         try {
@@ -153,12 +154,19 @@ public final class NativeLibrary {
             SharedCopy.share(copy);
             loadFile(copy.toFile());
         } finally {
-            if (!os().equals("windows")) {
-                // A loaded library stays mapped, so the file can be deleted at once, even if the JVM is killed later.
-                Files.delete(copy);
-            }
+            // A loaded library stays mapped, so the file can be deleted at once, even if the JVM is killed later.
+            Files.delete(copy);
         }
-        return "jar:" + resource;
+    }
+
+    /** Windows cannot delete a loaded DLL, even at exit, so each JVM deletes the copies of those that have ended. */
+    private static void loadWindowsCopy(InputStream in) throws IOException {
+        Path copy = Files.createTempFile("quorate-", SharedCopy.ownerSuffix() + ".dll").toAbsolutePath();
+        SharedCopy.deleteOrphansOrWarn(copy);
+        try (var out = Files.newOutputStream(copy)) {
+            in.transferTo(out);
+        }
+        loadFile(copy.toFile());
     }
 
     /** Detects a file system that is mounted noexec, for which the loader's own message would be unclear. */

@@ -24,7 +24,7 @@ final class SharedCopy {
     /** Holds "INODE:PATH" of the kept copy. System properties are the only state that class loaders share. */
     private static final String PROPERTY = "quorate.library.copy." + NativeLibrary.VERSION;
 
-    private static final Pattern KEPT = Pattern.compile("quorate-.*\\.kept-by-((\\d{1,18})-\\d+)");
+    private static final Pattern KEPT = Pattern.compile("quorate-.*\\.kept-by-((\\d{1,18})-\\d+)(\\.dll)?");
 
     private SharedCopy() {}
 
@@ -71,9 +71,24 @@ final class SharedCopy {
     }
 
     private static void keep(Path copy) throws IOException {
-        Path kept = Files.createLink(Path.of(copy + ".kept-by-" + identity(ProcessHandle.current())), copy);
+        Path kept = Files.createLink(Path.of(copy + ownerSuffix()), copy);
         kept.toFile().deleteOnExit();
         System.setProperty(PROPERTY, inode(kept) + ":" + kept);
+    }
+
+    /** Marks a file's name as belonging to this JVM, for {@link #deleteOrphans}. */
+    static String ownerSuffix() {
+        return ".kept-by-" + identity(ProcessHandle.current());
+    }
+
+    /** Deletes the copies of ended JVMs beside {@code copy}. A failure does not prevent loading. */
+    static void deleteOrphansOrWarn(Path copy) {
+        try {
+            deleteOrphans(copy);
+        } catch (IOException | DirectoryIteratorException e) {
+            String message = "Cannot delete old copies of the native library in " + copy.getParent() + ": " + e;
+            System.getLogger("quorate.jni").log(Level.WARNING, message);
+        }
     }
 
     /** Deletes the copies of killed JVMs. A live JVM that is mistaken for dead only loses the sharing. */

@@ -129,6 +129,8 @@
 (defn lock
   "Runs a command while holding a lock, and ends with its exit status."
   [context [lock-name & command]]
+  (when (= "\\" File/separator)
+    (stop 2 "quorate lock needs Unix signals to stop its command. On Windows, run it in WSL."))
   (let [signals (ArrayBlockingQueue. 16)]
     (stop (child/with-signals #(.offer signals %) #(hold context lock-name command signals)))))
 

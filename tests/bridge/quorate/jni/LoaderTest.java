@@ -29,9 +29,6 @@ public final class LoaderTest {
                 Check.refused(Code.INVALID, args[1], NativeLibrary::load);
                 Check.refused(Code.INVALID, "this is " + NativeLibrary.resource().split("/")[1], NativeLibrary::load);
                 break;
-            case "windows":
-                Check.refused(Code.INVALID, "WSL", NativeLibrary::load);
-                break;
             case "nowhere":
                 Check.refused(Code.INVALID, "does not exist", NativeLibrary::load);
                 break;

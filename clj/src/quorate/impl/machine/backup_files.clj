@@ -4,11 +4,11 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.backup-format :as backup-format]
+            [quorate.impl.machine.platform :as platform]
             [quorate.impl.machine.progress :as progress])
   (:import (clojure.lang ExceptionInfo)
            (java.io File FileOutputStream IOException InputStream OutputStream)
-           (java.nio.channels FileChannel)
-           (java.nio.file CopyOption Files OpenOption StandardCopyOption)
+           (java.nio.file CopyOption Files StandardCopyOption)
            (java.nio.file.attribute FileAttribute)))
 
 (set! *warn-on-reflection* true)
@@ -57,8 +57,7 @@
       (check-integrity (.toFile part) file progress-fn)
       (Files/move part (.toPath file) (into-array CopyOption [StandardCopyOption/ATOMIC_MOVE]))
       ;; The rename is durable only once the directory is synced (fsync(2)).
-      (with-open [directory (FileChannel/open folder (make-array OpenOption 0))]
-        (.force directory true))
+      (platform/force! (.toFile folder))
       (finally
         (Files/deleteIfExists part)))))
 
@@ -73,10 +72,12 @@
 (defn- check-empty
   "The engine checks the directory before it opens the backup, so restoring an empty file asks only that."
   [dir]
-  (try (archive/restore! "/dev/null" dir nil nil)
-       (catch ExceptionInfo e
-         (when-not (= :raft/corrupt (:error (ex-data e)))
-           (throw e)))))
+  (let [stand-in (when (platform/windows?) (File/createTempFile "quorate" ".empty"))]
+    (try (archive/restore! (or stand-in "/dev/null") dir nil nil)
+         (catch ExceptionInfo e
+           (when-not (= :raft/corrupt (:error (ex-data e)))
+             (throw e)))
+         (finally (some-> ^File stand-in .delete)))))
 
 (defn- nearest-directory [dir]
   (first (drop-while #(not (.isDirectory ^File %))

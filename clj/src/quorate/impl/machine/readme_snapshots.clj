@@ -8,6 +8,7 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.capture :as capture]
+            [quorate.impl.machine.platform :as platform]
             [quorate.impl.machine.snapshot-files :as files]
             [quorate.impl.machine.snapshot-tasks :as tasks]
             [quorate.impl.machine.transfer :as transfer])
@@ -28,8 +29,8 @@
   (let [file (files/state-file directory index)]
     (tasks/call context :snapshot-write file value)
     (when (.isFile file)
-      (files/force! file)
-      (files/force! directory))
+      (platform/force! file)
+      (platform/force! directory))
     (files/trim! directory)))
 
 (defn- start! [{:keys [^AtomicBoolean writing server] :as context} index value ^CompletableFuture outcome]

@@ -11,11 +11,11 @@
             [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.machine.capture :as capture])
+            [quorate.impl.machine.capture :as capture]
+            [quorate.impl.machine.platform :as platform])
   (:import (clojure.lang PersistentArrayMap PersistentHashMap)
            (java.io File)
-           (java.nio.channels FileChannel)
-           (java.nio.file CopyOption Files OpenOption StandardCopyOption StandardOpenOption)))
+           (java.nio.file CopyOption Files StandardCopyOption)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -29,12 +29,6 @@
   "The directory for users' snapshots, an absolute File; it may not exist yet."
   ^File [{:keys [log-directory]}]
   (io/file (.getAbsoluteFile (io/file log-directory)) "user-snapshots"))
-
-(defn force!
-  "Forces `file`, or the entries of a directory, to the disk. Throws IOException."
-  [^File file]
-  (with-open [channel (FileChannel/open (.toPath file) (into-array OpenOption [StandardOpenOption/READ]))]
-    (.force channel true)))
 
 ;; ------------------------------------------------------------------------------------------------------- markers
 
@@ -111,7 +105,7 @@
     (codec/write-file! entries beside)
     (Files/move (.toPath beside) (.toPath file)
                 (into-array CopyOption [StandardCopyOption/ATOMIC_MOVE StandardCopyOption/REPLACE_EXISTING]))
-    (force! directory)))
+    (platform/force! directory)))
 
 (defn note-complete!
   "Records that the snapshot of `index` is complete on this disk. Throws IOException."

@@ -7,13 +7,12 @@
   (:require [clojure.java.io :as io]
             [clojure.tools.logging :as log]
             [quorate.impl.config :as config]
+            [quorate.impl.machine.platform :as platform]
             [quorate.impl.node :as node]
             [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.io File FileOutputStream)
-           (java.nio.channels FileChannel)
-           (java.nio.file OpenOption)))
+  (:import (java.io File FileOutputStream)))
 
 (set! *warn-on-reflection* true)
 
@@ -51,8 +50,7 @@
   (with-open [out (FileOutputStream. file)]
     (.write out (.getBytes (str index) "UTF-8"))
     (.force (.getChannel out) true))
-  (with-open [directory (FileChannel/open (.toPath (.getParentFile file)) (make-array OpenOption 0))]
-    (.force directory true)))
+  (platform/force! (.getParentFile file)))
 
 (defn note!
   "Records and logs that the state machine threw at `index`, unless it has before. Never throws."
