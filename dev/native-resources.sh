@@ -12,7 +12,7 @@ mkdir -p $inside
 if [ -n "${PLATFORMS:-}" ]; then
     read -ra platforms <<<"${PLATFORMS/#all/}"
     dev/platforms/build.sh ${platforms[@]+"${platforms[@]}"} >&2
-    [ ${#platforms[@]} -gt 0 ] || platforms=({linux,macos}-{x86_64,aarch64})
+    [ ${#platforms[@]} -gt 0 ] || platforms=({linux,macos}-{x86_64,aarch64} windows-x86_64)
     (cd target/natives && cp -r "${platforms[@]}" "../../$inside/")
     exit
 fi

@@ -1,14 +1,17 @@
 #!/usr/bin/env bash
-# Builds the native library for the platforms given, or for all: target/natives/OS-ARCH/libquorate.so or .dylib, without symbols.
+# Builds the native library for the platforms given, or for all: target/natives/OS-ARCH/libquorate.so, libquorate.dylib or quorate.dll,
+# without symbols.
 # PROFILE names Cargo's profile (release); 10 to 20 minutes for each platform on two cores, seconds when nothing has changed.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-[ $# -gt 0 ] || set -- {linux,macos}-{x86_64,aarch64}
+[ $# -gt 0 ] || set -- {linux,macos}-{x86_64,aarch64} windows-x86_64
 profile=${PROFILE:-release}
+# Where Cargo puts what it builds.
+built=${profile/#dev/debug}
 for platform; do
-    [[ $platform =~ ^(linux|macos)-(x86_64|aarch64)$ ]] && continue
-    echo "There is no platform $platform, only linux- and macos-, each with x86_64 and aarch64." >&2
+    [[ $platform =~ ^(linux|macos)-(x86_64|aarch64)$ || $platform = windows-x86_64 ]] && continue
+    echo "There is no platform $platform, only linux- and macos-, each with x86_64 and aarch64, and windows-x86_64." >&2
     exit 2
 done
 
@@ -33,12 +36,13 @@ choose_rust() {
 }
 
 # The linker strips the library, not rustc: for macOS that would call a program afterwards, and only the linker's signature is known to fit.
+link=(-Cstrip=none -Clink-arg=-s "-Lframework=$PWD/dev/platforms/frameworks")
 build() { # target, Cargo's arguments...
     local options=(--config "profile.$profile.debug=0" --config "profile.$profile.strip='none'")
     # Other targets gain nothing by these options, and Cargo would build them again once there is a profile.
     [ "${1%%.*}/$profile" != "$host/release" ] || [ ! -f "$profdata" ] || options=("${alike[@]}" "${by_profile[@]}")
     cargo-zigbuild rustc --locked --profile "$profile" "${options[@]}" \
-        -p quorate-bridge --target "$@" -- -Cstrip=none -Clink-arg=-s "-Lframework=$PWD/dev/platforms/frameworks"
+        -p quorate-bridge --target "$@" -- "${link[@]}"
 }
 
 # One file serves glibc (from 2.17 on) and musl, which takes glibc's libc.so.6 and others for itself, but has no dynamic loader of that name.
@@ -51,7 +55,7 @@ linux() { # architecture, folder
         echo "The compiler profile does not fit this build, so the library is slower than it could be; see dev/profiled.sh." >&2
     fi
     patchelf --remove-needed ld-linux-x86-64.so.2 --remove-needed ld-linux-aarch64.so.1 \
-        --output "$2/libquorate.so" "$CARGO_TARGET_DIR/$target/$profile/libquorate.so"
+        --output "$2/libquorate.so" "$CARGO_TARGET_DIR/$target/$built/libquorate.so"
 }
 
 # zig has no stub of the framework CoreFoundation, so there is one beside this script. Debian's Rust builds macOS's standard library from its sources.
@@ -65,7 +69,27 @@ macos() { # architecture, folder
         CARGO_TARGET_DIR=$tools/target-macos
         RUSTC_BOOTSTRAP=1 build "$target" -Zbuild-std=std,panic_unwind
     fi
-    cp "$CARGO_TARGET_DIR/$target/$profile/libquorate.dylib" "$2/"
+    cp "$CARGO_TARGET_DIR/$target/$built/libquorate.dylib" "$2/"
+}
+
+# zig brings MinGW's headers and the unwinder, and links to the C runtime that is part of Windows 10.
+windows() { # architecture, folder
+    local target=$1-pc-windows-gnu
+    choose_rust "$target"
+    # cargo-zigbuild drops rustc's list of exports, and without one the linker exports everything.
+    { echo EXPORTS; sed -n 's/.*extern "system" fn \(J[A-Za-z_]*\).*/\1/p' native/bridge/src/{natives,windows}.rs; } >"$tools/quorate.def"
+    link+=("-Clink-arg=$tools/quorate.def")
+    if has_standard_library "$target"; then
+        build "$target"
+    else
+        CARGO_TARGET_DIR=$tools/target-windows
+        # Debian's Rust asks for GCC's stack protector, which zig's runtime includes. Empty archives satisfy it.
+        mkdir -p "$tools/empty"
+        printf '!<arch>\n' | tee "$tools/empty/libssp.a" >"$tools/empty/libssp_nonshared.a"
+        link+=("-Lnative=$tools/empty")
+        RUSTC_BOOTSTRAP=1 build "$target" -Zbuild-std=std,panic_unwind
+    fi
+    cp "$CARGO_TARGET_DIR/$target/$built/quorate.dll" "$2/"
 }
 
 those_of() { # system, platforms...
@@ -77,5 +101,5 @@ those_of() { # system, platforms...
     done
 }
 
-# Side by side, since most of a build uses one processor. As a pipeline, both end by Ctrl-C, which jobs in the background would ignore.
-those_of linux "$@" >&2 | those_of macos "$@"
+# Side by side, since most of a build uses one processor. As a pipeline, all end by Ctrl-C, which jobs in the background would ignore.
+those_of linux "$@" >&2 | those_of macos "$@" >&2 | those_of windows "$@"

@@ -19,7 +19,7 @@ from_pypi() {
 
 own_rust_has_all() {
     local target
-    for target in {x86_64,aarch64}-{unknown-linux-gnu,apple-darwin}; do
+    for target in {x86_64,aarch64}-{unknown-linux-gnu,apple-darwin} x86_64-pc-windows-gnu; do
         [ -d "$(rustc --print target-libdir --target "$target" 2>/dev/null)" ] || return 1
     done
 }
@@ -28,7 +28,7 @@ from_debian() {
     local rust=$folder/rust tool
     [ -x "$rust/bin/rustc" ] && return
     [ "$(dpkg --print-architecture 2>/dev/null)" = amd64 ] || fail "Your Rust lacks the standard library of some platforms, and only on Debian" \
-        "for amd64 can it be fetched for you. Run: rustup target add {x86_64,aarch64}-{unknown-linux-gnu,apple-darwin}"
+        "for amd64 can it be fetched for you. Run: rustup target add {x86_64,aarch64}-{unknown-linux-gnu,apple-darwin} x86_64-pc-windows-gnu"
     unpack "$rust" "install --download-only rustc-web cargo-web rust-web-src llvm-22" "download libstd-rust-web-dev:arm64"
     mkdir -p "$rust/bin"
     for tool in cargo rustc; do

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Tests the native libraries of other platforms, as far as they run on Linux for x86-64: the one for aarch64 with a JVM under qemu, both with musl's
 # loader, and a data directory that is written on one processor and read on the other. macOS's are only looked at.
+# windows/run.sh, which is the last check, can also be run alone.
 # Usage: tests/platforms/run.sh [JAVA...], after dev/platforms/build.sh. JAVA is a further program `java` to test with, such as one for musl.
 # The last line is "N passed, N failed".
 set -euo pipefail
@@ -82,4 +83,5 @@ for processor in aarch64 x86_64; do
     check "the library for $processor needs only glibc 2.17" needs_only_glibc_2_17 $processor
     [ ! -d "$llvm" ] || check "macOS's library for $processor has the form that it needs" like_linux $processor
 done
+check "Windows, under Wine" tests/platforms/windows/run.sh
 summary

@@ -1,0 +1,97 @@
+(ns windows.mixed
+  "Runs on Linux, and starts Windows JVMs. `run.sh` says how, and limits the time."
+  (:require [clojure.string :as str]
+            [quorate.kv :as kv]
+            [quorate.queues :as queues]
+            [quorate.test :as qt])
+  (:import (java.io File)
+           (java.net InetAddress ServerSocket)
+           (java.nio.file Files)
+           (java.nio.file.attribute FileAttribute)
+           (java.util List)))
+
+(set! *warn-on-reflection* true)
+
+(defn- start-on-windows
+  "Returns the process, and the file with its output."
+  [& arguments]
+  (let [output  (File/createTempFile "windows" ".log")
+        command (list* (System/getProperty "windows.java") "-cp" (System/getProperty "windows.classpath") arguments)]
+    {:output  output
+     :process (-> (ProcessBuilder. ^List (mapv str command))
+                  (.redirectErrorStream true)
+                  (.redirectOutput output)
+                  .start)}))
+
+(defn- exit-status [{:keys [^Process process]}]
+  (.waitFor process))
+
+(defn- kill! [{:keys [^Process process]}]
+  (.waitFor (.destroyForcibly process)))
+
+(defn- warnings [{:keys [output]}]
+  (count (re-seq #"for development only" (slurp output))))
+
+(defn- client []
+  (with-open [^java.io.Closeable cluster (qt/cluster 3 {:default-command-timeout 300000})]
+    (let [store (qt/node cluster "a")]
+      (kv/put!! store :greeting "grüß dich")
+      (queues/put!! (queues/queue store :mail) {:to "ada"})
+      ;; By name, which on Windows means ::1 first.
+      (let [servers (map #(str/replace % "127.0.0.1" "localhost") (qt/client-addresses cluster))
+            client  (apply start-on-windows "clojure.main" "-m" "windows.client" servers)]
+        (assert (zero? (exit-status client)) (slurp (:output client)))
+        (assert (zero? (warnings client)))
+        (assert (= ["grüß dich" {:to "ada"}] (:value (kv/get!! store :reply))))))))
+
+(defn- free-ports [n]
+  (let [sockets (vec (repeatedly n #(ServerSocket. 0 1 (InetAddress/getLoopbackAddress))))]
+    (mapv (fn [^ServerSocket socket] (with-open [socket socket] (.getLocalPort socket))) sockets)))
+
+(defn- await-ready [{:keys [^Process process output]}]
+  (while (not (str/includes? (slurp output) "Quorate serves"))
+    (assert (.isAlive process) (slurp output))
+    (Thread/sleep 100)))
+
+(defn- value-of
+  "Every tenth is large enough for a file of its own."
+  [n]
+  (.repeat (str n "é") (if (zero? (mod n 10)) 50000 100)))
+
+(defn- compact! [port]
+  (let [command (start-on-windows "quorate.cli.Main" "compact" "--server" (str "127.0.0.1:" port))]
+    (assert (zero? (exit-status command)) (slurp (:output command)))))
+
+(defn- server [storage]
+  (let [[http raft clients] (free-ports 3)
+        folder              (str "Z:" (Files/createTempDirectory "data" (make-array FileAttribute 0)))
+        serve               #(start-on-windows "quorate.cli.Main" "serve" "--port" http "--raft-port" raft
+                                               "--client-port" clients "--data-dir" folder "--storage" storage)]
+    (dotimes [round 3]
+      (let [server (serve)]
+        (try
+          (await-ready server)
+          (with-open [^java.io.Closeable store (kv/connect {:servers                 [(str "127.0.0.1:" clients)]
+                                                            :connect-timeout-ms      300000
+                                                            :default-command-timeout 300000})]
+            (dotimes [n (* 30 round)]
+              (assert (= (value-of n) (:value (kv/get!! store n)))))
+            (doseq [n (range (* 30 round) (* 30 (inc round)))]
+              (kv/put!! store n (value-of n))
+              ;; Moves the writes from the log into the storage engine.
+              (when (= 45 n)
+                (compact! http))))
+          (when (zero? round)
+            (let [second-server (serve)]
+              (assert (pos? (exit-status second-server)))
+              (assert (str/includes? (slurp (:output second-server)) "in use") (slurp (:output second-server)))))
+          (assert (= 1 (warnings server)))
+          ;; The log would hide a storage engine that has lost its data.
+          (assert (not (re-find #"SEVERE|ERROR|set aside" (slurp (:output server)))))
+          (finally
+            (kill! server)
+            (println (slurp (:output server)))))))))
+
+(defn -main [test & arguments]
+  (apply ({"client" client, "server" server} test) arguments)
+  (shutdown-agents))
