@@ -10,8 +10,11 @@ import java.time.ZoneId;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.function.Function;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
 import org.springframework.aop.framework.autoproxy.AutoProxyUtils;
 import org.springframework.aop.scope.ScopedProxyUtils;
 import org.springframework.aop.support.AopUtils;
@@ -33,6 +36,8 @@ import quorate.java.Recurrence;
 
 /** Finds and checks the annotated methods. It looks at the beans' types, so it also finds those of lazy beans. */
 final class JobHandlerScanner {
+    private static final Log LOG = LogFactory.getLog(JobHandlerScanner.class);
+
     private final ConfigurableListableBeanFactory beans;
     private final EmbeddedValueResolver placeholders;
 
@@ -67,13 +72,8 @@ final class JobHandlerScanner {
     private record Target(Object bean, Class<?> type, Method method) {}
 
     private <A extends Annotation> List<JobHandler> find(String name, Class<?> type, Class<A> kind, Parser<A> parser) {
-        if (!AnnotationUtils.isCandidateClass(type, kind)) {
-            return List.of();
-        }
-        MethodIntrospector.MetadataLookup<A> lookup =
-                method -> AnnotatedElementUtils.findMergedAnnotation(method, kind);
         List<JobHandler> handlers = new ArrayList<>();
-        MethodIntrospector.selectMethods(type, lookup).forEach((method, annotation) -> {
+        annotatedMethods(type, kind).forEach((method, annotation) -> {
             Target target = new Target(beans.getBean(name), ClassUtils.getUserClass(type), method);
             try {
                 handlers.add(parser.parse(annotation, target));
@@ -84,6 +84,20 @@ final class JobHandlerScanner {
         });
         handlers.removeIf(Objects::isNull);
         return handlers;
+    }
+
+    private static <A extends Annotation> Map<Method, A> annotatedMethods(Class<?> type, Class<A> kind) {
+        MethodIntrospector.MetadataLookup<A> lookup =
+                method -> AnnotatedElementUtils.findMergedAnnotation(method, kind);
+        try {
+            return AnnotationUtils.isCandidateClass(type, kind)
+                    ? MethodIntrospector.selectMethods(type, lookup)
+                    : Map.of();
+        } catch (IllegalStateException | LinkageError failure) {
+            // Like Spring's search for event listeners: a library's bean may refer to classes that are optional.
+            LOG.debug("Failed to search " + type.getName() + " for job handlers.", failure);
+            return Map.of();
+        }
     }
 
     private JobHandler listener(QuorateListener listener, Target target) {
