@@ -44,6 +44,9 @@ bundle: deps    # build a signed bundle for Maven Central, and upload nothing; s
 	@dev/bundle.sh
 test-versions:    # run the quick JVM tests on JDK 17 and 25, with Clojure 1.11 and 1.12
 	@dev/deps.sh ci && tests/versions/run.sh long
+test-integrations: SHELL = bash
+test-integrations:    # test the Spring Boot starter and the ShedLock provider on JDK 25, with virtual threads
+	@dev/deps.sh ci && . dev/jdks.sh && JAVA_HOME=$$(find_jdk QUORATE_NEWEST_JDK $$newest_java) tests/integrations/run.sh
 test-clients:    # run the kv, data, lock, queue, log and model tests through clients: ON="embedded partitioned server"
 	@dev/test.sh only $(addprefix clients/,$(or $(ON),embedded partitioned server))
 test-released:    # run the tests and examples of earlier releases against the current jars: RELEASE="0.3.0 0.4.0" ONLY=regex

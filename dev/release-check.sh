@@ -34,6 +34,7 @@ http test-console
 $(releases | awk '{ print "upgrades upgrade FROM=" $1 }')
 upgrades test-released
 versions test-versions
+versions test-integrations
 packages jar
 packages test-packages
 deployments test-deployments

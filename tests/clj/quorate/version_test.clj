@@ -10,5 +10,7 @@
     "Cargo.toml"              #"(?m)^version = \"(.+)\""
     "project.clj"             #"\(defproject \S+ \"(.+)\""
     "examples/bank/pom.xml"   #"<artifactId>quorate</artifactId>\s*<version>(.+)</version>"
+    "examples/spring-boot/pom.xml" #"<artifactId>quorate-spring-boot-starter</artifactId>\s*<version>(.+)</version>"
+    "docs/spring-boot.md"     #"<version>(.+)</version>"
     "docs/deployment.md"      #"quorate-(\d+\.\d+\.\d+)"
     "docs/installation.md"    #"(?:quorate[-a-z :{/\"]*|<version>)(\d+\.\d+\.\d+)"))
