@@ -10,6 +10,7 @@
   (:import (clojure.lang ExceptionInfo)
            (com.sun.nio.file ExtendedOpenOption)
            (java.io Closeable File)
+           (java.lang ProcessHandle)
            (java.nio.channels FileChannel)
            (java.nio.file FileSystemException Files OpenOption)
            (java.nio.file.attribute FileAttribute)))
@@ -30,6 +31,11 @@
 (defn- has? [store numbers]
   (every? #(= (.repeat (str %) 3000) (:value (kv/get!! store %))) numbers))
 
+(defn- eventually
+  "Whether `holds?` becomes true within five minutes."
+  [holds?]
+  (some (fn [_] (or (holds?) (Thread/sleep 100))) (range 3000)))
+
 (defn- files-in [folder]
   (filter #(.isFile ^File %) (file-seq folder)))
 
@@ -44,22 +50,40 @@
          false
          (catch FileSystemException _ true))))
 
+(defn- test-clusters []
+  (filter #(str/starts-with? (.getName ^File %) (str "quorate-test-" (.pid (ProcessHandle/current)) "-"))
+          (.listFiles (io/file (System/getProperty "java.io.tmpdir")))))
+
 (deftest a-test-cluster-fails-over-sends-a-snapshot-and-deletes-its-files
   (doseq [storage [:sled :fjall]]
     (testing storage
-      (let [directories #(filter (fn [^String name] (.startsWith name "quorate-test-"))
-                                 (.list (io/file (System/getProperty "java.io.tmpdir"))))]
-        (with-open [^Closeable cluster (qt/cluster 3 (assoc patient :storage storage :log-keep-entries 1))]
-          (let [old    (qt/until-leader cluster 300000)
-                others (map #(qt/node cluster %) (remove #{old} (qt/servers cluster)))]
-            (write! (qt/node cluster old) (range 10))
-            (qt/kill! cluster old)
-            (write! (first others) (range 10 30))
-            ;; This purges the log, so the former leader needs a snapshot.
-            (run! kv/compact!! others)
-            (is (has? (qt/restart! cluster old) (range 30)))
-            (is (= 1 (count (directories))))))
-        (is (empty? (directories)))))))
+      (with-open [^Closeable cluster (qt/cluster 3 (assoc patient :storage storage :log-keep-entries 1))]
+        (let [old    (qt/until-leader cluster 300000)
+              others (map #(qt/node cluster %) (remove #{old} (qt/servers cluster)))]
+          (write! (qt/node cluster old) (range 10))
+          (qt/kill! cluster old)
+          (write! (first others) (range 10 30))
+          ;; This purges the log, so the former leader needs a snapshot.
+          (run! kv/compact!! others)
+          (is (has? (qt/restart! cluster old) (range 30)))
+          (is (eventually #(<= 30 (or (:snapshot-index (raft/status (qt/node cluster old))) 0))))
+          (is (= 1 (count (test-clusters))))))
+      (is (empty? (test-clusters))))))
+
+(deftest a-moved-partition-is-deleted
+  (with-open [^Closeable cluster (qt/cluster 4 patient)]
+    (let [store    (qt/node cluster "a")
+          replicas #(for [^File directory (test-clusters)
+                          server          (.listFiles directory)
+                          replica         (.list ^File server)
+                          :when (str/ends-with? replica "partition-2")]
+                      (.getName ^File server))]
+      (write! store (range 10))
+      (kv/split!! store 5 {:force? true})
+      (doseq [servers [["a" "b" "c"] ["b" "c" "d"]]]
+        (kv/move!! store 2 servers)
+        (is (eventually #(= servers (sort (replicas))))))
+      (is (has? store (range 10))))))
 
 (deftest a-store-is-locked-closed-and-converted
   (let [folder (new-folder)]
