@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests the Windows library with a Windows JVM under Wine, after `dev/platforms/build.sh windows-x86_64 linux-x86_64`.
-# WINDOWS_JDK names the JDK's version (17). QUORATE_LIBRARY may name another library for Linux, and QUORATE_CLASSPATH classes that are
-# compiled already. The last line is "N passed, N failed".
+# QUORATE_LIBRARY may name another library for Linux, and QUORATE_CLASSPATH classes that are compiled already.
+# The last line is "N passed, N failed".
 set -euo pipefail
 cd "$(dirname "$0")/../../.."
 # shellcheck source=tests/check.sh

@@ -12,7 +12,8 @@ fetch_jdk() { # folder, version
 }
 
 start_wine() {
-    local tools=$PWD/target/platforms version=${WINDOWS_JDK:-17}
+    # JDK 21 and later crash under Wine 8.0 when they list the network interfaces.
+    local tools=$PWD/target/platforms version=17
     local wine=$tools/wine/usr jdk=$tools/windows-jdk-$version system=$1/prefix/drive_c/windows/system32
     unpack "$tools/wine" "install --download-only --reinstall wine64 libwine libz-mingw-w64"
     fetch_jdk "$jdk" "$version"
@@ -27,7 +28,8 @@ start_wine() {
 #!/bin/sh
 export WINEPREFIX="$1/prefix" WINEDEBUG=-all WINEDLLOVERRIDES="mscoree,mshtml,winemenubuilder.exe=" LC_ALL=C.UTF-8
 export LD_LIBRARY_PATH="$wine/lib/x86_64-linux-gnu" DISPLAY=
-exec "$wine/lib/wine/wine64" "$jdk/Library/lib/jvm/bin/java.exe" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Djava.io.tmpdir="Z:$1/temp" "\$@"
+exec "$wine/lib/wine/wine64" "$jdk/Library/lib/jvm/bin/java.exe" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC \\
+    -XX:ErrorFile="Z:$1/crash.log" -Djava.io.tmpdir="Z:$1/temp" "\$@"
 END
     chmod +x "$1/java"
     wineserver=(env WINEPREFIX="$1/prefix" "$wine/lib/wine/wineserver64")
