@@ -86,6 +86,15 @@ fn a_table_that_claims_billions_of_sections_does_not_abort_the_process() {
 }
 
 #[test]
+fn a_stray_directory_among_the_keyspaces_does_not_abort_the_process() {
+    let parent = tempfile::tempdir().unwrap();
+    let dir = parent.path().join("state");
+    fill(&dir);
+    fs::create_dir(dir.join("fjall-2/keyspaces/stray")).unwrap();
+    assert!(KvMachine::open(&dir).unwrap().0.was_reset().unwrap().contains("among the keyspaces"));
+}
+
+#[test]
 fn a_batch_that_is_lost_or_reordered_in_the_journal_is_noticed() {
     let filled = tempfile::tempdir().unwrap();
     fill(filled.path());

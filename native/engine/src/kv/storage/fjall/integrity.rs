@@ -31,6 +31,13 @@ pub fn check_files(dir: &Path) -> io::Result<()> {
     if !has_journal || !files.contains(&dir.join("version")) {
         return Err(damaged("the journal or the version file is missing"));
     }
+    // fjall would panic while it holds a lock, and again as it unwinds, which aborts the process.
+    for item in fs::read_dir(dir.join("keyspaces"))? {
+        let item = item?;
+        if !item.file_type()?.is_file() && item.file_name().to_str().is_none_or(|name| name.parse::<u64>().is_err()) {
+            return Err(damaged("a directory among the keyspaces is not one of them"));
+        }
+    }
     for keyspace in ["keyspaces/0", "keyspaces/1"].map(|name| dir.join(name)) {
         check_manifest(&keyspace)?;
         list(&keyspace.join("tables"))?.iter().try_for_each(|table| check_table(table))?;

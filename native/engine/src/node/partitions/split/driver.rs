@@ -217,7 +217,7 @@ impl Driver<'_> {
         self.check_memory(|_| u32::MAX.into()).is_err()
     }
 
-    /// Checks a follower's memory for as long as it has this replica. Its limit and engine may differ from the leader's.
+    /// Checks a follower's memory while it has this replica. Its limit and engine may differ from the leader's.
     async fn protect_follower(&self) {
         while partition_service::replica(self.core, self.plan.child).is_ok_and(|now| ptr::eq(&*now, self.replica)) {
             if let Err(failure) = self.abandon_if_too_large().await {
