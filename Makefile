@@ -25,7 +25,7 @@ bench:    ## run benchmarks and write target/bench/report.md: PARTS="engine side
 	@$(BENCHMARK)
 jar: deps    ## build the jars for other projects, fully optimised, with the native library of this machine
 	@dev/jar.sh
-dist: deps    ## build the jar and the archive for Linux and macOS on x86-64 and ARM64, over an hour the first time: PLATFORMS="linux-x86_64 ..."
+dist: deps    ## build the jar and the archive for Linux, macOS and Windows, over an hour the first time: PLATFORMS="linux-x86_64 ..."
 	@PLATFORMS="$(PLATFORMS)" dev/release.sh
 docs: deps    ## build the manual as a searchable site in target/site
 	@dev/docs/build.sh
@@ -56,7 +56,7 @@ test-deployments: deps    # run the systemd, Compose and Kubernetes files as loc
 test-packages:    # get Quorate in each way there is, from empty folders: deps.edn, Leiningen, Maven, Gradle (10 minutes after `make jar`)
 	@dev/deps.sh packages
 	@tests/packages/run.sh
-test-platforms: deps    # test the libraries for other platforms with emulators (5 minutes after `make dist`): JVMS="more programs java"
+test-platforms: deps    # test the libraries for other platforms with emulators and Wine (10 minutes after `make dist`): JVMS="more programs java"
 	@tests/platforms/run.sh $(JVMS)
 fix: deps    # format the Rust sources and apply clippy's automatic fixes
 	@dev/fix.sh
