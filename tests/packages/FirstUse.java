@@ -16,6 +16,7 @@ public final class FirstUse {
         Txn txn = new Txn().delete("key");
         try (KvStore store = Quorate.kv("a").directory(Path.of("data")).set("default-command-timeout", 60_000).open()) {
             concurrently(
+                    () -> keepsTheInterrupt(() -> store.lock("first")),
                     () -> store.map("users", Codec.text()).put("1", "Ada"),
                     () -> store.set("tags").add("new"),
                     () -> store.counter("visits").add(1).join(),
@@ -26,6 +27,14 @@ public final class FirstUse {
                     () -> store.acquire("lock").join().release().join(),
                     () -> store.transact(txn).join());
             System.out.println("stored " + store.map("users", Codec.text()).get("1"));
+        }
+    }
+
+    private static void keepsTheInterrupt(Runnable use) {
+        Thread.currentThread().interrupt();
+        use.run();
+        if (!Thread.interrupted()) {
+            throw new AssertionError("Loading a namespace cleared the interrupt flag.");
         }
     }
 

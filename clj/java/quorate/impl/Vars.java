@@ -37,6 +37,8 @@ public final class Vars {
         ClassLoader own = Vars.class.getClassLoader();
         // Before the first use of RT, whose initializer loads clojure.core through the context class loader.
         thread.setContextClassLoader(own);
+        // Loading a namespace can clear the flag.
+        boolean interrupted = Thread.interrupted();
         try {
             Object lock = RT.REQUIRE_LOCK;
             if (namespace.equals("clojure.core")) {
@@ -53,6 +55,9 @@ public final class Vars {
             }
         } finally {
             thread.setContextClassLoader(previous);
+            if (interrupted) {
+                thread.interrupt();
+            }
         }
     }
 }

@@ -81,7 +81,8 @@ public final class Job<T> implements AutoCloseable {
      * Returns the tick for which a {@link JobQueue#schedule schedule} enqueued this job. It is the same in every
      * attempt, so it can serve as an idempotency key.
      *
-     * @return the time of the tick or of {@link JobQueue#runSchedule}; empty for a job that was put by Java or HTTP
+     * @return the time of the tick or of {@link JobQueue#runSchedule}; empty for a job that was put by Java or HTTP.
+     *     A Clojure program can imitate a schedule's job, by giving it the id {@code [name epoch-millis]}
      */
     public Optional<Instant> tick() {
         return Clj.get(inner, "id") instanceof List<?> id && id.size() == 2 && id.get(1) instanceof Long millis

@@ -19,6 +19,9 @@ public final class Decoder extends AFn {
     /** The stored data chooses the names, so their number needs a bound. */
     private static final int USES_MAX = 256;
 
+    /** Looking for a missing class takes about ten times as long as a read, so it is followed by a pause. */
+    private static final long PAUSE_NANOS = 200_000;
+
     /** Finds nothing, and fails much faster than a search of the class path. */
     private static final ClassLoader NO_CLASSES = new ClassLoader(null) {
         private final ClassNotFoundException missing = new ClassNotFoundException();
@@ -33,6 +36,8 @@ public final class Decoder extends AFn {
     private final IFn classNamed;
     private final Set<Use> uses = ConcurrentHashMap.newKeySet();
     private final AtomicInteger generation = new AtomicInteger();
+    private volatile boolean hasMissing;
+    private volatile long nextCheck = System.nanoTime();
 
     /** {@code decode} takes an entry's name and bytes; {@code classNamed} returns a name's current class, or null. */
     public Decoder(IFn decode, IFn classNamed) {
@@ -59,11 +64,17 @@ public final class Decoder extends AFn {
 
     /** The part of {@link #checkClasses} that is cheap enough for every read: has Clojure defined a missing class? */
     public void checkMissingClasses() {
-        if (!uses.isEmpty()) {
-            for (Use use : uses) {
-                if (use.found() == null && isDefined(use.name())) {
-                    outdate(use);
-                }
+        if (!hasMissing) {
+            return;
+        }
+        long now = System.nanoTime();
+        if (now - nextCheck < 0) {
+            return;
+        }
+        nextCheck = now + PAUSE_NANOS * uses.size();
+        for (Use use : uses) {
+            if (use.found() == null && isDefined(use.name())) {
+                outdate(use);
             }
         }
     }
@@ -92,6 +103,9 @@ public final class Decoder extends AFn {
         for (Use use : used) {
             if (uses.size() < USES_MAX) {
                 uses.add(use);
+                if (use.found() == null) {
+                    hasMissing = true;
+                }
             }
         }
         return new Decoded(value, began, !used.isEmpty());
