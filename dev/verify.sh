@@ -47,7 +47,8 @@ clojure_warnings() {
 # Leaves the classes that clojure_warnings needs.
 java_warnings() {
     local sources
-    sources=$(find clj/java clj/junit tests -name '*.java')
+    # The integrations and their tests need other class paths, so their own builds apply these options.
+    sources=$(find clj/java clj/junit tests -path tests/integrations -prune -o -name '*.java' -print)
     # shellcheck disable=SC2086  # a list of files
     javac --release 17 -Xlint:all,-path -Werror -cp "$classpath" -d "$classes" $sources
 }
@@ -133,7 +134,8 @@ others() {
     check "lines of at most 120 columns" line_lengths
     # Optional: neither Debian nor conda-forge packages it.
     [ -z "${CLJ_KONDO:-}" ] || check clj-kondo clj-kondo --lint clj tests
-    check_with shellcheck shellcheck -x .ci/run bin/* dev/*.sh dev/*/*.sh tests/*.sh tests/*/*.sh benches/*.sh benches/*/*.sh
+    check_with shellcheck shellcheck -x .ci/run bin/* dev/*.sh dev/*/*.sh tests/*.sh tests/*/*.sh tests/platforms/*/*.sh \
+        benches/*.sh benches/*/*.sh
     check_with actionlint actionlint .github/workflows/*.yml
     check_with biome console_lints
     check_with tsc console_types
