@@ -2,18 +2,27 @@ package quorate.spring;
 
 import java.io.IOException;
 import java.lang.reflect.Type;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Supplier;
+import java.util.stream.Stream;
 import org.springframework.beans.factory.BeanFactory;
 import quorate.java.Codec;
 import tools.jackson.core.JacksonException;
+import tools.jackson.databind.AnnotationIntrospector;
 import tools.jackson.databind.JavaType;
 import tools.jackson.databind.MapperFeature;
+import tools.jackson.databind.PropertyName;
 import tools.jackson.databind.PropertyNamingStrategies;
 import tools.jackson.databind.PropertyNamingStrategy;
 import tools.jackson.databind.cfg.MapperConfig;
+import tools.jackson.databind.introspect.Annotated;
 import tools.jackson.databind.introspect.AnnotatedField;
 import tools.jackson.databind.introspect.AnnotatedMethod;
 import tools.jackson.databind.introspect.AnnotatedParameter;
+import tools.jackson.databind.introspect.NopAnnotationIntrospector;
 import tools.jackson.databind.json.JsonMapper;
 
 /** JSON codecs for Jackson 3. */
@@ -23,8 +32,10 @@ final class Jackson3Codecs implements QuorateCodecs {
 
     private Jackson3Codecs(JsonMapper mapper) {
         this.mapper = mapper;
+        NormalizedNames names = new NormalizedNames(mapper.deserializationConfig().getPropertyNamingStrategy());
         dataMapper = mapper.rebuild()
-                .propertyNamingStrategy(new NormalizedNames(mapper.deserializationConfig().getPropertyNamingStrategy()))
+                .propertyNamingStrategy(names)
+                .annotationIntrospector(names.withAliases(mapper.deserializationConfig().getAnnotationIntrospector()))
                 .enable(MapperFeature.ALLOW_EXPLICIT_PROPERTY_RENAMING)
                 .build();
     }
@@ -66,29 +77,52 @@ final class Jackson3Codecs implements QuorateCodecs {
         private static final long serialVersionUID = 1;
 
         private final PropertyNamingStrategy own;
+        private final transient Map<Annotated, List<String>> originals = new ConcurrentHashMap<>();
 
         NormalizedNames(PropertyNamingStrategy own) {
             this.own = own == null ? PropertyNamingStrategies.LOWER_CAMEL_CASE : own;
         }
 
+        private String rename(Annotated member, String name, String ownName) {
+            String normalized = JsonCodecs.normalized(ownName);
+            originals.put(member, Stream.of(name, ownName).distinct().filter(n -> !n.equals(normalized)).toList());
+            return normalized;
+        }
+
+        /** Also accepts the names from before the renaming, which a Clojure program may have used. */
+        AnnotationIntrospector withAliases(AnnotationIntrospector annotations) {
+            AnnotationIntrospector aliases = new NopAnnotationIntrospector() {
+                private static final long serialVersionUID = 1;
+
+                @Override
+                public List<PropertyName> findPropertyAliases(MapperConfig<?> config, Annotated member) {
+                    List<PropertyName> declared = annotations.findPropertyAliases(config, member);
+                    List<PropertyName> all = new ArrayList<>(declared == null ? List.of() : declared);
+                    originals.getOrDefault(member, List.of()).forEach(name -> all.add(PropertyName.construct(name)));
+                    return all;
+                }
+            };
+            return AnnotationIntrospector.pair(aliases, annotations);
+        }
+
         @Override
         public String nameForField(MapperConfig<?> config, AnnotatedField field, String name) {
-            return JsonCodecs.normalized(own.nameForField(config, field, name));
+            return rename(field, name, own.nameForField(config, field, name));
         }
 
         @Override
         public String nameForGetterMethod(MapperConfig<?> config, AnnotatedMethod method, String name) {
-            return JsonCodecs.normalized(own.nameForGetterMethod(config, method, name));
+            return rename(method, name, own.nameForGetterMethod(config, method, name));
         }
 
         @Override
         public String nameForSetterMethod(MapperConfig<?> config, AnnotatedMethod method, String name) {
-            return JsonCodecs.normalized(own.nameForSetterMethod(config, method, name));
+            return rename(method, name, own.nameForSetterMethod(config, method, name));
         }
 
         @Override
         public String nameForConstructorParameter(MapperConfig<?> config, AnnotatedParameter parameter, String name) {
-            return JsonCodecs.normalized(own.nameForConstructorParameter(config, parameter, name));
+            return rename(parameter, name, own.nameForConstructorParameter(config, parameter, name));
         }
     }
 }

@@ -4,9 +4,11 @@ import static app.Apps.STORE;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import com.fasterxml.jackson.annotation.JsonAlias;
 import com.fasterxml.jackson.annotation.JsonProperty;
 import com.fasterxml.jackson.annotation.JsonSubTypes;
 import com.fasterxml.jackson.annotation.JsonTypeInfo;
+import com.fasterxml.jackson.databind.ObjectMapper;
 import java.math.BigDecimal;
 import java.time.Instant;
 import java.util.List;
@@ -37,6 +39,29 @@ class CodecsTest {
     private static final String POSTED = """
             {:placed-at "1970-01-01T00:00:00Z", :order-lines [{:unit-price 9.90M, :item-code "nails"}], :newer 1}""";
 
+    /** As a Clojure program may write it. */
+    private static final String CAMEL_CASE = """
+            {:placedAt "1970-01-01T00:00:00Z", "orderLines" [{"unitPrice" 9.90M, :itemCode "nails"}]}""";
+
+    static class Person {
+        public String firstName;
+        private String last;
+
+        @JsonAlias("surname")
+        public void setLastName(String name) {
+            last = name;
+        }
+    }
+
+    static class OwnMapper extends ObjectMapper {}
+
+    @Test
+    void aSubclassOfTheMapperWorks() {
+        try (var app = Apps.client(OwnMapper.class).run()) {
+            assertThat(readData(app, "{:firstName \"Ada\"}", Person.class).firstName).isEqualTo("Ada");
+        }
+    }
+
     private static <T> T readData(ApplicationContext app, String edn, Class<T> type) {
         STORE.queue("data", Codec.edn()).put(Edn.read(edn)).join();
         try (Job<T> job = STORE.queue("data", app.getBean(QuorateCodecs.class).of(type)).take().join()) {
@@ -54,6 +79,7 @@ class CodecsTest {
             assertThat(codec.encode(ORDER)).asString().contains("\"placed-at\":\"1970-01-01T00:00:00Z\"");
             assertThat(codec.decode(codec.encode(ORDER))).isEqualTo(ORDER);
             assertThat(readData(app, POSTED, Order.class)).isEqualTo(ORDER);
+            assertThat(readData(app, CAMEL_CASE, Order.class)).isEqualTo(ORDER);
         }
     }
 
@@ -63,6 +89,10 @@ class CodecsTest {
             QuorateCodecs codecs = app.getBean(QuorateCodecs.class);
             assertThat(codecs.of(Order.class).encode(ORDER)).asString().contains("\"placedAt\":\"1970-01-01T");
             assertThat(readData(app, POSTED, Order.class)).isEqualTo(ORDER);
+            assertThat(readData(app, CAMEL_CASE, Order.class)).isEqualTo(ORDER);
+            for (String key : List.of(":lastName", ":last-name", ":surname")) {
+                assertThat(readData(app, "{" + key + " \"King\"}", Person.class).last).isEqualTo("King");
+            }
             assertThat(readData(app, "\"text\"", String.class)).isEqualTo("text");
             assertThat(codecs.of(String.class).encode("text")).asString().isEqualTo("text");
 
