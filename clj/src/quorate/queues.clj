@@ -98,7 +98,7 @@
 (def ^:private put-options (conj write-options :delay-ms :at :id :replace? :successor? :key))
 (def ^:private work-options
   #{:threads :within-ms :grace-ms :interrupt? :weights :undecodable-ms :skip-unknown-tags? :keep-alive?
-    :thread-factory})
+    :thread-factory :detach-on-close?})
 (def ^:private queue-options #{:attempts :retry-ms :retry-max-ms :retry-jitter :concurrency :dead :replace-options?})
 (def ^:private queue-amounts {:limit #{:count :bytes}})
 
@@ -285,6 +285,7 @@
       :skip-unknown-tags? b   a failed job also counts as undecodable if it has an unknown tag or record type
       :keep-alive? b      keeps the JVM running until the workers are closed, and drains them when it shuts down
       :thread-factory f   a `ThreadFactory` for the workers, for example of virtual threads (daemon threads)
+      :detach-on-close? b once the workers are closing, closing the store no longer waits for them
 
   If a job times out, is cancelled or deleted, or the session may have expired, its thread is interrupted and
   `:error-fn` gets ex-info `:queues/lost`. With `:interrupt? false`, `f` runs on, possibly while another worker has the

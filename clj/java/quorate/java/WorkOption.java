@@ -79,4 +79,14 @@ public final class WorkOption extends Option {
     public static WorkOption keepAlive() {
         return new WorkOption("keepAlive", "keep-alive?", true);
     }
+
+    /**
+     * Makes the store forget the workers as soon as they begin to close, for a framework that waits for them itself.
+     * Otherwise, closing the store gives a worker that is still running a second {@link #gracePeriod}.
+     *
+     * @return the option
+     */
+    public static WorkOption detachOnClose() {
+        return new WorkOption("detachOnClose", "detach-on-close?", true);
+    }
 }

@@ -40,6 +40,7 @@
    :state         [":ready, :delayed, :held or :blocked" #{:ready :delayed :held :blocked}]
    :weights       ["a vector of positive integers" #(and (instance? List %) (seq %) (every? pos-int? %))]
    :keep-alive?   flag
+   :detach-on-close? flag
    :paused?       flag
    :concurrency   ["an integer from 1 to 1000" #(and (pos-int? %) (<= (long %) 1000))]
    :retry-max-ms  ms

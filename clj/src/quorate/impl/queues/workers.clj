@@ -223,9 +223,12 @@
   (doto (background/await-threads! (keys by-thread) grace-ms)
     (->> (run! #(abort! (by-thread %) %)))))
 
-(deftype-once Workers [by-thread grace-ms]
+(deftype-once Workers [by-thread grace-ms detach?]
   Closeable
   (close [_]
+    (when detach?
+      (doseq [[thread {:keys [rt]}] by-thread]
+        (background/detach! rt thread)))
     (let [running (stop-all! by-thread grace-ms)]
       ;; Handlers that close their own workers would wait for each other.
       (when-not (contains? by-thread (Thread/currentThread))
@@ -307,7 +310,7 @@
                       (throw t)))]
     (when keep-alive?
       (keep-alive! pool pool-name by-thread grace-ms ended leave!))
-    (Workers. by-thread (or grace-ms default-grace-ms))))
+    (Workers. by-thread (or grace-ms default-grace-ms) (:detach-on-close? opts))))
 
 (defn take-any!
   "See [[quorate.queues/take!]], for a vector of queues."

@@ -83,6 +83,11 @@
        (stop! thread))
      thread)))
 
+(defn detach!
+  "Closing the node no longer stops or waits for `thread`. The caller must end it."
+  [{{:keys [^Map threads]} :background} thread]
+  (.remove threads thread))
+
 (defn await-threads!
   "Like [[interrupts/join-all!]], for any `ms` that a user may choose."
   [threads ms]
