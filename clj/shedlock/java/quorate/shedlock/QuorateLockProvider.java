@@ -1,22 +1,27 @@
 package quorate.shedlock;
 
-import java.lang.System.Logger.Level;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import net.javacrumbs.shedlock.support.LockException;
 import net.javacrumbs.shedlock.support.Utils;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 import quorate.java.KvStore;
 import quorate.java.PutOption;
 import quorate.java.QuorateException;
@@ -31,11 +36,12 @@ import quorate.java.Written;
  * instances' clocks need not agree, and a name that is never used again leaves nothing behind. Unlocking and extending
  * compare the value, so they never affect a later holder.
  */
-public final class QuorateLockProvider implements ExtensibleLockProvider {
+public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCloseable {
     /** The start of each lock's key, unless another is given. */
     public static final String DEFAULT_KEY_PREFIX = "shedlock/";
 
-    private static final System.Logger LOG = System.getLogger(QuorateLockProvider.class.getName());
+    // SLF4J, like ShedLock. Spring Boot disconnects java.util.logging before it closes this provider.
+    private static final Logger LOG = LoggerFactory.getLogger(QuorateLockProvider.class);
     private static final Duration SHORTEST_TTL = Duration.ofMillis(1);
     private static final Executor AFTER_A_PAUSE = CompletableFuture.delayedExecutor(1, TimeUnit.SECONDS);
     private static final int MAX_PENDING_RELEASES = 1024;
@@ -43,6 +49,18 @@ public final class QuorateLockProvider implements ExtensibleLockProvider {
     private final KvStore store;
     private final String keyPrefix;
     private final Semaphore pendingReleases = new Semaphore(MAX_PENDING_RELEASES);
+    private final Duration gracePeriod;
+
+    /** The acquisitions that {@link #close} waits for, by the identity of their owner. */
+    private final Map<byte[], Hold> holds = new ConcurrentHashMap<>();
+
+    private volatile boolean closed;
+
+    private record Hold(String key, Duration atMost, long since) {
+        boolean isOver() {
+            return left(atMost, since).isNegative();
+        }
+    }
 
     /**
      * Creates a provider with the {@link #DEFAULT_KEY_PREFIX}.
@@ -60,6 +78,18 @@ public final class QuorateLockProvider implements ExtensibleLockProvider {
      * @param keyPrefix put before the name of each lock
      */
     public QuorateLockProvider(KvStore store, String keyPrefix) {
+        this(store, keyPrefix, Duration.ofSeconds(5));
+    }
+
+    /**
+     * Creates a provider with its own keys and grace period.
+     *
+     * @param store a client or a server, which the caller closes
+     * @param keyPrefix put before the name of each lock
+     * @param gracePeriod how long {@link #close} waits; five seconds with the other constructors
+     */
+    public QuorateLockProvider(KvStore store, String keyPrefix, Duration gracePeriod) {
+        this.gracePeriod = Objects.requireNonNull(gracePeriod, "gracePeriod");
         this.store = Objects.requireNonNull(store, "store");
         this.keyPrefix = Objects.requireNonNull(keyPrefix, "keyPrefix");
     }
@@ -68,7 +98,7 @@ public final class QuorateLockProvider implements ExtensibleLockProvider {
      * Acquires a lock if it is free.
      *
      * @param configuration the lock's name and durations
-     * @return empty if the lock is held
+     * @return empty if the lock is held, or this provider is closed
      * @throws LockException if the cluster refuses, or does not answer within the store's command timeout. Should the
      *     request take effect after all, the lock is released in the background
      */
@@ -77,6 +107,47 @@ public final class QuorateLockProvider implements ExtensibleLockProvider {
         String key = keyPrefix + configuration.getName();
         byte[] owner = (Utils.getHostname() + " " + UUID.randomUUID()).getBytes(StandardCharsets.UTF_8);
         long sent = System.nanoTime();
+        holds.values().removeIf(Hold::isOver);
+        // Registered first, so that close either waits for this acquisition or prevents it.
+        holds.put(owner, new Hold(key, configuration.getLockAtMostFor(), sent));
+        Optional<SimpleLock> lock = Optional.empty();
+        try {
+            lock = closed ? lock : acquire(configuration, key, owner, sent);
+            return lock;
+        } finally {
+            if (lock.isEmpty()) {
+                holds.remove(owner);
+            }
+        }
+    }
+
+    /**
+     * Stops acquiring locks, and waits for the grace period at most until the held ones are unlocked. Call it before
+     * closing the store, after which a lock can only expire.
+     */
+    @Override
+    public void close() {
+        closed = true;
+        long began = System.nanoTime();
+        boolean interrupted = false;
+        while (!heldKeys().isEmpty()) {
+            if (left(gracePeriod, began).isNegative()) {
+                LOG.warn("The locks {} are still held, and are left to expire.", heldKeys());
+                break;
+            }
+            LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(20));
+            interrupted |= Thread.interrupted();
+        }
+        if (interrupted) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    private List<String> heldKeys() {
+        return holds.values().stream().filter(hold -> !hold.isOver()).map(Hold::key).toList();
+    }
+
+    private Optional<SimpleLock> acquire(LockConfiguration configuration, String key, byte[] owner, long sent) {
         try {
             Written written = await(store.put(key, owner, PutOption.ifAbsent(), ttl(configuration.getLockAtMostFor())));
             return written.succeeded() ? Optional.of(new HeldLock(configuration, key, owner, sent)) : Optional.empty();
@@ -132,6 +203,7 @@ public final class QuorateLockProvider implements ExtensibleLockProvider {
             this.key = key;
             this.owner = owner;
             this.sent = sent;
+            holds.put(owner, new Hold(key, configuration.getLockAtMostFor(), sent));
         }
 
         @Override
@@ -143,8 +215,10 @@ public final class QuorateLockProvider implements ExtensibleLockProvider {
                 if (!isTemporary(failure)) {
                     throw failed("release", key, failure);
                 }
-                LOG.log(Level.WARNING, "The lock {0} will be released when the cluster is available again.", key);
+                LOG.warn("The lock {} will be released when the cluster is available again.", key);
                 release.retryInBackground();
+            } finally {
+                holds.remove(owner);
             }
         }
 
@@ -194,7 +268,7 @@ public final class QuorateLockProvider implements ExtensibleLockProvider {
             if (pendingReleases.tryAcquire()) {
                 retry();
             } else {
-                LOG.log(Level.WARNING, "Too many releases are pending, so the lock {0} is left to expire.", key);
+                LOG.warn("Too many releases are pending, so the lock {} is left to expire.", key);
             }
         }
 
@@ -208,7 +282,7 @@ public final class QuorateLockProvider implements ExtensibleLockProvider {
                         }
                         pendingReleases.release();
                         if (failure != null) {
-                            LOG.log(Level.WARNING, "The lock {0} is left to expire: {1}", key, failure.getMessage());
+                            LOG.warn("The lock {} is left to expire: {}", key, failure.getMessage());
                         }
                     });
         }

@@ -16,9 +16,9 @@ class Boot3HealthConfiguration {
     @Bean
     @ConditionalOnEnabledHealthIndicator("quorate")
     @ConditionalOnMissingBean(name = {"quorateHealthIndicator", "quorateHealthContributor"})
-    HealthIndicator quorateHealthIndicator(KvStore store) {
+    HealthIndicator quorateHealthIndicator(KvStore store, Watchdog watchdog) {
         return () -> {
-            StoreHealth health = StoreHealth.of(store);
+            StoreHealth health = StoreHealth.of(store, watchdog.problem());
             return (health.up() ? Health.up() : Health.down()).withDetails(health.details()).build();
         };
     }

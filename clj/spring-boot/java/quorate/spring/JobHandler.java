@@ -3,6 +3,7 @@ package quorate.spring;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.Arrays;
 import quorate.java.Codec;
 import quorate.java.Job;
@@ -27,16 +28,20 @@ record JobHandler(
         Integer attempts,
         Recurrence recurrence) {
 
-    /** Opens the queue, and stores the schedule if there is one. */
+    /** Opens the queue, and reads from it, which fails if the token may only produce. */
     JobQueue<?> open(KvStore store) {
         QueueOption[] options =
                 attempts == null ? new QueueOption[0] : new QueueOption[] {QueueOption.attempts(attempts)};
-        if (recurrence == null) {
-            return store.queue(queue, codec, options);
-        }
-        JobQueue<String> ticks = store.queue(queue, Codec.text(), options);
-        ticks.schedule(queue, "", recurrence, ScheduleOption.skipIfUnfinished()).join();
-        return ticks;
+        JobQueue<?> opened = store.queue(queue, codec, options);
+        opened.schedules();
+        return opened;
+    }
+
+    /** Stores the schedule, and returns its next tick. */
+    Instant schedule(KvStore store) {
+        return store.queue(queue, Codec.text())
+                .schedule(queue, "", recurrence, ScheduleOption.skipIfUnfinished())
+                .join();
     }
 
     void handle(Job<?> job) throws Exception {

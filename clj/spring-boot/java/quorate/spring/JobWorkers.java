@@ -1,41 +1,66 @@
 package quorate.spring;
 
-import io.micrometer.observation.Observation;
 import io.micrometer.observation.ObservationRegistry;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.Executor;
+import java.util.concurrent.ThreadFactory;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.beans.factory.DisposableBean;
 import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.boot.context.event.ApplicationReadyEvent;
+import org.springframework.context.ApplicationEvent;
+import org.springframework.context.ApplicationListener;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.SmartLifecycle;
+import org.springframework.context.event.ContextClosedEvent;
 import org.springframework.core.task.VirtualThreadTaskExecutor;
+import org.springframework.scheduling.concurrent.CustomizableThreadFactory;
 import org.springframework.util.ClassUtils;
-import quorate.java.Job;
 import quorate.java.JobQueue;
 import quorate.java.KvStore;
 import quorate.java.QuorateException;
-import quorate.java.Registration;
-import quorate.java.WorkOption;
 
-/** Runs the annotated methods. In the last phase, it starts after all other beans and stops before them. */
-final class JobWorkers implements SmartInitializingSingleton, SmartLifecycle {
+/** Runs the annotated methods. They start when the application is ready, and stop before all other beans. */
+final class JobWorkers
+        implements SmartInitializingSingleton, SmartLifecycle, DisposableBean, ApplicationListener<ApplicationEvent> {
     private static final Log LOG = LogFactory.getLog(JobWorkers.class);
+
+    /** How long an interrupted handler gets to end. */
+    private static final Duration UNWIND = Duration.ofSeconds(2);
+
+    private static final Executor AFTER_SLOW_START = CompletableFuture.delayedExecutor(10, TimeUnit.SECONDS);
 
     private final KvStore store;
     private final QuorateProperties.Jobs properties;
     private final ConfigurableApplicationContext context;
-    private final List<Registration> pools = new ArrayList<>();
+    private final Watchdog watchdog;
+    private final List<HandlerPool> pools = new ArrayList<>();
     private List<JobHandler> handlers = List.of();
     private ObservationRegistry observations = ObservationRegistry.NOOP;
+    private CompletableFuture<Void> stopped = new CompletableFuture<>();
+    private volatile boolean ready;
     private volatile boolean running;
+    private volatile Thread closer;
 
-    JobWorkers(KvStore store, QuorateProperties.Jobs properties, ConfigurableApplicationContext context) {
+    JobWorkers(
+            KvStore store,
+            QuorateProperties.Jobs properties,
+            ConfigurableApplicationContext context,
+            Watchdog watchdog) {
         this.store = store;
         this.properties = properties;
         this.context = context;
+        this.watchdog = watchdog;
+        // Only SpringApplication registers this bean, and only it announces readiness.
+        ready = !properties.isWaitForRunners()
+                || !context.getBeanFactory().containsSingleton("springApplicationArguments");
     }
 
     @Override
@@ -45,27 +70,88 @@ final class JobWorkers implements SmartInitializingSingleton, SmartLifecycle {
     }
 
     @Override
+    public void onApplicationEvent(ApplicationEvent event) {
+        if (event instanceof ApplicationReadyEvent started && started.getApplicationContext() == context) {
+            onReady();
+        } else if (event instanceof ContextClosedEvent closed && closed.getApplicationContext() == context) {
+            closer = Thread.currentThread();
+        }
+    }
+
+    /** A failure must stop the startup, and the closing thread must be known. */
+    @Override
+    public boolean supportsAsyncExecution() {
+        return false;
+    }
+
+    private synchronized void onReady() {
+        if (!ready) {
+            ready = true;
+            if (running) {
+                startPools();
+            }
+        }
+    }
+
+    @Override
     public synchronized void start() {
         if (running) {
             return;
         }
-        // All queues first, so that no job runs in an application that then fails to start.
-        List<JobQueue<?>> queues = handlers.stream().<JobQueue<?>>map(this::open).toList();
+        if (ready) {
+            startPools();
+        } else if (!handlers.isEmpty()) {
+            AFTER_SLOW_START.execute(() -> {
+                if (running && !ready) {
+                    LOG.warn("No jobs run yet, because the application is not ready. If one of its runners never"
+                            + " returns, or waits for a job, set quorate.jobs.wait-for-runners=false.");
+                }
+            });
+        }
+        running = true;
+    }
+
+    private void startPools() {
+        // All queues first, so that an application that fails to start neither changes a schedule nor runs a job.
+        List<JobQueue<?>> queues = handlers.stream()
+                .<JobQueue<?>>map(handler -> setUp(handler, () -> handler.open(store)))
+                .toList();
+        handlers.stream()
+                .filter(handler -> handler.recurrence() != null)
+                .forEach(handler -> setUp(handler, () -> handler.schedule(store)));
+        stopped = new CompletableFuture<>();
         try {
             for (int i = 0; i < handlers.size(); i++) {
-                JobHandler handler = handlers.get(i);
-                pools.add(queues.get(i).work(handler.threads(), job -> run(handler, job), options(handler)));
+                HandlerPool pool = new HandlerPool(handlers.get(i), observations, watchdog);
+                pool.start(queues.get(i), properties.getGracePeriod(), threadFactory(handlers.get(i)));
+                pools.add(pool);
             }
         } catch (RuntimeException failure) {
             stop();
             throw failure;
         }
-        running = true;
+        if (properties.isKeepAlive() && !pools.isEmpty()) {
+            List<HandlerPool> started = List.copyOf(pools);
+            CompletableFuture<Void> end = stopped;
+            Threads.start("quorate-keep-alive", false, () -> keepAlive(started, end));
+        }
     }
 
-    private JobQueue<?> open(JobHandler handler) {
+    private void keepAlive(List<HandlerPool> started, CompletableFuture<Void> end) throws InterruptedException {
+        boolean web = ClassUtils.getAllInterfacesAsSet(context).stream()
+                .anyMatch(type -> type.getName().endsWith("WebApplicationContext"));
+        // A handler that has closed the context may be about to set the exit status.
+        while (!end.isDone() || started.stream().anyMatch(pool -> pool.isHandlingOn(closer))) {
+            if (!web && running && watchdog.problem() != null && Threads.hasMainReturned()) {
+                System.exit(1);
+            }
+            Thread.sleep(100);
+        }
+    }
+
+    private static <T> T setUp(JobHandler handler, Supplier<T> step) {
         try {
-            return handler.open(store);
+            return step.get();
         } catch (QuorateException | CompletionException failure) {
             Throwable cause = failure instanceof CompletionException ? failure.getCause() : failure;
             throw new IllegalStateException(
@@ -75,60 +161,55 @@ final class JobWorkers implements SmartInitializingSingleton, SmartLifecycle {
         }
     }
 
-    private WorkOption[] options(JobHandler handler) {
-        List<WorkOption> options = new ArrayList<>(List.of(WorkOption.gracePeriod(properties.getGracePeriod())));
-        if (handler.timeout() != null) {
-            options.add(WorkOption.timeout(handler.timeout()));
-        }
-        if (properties.isKeepAlive()) {
-            options.add(WorkOption.keepAlive());
-        }
+    private ThreadFactory threadFactory(JobHandler handler) {
+        String prefix = "quorate-work-" + handler.queue() + "-";
         // Spring Boot's own test of this is in different packages in Boot 3 and 4.
         if (context.getEnvironment().getProperty("spring.threads.virtual.enabled", Boolean.class, false)
                 && Runtime.version().feature() >= 21) {
-            String prefix = "quorate-work-" + handler.queue() + "-";
-            options.add(WorkOption.threadFactory(new VirtualThreadTaskExecutor(prefix).getVirtualThreadFactory()));
+            return new VirtualThreadTaskExecutor(prefix).getVirtualThreadFactory();
         }
-        return options.toArray(WorkOption[]::new);
-    }
-
-    private void run(JobHandler handler, Job<?> job) throws Exception {
-        Observation.createNotStarted("quorate.jobs", observations)
-                .contextualName(handler.queue() + " process")
-                .lowCardinalityKeyValue("queue", handler.queue())
-                .<Exception>observeChecked(() -> handler.handle(job));
+        CustomizableThreadFactory factory = new CustomizableThreadFactory(prefix);
+        factory.setDaemon(true);
+        return factory;
     }
 
     @Override
     public void stop() {
-        closePools().join();
+        stopPools().join();
     }
 
-    /** Does not block, so that Spring's timeout for the phase applies even to a handler that ignores its interrupt. */
     @Override
-    public void stop(Runnable stopped) {
-        closePools().whenComplete((done, failure) -> {
-            if (failure != null) {
-                LOG.warn("Failed to stop Quorate's workers.", failure);
-            }
-            stopped.run();
-        });
+    public void stop(Runnable callback) {
+        stopPools().thenRun(callback);
     }
 
-    /** Closes them in parallel: all stop taking jobs at once, and share one grace period. */
-    private synchronized CompletableFuture<Void> closePools() {
-        CompletableFuture<?>[] closing = pools.stream()
-                .map(pool -> CompletableFuture.runAsync(pool::close, JobWorkers::startDaemon))
-                .toArray(CompletableFuture<?>[]::new);
-        pools.clear();
+    /** Spring may destroy its beans without stopping them if the refresh fails late. */
+    @Override
+    public void destroy() {
+        if (running) {
+            stop();
+        }
+    }
+
+    /** Stops them in parallel: all stop taking jobs at once, and share one grace period. */
+    private synchronized CompletableFuture<Void> stopPools() {
         running = false;
-        return CompletableFuture.allOf(closing);
+        CompletableFuture<?>[] stopping = pools.stream().map(this::stopPool).toArray(CompletableFuture<?>[]::new);
+        pools.clear();
+        CompletableFuture<Void> end = stopped;
+        return CompletableFuture.allOf(stopping).thenRun(() -> end.complete(null));
     }
 
-    private static void startDaemon(Runnable task) {
-        Thread thread = new Thread(task, "quorate-stop-workers");
-        thread.setDaemon(true);
-        thread.start();
+    private CompletableFuture<Void> stopPool(HandlerPool pool) {
+        CompletableFuture<Void> done = new CompletableFuture<>();
+        Threads.start("quorate-stop-workers", true, () -> {
+            try {
+                pool.stop(closer, properties.getGracePeriod().plus(UNWIND));
+            } finally {
+                done.complete(null);
+            }
+        });
+        return done;
     }
 
     @Override

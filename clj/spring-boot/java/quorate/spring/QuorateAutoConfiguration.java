@@ -46,9 +46,15 @@ public final class QuorateAutoConfiguration {
     }
 
     @Bean
+    Watchdog quorateWatchdog(KvStore store, ConfigurableApplicationContext context) {
+        return new Watchdog(store, context);
+    }
+
+    @Bean
     @ConditionalOnProperty(name = "quorate.jobs.enabled", matchIfMissing = true)
-    JobWorkers quorateJobWorkers(KvStore store, QuorateProperties properties, ConfigurableApplicationContext context) {
-        return new JobWorkers(store, properties.getJobs(), context);
+    JobWorkers quorateJobWorkers(
+            KvStore store, QuorateProperties properties, ConfigurableApplicationContext context, Watchdog watchdog) {
+        return new JobWorkers(store, properties.getJobs(), context, watchdog);
     }
 
     @Configuration(proxyBeanMethods = false)
@@ -57,7 +63,8 @@ public final class QuorateAutoConfiguration {
         @Bean
         @ConditionalOnMissingBean(LockRegistry.class)
         QuorateLockRegistry quorateLockRegistry(KvStore store, QuorateProperties properties) {
-            return new QuorateLockRegistry(store, properties.getLocks().getPrefix());
+            return new QuorateLockRegistry(
+                    store, properties.getLocks().getPrefix(), properties.getLocks().getGracePeriod());
         }
     }
 
@@ -67,7 +74,8 @@ public final class QuorateAutoConfiguration {
         @Bean
         @ConditionalOnMissingBean(LockProvider.class)
         QuorateLockProvider quorateLockProvider(KvStore store, QuorateProperties properties) {
-            return new QuorateLockProvider(store, properties.getShedlock().getKeyPrefix());
+            return new QuorateLockProvider(
+                    store, properties.getShedlock().getKeyPrefix(), properties.getLocks().getGracePeriod());
         }
     }
 

@@ -1,5 +1,6 @@
 package quorate.spring;
 
+import java.time.Duration;
 import java.util.Objects;
 import java.util.UUID;
 import org.springframework.integration.support.locks.ExpirableLockRegistry;
@@ -8,24 +9,28 @@ import quorate.java.KvStore;
 
 /**
  * Quorate's {@link FencedLock}s as a lock registry for Spring Integration 6 and 7. A lock lasts as long as its holder's
- * session, so it has no TTL to choose or renew. The registry keeps no state, however many keys it is asked for.
+ * session, so it has no TTL to choose or renew. Only held locks take space.
  *
  * <p>With version 7, refer to it as a {@code LockRegistry<?>}. This class cannot name that type argument, because
  * version 6 has none.
  */
-public final class QuorateLockRegistry implements ExpirableLockRegistry {
+public final class QuorateLockRegistry implements ExpirableLockRegistry, AutoCloseable {
     private final KvStore store;
     private final String prefix;
+    private final Duration gracePeriod;
+    private final HeldLocks held = new HeldLocks();
 
     /**
      * Creates a registry.
      *
      * @param store a client or a server, which the caller closes
      * @param prefix put before each key to name its lock; may be empty
+     * @param gracePeriod how long {@link #close} waits
      */
-    public QuorateLockRegistry(KvStore store, String prefix) {
+    public QuorateLockRegistry(KvStore store, String prefix, Duration gracePeriod) {
         this.store = Objects.requireNonNull(store, "store");
         this.prefix = Objects.requireNonNull(prefix, "prefix");
+        this.gracePeriod = Objects.requireNonNull(gracePeriod, "gracePeriod");
     }
 
     /**
@@ -42,7 +47,7 @@ public final class QuorateLockRegistry implements ExpirableLockRegistry {
             throw new IllegalArgumentException("A lock key must be a string, number, UUID or enum constant, not a "
                     + key.getClass().getName() + ". Pass its id instead.");
         }
-        return store.fencedLock(prefix + key);
+        return held.track(store.fencedLock(prefix + key));
     }
 
     /**
@@ -52,4 +57,13 @@ public final class QuorateLockRegistry implements ExpirableLockRegistry {
      */
     @Override
     public void expireUnusedOlderThan(long age) {}
+
+    /**
+     * Waits for the grace period at most until other threads have unlocked, and logs a warning if they have not. From
+     * now on, locking throws {@link IllegalStateException} on a thread that holds no lock. The store stays open.
+     */
+    @Override
+    public void close() {
+        held.close(gracePeriod);
+    }
 }

@@ -364,6 +364,9 @@ public class QuorateProperties {
         /** Whether workers keep the JVM running, as a web server does. */
         private boolean keepAlive = true;
 
+        /** Whether jobs start only after the application's runners have returned, instead of before they are called. */
+        private boolean waitForRunners = true;
+
         /** Creates the defaults. */
         public Jobs() {}
 
@@ -408,12 +411,29 @@ public class QuorateProperties {
         public void setKeepAlive(boolean keepAlive) {
             this.keepAlive = keepAlive;
         }
+
+        /** {@return the property {@code quorate.jobs.wait-for-runners}} */
+        public boolean isWaitForRunners() {
+            return waitForRunners;
+        }
+
+        /**
+         * Sets {@code quorate.jobs.wait-for-runners}.
+         *
+         * @param waitForRunners the value
+         */
+        public void setWaitForRunners(boolean waitForRunners) {
+            this.waitForRunners = waitForRunners;
+        }
     }
 
     /** The lock registry for Spring Integration. */
     public static class Locks {
         /** Prefix of the names of the LockRegistry's locks. */
         private String prefix = "";
+
+        /** How long shutdown waits for held locks of the LockRegistry, and for those of ShedLock. */
+        private Duration gracePeriod = Duration.ofSeconds(5);
 
         /** Creates the defaults. */
         public Locks() {}
@@ -430,6 +450,20 @@ public class QuorateProperties {
          */
         public void setPrefix(String prefix) {
             this.prefix = prefix;
+        }
+
+        /** {@return the property {@code quorate.locks.grace-period}} */
+        public Duration getGracePeriod() {
+            return gracePeriod;
+        }
+
+        /**
+         * Sets {@code quorate.locks.grace-period}.
+         *
+         * @param gracePeriod the value
+         */
+        public void setGracePeriod(Duration gracePeriod) {
+            this.gracePeriod = gracePeriod;
         }
     }
 

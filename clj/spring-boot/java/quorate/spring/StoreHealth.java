@@ -5,18 +5,20 @@ import java.util.Map;
 import quorate.java.KvStore;
 import quorate.java.Status;
 
-/** Whether this instance is in contact with a quorum. It uses only what the store already knows, so it never blocks. */
+/** Up if the instance has not failed, and is in contact with a quorum. It uses only what is known, so never blocks. */
 record StoreHealth(boolean up, Map<String, Object> details) {
-    static StoreHealth of(KvStore store) {
+    static StoreHealth of(KvStore store, String failure) {
         Status status = store.status();
-        boolean up = status.leader() != null;
+        boolean up = status.leader() != null && failure == null;
         Map<String, Object> details = new LinkedHashMap<>();
         details.put("name", status.name());
         details.put("role", status.role().name());
         if (up) {
             details.put("leader", status.leader());
         }
-        if (status.problem() != null) {
+        if (failure != null) {
+            details.put("problem", failure);
+        } else if (status.problem() != null) {
             details.put("problem", status.problem());
         } else if (!up) {
             boolean closed = status.role() == Status.Role.CLOSED;

@@ -27,7 +27,7 @@ class ActuatorTest {
     }
 
     /** By reflection, because the health classes of Boot 3 and 4 are in different packages. */
-    private static String health(ApplicationContext app) throws ReflectiveOperationException {
+    static String health(ApplicationContext app) throws ReflectiveOperationException {
         Object endpoint = app.getBean("healthEndpoint");
         Object health = endpoint.getClass()
                 .getMethod("healthForPath", String[].class)

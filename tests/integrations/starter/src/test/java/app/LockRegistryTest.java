@@ -8,10 +8,20 @@ import static org.assertj.core.api.Assertions.assertThatIllegalArgumentException
 
 import java.lang.ref.WeakReference;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.locks.Lock;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.LockProvider;
+import net.javacrumbs.shedlock.core.SimpleLock;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.integration.leader.DefaultCandidate;
 import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
 import org.springframework.integration.support.locks.LockRegistry;
@@ -34,6 +44,50 @@ class LockRegistryTest {
             until(() -> !STORE.fencedLock("shop/7").isLocked());
             assertThatIllegalArgumentException().isThrownBy(() -> ours.obtain(new Object()));
         }
+    }
+
+    /** Closes the application, and returns once that waits in the given class. */
+    private static Thread closeUntil(ConfigurableApplicationContext app, String className) {
+        Thread closing = new Thread(app::close);
+        closing.start();
+        until(() -> Arrays.stream(closing.getStackTrace()).anyMatch(frame -> frame.getClassName().endsWith(className)));
+        return closing;
+    }
+
+    @Test
+    void shutdownWaitsForHeldLocks() {
+        var app = client().run("--quorate.locks.grace-period=1h");
+        Lock lock = app.getBean(LockRegistry.class).obtain("critical");
+        lock.lock();
+        Thread closing = closeUntil(app, "HeldLocks");
+        assertThat(STORE.fencedLock("critical").isLocked()).isTrue();
+        lock.unlock();
+        until(() -> !closing.isAlive());
+    }
+
+    private static SimpleLock shedLock(ConfigurableApplicationContext app, String name) {
+        var configuration = new LockConfiguration(Instant.now(), name, Duration.ofHours(1), Duration.ZERO);
+        return app.getBean(LockProvider.class).lock(configuration).orElseThrow();
+    }
+
+    @Test
+    void shutdownWaitsForShedLocksTasks() {
+        var app = client().run("--quorate.locks.grace-period=1h");
+        SimpleLock lock = shedLock(app, "late");
+        Thread closing = closeUntil(app, "QuorateLockProvider");
+        lock.unlock();
+        until(() -> !closing.isAlive());
+        assertThat(STORE.get("shedlock/late").join()).isEmpty();
+    }
+
+    @Test
+    @ExtendWith(OutputCaptureExtension.class)
+    void shutdownWarnsOfLocksThatOutlastTheGracePeriod(CapturedOutput output) {
+        var app = client().run("--quorate.locks.grace-period=100ms");
+        app.getBean(LockRegistry.class).obtain("forgotten").lock();
+        shedLock(app, "forgotten");
+        until(CompletableFuture.runAsync(app::close)::isDone);
+        assertThat(output).contains("still hold locks", "[shedlock/forgotten] are still held");
     }
 
     @Test

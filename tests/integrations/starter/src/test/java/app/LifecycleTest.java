@@ -1,0 +1,239 @@
+package app;
+
+import static app.Apps.STORE;
+import static app.Apps.client;
+import static app.Apps.until;
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.boot.ApplicationRunner;
+import org.springframework.boot.SpringApplication;
+import org.springframework.boot.availability.ApplicationAvailability;
+import org.springframework.boot.availability.LivenessState;
+import org.springframework.boot.builder.SpringApplicationBuilder;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.context.ApplicationContext;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.core.env.MapPropertySource;
+import quorate.java.Codec;
+import quorate.java.JobQueue;
+import quorate.java.KvStore;
+import quorate.java.Quorate;
+import quorate.java.Token;
+import quorate.spring.QuorateAutoConfiguration;
+import quorate.spring.QuorateListener;
+import quorate.spring.QuorateScheduled;
+
+@ExtendWith(OutputCaptureExtension.class)
+class LifecycleTest {
+    private static final String SECRET = "a-secret-for-these-tests-0123456789";
+
+    @TempDir
+    Path files;
+
+    private static JobQueue<String> queue(String name, String job) {
+        JobQueue<String> queue = STORE.queue(name, Codec.text());
+        queue.put(job).join();
+        return queue;
+    }
+
+    /** Also a program, which must not load {@link Apps} and its cluster. */
+    static class Service {
+        final CountDownLatch began = new CountDownLatch(1);
+        final CompletableFuture<Void> finish = new CompletableFuture<>();
+
+        @Autowired
+        ApplicationContext context;
+
+        @QuorateListener(queue = "${queue}", attempts = "${attempts:}")
+        void run(String job) {
+            began.countDown();
+            switch (job) {
+                case "exit" -> System.exit(3);
+                case "close" -> System.exit(SpringApplication.exit(context, () -> 4));
+                case "ignore interrupts" -> finish.join();
+                default -> {}
+            }
+        }
+
+        public static void main(String[] arguments) {
+            SpringApplication.run(new Class<?>[] {Service.class, Apps.OnlyQuorate.class}, arguments);
+        }
+    }
+
+    private void assertExits(int status, String servers, String queue, String option) throws Exception {
+        Path log = files.resolve(queue + ".log");
+        String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
+        Process process = new ProcessBuilder(
+                        java, "-cp", System.getProperty("java.class.path"), Service.class.getName(),
+                        "--" + servers, "--queue=" + queue, option,
+                        "--quorate.jobs.grace-period=1h", "--spring.lifecycle.timeout-per-shutdown-phase=1h")
+                .redirectErrorStream(true)
+                .redirectOutput(log.toFile())
+                .start();
+        try {
+            assertThat(process.waitFor(5, TimeUnit.MINUTES)).as(Files.readString(log)).isTrue();
+            assertThat(process.exitValue()).as(Files.readString(log)).isEqualTo(status);
+        } finally {
+            process.destroyForcibly();
+        }
+    }
+
+    @Test
+    void aJobThatEndsTheApplicationUsesItsAttemptAndIsNotWaitedFor() throws Exception {
+        for (var exit : Map.of("exit", 3, "close", 4).entrySet()) {
+            JobQueue<String> queue = queue(exit.getKey(), exit.getKey());
+            assertExits(exit.getValue(), Apps.servers(Apps.CLUSTER), exit.getKey(), "--attempts=1");
+            until(() -> queue.stats().dead() == 1);
+            assertThat(queue.deadLetters().jobs(null, 1).jobs().get(0).value().reason()).contains("shut the app");
+        }
+    }
+
+    @Test
+    void shutdownGrantsOneGracePeriodToAHandlerThatIgnoresInterrupts(CapturedOutput output) {
+        JobQueue<String> queue = queue("stuck", "ignore interrupts");
+        var app = client(Service.class).run(
+                "--queue=stuck", "--quorate.jobs.grace-period=0s", "--spring.lifecycle.timeout-per-shutdown-phase=1h");
+        Service service = app.getBean(Service.class);
+        try {
+            until(() -> service.began.getCount() == 0);
+            until(CompletableFuture.runAsync(app::stop)::isDone);
+            assertThat(queue.state().held()).isOne();
+            app.close();
+            // The store would say this after it had waited as well.
+            assertThat(output).contains("still busy after the grace period").doesNotContain("ignored an interrupt");
+            until(() -> queue.state().held() == 0);
+        } finally {
+            service.finish.complete(null);
+        }
+    }
+
+    private static void assertBreaks(ApplicationContext app, String problem) {
+        until(() -> app.getBean(ApplicationAvailability.class).getLivenessState() == LivenessState.BROKEN);
+        until(() -> ActuatorTest.health(app).matches("(?s)DOWN .*" + problem + ".*"));
+    }
+
+    @Test
+    void aServiceThatCannotWorkFails() throws Exception {
+        try (KvStore server = Quorate.kv("a")
+                .directory(files.resolve("data"))
+                .clients("127.0.0.1:0")
+                .clientTokens(Token.of("app", SECRET).produceQueues("produced").administerQueues("administered"))
+                .waitForCluster(Duration.ofMinutes(1))
+                .open()) {
+            String servers = "quorate.servers=" + server.cluster().clientAddress().orElseThrow();
+            String token = "--quorate.token=" + SECRET;
+            assertThatThrownBy(() -> client(Service.class).run("--" + servers, token, "--queue=produced"))
+                    .hasMessageContaining("Failed to set up the queue produced");
+
+            // An administrator may read the queue, so only taking a job shows that the grant is missing.
+            server.queue("administered", Codec.text()).put("job").join();
+            try (var app = withActuator(Service.class).run("--" + servers, token, "--queue=administered")) {
+                assertBreaks(app, "The workers of the queue administered have stopped");
+            }
+            assertExits(1, servers, "administered", token);
+
+            try (var app = withActuator().run("--" + servers, token)) {
+                server.close();
+                try (KvStore stranger = Quorate.kv("a")
+                        .directory(files.resolve("stranger"))
+                        .clients(servers.substring(servers.indexOf('=') + 1))
+                        .clientTokens(Token.of("other", SECRET + "-other").admin())
+                        .open()) {
+                    assertBreaks(app, "store has closed");
+                }
+            }
+        }
+    }
+
+    private static SpringApplicationBuilder withActuator(Class<?>... sources) {
+        return Apps.unconfigured(sources).sources(Apps.Everything.class).properties("spring.jmx.enabled=true");
+    }
+
+    static class FailingRunner {
+        @QuorateScheduled(name = "never-stored", every = "1h")
+        void tick() {}
+
+        @Bean
+        ApplicationRunner runner() {
+            return arguments -> {
+                throw new IllegalStateException("The migration failed.");
+            };
+        }
+    }
+
+    @Test
+    void anInstanceWhoseRunnerThrowsTouchesNoQueue() {
+        JobQueue<String> queue = queue("untouched", "job");
+        assertThatThrownBy(() -> client(Service.class, FailingRunner.class).run("--queue=untouched"))
+                .hasStackTraceContaining("The migration failed.");
+        assertThat(queue.stats().ready()).isOne();
+        assertThat(STORE.queue("never-stored", Codec.text()).schedules()).isEmpty();
+    }
+
+    static class WaitingRunner {
+        @Bean
+        ApplicationRunner runner(Service service) {
+            return arguments -> until(() -> service.began.getCount() == 0);
+        }
+    }
+
+    @Test
+    void jobsCanRunWithoutWaitingForReadiness() {
+        JobQueue<String> queue = queue("early", "job");
+        client(Service.class, WaitingRunner.class)
+                .run("--queue=early", "--quorate.jobs.wait-for-runners=false")
+                .close();
+        queue("early", "job");
+        try (var plain = new AnnotationConfigApplicationContext()) {
+            Map<String, Object> values = Map.of("queue", "early", "quorate.servers", Apps.CLUSTER.clientAddresses());
+            plain.getEnvironment().getPropertySources().addFirst(new MapPropertySource("test", values));
+            plain.register(Service.class, QuorateAutoConfiguration.class);
+            plain.refresh();
+            until(() -> queue.stats().completed() == 2);
+        }
+    }
+
+    interface Mailer {}
+
+    abstract static class Listening {
+        @QuorateListener(queue = "behind-interface")
+        void run(String job) {}
+    }
+
+    static class RealMailer extends Listening implements Mailer {}
+
+    static class LazyBeans {
+        @Bean
+        Mailer mailer() {
+            return new RealMailer();
+        }
+
+        @Bean
+        List<String> unrelated() {
+            throw new IllegalStateException("This bean must stay lazy.");
+        }
+    }
+
+    @Test
+    void aLazyBeanThatIsDeclaredByItsInterfaceRuns() {
+        JobQueue<String> queue = queue("behind-interface", "job");
+        try (var app = client(LazyBeans.class).run("--spring.main.lazy-initialization=true")) {
+            until(() -> queue.stats().completed() == 1);
+        }
+    }
+}
