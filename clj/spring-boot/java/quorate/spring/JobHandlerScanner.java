@@ -18,6 +18,7 @@ import org.apache.commons.logging.LogFactory;
 import org.springframework.aop.framework.autoproxy.AutoProxyUtils;
 import org.springframework.aop.scope.ScopedProxyUtils;
 import org.springframework.aop.support.AopUtils;
+import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.config.EmbeddedValueResolver;
 import org.springframework.boot.convert.DurationStyle;
@@ -48,7 +49,10 @@ final class JobHandlerScanner {
 
     List<JobHandler> scan() {
         List<JobHandler> handlers = new ArrayList<>();
-        for (String name : beans.getBeanNamesForType(Object.class)) {
+        // Resolves the factory methods, which the next step needs.
+        String[] names = beans.getBeanNamesForType(Object.class);
+        new LazyHandlers(beans).instantiate();
+        for (String name : names) {
             Class<?> type = ScopedProxyUtils.isScopedTarget(name) ? null : targetClass(name);
             if (type != null) {
                 handlers.addAll(find(name, type, QuorateListener.class, this::listener));
@@ -56,7 +60,23 @@ final class JobHandlerScanner {
             }
         }
         handlers.forEach(handler -> checkScheduleIsAlone(handler, handlers));
+        beans.addBeanPostProcessor(new LateHandlerWarning());
         return handlers;
+    }
+
+    /** Reports a lazy bean whose class {@link LazyHandlers} did not find. */
+    private final class LateHandlerWarning implements BeanPostProcessor {
+        @Override
+        public Object postProcessBeforeInitialization(Object bean, String name) {
+            if (beans.containsBeanDefinition(name)
+                    && beans.getMergedBeanDefinition(name).isSingleton()
+                    && !(annotatedMethods(bean.getClass(), QuorateListener.class).isEmpty()
+                            && annotatedMethods(bean.getClass(), QuorateScheduled.class).isEmpty())) {
+                LOG.warn("The jobs of the bean " + name + " do not run, because it was created after startup. Declare"
+                        + " its type as " + bean.getClass().getName() + ", or annotate it with @Lazy(false).");
+            }
+            return bean;
+        }
     }
 
     private Class<?> targetClass(String name) {
