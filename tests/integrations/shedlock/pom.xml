@@ -44,6 +44,11 @@
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
         <version>3.14.1</version>
+        <configuration>
+          <failOnWarning>true</failOnWarning>
+          <!-- Not "try": these tests close contexts and stores early on purpose. -->
+          <compilerArgs><arg>-Xlint:all,-path,-processing,-classfile,-try</arg></compilerArgs>
+        </configuration>
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>

@@ -53,6 +53,7 @@ class CodecsTest {
         }
     }
 
+    @SuppressWarnings("serial")
     static class OwnMapper extends ObjectMapper {}
 
     @Test

@@ -13,6 +13,7 @@ import quorate.java.Codec;
 import quorate.java.KvStore;
 
 /** Runs the classes in docs/spring-boot.md and docs/shedlock.md, which run.sh copies into this package. */
+@SuppressWarnings("auxiliaryclass") // the manual's classes share one generated file
 class ManualTest {
     @Test
     void theClassesOfTheManualWork() throws Exception {
