@@ -47,6 +47,6 @@ pub(crate) use state::agenda::NextTick;
 pub(crate) use state::shared::Discard;
 pub use state::shared::Usage;
 pub use storage::{Progress, StoreOptions, storage_of};
-pub(crate) use storage::{check_memory, remove_store, remove_unused, room_for, set_aside_from};
+pub(crate) use storage::{check_memory, memory_for, remove_store, remove_unused, room_for, set_aside_from};
 pub use watch::hub::WatchSink;
 pub(crate) use watch::hub::{SealedRange, Watch};

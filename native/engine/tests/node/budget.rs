@@ -172,17 +172,14 @@ fn a_copy_in_sled_is_refused_if_it_would_get_the_process_killed() {
     assert_eq!(copy(), [Ok(()), Ok(())]);
 }
 
-#[test]
-fn a_follower_abandons_a_split_that_would_get_it_killed() {
-    if !has_budget("budget::a_follower_abandons_a_split_that_would_get_it_killed") {
-        return;
-    }
-    // The limit is that of the process, so it only matters to the server with sled. The copy is led by `b`.
-    let cluster = Cluster::start_tuned(&["a", "b", "c"], |config| {
-        config.storage = Some(if config.name == "c" { Storage::Sled } else { Storage::Fjall });
-        config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
-        config.log_bytes = 1 << 20;
-    });
+/// The limit is that of the process, so it only matters to `c`.
+fn sled_on_c(config: &mut NodeConfig) {
+    config.storage = Some(if config.name == "c" { Storage::Sled } else { Storage::Fjall });
+    config.log_bytes = 1 << 20;
+}
+
+fn three_thousand_keys(tune: fn(&mut NodeConfig)) -> Cluster {
+    let cluster = Cluster::start_tuned(&["a", "b", "c"], tune);
     // Each page of the copy has one or two of these, so it lasts for several of the follower's checks.
     for batch in 0..100 {
         let put = |key| Write::Put { key: format!("k{batch}/{key}").into(), value: vec![7; 10_000].into() };
@@ -193,13 +190,40 @@ fn a_follower_abandons_a_split_that_would_get_it_killed() {
     let put = |key| Write::Put { key: format!("z{key}").into(), value: "v".into() };
     let txn = Txn { writes: (0..2_000).map(put).collect(), ..Txn::default() };
     block_on(cluster.node("a").write(command(&txn), LONG)).unwrap();
-    let options = || SplitOptions { force: true, ..SplitOptions::default() };
+    cluster
+}
+
+/// Splits with so much `room` below the limit, which is too little for `c`, and then with enough.
+fn split_needs_more_than(cluster: &Cluster, room: usize) {
+    let options = || SplitOptions { force: true, replicas: 2, ..SplitOptions::default() };
     let split = || block_on(cluster.node("a").split("k".into(), options(), LONG * 4)).map(drop);
     memory::set_limit(384 << 20);
-    // Leaves room for 2,000 of the 3,000 keys.
-    memory::record_resident((360 << 20) - 70_000);
+    memory::record_resident((360 << 20) - room);
     let refusal = split().unwrap_err();
     assert!(refusal.message.contains("On c: This server's memory limit has no room"), "{refusal}");
     memory::record_resident(300 << 20);
     split().unwrap();
+}
+
+#[test]
+fn a_follower_abandons_a_split_that_would_get_it_killed() {
+    if !has_budget("budget::a_follower_abandons_a_split_that_would_get_it_killed") {
+        return;
+    }
+    // The copy is led by `b`. There is room to copy all keys, or to copy half and delete all.
+    let cluster = three_thousand_keys(|config| {
+        sled_on_c(config);
+        config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
+    });
+    split_needs_more_than(&cluster, 200_000);
+}
+
+/// Deleting two million moved keys got a server with 512 MiB killed after the cutover.
+#[test]
+fn a_server_that_only_has_the_parent_abandons_a_split_whose_purge_would_get_it_killed() {
+    if !has_budget("budget::a_server_that_only_has_the_parent_abandons_a_split_whose_purge_would_get_it_killed") {
+        return;
+    }
+    // The copy goes to `a` and `b`. It would fit on `c`, too.
+    split_needs_more_than(&three_thousand_keys(sled_on_c), 120_000);
 }

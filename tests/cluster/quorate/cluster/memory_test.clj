@@ -186,7 +186,9 @@
   (let [path   (str "/_partitions/split?at=" k)
         split? #(re-find #"\"exists\":true" (curl server path))
         unfit  #(re-find #"was cancelled.*memory limit has no room for a copy.*" (process/report server))]
-    (curl server (str path "&force=true&replicas=2") "-X" "POST")
+    (let [request (future (curl server (str path "&force=true&replicas=2") "-X" "POST"))]
+      (await! "the response to the split" other #(realized? request))
+      @request)
     (await! "the split" other #(or (not (process/alive? server))
                                    (and (not (str/includes? (curl server "/_cluster") "\"split\":"))
                                         (or (unfit) (split?)))))

@@ -9,7 +9,8 @@ use super::directory::Location;
 use super::generation::{Draft, Finished};
 use super::interface::{Change, Reader};
 use super::verify::Sweep;
-use crate::base::error::Failure;
+use crate::base::error::{Code, Failure};
+use crate::base::memory;
 use crate::base::storage::Storage;
 use crate::kv::record::Meta;
 use crate::runtime::room;
@@ -34,7 +35,7 @@ impl Rewrite {
     /// Fails with `Io`, also if the disk has no room for the state `meta`, and as [`check_memory`] does.
     pub fn begin(target: Location, shares: u64, meta: &Meta) -> Result<Rewrite, Failure> {
         check_room(&target, meta.bytes)?;
-        check_memory(target.storage, meta.entries.count)?;
+        check_memory(memory_for(target.storage, meta.entries.count, 0))?;
         let draft = Draft::create(target.clone(), shares)?;
         Ok(Rewrite { draft, target, copied: Sweep::new() })
     }
@@ -47,7 +48,8 @@ impl Rewrite {
     /// Copies the next records of `source`, whose state is `meta`. Returns true when all are copied.
     pub fn step(&mut self, source: &dyn Reader, meta: &Meta) -> Result<bool, Failure> {
         check_room(&self.target, meta.bytes.saturating_sub(self.copied.tally.bytes()))?;
-        check_memory(self.target.storage, meta.entries.count.saturating_sub(self.copied.tally.records()))?;
+        let records = meta.entries.count.saturating_sub(self.copied.tally.records());
+        check_memory(memory_for(self.target.storage, records, 0))?;
         self.copied.step(source, self.draft.batch_bytes(), |change| self.draft.push(change))
     }
 
@@ -70,12 +72,26 @@ pub fn room_for(storage: Storage, bytes: u64) -> u64 {
     }
 }
 
-/// Fails with `Overloaded` unless the process's memory limit has room for so many more `records` in `storage`.
-pub fn check_memory(storage: Storage, records: u64) -> Result<(), Failure> {
+/// The memory beyond the budget that `storage` needs when so many records are `added` and `deleted`.
+pub fn memory_for(storage: Storage, added: u64, deleted: u64) -> u64 {
     match storage {
-        Storage::Sled => super::sled::check_memory(records),
-        Storage::Fjall => Ok(()),
+        Storage::Sled => super::sled::memory_for(added, deleted),
+        Storage::Fjall => 0,
     }
+}
+
+/// Fails with `Overloaded` unless the process's memory limit has room for the `bytes` that a copy needs.
+pub fn check_memory(bytes: u64) -> Result<(), Failure> {
+    let missing = bytes.saturating_sub(memory::left_of_limit() as u64);
+    if missing == 0 {
+        return Ok(());
+    }
+    let message = format!(
+        "This server's memory limit has no room for a copy of the store in sled. Raise it by at least {} MiB, or use \
+         fjall.",
+        missing.div_ceil(1 << 20)
+    );
+    Err(Failure::new(Code::Overloaded, message))
 }
 
 /// Fails unless `bytes` of records fit on the disk: filling it would stop the server.

@@ -21,7 +21,7 @@ mod value_files;
 mod values;
 
 pub use database::{kept_file, remove_unfinished};
-pub use index::check_memory;
+pub use index::memory_for;
 pub use store::Sled;
 
 /// Whether a file or directory with this name is part of a sled store.

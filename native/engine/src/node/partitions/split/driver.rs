@@ -2,7 +2,6 @@
 //! id, so another server can take over at any point, and a deposed driver does no harm.
 
 use std::future::pending;
-use std::ptr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,12 +9,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::time::{sleep, timeout};
 
 use super::groups::{Group, span};
-use super::rules;
+use super::{memory, plans, rules};
 use crate::base::command::CLIENT_INCARNATIONS;
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
-use crate::kv::op::{Export, ImportPhase, ImportState, Opening, SpanSize, SplitOp, SplitQuery};
-use crate::kv::{self, KvReader};
+use crate::kv::op::{Export, ImportPhase, ImportState, Opening, SplitOp, SplitQuery};
 use crate::node::core::Core;
 use crate::node::partitions::{calls, recovery, survey};
 use crate::node::state::split_report::SplitProgress;
@@ -28,32 +26,13 @@ use crate::partitions::{ROOT_GROUP, placement};
 const CATCH_UP_PAGES: usize = 20;
 /// The child has each record in its store, and in its log or its snapshot.
 const COPIES: u64 = 2;
-/// About as many keys as arrive before a follower's next check has stopped the copy.
-const FOLLOWER_MARGIN_KEYS: u64 = 250_000;
 const PAGE_BYTES_MAX: u64 = 512 << 10;
 /// The parent applies nothing else during one batch of the purge.
 const PURGE_KEYS_MAX: u64 = 1_024;
 
 /// Runs until dropped.
 pub async fn run(core: &Arc<Core>) {
-    let mut placed = core.applier.placed.subscribe();
-    let current = || core.map().and_then(|map| Some((map.splits.current.clone()?, map)));
-    loop {
-        let known = current();
-        let superseded = async {
-            let is_same = || current().as_ref().map(|(plan, _)| plan) == known.as_ref().map(|(plan, _)| plan);
-            while is_same() && placed.changed().await.is_ok() {}
-        };
-        let work = async {
-            let Some((plan, map)) = &known else { return pending().await };
-            drive_if_leading(core, map, plan).await;
-        };
-        tokio::select! {
-            biased;
-            () = superseded => {}
-            () = work => {}
-        }
-    }
+    plans::follow(core, |plan, map| async move { drive_if_leading(core, &map, &plan).await }).await;
 }
 
 /// The child's leader drives, so that pages cross the network once. The cluster's leader cleans up after a
@@ -74,22 +53,14 @@ async fn drive_if_leading(core: &Arc<Core>, map: &Map, plan: &Plan) {
         return drop(timeout(core.partition_poll_interval(), core.applier.placed.subscribe().changed()).await);
     };
     let mut leadership = replica.leadership.subscribe();
-    let (parent, child) = (Group { core, number: plan.parent }, Group { core, number: plan.child });
-    let driver = Driver { core, map, plan, replica: &replica, parent, child, total_keys: AtomicU64::new(0) };
     if !replica.leads() {
         progress(0);
-        if plan.phase == Phase::Copying && driver.is_memory_limited() {
-            return tokio::select! {
-                biased;
-                _ = leadership.changed() => {}
-                () = driver.protect_follower() => {}
-                () = driver.measure() => {}
-            };
-        }
         drop(replica);
         return drop(timeout(core.partition_poll_interval(), leadership.changed()).await);
     }
     progress(plan.id);
+    let (parent, child) = (Group { core, number: plan.parent }, Group { core, number: plan.child });
+    let driver = Driver { core, map, plan, replica: &replica, parent, child, total_keys: AtomicU64::new(0) };
     tokio::select! {
         biased;
         _ = leadership.changed() => {}
@@ -137,20 +108,12 @@ impl Driver<'_> {
     /// Gives up after a permanent failure, unless the parent is sealed.
     async fn or_abort(&self, outcome: Result<Step, Failure>) -> Result<Step, Failure> {
         match outcome {
-            Err(failure) if failure.code == Code::Invalid => match self.untrack().await? {
+            Err(failure) if failure.code == Code::Invalid => match self.parent.untrack(self.plan.id).await? {
                 true => Ok(Step::Abort(failure.message)),
                 false if self.plan.phase == Phase::Copying => Ok(Step::Seal),
                 false => Err(failure),
             },
             outcome => outcome,
-        }
-    }
-
-    /// Makes sure that the parent is never sealed for this plan; false if it already is.
-    async fn untrack(&self) -> Result<bool, Failure> {
-        match self.parent.complete(&SplitOp::Untrack { attempt: self.plan.id }).await {
-            Err(failure) if failure.code == Code::Invalid => Ok(false),
-            outcome => outcome.map(|()| true),
         }
     }
 
@@ -188,7 +151,7 @@ impl Driver<'_> {
         }
         let SplitProgress { total_bytes, copied_bytes, .. } = self.core.applier.links.splits.lock().progress;
         let remaining = total_bytes.unwrap_or(0).saturating_sub(copied_bytes);
-        self.check_memory(|copied| self.keys_after(copied))?;
+        memory::check(self.core, self.plan, self.total_keys.load(Relaxed))?;
         let free = self.core.space.free_bytes().unwrap_or(u64::MAX);
         let missing = (self.core.space.reserve_bytes() + COPIES * remaining).saturating_sub(free);
         if missing == 0 {
@@ -200,49 +163,11 @@ impl Driver<'_> {
         )))
     }
 
-    /// Fails with `Invalid` unless this server has memory for as many keys as are `expected` after those copied.
-    fn check_memory(&self, expected: impl FnOnce(u64) -> u64) -> Result<(), Failure> {
-        let Some(copy) = self.replica.reader.as_ref().map(KvReader::usage) else { return Ok(()) };
-        let checked = kv::check_memory(copy.storage, expected(copy.keys));
-        checked.map_err(|lack| Failure::invalid(format!("On {}: {}", self.core.config.name, lack.message)))
-    }
-
-    /// The keys that are left to copy; 0 until they are counted.
-    fn keys_after(&self, copied: u64) -> u64 {
-        self.total_keys.load(Relaxed).saturating_sub(copied)
-    }
-
-    /// Whether a copy can be too large for this server's memory.
-    fn is_memory_limited(&self) -> bool {
-        self.check_memory(|_| u32::MAX.into()).is_err()
-    }
-
-    /// Checks a follower's memory while it has this replica. Its limit and engine may differ from the leader's.
-    async fn protect_follower(&self) {
-        while partition_service::replica(self.core, self.plan.child).is_ok_and(|now| ptr::eq(&*now, self.replica)) {
-            if let Err(failure) = self.abandon_if_too_large().await {
-                tracing::debug!("Split {} could not be abandoned yet: {failure}", self.plan.id);
-            }
-            sleep(self.core.partition_poll_interval()).await;
-        }
-    }
-
-    /// It must look ahead to the last key: a follower that applies slowly may get much of the copy after the cutover,
-    /// when there is no way back.
-    async fn abandon_if_too_large(&self) -> Result<(), Failure> {
-        if let Err(lack) = self.check_memory(|copied| self.keys_after(copied).max(copied.min(FOLLOWER_MARGIN_KEYS)))
-            && self.untrack().await?
-        {
-            calls::control(self.core, Control::Split(self.plan.id, Step::Abort(lack.message))).await?;
-        }
-        Ok(())
-    }
-
     /// Offline recovery can pair a child that has served with a parent that lost its seal. That parent accepts writes
     /// again, which publishing the child would discard.
     async fn check_child_unused(&self) -> Result<(), Failure> {
         let state = self.replica.reader.as_ref().and_then(|reader| reader.import_state());
-        if state.is_some_and(|state| state.phase == ImportPhase::Active) && self.untrack().await? {
+        if state.is_some_and(|state| state.phase == ImportPhase::Active) && self.parent.untrack(self.plan.id).await? {
             return Err(Failure::invalid(
                 "A recovery lost its cutover, so the keys stay in their former partition. Repeat the split.",
             ));
@@ -325,7 +250,7 @@ impl Driver<'_> {
 
     async fn clear(&self) -> Result<Step, Failure> {
         // After a forced recovery, the map may not know of the seal.
-        if !self.untrack().await? {
+        if !self.parent.untrack(self.plan.id).await? {
             return Ok(Step::Resume);
         }
         if !planted::is(Defect::CancelledChildKept) {
@@ -348,20 +273,10 @@ impl Driver<'_> {
 
     /// Finds the total for the status and the checks while the copy runs. Never returns.
     async fn measure(&self) {
-        if self.plan.phase != Phase::Copying {
-            return pending().await;
-        }
-        loop {
-            let query = SplitQuery::Size { span: span(self.map.moved_by(&self.plan.key)) };
-            match self.parent.query::<SpanSize>(&query).await {
-                Ok(size) => {
-                    self.total_keys.store(size.keys, Relaxed);
-                    self.report(|progress| progress.total_bytes = Some(size.bytes));
-                    break;
-                }
-                Err(failure) => tracing::debug!("The size of the split is not known yet: {failure}"),
-            }
-            sleep(self.core.call_timeout()).await;
+        if self.plan.phase == Phase::Copying {
+            let size = self.parent.measure(span(self.map.moved_by(&self.plan.key))).await;
+            self.total_keys.store(size.keys, Relaxed);
+            self.report(|progress| progress.total_bytes = Some(size.bytes));
         }
         pending().await
     }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use crate::base::error::Failure;
+use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
-use crate::kv::op::{KeyRange, Span, SplitOp, SplitQuery, unpack};
+use crate::kv::op::{KeyRange, Span, SpanSize, SplitOp, SplitQuery, unpack};
 use crate::node::core::Core;
 use crate::node::partitions::calls;
 use crate::node::tasks::partition_service::Request;
@@ -50,6 +50,26 @@ impl Group<'_> {
     pub async fn complete(self, op: &SplitOp) -> Result<(), Failure> {
         while !self.execute::<bool>(op).await? {}
         Ok(())
+    }
+
+    /// Makes sure that this parent is never sealed for `attempt`; false if it already is.
+    pub async fn untrack(self, attempt: u64) -> Result<bool, Failure> {
+        match self.complete(&SplitOp::Untrack { attempt }).await {
+            Err(failure) if failure.code == Code::Invalid => Ok(false),
+            outcome => outcome.map(|()| true),
+        }
+    }
+
+    /// The size of `span`. Retries until it is known.
+    pub async fn measure(self, span: Span) -> SpanSize {
+        let query = SplitQuery::Size { span };
+        loop {
+            match self.query(&query).await {
+                Ok(size) => return size,
+                Err(failure) => tracing::debug!("The size of the split is not known yet: {failure}"),
+            }
+            sleep(self.core.call_timeout()).await;
+        }
     }
 
     /// Answers `query` from the group's current state.

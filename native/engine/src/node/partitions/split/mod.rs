@@ -5,6 +5,8 @@ mod announce;
 mod by_size;
 mod driver;
 mod groups;
+mod memory;
+mod plans;
 pub mod requests;
 mod rules;
 mod shares;
@@ -15,5 +17,5 @@ use crate::node::core::Core;
 
 /// Runs until dropped.
 pub async fn run(core: &Arc<Core>) {
-    tokio::join!(announce::run(core), driver::run(core), by_size::run(core), shares::run(core));
+    tokio::join!(announce::run(core), driver::run(core), memory::run(core), by_size::run(core), shares::run(core));
 }

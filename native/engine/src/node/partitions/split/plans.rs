@@ -1,0 +1,30 @@
+//! Follows the plan that the map records.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use crate::node::core::Core;
+use crate::partitions::map::Map;
+use crate::partitions::splits::Plan;
+
+/// Repeats `work` for the current plan, and drops it when that changes. Runs until dropped.
+pub async fn follow<Work: Future<Output = ()>>(core: &Core, work: impl Fn(Plan, Arc<Map>) -> Work) {
+    let mut placed = core.applier.placed.subscribe();
+    let current = || core.map().and_then(|map| Some((map.splits.current.clone()?, map)));
+    loop {
+        let known = current();
+        let superseded = async {
+            let is_same = || current().as_ref().map(|(plan, _)| plan) == known.as_ref().map(|(plan, _)| plan);
+            while is_same() && placed.changed().await.is_ok() {}
+        };
+        let working = async {
+            let Some((plan, map)) = known.clone() else { return pending().await };
+            work(plan, map).await;
+        };
+        tokio::select! {
+            biased;
+            () = superseded => {}
+            () = working => {}
+        }
+    }
+}
