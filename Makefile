@@ -2,6 +2,11 @@
 .PHONY: $(shell sed -n 's/^\([a-z][a-z -]*\):.*/\1/p' Makefile)
 .DEFAULT_GOAL := help
 LONG_TEST = QUORATE_TEST_SECONDS=7200 dev/test.sh only
+# The selection of dev/test/rust.sh. Any other enables different features, and compiles the engine again.
+WORKSPACE = --locked --profile checks --workspace --features quorate-bridge/echo
+# $(call program,NAME,BINARIES): builds the BINARIES of the package quorate-NAME, and names the program to run.
+program = cargo build $(if $(PROFILE),--locked --profile $(PROFILE) -p quorate-$1,$(WORKSPACE) --test dependencies) \
+    $(addprefix --bin ,$2) && $(or $(CARGO_TARGET_DIR),target)/$(or $(PROFILE),checks)/$1
 BENCHMARK = dev/bench.sh $(if $(SECONDS),--seconds $(SECONDS)) $(OPTIONS)
 
 # `make help` lists the targets described after two hashes, `make help-all` also those after one.
@@ -85,7 +90,7 @@ memory: deps    # load, kill, restart and serve stores of four times the memory 
 # A fixed, pre-touched heap leaves native memory as the only thing that can change the RSS.
 churn: deps    # create and delete queues, atoms and clients, and check that memory stays flat: COUNT=100000
 	@JVM_OPTS="-Xms256m -Xmx256m -XX:+AlwaysPreTouch -XX:TieredStopAtLevel=1" lein run -m quorate.churn $(or $(COUNT),100000)
-	@QUORATE_CLIENT_CHURN=$(or $(COUNT),100000) cargo test --locked --profile checks -p quorate-engine --test node short_lived_clients
+	@QUORATE_CLIENT_CHURN=$(or $(COUNT),100000) cargo test $(WORKSPACE) --test node short_lived_clients
 bench-side-by-side bench-publish bench-drop-in bench-coordination bench-clients bench-store bench-ycsb bench-partitions bench-report:
 	@PARTS=$(@:bench-%=%) $(BENCHMARK)
 profile: deps    # optional, before `make jar` or `make dist`: record a profile for profile-guided optimization (20 minutes)
@@ -93,15 +98,15 @@ profile: deps    # optional, before `make jar` or `make dist`: record a profile 
 verify-data:    # check the data directory of a stopped node: DIR=
 	@cargo run --quiet --locked --release -p quorate-cli -- verify "$(DIR)"
 
-CRASH = cargo build --locked --profile $(or $(PROFILE),checks) -p quorate-crash && target/$(or $(PROFILE),checks)/crash
+CRASH = $(call program,crash,crash crash-node)
 partitions: PROFILE ?= release
 partitions:    # load five nodes, then kill, add and drain one under load and check every key: KEYS=10000000 PARTITIONS=32
 	@$(CRASH) partitions $(if $(KEYS),--keys $(KEYS)) $(if $(PARTITIONS),--partitions $(PARTITIONS)) $(if $(SEED),--seed $(SEED))
 powercut:    # cut the power of real disks under load (root): CYCLES=100 LEVEL=1 or 2, PARTITIONS=0 SEED=
 	@$(CRASH) powercut --cycles $(or $(CYCLES),100) --level $(or $(LEVEL),1) --partitions $(or $(PARTITIONS),0) $(if $(SEED),--seed $(SEED))
 fuzz:    # feed malformed input to everything that parses bytes: SECONDS=60 for each parser, SEED=
-	@QUORATE_FUZZ_SECONDS=$(or $(SECONDS),60) $(if $(SEED),QUORATE_FUZZ_SEED=$(SEED)) cargo test --locked --profile checks \
-	  -p quorate-engine -p quorate-bridge --lib --test fuzz -- fuzz --show-output
+	@QUORATE_FUZZ_SECONDS=$(or $(SECONDS),60) $(if $(SEED),QUORATE_FUZZ_SEED=$(SEED)) cargo test $(WORKSPACE) \
+	  --lib --test fuzz -- fuzz --show-output
 torture:    # kill, pause, isolate and wipe nodes and split the store, then check the histories: MINUTES=5 SEED= CLIENTS= KEYS= KILLS=percent SPLITS=percent LASTING=bridge,...
 	@$(CRASH) torture --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED)) $(if $(CLIENTS),--clients $(CLIENTS)) \
 	    $(if $(KEYS),--keys $(KEYS)) $(if $(KILLS),--kills $(KILLS)) $(if $(SPLITS),--splits $(SPLITS)) \
@@ -115,8 +120,7 @@ soak:    # run three nodes under full load and check that memory and disk stay b
 damage:    # damage files of stopped nodes and restart them: ALONE=200 THREE=50 SEED=
 	@$(CRASH) damage --alone $(or $(ALONE),200) --among-three $(or $(THREE),50) $(if $(SEED),--seed $(SEED))
 
-SIM = cargo run --locked --profile $(or $(PROFILE),checks) -p quorate-simulation
 sim:    # run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 SPLITS=1 OPERATOR=1 QUEUES=1 CLIENTS=1 LIVENESS=1 SPACE=1 PROFILE=release
-	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(SPLITS),--splits) $(if $(OPERATOR),--operator) $(if $(QUEUES),--queues) $(if $(CLIENTS),--clients) $(if $(LIVENESS),--liveness) $(if $(SPACE),--space)
+	@$(call program,simulation,simulation) run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(SPLITS),--splits) $(if $(OPERATOR),--operator) $(if $(QUEUES),--queues) $(if $(CLIENTS),--clients) $(if $(LIVENESS),--liveness) $(if $(SPACE),--space)
 mutants:    # plant known defects and see how soon the simulation finds each: ONLY=number FROM=number SEEDS=2000
-	@$(SIM) --features planted -- mutants --seeds $(or $(SEEDS),2000) $(if $(ONLY),--only $(ONLY)) $(if $(FROM),--from $(FROM))
+	@cargo run --locked --profile $(or $(PROFILE),checks) -p quorate-simulation --features planted -- mutants --seeds $(or $(SEEDS),2000) $(if $(ONLY),--only $(ONLY)) $(if $(FROM),--from $(FROM))

@@ -11,6 +11,7 @@ checks() {
     cat <<END
 seeds sim SEEDS=2000
 $(printf 'seeds sim SEEDS=1000 %s=1\n' PARTITIONS SPLITS OPERATOR QUEUES CLIENTS LIVENESS)
+seeds sim SEEDS=200 SPACE=1
 mutants mutants
 fuzz fuzz
 torture torture MINUTES=30
