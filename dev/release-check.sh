@@ -9,10 +9,10 @@ cd "$(dirname "$0")/.." || exit
 # Each line is a part and the arguments of one `make`.
 checks() {
     cat <<END
-seeds sim SEEDS=2000
-$(printf 'seeds sim SEEDS=1000 %s=1\n' PARTITIONS SPLITS OPERATOR QUEUES CLIENTS LIVENESS)
-seeds sim SEEDS=200 SPACE=1
-mutants mutants
+seeds sim PROFILE=long SEEDS=2000
+$(printf 'seeds sim PROFILE=long SEEDS=1000 %s=1\n' PARTITIONS SPLITS OPERATOR QUEUES CLIENTS LIVENESS)
+seeds sim PROFILE=long SEEDS=200 SPACE=1
+mutants mutants PROFILE=long
 fuzz fuzz
 torture torture MINUTES=30
 torture soak
