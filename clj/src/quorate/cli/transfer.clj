@@ -71,13 +71,15 @@
       (stop 1 "--output must be a regular file in an existing directory, not " (pr-str path) "."))
     (let [part (Files/createTempFile (.getParent (.toPath file)) (.getName file) ".part" (make-array FileAttribute 0))]
       (try
-        (with-open [stream (FileOutputStream. (doto (.toFile part) .deleteOnExit))
-                    out    (io/writer stream)]
-          (let [result (f out)]
-            (.flush out)
-            (.force (.getChannel stream) true)
-            (Files/move part (.toPath file) (into-array CopyOption [StandardCopyOption/ATOMIC_MOVE]))
-            result))
+        (let [result (with-open [stream (FileOutputStream. (doto (.toFile part) .deleteOnExit))
+                                 out    (io/writer stream)]
+                       (let [result (f out)]
+                         (.flush out)
+                         (.force (.getChannel stream) true)
+                         result))]
+          ;; Windows cannot rename it while it is open.
+          (Files/move part (.toPath file) (into-array CopyOption [StandardCopyOption/ATOMIC_MOVE]))
+          result)
         (finally
           (Files/deleteIfExists part))))))
 
