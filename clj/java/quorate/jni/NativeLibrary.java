@@ -166,7 +166,14 @@ public final class NativeLibrary {
         try (var out = Files.newOutputStream(copy)) {
             in.transferTo(out);
         }
-        loadFile(copy.toFile());
+        try {
+            System.load(copy.toString());
+        } catch (UnsatisfiedLinkError e) {
+            // Otherwise every attempt would leave a copy until this JVM ends.
+            copy.toFile().delete();
+            throw invalid("The native library " + copy + " cannot be loaded: " + reason(e)
+                + ". If a policy or a virus scanner blocks DLLs there, " + WAY_OUT, e);
+        }
     }
 
     /** Detects a file system that is mounted noexec, for which the loader's own message would be unclear. */
