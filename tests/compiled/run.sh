@@ -114,7 +114,7 @@ on_the_module_path() {
     java --module-path "$library:$server:$(jars '/(jetty|slf4j|jackson)')${dependencies}app" \
         --add-modules ALL-MODULE-PATH,java.net.http --module app/app.Serves | grep -x 'HTTP 200'
     if java --module-path "$library:${dependencies}app" --module app/app.Serves 2>said; then return 1; fi
-    grep 'Add the dependency quorate:quorate-server' said
+    grep 'Add the dependency quorate-server' said
 }
 
 fluree_program() {

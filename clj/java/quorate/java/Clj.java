@@ -42,7 +42,8 @@ final class Clj {
     /** Returns a function whose namespace is loaded on its first call. */
     static IFn function(String namespace, String name) {
         if (namespace.equals("quorate.ring") && Clj.class.getClassLoader().getResource(SERVER_RESOURCE) == null) {
-            throw QuorateException.invalid("The HTTP API is not installed. Add the dependency quorate:quorate-server.");
+            throw QuorateException.invalid("The HTTP API is not installed. Add the dependency quorate-server,"
+                    + " with the same group and version as quorate.");
         }
         return new LazyFunction(namespace, name);
     }
