@@ -7,7 +7,7 @@ import java.time.Duration;
 import java.util.List;
 
 /**
- * Serves the HTTP API and the status page from an embedded node, so that the {@code quorate} command can manage it.
+ * Serves the HTTP API and the console from an embedded node, so that the {@code quorate} command can manage it.
  * Requires the {@code quorate-server} artifact. The server stops when it, or its node, is closed.
  * Its threads are daemons, so it does not keep the JVM alive.
  */
