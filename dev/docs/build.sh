@@ -12,10 +12,13 @@ if ! cmp -s dev/docs/requirements.txt $venv/requirements.txt; then
 fi
 
 classpath=${QUORATE_CLASSPATH:-$(lein with-profile +dev,+test classpath | tail -n 1)}
-mapfile -t sources < <(find clj/java/quorate/java clj/junit -name '*.java')
+# The libraries that the Spring Boot starter and the ShedLock provider are compiled against.
+libraries=$(grep -ho '\[[a-z][^][ ]*/[^][ ]* "[^"]*"' clj/*/artifact.edn | awk '!seen[$1]++ { print $0 "]" }')
+classpath+=:$(lein with-profile base update-in : assoc :dependencies "[$libraries]" -- classpath | tail -n 1)
+mapfile -t sources < <(find clj/java/quorate/java clj/junit clj/*/java -name '*.java')
 rm -rf target/site-javadoc
-javadoc -quiet -Xdoclint:none -notimestamp --release 17 -windowtitle Quorate -doctitle "Quorate's Java API" \
-    -header '<a href="{@docRoot}/../index.html">Manual</a>' \
+javadoc -quiet -Xdoclint:none -notimestamp --release 17 -encoding UTF-8 -windowtitle Quorate \
+    -doctitle "Quorate's Java API" -header '<a href="{@docRoot}/../index.html">Manual</a>' \
     -sourcepath clj/java -cp "$classpath" -d target/site-javadoc "${sources[@]}"
 
 # Not --quiet, which would also hide the warnings that --strict counts.

@@ -53,7 +53,8 @@ class Pages(unittest.TestCase):
     def test_they_load_nothing_from_other_hosts(self) -> None:
         loads = re.compile(r"""(<(script|link|img|iframe)\b[^>]*\b(src|href)=|url\(|@import )["']?(https?:)?//""")
         files = [*SITE.rglob("*.html"), *SITE.rglob("*.css")]
-        self.assertIn(SITE / "javadoc/quorate/java/Quorate.html", files)
+        for page in ("java/Quorate", "spring/QuorateListener", "shedlock/QuorateLockProvider"):
+            self.assertIn(SITE / f"javadoc/quorate/{page}.html", files)
         self.assertEqual([], [file for file in files if loads.search(file.read_text())])
 
 
