@@ -19,6 +19,9 @@ jobs:
     name: Build the server's jar
     runs-on: ubuntu-24.04
     timeout-minutes: 120
+    env:
+      # The image has no locale, so JDK 17 would read sources and file names as ASCII.
+      LANG: C.UTF-8
     container: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2

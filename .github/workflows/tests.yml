@@ -18,6 +18,9 @@ jobs:
     name: All tests and linters on Linux
     runs-on: ubuntu-24.04
     timeout-minutes: 240
+    env:
+      # The image has no locale, so JDK 17 would read sources and file names as ASCII.
+      LANG: C.UTF-8
     container:
       # dev/deps.sh installs Debian's packages.
       image: rust:1.95-bookworm
