@@ -161,10 +161,18 @@
                        (array-map)
                        (remove own-name (mapcat :dependencies (reverse needed)))))))))
 
+(defn- variable
+  "Refuses a value that the JVM could not decode, because a published pom cannot be corrected."
+  [name]
+  (let [value (not-empty (System/getenv name))]
+    (when (some-> value (str/includes? "\uFFFD"))
+      (main/abort (str name " has characters that cannot be decoded. Write it in UTF-8, and set LC_ALL=C.UTF-8.")))
+    value))
+
 (defn- release-details
   "What the publisher states in the environment; see docs/publishing.md."
   []
-  (let [given     #(not-empty (System/getenv (str "QUORATE_" %)))
+  (let [given     #(variable (str "QUORATE_" %))
         developer (fn [text]
                     (if-let [[_ name email] (re-matches #"\s*(\S.*?)\s+<(\S+)>\s*" text)]
                       {:name name, :email email}
