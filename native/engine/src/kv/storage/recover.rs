@@ -80,7 +80,8 @@ pub fn open<T>(
         // It is not damaged, so there is nothing to inspect, and it would keep the room that its successor needs.
         Err(failure) if failure.code == Code::Corrupt && removal::is_stuck_open(dir) => {
             tracing::warn!("The key-value store in {} is rebuilt: {failure}", dir.display());
-            delete(dir)?;
+            // Windows cannot delete a store that is open.
+            delete(dir).map_err(|cause| Failure::new(cause.code, format!("{cause} Restart this process.")))?;
             Ok(Recovered { reset: Some(failure.message), ..attempt()? })
         }
         Err(damage) if matches!(damage.code, Code::Corrupt | Code::Internal) => {

@@ -1,7 +1,7 @@
 //! A group's log files, whose syncs go through the shared WAL.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::{MAIN_SEPARATOR, Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -60,7 +60,9 @@ impl Disk for WalDisk {
         let Some(name) = name else { return self.0.disk.open(path, how) };
         self.0.release(path)?;
         let log = Arc::new(LogFile { path: path.into(), file: self.0.disk.open(path, how)?, failed: false.into() });
-        Ok(Box::new(WalBackedFile { shared_wal: self.0.clone(), log, name: name.into(), unsynced: Mutex::default() }))
+        // Every system can open this form, so a directory from Windows can be recovered on Linux.
+        let name = name.replace(MAIN_SEPARATOR, "/");
+        Ok(Box::new(WalBackedFile { shared_wal: self.0.clone(), log, name, unsynced: Mutex::default() }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
