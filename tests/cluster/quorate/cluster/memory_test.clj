@@ -183,16 +183,13 @@
 (defn- split!
   "Like a compaction, a split may be abandoned because its copy does not fit. Both servers must survive it."
   [server other k]
-  (let [path   (str "/_partitions/split?at=" k)
-        split? #(re-find #"\"exists\":true" (curl server path))
-        unfit  #(re-find #"was cancelled.*memory limit has no room for a copy.*" (process/report server))]
-    (let [request (future (curl server (str path "&force=true&replicas=2") "-X" "POST"))]
-      (await! "the response to the split" other #(realized? request))
-      @request)
-    (await! "the split" other #(or (not (process/alive? server))
-                                   (and (not (str/includes? (curl server "/_cluster") "\"split\":"))
-                                        (or (unfit) (split?)))))
-    (some->> (unfit) (println "The split"))
+  (let [path     (str "/_partitions/split?at=" k)
+        response (future (curl server (str path "&force=true&replicas=2") "-X" "POST" "--no-fail"))
+        settled? #(not (str/includes? (curl server "/_cluster") "\"split\":"))]
+    (await! "the split" other #(and (realized? response) (settled?)))
+    (if-let [reason (re-find #"was cancelled.*memory limit has no room for a copy[^\"]*" @response)]
+      (println "The split" reason)
+      (is (re-find #"\"exists\":true" (curl server path)) @response))
     server))
 
 (defn- live-through [lab variables engine value-bytes]
