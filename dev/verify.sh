@@ -50,7 +50,7 @@ java_warnings() {
     # The integrations and their tests need other class paths, so their own builds apply these options.
     sources=$(find clj/java clj/junit tests -path tests/integrations -prune -o -name '*.java' -print)
     # shellcheck disable=SC2086  # a list of files
-    javac --release 17 -Xlint:all,-path -Werror -cp "$classpath" -d "$classes" $sources
+    javac --release 17 -encoding UTF-8 -Xlint:all,-path -Werror -cp "$classpath" -d "$classes" $sources
 }
 
 # Of what programs in Java use.
