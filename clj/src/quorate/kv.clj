@@ -565,7 +565,7 @@
   CompletableFuture of true. Idempotent; concurrent splits run one after another. `opts`:
 
       :force? true    confirms a split that changes the store's behaviour, as the first one does; see [[check-split]]
-      :replicas n     the replication factor, for the first split of an undivided store (3)
+      :replicas n     the replication factor, for the first split of an unpartitioned store (3)
       :timeout-ms n   ten minutes by default; after `:raft/command-timeout` the split continues, see [[split-progress]]
 
   Fails with `:raft/invalid` on a client, or if the store cannot be split at `key`, for example inside an open map. If
@@ -612,7 +612,7 @@
 (defn split-progress
   "The running split as this server last heard of it, or nil. Throws `:raft/invalid` on a client.
 
-      :partition :child            the partition that is being split (0 for an undivided store), and the new one
+      :partition :child            the partition that is being split (0 for an unpartitioned store), and the new one
       :key                         the split key
       :phase                       :starting, :copying, :sealing, :purging or :cancelling
       :copied-bytes :total-bytes   the progress of the copy; the total is an estimate

@@ -61,8 +61,8 @@
 
 (defn held?
   "True if this process is certain that it still holds `grant`. The check is conservative: it also turns false if the
-  cluster has been unreachable for ten seconds. Once false, it stays false. Given a [[fenced-lock]] or [[lock]], tests
-  the current thread's grant."
+  cluster has been unreachable for the session timeout. Once false, it stays false. Given a [[fenced-lock]] or [[lock]],
+  tests the current thread's grant."
   [grant]
   (if (java-lock/lock? grant) (java-lock/held? grant) (grant/held? grant)))
 

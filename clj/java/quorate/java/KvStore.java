@@ -107,7 +107,7 @@ public final class KvStore implements AutoCloseable {
         }
 
         /**
-         * Splits partitions automatically by size. An undivided store needs one {@link KvStore#split} first.
+         * Splits partitions automatically by size. An unpartitioned store needs one {@link KvStore#split} first.
          *
          * @param bytes the size above which a partition is split, at least 1024; by default none is
          * @return this object
@@ -741,7 +741,7 @@ public final class KvStore implements AutoCloseable {
      * meanwhile. Idempotent, and not available on a client.
      *
      * @param key the first key of the new partition
-     * @param options the first split of an undivided store needs {@link SplitOption#force}
+     * @param options the first split of an unpartitioned store needs {@link SplitOption#force}
      * @return a future that completes after the split. It fails with {@link QuorateException.Reason#INVALID} if the
      *     split is refused, and {@link QuorateException.Reason#UNAVAILABLE} if it could not start or was cancelled
      */

@@ -18,7 +18,7 @@ public final class SplitOption extends Option {
     }
 
     /**
-     * Sets the replication factor, for the first split of an undivided store.
+     * Sets the replication factor, for the first split of an unpartitioned store.
      *
      * @param n the number of replicas of each partition; defaults to 3
      * @return the option

@@ -3,7 +3,7 @@ package quorate.java;
 /**
  * A running split. See {@link KvStore#splitProgress}.
  *
- * @param partition the partition that is being split; 0 for an undivided store
+ * @param partition the partition that is being split; 0 for an unpartitioned store
  * @param key the split key, shown like {@link Partition#from}
  * @param phase what the split is doing
  * @param copiedBytes the bytes copied so far

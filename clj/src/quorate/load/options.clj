@@ -87,7 +87,7 @@
   (str "Usage: quorate-load [OPTIONS] [NODE...] < lines
        quorate-load --duration S [OPTIONS] [NODE...]
 
-Writes data into ring servers, or generates load. A NODE is a URL or HOST:PORT (default QUORATE_SERVER, then
+Writes data into servers, or generates load. A NODE is a URL or HOST:PORT (default QUORATE_SERVER, then
 localhost:3000).
 
 Without --duration and --count it reads lines `key value` from the standard input and writes each. The key ends at the

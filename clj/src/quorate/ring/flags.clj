@@ -29,7 +29,7 @@
                       :else          (case type :flag nil, :count "N", :directory "DIR", (text/upper (name type))))
         summary (first (str/split (str/replace doc #"\[([^\]]+)\]\(\S+?\)" "$1") #"\. "))
         default (when (and default-text (not= "false" default-text)) (str " (" default-text ")"))]
-    (text/fmt "  --%-24s %s\n" (str (option-of row) " " value) (str/replace (str summary default) "`" ""))))
+    (text/fmt "  --%-26s %s\n" (str (option-of row) " " value) (str/replace (str summary default) "`" ""))))
 
 (defn help
   "The text of `quorate serve --help`."
@@ -37,7 +37,7 @@
   (str "Usage: quorate serve [--config FILE] [OPTIONS]\n\n"
        "Runs a server. Each option, such as --data-dir, is also a key in the EDN file (:data-dir) and an\n"
        "environment variable (DATA_DIR), in that order of precedence. Defaults are in parentheses.\n"
-       "A variable that another program uses too can be overridden, as in QUORATE_STORAGE; see the manual.\n"
+       "Some variables require a prefix (QUORATE_ZONE), and others accept it (QUORATE_STORAGE); see the manual.\n"
        (str/join (for [rows (partition-by :section settings/rows)]
                    (apply str "\n" (:section (first rows)) ":\n" (map help-line rows))))
        "\nExample, to repeat with --name b and --name c:\n"

@@ -71,5 +71,8 @@
            (for [[n] namespaces]
              [(str "## " n)
               (markdown n (:doc (meta (the-ns n))))
-              (for [[_ vars] (sort-by (comp title first val) (group-by (comp md/anchor title) (publics n)))]
+              (for [vars (->> (sort-by (comp count title) (publics n))
+                              (group-by (comp md/anchor title))
+                              vals
+                              (sort-by (comp title first)))]
                 [(str "### " (title (first vars))) (map (partial described n) vars)])])))

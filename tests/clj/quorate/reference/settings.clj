@@ -48,7 +48,8 @@
            "The options of `kv/connect` and `raft/connect`."
            (table ["Key"] (sort-by #(not= "Clients" (:section %)) (settings/rows :client)))
            "## Server variables"
-           "The variables of `quorate serve`. Each is also a flag, such as `--data-dir` for `DATA_DIR`."
+           "The variables of `quorate serve`. Each is also a flag, such as `--data-dir` for `DATA_DIR`. Flags omit
+           the prefix `QUORATE_`."
            (table ["Variable"] (variables :server))
            "### HTTP limits"
            (table ["Variable" "Key in `:limits`"] (variables :http))

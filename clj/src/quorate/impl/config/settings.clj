@@ -84,7 +84,7 @@
           tokens as HTTP"}
    {:key :client-listen, :in #{:server}, :variable "CLIENT_LISTEN", :plain-name :ignored, :type :host
     :default-text "loopback"
-    :doc "The address that the client port binds. Others than loopback, such as 0.0.0.0, require TLS or `INSECURE`"}
+    :doc "The address that the client port binds. One beyond loopback, such as 0.0.0.0, requires TLS or `INSECURE`"}
    {:key :client-advertise, :in #{:server}, :variable "QUORATE_CLIENT_ADVERTISE", :type :text, :placeholder "HOST:PORT"
     :default-text "automatic"
     :doc "The address for clients that [discover servers](clients.md#server-discovery). Set it behind NAT"}
@@ -187,8 +187,8 @@
           Permanent, and the same on all servers"}
    {:key :split-bytes, :in #{:store :server}, :type :bytes, :range [1024], :engine-checks-range? true
     :default-text "never", :engine true, :variable "SPLIT_BYTES", :plain-name :ignored
-    :doc "[Splits partitions](partitions.md#split-by-size) that outgrow this size. Set it on every server. An undivided
-          store must first be split by hand"}
+    :doc "[Splits partitions](partitions.md#split-by-size) that outgrow this size. Set it on every server. An
+          unpartitioned store must first be split by hand"}
    {:key :replace-after-ms, :in #{:store :server}, :type :ms, :default 1800000, :engine true
     :variable "REPLACE_AFTER_MS", :variable-range [1000 999999999], :plain-name :ignored
     :doc "Time until an unreachable server's replicas are moved. Keep it above the time of a restart"}])
