@@ -202,3 +202,13 @@ fn a_newcomer_whose_admission_is_lost_asks_again() {
         }
     });
 }
+
+/// A request to add a member waited behind the leader's own removal, and was carried out before that leader had stepped
+/// down. openraft asserts that this never happens.
+#[test]
+fn a_leader_that_has_removed_itself_changes_no_membership() {
+    hold("removed", |plan| {
+        plan.faults.push(fault(800, Kind::Remove { who: Who::Leader, ms: plan.seed * 2 }));
+        plan.duration_ms = 1_500;
+    });
+}

@@ -19,7 +19,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, ForwardReason, RaftError};
 use tokio::time::Instant;
 
-use self::waits::{bounded, catch_up, commit};
+use self::waits::{add_learner, bounded, catch_up, commit};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::MEMBERS_MAX;
 use crate::node::apply::adapter::RaftNode;
@@ -248,8 +248,7 @@ async fn join_replacing(
         }
         partition_service::check_newcomer(core, &member.name, core.config.reach(&member.name, &member.address)).await?;
         let who = format!("{} ({id:x}) at {}", member.name, member.address);
-        let adding = raft.add_learner(id, Member { kind, ..member.clone() }, false);
-        bounded("A membership change", adding).await?.map_err(refused)?;
+        add_learner(raft, id, Member { kind, ..member.clone() }).await?.map_err(refused)?;
         tracing::info!("Adding {who} to the cluster.");
     }
     let outdated = present.get_node(&id).filter(|known| match known.kind {

@@ -34,8 +34,21 @@ pub async fn bounded<T>(what: &str, work: impl Future<Output = T>) -> Result<T, 
     })
 }
 
-/// Proposes `step` and returns openraft's verdict. Fails with `Timeout`.
+/// A leader that has removed itself leads a little longer, but openraft expects no more changes from it.
+fn check_member(raft: &RaftNode) -> Result<(), Failure> {
+    let members = raft.server_metrics().borrow_watched().membership_config.clone();
+    members.membership().get_node(raft.node_id()).map(drop).ok_or_else(Failure::not_leader)
+}
+
+/// Proposes the learner `id` and returns openraft's verdict. Fails with `NotLeader`, `Timeout`.
+pub async fn add_learner(raft: &RaftNode, id: u64, member: Member) -> Result<Verdict, Failure> {
+    check_member(raft)?;
+    Ok(bounded("A membership change", raft.add_learner(id, member, false)).await?.map(drop))
+}
+
+/// Proposes `step` and returns openraft's verdict. Fails with `NotLeader`, `Timeout`.
 pub async fn commit(raft: &RaftNode, step: ChangeMembers<u64, Member>, retain: bool) -> Result<Verdict, Failure> {
+    check_member(raft)?;
     let raft = raft.clone();
     let mut change = Box::pin(async move { raft.change_membership(step, retain).await.map(drop) });
     let verdict = bounded("A membership change", &mut change).await;
