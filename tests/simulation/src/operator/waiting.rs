@@ -56,6 +56,10 @@ impl Run<'_> {
                 Err(_) => self.pass(POLL_INTERVAL_MS)?,
             }
             self.attend_copies()?;
+            if self.now + BOUND_MS / 2 > until {
+                // Some host processes fail most of their snapshots, and so can hold up a node for any length of time.
+                self.hosts.iter_mut().for_each(Host::calm);
+            }
         }
     }
 
