@@ -150,9 +150,10 @@ impl<'a> Planner<'a> {
         partition.cluster.is_some() && !self.can_move(partition)
     }
 
-    /// The partitions that rebalancing may move.
+    /// The partitions that rebalancing may move. One that waits for a repair needs all the replicas that it has.
     fn movable(&self) -> impl Iterator<Item = (u16, &'a Partition)> {
-        self.map.numbered().filter(|(_, one)| one.is_settled() && !one.pinned && self.can_move(one))
+        let complete = self.map.numbered().filter(|(_, one)| one.servers.len() >= replicas(self.map, self.servers));
+        complete.filter(|(_, one)| one.is_settled() && !one.pinned && self.can_move(one))
     }
 
     fn must_leave(&self, partition: &Partition, server: &str) -> bool {

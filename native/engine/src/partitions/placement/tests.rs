@@ -65,6 +65,24 @@ fn servers_come_and_go_and_only_the_newcomers_share_is_copied() {
     }
 }
 
+/// While its repair waited for a busy server, a partition was moved to another one, and lost a replica that it needed.
+#[test]
+fn a_partition_with_too_few_replicas_is_not_rebalanced() {
+    for (partitions, newcomers) in (2..=8).flat_map(|partitions| (2..=4).map(move |count| (partitions, count))) {
+        let (mut map, mut servers) = bootstrapped(partitions, 3, 2);
+        servers.extend((0..newcomers).map(|at| (format!("t{at}"), Health::Up)));
+        while map.partitions.iter().any(|one| one.servers.len() < 3) {
+            while let Some(control) = next(&map, &servers, &Zones::new()) {
+                map.apply(control);
+                assert!(map.partitions.iter().all(|one| one.servers.len() == 3 || one.leaving.is_empty()), "{map:?}");
+            }
+            // The first copy is slow.
+            let (partition, moving) = map.numbered().filter(|(_, one)| !one.is_settled()).last().unwrap();
+            map.apply(Control::Settled { partition, changed: moving.changed });
+        }
+    }
+}
+
 #[test]
 fn a_server_that_is_down_keeps_its_replicas_until_it_is_gone_and_another_can_take_them() {
     for (count, left) in [(3, 8), (5, 0)] {
