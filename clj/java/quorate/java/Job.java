@@ -26,6 +26,8 @@ public final class Job<T> implements AutoCloseable {
     private static final IFn HELD = Clj.function("quorate.queues", "held?");
     private static final IFn QUEUE_NAME = Clj.function("quorate.queues", "queue-name");
     private static final IFn DECODE = Clj.function("quorate.impl.queues.job", "decode");
+    /** As in the engine, a number that is further from the present is not a tick, but part of an ordinary id. */
+    private static final Duration TICKS_WITHIN = Duration.ofDays(20 * 366);
 
     private final Object inner;
     private final KeySpace keys;
@@ -81,13 +83,17 @@ public final class Job<T> implements AutoCloseable {
      * Returns the tick for which a {@link JobQueue#schedule schedule} enqueued this job. It is the same in every
      * attempt, so it can serve as an idempotency key.
      *
-     * @return the time of the tick or of {@link JobQueue#runSchedule}; empty for a job that was put by Java or HTTP.
-     *     A Clojure program can imitate a schedule's job, by giving it the id {@code [name epoch-millis]}
+     * @return the time of the tick or of {@link JobQueue#runSchedule}; empty for any other job, unless a Clojure
+     *     program imitates a schedule with the id {@code [name epoch-millis]} and a time within twenty years of now
      */
     public Optional<Instant> tick() {
         return Clj.get(inner, "id") instanceof List<?> id && id.size() == 2 && id.get(1) instanceof Long millis
-                ? Optional.of(Instant.ofEpochMilli(millis))
+                ? Optional.of(Instant.ofEpochMilli(millis)).filter(Job::isNearThePresent)
                 : Optional.empty();
+    }
+
+    private static boolean isNearThePresent(Instant time) {
+        return Duration.between(time, Instant.now()).abs().compareTo(TICKS_WITHIN) <= 0;
     }
 
     /**

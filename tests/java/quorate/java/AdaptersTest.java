@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import static quorate.java.Failures.assertFails;
 import static quorate.java.Fixtures.LONG;
 import static quorate.java.Fixtures.bytes;
+import static quorate.java.Fixtures.clojure;
 import static quorate.java.Fixtures.until;
 
 import java.time.Duration;
@@ -112,9 +113,14 @@ class AdaptersTest {
     void onlyAScheduledJobHasATick(TestCluster<KvStore> cluster) {
         JobQueue<String> queue = cluster.node("a").queue("ticks", Codec.text());
         queue.put("plain").join();
-        try (Job<String> job = queue.take().join()) {
-            assertEquals(Optional.empty(), job.tick());
-            job.done().join();
+        clojure(cluster.node("a"), """
+                (doseq [number [17 Long/MIN_VALUE Long/MAX_VALUE]]
+                  @(quorate.queues/put! (quorate.queues/queue store "ticks") "order" {:id [:order number]}))""");
+        for (int i = 0; i < 4; i++) {
+            try (Job<String> job = queue.take().join()) {
+                assertEquals(Optional.empty(), job.tick(), job.id());
+                job.done().join();
+            }
         }
         Instant first = queue.schedule("s", "tick", Recurrence.every(Duration.ofSeconds(1))).join();
         try (Job<String> job = queue.take().join()) {
