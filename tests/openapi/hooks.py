@@ -12,6 +12,7 @@ PROSE_RULES = re.compile("|".join([
     r"Specify ", r"needs the id", r"needs typed keys", r"cannot have else", r"Missing value",
     r"must be a string, not null", r"its own dead-letter queue", r"belongs to another lock", r"under the same name",
     r"Name each queue once", r"weights needs one", r"Each weight must", r"Each or must name", r"must not be nil",
+    r"change both together",
     # Strings with a syntax of their own.
     r"EDN", r"cannot be a key", r"ETag", r"Invalid ticket", r"[Cc]ron", r"Invalid position", r"after must be an",
     r"cursor is damaged", r"at must be a revision", r"is in the future",
@@ -55,6 +56,9 @@ def before_call(_context: Any, case: Any, _kwargs: Any) -> None:
 
 def valid_requests_are_accepted(_context: Any, response: Any, case: Any) -> None:
     if case.meta and case.meta.generation.mode.is_positive and response.status_code in (400, 405, 413, 415):
+        # The parameter restricts the body, which a schema cannot express.
+        if case.query.get("format") == "json" and response.text.startswith("Invalid JSON"):
+            return
         assert PROSE_RULES.search(response.text), "Rejected by a rule that the description lacks"
 
 

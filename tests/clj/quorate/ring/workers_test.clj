@@ -147,6 +147,11 @@
       (is (= 200 (on "PUT" job "?for=600")))
       (is (= "pod-7 (token mailer, from 127.0.0.1)" (:holder (listed queue)))))))
 
+(deftest a-workers-name-is-limited-in-characters-not-utf-16-units
+  (let [queue (doto (q/queue *store* "astral") (q/put!! 1))]
+    (is (= 200 (status *http* (str "POST /_queues/astral/take?worker=" (str/join (repeat 128 "%F0%9F%90%9D"))))))
+    (is (str/starts-with? (:holder (listed queue)) (str/join (repeat 128 "🐝"))))))
+
 (deftest the-body-of-a-retry-is-the-error
   (let [queue (doto (q/queue *store* "errors" {:attempts 2}) (q/put!! 1))]
     (is (= 204 (on "POST" (take-from queue) "/retry?delay=0" "first error")))

@@ -38,8 +38,9 @@
 
 (defn- holder
   "Describes the client for listings. It chooses only the first part."
-  [{:keys [grant]} {{:strs [worker]} :params, :as request}]
-  (when (and worker (or (not (<= 1 (count worker) worker-chars-max)) (re-find #"\p{Cc}" worker)))
+  [{:keys [grant]} {{:strs [^String worker]} :params, :as request}]
+  (when (and worker (or (not (<= 1 (.codePointCount worker 0 (count worker)) worker-chars-max))
+                        (re-find #"\p{Cc}" worker)))
     (request/refuse 400 "worker must be a name of 1 to " worker-chars-max " characters, without control characters."))
   (let [known (remove nil? [(some->> (:name grant) (str "token ")) (some->> (request/peer request) (str "from "))])]
     (str (or worker "HTTP worker") (when (seq known) (str " (" (str/join ", " known) ")")))))

@@ -75,8 +75,9 @@
    :at               [timestamp "When the job is due; after 1970."]
    :state            [(choice "ready" "delayed" "held" "blocked") "Selects the jobs in one state."]
    :for              [(assoc (integer 1 86400) :default 60) "The visibility timeout in seconds."]
-   :worker           [(assoc nonempty :maxLength 128) "The worker's name, which listings show as the job's holder."]
-   :format           [(choice "json") "Convert between JSON and the values of JVM programs."]
+   :worker           [(assoc (matching "[^\\x00-\\x1f\\x7f-\\x9f]+") :maxLength 128)
+                      "The worker's name, which listings show as the job's holder."]
+   :format           [(choice "json") "Convert between JSON and the values of JVM programs. A body must be JSON."]
    :every            [(integer 1 315360000) "Seconds between ticks. Either this or cron is required."]
    :start            [timestamp "The first tick of every."]
    :cron             [nonempty "A cron expression of five fields, or six with seconds first, or a macro."]

@@ -117,7 +117,7 @@
                                                        :dead (assoc string :minLength 1))
                                                 nullable)
                                 {:dead_edn (doc {} "Replaces dead if that is not a string. PATCH ignores it.")})
-                        "Null resets an option.")
+                        "Null resets an option. retry_max_ms must be at least retry_ms.")
      :QueueCounts  (object {:count natural, :bytes natural, :held natural, :dead natural
                             :oldest (doc (nullable natural) "The revision that enqueued the next ready job.")}
                            limit)
