@@ -1,9 +1,11 @@
 (ns windows.mixed
   "Runs on Linux, and starts Windows JVMs. `run.sh` says how, and limits the time."
-  (:require [clojure.string :as str]
+  (:require [clojure.java.io :as io]
+            [clojure.string :as str]
             [quorate.kv :as kv]
             [quorate.queues :as queues]
-            [quorate.test :as qt])
+            [quorate.test :as qt]
+            [windows.partitioned :as partitioned])
   (:import (java.io File)
            (java.net InetAddress ServerSocket)
            (java.nio.file Files)
@@ -48,8 +50,11 @@
   (let [sockets (vec (repeatedly n #(ServerSocket. 0 1 (InetAddress/getLoopbackAddress))))]
     (mapv (fn [^ServerSocket socket] (with-open [socket socket] (.getLocalPort socket))) sockets)))
 
-(defn- await-ready [{:keys [^Process process output]}]
-  (while (not (str/includes? (slurp output) "Quorate serves"))
+(defn- new-folder []
+  (str (Files/createTempDirectory "data" (make-array FileAttribute 0))))
+
+(defn- await-output [{:keys [^Process process output]} text]
+  (while (not (str/includes? (slurp output) text))
     (assert (.isAlive process) (slurp output))
     (Thread/sleep 100)))
 
@@ -58,19 +63,24 @@
   [n]
   (.repeat (str n "é") (if (zero? (mod n 10)) 50000 100)))
 
-(defn- compact! [port]
-  (let [command (start-on-windows "quorate.cli.Main" "compact" "--server" (str "127.0.0.1:" port))]
+(defn- cli! [port & arguments]
+  (let [command (apply start-on-windows "quorate.cli.Main" (concat arguments ["--server" (str "127.0.0.1:" port)]))]
     (assert (zero? (exit-status command)) (slurp (:output command)))))
+
+(defn- exported-lines [port]
+  (let [file (io/file (new-folder) "keys.jsonl")]
+    (cli! port "export" "--keys" "edn" "--output" (str "Z:" file))
+    (count (str/split-lines (slurp file)))))
 
 (defn- server [storage]
   (let [[http raft clients] (free-ports 3)
-        folder              (str "Z:" (Files/createTempDirectory "data" (make-array FileAttribute 0)))
+        folder              (str "Z:" (new-folder))
         serve               #(start-on-windows "quorate.cli.Main" "serve" "--port" http "--raft-port" raft
                                                "--client-port" clients "--data-dir" folder "--storage" storage)]
     (dotimes [round 3]
       (let [server (serve)]
         (try
-          (await-ready server)
+          (await-output server "Quorate serves")
           (with-open [^java.io.Closeable store (kv/connect {:servers                 [(str "127.0.0.1:" clients)]
                                                             :connect-timeout-ms      300000
                                                             :default-command-timeout 300000})]
@@ -80,8 +90,9 @@
               (kv/put!! store n (value-of n))
               ;; Moves the writes from the log into the storage engine.
               (when (= 45 n)
-                (compact! http))))
+                (cli! http "compact"))))
           (when (zero? round)
+            (assert (= 30 (exported-lines http)))
             (let [second-server (serve)]
               (assert (pos? (exit-status second-server)))
               (assert (str/includes? (slurp (:output second-server)) "in use") (slurp (:output second-server)))))
@@ -92,6 +103,33 @@
             (kill! server)
             (println (slurp (:output server)))))))))
 
+(defn- partition-logs
+  "The contents of the second partition's log files."
+  [folder]
+  (into {} (for [^File file (file-seq (io/file folder "group-partition-2"))
+                 :when (str/ends-with? (.getName file) ".raftlog")]
+             [file (Files/readAllBytes (.toPath file))])))
+
+(defn- recovery
+  "Undoes the unsynced writes to a partition's log, as a power cut might, so that only the shared WAL has the keys."
+  []
+  (let [folder (new-folder)
+        signal (io/file (new-folder) "write")
+        node   (start-on-windows "clojure.main" "-m" "windows.partitioned" (str "Z:" folder) (str "Z:" signal))
+        logs   (try
+                 (await-output node "The store is split.")
+                 (let [logs (partition-logs folder)]
+                   (spit signal "")
+                   (await-output node "The keys are written.")
+                   logs)
+                 (finally
+                   (kill! node)))]
+    (assert (seq logs))
+    (doseq [[file contents] logs]
+      (io/copy contents file))
+    (with-open [^java.io.Closeable store (partitioned/open folder)]
+      (assert (= (map str partitioned/numbers) (map #(:value (kv/get!! store %)) partitioned/numbers))))))
+
 (defn -main [test & arguments]
-  (apply ({"client" client, "server" server} test) arguments)
+  (apply ({"client" client, "server" server, "recovery" recovery} test) arguments)
   (shutdown-agents))

@@ -58,4 +58,5 @@ check "test clusters and embedded nodes" on_windows windows.embedded
 check "a client of Linux servers" on_both client
 check "a server on sled is killed and restarted" on_both server sled
 check "a server on fjall is killed and restarted" on_both server fjall
+check "Linux recovers the partitions of a killed node" on_both recovery
 summary
