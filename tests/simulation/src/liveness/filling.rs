@@ -80,7 +80,6 @@ impl Run<'_> {
 
         self.fill(&runaway, &probes, &promise)?;
         let promise = self.promise_beside(filling);
-        let operator = flood(User::Member(promise.servers[0]));
         if let Scarce::OneDisk(_) = filling.scarce {
             self.start_probes(&probes, &promise);
         } else {
@@ -90,6 +89,8 @@ impl Run<'_> {
         probes.stop();
         self.report.probes.insert("refused write", runaway.outcomes.lock().refused.len() as u64);
 
+        let promise = self.promise_beside(filling);
+        let Some(operator) = promise.servers.first().map(|host| flood(User::Member(*host))) else { return Ok(()) };
         let (probes, full, deleted) = (self.new_probes(), self.free_bytes(), runaway.bytes());
         self.shared.lock().note("all", format_args!("deleting {deleted} bytes; free: {full:?}"));
         self.start_probe(&probes, operator, |probe| runaway.clone().clean_up(probe));
@@ -126,7 +127,6 @@ impl Run<'_> {
                     run.spawn_probe(probes, flood(user), |probe| runaway.clone().write(probe));
                 }
             }
-            run.check_disks();
             run.step_probes(probes, promise)
         };
         runaway.outcomes.lock().churning = true;
@@ -177,10 +177,12 @@ impl Run<'_> {
         self.hosts[host].disk.harm().no_space > 0
     }
 
-    fn check_disks(&self) {
+    /// Returns the hosts whose disks have run over, which must be a minority.
+    pub(super) fn check_disks(&self) -> Vec<usize> {
         let over: Vec<usize> = (0..self.hosts.len()).filter(|host| self.ran_over(*host)).collect();
         let what = || format!("the disks of {over:?} have run out of space");
         self.shared.lock().judge.note(ensure(2 * over.len() < self.hosts.len(), "room", what));
+        over
     }
 
     /// Waits until the disks that had `full` bytes free have got back half of what was `deleted`. Those that ran over

@@ -211,8 +211,9 @@ impl Run<'_> {
 
     pub(super) fn step_probes(&mut self, probes: &Probes, promise: &Promise) -> io::Result<()> {
         self.tick(true)?;
+        let out_of_service = if self.plan.filling().is_some() { self.check_disks() } else { Vec::new() };
         let mut waits = probes.waits.lock();
-        waits.now = self.now;
+        (waits.now, waits.out_of_service) = (self.now, out_of_service);
         if let Err(Violation { invariant, what }) = waits.judge(promise) {
             let leaders: Vec<_> = promise.groups.iter().map(|group| (group, self.leader_in(*group))).collect();
             let (healthy, gateways) = (&promise.servers, self.gateways());

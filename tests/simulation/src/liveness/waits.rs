@@ -117,6 +117,8 @@ pub struct Waits {
     pub wrong: BTreeMap<Id, Violation>,
     /// The time from which the timers of a group must be punctual, while it has a settled and healthy leader.
     pub steady: BTreeMap<Group, u64>,
+    /// The servers that have gone out of service since the promise was made, so that their own probes may wait.
+    pub out_of_service: Vec<usize>,
     /// When each unfinished round began.
     open: BTreeMap<Id, u64>,
     /// The probes that have finished a round.
@@ -124,6 +126,10 @@ pub struct Waits {
 }
 
 impl Waits {
+    fn is_promised(&self, promise: &Promise, id: &Id) -> bool {
+        promise.covers(id) && !matches!(id.user, User::Member(host) if self.out_of_service.contains(&host))
+    }
+
     /// A probe begins a round.
     pub fn begin(&mut self, id: Id) {
         self.open.insert(id, self.now);
@@ -140,25 +146,25 @@ impl Waits {
 
     /// The longest that a promised write or read has taken.
     pub fn outage(&self, promise: &Promise) -> u64 {
-        self.longest.iter().filter(|(id, _)| promise.covers(id)).map(|(_, ms)| *ms).max().unwrap_or(0)
+        self.longest.iter().filter(|(id, _)| self.is_promised(promise, id)).map(|(_, ms)| *ms).max().unwrap_or(0)
     }
 
     /// The promised probes that have finished a round.
     pub fn served<'a>(&'a self, promise: &'a Promise) -> impl Iterator<Item = &'a Id> {
-        self.served.iter().filter(|id| promise.covers(id))
+        self.served.iter().filter(|id| self.is_promised(promise, id))
     }
 
     /// Whether every promised round that began before `time` has finished.
     pub fn are_done(&self, promise: &Promise, time: u64) -> bool {
-        self.open.iter().all(|(id, since)| *since >= time || !promise.covers(id))
+        self.open.iter().all(|(id, since)| *since >= time || !self.is_promised(promise, id))
     }
 
     /// Checks the `promise`.
     pub fn judge(&self, promise: &Promise) -> Holds {
-        if let Some((_, violation)) = self.wrong.iter().find(|(id, _)| promise.covers(id)) {
+        if let Some((_, violation)) = self.wrong.iter().find(|(id, _)| self.is_promised(promise, id)) {
             return Err(violation.clone());
         }
-        self.open.iter().filter(|(id, _)| promise.covers(id)).try_for_each(|(id, since)| {
+        self.open.iter().filter(|(id, _)| self.is_promised(promise, id)).try_for_each(|(id, since)| {
             let is_timer = matches!((id.service, id.user), (Service::Expiry | Service::Delay, User::Member(_)));
             let (invariant, limit_ms) = match self.steady.get(&id.group) {
                 Some(steady) if is_timer && since >= steady => ("punctual", TIMER_MS + LATE_MS + promise.election_ms),

@@ -52,3 +52,9 @@ fn one_small_disk_does_not_stop_the_majority() {
 fn the_majority_gets_out_although_a_follower_has_no_room_for_a_snapshot() {
     assert!(run(&Plan::new(300_000_037)).probes["refused write"] > 0);
 }
+
+/// In this seed, a restart delays a server's purges until its disk runs over, after the writers have stopped.
+#[test]
+fn the_majority_gets_out_although_a_disk_runs_over_late() {
+    assert!(run(&Plan::new(300_000_165)).harm.no_space > 0);
+}
