@@ -84,6 +84,9 @@ struct RunOptions {
 struct SeedOptions {
     /// The seed.
     seed: u64,
+    /// Draw the plan that `mutants` runs without a defect for this focus, such as Damage.
+    #[arg(long, value_parser = focus_named)]
+    focus: Option<Focus>,
     /// Print the event log.
     #[arg(long)]
     log: bool,
@@ -220,20 +223,20 @@ fn run(options: RunOptions) -> io::Result<bool> {
     if let Some((seed, _)) = sum.failed.first()
         && !order.go_on
     {
-        explain(*seed)?;
+        explain(&Plan::new(*seed))?;
     }
     Ok(sum.failed.is_empty())
 }
 
-/// Shows the smallest plan of `seed` that fails.
-fn explain(seed: u64) -> io::Result<()> {
-    let (plan, base) = (Plan::new(seed), runner::base());
-    let report = runner::run_one(&plan, &base, "again")?;
+/// Shows the smallest part of `plan` that fails.
+fn explain(plan: &Plan) -> io::Result<()> {
+    let (seed, base) = (plan.seed, runner::base());
+    let report = runner::run_one(plan, &base, "again")?;
     if report.violation.is_none() {
         println!("Seed {seed} did not fail again, so something depends on more than the seed. That is a defect, too.");
         return Ok(());
     }
-    let smallest = shrink::shrink(&plan, report, &base, TRIES)?;
+    let smallest = shrink::shrink(plan, report, &base, TRIES)?;
     println!("Shortest plan of seed {seed} that still fails ({} tried):\n{}", smallest.tried, smallest.plan);
     print_tail(&smallest.report.log, TAIL);
     println!("For tests/plans/regressions.rs: {:?}", smallest.plan);
@@ -246,18 +249,24 @@ fn print_tail(log: &str, lines: usize) {
     all[all.len().saturating_sub(lines)..].iter().for_each(|line| println!("{line}"));
 }
 
+fn focus_named(name: &str) -> Result<Focus, String> {
+    let choices = || format!("choose from {:?}", Focus::all().collect::<Vec<_>>());
+    Focus::all().find(|focus| format!("{focus:?}") == name).ok_or_else(choices)
+}
+
 fn seed(options: SeedOptions) -> io::Result<bool> {
     #[cfg(feature = "planted")]
     quorate_engine::planted::plant(options.defect);
     let seed = options.seed;
-    let (plan, base) = (Plan::new(seed), runner::base());
+    let focused = |focus| mutants::plan(&Mutant { number: 0, name: "nothing", focus }, seed);
+    let (plan, base) = (options.focus.map_or_else(|| Plan::new(seed), focused), runner::base());
     print!("{plan}");
     let report = runner::run_one(&plan, &base, "seed")?;
     if options.log {
         print!("{}", report.log);
     }
     if options.shrink {
-        explain(seed)?;
+        explain(&plan)?;
     }
     let mut sum = runner::Sum::default();
     sum.add(seed, &report);
