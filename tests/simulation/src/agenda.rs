@@ -40,6 +40,8 @@ pub struct Agenda {
     pub(crate) parts: BTreeMap<u64, Vec<(usize, usize)>>,
     /// The latest role of each host, with its term, since its last start.
     pub(crate) roles: BTreeMap<usize, (Role, u64)>,
+    /// The hosts that have ever been voters.
+    pub(crate) have_voted: BTreeSet<usize>,
     /// How often each host's disk was wiped.
     pub(crate) wipes: BTreeMap<usize, u64>,
     /// The host that lost its disk and is not a confirmed voter yet, with the event at which it was first seen as a voter again.
@@ -69,6 +71,7 @@ impl Agenda {
             frozen: false,
             parts: BTreeMap::new(),
             roles: BTreeMap::new(),
+            have_voted: BTreeSet::new(),
             wipes: BTreeMap::new(),
             wiped: None,
             removed: None,
@@ -111,10 +114,11 @@ impl Agenda {
     /// Records a host's new role.
     pub fn role(&mut self, node: usize, role: Role, term: u64, stamp: u64) {
         self.roles.insert(node, (role, term));
+        let voter = matches!(role, Role::Leader | Role::Follower | Role::Candidate);
+        self.have_voted.extend(voter.then_some(node));
         if let Some((wiped, votes)) = &mut self.wiped
             && *wiped == node
         {
-            let voter = matches!(role, Role::Leader | Role::Follower | Role::Candidate);
             *votes = voter.then(|| votes.unwrap_or(stamp));
         }
     }

@@ -183,6 +183,14 @@ impl Run<'_> {
             && self.agenda.taken_out.is_empty()
             && self.agenda.present.contains(&host)
             && self.partitions_are_whole()
+            && self.bootstrap_can_spare(host)
+    }
+
+    /// A server that missed the bootstrap has no vote until a majority has admitted it, like one that has lost its disk.
+    fn bootstrap_can_spare(&self, host: usize) -> bool {
+        let (voters, founders) = (&self.agenda.have_voted, self.plan.founders);
+        let others = voters.iter().filter(|voter| **voter != host).count();
+        voters.is_empty() || voters.len() >= founders || 2 * others > founders
     }
 
     pub(crate) fn who(&self, who: Who) -> usize {
