@@ -106,7 +106,7 @@ powercut:    # cut the power of real disks under load (root): CYCLES=100 LEVEL=1
 	@$(CRASH) powercut --cycles $(or $(CYCLES),100) --level $(or $(LEVEL),1) --partitions $(or $(PARTITIONS),0) $(if $(SEED),--seed $(SEED))
 fuzz:    # feed malformed input to everything that parses bytes: SECONDS=60 for each parser, SEED=
 	@QUORATE_FUZZ_SECONDS=$(or $(SECONDS),60) $(if $(SEED),QUORATE_FUZZ_SEED=$(SEED)) cargo test $(WORKSPACE) \
-	  --lib --test fuzz -- fuzz --show-output
+	  --no-fail-fast --lib --test fuzz -- fuzz --show-output
 torture:    # kill, pause, isolate and wipe nodes and split the store, then check the histories: MINUTES=5 SEED= CLIENTS= KEYS= KILLS=percent SPLITS=percent LASTING=bridge,...
 	@$(CRASH) torture --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED)) $(if $(CLIENTS),--clients $(CLIENTS)) \
 	    $(if $(KEYS),--keys $(KEYS)) $(if $(KILLS),--kills $(KILLS)) $(if $(SPLITS),--splits $(SPLITS)) \

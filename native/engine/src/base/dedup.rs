@@ -127,7 +127,7 @@ impl Window {
         }
         // Fast path: almost always the successor of the newest.
         if let Some((_, last)) = self.ranges.last_mut()
-            && *last + 1 == sequence
+            && last.checked_add(1) == Some(sequence)
         {
             *last = sequence;
             return Verdict::New;
@@ -142,7 +142,7 @@ impl Window {
 
     fn insert(&mut self, at: usize, sequence: u64) {
         let joins_left = at > 0 && self.ranges[at - 1].1 + 1 == sequence;
-        let joins_right = at < self.ranges.len() && self.ranges[at].0 == sequence + 1;
+        let joins_right = at < self.ranges.len() && Some(self.ranges[at].0) == sequence.checked_add(1);
         match (joins_left, joins_right) {
             (true, true) => {
                 self.ranges[at - 1].1 = self.ranges[at].1;
@@ -178,6 +178,14 @@ mod tests {
         assert_eq!(table.admit(&id(1, 3), 1), Verdict::New);
         assert_eq!(table.admit(&id(1, 2), 1), Verdict::New);
         assert_eq!(table.admit(&id(1, 2), 1), Verdict::Repeated);
+    }
+
+    #[test]
+    fn the_highest_sequence_number_has_no_successor() {
+        let mut table = SessionTable::default();
+        for verdict in [Verdict::New, Verdict::Repeated] {
+            assert_eq!([u64::MAX, 0].map(|sequence| table.admit(&id(1, sequence), 0)), [verdict; 2]);
+        }
     }
 
     #[test]
