@@ -152,6 +152,10 @@
             (is (re-find explanation (str (machine/failure-of #(deref (raft/snapshot! node)))))))
           (is (re-find explanation (str (:problem (raft/status node))))))))))
 
+(deftest a-stack-overflow-is-explained-even-if-it-has-a-message
+  (let [failing (lazy-seq (throw (StackOverflowError. "Delayed StackOverflowError")))]
+    (is (re-find explanation (machine/said (machine/failure-of #(digests/state-hash failing nil)))))))
+
 (deftest an-exception-without-a-message-is-explained
   (in-directory [root]
     (let [failing #(lazy-seq (throw (java.util.NoSuchElementException.)))]

@@ -4,9 +4,10 @@ package quorate.impl;
 public final class Failures {
     private Failures() {}
 
-    /** {@code failure} if it has a message, otherwise an exception that it caused and that says what to do. */
+    /** {@code failure} if it has a useful message, otherwise an exception that it caused and that says what to do. */
     public static Throwable explained(Throwable failure) {
-        if (failure.getMessage() != null) {
+        // The JVM gives a stack overflow a message if it happens within a lock, which Clojure 1.12's sequences take.
+        if (failure.getMessage() != null && !(failure instanceof StackOverflowError)) {
             return failure;
         }
         return new IllegalStateException(failure.getClass().getName() + advice(failure), failure);
