@@ -4,8 +4,7 @@
             [clojure.string :as str]
             [quorate.kv :as kv]
             [quorate.queues :as queues]
-            [quorate.test :as qt]
-            [windows.partitioned :as partitioned])
+            [quorate.test :as qt])
   (:import (java.io File)
            (java.net InetAddress ServerSocket)
            (java.nio.file Files)
@@ -127,8 +126,10 @@
     (assert (seq logs))
     (doseq [[file contents] logs]
       (io/copy contents file))
-    (with-open [^java.io.Closeable store (partitioned/open folder)]
-      (assert (= (map str partitioned/numbers) (map #(:value (kv/get!! store %)) partitioned/numbers))))))
+    (with-open [^java.io.Closeable store (kv/open {:this-server "a", :servers ["a"], :log-directory folder
+                                                   :default-command-timeout 300000})]
+      (doseq [n (range 10 60)]
+        (assert (= (str n) (:value (kv/get!! store n))))))))
 
 (defn -main [test & arguments]
   (apply ({"client" client, "server" server, "recovery" recovery} test) arguments)

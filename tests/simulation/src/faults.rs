@@ -186,7 +186,7 @@ impl Run<'_> {
             && self.bootstrap_can_spare(host)
     }
 
-    /// A server that missed the bootstrap has no vote until a majority has admitted it, like one that has lost its disk.
+    /// A server that missed the bootstrap has no vote until it is admitted, like one that has lost its disk.
     fn bootstrap_can_spare(&self, host: usize) -> bool {
         let (voters, founders) = (&self.agenda.have_voted, self.plan.founders);
         let others = voters.iter().filter(|voter| **voter != host).count();
