@@ -161,7 +161,7 @@ impl Waits {
 
     /// Checks the `promise`.
     pub fn judge(&self, promise: &Promise) -> Holds {
-        if let Some((_, violation)) = self.wrong.iter().find(|(id, _)| self.is_promised(promise, id)) {
+        if let Some((_, violation)) = self.wrong.iter().find(|(id, _)| promise.covers(id)) {
             return Err(violation.clone());
         }
         self.open.iter().filter(|(id, _)| self.is_promised(promise, id)).try_for_each(|(id, since)| {
