@@ -285,7 +285,7 @@
       :skip-unknown-tags? b   a failed job also counts as undecodable if it has an unknown tag or record type
       :keep-alive? b      keeps the JVM running until the workers are closed, and drains them when it shuts down
       :thread-factory f   a `ThreadFactory` for the workers, for example of virtual threads (daemon threads)
-      :detach-on-close? b once the workers are closing, closing the store no longer waits for them
+      :detach-on-close? b closing the workers returns at once, and closing the store then does not wait for them
 
   If a job times out, is cancelled or deleted, or the session may have expired, its thread is interrupted and
   `:error-fn` gets ex-info `:queues/lost`. With `:interrupt? false`, `f` runs on, possibly while another worker has the

@@ -81,8 +81,8 @@ public final class WorkOption extends Option {
     }
 
     /**
-     * Makes the store forget the workers as soon as they begin to close, for a framework that waits for them itself.
-     * Otherwise, closing the store gives a worker that is still running a second {@link #gracePeriod}.
+     * For a framework that waits for the workers itself: closing them returns at once, and closing the store then does
+     * not wait for them. Running jobs are still interrupted after the {@link #gracePeriod}.
      *
      * @return the option
      */

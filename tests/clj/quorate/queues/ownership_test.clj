@@ -166,6 +166,27 @@
     (qt/restart! qt/*cluster* "a")
     (is (= [[0] [0] []] (map #(listed (q/queue (store) (:name %)) :attempts) queues)))))
 
+(deftest detached-workers-delay-neither-their-own-closing-nor-that-of-the-store
+  (let [queue   (doto (fresh) (q/put!! :job))
+        began   (promise)
+        finish  (java.util.concurrent.CompletableFuture.)
+        workers (q/work! queue (fn [_] (deliver began true) (.join finish))
+                         {:grace-ms Long/MAX_VALUE, :detach-on-close? true})]
+    (awaited began)
+    (try
+      (is (= :closed (awaited (future (.close ^java.io.Closeable workers)
+                                      (qt/restart! qt/*cluster* "a")
+                                      :closed))))
+      (finally (.complete finish nil)))))
+
+(deftest detached-workers-are-still-interrupted-after-the-grace-period
+  (let [queue        (doto (fresh {:attempts 1}) (q/put!! :long))
+        [began held] (repeatedly promise)]
+    (with-open [_ (q/work! queue (hanging began held) {:grace-ms 0, :detach-on-close? true})]
+      (is (true? (awaited began))))
+    (is (false? (awaited held)))
+    (is (eventually #(= [[:ready 0]] (listed queue (juxt :state :attempts)))))))
+
 (deftest a-poison-job-spares-its-neighbours
   (let [queue-name (:name (fresh {:attempts 2}))
         queue      #(q/queue (store) queue-name)

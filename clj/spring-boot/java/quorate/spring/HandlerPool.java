@@ -107,8 +107,7 @@ final class HandlerPool {
         long began = System.nanoTime();
         stopping = true;
         failExitingJobs(closer);
-        // Closing does not return while a handler ignores its interrupt.
-        Threads.start("quorate-close-" + handler.queue(), true, workers::close);
+        workers.close();
         for (Thread thread : threads) {
             while (thread.isAlive() && !exiting.contains(thread)) {
                 if (limit.minusNanos(System.nanoTime() - began).isNegative()) {

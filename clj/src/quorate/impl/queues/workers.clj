@@ -16,7 +16,8 @@
             [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.interrupts :as interrupts]
-            [quorate.impl.threads.report :as report])
+            [quorate.impl.threads.report :as report]
+            [quorate.impl.threads.runner :as runner])
   (:import (java.io Closeable)
            (java.util Arrays)
            (java.util.concurrent CompletableFuture)
@@ -223,19 +224,27 @@
   (doto (background/await-threads! (keys by-thread) grace-ms)
     (->> (run! #(abort! (by-thread %) %)))))
 
+(defn- close! [by-thread grace-ms]
+  (let [running (stop-all! by-thread grace-ms)]
+    ;; Handlers that close their own workers would wait for each other.
+    (when-not (contains? by-thread (Thread/currentThread))
+      (doseq [thread (background/await-threads! running unwind-ms)]
+        (log/warn "Closing the workers waits for a handler that ignores its interrupt, and keeps its job meanwhile:"
+                  (pr-str (:job @(:state (by-thread thread)))) "Give its I/O a timeout, or poll held?."))
+      (run! interrupts/join! running))))
+
+(defn- detach!
+  "Stops the workers without waiting. Once this has returned, closing the store does not wait for them either."
+  [by-thread grace-ms]
+  (doseq [[thread {:keys [rt] :as worker}] by-thread]
+    (background/detach! rt thread)
+    (stop! worker))
+  (.start (runner/daemon "quorate-close-workers" #(stop-all! by-thread grace-ms))))
+
 (deftype-once Workers [by-thread grace-ms detach?]
   Closeable
   (close [_]
-    (when detach?
-      (doseq [[thread {:keys [rt]}] by-thread]
-        (background/detach! rt thread)))
-    (let [running (stop-all! by-thread grace-ms)]
-      ;; Handlers that close their own workers would wait for each other.
-      (when-not (contains? by-thread (Thread/currentThread))
-        (doseq [thread (background/await-threads! running unwind-ms)]
-          (log/warn "Closing the workers waits for a handler that ignores its interrupt, and keeps its job meanwhile:"
-                    (pr-str (:job @(:state (by-thread thread)))) "Give its I/O a timeout, or poll held?."))
-        (run! interrupts/join! running)))))
+    ((if detach? detach! close!) by-thread grace-ms)))
 
 (defn- exits? [^Thread thread]
   (some (fn [^StackTraceElement frame]

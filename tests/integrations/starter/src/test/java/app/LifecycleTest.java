@@ -5,7 +5,10 @@ import static app.Apps.client;
 import static app.Apps.until;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.assertj.core.api.Assertions.fail;
 
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -75,18 +78,30 @@ class LifecycleTest {
         }
     }
 
+    private static String tool(String name) {
+        return Path.of(System.getProperty("java.home"), "bin", name).toString();
+    }
+
+    private static String threadDump(Process process) throws IOException {
+        Process jcmd = new ProcessBuilder(tool("jcmd"), Long.toString(process.pid()), "Thread.print")
+                .redirectErrorStream(true)
+                .start();
+        return new String(jcmd.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
+    }
+
     private void assertExits(int status, String servers, String queue, String option) throws Exception {
         Path log = files.resolve(queue + ".log");
-        String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
         Process process = new ProcessBuilder(
-                        java, "-cp", System.getProperty("java.class.path"), Service.class.getName(),
+                        tool("java"), "-cp", System.getProperty("java.class.path"), Service.class.getName(),
                         "--" + servers, "--queue=" + queue, option,
                         "--quorate.jobs.grace-period=1h", "--spring.lifecycle.timeout-per-shutdown-phase=1h")
                 .redirectErrorStream(true)
                 .redirectOutput(log.toFile())
                 .start();
         try {
-            assertThat(process.waitFor(5, TimeUnit.MINUTES)).as(Files.readString(log)).isTrue();
+            if (!process.waitFor(5, TimeUnit.MINUTES)) {
+                fail("The application has not exited.\n" + Files.readString(log) + threadDump(process));
+            }
             assertThat(process.exitValue()).as(Files.readString(log)).isEqualTo(status);
         } finally {
             process.destroyForcibly();
