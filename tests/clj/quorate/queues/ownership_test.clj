@@ -187,6 +187,20 @@
     (is (false? (awaited held)))
     (is (eventually #(= [[:ready 0]] (listed queue (juxt :state :attempts)))))))
 
+(deftest a-handler-that-closes-its-detached-workers-is-not-interrupted
+  (let [[workers began held ended] (repeatedly promise)
+        close! (fn [_]
+                 (deliver ended (try @began
+                                     (.close ^java.io.Closeable @workers)
+                                     @held
+                                     (Thread/sleep 100)
+                                     :finished
+                                     (catch InterruptedException _ :interrupted))))]
+    (deliver workers (q/work! (doto (fresh) (q/put!! :closes) (q/put!! :hangs))
+                              #((if (= :closes @%) close! (hanging began held)) %)
+                              {:threads 2, :grace-ms 0, :detach-on-close? true}))
+    (is (= :finished (awaited ended)))))
+
 (deftest a-poison-job-spares-its-neighbours
   (let [queue-name (:name (fresh {:attempts 2}))
         queue      #(q/queue (store) queue-name)

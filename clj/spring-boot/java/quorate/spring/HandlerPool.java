@@ -83,13 +83,17 @@ final class HandlerPool {
         return thread != null && jobs.containsKey(thread);
     }
 
+    private static boolean isExiting(Thread thread, Thread closer) {
+        return thread == closer || Threads.isInSystemExit(thread);
+    }
+
     /**
      * Fails the jobs whose handlers are ending the application, which would otherwise end one instance after the other
      * for ever. {@code closer} is the thread that closes the context, or null.
      */
     private void failExitingJobs(Thread closer) {
         jobs.forEach((thread, job) -> {
-            if ((thread == closer || Threads.isInSystemExit(thread)) && exiting.add(thread)) {
+            if (isExiting(thread, closer) && exiting.add(thread)) {
                 CompletableFuture.supplyAsync(() -> job.fail("The handler shut the application down."), Runnable::run)
                         .thenCompose(failing -> failing)
                         .orTimeout(5, TimeUnit.SECONDS)
@@ -102,14 +106,23 @@ final class HandlerPool {
         });
     }
 
-    /** Waits for at most {@code limit}. A handler that is still running then keeps its job until the store closes. */
-    void stop(Thread closer, Duration limit) throws InterruptedException {
-        long began = System.nanoTime();
+    /** Returns at once. From then on, closing the store does not wait for these workers. */
+    void close() {
         stopping = true;
-        failExitingJobs(closer);
         workers.close();
+    }
+
+    /** A worker without a job can end the application too, in a listener for the failure that it reports. */
+    private boolean isWorthWaitingFor(Thread thread, Thread closer) {
+        return thread.isAlive() && (jobs.containsKey(thread) ? !exiting.contains(thread) : !isExiting(thread, closer));
+    }
+
+    /** Waits for at most {@code limit}. A handler that is still running then keeps its job until the store closes. */
+    void awaitEnd(Thread closer, Duration limit) throws InterruptedException {
+        long began = System.nanoTime();
+        failExitingJobs(closer);
         for (Thread thread : threads) {
-            while (thread.isAlive() && !exiting.contains(thread)) {
+            while (isWorthWaitingFor(thread, closer)) {
                 if (limit.minusNanos(System.nanoTime() - began).isNegative()) {
                     LOG.warn("Shutdown continues without " + thread.getName() + ", which is still busy after the grace"
                             + " period. Its job is requeued when the store closes.");

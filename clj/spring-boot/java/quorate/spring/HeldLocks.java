@@ -39,6 +39,7 @@ final class HeldLocks {
     private List<String> otherHolders() {
         return holds.keySet().stream()
                 .filter(thread -> thread != Thread.currentThread() && thread.isAlive())
+                .filter(thread -> !Threads.isInSystemExit(thread))
                 .map(Thread::getName)
                 .toList();
     }

@@ -201,10 +201,13 @@ final class JobWorkers
     }
 
     private CompletableFuture<Void> stopPool(HandlerPool pool) {
+        // On this thread: Spring may stop waiting and close the store, and a handler that is closing the context must
+        // not be interrupted.
+        pool.close();
         CompletableFuture<Void> done = new CompletableFuture<>();
         Threads.start("quorate-stop-workers", true, () -> {
             try {
-                pool.stop(closer, properties.getGracePeriod().plus(UNWIND));
+                pool.awaitEnd(closer, properties.getGracePeriod().plus(UNWIND));
             } finally {
                 done.complete(null);
             }
@@ -212,8 +215,9 @@ final class JobWorkers
         return done;
     }
 
+    /** Waits for a start in progress, whose first workers may already be ending the application. */
     @Override
-    public boolean isRunning() {
+    public synchronized boolean isRunning() {
         return running;
     }
 }

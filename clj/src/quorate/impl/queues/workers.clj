@@ -234,12 +234,14 @@
       (run! interrupts/join! running))))
 
 (defn- detach!
-  "Stops the workers without waiting. Once this has returned, closing the store does not wait for them either."
+  "Stops the workers without waiting. Once this has returned, closing the store does not wait for them either. As in
+  [[close!]], a handler that closes its own workers is not interrupted."
   [by-thread grace-ms]
   (doseq [[thread {:keys [rt] :as worker}] by-thread]
     (background/detach! rt thread)
     (stop! worker))
-  (.start (runner/daemon "quorate-close-workers" #(stop-all! by-thread grace-ms))))
+  (let [others (dissoc by-thread (Thread/currentThread))]
+    (.start (runner/daemon "quorate-close-workers" #(stop-all! others grace-ms)))))
 
 (deftype-once Workers [by-thread grace-ms detach?]
   Closeable

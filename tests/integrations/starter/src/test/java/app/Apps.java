@@ -6,6 +6,7 @@ import java.time.Duration;
 import java.util.concurrent.Callable;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.autoconfigure.ImportAutoConfiguration;
+import org.springframework.boot.autoconfigure.context.LifecycleAutoConfiguration;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import quorate.java.KvStore;
 import quorate.java.TestCluster;
@@ -24,7 +25,7 @@ public final class Apps {
     }
 
     /** Quicker than all auto-configurations. */
-    @ImportAutoConfiguration(QuorateAutoConfiguration.class)
+    @ImportAutoConfiguration({QuorateAutoConfiguration.class, LifecycleAutoConfiguration.class})
     static class OnlyQuorate {}
 
     @EnableAutoConfiguration

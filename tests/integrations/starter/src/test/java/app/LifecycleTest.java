@@ -12,6 +12,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -24,6 +25,7 @@ import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.ApplicationRunner;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.availability.ApplicationAvailability;
+import org.springframework.boot.availability.AvailabilityChangeEvent;
 import org.springframework.boot.availability.LivenessState;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.boot.test.system.CapturedOutput;
@@ -31,6 +33,7 @@ import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.event.EventListener;
 import org.springframework.core.env.MapPropertySource;
 import quorate.java.Codec;
 import quorate.java.JobQueue;
@@ -39,6 +42,7 @@ import quorate.java.Quorate;
 import quorate.java.Token;
 import quorate.spring.QuorateAutoConfiguration;
 import quorate.spring.QuorateListener;
+import quorate.spring.QuorateLockRegistry;
 import quorate.spring.QuorateScheduled;
 
 @ExtendWith(OutputCaptureExtension.class)
@@ -66,10 +70,21 @@ class LifecycleTest {
         void run(String job) {
             began.countDown();
             switch (job) {
-                case "exit" -> System.exit(3);
+                case "exit" -> {
+                    context.getBean(QuorateLockRegistry.class).obtain("held-at-exit").lock();
+                    System.exit(3);
+                }
                 case "close" -> System.exit(SpringApplication.exit(context, () -> 4));
                 case "ignore interrupts" -> finish.join();
                 default -> {}
+            }
+        }
+
+        @EventListener
+        void exitIfAsked(AvailabilityChangeEvent<LivenessState> event) {
+            boolean asked = context.getEnvironment().containsProperty("exit-if-broken");
+            if (asked && event.getState() == LivenessState.BROKEN) {
+                System.exit(1);
             }
         }
 
@@ -89,12 +104,14 @@ class LifecycleTest {
         return new String(jcmd.getInputStream().readAllBytes(), StandardCharsets.UTF_8);
     }
 
-    private void assertExits(int status, String servers, String queue, String option) throws Exception {
+    private void assertExits(int status, String servers, String queue, String... options) throws Exception {
         Path log = files.resolve(queue + ".log");
-        Process process = new ProcessBuilder(
-                        tool("java"), "-cp", System.getProperty("java.class.path"), Service.class.getName(),
-                        "--" + servers, "--queue=" + queue, option,
-                        "--quorate.jobs.grace-period=1h", "--spring.lifecycle.timeout-per-shutdown-phase=1h")
+        List<String> command = new ArrayList<>(List.of(
+                tool("java"), "-cp", System.getProperty("java.class.path"), Service.class.getName(),
+                "--" + servers, "--queue=" + queue, "--quorate.jobs.grace-period=1h", "--quorate.locks.grace-period=1h",
+                "--spring.lifecycle.timeout-per-shutdown-phase=1h"));
+        command.addAll(List.of(options));
+        Process process = new ProcessBuilder(command)
                 .redirectErrorStream(true)
                 .redirectOutput(log.toFile())
                 .start();
@@ -161,6 +178,7 @@ class LifecycleTest {
                 assertBreaks(app, "The workers of the queue administered have stopped");
             }
             assertExits(1, servers, "administered", token);
+            assertExits(1, servers, "administered", token, "--exit-if-broken");
 
             try (var app = withActuator().run("--" + servers, token)) {
                 server.close();
