@@ -5,7 +5,8 @@
             [quorate.history :as history]
             [quorate.history.bank :as bank]
             [quorate.history.check :as check]
-            [quorate.history.locks :as locks]))
+            [quorate.history.locks :as locks]
+            [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)
 
@@ -16,6 +17,12 @@
     (is (= plan (take (count plan) (map :phase phases))))
     (doseq [what [:strict :serializable :snapshot :cached :during-reload :holds :overtaken-holds :handovers]]
       (is (pos? (checked what 0)) (str what " in " checked)))))
+
+(deftest a-closed-store-is-recognised-through-a-java-future
+  (let [teller (with-open [cluster (clusters/start 1)]
+                 (bank/create! (qt/node cluster "a") {:timeout-ms 60000})
+                 (bank/java-teller (qt/node cluster "a")))]
+    (is (= :raft/shutdown (try ((:update! teller) 5 inc) (catch Exception e (bank/error-of e)))))))
 
 (defn- op
   "An operation of process 1 that lasts from `call` to 10 ns later. Each step is `[account version amount]`."

@@ -11,6 +11,7 @@
   (:import (clojure.lang IDeref)
            (java.time Duration)
            (java.util Map SplittableRandom)
+           (java.util.concurrent ExecutionException)
            (java.util.function BiFunction Supplier UnaryOperator)
            (quorate.java Codec Consistency DataOption Grant KvStore LockOption QuorateException SharedMap
                          SharedValue)))
@@ -50,8 +51,9 @@
 (defn error-of
   "The `:error` of Quorate's exception, in either API."
   [e]
-  (if (instance? QuorateException e)
-    (some-> ^String (not-empty (.code ^QuorateException e)) (subs 1) keyword)
+  (condp instance? e
+    ExecutionException (recur (ex-cause e))
+    QuorateException   (some-> ^String (not-empty (.code ^QuorateException e)) (subs 1) keyword)
     (:error (ex-data e))))
 
 (defn- refusal
