@@ -18,6 +18,7 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
@@ -35,6 +36,7 @@ import org.springframework.context.annotation.AnnotationConfigApplicationContext
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.event.EventListener;
 import org.springframework.core.env.MapPropertySource;
+import org.springframework.core.env.PropertySource;
 import quorate.java.Codec;
 import quorate.java.JobQueue;
 import quorate.java.KvStore;
@@ -105,9 +107,14 @@ class LifecycleTest {
     }
 
     private void assertExits(int status, String servers, String queue, String... options) throws Exception {
+        assertExits(Service.class, status, servers, queue, options);
+    }
+
+    private void assertExits(Class<?> program, int status, String servers, String queue, String... options)
+            throws Exception {
         Path log = files.resolve(queue + ".log");
         List<String> command = new ArrayList<>(List.of(
-                tool("java"), "-cp", System.getProperty("java.class.path"), Service.class.getName(),
+                tool("java"), "-cp", System.getProperty("java.class.path"), program.getName(),
                 "--" + servers, "--queue=" + queue, "--quorate.jobs.grace-period=1h", "--quorate.locks.grace-period=1h",
                 "--spring.lifecycle.timeout-per-shutdown-phase=1h"));
         command.addAll(List.of(options));
@@ -132,6 +139,59 @@ class LifecycleTest {
             assertExits(exit.getValue(), Apps.servers(Apps.CLUSTER), exit.getKey(), "--attempts=1");
             until(() -> queue.stats().dead() == 1);
             assertThat(queue.deadLetters().jobs(null, 1).jobs().get(0).value().reason()).contains("shut the app");
+        }
+    }
+
+    /** A program whose first workers exit while it is still starting the others. */
+    static class Restarting {
+        @QuorateListener(queue = "${queue}-a")
+        void first(String job) {
+            System.exit(5);
+        }
+
+        @QuorateListener(queue = "${queue}-b")
+        void second(String job) {
+            System.exit(5);
+        }
+
+        public static void main(String[] arguments) {
+            var app = SpringApplication.run(new Class<?>[] {Restarting.class, Apps.OnlyQuorate.class}, arguments);
+            app.stop();
+            for (String name : List.of("${queue}-a", "${queue}-b")) {
+                String queue = app.getEnvironment().resolvePlaceholders(name);
+                app.getBean(KvStore.class).queue(queue, Codec.text()).put("exit").join();
+            }
+            app.getEnvironment().getPropertySources().addLast(new PropertySource<>("slow") {
+                @Override
+                public Object getProperty(String key) {
+                    // The starter reads this before it starts each listener's workers.
+                    if (key.equals("spring.threads.virtual.enabled")) {
+                        LockSupport.parkNanos(TimeUnit.SECONDS.toNanos(1));
+                    }
+                    return null;
+                }
+            });
+            app.start();
+        }
+    }
+
+    @Test
+    void aJobThatEndsTheApplicationDuringARestartIsNotWaitedFor() throws Exception {
+        assertExits(Restarting.class, 5, Apps.servers(Apps.CLUSTER), "restarting");
+    }
+
+    @Test
+    void theStoreDoesNotWaitForAHandlerThatSpringHasGivenUpOn() {
+        JobQueue<String> queue = queue("given-up", "ignore interrupts");
+        var app = client(Service.class).run("--queue=given-up",
+                "--quorate.jobs.grace-period=1h", "--spring.lifecycle.timeout-per-shutdown-phase=0s");
+        Service service = app.getBean(Service.class);
+        try {
+            until(() -> service.began.getCount() == 0);
+            until(CompletableFuture.runAsync(app::close)::isDone);
+            until(() -> queue.stats().ready() == 1);
+        } finally {
+            service.finish.complete(null);
         }
     }
 
