@@ -15,7 +15,7 @@
 //! | `put-while name owner token key value` | `1`, or `0` if the lock is lost |
 //! | `unlock name owner` | nothing |
 //! | `txn step*`: atomically; `key` reads, `key=number` adds | the value after each step, or `-` |
-//! | `split key`; `settled`: fails while a partition is splitting, moving or unhealthy | nothing |
+//! | `split key`; `settled`: fails while a partition is splitting, moving, short of replicas or unhealthy | nothing |
 //! | `voter`: fails unless the node votes, and the member that it replaces is gone | nothing |
 //! | `problem` | the current problem, or nothing |
 //! | `get key`, `lease key`, `local key` | `value`, or `-` |
@@ -44,7 +44,7 @@ use quorate_engine::kv::op::{self, Condition, GetAnswer, Guard, Read, ScanAnswer
 use quorate_engine::kv::{KvMachine, StoreOptions};
 use quorate_engine::machine::{Applied, Committed, Frozen, Note, Notes, Outcome, StateMachine};
 use quorate_engine::node::{LeaderEvent, Machine, Node, Observer, Reply, Status};
-use quorate_engine::partitions::{Layout, SplitOptions};
+use quorate_engine::partitions::{Layout, PartitionStatus, SplitOptions};
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure, NodeConfig, Storage};
 
@@ -59,6 +59,8 @@ pub const REFUSED: u8 = 3;
 const ANSWERS_MAX: usize = 65_536;
 /// Most entries in the answer to a scan.
 const SCAN_ENTRIES: u32 = 500;
+/// Replicas of each partition; also the default of a first split.
+const REPLICAS: usize = 3;
 
 /// A node for the crash tests, controlled through stdin.
 #[derive(Parser)]
@@ -153,7 +155,8 @@ fn configure(options: Options) -> (NodeConfig, Duration) {
     config.log_bytes = options.log_bytes;
     let partitions = options.partitions;
     let borders = (1..partitions).map(|at| format!("{}{:03}", crate::ledger::PREFIX, at * 2).into_bytes()).collect();
-    config.partitions = (partitions > 0).then_some(Layout { replicas: 3, borders, everywhere: vec![LOCKS.into()] });
+    config.partitions =
+        (partitions > 0).then_some(Layout { replicas: REPLICAS, borders, everywhere: vec![LOCKS.into()] });
     config.group = Some(options.group).filter(|group| !group.is_empty());
     config.clients = Some(options.client_listen).filter(|listen| !listen.is_empty()).map(ClientPort::new);
     (config, Duration::from_micros(options.slow_us))
@@ -332,12 +335,16 @@ fn is_voter(id: u64, namesakes: impl IntoIterator<Item = (u64, bool)>) -> bool {
     namesakes.into_iter().eq([(id, true)])
 }
 
+/// Missing replicas are added one partition at a time, so a partition can lack one while none is joining.
+fn is_settled(one: &PartitionStatus) -> bool {
+    // A busy machine causes warnings about round trips, which say nothing about the replica.
+    let healthy = one.problems.iter().all(|(_, problem)| problem.starts_with("The round trip to"));
+    let placed = one.servers.len() == REPLICAS && one.joining.is_empty() && one.leaving.is_empty();
+    one.leader.is_some() && placed && healthy
+}
+
 fn settled(node: &Node) -> Result<String, Failure> {
-    let unsettled = node.partitions().into_iter().find(|one| {
-        // A busy machine causes warnings about round trips, which say nothing about the replica.
-        let healthy = one.problems.iter().all(|(_, problem)| problem.starts_with("The round trip to"));
-        one.leader.is_none() || !(one.joining.is_empty() && one.leaving.is_empty() && healthy)
-    });
+    let unsettled = node.partitions().into_iter().find(|one| !is_settled(one));
     match (unsettled, node.split_status()) {
         (None, None) => Ok(String::new()),
         found => Err(Failure::new(Code::Unavailable, format!("The partitions have not settled: {found:?}"))),
@@ -453,5 +460,16 @@ mod tests {
         for namesakes in [vec![(2, false)], vec![(1, true)], vec![(2, true), (1, true)], vec![]] {
             assert!(!is_voter(2, namesakes));
         }
+    }
+
+    #[test]
+    fn a_partition_that_waits_for_a_replica_has_not_settled() {
+        let on = |servers: &[&str]| PartitionStatus {
+            servers: servers.iter().map(ToString::to_string).collect(),
+            leader: Some("a".into()),
+            ..PartitionStatus::default()
+        };
+        assert!(is_settled(&on(&["a", "b", "c"])));
+        assert!(!is_settled(&on(&["a", "b"])));
     }
 }
