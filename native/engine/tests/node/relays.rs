@@ -113,6 +113,58 @@ fn two_overlapping_majorities_are_both_served_and_outlive_a_relay() {
     );
 }
 
+/// The relay still answers and was given megabytes, just like one that is congested.
+#[test]
+fn a_busy_relay_that_loses_its_own_link_is_replaced() {
+    for (voters, direct_link_heals) in [("abc", true), ("abcde", false)] {
+        led_by_a(
+            voters,
+            |_| {},
+            async |fleet| {
+                fleet.network.separate("a", &["c"]);
+                assert_served(fleet.node("c"), 8).await;
+                for _ in 0..100 {
+                    fleet.write(Txn::put("large", Bytes::from(vec![0; 20_000]))).await;
+                    pause(50).await;
+                }
+                let is_relay = |name: &&str| problem(fleet, "a").contains(&format!("c only through {name}"));
+                let relay = ["b", "d", "e"].into_iter().find(is_relay).unwrap();
+                if direct_link_heals {
+                    fleet.network.heal();
+                }
+                fleet.network.separate(relay, &["c"]);
+                assert_served(fleet.node("c"), 12).await;
+            },
+        );
+    }
+}
+
+/// A route looks broken while it delivers a backlog, and each switch sends that backlog again.
+#[test]
+fn slow_relays_behind_large_buffers_do_not_take_turns_for_ever() {
+    for (voters, direct_link_works) in [("abc", true), ("abcde", true), ("abcde", false)] {
+        led_by_a(
+            voters,
+            |config| config.log_bytes = 64 << 20,
+            async |fleet| {
+                fleet.network.bloat("c", 100_000);
+                fleet.network.cut("c");
+                fleet.network.separate("a", &["c"]);
+                assert_served(fleet.node("c"), 12).await;
+                pass(5).await;
+                if direct_link_works {
+                    fleet.network.heal();
+                }
+                for _ in 0..3 {
+                    fleet.write(Txn::put("large", Bytes::from(vec![0; 500_000]))).await;
+                }
+                // Twice the time that one link needs.
+                fleet.node("c").barrier(Consistency::Linearizable, T * 60).await.unwrap();
+            },
+        );
+    }
+}
+
 #[test]
 fn a_partition_is_served_across_a_broken_link_that_the_root_group_does_not_use() {
     let tune = |config: &mut NodeConfig| {

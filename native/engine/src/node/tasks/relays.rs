@@ -33,6 +33,8 @@ const SUSPECT_TIMEOUTS: u32 = 4;
 /// A route that is silent may still be delivering what it was given. It is allowed this speed, for at most this long.
 const DRAIN_BYTES_PER_SECOND: u32 = 32 << 10;
 const DRAIN_MAX: Duration = Duration::from_secs(30);
+/// A relay that has kept up for this many election timeouts is fast enough, so a later silence suggests a broken link.
+const SETTLED_TIMEOUTS: u32 = 3;
 
 /// Runs until dropped.
 pub async fn run(core: &Core) {
@@ -125,6 +127,7 @@ fn suspects(core: &Core) -> Vec<String> {
 async fn tend(core: &Core, address: String) -> String {
     let (wire, period) = (&core.network.wire, watchdog::period(core));
     let (mut healthy_probes, mut sent, mut drained_at) = (0, 0, Instant::now());
+    let (mut last_relay, mut kept_up, mut settled_at, mut was_draining) = (None, 0_u32, SETTLED_TIMEOUTS, false);
     while name_at(core, &members(core), &address).is_some() {
         let (relay, suspect) = (wire.relays().remove(&address), suspects(core).contains(&address));
         if relay.is_none() && !suspect {
@@ -138,9 +141,16 @@ async fn tend(core: &Core, address: String) -> String {
             Some(relay) if suspect && drained_at > now + period => wire.probe(&relay.address, None, period).await,
             _ => false,
         };
+        let changed = std::mem::replace(&mut last_relay, relay.clone()) != relay;
+        // Relays that only seem to keep up, because their backlog comes late, must not take turns for ever.
+        if std::mem::replace(&mut was_draining, draining) && changed {
+            settled_at = settled_at.saturating_mul(2);
+        }
+        kept_up = if changed || suspect && kept_up < settled_at { 0 } else { kept_up.saturating_add(1) };
+        let patient = draining && (kept_up < settled_at || is_sending_snapshot(core, &address));
         let repair = async {
-            if suspect && !draining && !wire.probe(&address, relay.as_ref(), period / 2).await {
-                reroute(core, &address).await;
+            if suspect && !patient && !wire.probe(&address, relay.as_ref(), period / 2).await {
+                reroute(core, &address, draining).await;
             }
         };
         let direct = async { relay.is_some() && !draining && wire.probe(&address, None, period).await };
@@ -160,10 +170,14 @@ fn is_sending_snapshot(core: &Core, address: &str) -> bool {
     stats.iter().any(|peer| peer.address == address && peer.snapshot.is_some())
 }
 
-/// Chooses the relay that reaches `address` first, unless the direct link works as well.
-async fn reroute(core: &Core, address: &str) {
-    let (wire, period, begun) = (&core.network.wire, watchdog::period(core), Instant::now());
-    let (received, mut probes) = (wire.traffic(address).received, FuturesUnordered::new());
+/// Chooses the relay that reaches `address` first, unless the direct link works as well. A relay that may be
+/// `draining` is only left for a route that answers.
+async fn reroute(core: &Core, address: &str, draining: bool) {
+    let (wire, period) = (&core.network.wire, watchdog::period(core));
+    if draining && wire.probe(address, None, period).await {
+        return switch(core, address, None);
+    }
+    let (begun, received, mut probes) = (Instant::now(), wire.traffic(address).received, FuturesUnordered::new());
     for relay in candidates(core, address) {
         probes.push(async move { wire.probe(address, Some(&relay), period * 3).await.then_some(relay) });
     }
@@ -174,7 +188,7 @@ async fn reroute(core: &Core, address: &str) {
             None => {
                 tokio::time::sleep_until(begun + period * 2).await;
                 // Unless only new connections are slow, the server or its relay is down.
-                if [0, received].contains(&wire.traffic(address).received) {
+                if !draining && [0, received].contains(&wire.traffic(address).received) {
                     switch(core, address, None);
                 }
                 return;

@@ -33,10 +33,13 @@ struct Conditions {
     latency: Option<fn(&str) -> Duration>,
     server_delay: Duration,
     bulk_delay: Duration,
+    refusal_delay: Duration,
     /// A host, and the bytes per second of its link.
     throttled: Option<(String, u32)>,
     /// The only other host for which that limit holds, if any.
     throttled_peer: Option<String>,
+    /// A host, and the bytes per second of each link to it.
+    bloated: Option<(String, u32)>,
 }
 
 struct Connection {
@@ -52,6 +55,8 @@ pub struct Network {
     connections: Arc<Mutex<Vec<Connection>>>,
     /// When the throttled link is free again, by whether the direction is outward.
     free_at: Arc<Mutex<BTreeMap<bool, Instant>>>,
+    /// When the queue of each bloated link is empty again, by sender.
+    empty_at: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 impl Network {
@@ -108,6 +113,11 @@ impl Network {
         self.conditions.send_modify(|now| now.bulk_delay = delay);
     }
 
+    /// Makes it take `delay` to learn that nobody listens at an address.
+    pub fn delay_refusals(&self, delay: Duration) {
+        self.conditions.send_modify(|now| now.refusal_delay = delay);
+    }
+
     /// Limits each direction of the link of `host`. All its connections share that, and take turns chunk by chunk.
     pub fn throttle(&self, host: &str, bytes_per_second: u32) {
         self.conditions.send_modify(|now| now.throttled = Some((host.into(), bytes_per_second)));
@@ -117,6 +127,23 @@ impl Network {
     pub fn throttle_between(&self, host: &str, peer: &str, bytes_per_second: u32) {
         self.conditions.send_modify(|now| now.throttled_peer = Some(peer.into()));
         self.throttle(host, bytes_per_second);
+    }
+
+    /// Puts a large buffer in front of a slow link from each other host to `host`. The connections that are opened to
+    /// `host` from now on wait in that one queue.
+    pub fn bloat(&self, host: &str, bytes_per_second: u32) {
+        self.conditions.send_modify(|now| now.bloated = Some((host.into(), bytes_per_second)));
+    }
+
+    /// Sends what `from` yields through the queue of the bloated link of `sender`.
+    fn queued(&self, from: DuplexStream, sender: String, rate: u32) -> DuplexStream {
+        let empty_at = self.empty_at.clone();
+        scheduled(from, 16, move |bytes| {
+            let (mut all, now) = (empty_at.lock(), Instant::now());
+            let at = all.entry(sender.clone()).or_insert(now);
+            *at = now.max(*at) + Duration::from_secs(bytes as u64) / rate;
+            *at
+        })
     }
 
     /// When `bytes` will have passed the throttled link, if that is on their `way`.
@@ -159,15 +186,17 @@ impl Network {
 }
 
 /// Delays what `from` yields, without limiting its throughput.
-fn delayed(mut from: DuplexStream, latency: Duration) -> DuplexStream {
-    if latency.is_zero() {
-        return from;
-    }
-    let ((mut to, reader), (sent, mut in_flight)) = (duplex(4 * CHUNK_BYTES), mpsc::channel(4_096));
+fn delayed(from: DuplexStream, latency: Duration) -> DuplexStream {
+    if latency.is_zero() { from } else { scheduled(from, 4_096, move |_| Instant::now() + latency) }
+}
+
+/// Buffers up to `chunks` chunks of `from`, and delivers each at the time that `due` returns for its length.
+fn scheduled(mut from: DuplexStream, chunks: usize, due: impl Fn(usize) -> Instant + Send + 'static) -> DuplexStream {
+    let ((mut to, reader), (sent, mut in_flight)) = (duplex(4 * CHUNK_BYTES), mpsc::channel(chunks));
     tokio::spawn(async move {
         let mut buffer = vec![0; CHUNK_BYTES];
         while let Ok(read @ 1..) = from.read(&mut buffer).await
-            && sent.send((Instant::now() + latency, buffer[..read].to_vec())).await.is_ok()
+            && sent.send((due(read), buffer[..read].to_vec())).await.is_ok()
         {}
     });
     tokio::spawn(async move {
@@ -187,13 +216,21 @@ impl Wire for Host {
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
         let (network, caller, remote) = (self.0.clone(), self.1.clone(), address.to_owned());
         Box::pin(async move {
-            let (far, called) = (network.memory.connect(&remote).await?, host_of(&remote).to_owned());
+            let (far, delay) = (network.memory.connect(&remote).await, network.conditions.borrow().refusal_delay);
+            if far.is_err() && !delay.is_zero() {
+                sleep(delay).await;
+            }
+            let (far, called) = (far?, host_of(&remote).to_owned());
             let conditions = network.conditions.borrow();
             if conditions.crashed.contains(&caller) {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
             let latency = conditions.latency.map_or(Duration::ZERO, |of| of(&caller).max(of(&called)));
             let ((writer, outgoing), (incoming, reader)) = (duplex(4 * CHUNK_BYTES), duplex(4 * CHUNK_BYTES));
+            let outgoing = match &conditions.bloated {
+                Some((host, rate)) if *host == called => network.queued(outgoing, caller.clone(), *rate),
+                _ => outgoing,
+            };
             let there = network.clone().relay((caller.clone(), called.clone()), delayed(outgoing, latency), far.writer);
             let back = network.clone().relay((called.clone(), caller.clone()), far.reader, incoming);
             let relay = tokio::spawn(join(back, there)).abort_handle();
