@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_engine::NodeConfig;
+use quorate_engine::{Code, NodeConfig};
 use tokio::time::sleep;
 
 use crate::support::fleet::{Fleet, address, logged, members, pass, put, run};
@@ -59,6 +59,40 @@ fn a_removal_succeeds_although_the_leader_dies_before_it_answers() {
         fleet.network.deafen(&[]);
         removal.await.unwrap();
         assert!(fleet.node("b").remove_member("d", TIMEOUT).await.unwrap_err().message.contains("no member"));
+    });
+}
+
+#[test]
+fn an_addition_that_times_out_says_that_the_server_does_not_answer() {
+    run(async |fleet| {
+        fleet.start_voters().await;
+        fleet.lead("a").await;
+        fleet.start(NodeConfig { servers: [("d".into(), address("d"))].into(), ..fleet.config("d") }).await;
+        fleet.network.separate("d", &["a", "b", "c"]);
+        for asked in ["a", "b"] {
+            let mut timeouts = 0;
+            for ms in (11_000..13_000).step_by(250) {
+                let addition = fleet.node(asked).add_member("d", &address("d"), true, Duration::from_millis(ms));
+                let failure = addition.await.unwrap_err();
+                assert!(failure.message.contains("\"d\" does not answer at"), "{failure}");
+                timeouts += u32::from(failure.code == Code::Timeout);
+            }
+            assert!(timeouts > 0);
+        }
+    });
+}
+
+#[test]
+fn the_addition_of_a_server_that_is_down_fails_definitely() {
+    run(async |fleet| {
+        fleet.start_voters().await;
+        fleet.lead("a").await;
+        fleet.network.delay_refusals(Duration::from_millis(20));
+        for ms in (2_000..2_100).step_by(5) {
+            let addition = fleet.a().add_member("d", &address("d"), true, Duration::from_millis(ms));
+            let failure = addition.await.unwrap_err();
+            assert!(failure.code == Code::Unavailable && failure.message.contains("does not answer"), "{failure}");
+        }
     });
 }
 

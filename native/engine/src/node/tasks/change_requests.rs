@@ -18,6 +18,9 @@ use crate::raft_types::LogId;
 const NO_QUORUM_TIMEOUTS: u32 = 4;
 /// The wait before a change is tried again with a new leader.
 const RETRY: Duration = Duration::from_millis(50);
+/// No attempt begins this close to the deadline (or within a tenth of the timeout), if nothing has been changed so far.
+/// The deadline might interrupt it, and the caller would get an unknown outcome instead of a definite failure.
+const LAST_ATTEMPT: Duration = Duration::from_millis(250);
 /// How long refusals are retried. Just after a leader has joined, others may still address it by its former id, which
 /// it refuses. Longer than connections wait before they repeat their introduction.
 const INTRODUCTION: Duration = Duration::from_millis(600);
@@ -29,6 +32,8 @@ pub async fn change(core: &Arc<Core>, change: Change, deadline: Instant) -> Resu
     let (before, mut asked) = (last_change(core), false);
     // The refusal which shows that an earlier attempt succeeded, although its answer was lost.
     let mut already_done = None;
+    let mut last_obstacle = None;
+    let margin = LAST_ATTEMPT.min(deadline.saturating_duration_since(Instant::now()) / 10);
     loop {
         if let Some(loss) = no_majority(core) {
             let begun = asked || last_change(core) != before;
@@ -49,12 +54,17 @@ pub async fn change(core: &Arc<Core>, change: Change, deadline: Instant) -> Resu
             }
             None => Err(Failure::not_leader()),
         };
+        let definite = !asked && outcome.as_ref().is_err_and(|failure| failure.code == Code::Unavailable);
+        let has_time = Instant::now() + RETRY + if definite { margin } else { Duration::ZERO } < deadline;
         match outcome {
             Err(failure) if already_done.as_ref() == Some(&failure) => return Ok(()),
-            Err(failure) if is_retryable(&failure, introduced) && Instant::now() + RETRY < deadline => {
+            Err(failure) if is_retryable(&failure, introduced) && has_time => {
                 already_done = already_done.or(if_repeated);
+                last_obstacle = (failure.code != Code::NotLeader).then_some(failure);
                 tokio::time::sleep(RETRY).await;
             }
+            // A slow attempt is interrupted before it has found the same obstacle.
+            Err(failure) if failure.code == Code::Timeout => return Err(with_obstacle(failure, last_obstacle)),
             Err(failure) if failure.code == Code::NotLeader => {
                 let begun = asked || last_change(core) != before;
                 return Err(if begun { late() } else { no_leader() });
@@ -104,6 +114,13 @@ pub fn unfinished(loss: &Loss) -> Failure {
 /// The error of a change that may have started, and did not finish before its deadline.
 pub fn late() -> Failure {
     Failure::new(Code::Timeout, "The membership change did not finish in time; it may still take effect.")
+}
+
+fn with_obstacle(timeout: Failure, obstacle: Option<Failure>) -> Failure {
+    match obstacle {
+        Some(obstacle) => Failure::new(Code::Timeout, format!("{timeout} The previous attempt failed: {obstacle}")),
+        None => timeout,
+    }
 }
 
 /// The log id of the last membership change that this node knows of.
