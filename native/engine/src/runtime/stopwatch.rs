@@ -17,7 +17,13 @@ pub struct Timing(Arc<Mutex<Option<Instant>>>);
 impl Stopwatch {
     /// Begins an operation.
     pub fn start(&self) -> Timing {
-        *self.0.lock() = Some(Instant::now());
+        self.resume(Duration::ZERO)
+    }
+
+    /// Continues an operation that has taken so long already.
+    pub fn resume(&self, elapsed: Duration) -> Timing {
+        let now = Instant::now();
+        *self.0.lock() = Some(now.checked_sub(elapsed).unwrap_or(now));
         Timing(self.0.clone())
     }
 

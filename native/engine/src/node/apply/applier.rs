@@ -7,18 +7,17 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures_util::FutureExt;
-use openraft::storage::RaftLogReader;
 
 use crate::base::command::{CommandId, UNNUMBERED};
 use crate::base::dedup::Verdict;
 use crate::base::error::{Code, Failure};
-use crate::base::limits::{BATCH_BYTES_MAX, REUSED_ITEMS_MAX};
+use crate::base::limits::REUSED_ITEMS_MAX;
 use crate::base::machine::{Applied as Answer, Committed, Outcome, StateMachine};
 use crate::base::planted::{self, Defect};
-use crate::consensus::log::LogStore;
-use crate::node::apply::apply_queue::{FrozenState, Hold, Replacement, Work, entry_bytes};
+use crate::node::apply::apply_queue::{FrozenState, Hold, Replacement, Work};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::placed::other_layout;
 use crate::node::apply::shared::{Numbered, Shared};
@@ -36,8 +35,6 @@ use crate::snapshot::{OpenSnapshot, SnapshotDir};
 use self::revival::Revival;
 use self::round::Round;
 
-/// Entries read back from the log at once.
-const RANGE_ENTRIES: u64 = 256;
 /// The commands that callbacks submit are sent after this many callbacks.
 const ANSWERS_AT_ONCE: usize = 256;
 
@@ -56,6 +53,9 @@ pub struct Applier {
     clock: BatchClock,
     /// Empty; its memory serves one round after the other.
     commands: Vec<Committed>,
+    /// How long the earlier rounds of the same backlog took. The watchdog judges their sum, or it would not notice a
+    /// machine that is slow for each entry.
+    backlog_time: Option<Duration>,
 }
 
 fn published_splits(books: &Books) -> usize {
@@ -73,9 +73,19 @@ impl Applier {
         let books = Books::from_notes(&machine.load_notes()?)?;
         let taken = books.applied.log_id.map(|log_id| log_id.index);
         let former = StoredMembership::default();
-        let (clock, commands) = (BatchClock::default(), Vec::new());
-        let mut applier =
-            Applier { machine, books, former, shared, revival: None, taken, failures: 0, clock, commands };
+        let (clock, commands, backlog_time) = (BatchClock::default(), Vec::new(), None);
+        let mut applier = Applier {
+            machine,
+            books,
+            former,
+            shared,
+            revival: None,
+            taken,
+            failures: 0,
+            clock,
+            commands,
+            backlog_time,
+        };
         // Before the snapshot counts: nobody may read what is not installed yet.
         applier.shared.lineage.stored.lock().clone_from(&applier.books.lineage);
         applier.shared.clients.reset(applier.next_log_index(), &applier.books.clients);
@@ -157,73 +167,8 @@ impl Applier {
         }
     }
 
-    async fn apply_merged(&mut self, mut entries: Vec<Entry>) {
-        let mut bytes: usize = entries.iter().map(entry_bytes).sum();
-        while bytes < BATCH_BYTES_MAX
-            && (entries.len() as u64) < RANGE_ENTRIES
-            && let Some(more) = self.shared.queue.next_entries()
-        {
-            bytes += more.iter().map(entry_bytes).sum::<usize>();
-            entries.extend(more);
-        }
-        self.taken = self.taken.max(entries.last().map(|entry| entry.log_id.index));
-        self.apply(entries).await;
-    }
-
-    async fn apply_range(&mut self, first: u64, last: u64) {
-        // If the state was replaced, it may cover the first entries.
-        let mut next = first.max(self.next_log_index());
-        // If a snapshot is waiting, the log may be purged already.
-        while next <= last && !self.shared.queue.is_closed() && !self.shared.queue.is_superseded() {
-            let until = last.min(next + RANGE_ENTRIES - 1);
-            let Some(entries) = self.read_range(next, until).await else { return };
-            let Some(last_read) = entries.last() else { return };
-            next = last_read.log_id.index + 1;
-            if !self.apply(entries).await {
-                return;
-            }
-        }
-    }
-
-    /// Reads committed entries from the log; `None` when the node closes or they are in the queue again, an empty list
-    /// when a snapshot replaces them.
-    async fn read_range(&mut self, first: u64, last: u64) -> Option<Vec<Entry>> {
-        let _timing = self.shared.queue.busy.start();
-        loop {
-            if self.shared.queue.is_superseded() {
-                return Some(Vec::new());
-            }
-            let log = self.shared.log.lock().clone();
-            match read_log(log, first, last).await {
-                Ok(entries) => {
-                    self.shared.problems.clear(Problem::Machine);
-                    return Some(entries);
-                }
-                Err(failure) if failure.code == Code::Corrupt && self.step_back() => return Some(Vec::new()),
-                Err(failure) => self.bear("reading committed entries back from the log", &failure).await?,
-            }
-            // The log of a full disk may stay closed until the machine has given up its files.
-            if self.revival.is_some() && self.machine.apply(&[], &[]).is_err() {
-                self.persistently("writing applied commands", |this| this.machine.apply(&[], &[])).await?;
-            }
-        }
-    }
-
-    /// A reopened machine may lack entries that neither log nor snapshot has: other members committed them, and the disk failed
-    /// before this node had stored them. This resets what was handed over, so that the starting core gets it from the leader
-    /// again. False when no core is starting.
-    fn step_back(&mut self) -> bool {
-        if !self.shared.covering.load(Ordering::Acquire) {
-            return false;
-        }
-        self.shared.queue.forget_entries();
-        self.taken = self.books.applied.log_id.map(|log_id| log_id.index);
-        *self.shared.handed.lock() = (self.books.applied.log_id, self.books.membership.clone());
-        true
-    }
-
     /// False when the entries were not applied: the node closes, or they are in the queue again.
-    async fn apply(&mut self, entries: Vec<Entry>) -> bool {
+    async fn apply_round(&mut self, entries: impl Iterator<Item = Entry>) -> bool {
         let mut round = Round { commands: std::mem::take(&mut self.commands), ..Round::default() };
         for entry in entries {
             // Entries that a snapshot already covers come again after a restart.
@@ -303,8 +248,10 @@ impl Applier {
         if planted::is(Defect::ApplyOutOfOrder) {
             round.disorder();
         }
-        let timing = self.shared.queue.busy.start();
-        self.shared.pace.clone().pass(Stage::Apply).await;
+        let timing = self.shared.queue.busy.resume(self.backlog_time.unwrap_or_default());
+        if self.backlog_time.is_none() {
+            self.shared.pace.clone().pass(Stage::Apply).await;
+        }
         // Before the machine sees the commands: a host may answer at once.
         self.shared.clients.update(self.next_log_index(), &self.books.clients, &round.clients);
         self.shared.clients.note_gaps(&round.gaps);
@@ -323,6 +270,7 @@ impl Applier {
                 Some(answer) => break answer,
             }
         };
+        self.backlog_time = Some(self.shared.queue.busy.elapsed());
         drop(timing);
         // Note what took effect before publishing the low-water mark: otherwise it would look discarded.
         self.keep(&round, &answer);
@@ -536,23 +484,6 @@ impl Applier {
     }
 }
 
-/// Some of the entries `first..=last`, from the first on. Fails with `Unavailable` while there is no log, with `Corrupt` when
-/// the first is not in it.
-async fn read_log(log: Option<LogStore>, first: u64, last: u64) -> Result<Vec<Entry>, Failure> {
-    let mut log = log.ok_or_else(log_is_away)?;
-    let read = log.limited_get_log_entries(first, last + 1).await;
-    let entries = read.map_err(|error| Failure::io("Reading the log", &error))?;
-    match entries.first() {
-        Some(entry) if entry.log_id.index == first => Ok(entries),
-        _ => Err(Failure::new(Code::Corrupt, format!("The committed entry {first} is not in the log."))),
-    }
-}
-
-/// Not `Closed`: the consensus core and its log are being restarted.
-fn log_is_away() -> Failure {
-    Failure::new(Code::Unavailable, "The log is being reopened.")
-}
-
 fn no_member() -> Failure {
     Failure::new(
         Code::Membership,
@@ -587,6 +518,7 @@ pub fn contain(whose: &str, code: impl FnOnce()) {
     }
 }
 
+mod backlog;
 mod revival;
 mod round;
 #[cfg(test)]

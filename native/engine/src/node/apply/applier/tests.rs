@@ -15,7 +15,7 @@ use super::*;
 use crate::base::command::{Batch, Command};
 use crate::base::limits::APPLY_WINDOW_COMMANDS;
 use crate::base::machine::{Frozen, Note, Notes, Outcome, Reviver};
-use crate::consensus::log::LogOptions;
+use crate::consensus::log::{LogOptions, LogStore};
 use crate::node::apply::shared::Progress;
 use crate::node::state::observer::LeaderEvent;
 use crate::raft_types::{LeaderId, LogId, Member, Membership};
@@ -33,8 +33,8 @@ impl Observer for Silent {
 /// Takes a turn for each call from the test, and tells what it installed.
 struct Gated {
     turns: mpsc::Receiver<()>,
-    /// Calls of apply that have begun.
-    begun: Arc<AtomicUsize>,
+    /// The number of commands in each call of apply that has begun.
+    sizes: Arc<Mutex<Vec<usize>>>,
     installed: Arc<Mutex<Option<u64>>>,
 }
 
@@ -44,7 +44,7 @@ impl StateMachine for Gated {
     }
 
     fn apply(&mut self, commands: &[Committed], _notes: &[Note]) -> Result<Answer, Failure> {
-        self.begun.fetch_add(1, Ordering::SeqCst);
+        self.sizes.lock().push(commands.len());
         self.turns.blocking_recv();
         Ok(Answer::Now(commands.iter().map(|_| Ok(Bytes::new())).collect()))
     }
@@ -115,7 +115,7 @@ fn nothing_counts_as_applied_before_the_snapshot_is_installed() {
     let root = tempfile::tempdir().unwrap();
     let directory = SnapshotDir::open(root.path()).unwrap();
     let (_turn, turns) = mpsc::channel(1);
-    let machine = Gated { turns, begun: Arc::default(), installed: Arc::default() };
+    let machine = Gated { turns, sizes: Arc::default(), installed: Arc::default() };
     let shared = shared();
     let applier = Applier::open(Box::new(machine), Some(snapshot(&directory, 9, 7)), shared.clone()).unwrap();
     assert_eq!((shared.progress.borrow().next_log_index, shared.progress.borrow().index), (0, 0));
@@ -153,13 +153,13 @@ fn a_snapshot_ends_the_wait_for_entries_that_it_made_the_log_forget() {
     let (turn, turns) = mpsc::channel(16);
     let installed = Arc::new(Mutex::new(None));
     let shared = shared();
-    let begun = Arc::new(AtomicUsize::new(0));
-    let machine = Gated { turns, begun: begun.clone(), installed: installed.clone() };
+    let sizes = Arc::new(Mutex::new(Vec::new()));
+    let machine = Gated { turns, sizes: sizes.clone(), installed: installed.clone() };
     let thread = Applier::open(Box::new(machine), None, shared.clone()).unwrap().spawn("test").unwrap();
     let window = APPLY_WINDOW_COMMANDS as u64;
     shared.queue.push_entries(entries(1, 1));
     // Only behind work that waits is anything spilled.
-    eventually("the first apply", || begun.load(Ordering::SeqCst) == 1);
+    eventually("the first apply", || sizes.lock().len() == 1);
     shared.queue.push_entries(entries(2, 1));
     // Too many to keep: they are to be read from a log that does not have them any more.
     shared.queue.push_entries(entries(3, window));
@@ -167,10 +167,61 @@ fn a_snapshot_ends_the_wait_for_entries_that_it_made_the_log_forget() {
     eventually("the failing read", || !shared.problems.sentences().is_empty());
     shared.queue.push(Work::Install(snapshot(&directory, window + 2, window)));
     eventually("the installation", || *installed.lock() == Some(window));
-    assert_eq!(begun.load(Ordering::SeqCst), 2);
+    assert_eq!(sizes.lock().len(), 2);
     shared.queue.close();
     drop(turn);
     thread.join().unwrap();
+}
+
+/// A replica that replayed the steps of a mass deletion applied hundreds at once, and was killed for lack of memory.
+#[tokio::test]
+async fn a_backlog_is_applied_a_few_entries_at_a_time() {
+    let root = tempfile::tempdir().unwrap();
+    let directory = SnapshotDir::open(&root.path().join("snapshots")).unwrap();
+    let mut log = LogStore::open(&root.path().join("log"), LogOptions::new("backlog", 0)).unwrap();
+    log.blocking_append(entries(0, 302)).await.unwrap();
+    let (shared, sizes) = (shared(), Arc::new(Mutex::new(Vec::new())));
+    *shared.log.lock() = Some(log);
+    let machine = Gated { turns: mpsc::channel(1).1, sizes: sizes.clone(), installed: Arc::default() };
+    let applier = Applier::open(Box::new(machine), Some(snapshot(&directory, 1, 0)), shared.clone()).unwrap();
+    // Committed together, committed one by one, and read back from the log.
+    shared.queue.push_entries(entries(2, 100));
+    (102..202).for_each(|index| shared.queue.push_entries(entries(index, 1)));
+    shared.queue.push(Work::Range(202, 301));
+    let thread = applier.spawn("test").unwrap();
+    eventually("the backlog", || shared.progress.borrow().index == 300);
+    let sizes = sizes.lock().clone();
+    assert_eq!((sizes.iter().sum(), sizes.iter().max()), (300, Some(&8)), "{sizes:?}");
+    shared.queue.close();
+    thread.join().unwrap();
+}
+
+/// Runs `test` during the second of three rounds, after one that took `first_round`. Returns how many began.
+fn amid_a_backlog(first_round: Duration, test: impl FnOnce(&Shared)) -> usize {
+    let ((turn, turns), shared, sizes) = (mpsc::channel(1), shared(), Arc::new(Mutex::new(Vec::new())));
+    let machine = Gated { turns, sizes: sizes.clone(), installed: Arc::default() };
+    let thread = Applier::open(Box::new(machine), None, shared.clone()).unwrap().spawn("test").unwrap();
+    shared.queue.push_entries(entries(1, 24));
+    eventually("the first round", || sizes.lock().len() == 1);
+    std::thread::sleep(first_round);
+    turn.blocking_send(()).unwrap();
+    eventually("the second round", || sizes.lock().len() == 2);
+    test(&shared);
+    shared.queue.close();
+    drop(turn);
+    thread.join().unwrap();
+    sizes.lock().len()
+}
+
+#[test]
+fn the_watchdog_sees_the_time_of_a_whole_backlog() {
+    let first_round = Duration::from_millis(200);
+    amid_a_backlog(first_round, |shared| assert!(shared.queue.busy.elapsed() >= first_round));
+}
+
+#[test]
+fn closing_does_not_wait_for_the_rest_of_a_backlog() {
+    assert_eq!(amid_a_backlog(Duration::ZERO, |shared| shared.queue.close()), 2);
 }
 
 /// Fails to install the snapshot of `bad`, as often as it is asked to.
