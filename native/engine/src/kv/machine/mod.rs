@@ -67,7 +67,7 @@ impl KvMachine {
         let result = result.unwrap_or_else(|panic| Err(Failure::internal(format!("The key-value store {panic}."))));
         result.inspect_err(|failure| {
             self.broken = Some(failure.clone());
-            self.shared.visible.write().mode = Mode::Broken(failure.message.clone());
+            self.shared.visible.write().mode = Mode::after(failure);
         })
     }
 
@@ -226,7 +226,7 @@ impl Drop for KvMachine {
     fn drop(&mut self) {
         let mut visible = self.shared.visible.write();
         // Stays `Broken` after a failure: the machine may be reopened.
-        if !matches!(visible.mode, Mode::Broken(_)) {
+        if !matches!(visible.mode, Mode::Broken(_) | Mode::Discarded) {
             visible.mode = Mode::Closed;
         }
         // Readers let go first, so that it is the writer that waits for the storage to close.

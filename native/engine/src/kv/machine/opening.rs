@@ -140,7 +140,20 @@ pub struct KvReviver {
 
 impl Reviver for KvReviver {
     fn revive(&mut self) -> Result<Box<dyn StateMachine>, Failure> {
-        self.reader.shared.visible.write().mode = Mode::Broken("it is being reopened.".into());
+        let set_broken = || self.reader.shared.visible.write().mode = Mode::Broken("it is being reopened.".into());
+        if !matches!(self.reader.shared.visible.read().mode, Mode::Discarded) {
+            set_broken();
+        }
+        self.reopen().inspect_err(|failure| {
+            if *failure != Discard::failure() {
+                set_broken();
+            }
+        })
+    }
+}
+
+impl KvReviver {
+    fn reopen(&self) -> Result<Box<dyn StateMachine>, Failure> {
         let discard = self.reader.shared.discard.lock().upgrade();
         if let Some(discard) = discard {
             if !discard.is_done() {

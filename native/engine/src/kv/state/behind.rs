@@ -14,7 +14,7 @@ use parking_lot::{Condvar, MappedMutexGuard, Mutex, MutexGuard};
 use super::checks::{self, Checks};
 use super::compaction::{self, Compacted, Compactor};
 use super::layers::{Fill, GATHERING_MAX, Layer};
-use super::shared::{Discard, Mode, Shared};
+use super::shared::{Mode, Shared};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{COMPACTION_REQUESTS_MAX, UNWRITTEN_SMALL_BYTES_MAX};
 use crate::base::machine::Alarm;
@@ -443,17 +443,17 @@ impl Behind {
     pub fn fail(&self, failure: Failure) {
         // The flag before the mode: applying checks the flag with `visible` locked, and would otherwise show the
         // store again.
-        let (message, planned) = (failure.message.clone(), failure == Discard::failure());
+        let mode = Mode::after(&failure);
         if self.failed.set(failure).is_err() {
             return;
         }
-        if !planned {
+        if let Mode::Broken(message) = &mode {
             tracing::error!("The key-value store failed: {message}");
         }
         let state = self.state.lock();
         // After a stop, the readers may belong to the next machine.
         if !state.stopping {
-            self.shared.visible.write().mode = Mode::Broken(message);
+            self.shared.visible.write().mode = mode;
         }
         drop(state);
         self.ring();

@@ -23,6 +23,8 @@ pub enum Mode {
     Installing,
     /// The machine failed.
     Broken(String),
+    /// The machine was stopped on purpose, for a [`Discard`]. Reads wait for the rebuilt store.
+    Discarded,
     /// The machine was reopened and is behind the revision that readers have seen.
     Behind,
     /// The machine was dropped.
@@ -33,6 +35,11 @@ impl Mode {
     /// The mode of a store at `revision` whose readers have seen `before`: nobody may see an older state.
     pub fn at(revision: u64, before: u64) -> Mode {
         if revision < before { Mode::Behind } else { Mode::Ready }
+    }
+
+    /// The mode of a store whose machine has stopped with `failure`.
+    pub fn after(failure: &Failure) -> Mode {
+        if *failure == Discard::failure() { Mode::Discarded } else { Mode::Broken(failure.message.clone()) }
     }
 }
 
@@ -73,6 +80,7 @@ impl Visible {
             (Mode::Behind, _) => {
                 Err(Failure::new(Code::Unavailable, "The store was reopened and is catching up; try again."))
             }
+            (Mode::Discarded, _) => Err(Discard::failure()),
             (Mode::Broken(why), _) => {
                 Err(Failure::new(Code::StateMachine, format!("The key-value store failed: {why}")))
             }

@@ -286,6 +286,27 @@ fn closing_leaves_a_large_last_layer_to_the_log_if_the_writer_was_busy() {
     assert_eq!((reader.revision(), reader.entries()), (2, 2));
 }
 
+/// Reads wait for an unavailable store, but fail at once on a broken one, which HTTP reports as an internal error.
+#[test]
+fn a_store_that_is_rebuilt_on_purpose_is_unavailable_and_not_broken() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut machine, reader) = open(&dir.path().join("state"));
+    put(&mut machine, 1, "k", "v");
+    let code = || reader.read(&Read::Get { key: "k".into() }.encode()).unwrap_err().code;
+    let (discard, mut reviver) = (Arc::default(), machine.reviver().unwrap());
+    reader.discard(&discard);
+    assert_eq!(code(), Code::Unavailable);
+    assert!(machine.apply(&[], &[]).is_err());
+    assert_eq!(code(), Code::Unavailable);
+    drop(machine);
+    assert_eq!(code(), Code::Unavailable);
+    assert!(reviver.revive().is_err() && discard.is_done());
+    assert_eq!(code(), Code::Unavailable);
+    drop(discard);
+    let _empty = reviver.revive().unwrap();
+    assert_eq!(code(), Code::Unavailable);
+}
+
 #[test]
 fn a_writer_that_fails_breaks_the_machine_and_says_so_and_it_can_be_opened_anew() {
     let dir = tempfile::tempdir().unwrap();
