@@ -20,7 +20,7 @@
 //! | `problem` | the current problem, or nothing |
 //! | `get key`, `lease key`, `local key` | `value`, or `-` |
 //! | `scan prefix after` (after `-`: from the start), linearizable; `peek prefix after`: this node's own state | `1` when there is more, else `0`; then `key=value` words |
-//! | `status`, `snapshot`, `compact`, `transfer name`, `remove name` | the status map; nothing |
+//! | `status`, `snapshot`, `compact`, `transfer name` | the status map; nothing |
 //!
 //! With `--slow-us=N` applying a command takes N microseconds longer, and reads are not possible. With `--group=NAME` the requests go to this
 //! group beside the node. With `--partitions=N` the store has so many, each but the last for two clients of the ledger.
@@ -302,7 +302,6 @@ async fn slow(node: Arc<Handle>, words: Vec<String>) -> Result<String, Failure> 
         ["settled"] => settled(node.member()?),
         ["snapshot"] => node.member()?.snapshot(PATIENCE).await.map(|_| String::new()),
         ["compact"] => node.member()?.compact(PATIENCE).await.map(|_| String::new()),
-        ["remove", name] => node.member()?.remove_member(name, PATIENCE).await.map(|_| String::new()),
         ["transfer", name] => node.member()?.transfer_leader(name, PATIENCE).await.map(|_| String::new()),
         other => crate::partitions::operations::perform(node.member()?, other).await,
     }

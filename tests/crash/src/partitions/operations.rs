@@ -1,11 +1,11 @@
-//! The test's keys, and the operations of `crash-node` that only this test needs.
+//! The test's keys, and the operations of `crash-node` that load and move partitions.
 //!
 //! | operation | result |
 //! |---|---|
 //! | `places` | a [`Place`] for each partition, as JSON |
 //! | `fill partition from to`: writes these [`LOADED`] keys | nothing |
 //! | `move partition server*`: pins it to these servers; without any, unpins it | nothing |
-//! | `drain name`: like `remove`, but waits for the replicas to move | nothing |
+//! | `drain name`: moves its replicas away, then removes it from the cluster | nothing |
 
 use std::ops::Range;
 use std::str::FromStr;

@@ -10,9 +10,9 @@ use super::applications::APPLICATIONS;
 use super::clients::Processes;
 use super::clock::Clock;
 use super::proxy::Network;
+use super::splits::SETTLE;
 use crate::cluster::{Cluster, REJOIN, START_PATIENCE, wait_for_vote, wait_for_writes};
 use crate::disk::Disk;
-use crate::process;
 use crate::rng::Rng;
 
 /// Time limit for the cluster to recover after the faults have ended.
@@ -174,8 +174,9 @@ impl Victim {
         self.wait_for_partitions()?;
         let name = self.cluster.members[at].name.clone();
         let other = self.cluster.process((at + 1) % self.cluster.members.len())?;
-        // The removal may have an unknown outcome. The node joins again in any case.
-        drop(other.call(&format!("remove {name}"), process::PATIENCE));
+        // A drain continues after a timeout, and would remove the node again once it has rejoined.
+        let removed = other.call(&format!("drain {name}"), SETTLE).result();
+        removed.map_err(|failure| Failure::internal(format!("Removing {name} fails without faults: {failure}")))?;
         self.count("member removed");
         self.come_back_empty(at)
     }

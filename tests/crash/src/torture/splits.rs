@@ -12,7 +12,7 @@ use crate::rng::Rng;
 /// They separate the bank's accounts, the registers, and the lock from the set that it guards.
 pub(super) const KEYS: [&str; 7] = ["bank/5", "locked/m", "t/2", "bank/2", "t/15", "bank/8", "t/5"];
 /// The time limit for a split or for placement, without faults.
-const SETTLE: Duration = Duration::from_secs(300);
+pub(super) const SETTLE: Duration = Duration::from_secs(300);
 
 impl Victim {
     /// Requests the next split and returns at a random point of it, so that the next fault may hit any phase.
