@@ -48,6 +48,7 @@ mod reclaiming;
 mod recovery;
 mod relays;
 mod restore;
+mod resuming_writes;
 mod revisions;
 mod revival;
 mod splits;

@@ -6,7 +6,7 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_engine::datadir::bytes_in;
 use quorate_engine::kv::KvMachine;
@@ -232,12 +232,24 @@ fn a_small_disk_recovers(storage: Storage, mib: u64, tune: fn(&mut NodeConfig)) 
     cluster.put("a", "after", "v").unwrap();
     let caught_up = || matches!(cluster.get_within("c", "after", Consistency::Local, LONG), Ok(Some(_)));
     eventually(small, "its recovery", caught_up);
+    // A replica that is still catching up can fill the disk again. Reads do not show that: another one serves them.
+    for partition in small.partitions() {
+        let applied = |node: &Node| node.inspect_partition(partition.number).map(|replica| replica.next_log_index);
+        let target = cluster.nodes.values().filter_map(applied).max();
+        eventually(small, "the recovery of a partition", || applied(small) >= target);
+    }
     (0..20).for_each(|number| cluster.sees("c", &key(number), &value(number)));
     assert_eq!(set_aside(&volume.path.join("data")), 0);
-    // It counts again, once it has also reclaimed the space of its other groups.
-    eventually(small, "room for writes", || small.report().problem.is_none());
+    // Its report can be a second old, and the leaders have another second to learn that it has room.
+    let mut last_problem = Instant::now();
+    eventually(small, "room for writes", || {
+        if small.report().problem.is_some() {
+            last_problem = Instant::now();
+        }
+        last_problem.elapsed() >= Duration::from_secs(2)
+    });
     cluster.stop("b");
-    cluster.put("a", "last", "v").unwrap();
+    (0..3).for_each(|number| drop(cluster.put("a", &key(number), "last").unwrap()));
 }
 
 #[test]

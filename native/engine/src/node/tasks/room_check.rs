@@ -14,6 +14,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::base::error::{Code, Failure};
+use crate::base::limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX};
 use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::kv::op::Shortage;
@@ -21,14 +22,16 @@ use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{ROOM, decode, encode};
 use crate::node::state::space::{Assessment, Room};
-use crate::node::state::write_budget::Limit;
+use crate::node::state::write_budget::{Limit, WriteBudget};
 use crate::node::tasks::quorum::Voters;
 use crate::runtime::aligned;
 
 /// How often to ask while this server is running out of room, or a voter does not answer.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The same for a leader that has no room.
-const INTERVAL_WITHOUT_ROOM: Duration = Duration::from_millis(500);
+/// The same while a voter is nearly full, so that writes resume within a second of it having room again.
+const INTERVAL_NEARLY_FULL: Duration = Duration::from_millis(500);
+/// Writes can use half of a voter's room before it is asked again, and the rest must fit the largest batch.
+const NEARLY_FULL_BYTES: u64 = 2 * (ENTRY_BYTES_MAX + BATCH_BYTES_MAX) as u64;
 /// The least time between two rounds.
 const GAP: Duration = Duration::from_millis(5);
 
@@ -80,8 +83,7 @@ pub async fn run(core: &Core, raft: &RaftNode) {
             (answers, asked, calls) = Default::default();
             *budget.limit.lock() = Limit::NONE;
         }
-        let exhausted = core.leads() && budget.limit.lock().end <= budget.position();
-        let repeat_at = aligned::next(if exhausted { INTERVAL_WITHOUT_ROOM } else { INTERVAL });
+        let (soon, later) = (aligned::next(INTERVAL_NEARLY_FULL), aligned::next(INTERVAL));
         let next_round = async {
             sleep(GAP).await;
             tokio::select! {
@@ -98,26 +100,23 @@ pub async fn run(core: &Core, raft: &RaftNode) {
                 Some((id, answer)) = calls.next() => {
                     asked.remove(&id);
                     answers.insert(id, answer);
-                    // A server that is down answers first, and another may have got room since its last answer.
-                    let is_premature = answer.is_none() && asked.iter().any(|id| had_no_room(core, &answers, *id));
-                    if let Some(limit) = quorum_limit(&voters, &answers).filter(|_| !is_premature) {
+                    if let Some(limit) = quorum_limit(&voters, &answers) {
                         *budget.limit.lock() = limit;
                     }
                 }
                 () = &mut next_round => break,
-                () = sleep_until(repeat_at), if running_out || is_unsettled(core, &answers) => break,
+                () = sleep_until(soon), if is_any_nearly_full(budget, &answers) => break,
+                () = sleep_until(later), if running_out || answers.values().any(Option::is_none) => break,
             }
         }
     }
 }
 
-/// Whether a voter had no room or gave no answer. It would not say when that changes.
-fn is_unsettled(core: &Core, answers: &Answers) -> bool {
-    answers.values().any(|answer| answer.is_none_or(|limit| limit.end <= core.write_budget.position()))
-}
-
-fn had_no_room(core: &Core, answers: &Answers, id: u64) -> bool {
-    answers.get(&id).copied().flatten().is_some_and(|limit| limit.end <= core.write_budget.position())
+/// A voter does not announce that it has room again. Even if the quorum does not need it now, its last answer decides
+/// as soon as another voter stops. The current limit counts too, since it outlasts the answers while no quorum is up.
+fn is_any_nearly_full(budget: &WriteBudget, answers: &Answers) -> bool {
+    let (current, position) = (*budget.limit.lock(), budget.position());
+    answers.values().flatten().chain([&current]).any(|limit| limit.end.saturating_sub(position) < NEARLY_FULL_BYTES)
 }
 
 /// Asks the voter `id`, which is this node if it has no `address`.

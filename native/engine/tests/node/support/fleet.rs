@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_engine::NodeConfig;
-use quorate_engine::disk::OsDisk;
+use quorate_engine::disk::{Disk, OsDisk};
 use quorate_engine::hosted::Bounds;
 use quorate_engine::kv::op::Txn;
 use quorate_engine::node::{Machine, Node};
@@ -153,8 +153,12 @@ impl Fleet {
     }
 
     pub async fn start_delayed(&mut self, config: NodeConfig, delays: Arc<dyn Delays>) -> &Node {
+        self.start_on(config, Arc::new(OsDisk), delays).await
+    }
+
+    pub async fn start_on(&mut self, config: NodeConfig, disk: Arc<dyn Disk>, delays: Arc<dyn Delays>) -> &Node {
         let (name, wire) = (config.name.clone(), self.network.wire(host_of(config.address())));
-        let around = Surroundings { wire, disk: Arc::new(OsDisk), delays, host_bounds: Bounds::default() };
+        let around = Surroundings { wire, disk, delays, host_bounds: Bounds::default() };
         let node = Node::start_inline(config, Machine::KeyValue, self.events.clone(), around).await.unwrap();
         self.nodes.insert(name.clone(), node);
         self.node(&name)
