@@ -43,6 +43,8 @@ pub struct Filling {
     pub value_bytes: usize,
     /// The writes that each writer has in flight.
     pub pipelined: usize,
+    /// A host on which another program fills the disk after the writers have stopped.
+    pub filled_late: Option<usize>,
 }
 
 impl Filling {
@@ -84,6 +86,9 @@ impl Run<'_> {
             self.start_probes(&probes, &promise);
         } else {
             self.start_probes_without_room(&probes, &promise);
+        }
+        if let Some(host) = filling.filled_late {
+            self.hosts[host].disk.set_capacity(0);
         }
         self.serve(&probes, &promise)?;
         probes.stop();

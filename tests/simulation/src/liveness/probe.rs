@@ -136,6 +136,6 @@ impl Probe {
 
     pub fn report(&self, invariant: &'static str, what: impl Display) {
         let violation = Violation::new(invariant, format!("{} {what}", self.id));
-        self.all.waits.lock().wrong.entry(self.id).or_insert(violation);
+        self.all.waits.lock().report(self.id, violation);
     }
 }

@@ -114,7 +114,7 @@ pub struct Waits {
     /// The last error that each probe got.
     pub errors: BTreeMap<Id, String>,
     /// The first wrong result of each probe.
-    pub wrong: BTreeMap<Id, Violation>,
+    wrong: BTreeMap<Id, Violation>,
     /// The time from which the timers of a group must be punctual, while it has a settled and healthy leader.
     pub steady: BTreeMap<Group, u64>,
     /// The servers that have gone out of service since the promise was made, so that their own probes may wait.
@@ -127,7 +127,18 @@ pub struct Waits {
 
 impl Waits {
     fn is_promised(&self, promise: &Promise, id: &Id) -> bool {
-        promise.covers(id) && !matches!(id.user, User::Member(host) if self.out_of_service.contains(&host))
+        promise.covers(id) && !self.is_out_of_service(id)
+    }
+
+    fn is_out_of_service(&self, id: &Id) -> bool {
+        matches!(id.user, User::Member(host) if self.out_of_service.contains(&host))
+    }
+
+    /// Records a probe's wrong result. A server that is out of service cannot renew its session, so it may lose it.
+    pub fn report(&mut self, id: Id, violation: Violation) {
+        if violation.invariant != "sessions" || !self.is_out_of_service(&id) {
+            self.wrong.entry(id).or_insert(violation);
+        }
     }
 
     /// A probe begins a round.
@@ -191,6 +202,16 @@ mod tests {
         let (mut waits, id) = (Waits { now: 50, ..Waits::default() }, Id { service, user, group: Group::Root });
         waits.begin(id);
         (waits, id)
+    }
+
+    #[test]
+    fn a_server_that_is_out_of_service_may_lose_its_session_but_not_answer_wrongly() {
+        for (host, invariant, allowed) in [(1, "sessions", true), (0, "sessions", false), (1, "acknowledged", false)] {
+            let (mut waits, id) = waiting(Service::Session, User::Member(host));
+            waits.out_of_service = vec![1];
+            waits.report(id, Violation::new(invariant, String::new()));
+            assert_eq!(waits.judge(&promise(&[0, 1], Group::Root)).is_ok(), allowed, "{invariant} on {host}");
+        }
     }
 
     #[test]

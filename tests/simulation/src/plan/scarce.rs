@@ -42,7 +42,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         plan = plan.with_clients();
     }
     let disk_bytes = DISK_BYTES + DISK_BYTES / 2 * plan.partitions().count() as u64;
-    let filling = Some(Filling { scarce, disk_bytes, value_bytes, pipelined });
+    let filling = Some(Filling { scarce, disk_bytes, value_bytes, pipelined, filled_late: None });
     plan.liveness = Some(Liveness { filling, ..Liveness::default() });
     for host in &mut plan.hosts {
         *host = HostShape { start_ms: rng.below(300), drift: rng.range(900, 1_101), slow: draw::slow(rng) };

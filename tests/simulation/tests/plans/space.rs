@@ -53,8 +53,16 @@ fn the_majority_gets_out_although_a_follower_has_no_room_for_a_snapshot() {
     assert!(run(&Plan::new(300_000_037)).probes["refused write"] > 0);
 }
 
-/// In this seed, a restart delays a server's purges until its disk runs over, after the writers have stopped.
+/// Each server takes a turn, which covers the leader and the holder of the lock.
 #[test]
 fn the_majority_gets_out_although_a_disk_runs_over_late() {
-    assert!(run(&Plan::new(300_000_165)).harm.no_space > 0);
+    let fits = |plan: &Plan| {
+        let is_plain = plan.faults.is_empty() && plan.fleet.is_none() && plan.partitioning.is_none();
+        is_plain && plan.hosts.len() == 3 && plan.filling().unwrap().scarce == Scarce::Disks
+    };
+    let mut plan = SPACE.map(Plan::new).find(fits).unwrap();
+    for host in 0..3 {
+        plan.liveness.as_mut().unwrap().filling.as_mut().unwrap().filled_late = Some(host);
+        assert_eq!(run(&plan).faults.get("disk ran over"), Some(&1), "host {host}");
+    }
 }
