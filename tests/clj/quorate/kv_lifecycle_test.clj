@@ -7,6 +7,7 @@
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.coordination :as coordination]
+            [quorate.impl.node.kv-reads :as kv-reads]
             [quorate.impl.node.kv-scans :as kv-scans]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
@@ -159,6 +160,18 @@
                                                  :error-fn #(swap! reports conj %)))]
       (check-lost-keys cluster reports)
       (check-close cluster))))
+
+;; If the read was answered before `update!` had attached its continuation, `f` ran inside the call and could block it.
+(deftest an-update-runs-on-the-callbacks-thread-however-fast-its-read-is
+  (with-open [cluster (qt/cluster 1 config)]
+    (let [store    (qt/node cluster "a")
+          get-with kv-reads/get-with
+          thread   (fn [_] (.getName (Thread/currentThread)))]
+      (with-redefs [kv-reads/get-with #(doto (apply get-with %&) deref)]
+        (doseq [opts [nil {:consistency :local}]]
+          (is (re-find #"^quorate-callbacks-a" (:value (kv/update!! store :k thread opts))))
+          (is (= :refused (:error (failure (kv/update!! store :k (fn [_] (throw (ex-info "No." {:error :refused})))
+                                                        opts))))))))))
 
 (defn- reads-answered
   "Nil for a client."

@@ -14,7 +14,8 @@
             [quorate.impl.node.kv-calls :refer [coder-of deadline proceed! runtime until]]
             [quorate.impl.node.kv-reads :as reads]
             [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.threads.in-transaction :as in-transaction])
+            [quorate.impl.threads.in-transaction :as in-transaction]
+            [quorate.impl.threads.runner :as runner])
   (:import (java.util List Map)
            (quorate.impl Answer)))
 
@@ -185,22 +186,33 @@
     (delete-range-step! store ranges guards out (deadline store opts) 0)
     out))
 
+(defn- proceed-as-callback!
+  "Like [[proceed!]], but calls `f` on the callbacks thread even if `answer` is complete already."
+  [store out answer f]
+  (let [callbacks (:callbacks (runtime store))]
+    (proceed! out answer
+              (fn [result]
+                (if (runner/mine? callbacks)
+                  (f result)
+                  (runner/offer-each! callbacks #(proceed! out % f) [answer]))))))
+
 (defn update! [store key f opts]
   (let [deadline-ns (deadline store opts)
         out         (node/answer (runtime store))]
     (write-options/check-expiry opts)
-    (proceed! out (reads/get-with store (coder-of store) key opts)
-              (fn [current]
-                (try
-                  (update-step! store key f opts out deadline-ns 1 current)
-                  (catch Throwable failure
-                    (when-not (= :local (:consistency opts))
-                      (throw failure))
-                    ;; No guard checks the stale value that it may have come from.
-                    (proceed! out (reads/get-with store (coder-of store) key (dissoc opts :consistency))
-                              #(if (= (:mod-revision current) (:mod-revision %))
-                                 (throw failure)
-                                 (update-step! store key f opts out deadline-ns 2 %)))))))
+    (proceed-as-callback!
+     store out (reads/get-with store (coder-of store) key opts)
+     (fn [current]
+       (try
+         (update-step! store key f opts out deadline-ns 1 current)
+         (catch Throwable failure
+           (when-not (= :local (:consistency opts))
+             (throw failure))
+           ;; No guard checks the stale value that it may have come from.
+           (proceed! out (reads/get-with store (coder-of store) key (dissoc opts :consistency))
+                     #(if (= (:mod-revision current) (:mod-revision %))
+                        (throw failure)
+                        (update-step! store key f opts out deadline-ns 2 %)))))))
     ;; While `f` runs, there is no request for close to fail.
     (node/fail-on-close! (runtime store) out)
     out))
