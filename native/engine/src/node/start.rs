@@ -334,6 +334,11 @@ impl Node {
             while core.raft().is_err() && has_time() {
                 tokio::time::sleep(core.partition_poll_interval()).await;
             }
+            // The request's own timer reports a timeout.
+            let Some(deadline) = core.requests.deadline(ticket) else { return };
+            if tokio::time::timeout_at(deadline, core.await_published()).await.is_err() {
+                return;
+            }
             let outcome = match core.raft() {
                 Ok(raft) => core.snapshots.take(&raft).await,
                 Err(failure) => Err(failure),

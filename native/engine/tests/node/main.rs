@@ -51,6 +51,7 @@ mod restore;
 mod resuming_writes;
 mod revisions;
 mod revival;
+mod snapshot_requests;
 mod splits;
 mod step_down;
 mod storage;

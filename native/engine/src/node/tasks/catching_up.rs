@@ -25,6 +25,16 @@ impl Core {
         }
     }
 
+    /// Waits until the progress includes every command that a caller may have seen by now. A host acknowledges
+    /// commands, and a store lets them be read, shortly before that.
+    pub async fn await_published(&self) {
+        let seen = match &self.reader {
+            Some(store) => store.revision(),
+            None => self.applier.numbered.lock().index,
+        };
+        drop(self.applier.progress.subscribe().wait_for(|progress| progress.index >= seen).await);
+    }
+
     /// The highest user-visible index that this node knows of. Commands get their index only when they are applied, so
     /// all log entries that have not come that far count as one, as do those that a new leader has yet to commit.
     pub fn latest_index(&self) -> u64 {
