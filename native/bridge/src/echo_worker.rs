@@ -182,11 +182,13 @@ mod tests {
     #[test]
     fn a_delayed_answer_lets_others_pass_and_a_short_timeout_wins() {
         let echo = echo(100, false);
-        ask(&echo, "!echo delay 60").expect("accepted");
-        echo.submit(Kind::Command, Bytes::from("!echo delay 50000"), Duration::from_millis(20)).expect("accepted");
+        // Submitted in this order, the others are due one after the other however long each submission takes.
+        ask(&echo, "!echo delay 15000").expect("accepted");
         ask(&echo, "at once").expect("accepted");
+        echo.submit(Kind::Command, Bytes::from("!echo delay 50000"), Duration::from_millis(20)).expect("accepted");
+        ask(&echo, "!echo delay 60").expect("accepted");
         let order: Vec<_> = answers(&echo, 3).into_iter().map(|(ticket, status, _)| (ticket, status)).collect();
-        assert_eq!(order, [(3, 0), (2, Code::Timeout as u8), (1, 0)]);
+        assert_eq!(order, [(2, 0), (3, Code::Timeout as u8), (4, 0)]);
     }
 
     #[test]

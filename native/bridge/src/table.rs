@@ -340,7 +340,13 @@ mod tests {
         let handle = open_and_listen(&table);
         let waiting = thread::spawn({
             let table = table.clone();
-            move || poll(&table, handle)
+            move || loop {
+                match poll(&table, handle) {
+                    // The probe below has the buffer just now.
+                    Err(Code::Invalid) => thread::yield_now(),
+                    polled => break polled,
+                }
+            }
         });
         while poll_now(&table, handle) != Err(Code::Invalid) {
             thread::yield_now();

@@ -17,6 +17,7 @@ use quorate_engine::config::TransportKind;
 use quorate_engine::error::Code;
 use quorate_engine::machine::Outcome;
 use quorate_engine::node::{LeaderEvent, Node, Observer, Role};
+use quorate_fixtures::await_value;
 use support::{Cluster, LONG, block_on, code, eventually};
 
 /// The log of this process.
@@ -86,7 +87,6 @@ impl Network {
         keep_log();
         let mut directories = Cluster::new(names);
         directories.tune = |config| {
-            quick_elections(config);
             config.transport = TransportKind::Host;
             config.servers.values_mut().for_each(String::clear);
         };
@@ -242,16 +242,21 @@ fn a_follower_does_not_name_a_leader_that_has_no_majority() {
     network.part(&[&leader, follower]);
     eventually("the end of the leader's office", || network.nodes[&leader].leader().is_none());
     eventually("the follower knowing it", || network.nodes[follower].leader().is_none());
-    eventually("the problem", || problem(&network.nodes[follower]).contains("No majority answers: "));
-    let said = problem(&network.nodes[follower]);
-    assert!(!said.contains(&leader) && said.contains("one of them is back"), "{said}");
+    // A former leader that answers late is listed as silent until it is asked again.
+    await_value(
+        "the problem",
+        || problem(&network.nodes[follower]),
+        |said| {
+            said.contains("No majority answers: ") && !said.contains(&leader) && said.contains("one of them is back")
+        },
+    );
     network.heal();
     assert!(!network.leader(&names).is_empty());
 }
 
 #[test]
 fn metrics_tell_members_connections_and_who_lags() {
-    let mut cluster = Cluster::start_tuned(&["m-a", "m-b", "m-c"], quick_elections);
+    let mut cluster = Cluster::start_all(&["m-a", "m-b", "m-c"]);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let of = |name: &str| format!("{name}{{server=\"{follower}\"}}");
     let node = cluster.node(&leader);

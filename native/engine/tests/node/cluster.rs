@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::support::status::{mentions, purged_index};
-use crate::support::{Cluster, Events, LONG, block_on, code, eventually, id};
+use crate::support::status::purged_index;
+use crate::support::{Cluster, Events, LONG, block_on, code, eventually, id, says};
 use quorate_engine::error::Code;
 use quorate_engine::node::Node;
 use quorate_engine::session::Consistency;
@@ -41,8 +41,7 @@ fn a_minority_alone_founds_nothing_and_says_for_whom_it_waits() {
     let mut cluster = Cluster::new(&NAMES);
     cluster.start("b");
     assert_eq!(code(cluster.put_within("b", "k", "v", Duration::from_millis(1500))), Code::Unavailable);
-    let status = cluster.node("b").report();
-    assert!(mentions(&status, "no answer from a, c"), "{status}");
+    says(cluster.node("b"), "no answer from a, c");
     cluster.start("c");
     cluster.put("b", "k", "v").unwrap();
     cluster.start("a");

@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::status::shows;
 use crate::support::{Cluster, Events, LONG, block_on, eventually};
 use bytes::Bytes;
 use quorate_engine::error::Failure;
@@ -97,14 +98,14 @@ fn a_member_with_another_reducer_is_named_on_every_node_with_where_it_began() {
     write(&cluster, 5);
     let named = |node| range(node, "c").is_some_and(|(from, to)| (5..7).contains(&from) && (7..=10).contains(&to));
     eventually("c being named", || cluster.nodes.values().all(named));
-    let problem = cluster.node("c").report().problem.unwrap();
-    assert!(problem.contains("it matched at index"), "{problem}");
+    // The problem is reported after the list of diverged members has changed.
+    shows(cluster.node("c"), |status| status.problem.as_ref().is_some_and(|text| text.contains("it matched at index")));
     assert_eq!(cluster.node("a").report().problem, None);
     // It comes back with the right one and applies its log again.
     cluster.stop("c");
     start(&mut cluster, "c", None);
     eventually("c being right again", || cluster.nodes.values().all(|node| diverged(node).is_empty()));
-    assert_eq!(cluster.node("c").report().problem, None);
+    shows(cluster.node("c"), |status| status.problem.is_none());
 }
 
 #[test]

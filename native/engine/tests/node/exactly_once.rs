@@ -214,6 +214,8 @@ fn a_machine_that_hangs_does_not_hang_who_closes_the_node() {
 fn a_machine_that_panics_is_left_alone_and_every_command_still_answered() {
     let cluster = Cluster::new(&["a"]);
     let (node, _) = start_broken(&cluster, true);
+    // A write that expires before there is a leader fails as unavailable, and never reaches the machine.
+    eventually("a leader", || node.leader().is_some());
     let short = Duration::from_millis(1_500);
     assert_eq!(block_on(node.write(Bytes::new(), short)).unwrap_err().code, Code::Timeout);
     // With RUST_BACKTRACE, printing the panic can take longer than that write.

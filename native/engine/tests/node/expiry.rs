@@ -32,6 +32,8 @@ fn an_entry_ends_by_itself_on_all_members_whoever_leads_by_then() {
     put_for(&cluster, "b", "long", Life::Ttl(span.as_millis() as u64));
     let leader = cluster.leader();
     cluster.stop(&leader);
+    // On a member that has yet to apply the writes, they would seem to have ended.
+    cluster.nodes.keys().for_each(|node| drop(cluster.get(node, "long").unwrap()));
     ends_everywhere(&cluster, "short");
     ends_everywhere(&cluster, "long");
     assert!(written.elapsed() >= span, "never early");
@@ -56,7 +58,7 @@ fn a_session_goes_on_for_as_long_as_its_node_and_not_longer() {
 #[test]
 fn a_host_that_stands_still_loses_its_session_after_the_pause_that_it_may_make() {
     let mut cluster = Cluster::new(&["a", "host"]);
-    cluster.tune = |config| (config.session_ms, config.pause_ms) = (1_000, 2_000);
+    cluster.tune = |config| (config.session_ms, config.pause_ms) = (3_000, 6_000);
     cluster.start("a");
     let host = quorate_engine::node::start(cluster.config("host")).unwrap();
     cluster.put("a", "k", "v").unwrap();
@@ -77,7 +79,7 @@ fn a_host_that_stands_still_loses_its_session_after_the_pause_that_it_may_make()
     let polled = Instant::now();
     poll();
     ends_everywhere(&cluster, "owned");
-    assert!(polled.elapsed() >= Duration::from_secs(2), "it may stand still for so long");
+    assert!(polled.elapsed() >= Duration::from_secs(6), "it may stand still for so long");
     assert!(!is_alive());
     host.close();
 }
@@ -118,6 +120,8 @@ fn nothing_ticks_while_nothing_ends() {
     cluster.put("a", "k", "v").unwrap();
     put_for(&cluster, "a", "timed", Life::Ttl(1));
     ends_everywhere(&cluster, "timed");
+    // A local read can see the end before the index of its tick is published.
+    cluster.get("a", "timed").unwrap();
     let index = cluster.node("a").index();
     std::thread::sleep(Duration::from_millis(1_200));
     assert_eq!(cluster.node("a").index(), index);

@@ -78,8 +78,11 @@ fn a_server_that_lacks_a_group_is_asked_again_until_it_has_it_and_gets_everythin
         let status = first.report();
         status.role == Role::Waiting && mentions(&status, "no answer from b, c")
     });
-    let error: String = first.report().peers.into_iter().filter_map(|peer| peer.last_error).collect();
-    assert!(error.contains("does not run the group \"orders\". Start it there, too."), "{error}");
+    // A survey that timed out also counts as no answer, so the refusals may come later.
+    eventually("a refusal from a server that lacks the group", || {
+        let error: String = first.report().peers.into_iter().filter_map(|peer| peer.last_error).collect();
+        error.contains("does not run the group \"orders\". Start it there, too.")
+    });
     let second = start(cluster.node("b"), "orders").unwrap();
     put(&second, "k", "two are a majority").unwrap();
     cluster.put("c", "k", "c works").unwrap();

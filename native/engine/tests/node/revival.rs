@@ -209,13 +209,15 @@ fn a_key_value_store_that_sled_cannot_close_any_more_is_built_anew() {
     };
     put("small", 1);
     crate::support::block_on(node.snapshot(LONG)).unwrap();
+    let earlier = node.report().last_problems.len();
     std::fs::remove_dir_all(group.join("state/blobs")).unwrap();
     // Only long keys make pages so large that they need blob files.
     let long = |first: u8| Txn::put(vec![b'A' + first; 60_000], "").writes;
     let command = Txn { writes: (0..24).flat_map(long).collect(), ..Txn::default() }.encode().unwrap();
     crate::support::block_on(node.write(command.into(), LONG)).unwrap();
     put("large", 900_000);
-    eventually("the report", || node.report().problem.is_some());
+    // If the store failed before that write, the problem is over by the time the write is answered.
+    eventually("the report", || node.report().last_problems.len() > earlier);
     eventually("the end of it", || node.report().problem.is_none());
     put("more", 900_000);
     for (key, bytes) in [("small", 1), ("large", 900_000), ("more", 900_000)] {

@@ -265,9 +265,12 @@ fn applying_waits_when_the_layer_is_full_and_goes_on_when_it_is_not() {
 #[test]
 fn closing_leaves_a_large_last_layer_to_the_log_if_the_writer_was_busy() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut machine, _reader) = open(dir.path());
+    let (mut machine, first_reader) = open(dir.path());
+    machine.shared.usage.lock().disk_bytes = 0;
     put(&mut machine, 1, "stored", "v");
     machine.checkpoint().unwrap();
+    // Otherwise that check could fall due first, and the writer would be busy with it instead of the sealed layer.
+    eventually("the check for a compaction, which measures the files", || first_reader.usage().disk_bytes > 0);
     let behind = machine.behind.clone();
     let store = behind.lock().unwrap();
     put(&mut machine, 2, "sealed", "v");

@@ -14,7 +14,7 @@ async fn pair() -> (Arc<Echo>, Transport, Peers) {
 #[tokio::test]
 async fn a_slow_call_holds_up_no_other_on_the_same_connection() {
     let (_, transport, peers) = pair().await;
-    let slow = peers.call(transport.address(), None, SLEEP, Bytes::from_static(&[100]), SOON);
+    let slow = peers.call(transport.address(), None, HANG, Bytes::new(), SOON);
     let quick = async {
         for _ in 0..100 {
             peers.call(transport.address(), None, ECHO, Bytes::from_static(b"q"), SOON).await.unwrap();
@@ -22,7 +22,7 @@ async fn a_slow_call_holds_up_no_other_on_the_same_connection() {
     };
     tokio::select! {
         biased;
-        _ = slow => panic!("a hundred quick calls took more than a second, or waited for the slow one"),
+        _ = slow => panic!("the quick calls waited for the slow one"),
         () = quick => {}
     }
 }
@@ -83,7 +83,7 @@ async fn when_the_server_goes_all_who_wait_learn_it_at_once_and_when_it_returns_
     let waiting: Vec<_> = (0..10)
         .map(|_| {
             let (peers, address) = (peers.clone(), address.clone());
-            tokio::spawn(async move { peers.call(&address, None, SLEEP, Bytes::from_static(&[250]), SOON).await })
+            tokio::spawn(async move { peers.call(&address, None, HANG, Bytes::new(), SOON).await })
         })
         .collect();
     eventually("ten calls run", || echo.running.load(Ordering::SeqCst) == 10).await;
@@ -94,21 +94,18 @@ async fn when_the_server_goes_all_who_wait_learn_it_at_once_and_when_it_returns_
     let down = peers.stats().remove(0);
     assert!(!down.connected && down.last_error.is_some(), "{down:?}");
 
+    // The first pause after a failed dial can be as short as 10 ms, so the next call may dial again.
     let refused = async {
-        while !peers
-            .call(&address, None, ECHO, Bytes::new(), SOON)
-            .await
-            .unwrap_err()
-            .message
-            .contains("Cannot connect")
-        {
+        loop {
+            let failure = peers.call(&address, None, ECHO, Bytes::new(), SOON).await.unwrap_err();
+            if failure.message.contains("Cannot connect") && failure.message.contains("is unreachable") {
+                return failure;
+            }
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(SOON, refused).await.unwrap();
-    let early = peers.call(&address, None, ECHO, Bytes::new(), SOON).await.unwrap_err();
+    let early = timeout(SOON, refused).await.expect("a call is refused without dialling");
     assert_eq!(early.code, Code::Unavailable);
-    assert!(early.message.contains("is unreachable"), "{early}");
 
     let again = Transport::listen(&address, Arc::new(EchoService(echo))).await.unwrap();
     let returned = async {

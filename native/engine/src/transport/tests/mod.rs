@@ -30,6 +30,7 @@ const ECHO: u8 = 1;
 const SLEEP: u8 = 2;
 const FAIL: u8 = 3;
 const PANIC: u8 = 4;
+const HANG: u8 = 5;
 const MEMBERS_ECHO: u8 = 16;
 
 fn identity(node: u64, cluster: Option<u8>) -> Identity {
@@ -90,6 +91,7 @@ impl Service for EchoService {
                 }
                 FAIL => Err(Failure::new(Code::Compacted, "gone for good")),
                 PANIC => panic!("this panic is part of the test"),
+                HANG => std::future::pending().await,
                 _ => Err(Failure::invalid("unknown")),
             };
             echo.running.fetch_sub(1, Ordering::SeqCst);

@@ -143,7 +143,7 @@ async fn an_answer_that_comes_too_late_for_its_stream_is_not_taken_for_the_next_
     assert!(timeout(Duration::from_millis(50), answers.next()).await.is_err());
     drop(answers);
     let quick = Box::pin(stream::iter([request(7, 9, 0)]));
-    let answers: Vec<_> = client.stream_append(quick, option()).await.unwrap().collect().await;
+    let answers: Vec<_> = client.stream_append(quick, RPCOption::new(SOON)).await.unwrap().collect().await;
     assert_eq!(answers, [Ok(Ok(Some(log_id(8))))]);
     assert_eq!(follower.streams.load(Ordering::SeqCst), 1);
 }

@@ -22,7 +22,7 @@ use crate::base::command::Batch;
 use crate::base::error::Failure;
 use crate::consensus::network::codec::{Request, decode, decode_request, encode, encode_answer};
 use crate::consensus::network::{APPEND, LeaderState, PRE_VOTE, VOTE, confirm, hands_over};
-use crate::raft_types::{Member, TypeConfig};
+use crate::raft_types::{LogId, Member, TypeConfig};
 use crate::transport::{Identity, Peer, Service, Transport};
 
 /// What a [`Reserved`] follower answers.
@@ -42,6 +42,8 @@ struct Reserved {
     says: watch::Sender<Says>,
     /// Entries that came, repetitions too.
     entries: AtomicUsize,
+    /// The last entry that it has, and that the replication stream has reported as committed.
+    committed: watch::Sender<Option<LogId>>,
 }
 
 impl Reserved {
@@ -80,7 +82,17 @@ impl Service for Reservations {
     fn append_stream(&self, _: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
         let reserved = self.0.clone();
         let taken = input.then(move |frame| reserved.take(decode_request(frame).unwrap()));
-        taken.map(|request| encode_answer(&matching(&request))).boxed()
+        let (committed, mut replicates) = (self.0.committed.clone(), false);
+        let answers = taken.map(move |request| {
+            let answer = matching(&request);
+            // Heartbeats have a stream of their own, which never carries entries.
+            replicates |= !request.entries.is_empty();
+            if replicates && let Ok(last) = answer {
+                committed.send_replace(last.min(request.leader_commit));
+            }
+            encode_answer(&answer)
+        });
+        answers.boxed()
     }
 
     fn snapshot(
@@ -106,8 +118,10 @@ impl Scene {
         let leader = Node::start(2).await;
         let mut members = BTreeMap::from([(2, leader.member())]);
         let mut transports = Vec::new();
-        let followers = [1, 3]
-            .map(|id| Arc::new(Reserved { id, says: watch::Sender::new(Says::All), entries: AtomicUsize::new(0) }));
+        let followers = [1, 3].map(|id| {
+            let (says, committed) = (watch::Sender::new(Says::All), watch::Sender::new(None));
+            Arc::new(Reserved { id, says, entries: AtomicUsize::new(0), committed })
+        });
         for follower in &followers {
             let transport = Transport::listen("127.0.0.1:0", Arc::new(Reservations(follower.clone()))).await.unwrap();
             let name = format!("server{}", follower.id);
@@ -120,7 +134,13 @@ impl Scene {
         wait.metrics(|metrics| metrics.current_leader == Some(2), "leads").await.unwrap();
         // Until a quorum has answered it, it takes no writes.
         leader.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.unwrap();
-        leader.write(b"first".to_vec()).await;
+        let first = leader.write(b"first".to_vec()).await;
+        // The commit index follows in a request of its own. If that were withheld, it would block the stream.
+        for follower in &followers {
+            let mut committed = follower.committed.subscribe();
+            let settled = committed.wait_for(|last| last.is_some_and(|last| last.index == first));
+            timeout(SOON, settled).await.expect("both followers learn of the commit").unwrap();
+        }
         Scene { leader, members, followers, _transports: transports }
     }
 
