@@ -58,6 +58,8 @@
 (deftest a-stuck-transaction-holds-up-only-its-own-keys
   (with-open [client             (connect {})
               patient            (connect {:catch-up :before-read})
+              ;; The timeout would also apply to the first load.
+              ^Closeable _       (d/map patient :stock)
               ^Closeable stock   (d/map patient :stock briefly)
               ^Closeable related (d/map patient :users)]
     (stranded
@@ -98,6 +100,8 @@
 
 (deftest with-the-option-reads-wait-for-a-dead-partition-instead-of-grants
   (with-open [client         (connect {:catch-up :before-read})
+              ;; The timeout would also apply to the first load and write.
+              ^Closeable _   (d/atom client [:b] 0)
               ^Closeable far (d/atom client [:b] 0 briefly)]
     (qt/kill! qt/*cluster* "c")
     (try

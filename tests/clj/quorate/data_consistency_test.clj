@@ -23,6 +23,7 @@
             [quorate.test :as qt])
   (:import (java.io Closeable)
            (java.util.concurrent CompletableFuture)
+           (java.util.concurrent.atomic AtomicReference)
            (quorate.impl.data.cache Source)))
 
 (set! *warn-on-reflection* true)
@@ -128,7 +129,7 @@
     (is (= ["3" 4] [(outcome #(d/dosync store (fail! @a))) @runs]))
     (is (= ["5" 6] [(outcome #(swap! a fail!)) @runs]))
     (testing "even if its body takes longer than the timeout"
-      (is (= 7 (d/dosync [store {:timeout-ms 1000}] (Thread/sleep (if (= 6 @runs) 1100 0)) (overtake! @a)))))))
+      (is (= 7 (d/dosync [store {:timeout-ms 3000}] (Thread/sleep (if (= 6 @runs) 3100 0)) (overtake! @a)))))))
 
 (deftest a-failed-comparison-never-rests-on-an-update-that-is-then-discarded
   (let [store   (:client *stores*)
@@ -167,9 +168,13 @@
     (with-redefs [change/commit! (fn [& _] (deliver sent true) (futures/then ahead identity))]
       (let [first-update  (future (outcome #(swap! a inc)))
             _             (awaited sent)
+            pipeline      #(.get ^AtomicReference (.-pipeline ^Source (second (ref/inside a))))
+            alone         (pipeline)
             second-update (future (outcome #(swap! a (fn [n] (deliver applied true) n))))]
         (awaited applied)
-        (deref second-update 500 nil)
+        (is (eventually #(not (identical? alone (pipeline)))) "the second update is queued")
+        ;; Within its 1 ms timeout, it would be retried instead, and then time out itself.
+        (Thread/sleep 2)
         (.completeExceptionally ahead (ex-info "Timed out." {:error :raft/command-timeout}))
         (is (= [:raft/command-timeout :raft/unavailable] (map awaited [first-update second-update])))))))
 
@@ -206,7 +211,7 @@
                      (kv/txn!! *writer* {:then [[:add [:from kind :n] -10] [:add [:to kind :n] 10]]})
                      (is (= [110 100] [(:n (deref to support/wait-ms nil)) (:n @from)]))
                      (is (= [100 100] (both :local)))
-                     (is (= :raft/unavailable (outcome #(d/dosync [store {:timeout-ms 1000}] (:n @from)))))
+                     (is (= :raft/unavailable (outcome #(d/dosync [store {:timeout-ms 3000}] (:n @from)))))
                      (is (= [110 0] [(d/dosync store (:n @to)) (unconfirmed store)]) "a slow reload is no outage")
                      (mapv #(doto (future (both %)) (deref 100 nil)) [:prefer-linearizable :linearizable])))]
       (is (= [[110 90] [110 90]] (mapv awaited results))))

@@ -65,7 +65,7 @@
       (is (zero? (.get wrong)))
       (doseq [order orders]
         (is (= (range each) (seq order)) "in the order of submission, each once"))
-      (is (zero? (pending/waiting (:pending (rt node))))))))
+      (is (eventually #(zero? (pending/waiting (:pending (rt node)))))))))
 
 (deftest answers-larger-than-the-buffer-arrive
   (with-echo [node]
@@ -131,6 +131,8 @@
         (submit! node "b" (fn [_] (throw (StackOverflowError.))))
         (submit! node "c" #(deliver after %))
         (is (= "c" (deref after 60000 nil)))
+        ;; A callback that stalls is overtaken.
+        (eventually #(<= 2 (long @logged)))
         (is (= 2 @logged))))))
 
 (defn- loop-inside
@@ -153,7 +155,7 @@
         (submit! node "x" (fn [_] (swap! seen conj i) (.countDown latch))))
       (is (eventually #(= (dec n) (count @seen))) "the others go on")
       (is (= (range (dec n)) @seen) "in order")
-      (is (= 1 (:callbacks-waiting (raft/status node))))
+      (is (eventually #(= 1 (:callbacks-waiting (raft/status node)))))
       (deliver release true)
       (await! latch)
       (is (= :first (peek @seen))))))

@@ -194,7 +194,8 @@
 
 (deftest the-backlog-is-bounded
   (let [pace (at-rate 60 1000)
-        late (- (System/nanoTime) (long (pace/due pace)))]
+        due  (long (pace/due pace))
+        late (- (System/nanoTime) due)]
     (is (<= 9.9e9 late))
     (is (<= 50000 (long (pace/given-up pace)) 60000))
     (is (< 9.0e9 (long (pace/behind-ns pace)))))

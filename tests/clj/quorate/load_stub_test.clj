@@ -183,10 +183,11 @@
                          (.addAndGet at n)
                          (.addAndGet taken n)
                          (int n)))))))
-        bytes-of (fn [size concurrency node]
+        bytes-of (fn [size concurrency at-least node]
                    (.set taken 0)
                    (let [running (load/begin (stub/options (atom []) (input size) "-c" (str concurrency) "--retry-ms"
                                                            "0" "--timeout-ms" "60000" node))]
+                     (eventually #(<= (long at-least) (.get taken)))
                      ;; Until no more is read.
                      (loop [before -1, looks 60]
                        (Thread/sleep 1000)
@@ -196,8 +197,8 @@
                      (.get taken)))]
     (with-server (fn [_] (.await over 60 TimeUnit/SECONDS) {:status 201})
       (fn [node]
-        (is (<= 1 (long (bytes-of 1000 4 node)) (+ 65536 (* 5 1000))))
-        (is (<= (* 32 1024 1024) (long (bytes-of 1048576 256 node)) (* 66 1024 1024)))
+        (is (<= 1 (long (bytes-of 1000 4 1 node)) (+ 65536 (* 5 1000))))
+        (is (<= (* 32 1024 1024) (long (bytes-of 1048576 256 (* 32 1024 1024) node)) (* 66 1024 1024)))
         (.countDown over)))))
 
 ;; --------------------------------------------------------------------------------------------------- an open loop

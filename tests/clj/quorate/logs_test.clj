@@ -118,7 +118,7 @@
 (deftest seen-is-confirmed-by-the-cluster-also-when-it-is-repeated
   (with-stores ["a" "b" "c"]
     (fn [a b c]
-      (let [log (q/log a :events {:timeout-ms 2000})]
+      (let [log (q/log a :events {:timeout-ms 4000})]
         (q/append!! log :one)
         (with-open [r (q/reader log :r)]
           (is (= :one (first r)))
@@ -202,7 +202,7 @@
 (deftest entries-go-when-they-are-old-enough
   (with-store
     (fn [store]
-      (let [log (q/log store :events {:keep {:ms 1500}})]
+      (let [log (q/log store :events {:keep {:ms 6000}})]
         (run! #(q/append!! log %) (range 5))
         (is (= 5 (:count @log)))
         (is (eventually #(zero? (long (:count @log)))))))))

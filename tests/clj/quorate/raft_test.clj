@@ -265,13 +265,13 @@
   (with-three {:default-command-timeout 120000}
     (fn [nodes]
       (is (= 0 (entry! (nodes "a") :one)))
-      (let [leader    (first (filter raft/leader? (vals nodes)))
+      (let [leader    (eventually #(first (filter raft/leader? (vals nodes))))
             standing  (remove #(= (:this-server leader) (:this-server %)) (vals nodes))
             events    (atom [])]
         (doseq [node standing]
           (raft/add-leader-watch node :test #(swap! events conj %)))
         (clusters/lose! leader)
-        (is (eventually #(= 1 (let [r (entry! (first standing) :two 2000)] (if (int? r) 1 nil)))))
+        (is (= 1 (entry! (first standing) :two 60000)))
         (is (eventually #(some (fn [e] (= :become-leader (:event e))) @events)))
         (is (every? #(= #{:key :event :cause :message :old-leader :new-leader :server :old-raft-state :new-raft-state}
                         (set (keys %)))

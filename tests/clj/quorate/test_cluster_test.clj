@@ -43,6 +43,8 @@
           (is (= (state cluster new) (state cluster old)))
           (is (= [old :before] (first (filter #(= old (first %)) @applied)))))
         (testing "and one that is closed in order does not"
+          ;; The third server may not have applied the last entry yet.
+          (run! #(state cluster %) (qt/servers cluster))
           (reset! applied [])
           (qt/restart! cluster old)
           (is (= [old] @closed))

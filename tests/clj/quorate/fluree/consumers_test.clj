@@ -24,6 +24,7 @@
          (doseq [server servers]
            (swap! groups assoc server (group/start network (io/file directory server) server servers more)))
          (is (every? #(group/leader % 30000) (vals @groups)))
+         (is (eventually #(clusters/formed? (map :raft (vals @groups)))))
          (f network directory groups)
          (finally (run! group/stop! (vals @groups))))))))
 

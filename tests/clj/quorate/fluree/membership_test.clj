@@ -248,6 +248,7 @@
             (is (re-find #"member without a vote" (ex-message (add! "d"))))
             (is (not (contains? (voters node) "d")))
             @(raft/add-server! node "d" address {:timeout-ms 30000})
+            (is (eventually #(contains? (voters node) "d")))
             (is (= duplicate (ex-message (add! ["id" "d" elsewhere]))))
             (#'members/declare! rt "unknown")
             (is (not (contains? @(:declared rt) "unknown")))

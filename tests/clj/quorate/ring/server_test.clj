@@ -68,15 +68,18 @@
            (finally (server/stop server))))))
 
 (defn- talk-with-pauses
-  "Sends the texts, with pauses, then ends the sending side; returns all that comes."
+  "Sends the texts, with pauses, then ends the sending side; returns all that comes. In place of a text, `:await` waits
+  until a response begins to arrive."
   [pause-ms texts]
   (with-open [socket (Socket. (InetAddress/getLoopbackAddress) (int *port*))]
     (.setSoTimeout socket 10000)
     (.setTcpNoDelay socket true)
-    (doseq [^String text texts]
-      (doto (.getOutputStream socket)
-        (.write (.getBytes text StandardCharsets/ISO_8859_1))
-        (.flush))
+    (doseq [text texts]
+      (if (= :await text)
+        (is (clusters/eventually #(pos? (.available (.getInputStream socket)))) "a response arrives")
+        (doto (.getOutputStream socket)
+          (.write (.getBytes ^String text StandardCharsets/ISO_8859_1))
+          (.flush)))
       (Thread/sleep (long pause-ms)))
     (.shutdownOutput socket)
     (String. (.readAllBytes (.getInputStream socket)) StandardCharsets/ISO_8859_1)))
@@ -114,7 +117,8 @@
   (is (= ["no;" "get /b ;"]
          (bodies
           (talk "PUT /unread HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabcGET /b HTTP/1.1\r\nHost: x\r\n\r\n"))))
-  (let [text (talk "PUT /unread HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n" "GET /b HTTP/1.1\r\nHost: x\r\n\r\n")]
+  (let [text (talk "PUT /unread HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n"
+                   :await "GET /b HTTP/1.1\r\nHost: x\r\n\r\n")]
     (is (= ["no;"] (bodies text)) "what follows is not taken for a request")
     (is (str/includes? text "Connection: close")))
   (is (= [200] (statuses (talk "GET /a HTTP/1.0\r\n\r\nGET /b HTTP/1.0\r\n\r\n"))))
@@ -125,7 +129,8 @@
 
 (deftest the-client-is-asked-for-a-body-that-is-wanted
   (is (= [100 200]
-         (statuses (talk "PUT /a HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n" "abc"))))
+         (statuses (talk "PUT /a HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n"
+                         :await "abc"))))
   (is (= [403]
          (statuses (talk "PUT /unread HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n")))))
 

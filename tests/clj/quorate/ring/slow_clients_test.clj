@@ -8,7 +8,7 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private idle-ms 1500)
+(def ^:private idle-ms 3000)
 
 (defn- put-large!
   "Stores a value that is larger than the sockets' buffers, and does not compress."
@@ -38,7 +38,7 @@
                     (raw/head "GET /_backup")
                     (raw/head (str "GET /_changes?after=" revision) "Accept: text/event-stream")]
           slowly   (fn [server] (mapv #(future (read-slowly server (* 2 (long idle-ms)) %)) requests))
-          poll     (future (raw/ask idle "POST /_queues/empty/take?wait=3"))
+          poll     (future (raw/ask idle "POST /_queues/empty/take?wait=6"))
           [whole cut] (mapv slowly [idle strict])]
       (doseq [response (map deref whole)]
         (is (= [200 0] [(raw/status response) (missing-bytes response)]))
@@ -62,7 +62,7 @@
   (api/with-server [store idle nil {:limits {:idle-ms idle-ms, :body-ms 50000}}]
     (let [strict  (api/serve store :limits {:body-ms 1000})
           put     #(raw/head (str "PUT /" %1) (str "Content-Length: " %2))
-          stalled #"^408 The upload stalled for 1.5 seconds.*HTTP_IDLE_MS"
+          stalled #"^408 The upload stalled for 3.0 seconds.*HTTP_IDLE_MS"
           late    #"^408 The body took longer than 1.0 seconds.*HTTP_BODY_MS"]
       (doseq [[pattern outcome]
               [[stalled (future (upload idle (put "k" 100) 0))]
@@ -70,7 +70,7 @@
                [stalled (future (upload idle (str (raw/head "PUT /k" "Transfer-Encoding: chunked") "ff\r\n") 3))]
                [late (future (upload strict (put "k" 100) 0))]
                [late (future (upload strict (put "k" 1000) 900))]
-               [#"^201" (future (upload idle (put "steady" 30) 30))]]]
+               [#"^201" (future (upload idle (put "steady" 60) 60))]]]
         (is (re-find pattern @outcome)))
       (is (= 404 (api/status strict "GET /k"))))))
 

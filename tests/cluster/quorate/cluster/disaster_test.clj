@@ -20,7 +20,7 @@
     (fn [folder]
       (let [ports (zipmap ["a" "b" "c" "d"] (clusters/server-ports 4))
             three (dissoc ports "d")
-            [a b c] (apply nodes/start (map #(nodes/named folder three %) ["a" "b" "c"]))
+            [a b c] (nodes/wait-formed (apply nodes/start (map #(nodes/named folder three %) ["a" "b" "c"])))
             gone  (first (filter #(str/includes? (:text (http/fetch a "/_cluster"))
                                                  (str "\"leader\":\"" (get (:variables %) "NAME") "\"")) [a b c]))
             dead  (get (:variables gone) "NAME")

@@ -76,7 +76,7 @@
   (nodes/with-folder
     (fn [folder]
       (let [ports (clusters/server-ports n)]
-        (f (apply nodes/start (map #(nodes/variables folder ports %) ports)))))))
+        (f (nodes/wait-formed (apply nodes/start (map #(nodes/variables folder ports %) ports))))))))
 
 (defn- differing
   "The pairs that the server does not have."

@@ -32,6 +32,7 @@
       (let [[pa pb pc pd] (clusters/server-ports 4)
             [a b c]       (apply nodes/start (map #(nodes/variables folder [pa pb pc] %) [pa pb pc]))
             gone          (str "localhost:" pc)]
+        (nodes/wait-formed [a b c])
         (process/kill-9 c)
         (is (= 409 (:status (http/delete a (str "/_members/localhost:" pb))))
             "two would be left, and one of them is gone")
@@ -41,6 +42,7 @@
                                (str "localhost:" pd) (url pd)})))
           (is (= 404 (:status (http/delete a "/_members/localhost:1"))))
           (is (= 204 (:status (http/delete d (str "/_members/" gone)))))
+          (nodes/wait-formed [a b d])
           (is (= 404 (:status (http/delete a (str "/_members/" gone)))))
           (process/kill-9 b)
           (is (eventually #(= 201 (:status (http/put a "/key" "value")))) "two of three run")
@@ -56,6 +58,7 @@
                          "CLUSTER" (str/join "," (for [[other port] ports :when (not= server other)]
                                                    (str other "=" (url port))))})
             [a b c]   (apply nodes/start (map #(variables % (ports %)) ["a" "b" "c"]))]
+        (nodes/wait-formed [a b c])
         (is (= 201 (:status (http/put c "/k" "v"))))
         (is (true? (seen? a {"a" (url pa), "b" (url pb), "c" (url pc)})))
         (testing "nobody takes the name of one that runs"
@@ -88,10 +91,12 @@
                                          {"NAME" server, "PORT" port, "DATA_DIR" (str folder "/" server)
                                           "CLUSTER" (str/join "," (for [[other port] (dissoc ports server)]
                                                                     (str other "=" (url port))))}))]
+        (nodes/wait-formed [a b c])
         (is (= 201 (:status (http/put a "/k" "v"))))
         (process/kill-9 c)
         (let [new-one (nodes/restart c "PORT" pd "DATA_DIR" (str folder "/new") "JOIN" "true")]
           (is (true? (seen? a {"a" (url pa), "b" (url pb), "c" (url pd)})) "three members, as before")
+          (nodes/wait-formed [a b new-one])
           (process/kill-9 b)
           (is (eventually #(= 201 (:status (http/put a "/k" "w")))))
           (is (= "w" (:text (http/fetch new-one "/k")))))))))

@@ -1,6 +1,7 @@
 (ns quorate.cluster.nodes
   "Servers and clusters for the tests, with data in temporary folders."
-  (:require [clojure.string :as str]
+  (:require [clojure.edn :as edn]
+            [clojure.string :as str]
             [clojure.test :refer [is]]
             [quorate.cluster.http :as http]
             [quorate.cluster.process :as process]
@@ -32,6 +33,18 @@
     (is (eventually ready-seconds #(or (http/ready? server) (not (process/alive? server))))
         (process/report server))
     (is (process/alive? server) (process/report server)))
+  servers)
+
+(defn wait-formed
+  "Waits until each of `servers` has exactly all of them as voters, and returns them. A server that is still joining
+  already sees a quorum, but the cluster cannot lose another one yet."
+  [servers]
+  (doseq [server servers]
+    (process/await! "all servers to vote" ready-seconds servers
+                    #(let [{:keys [members role]} (:status (edn/read-string (:text (http/fetch server "/_node"))))]
+                       (and (contains? #{:leader :follower} role)
+                            (= (count servers) (count members))
+                            (every? :voter members)))))
   servers)
 
 (defn start

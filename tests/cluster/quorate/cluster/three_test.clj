@@ -17,7 +17,7 @@
   (nodes/with-folder
     (fn [folder]
       (let [ports (clusters/server-ports 3)]
-        (f (apply nodes/start (map #(nodes/variables folder ports %) ports)) folder)))))
+        (f (nodes/wait-formed (apply nodes/start (map #(nodes/variables folder ports %) ports))) folder)))))
 
 (defn- write-until
   "Writes /w/PREFIX-0, -1, ... through the servers in turn until `stop?`. Adds the acknowledged numbers to `written`."
@@ -104,6 +104,7 @@
         (http/put a (str "/k" n) (str n)))
       (process/kill-9 c)
       (clusters/delete-tree (get (:variables c) "DATA_DIR"))
+      (nodes/wait-ready [a b])
       (is (= 201 (:status (http/put b "/meanwhile" "v"))))
       (doseq [join ["true" "false"]]
         (let [back (nodes/restart c "JOIN" join)]

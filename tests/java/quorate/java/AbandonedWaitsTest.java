@@ -80,12 +80,16 @@ class AbandonedWaitsTest {
                 CompletableFuture<Void> locking = store.acquire("nightly", LockOption.timeout(LONG))
                         .thenAccept(Grant::close)
                         .orTimeout(1, TimeUnit.MILLISECONDS);
-                mail.take().thenAccept(Job::done).cancel(true);
+                // Kept until the job is seen to be held, which an early garbage collection would prevent.
+                List<CompletableFuture<Job<String>>> takes = new ArrayList<>();
+                takes.add(mail.take());
+                takes.get(0).thenAccept(Job::done).cancel(true);
                 until(locking::isDone);
                 holder.release().get();
                 mail.put("one").get();
                 until(() -> mail.state().held() == 1);
 
+                takes.clear();
                 collectUntil(() -> mail.state().held() == 0 && store.catalog().locks().isEmpty());
                 Job<String> job = mail.take().get();
                 assertEquals(1, job.attempt());
