@@ -67,6 +67,9 @@ for release; do
     git archive "$(commit_of "$release")" | tar -x -C "$work/$release"
     (
         cd "$work/$release"
+        # The OpenAPI tests are skipped unless they find their tools here.
+        mkdir -p target
+        ln -s "$root/target/openapi" target/
         # Java programs are compiled against their own release, and must then run on the new jars as they are.
         mapfile -t api < <(sources clj/java clj/junit)
         mapfile -t programs < <(sources tests/java tests/packages examples/java examples/bank)
