@@ -9,7 +9,7 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private releases {1 "0.3.0", 2 "0.4.0", 3 "0.5.0"})
+(def ^:private releases {1 "0.3.0", 2 "0.4.0", 3 "0.5.0", 4 "0.6.0"})
 
 (def ^:private ^:const poll-ms 5)
 

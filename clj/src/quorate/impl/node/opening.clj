@@ -155,10 +155,17 @@
         (do (report! where error data)
             (exceptions/note! @runtime (:index data)))))))
 
-(defn- machine-for [{:keys [this-server reducer state-machine initial-state] :as config} base leadership failed!]
+(defn- reducer-types
+  "The types of a reducer's entries and state. The cluster version decides the format of its snapshots."
+  [config runtime]
+  (assoc (codec/machine-types config)
+         :cluster-version? (fn [version] (and (realized? runtime) (cluster-version/at-least? @runtime version)))))
+
+(defn- machine-for
+  [{:keys [this-server reducer state-machine initial-state] :as config} base leadership runtime failed!]
   (cond
     reducer       (machine/reducer-machine (config/server-text this-server) reducer initial-state
-                                           (codec/machine-types config) (partial failed! :reducer))
+                                           (reducer-types config runtime) (partial failed! :reducer))
     state-machine (cond-> (machine/function-machine state-machine (state-for-entry base leadership)
                                                     (codec/machine-types config) (partial failed! :state-machine))
                     (user-snapshots/present? config) (user-snapshots/user-machine config))
@@ -198,7 +205,7 @@
              :opaque-id       (rand-int 100000)
              :servers         (into {} (map (juxt config/server-text identity)) (conj (config/names config) this))
              :identity        (atom nil)
-             :machine         (machine-for guarded base leadership (entry-failed reports skipped runtime))
+             :machine         (machine-for guarded base leadership runtime (entry-failed reports skipped runtime))
              :state-hash      (:state-hash guarded)
              :gate            gate
              :skipped         skipped      ; whether the gate has refused an entry
