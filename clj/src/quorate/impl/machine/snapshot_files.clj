@@ -80,6 +80,17 @@
       (throw (other-kind :state-machine :reducer)))
     found))
 
+(defn refusal
+  "The ex-info with which a snapshot of a reducer's `state` would be refused, or nil. Writes no file."
+  [types state]
+  (try
+    (codec/through-snapshot types state Long/MAX_VALUE)
+    nil
+    (catch Throwable t
+      (if (= :raft/unreadable (:error (ex-data t)))
+        t
+        (errors/error :raft/snapshot (str "The state cannot be written: " (ex-message (capture/explained t))) nil t)))))
+
 ;; -------------------------------------------------------------------------------------------------------- record
 
 (defn- record-file ^File [^File directory]
