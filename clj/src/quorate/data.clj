@@ -18,8 +18,8 @@
     Changes that are concurrent, or arrive faster than a watch handles them, may be coalesced. Watches follow the cache:
     the first old value is what `@` shows when the watch is added, so the first change may be a write that had already
     been acknowledged to another process. To exclude those, call `(deref ref ms default)` first.
-  - **Validators** reject this process's changes, as in Clojure. Invalid changes made by other processes are reported
-    to `:error-fn`.
+  - **Validators** reject this process's changes, as in Clojure. The entries that they read can conflict too. Invalid
+    changes made by other processes are reported to `:error-fn`.
   - **`.close`** stops a reference's watches. The cache is freed soon after the last reference is closed; see also
     [[delete!]]. A closed reference still works, but may have to load the structure again.
   - In a **partitioned** store, each map or set must be within one partition; otherwise opening it fails with
@@ -220,7 +220,7 @@
   "Evaluates `body` as a transaction and returns its value. Its changes (`swap!`, `reset!` and so on) commit
   atomically. Reads come from a consistent snapshot of the cache. If that proves stale, the body runs again, even if it
   only reads or throws, so it must be free of other side effects. If `body` throws, nothing is written and the
-  exception propagates.
+  exception propagates. What an update or validator saw counts as read, even if `body` catches its exception.
 
   `store` may also be `[store opts]`:
 
@@ -240,7 +240,7 @@
 
   A body that reads several partitions needs their quorums, unless it is :local. It may see inconsistent data in an
   attempt that is then discarded. Blocking functions such as [[wait-for]] throw IllegalStateException in a transaction.
-  A nested `dosync` joins the outer one, and can make its consistency stricter."
+  A nested `dosync` joins the outer one, and can make its consistency stricter. It is not rolled back by itself."
   [store & body]
   (let [[store opts] (if (vector? store) store [store nil])]
     `(transact ~store ~opts (fn [] ~@body))))

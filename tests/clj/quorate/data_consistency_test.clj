@@ -20,6 +20,7 @@
             [quorate.locks :as locks]
             [quorate.queues :as q]
             [quorate.raft :as raft]
+            [quorate.stale-caches :as stale :refer [*stores* *writer* outcome when-stale]]
             [quorate.test :as qt])
   (:import (java.io Closeable)
            (java.util.concurrent CompletableFuture)
@@ -28,36 +29,10 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:dynamic *stores* "A follower and a client, by kind." nil)
-
-(def ^:private ^:dynamic *writer* nil)
-
-(use-fixtures :once
-  (qt/cluster-fixture 3 (assoc support/config :timeout-ms 3000))
-  (fn [tests]
-    (let [leader (qt/until-leader qt/*cluster*)]
-      (binding [*writer* (qt/node qt/*cluster* leader)
-                *stores* {:member (qt/node qt/*cluster* (first (remove #{leader} (qt/servers qt/*cluster*))))
-                          :client (qt/client qt/*cluster*)}]
-        (tests)))))
-
-(defn- outcome [f]
-  (try (f) (catch Exception e (:error (ex-data e) (ex-message e)))))
+(use-fixtures :once (stale/fixture {}))
 
 (defn- unconfirmed [store]
   (:unconfirmed-transactions (raft/status store) 0))
-
-(defn- when-stale
-  "The outcome of `(call looked!)`, which begins after `writes` were acknowledged. They reach the cache of `r` only once
-  it has called `looked!`, which returns its argument."
-  [r writes call]
-  (let [looked (promise)
-        result (locking (first (ref/inside r))
-                 (kv/txn!! *writer* {:then writes})
-                 (let [result (future (outcome #(call (fn [x] (deliver looked true) x))))]
-                   (awaited looked)
-                   result))]
-    (awaited result)))
 
 (defn- refuse-zero [n]
   (if (zero? (long n)) (throw (Exception. "Empty.")) n))

@@ -32,11 +32,11 @@
 
 (defn change
   "Computes a new value with `(f read-value)`, where `(read-value)` returns the value of `cells`, and validates it with
-  `check` if given. `own` holds earlier writes of the same command, which `cells` already include.
-  `(read-value otherwise)` returns `(otherwise failure)` for an atom that cannot be decoded."
-  ^Change [view cells own f check]
-  (let [notes (Notes. own)
-        seen  (volatile! nil)
+  `check` if given. `(read-value otherwise)` returns `(otherwise failure)` for an atom that cannot be decoded.
+
+  Both functions' reads go to the caller's `notes`, so they are known even if this throws."
+  ^Change [view cells notes f check]
+  (let [seen  (volatile! nil)
         value (f (fn
                    ([] (vreset! seen (view/rendered-value (view/tracked view cells notes))))
                    ([otherwise] (vreset! seen (view/rendered-value (view/tracked view cells notes) otherwise)))))]
@@ -46,7 +46,7 @@
             value  (if all? (.-value ^Replacement value) value)
             writes (cond-> (view/changes view cells notes value) all? (into (view/all-entries value)))]
         (when check
-          (check (view/plain view value)))
+          (check value))
         (Change. @seen value writes notes)))))
 
 (defn sum
@@ -128,6 +128,11 @@
   (when (seq entries)
     (cons (view/location view) (map #(view/key-bytes view %) entries))))
 
+(defn too-large?
+  "True if `failure` says that a command exceeded a limit, and so had no effect."
+  [failure]
+  (= :raft/too-large (:error (ex-data failure))))
+
 (defn commit!
   "[[send!]] for a user's update. Tracks ephemeral keys so that their loss is reported, and adds advice if the update
   is too large."
@@ -135,7 +140,7 @@
   (try
     (request! rt operation guards writes timeout-ms true)
     (catch clojure.lang.ExceptionInfo e
-      (throw (if (= :raft/too-large (:error (ex-data e)))
+      (throw (if (too-large? e)
                (ex-info (str (ex-message e) " Each swap!, reset! or d/dosync is one transaction: change fewer entries "
                              "at a time, or use d/delete! to clear a map or set of any size.")
                         (ex-data e) e)

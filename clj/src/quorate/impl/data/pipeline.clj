@@ -220,21 +220,21 @@
        (<= (+ (count (.-writes batch)) (count writes)) txn/operations-max)))
 
 (defn- evaluate
-  "Applies `f` to `cells`. Returns `[change size]`, or `[change nil failure]`. After a failure, only the notes of the
-  change are of use, and it is nil if the reads are unknown."
-  [^Cache cache view cells own f check]
-  (let [failure  (volatile! nil)
-        catching (fn [g otherwise] (fn [x] (try (g x) (catch Throwable e (vreset! failure e) otherwise))))
-        compute  #(change/change view % own (catching f change/same) (some-> check (catching nil)))
-        measure  #(do (change/check-keys (.-rt cache) %) (size-of view (.-encode cache) %))
-        made     ((catching compute nil) cells)
-        size     (when-not @failure ((catching measure nil) (.-writes ^Change made)))]
-    [made size @failure]))
+  "Applies `f` to `cells`, and closes `notes` on what that read. Returns `[change size]`, or `[nil nil failure]`."
+  [^Cache cache view cells ^Notes notes f check]
+  (try
+    (let [made (change/change view cells notes f check)]
+      (change/check-keys (.-rt cache) (.-writes made))
+      [made (size-of view (.-encode cache) (.-writes made))])
+    (catch Throwable e
+      [nil nil e])
+    (finally
+      (.close notes))))
 
 (defn- attempt!
   "Attempts the update once. Returns `[change result]`, where the result is a future, `:nothing` if the function neither
-  read nor wrote an entry, `:whole` if it read every entry, `:yield` if it is another server's turn, or a map of its
-  `:failure` and the `:cells` that it saw. Returns nil if it lost a race or the pipeline was full."
+  read nor wrote an entry, `:transact` if it read every entry, `:yield` if it is another server's turn, or a map of its
+  `:failure`, its `:notes` and the `:cells` that it saw. Returns nil if it lost a race or the pipeline was full."
   [^Cache cache ^Source source contender f check timeout-ms deadline-ns]
   (let [^Pipeline pipeline (.get (slot source))]
     (if-let [gate (.-gate pipeline)]
@@ -243,15 +243,15 @@
             base         (cache/state source)
             cells        (speculative-cells pipeline base)
             ^Batch next  (.-waiting pipeline)
-            [^Change made size failure] (evaluate cache view cells (writes-of next) f check)
-            ^Notes notes (when made (doto ^Notes (.-notes made) .close))
-            reads        (some-> notes .read)]
+            notes        (Notes. (writes-of next))
+            [^Change made size failure] (evaluate cache view cells notes f check)
+            reads        (.read notes)]
         (cond
           failure
-          [made {:failure failure, :cells cells}]
+          [nil {:failure failure, :notes notes, :cells cells}]
 
           (.isWhole notes)
-          [made :whole]
+          [made :transact]
 
           ;; What it read of the waiting batch holds only if that commits.
           (and (empty? (.-writes made)) (empty? (.seen notes)))
@@ -268,11 +268,22 @@
           (when-let [answer (enqueue! cache source pipeline base cells made reads size timeout-ms)]
             [made answer]))))))
 
+(defn- await-answer
+  "The outcome of the update `made`. If its command was too large, the store has not checked its reads, which may have
+  been stale. A transaction does that."
+  [^Change made answer]
+  (try
+    @answer
+    (catch clojure.lang.ExceptionInfo e
+      (if (and (change/too-large? e) (seq (.seen ^Notes (.-notes made))))
+        :transact
+        (throw e)))))
+
 (defn- submit!
   "Repeats [[attempt!]] while it loses local races, and waits for its result. Returns nil at the deadline."
   [cache source contender f check timeout-ms deadline-ns]
   (if-let [[made answer] (attempt! cache source contender f check timeout-ms deadline-ns)]
-    [made (if (instance? Answer answer) @answer answer)]
+    [made (if (instance? Answer answer) (await-answer made answer) answer)]
     (when-not (past? deadline-ns)
       (recur cache source contender f check timeout-ms deadline-ns))))
 
@@ -297,10 +308,9 @@
   (or (identical? read now) (and read now (== (.revision read) (.revision now)))))
 
 (defn- confirm-failure!
-  "Throws the `failure` of an attempt unless it came from stale or uncommitted `cells`, which `made` may have read."
-  [cache ^Source source ^Change made {:keys [^Throwable failure cells]} f check timeout-ms]
-  (let [^Notes notes (some-> made .-notes)
-        reads        (when (and notes (not (.isWhole notes))) (.seen notes))]
+  "Throws the `failure` of an attempt unless it came from reading stale or uncommitted `cells`."
+  [cache ^Source source {:keys [^Throwable failure ^Notes notes cells]} f check timeout-ms]
+  (let [reads (when-not (.isWhole notes) (.seen notes))]
     (when (or (and reads (empty? reads)) (instance? InterruptedException failure))
       (throw failure))
     (try
@@ -312,7 +322,7 @@
         (some-> (if (or (identical? cells now) (some->> reads (every? (fn [[k cell]] (same-cell? cell (get now k))))))
                   failure
                   ;; Not on top of pending updates, or other local writers could keep it from ever being confirmed.
-                  (get (evaluate cache (.-view source) now {} f check) 2))
+                  (get (evaluate cache (.-view source) now (Notes. {}) f check) 2))
                 throw)))))
 
 (defn- values
@@ -331,8 +341,8 @@
     (.-cells (cache/state source))))
 
 (defn change!
-  "Updates `(source!)` with `f` and `check` (see [[change/change]]) and returns `[old new]` once committed. If `f` reads
-  every entry, does nothing and returns `:whole`; the caller must then use a transaction. No attempt starts after
+  "Updates `(source!)` with `f` and `check` (see [[change/change]]) and returns `[old new]` once committed. If that
+  needs a transaction, as when they read every entry, does nothing and returns `:transact`. No attempt starts after
   `timeout-ms`, and each may take that long.
 
   Propagates the functions' exceptions once their reads are confirmed, and throws ex-info `:data/contended`,
@@ -345,12 +355,12 @@
             [made outcome] (turns/in-turn contender #(submit! cache source contender f check timeout-ms deadline-ns))]
         (cond
           (bytes? outcome) (turns/conflict! contender outcome)
-          (map? outcome)   (confirm-failure! cache source made outcome f check timeout-ms))
+          (map? outcome)   (confirm-failure! cache source outcome f check timeout-ms))
         (cond
-          (vector? outcome)    (values (.-view source) made (nth outcome 0))
-          (= :nothing outcome) (values (.-view source) made (current-cells! cache source timeout-ms))
-          (= :whole outcome)   :whole
-          (= :yield outcome)   (recur refused)
+          (vector? outcome)     (values (.-view source) made (nth outcome 0))
+          (= :nothing outcome)  (values (.-view source) made (current-cells! cache source timeout-ms))
+          (= :transact outcome) :transact
+          (= :yield outcome)    (recur refused)
           :else
           (let [failure (when (instance? Throwable outcome) outcome)
                 refused (if failure refused (inc refused))]

@@ -83,7 +83,7 @@
   (let [check-cluster (notices/same-cluster (.-rt ^Cache cache))
         source!       #(let [source (source!)] (check-cluster) source)
         made          (pipeline/change! cache source! f check timeout-ms)]
-    (if (= :whole made)
+    (if (= :transact made)
       (mapv #(view/plain view %)
             (transaction/transact! cache #(transaction/change! (transaction/running-here) (source!) f check)
                                    {:consistency :linearizable, :timeout-ms timeout-ms}))
@@ -137,7 +137,7 @@
     (io!
       (sends/send! sent f (notices/same-cluster (.-rt ^Cache cache))
                    (fn [f] (change! this f))
-                   (fn [value] (validate @validator (view/plain view value))))))
+                   (fn [value] (validate @validator value)))))
   (add! [this n]
     (io!
       (let [t (transaction-of cache)]

@@ -76,7 +76,7 @@
       (answer! sends all @results)
       (catch Throwable t
         (let [half (quot (count all) 2)]
-          (if (and (pos? half) (= :raft/too-large (:error (ex-data t))))
+          (if (and (pos? half) (change/too-large? t))
             (do (commit! sends (subvec all 0 half) change! check)
                 (commit! sends (subvec all half) change! check))
             (answer! sends all (repeat [nil t]))))))))

@@ -36,8 +36,8 @@
   [cache states ^HashMap drafts written adders missing consistency ^ArrayList participants id])
 
 ;; A structure within a transaction: its current cells, the transaction's writes that they include, the writes made
-;; through this source, every read and update so far, and the pending blind increment, if any.
-(deftype-once Draft [cells own writes made added])
+;; through this source, the Notes of every read and update so far, and the pending blind increment, if any.
+(deftype-once Draft [cells own writes notes added])
 
 (defn running-here
   "The current thread's transaction, or nil."
@@ -80,12 +80,22 @@
         own          (visible @(.-written t) (.-view source))]
     (if (identical? own (.-own found))
       found
-      (Draft. (view/with-changes (.-cells found) own) own (.-writes found) (.-made found) (.-added found)))))
+      (Draft. (view/with-changes (.-cells found) own) own (.-writes found) (.-notes found) (.-added found)))))
+
+(defn- begin-read!
+  "Adds new Notes to the draft of `source`, and returns that. They count from now on, since the body may catch the
+  exception of the function that fills them."
+  ^Draft [^Transaction t source]
+  (let [before (draft t source)
+        after  (Draft. (.-cells before) (.-own before) (.-writes before)
+                       (conj (.-notes before) (Notes. (.-own before))) (.-added before))]
+    (.put ^HashMap (.-drafts t) source after)
+    after))
 
 (defn- apply-change! ^Change [^Transaction t ^Source source f check]
   (let [view    (.-view source)
-        before  (draft t source)
-        made    (change/change view (.-cells before) (.-own before) f check)
+        before  (begin-read! t source)
+        made    (change/change view (.-cells before) (peek (.-notes before)) f check)
         writes  (.-writes made)
         _       (change/check-keys (.-rt ^Cache (.-cache t)) writes)
         ;; `f` may have used other structures.
@@ -94,16 +104,17 @@
                         #(reduce-kv (fn [all entry cell] (assoc all (view/element view entry) cell)) (or % {}) writes))]
     (.put ^HashMap (.-drafts t) source
           (Draft. (view/with-changes (.-cells before) writes) (visible written view) (merge (.-writes before) writes)
-                  (conj (.-made before) made) nil))
+                  (.-notes before) nil))
     made))
 
 (defn- resolve-additions!
-  "Turns the blind increments that `view` can see into reads and writes, because their results are needed."
+  "Turns the blind increments that `view` can see into reads and writes, because their results are needed. One that
+  fails stays pending, so that a body that catches the exception cannot lose it."
   [^Transaction t view]
   (doseq [[entry adder] (visible @(.-adders t) view)]
-    (vswap! (.-adders t) update (view/family view) dissoc (view/element view entry))
     (when-let [n (.-added (draft t adder))]
-      (apply-change! t adder (change/adding n) nil))))
+      (apply-change! t adder (change/adding n) nil))
+    (vswap! (.-adders t) update (view/family view) dissoc (view/element view entry))))
 
 (defn change!
   "Updates `source` in the transaction; see [[change/change]]. Returns `[old new]`, which track reads until commit."
@@ -119,7 +130,7 @@
   (let [view   (.-view source)
         before (draft t source)]
     ;; Without an expiry an atom has only one source, so there can be no other adder.
-    (if (or check (view/expiry view) (seq (.-made before)) (seq (.-own before)))
+    (if (or check (view/expiry view) (seq (.-notes before)) (seq (.-own before)))
       (change! t source (change/adding n) check)
       (do (.put ^HashMap (.-drafts t) source (Draft. (.-cells before) {} {} [] (change/sum (.-added before) n)))
           (vswap! (.-adders t) assoc-in [(view/family view) (view/element view view/only)] source)))))
@@ -157,7 +168,7 @@
   "Guards for the read set of `source`, or a single prefix guard if every entry was read."
   [^Transaction t [^Source source ^Draft draft]]
   (let [view  (.-view source)
-        notes (map #(doto ^Notes (.-notes ^Change %) .close) (.-made draft))]
+        notes (mapv #(doto ^Notes % .close) (.-notes draft))]
     (if (some #(.isWhole ^Notes %) notes)
       [[:unchanged (view/location view) (.-changed ^State (get (.-states t) source))]]
       (change/guards view (reduce merge {} (map #(.read ^Notes %) notes))))))
@@ -214,8 +225,8 @@
 (defn- reads
   "A map from the sources that the attempt has read to their Notes."
   [^Transaction t]
-  (into {} (for [[source ^Draft draft] (.-drafts t) :when (seq (.-made draft))]
-             [source (map #(.-notes ^Change %) (.-made draft))])))
+  (into {} (for [[source ^Draft draft] (.-drafts t) :when (seq (.-notes draft))]
+             [source (.-notes draft)])))
 
 (defn- submit!
   "Sends the [[owned]] `guards` and `writes` as one command. Returns its outcome if it succeeded."
@@ -274,6 +285,27 @@
       (when (and (or grant (seq guards)) (not (submit! t guards [] opts)))
         {:retry :conflict})))
 
+(defn- fail!
+  "Throws `failure` if the reads that led to it stand. Otherwise returns how to run the body again."
+  [t ^Throwable failure opts]
+  (or (try
+        (validate! t failure [] opts)
+        (catch Exception e
+          (throw (doto e (.addSuppressed failure)))))
+      (throw failure)))
+
+(defn- try-write!
+  "[[write!]]. Returns nil, or how to run the body again."
+  [t value guards writes opts]
+  (try
+    (when-not (write! t value guards writes opts)
+      {:retry :conflict})
+    (catch clojure.lang.ExceptionInfo e
+      ;; The store has not checked the guards of such a command.
+      (if (change/too-large? e)
+        (fail! t e opts)
+        (throw e)))))
+
 (defn- commit!
   "Commits the encoded `changes` of the structures, or validates `value` if there is nothing to write. Returns nil, or
   how to run the body again."
@@ -285,7 +317,7 @@
     (or (cond
           (empty? writes)                                   (validate! t value guards opts)
           (turns/yield? contender (accessed drafts guards)) {:retry :yield}
-          (not (write! t value guards writes opts))         {:retry :conflict})
+          :else                                             (try-write! t value guards writes opts))
         (run! (fn [f] (f)) (keep :done parts)))))
 
 (defn- reported-once?
@@ -294,28 +326,27 @@
   (some #(or (instance? InterruptedException %) (#{:queues/trimmed :queues/lost} (:error (ex-data %))))
         (take 8 (iterate ex-cause failure))))
 
-(defn- fail!
-  "Throws the body's `failure` if it stands. Otherwise returns how to run the body again."
-  [t ^Throwable failure opts]
-  (or (try
-        (validate! t failure [] opts)
-        (catch Exception e
-          (throw (doto e (.addSuppressed failure)))))
-      (throw failure)))
+(defn- encoded-changes
+  "The [[owned]] writes of all structures. Encoding realizes lazy values, which may throw or use further structures."
+  [^Transaction t]
+  (let [drafts  (HashMap. ^HashMap (.-drafts t))
+        changes (owned key #(source-writes t %) drafts)]
+    (if (.equals drafts (.-drafts t))
+      changes
+      (recur t))))
 
 (defn- run-body!
   "Returns the `:value` of `body` and its encoded `:changes`, or its `:failure`."
   [^Transaction t body]
   (try
-    (let [value (try
-                  (.set ^ThreadLocal running t)
-                  (body)
-                  (finally (.remove ^ThreadLocal running)))]
-      ;; Encoding realizes lazy values, which may extend the read set or throw.
-      {:value value, :changes (when-not @(.-missing t) (owned key #(source-writes t %) (vec (.-drafts t))))})
+    (.set ^ThreadLocal running t)
+    (let [value (body)]
+      {:value value, :changes (when-not @(.-missing t) (encoded-changes t))})
     ;; Including errors, since an assertion may have failed on a stale snapshot.
     (catch Throwable e
-      {:failure e})))
+      {:failure e})
+    (finally
+      (.remove ^ThreadLocal running))))
 
 (defn- attempt!
   "Runs `body` once on `states`. Returns its `:value` and the sources that it `:used`, and unless that is final, the
