@@ -38,6 +38,8 @@
           (for [kind [:refusal :thrown-refusal :compare-and-set]] [kind :read])
           (for [api [:clojure :java], level bank/levels, outcome [:wrote :read]]
             [api level outcome])
+          (for [[thrower {:keys [clojure?]}] bank/throwers, api (if clojure? [:clojure] [:clojure :java])]
+            [api thrower])
           (for [flavour locks/flavours] [:lock flavour])))
 
 (defn- coverage
@@ -46,7 +48,7 @@
   (frequencies
    (concat (for [{:keys [role kind api level] :as op} (filter w/ok? @(:ops world))
                  :let [outcome (if (w/wrote? op) :wrote :read)]
-                 what [[kind outcome] [api level outcome]]]
+                 what [[kind outcome] [api level outcome] [api (:thrower (bank/operations kind))]]]
              [role what])
            (for [{:keys [role flavour]} (locks/kept @(:holds world) @(:reports world))]
              [role [:lock flavour]]))))

@@ -62,6 +62,12 @@
   (proxy [RuntimeException IDeref] ["Refused."]
     (deref [] steps)))
 
+(defn- throw-refusal [steps]
+  (throw (refusal steps)))
+
+(defn- reads [numbers]
+  (mapv (fn [[account number]] {:account account, :number number}) numbers))
+
 (defn- steps-of
   "The steps that `f` returns or throws."
   [f]
@@ -77,6 +83,7 @@
 ;;   :get       an account's number, from the cache or the transaction
 ;;   :count     the size of a map, which reads all of it
 ;;   :update!   applies a function to an account, and returns the new number
+;;   :violate!  makes an update that a validator refuses with the account's number; only in Clojure
 ;;   :cached    a map from some accounts of a structure to their numbers, with one `@`
 ;;   :current   the same with a timed deref; nil after the timeout
 ;;   :transact  runs a body at one of the levels
@@ -97,20 +104,33 @@
 (defn- options [level]
   (when-not (= :default level) {:consistency level}))
 
+(defn- vet-atom [value]
+  (or (number? value) (throw-refusal value)))
+
+(defn- vet-map
+  "Reads an entry that the update has not looked at."
+  [entries]
+  (if-let [account (:show entries)]
+    (throw-refusal (reads {account (get entries account)}))
+    true))
+
 (defn clojure-teller [store]
   (let [refs    (merge (into {} (for [k (keys maps)] [k (d/map store k)]))
                        (into {} (for [k (keys atoms)] [k (d/atom store k)])))
+        vetted  (merge (into {} (for [k (keys maps)] [k (d/map store k {:validator vet-map})]))
+                       (into {} (for [k (keys atoms)] [k (d/atom store k 0 {:validator vet-atom})])))
         numbers (fn [k value] (when value (if (maps k) (select-keys value (maps k)) {(first (atoms k)) value})))
         fenced  (fencing #(locks/acquire!! store %))]
     {:api      :clojure
      :refs     refs
-     :vetted   (into {} (for [k (keys atoms)]
-                          [k (d/atom store k 0 {:validator #(or (number? %) (throw (refusal %)))})]))
      :get      (fn [account] (let [k (home account)] (cond-> @(refs k) (maps k) (get account))))
      :count    (fn [k] (count @(refs k)))
      :update!  (fn [account f]
                  (let [k (home account)]
                    (if (maps k) (get (swap! (refs k) update account f) account) (swap! (refs k) f))))
+     :violate! (fn [account]
+                 (let [k (home account)]
+                   (swap! (vetted k) #(if (maps k) (assoc % :show account) (reads {account %})))))
      :cached   (fn [k _] (numbers k @(refs k)))
      :current  (fn [k] (numbers k (deref (refs k) timeout-ms nil)))
      :transact (fn [level body]
@@ -170,9 +190,6 @@
 (defn- move! [teller {:keys [from to amount]}]
   [(add! teller from (- amount)) (add! teller to amount)])
 
-(defn- reads [numbers]
-  (mapv (fn [[account number]] {:account account, :number number}) numbers))
-
 (defn- compare-and-set-step!
   "The expected value records what it was compared with, which is all that a failure says about the account."
   [teller {:keys [from expected]}]
@@ -192,12 +209,35 @@
         (refuse [found])
         (move! teller args)))))
 
-(defn- throw-refusal [steps]
-  (throw (refusal steps)))
+(defn- throwing-update! [teller {:keys [from]}]
+  ((:update! teller) from #(throw-refusal (reads {from %}))))
 
-(def operations
-  "By kind. `:body` runs in a transaction, and `:run` by itself. `:writes` names the arguments whose accounts it may
-  change. Those with `:atom?` need an atom and the Clojure API, and those with `:map?` a map."
+(defn- invalid-update! [teller {:keys [from]}]
+  ((:violate! teller) from))
+
+(def throwers
+  "Calls that read the account `:from`, and show its number only in their exception."
+  {:update    {:throw! throwing-update!}
+   :validator {:throw! invalid-update!, :clojure? true}
+   :nested    {:throw! (fn [teller args] ((:transact teller) :default #(throwing-update! teller args)))}})
+
+(def ^:private handlers
+  "What a body does once it has caught such an exception, which carries `steps`."
+  {:caught   {:handle (fn [_ _ steps] steps)}
+   :rethrown {:handle (fn [_ _ steps] (throw-refusal steps))}
+   :ignored  {:handle (fn [teller {:keys [to other] :as args} steps]
+                        (into steps (move! teller (assoc args :from to, :to other))))
+              :writes [:to :other]}})
+
+(def catching-operations
+  "Every thrower with every handler, such as `:caught-update`."
+  (into (sorted-map)
+        (for [[thrower {:keys [throw! clojure?]}] throwers, [handler {:keys [handle writes]}] handlers]
+          [(keyword (str (name handler) "-" (name thrower)))
+           {:thrower thrower, :clojure? clojure?, :writes writes
+            :body    (fn [teller args] (handle teller args (steps-of #(throw! teller args))))}])))
+
+(def ^:private plain-operations
   {:transfer         {:writes [:from :to], :body move!}
    ;; Reading an account without writing it invites write skew.
    :skewed-transfer  {:writes [:from :to], :body #(conj (move! %1 %2) (read! %1 (:other %2)))}
@@ -214,14 +254,18 @@
                                           [(read! teller from) (read! teller to)])}
    :audit            {:body (fn [teller {:keys [among]}] (mapv #(read! teller %) (or among accounts)))}
    :swap             {:writes [:from], :run (fn [teller {:keys [from]}] [(add! teller from 0)])}
-   :throwing-swap    {:run (fn [teller {:keys [from]}] ((:update! teller) from #(throw-refusal (reads {from %}))))}
-   :invalid-swap     {:atom? true, :run (fn [teller {:keys [from]}]
-                                          (swap! ((:vetted teller) (home from)) #(reads {from %})))}
-   :compare-and-set  {:writes [:from], :atom? true, :run compare-and-set-step!}
+   :throwing-swap    {:run throwing-update!}
+   :invalid-swap     {:clojure? true, :run invalid-update!}
+   :compare-and-set  {:writes [:from], :atom? true, :clojure? true, :run compare-and-set-step!}
    :timed-deref      {:run (fn [teller {:keys [from]}]
                              (reads (or ((:current teller) (home from))
                                         (throw (ex-info "Timed out." {:error :raft/unavailable})))))}
    :deref            {:run (fn [teller {:keys [from]}] (reads ((:cached teller) (home from) from)))}})
+
+(def operations
+  "By kind. `:body` runs in a transaction, and `:run` by itself. `:writes` names the arguments whose accounts it may
+  change. Those with `:atom?` need an atom, those with `:map?` a map, and those with `:clojure?` the Clojure API."
+  (merge plain-operations catching-operations))
 
 (defn perform!
   "Returns the steps of `op`, or throws Quorate's exception."
@@ -242,11 +286,11 @@
 (defn random-op
   "An operation of `kind` with random arguments, except for those in `given`."
   [random kind given]
-  (let [{:keys [body atom? map?]} (operations kind)
+  (let [{:keys [body atom? map? clojure?]} (operations kind)
         from  (or (:from given) (pick random (sort (mapcat val (cond atom? atoms, map? maps, :else structures)))))
         to    (pick random (remove #{from} accounts))]
     (merge {:kind kind, :from from, :to to, :other (pick random (remove #{from to} accounts))
             :amount (pick random (range 1 100)), :minimum (pick random [-100 0 100 1000000])
-            :api (if atom? :clojure (pick random [:clojure :java]))}
+            :api (if clojure? :clojure (pick random [:clojure :java]))}
            (when body {:level (pick random (conj levels :default :default))})
            given)))

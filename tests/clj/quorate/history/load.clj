@@ -8,8 +8,13 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private kinds
-  [:transfer :transfer :skewed-transfer :whole-transfer :refusal :thrown-refusal :rollback :read :whole-read :audit
-   :swap :throwing-swap :invalid-swap :compare-and-set :timed-deref])
+  (into [:transfer :transfer :skewed-transfer :whole-transfer :refusal :thrown-refusal :rollback :read :whole-read
+         :audit :swap :throwing-swap :invalid-swap :compare-and-set :timed-deref]
+        (keys bank/catching-operations)))
+
+(def ^:private follow-up-kinds
+  (into [:refusal :refusal :thrown-refusal :rollback :read :throwing-swap :invalid-swap :compare-and-set :timed-deref]
+        (keys bank/catching-operations)))
 
 (defn- any-operation!
   "Leaves the first transfer that reads a whole map to the phase :whole-map."
@@ -35,8 +40,7 @@
   "Deposits through one process, and at once relies on the deposit in another, whose cache is likely to lack it."
   [world random]
   (let [reachable (vals (sort-by key (apply dissoc @(:processes world) @(:cut-off world))))
-        kind      (bank/pick random [:refusal :refusal :thrown-refusal :rollback :read :throwing-swap :invalid-swap
-                                     :compare-and-set :timed-deref])
+        kind      (bank/pick random follow-up-kinds)
         {:keys [from to] :as op} (bank/random-op random kind nil)]
     (when (next reachable)
       (let [one     (bank/pick random reachable)
