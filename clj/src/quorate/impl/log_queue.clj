@@ -2,12 +2,21 @@
   "Logging for threads that must not wait for it. A logger blocks for as long as its pipe or disk does, so one thread
   writes the lines in order, and those that do not fit into its queue are dropped and counted."
   (:require [clojure.tools.logging :as log]
+            [clojure.tools.logging.impl :as log-impl]
             [quorate.impl.futures :as futures])
   (:import (java.util ArrayDeque)
-           (java.util.concurrent ThreadFactory)))
+           (java.util.concurrent ThreadFactory)
+           (quorate.impl LogSources)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
+
+(defn name-sources!
+  "Installs [[LogSources]] if the lines go to java.util.logging. That reads its configuration on first use, which a
+  program may set after loading Quorate, so call this only when a node or client starts."
+  []
+  (when (= "java.util.logging" (log-impl/name log/*logger-factory*))
+    (LogSources/install)))
 
 (def ^:const lines-max "The most lines that wait in a queue." 4096)
 (def ^:private ^:const bytes-max "The most bytes of them, as far as their sizes are known." (* 8 1024 1024))
