@@ -49,12 +49,14 @@ bundle: deps    # build a signed bundle for Maven Central, and upload nothing; s
 	@dev/bundle.sh
 test-versions:    # run the quick JVM tests on JDK 17 and 25, with Clojure 1.11 and 1.12
 	@dev/deps.sh ci && tests/versions/run.sh long
+oldest-rust:    # build all Rust code with exactly the rust-version of Cargo.toml: CHECK=1 generates no code
+	@dev/oldest-rust.sh $(if $(CHECK),check,build)
 test-integrations: SHELL = bash
 test-integrations:    # test the Spring Boot starter and the ShedLock provider on JDK 25, with virtual threads
 	@dev/deps.sh ci && . dev/jdks.sh && JAVA_HOME=$$(find_jdk QUORATE_NEWEST_JDK $$newest_java) tests/integrations/run.sh
 test-clients:    # run the kv, data, lock, queue, log and model tests through clients: ON="embedded partitioned server"
 	@dev/test.sh only $(addprefix clients/,$(or $(ON),embedded partitioned server))
-test-released:    # run the tests and examples of earlier releases against the current jars: RELEASE="0.3.0 0.4.0" ONLY=regex
+test-released:    # run the tests and examples of earlier releases against the current jars: RELEASE="0.4.0 0.5.0" ONLY=regex
 	@dev/deps.sh ci && tests/compatibility/run.sh $(RELEASE)
 test-deployments: deps    # run the systemd, Compose and Kubernetes files as local processes, with rolling restarts under load
 	@QUORATE_ALL_DEPLOYMENTS=1 $(LONG_TEST) quorate.cluster.deployment-test
@@ -69,7 +71,7 @@ generate:    # rewrite the files and tables that are derived from the engine's n
 	@QUORATE_REWRITE=1 dev/test.sh only rust/bridge/bindings/ quorate.reference-test
 clean: deps    # delete all build output
 	@lein clean && cargo clean
-upgrade: deps    # upgrade three servers of an earlier release one by one, under load, beside old and new clients: FROM=0.4.0
+upgrade: deps    # upgrade three servers of an earlier release one by one, under load, beside old and new clients: FROM=0.5.0
 	@dev/upgrade.sh "$(FROM)"
 model: deps    # check queues, logs, locks and atoms against a model, under random faults: SEEDS=30 FROM=1 STEPS=500
 	@lein run -m quorate.model $(or $(FROM),1) $(or $(SEEDS),30) $(or $(STEPS),500)

@@ -34,6 +34,7 @@ http openapi
 http test-console
 $(releases | awk '{ print "upgrades upgrade FROM=" $1 }')
 upgrades test-released
+versions oldest-rust
 versions test-versions
 versions test-integrations
 packages jar

@@ -11,7 +11,7 @@ cd "$(dirname "$0")/.."
 . dev/releases.sh
 
 upgrade_seconds=1200    # a generous time limit
-from=${1:?Name the release to upgrade from: make upgrade FROM=0.4.0}
+from=${1:?Name the release to upgrade from: make upgrade FROM=0.5.0}
 commit=$(commit_of "$from")
 new=$PWD
 old=$new/target/upgrade/${commit:0:7}

@@ -55,3 +55,13 @@ jobs:
           name: test-logs
           path: target/tests
           retention-days: 14
+
+  oldest-rust:
+    name: Build with the oldest supported Rust
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
+        with:
+          persist-credentials: false
+      - run: make oldest-rust
