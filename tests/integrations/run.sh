@@ -69,11 +69,21 @@ starter() {
     tests_pass "$(own_tests)" -Dboot.version="$1" -Djson.starter="$2"
 }
 
+# write_classpath FILE MAVEN-ARGUMENT...: that of the project in the current folder.
+write_classpath() { maven org.apache.maven.plugins:maven-dependency-plugin:3.6.1:build-classpath -Dmdep.outputFile="$1" "${@:2}"; }
+
+# released_apis BOOT-VERSION JSON-STARTER
+released_apis() {
+    in_a_copy_of tests/integrations/starter
+    write_classpath classpath -Dboot.version="$1" -Djson.starter="$2"
+    java -cp "$(cat classpath):$root/tests/clj" clojure.main -m quorate.released.integrations "$root/tests/released"
+}
+
 # with_servers PROJECT SCRIPT: builds a fat jar, and passes it to the script with the class path of a server.
 with_servers() {
     if [ ! -s "$work/server" ]; then
         in_a_copy_of tests/integrations/server
-        maven org.apache.maven.plugins:maven-dependency-plugin:3.6.1:build-classpath -Dmdep.outputFile="$work/server"
+        write_classpath "$work/server"
     fi
     in_a_copy_of "$1"
     maven package
@@ -83,6 +93,8 @@ with_servers() {
 check "the provider passes ShedLock's suite, and survives lost answers and outages" shedlock
 check "the starter works with Spring Boot 3" starter 3.5.16 spring-boot-starter-json
 check "the starter works with Spring Boot 4" starter 4.2.0 spring-boot-starter-jackson
+check "the released types and properties of the starter and the provider are unchanged" \
+    released_apis 3.5.16 spring-boot-starter-json
 check "with the starter alone, a locked, scheduled job runs once per tick through a failover" \
     with_servers tests/integrations/failover failover.sh
 check "the example waits for its cluster, takes jobs over HTTP and survives an outage" \

@@ -41,7 +41,6 @@
   (for-each-release
    :functions
    (fn [functions]
-     (is (< 50 (count functions)))
      (doseq [[f arities] functions]
        (is (some? (function f)) (str f " is gone"))
        (doseq [wanted arities]

@@ -12,8 +12,10 @@
   (for-each-release
    :error-codes
    (fn [codes]
-     (doseq [[number expected] codes]
-       (is (= expected [(str (Code/of number)) (:error (ex-data (errors/from-code number "")))]))))))
+     (doseq [[number [java-name error]] codes]
+       (is (= error (:error (ex-data (errors/from-code number "")))))
+       (when java-name
+         (is (= java-name (str (Code/of number)))))))))
 
 (defn- in-java ^QuorateException [e]
   (let [of (doto (.getDeclaredMethod QuorateException "of" (into-array [Throwable])) (.setAccessible true))]

@@ -30,6 +30,12 @@
   (doto (remove #(= "117fcc5" (.getName ^File %)) (releases-since-0-3))
     (-> seq is)))
 
+(defn releases-since-0-5
+  "The folders of the releases that have job control, and the data of `quorate.released.values`."
+  []
+  (doto (remove #(= "ee33839b" (.getName ^File %)) (releases-since-0-4))
+    (-> seq is)))
+
 (defn for-each-list
   "Calls `f` with the folder and the list `k` of each release that has it. At least one must."
   [k f]
@@ -102,6 +108,11 @@
   "The reducer of the stored groups and recording."
   [state entry _]
   [(+ (long state) (long entry)) state])
+
+(defn large-value
+  "A stored value that is too large for sled's own files."
+  [i]
+  (str/join (repeat 300 (str "value-" i))))
 
 (defn with-server
   "Calls `f` with the URL of a new, healthy HTTP server named \"a\"."

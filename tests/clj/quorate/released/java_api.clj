@@ -1,12 +1,13 @@
 (ns quorate.released.java-api
   "Describes compiled Java types, and finds the changes that would break a program built against an earlier version.
-  `lein run -m quorate.released.java-api DIR` writes java-types.edn for the types in DIR/java.txt."
+  `lein run -m quorate.released.java-api DIR` writes java.txt and java-types.edn."
   (:require [clojure.java.io :as io]
             [clojure.pprint :as pprint]
             [clojure.string :as str])
-  (:import (java.io PrintWriter StringWriter)
+  (:import (java.io File PrintWriter StringWriter)
            (java.lang.reflect Field Method Modifier RecordComponent)
-           (java.util.spi ToolProvider)))
+           (java.util.spi ToolProvider)
+           (java.util.zip ZipFile)))
 
 (set! *warn-on-reflection* true)
 
@@ -37,6 +38,8 @@
 
 ;; --- what javap's lines leave out
 
+(defn- public? [^Class c] (Modifier/isPublic (.getModifiers c)))
+
 (defn- type-name [^Class c] (.getTypeName c))
 
 (defn- signature [^Method method]
@@ -51,15 +54,23 @@
         :else                                   :class))
 
 (defn- abstract-methods
-  "What a subtype must implement, whichever supertype declares it."
+  "What a subtype must implement, whichever supertype declares it, or what a use of an annotation must give."
   [^Class c]
   (let [declared (for [^Class owner (take-while some? (iterate #(.getSuperclass ^Class %) c))
                        ^Method method (.getDeclaredMethods owner)
                        :when (not (.isBridge method))]
                    method)]
     (for [[text [^Method nearest]] (group-by signature (concat declared (.getMethods c)))
-          :when (Modifier/isAbstract (.getModifiers nearest))]
+          :when (and (Modifier/isAbstract (.getModifiers nearest)) (nil? (.getDefaultValue nearest)))]
       text)))
+
+(defn- defaults
+  "The default values of an annotation's attributes, as text."
+  [^Class c]
+  (for [^Method method (.getDeclaredMethods c)
+        :let  [value (.getDefaultValue method)]
+        :when (some? value)]
+    [(.getName method) (str (if (.isArray (class value)) (mapv str value) value))]))
 
 (defn- return-types
   "Without bridge methods: javap lists one with the former return type when a method narrows it."
@@ -74,19 +85,20 @@
   [^Class c]
   (into {:kind (kind c)}
         (filter (comp seq val))
-        {:supertypes (into (sorted-set) (comp (filter #(Modifier/isPublic (.getModifiers ^Class %))) (map type-name))
+        {:supertypes (into (sorted-set) (comp (filter public?) (map type-name))
                            (disj (supers c) Object))
          :constants  (vec (for [^Field field (.getDeclaredFields c) :when (.isEnumConstant field)] (.getName field)))
          :components (mapv #(.getName ^RecordComponent %) (.getRecordComponents c))
          :permits    (into (sorted-set) (map type-name) (when-not (.isEnum c) (.getPermittedSubclasses c)))
          :abstract   (into (sorted-set) (when-not (.isEnum c) (abstract-methods c)))
+         :defaults   (into (sorted-map) (defaults c))
          :returns    (into (sorted-map) (return-types c))}))
 
 ;; --- comparison
 
 (defn- type-changes [released ^Class c]
   (let [now (description c)]
-    (concat (when-not (Modifier/isPublic (.getModifiers c))
+    (concat (when-not (public? c)
               [[:no-longer-public]])
             (for [k [:kind :constants :components :permits] :when (not= (k released) (k now))]
               [k (k released) (k now)])
@@ -94,6 +106,8 @@
               [:lost-supertype supertype])
             (for [method (remove (set (:abstract released)) (:abstract now))]
               [:new-abstract-method method])
+            (for [[attribute value] (:defaults released) :when (not= value (get (:defaults now) attribute))]
+              [:default attribute value])
             (for [[method returned] (:returns now) :when (not= returned (get (:returns released) method returned))]
               [:return-type method returned]))))
 
@@ -110,11 +124,37 @@
                        [[:lost-type]])]
       (into [class-name] change))))
 
+;; --- recording
+
+(defn- neighbours
+  "The names of the classes in and below the package of `c`, in its folder or jar."
+  [^Class c]
+  (let [source (io/file (.. c getProtectionDomain getCodeSource getLocation))
+        paths  (if (.isDirectory source)
+                 (map #(str (.relativize (.toURI source) (.toURI ^File %))) (file-seq source))
+                 (with-open [jar (ZipFile. source)]
+                   (mapv str (enumeration-seq (.entries jar)))))]
+    (->> (keep #(second (re-matches #"(.+)\.class" %)) paths)
+         (map #(str/replace % "/" "."))
+         (filter #(str/starts-with? % (str (.getPackageName c) "."))))))
+
+(defn write! [file data]
+  (with-open [out (io/writer file)]
+    (binding [pprint/*print-right-margin* 110]
+      (pprint/pprint data out))))
+
+(defn record!
+  "Writes java.txt and java-types.edn to `directory`, for the public types in the packages of `class-names`."
+  [directory class-names]
+  (let [loader  (ClassLoader/getSystemClassLoader)
+        ;; Some of the others cannot be loaded without an optional dependency.
+        loaded  #(try (load-class % loader) (catch NoClassDefFoundError _ (println "Cannot load" %)))
+        classes (->> (sort (mapcat #(neighbours (load-class % loader)) class-names)) (keep loaded) (filter public?))]
+    (spit (doto (io/file directory "java.txt") io/make-parents) (str/join (map #(str % "\n") (mapcat members classes))))
+    (write! (io/file directory "java-types.edn")
+            (into (sorted-map) (for [^Class c classes] [(.getName c) (description c)])))))
+
 (defn -main
-  "Writes java-types.edn to `directory`, for the classes in its java.txt."
+  "Describes `quorate.java` in `directory`."
   [directory]
-  (let [names (keys (by-class (str/split-lines (slurp (io/file directory "java.txt")))))
-        types (into (sorted-map) (for [n names] [n (description (load-class n (ClassLoader/getSystemClassLoader)))]))]
-    (with-open [out (io/writer (io/file directory "java-types.edn"))]
-      (binding [pprint/*print-right-margin* 110]
-        (pprint/pprint types out)))))
+  (record! directory ["quorate.java.Quorate"]))

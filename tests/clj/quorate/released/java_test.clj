@@ -45,7 +45,12 @@
    ["class T implements Cloneable {}" "class T {}" #{:lost-supertype}]
    ["class T { public void f() {} }" "class T { void f() {} }" #{:lost-member}]
    ["class T {}" "class U {}" #{:lost-type}]
+   ["@interface T {}" "@interface T { int a(); }" #{:new-abstract-method}]
+   ["@interface T { int a() default 1; }" "@interface T { int a() default 2; }" #{:default}]
+   ["@interface T { int[] a() default {}; }" "@interface T { int[] a(); }" #{:default :new-abstract-method}]
    ;; Allowed:
+   ["@interface T { String[] a() default {\"x\"}; }"
+    "@interface T { String[] a() default {\"x\"}; int b() default 0; }" #{}]
    ["interface T { void f(); }"
     "interface T { void f(); default int f(int x) { return x; } static void g() {} enum New { A } }" #{}]
    ["interface T { void f(); }" "interface T extends Runnable { void f(); default void run() {} }" #{}]

@@ -1,6 +1,8 @@
 (ns quorate.released.options-test
   "The library's functions accept every option that a release accepted."
-  (:require [clojure.string :as str]
+  (:require [clojure.core.async :as async]
+            [clojure.core.async.impl.protocols :as channels]
+            [clojure.string :as str]
             [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters]
             [quorate.kv :as kv]
@@ -10,7 +12,7 @@
             [quorate.released.fixtures :as fixtures]
             [quorate.replay :as replay])
   (:import (java.lang AutoCloseable)
-           (java.util.concurrent Future)))
+           (java.util.concurrent Executors Future)))
 
 (set! *warn-on-reflection* true)
 
@@ -36,9 +38,12 @@
   (case [(blocking-or-not f) k]
     ([queues/queue :limit] [queues/configure :limit])     {:limit {:count 9, :bytes 9999}}
     [queues/log :limit]                                   {:limit {:count 9, :bytes 9999, :heft 9}, :heft count}
-    [queues/reader :from]                                 {:from :now}
     ([queues/retry-dead :from] [queues/purge-dead :from]) {:from (queues/queue store (fresh))}
-    ([queues/put :replace?] [queues/offer :replace?])     {:replace? true, :id 1}
+    ([queues/put :replace?] [queues/offer :replace?]
+     [queues/put :successor?] [queues/offer :successor?]) {k true, :id 1}
+    [queues/schedule :skip-if-unfinished?]                {k true, :cron "@yearly"}
+    [kv/watch :cursor]                                    {:cursor (kv/cursor!! store "k")}
+    ([async/entries :from] [queues/reader :from])         {:from :now}
     ([queues/reschedule :while] [queues/reschedule :timeout-ms])
     {:delay-ms 1, :while grant, :timeout-ms 30000}
     ([queues/schedule :every-ms] [queues/schedule :start-at] [queues/schedule :while] [queues/schedule :timeout-ms])
@@ -69,6 +74,12 @@
          (:at :expires-at)                                                                 tomorrow
          (:host :listen)                                                                   "127.0.0.1"
          :allowed-hosts                                                                    ["localhost"]
+         (:cursor? :paused? :replace-options? :current? :skip-undecodable?
+          :detach-on-close? :interrupt? :keep-alive? :skip-unknown-tags?)                  true
+         (:concurrency :key :reason)                                                       1
+         (:retry-max-ms :undecodable-ms)                                                   30000
+         :retry-jitter                                                                     0.5
+         :thread-factory (Executors/defaultThreadFactory)
          :admin-token "sixteen-characters"
          :backup      (str directory "/data.backup")
          :port        0
@@ -78,6 +89,7 @@
          :state       :ready
          :tls         tls
          :url         "http://localhost/quorate"
+         :weights     [1]
          :reducer     fixtures/sum
          :validator   any?
          :while       grant
@@ -100,15 +112,17 @@
       (kv/raw-delete kv/raw-get kv/raw-scan kv/raw-ttl kv/raw-split) [store octets opts]
       (kv/scan kv/entries kv/count-keys)                             [store nil opts]
       (kv/delete kv/delete-range kv/get data/map data/set
-       kv/ttl kv/split kv/check-split
+       kv/ttl kv/split kv/check-split kv/cursor locks/locked?
        locks/acquire locks/info queues/queue queues/log)             [store (fresh) opts]
       (kv/declared kv/cancel-split kv/compact locks/locks
        ring/handler)                                                 [store opts]
       (backup/survey-partition backup/recover-partition)             [store 1 opts]
       (queues/put queues/offer queues/cancel queues/reschedule)      [(queue) 1 opts]
       (queues/take queues/jobs queues/purge queues/retry-dead
-       queues/purge-dead)                                            [(queue) opts]
+       queues/purge-dead async/jobs)                                 [(queue) opts]
       (queues/done queues/retry queues/release)                      [(job) opts]
+      (queues/reader async/entries)                                  [(queues/log store (fresh)) :reader opts]
+      raft/add-leader-watch [node (fresh) ignore nil opts]
       raft/submit        [node 1 opts]
       raft/history       [stopped opts]
       raft/state-at      [stopped 1 (merge machine opts)]
@@ -116,12 +130,13 @@
       kv/raw-put         [store octets octets opts]
       kv/cas             [store (fresh) 1 2 opts]
       kv/update          [store (fresh) (constantly 1) opts]
-      kv/watch           [store (fresh) opts ignore]
+      kv/watch           [store "k" opts ignore]
       kv/move            [store 1 ["a"] opts]
       data/transact      [store opts ignore]
       locks/lead         [store (fresh) ignore opts]
       queues/dead        [(job) "reason" opts]
       queues/schedule    [(queue) 1 1 opts]
+      queues/run-schedule [(doto (queue) (queues/schedule!! 1 1 {:cron "@yearly"})) 1 opts]
       queues/configure   [(if (:keep opts) (queues/log store (fresh)) (queue)) opts]
       ring/serve         [store (assoc opts :port 0)]
       backup/restore     [(str directory "/data.backup") file opts]
@@ -129,7 +144,6 @@
       backup/verify      [(str directory "/data.backup") opts]
       queues/work        [(queue) ignore opts]
       queues/append      [(queues/log store (fresh)) 1 opts]
-      queues/reader      [(queues/log store (fresh)) :reader opts]
       backup/save        [store file opts]
       replay/record      [stopped file (merge machine opts)]
       replay/run         [(recording) fixtures/sum opts]
@@ -140,8 +154,9 @@
   [context f k]
   (let [all (arguments context f (options context f k))]
     (try (let [result (apply (requiring-resolve f) all)]
-           (cond (instance? Future result)        @result
-                 (instance? AutoCloseable result) (.close ^AutoCloseable result))
+           (cond (instance? Future result)            @result
+                 (instance? AutoCloseable result)     (.close ^AutoCloseable result)
+                 (satisfies? channels/Channel result) (async/close! result))
            nil)
          (catch Exception e e))))
 

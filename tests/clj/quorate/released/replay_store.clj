@@ -9,30 +9,33 @@
             [quorate.locks :as locks]
             [quorate.queues :as q]
             [quorate.raft :as raft]
-            [quorate.released.fixtures :as fixtures])
+            [quorate.released.fixtures :as fixtures]
+            [quorate.released.replay-jobs :as jobs]
+            [quorate.released.replay-steps :refer [await! day-ms in-ms refused! take-job!]])
   (:import (java.io Closeable)
-           (java.time Instant LocalDate)))
+           (java.time LocalDate)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private many "More than one command may expire or delete: LIVES_ENDED_MAX and DELETE_RANGE_MAX." 4200)
-(def ^:private day-ms 86400000)
-
-(defn- in-ms [ms] (.plusMillis (Instant/now) ms))
-
-(defn- await! [what f]
-  (clusters/poll what 180 f))
 
 (defn- await-no-keys! [store prefix]
   (await! (str "the keys of " prefix " to expire") #(zero? (kv/count-keys!! store prefix))))
 
-(defn- refused! [error f]
-  (let [found (try (f) nil (catch clojure.lang.ExceptionInfo e (:error (ex-data e))))]
-    (when-not (= error found)
-      (throw (ex-info (str "Expected " error ", not " (pr-str found) ".") {})))))
-
 (defn- open ^Closeable [root child more]
   (kv/open (fixtures/config root child (merge {:log-bytes 1048576, :default-command-timeout 120000} more))))
+
+(defn- await-version! [store]
+  (await! "cluster version 3" #(<= 3 (long (:level (raft/status store))))))
+
+(defn- continue!
+  "Makes the log of a crashed store of `release` the beginning of the directory `child`."
+  [root child release]
+  (let [earlier (io/file root release)]
+    (fixtures/unpack (io/file "tests/released" release) earlier)
+    (when-not (.renameTo (io/file earlier "data-killed") (io/file root child))
+      (throw (ex-info (str root " must be empty.") {})))
+    (clusters/delete-tree earlier)))
 
 (defn- crash!
   "Stops a store or client without ending its session or releasing its jobs."
@@ -41,9 +44,6 @@
 
 (defn- put-all! [store prefix n opts]
   (kv/txn!! store {:then (vec (for [i (range n)] [:put [prefix i] 0 opts]))}))
-
-(defn- take-job! ^Closeable [queue]
-  (or (q/take!! queue {:timeout-ms 120000}) (throw (ex-info "No job arrived." {}))))
 
 ;; --- keys
 
@@ -211,7 +211,7 @@
   (let [[address] (clusters/free-addresses 1)
         store     (open root "store" {:clients {:listen address}})
         connect   #(kv/connect {:servers [address], :this-server %, :session-ms 1000, :default-command-timeout 120000})]
-    (await! "cluster version 2" #(<= 2 (long (:level (raft/status store)))))
+    (await-version! store)
     (large-jobs! store)
     (transactions! store)
     (ttls! store)
@@ -235,11 +235,7 @@
 (defn- unpartitioned!
   "Continues a log of 0.3.0, which has the commands of cluster version 1."
   [root]
-  (let [earlier (io/file root "0.3.0")]
-    (fixtures/unpack "tests/released/117fcc5" earlier)
-    (when-not (.renameTo (io/file earlier "data-killed") (io/file root "store"))
-      (throw (ex-info (str root " must be empty.") {})))
-    (clusters/delete-tree earlier))
+  (continue! root "store" "117fcc5")
   (crash! (first-run! root))
   (let [store (open root "store" nil)]
     (run! #(await-no-keys! store [%]) [:crashed :staggered :lost-client])
@@ -281,10 +277,26 @@
     (doseq [k [:a :m :z], expiry [:ttl :date]]
       (await-no-keys! store [k expiry]))))
 
-(defn -main
-  "Writes the data directories `store` and `split` to `root`."
+(defn- job-control!
+  "Continues a log of 0.4.0 with the commands of cluster version 3."
   [root]
-  (let [split (future (partitioned! root))]
+  (continue! root "jobs" "ee33839b")
+  (let [[port] (clusters/free-ports 1)
+        store  (open root "jobs" {:clients {:listen (str "127.0.0.1:" port)}})]
+    (await-version! store)
+    (jobs/job-control! store)
+    (jobs/distant-client! port)
+    (jobs/hold-jobs! store)
+    (crash! store))
+  (with-open [store (open root "jobs" nil)]
+    (jobs/finish-held-jobs! store))
+  (with-open [store (open root "jobs" {:quota-bytes 1024})]
+    (jobs/refusals! store)))
+
+(defn -main
+  "Writes the data directories `store`, `split` and `jobs` to `root`."
+  [root]
+  (let [others (future (partitioned! root) (job-control! root))]
     (unpartitioned! root)
-    @split)
+    @others)
   (shutdown-agents))

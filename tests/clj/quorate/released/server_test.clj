@@ -115,7 +115,7 @@
       :variables
       (fn [variables]
         (doseq [variable variables
-                :let [option (str/replace (str/lower-case variable) "_" "-")
+                :let [option (-> variable (str/replace #"^QUORATE_" "") str/lower-case (str/replace "_" "-"))
                       file   (doto (str directory "/config.edn") (spit {(keyword option) 1}))]]
           (is (= {variable "1"} (flags/variables [(str "--" option) "1"]) (flags/variables ["--config" file])))))))))
 
@@ -184,11 +184,20 @@
                                 @compaction
                                 found)))))))
 
+(defn- optional-metrics
+  "Those of the features that are off by default."
+  []
+  (with-server {"QUORATE_ZONE" "east", "QUORATE_QUOTA_BYTES" "1GiB", "QUORATE_HISTORY_RETENTION_MS" "600000"}
+    (fn [url]
+      (clusters/eventually #(let [text (slurp (str url "/metrics"))]
+                              (when (every? (partial str/includes? text) ["quorate_history_" "quorate_survives_"])
+                                text))))))
+
 (defn- metric-types
   "The names and types of all metrics."
   []
   (let [text (str (with-server nil #(slurp (str % "/metrics"))) (cluster-metrics) (shared-sync-metrics)
-                  (user-transport-metrics) (tls-and-client-metrics) (compaction-metrics))]
+                  (user-transport-metrics) (tls-and-client-metrics) (compaction-metrics) (optional-metrics))]
     (set (map rest (re-seq #"(?m)^# TYPE (\S+) (\S+)$" text)))))
 
 (deftest metrics-keep-their-names-and-types

@@ -1,6 +1,6 @@
 (ns quorate.released.store
   "Writes data directories with this version, for the tests of later ones: `lein run -m quorate.released.store DIR`.
-  `quorate.released-test`, `quorate.released.structures-test` and `quorate.released.splits-test` check their contents."
+  `quorate.released-test` and the tests beside this namespace check their contents."
   (:require [clojure.java.io :as io]
             [quorate.backup :as backup]
             [quorate.data :as data]
@@ -9,6 +9,7 @@
             [quorate.queues :as queues]
             [quorate.raft :as raft]
             [quorate.released.fixtures :as fixtures]
+            [quorate.released.values :as values]
             [quorate.replay :as replay])
   (:import (java.lang AutoCloseable)
            (java.time LocalDate)))
@@ -125,6 +126,56 @@
     (fill-and-split! store true)
     (backup/save! store (str root "/split.backup"))))
 
+(defn- fill-jobs! [store]
+  (dotimes [i 50]
+    (kv/put!! store [:large i] (fixtures/large-value (- i)))
+    (kv/put!! store [:large i] (fixtures/large-value i)))
+  (let [ledger (queues/queue store :ledger {:concurrency 1, :retry-max-ms 5000, :retry-jitter 0.5})]
+    (queues/put!! ledger 1)
+    (queues/done!! (queues/take!! ledger))
+    (queues/put!! ledger 2 {:id :failed})
+    (queues/retry!! (queues/take!! ledger) {:delay-ms 86400000, :reason "no funds"})
+    (doseq [amount [100 -30 5]]
+      (queues/put!! ledger amount {:key "ada"}))
+    (queues/put!! ledger 50 {:key "bob"})
+    (queues/schedule!! ledger :leap 0 {:cron "0 0 3 29 feb ?", :zone "Europe/Berlin", :skip-if-unfinished? true})
+    (queues/pause!! ledger)))
+
+(defn- jobs
+  "Leaves one store open, with a held job that has a successor."
+  [root]
+  (with-open [store (kv/open (config root "jobs-sled-closed" {:storage :sled}))]
+    (fill-jobs! store)
+    (backup/save! store (str root "/jobs.backup")))
+  (with-open [store (kv/open (config root "jobs-fjall-closed" {:storage :fjall}))]
+    (fill-jobs! store))
+  ;; A short session, because the test waits for it to end.
+  (let [store   (kv/open (config root "jobs-sled-killed" {:storage :sled, :session-ms 3000}))
+        reindex (queues/queue store :reindex)]
+    (fill-jobs! store)
+    (queues/put!! reindex "v1" {:id "user-7", :successor? true})
+    (queues/take!! reindex)
+    (queues/put!! reindex "v2" {:id "user-7", :successor? true})))
+
+(defn- start-with-values
+  "A node that has applied the samples both before and after its snapshot."
+  ^AutoCloseable [root directory machine]
+  (let [node (raft/start (config root directory (assoc machine :keep-history 100)))]
+    (run! #(raft/submit!! node %) [[:put :before values/samples] [:compute :computed-before]])
+    @(raft/snapshot! node)
+    (run! #(raft/submit!! node %) [[:put :after values/samples] [:compute :computed-after]])
+    node))
+
+(defn- machines-with-values
+  "Leaves two nodes open. values.edn describes the samples as this release decodes them."
+  [root]
+  (with-open [node (start-with-values root "values-closed" values/machine)]
+    (spit (io/file root "values.edn") (update-vals (:after (raft/state node)) values/described) :encoding "UTF-8")
+    (replay/record! node (str root "/values.rec"))
+    (backup/save! node (str root "/values.backup")))
+  (start-with-values root "values-killed" values/machine)
+  (start-with-values root "values-state-machine" (values/state-machine (atom {}))))
+
 (defn- killed-store
   "Does not return."
   [root]
@@ -134,7 +185,7 @@
 
 (defn -main
   "Writes fixtures to `root`: a cleanly closed store, a reducer, a state machine with user snapshots, structures and
-  their backups, groups, split stores, and three stores left open when this process is killed."
+  their backups, groups, split stores, job control, and several nodes left open when this process is killed."
   [root]
   (closed-store root)
   (reducer root)
@@ -143,6 +194,8 @@
   (structures root "partitions" "partitions.backup" {:replicas 1, :split-at [[:orders] [:users]]})
   (groups root)
   (splits root)
+  (jobs root)
+  (machines-with-values root)
   (fill-and-split! (kv/open (config root "split-fjall-killed" {:storage :fjall})) true)
   (fill! (kv/open (config root "data-killed" {})))
   (killed-store root))
