@@ -166,6 +166,12 @@
    {:key :writers, :in #{:node :group :client}
     :valid ["a map from classes to functions (fn [value] [tag form])" (map-of class? ifn?)]
     :doc "`{class (fn [value] [tag form])}`, by class or interface. Readers and writers must be pure"}
+   {:key :merge-duplicates-fn, :in #{:node :group}, :type :function
+    :doc "Opens a snapshot in which a map has equal keys, as releases before 0.6.0 could write.
+          `(fn [path earlier later])` returns the value to keep; equal elements of a set become one"}
+   {:key :typed-snapshots?, :in #{:node :group}, :type :flag, :default false
+    :doc "Whether the value of a README-style `:snapshot-reify` reaches `:snapshot-install` with its number and
+          collection types, as a reducer's state does. Takes effect from cluster version 4"}
    {:key :state-hash, :in #{:node :group}, :type :function
     :doc "`(fn [] value)`, a digest of a `:state-machine`'s whole state, used to detect
           [divergence](clojure.md#state-divergence)"}])
