@@ -12,6 +12,7 @@
     keeps and writes to snapshots, or fluree's `(fn [entry raft-state] result)`, which keeps its own state.
   - The **callback** gets the result from the state machine of the node that you called, after it applied the entry.
   - The **index** counts entries from 1 and is the same on every node. The **term** counts elections.
+  - A reducer's node is a **reference**, like an atom: `@node` is its [[state]], and `add-watch` follows it.
   - One node **leads** at a time; a **leader watch** reports changes.
 
   This namespace is also a drop-in replacement for `fluree.raft`: its functions, its configuration and both conventions
@@ -51,7 +52,8 @@
 
   All times are milliseconds."
   (:refer-clojure :exclude [sync])
-  (:require [quorate.impl.codec :as codec]
+  (:require [clojure.core.protocols :as protocols]
+            [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.config :as config]
@@ -72,11 +74,13 @@
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.printing]
             [quorate.impl.node.rpc :as rpc]
+            [quorate.impl.node.state-ref :as state-ref]
+            [quorate.impl.node.state-watches :as state-watches]
             [quorate.impl.node.submissions :as submissions]
             [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.replay.history :as history])
-  (:import (clojure.lang AFn IFn)
+  (:import (clojure.lang AFn IBlockingDeref IFn IRef)
            (java.io Closeable)
            (quorate.impl Running)))
 
@@ -89,7 +93,19 @@
   IFn
   (invoke [node k] (get node k))
   (invoke [node k default] (get node k default))
-  (applyTo [node args] (AFn/applyToHelper node args)))
+  (applyTo [node args] (AFn/applyToHelper node args))
+  IRef
+  (deref [node] (state-ref/local (commands/runtime node)))
+  (addWatch [node k f] (state-ref/add-watch! (commands/runtime node) node k f) node)
+  (removeWatch [node k] (state-watches/remove! (commands/runtime node) k) node)
+  (getWatches [node] (state-watches/watchers (commands/runtime node)))
+  (getValidator [_] nil)
+  (setValidator [_ f] (state-ref/refuse-validator! f))
+  IBlockingDeref
+  (deref [node ms default] (state-ref/linearizable (commands/runtime node) ms default))
+  ;; Inspectors would otherwise dereference the node.
+  protocols/Datafiable
+  (datafy [node] node))
 
 (defrecord-once RaftCommand [entry id timeout callback])
 
@@ -124,6 +140,7 @@
   `:id :config :this-server :other-servers :watch-fns :msg-queue :log-file`, and with the state read from the disk:
   `:status :leader :term :index :commit :latest-index :snapshot-index :snapshot-term :snapshot-pending :voted-for
   :servers`; `:index` is how far the log has been replayed. The node then connects to the other servers by itself.
+  `start` waits until the newest snapshot is loaded, for `:snapshot-timeout-ms` at most.
 
   `config` is a map. The most common keys; `(doc quorate.raft.configuration)` lists all:
 
@@ -453,17 +470,23 @@
 
 (defn state
   "The reducer's state on this node: with `:consistency :local` (the default) the current one; with `:linearizable` or
-  `:lease` the one after a [[sync]] with the same `opts`. Throws ex-info `:raft/invalid` for a node without a reducer,
-  and like `sync`."
+  `:lease` the one after a [[sync]] with the same `opts`. `@node` is the local state, and `(deref node ms default)` the
+  linearizable one, or `default` if the cluster does not confirm it in time.
+
+  `(add-watch node key f)` calls `(f key node old-state new-state)` after the state has changed on this server, also
+  through a snapshot or a migration. Watches run on a thread of their own. Changes may be coalesced, but the last call
+  has the latest state, and calls of one watch never overlap. A watch that blocks holds up neither the node nor the
+  other watches; its exceptions go to `:error-fn`. Watches end with `remove-watch` or [[close]].
+
+  Throws ex-info `:raft/invalid` for a node without a reducer, `:raft/unavailable` while the node has not loaded the
+  snapshot that it started with, and like `sync`."
   ([node] (state node nil))
   ([node opts]
-   (let [{:keys [machine]} (node/member (runtime node) "read the state directly" "Submit a query as an entry.")
+   (let [rt   (state-ref/with-reducer (runtime node))
          opts (options/check! `state #{:timeout-ms :consistency} opts)]
-     (when-not machine
-       (throw (errors/error :raft/invalid "This node runs the key-value store: use quorate.kv.")))
      (when-not (= :local (:consistency opts :local))
        (sync node opts))
-     (machine/current machine))))
+     (state-ref/local rt))))
 
 ;; ------------------------------------------------------------------------------------------------------- history
 

@@ -90,7 +90,19 @@ final class RecordMapper {
 
     static <T> Codec<T> codec(Class<T> type) {
         Mapping mapping = new RecordMapper().of(type, type.getSimpleName());
-        return new EdnCodec<>(data -> type.cast(mapping.read(data)), mapping::write, mapping.unknown());
+        return new EdnCodec<>(data -> type.cast(mapping.read(data)), new ToData<>(mapping), mapping.unknown());
+    }
+
+    /** Whether {@code codec} comes straight from {@link #codec}, so that none of the user's functions is part of it. */
+    static boolean made(Codec<?> codec) {
+        return codec instanceof EdnCodec<?> edn && edn.toData() instanceof ToData;
+    }
+
+    private record ToData<T>(Mapping mapping) implements Function<T, Object> {
+        @Override
+        public Object apply(T value) {
+            return mapping.write(value);
+        }
     }
 
     private Mapping of(Type type, String where) {

@@ -9,6 +9,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Consumer;
 
 /**
  * A replicated state machine: every server applies the same commands in the same order.
@@ -22,6 +24,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     private static final IFn CLOSE = Clj.function("quorate.raft", "close");
     private static final IFn SYNC = Clj.function("quorate.raft", "sync");
     private static final IFn STATE = Clj.function("quorate.raft", "state");
+    private static final IFn LISTEN = Clj.function("quorate.impl.node.state-watches", "listen!");
     private static final Symbol TAG = Symbol.intern("quorate.java", "state");
 
     /**
@@ -69,7 +72,12 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
      *
      * @param value the state itself
      */
-    private record Held<S>(S value) {}
+    private record Held<S>(S value) {
+        @SuppressWarnings("unchecked")
+        static <S> S unwrap(Object held) {
+            return ((Held<S>) held).value();
+        }
+    }
 
     /**
      * Configures a replicated state machine.
@@ -145,6 +153,8 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
                     new Held<>(initial),
                     "reducer",
                     reducer(codec.commands(), results),
+                    "quorate/state-data",
+                    Clj.fn(held -> RecordMapper.made(states) ? encoded(states, held) : null),
                     "readers",
                     Map.of(TAG, Clj.fn(bytes -> new Held<>(Bytes.read(states, bytes)))),
                     "writers",
@@ -234,10 +244,10 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
      * Returns the local replica's state, which may be stale.
      *
      * @return the value, which must not be mutated
+     * @throws QuorateException with the reason {@code UNAVAILABLE} until the server has loaded its snapshot
      */
-    @SuppressWarnings("unchecked")
     public S local() {
-        return ((Held<S>) Clj.call(() -> STATE.invoke(node))).value();
+        return Held.unwrap(Clj.call(() -> STATE.invoke(node)));
     }
 
     /**
@@ -248,6 +258,26 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     public S current() {
         Clj.call(() -> SYNC.invoke(node));
         return local();
+    }
+
+    /**
+     * Reports the local replica's state, then each new one, whether it comes from a command, a snapshot or a migration.
+     * Calls run in the background and never overlap. Changes may be coalesced, but the latest state is always
+     * delivered. A listener that blocks holds up neither commands nor other listeners.
+     *
+     * @param listener must not mutate the state. Its exceptions go to {@link ServerOptions#onError}
+     * @return a handle that removes the listener
+     */
+    public Watch watch(Consumer<? super S> listener) {
+        Args.given(listener, "listener");
+        AtomicReference<S> last = new AtomicReference<>();
+        IFn stop = (IFn) Clj.call(() -> LISTEN.invoke(node, Clj.action(Held::<S>unwrap, state -> {
+            // Every command makes a new wrapper, even if it leaves the state as it is.
+            if (last.getAndSet(state) != state) {
+                listener.accept(state);
+            }
+        })));
+        return stop::invoke;
     }
 
     /**

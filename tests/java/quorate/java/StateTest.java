@@ -39,6 +39,28 @@ class StateTest {
         }
     }
 
+    @Test
+    void aListenerGetsTheCurrentStateAndEachChange(@TempDir Path directory) throws Exception {
+        List<String> first = new CopyOnWriteArrayList<>();
+        List<String> second = new CopyOnWriteArrayList<>();
+        try (var text = Quorate.state("", (String all, String more) -> new Step<>(more.isEmpty() ? all : all + more, 0))
+                .codecs(Codec.text(), Codec.text())
+                .directory(directory)
+                .open()) {
+            text.submit("a").get();
+            text.watch(second::add);
+            Watch watch = text.watch(first::add);
+            Fixtures.until(() -> first.size() == 1 && second.size() == 1);
+            text.submit("").get();
+            text.submit("b").get();
+            Fixtures.until(() -> first.contains("ab") && second.contains("ab"));
+            watch.close();
+            text.submit("c").get();
+        }
+        assertEquals(List.of("a", "ab"), first);
+        assertEquals(List.of("a", "ab", "abc"), second);
+    }
+
     private record Cart(String items) {
         static final Cart EMPTY = new Cart("");
         static final StateCodec<Long, Cart> CODEC =

@@ -148,19 +148,10 @@
   (when-let [{:keys [runtime]} (context-of m)]
     (reset! runtime rt)))
 
-(defn tried!
-  "Records that the machine `m` has tried to read the node's newest snapshot, successfully or not, or that there is
-  none."
+(defn restored
+  "If `m` is a UserMachine, a promise that is delivered once it has tried the snapshots on its own disk."
   [m]
-  (when-let [{:keys [restored]} (context-of m)]
-    (deliver restored true)))
-
-(defn await-restored!
-  "Waits for [[tried!]] if the machine `m` is a UserMachine, for `:snapshot-timeout-ms` at most."
-  [m]
-  (when-let [{:keys [restored timeout-ms]} (context-of m)]
-    (when (= ::not-yet (deref restored timeout-ms ::not-yet))
-      (log/warn "The newest snapshot is still loading; the node is starting without waiting for it."))))
+  (:restored (context-of m)))
 
 (defn answer-to
   "The function `(fn [from question] bytes)` that answers other nodes' requests for snapshots of `m`; nil if `m` has

@@ -15,6 +15,7 @@
             [quorate.impl.node.commands :as commands]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
+            [quorate.impl.node.state-watches :as state-watches]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.interrupts :as interrupts]
@@ -164,7 +165,8 @@
 (defn- mine?
   "True on a thread that close waits for."
   [{:keys [callbacks watches pool] :as rt}]
-  (or (background/mine? rt) (runner/mine? callbacks) (runner/mine? watches) (task-queues/mine? pool)))
+  (or (background/mine? rt) (runner/mine? callbacks) (runner/mine? watches) (task-queues/mine? pool)
+      (state-watches/mine? rt)))
 
 (defn- hand-over-all!
   "Each handover may take seconds, so they run concurrently."
@@ -206,6 +208,7 @@
   (user-transport/stop! (:courier rt) join-ms)
   (transfer/stop! rt join-ms)
   (answer-the-rest! rt)
+  (state-watches/stop! rt join-ms)
   (run! (fn [f] (runner/guarded "A close hook failed." (f)))
         (concat @(:at-close rt) (keep :close! (vals @(:queues rt)))))
   (background/end! rt join-ms)

@@ -23,12 +23,14 @@
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.connecting :as connecting]
             [quorate.impl.node.exceptions :as exceptions]
+            [quorate.impl.node.loading :as loading]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.notices :as notices]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
             [quorate.impl.node.snapshot-types :as snapshot-types]
+            [quorate.impl.node.state-watches :as state-watches]
             [quorate.impl.node.token-supplier :as token-supplier]
             [quorate.impl.per-node :as per-node]
             [quorate.impl.threads.background :as background]
@@ -116,11 +118,12 @@
       (when-some [id (runner/guarded "The id of an entry cannot be decoded." (codec/command-id body))]
         (registered/applied! registered id result (partial node/pass! rt))))))
 
-(defn- installed! [{:keys [machine] :as rt} index failure]
-  (user-snapshots/tried! machine)
+(defn- installed! [rt index failure]
+  (loading/attempted! rt (nil? failure))
   (node/monitored! rt :install-snapshot {:snapshot-index index, :success (nil? failure)} (System/nanoTime)))
 
 (defn- progressed! [{:keys [monitor ^AtomicLong applied leadership] :as rt}]
+  (state-watches/changed! rt)
   (when (monitor/on? monitor)
     (monitor/progress! monitor rt (:state-now rt) @leadership (.get applied))))
 
@@ -172,12 +175,14 @@
     :else         nil))
 
 (defn- pass-on-held!
-  "Passes on the entries that a slow callback holds back, and the results that a slow state machine does."
+  "Passes on the entries that a slow callback holds back, and the results and changes that a slow state machine
+  does."
   [{:keys [pending gate] :as rt}]
   (.flush (pending/outbox pending))
   ;; Close does it from then on. Once the callbacks thread has ended, callbacks would run on this one.
   (when-not (gate/shut? gate)
-    (polling/flush! rt)))
+    (polling/flush! rt)
+    (state-watches/changed! rt)))
 
 (defn- assembled
   "The runtime of the open engine `handle`, before its polling threads start. It has what every node needs; features
@@ -326,12 +331,13 @@
   (reset! (:last-raft-state rt) (node/raft-state rt))
   (let [snapshot? (snapshot? rt)]
     (when-not snapshot?
-      (user-snapshots/tried! (:machine rt)))
+      (loading/check-initial-state! rt)
+      (loading/attempted! rt true))
     (exceptions/recall! rt snapshot?)
     (let [threw? (exceptions/threw? rt)]
       (start-threads! rt)
       (await-disk! rt (and snapshot? (user-snapshots/present? config)))
-      (user-snapshots/await-restored! (:machine rt))
+      (loading/await-attempt! rt)
       (when threw?
         (exceptions/warn! rt)))))
 

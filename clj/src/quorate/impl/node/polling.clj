@@ -17,6 +17,7 @@
             [quorate.impl.threads.backpressure :as backpressure]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.pending :as pending]
+            [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
   (:import (java.nio ByteBuffer)
            (java.nio.file CopyOption Files Path StandardCopyOption)
@@ -34,6 +35,9 @@
 (def ^:private ^:const buffer-bytes "The size to which a poll's buffer grows under load." (* 1024 1024))
 (def ^:private ^:const poll-wait-ms "How long one poll waits for a record." 1000)
 (def ^:private ^:const retry-wait-ms "Pause after a failed poll, which prevents a busy loop." 100)
+(def ^:private ^:const grow-retry-ns
+  "Pause after a buffer could not grow, since each failed allocation runs the garbage collector."
+  60000000000)
 (def ^:private ^:const gathered-max
   "Size of a batch for the callbacks thread, in objects; each outcome is two. What its callbacks submit is a large
   batch, see pace.rs."
@@ -47,21 +51,44 @@
     (session/attach! handle queue buffer)
     buffer))
 
+(defn- buffer-if-available
+  "A [[fresh-buffer]], or nil if the JVM is out of direct memory."
+  ^ByteBuffer [handle queue ^long bytes]
+  (try
+    (fresh-buffer handle queue bytes)
+    (catch OutOfMemoryError _ nil)))
+
+(defn- await-buffer
+  "A [[fresh-buffer]], as soon as there is direct memory for it. The records stay in the engine meanwhile."
+  ^ByteBuffer [handle queue ^long bytes]
+  (loop [warned? false]
+    (or (buffer-if-available handle queue bytes)
+        (do (when-not warned?
+              (log-queue/later
+               (log/warn (str "The JVM has no direct memory for a buffer of " bytes " bytes, so a node is waiting"
+                              " until some is free. If this persists, raise -XX:MaxDirectMemorySize."))))
+            (Thread/sleep retry-wait-ms)
+            (recur true)))))
+
 (defn poll-loop
   "Polls `queue` until it is closed. `(acknowledged)` is called before each poll. `(take! buffer n)` gets the n bytes of
   a poll. The last record does not end it: the library frees a session only when a poll of each queue has returned -1
   (`Slot::finished`)."
   [handle queue acknowledged take!]
-  (loop [^ByteBuffer buffer (fresh-buffer handle queue abi/poll-buffer-bytes-min)]
+  (loop [^ByteBuffer buffer (await-buffer handle queue abi/poll-buffer-bytes-min)
+         grow-after         (System/nanoTime)]
     (let [n (long (session/poll! handle queue (acknowledged) poll-wait-ms))]
       (cond
-        (zero? n)  (recur buffer)
+        (zero? n)  (recur buffer grow-after)
         (= n -1)   nil
-        (neg? n)   (recur (fresh-buffer handle queue (- n)))
+        (neg? n)   (recur (await-buffer handle queue (- n)) grow-after)
         :else      (do (take! buffer n)
-                       (recur (if (< (.capacity buffer) (min buffer-bytes (* 2 n)))
-                                (fresh-buffer handle queue (min buffer-bytes (* 8 n)))
-                                buffer)))))))
+                       (if (and (< (.capacity buffer) (min buffer-bytes (* 2 n)))
+                                (<= 0 (- (System/nanoTime) grow-after)))
+                         (if-let [larger (buffer-if-available handle queue (min buffer-bytes (* 8 n)))]
+                           (recur larger grow-after)
+                           (recur buffer (+ (System/nanoTime) grow-retry-ns)))
+                         (recur buffer grow-after)))))))
 
 (defn- survives!
   "Calls `f`. Returns true if it returned, false if it threw; then logs the exception, unless the session is closed."
@@ -187,6 +214,12 @@
     nil            (log/warn failure what)
     (log/warn (str what ": " (ex-message failure)))))
 
+(defn- report-failure!
+  "Passes a reducer's failed snapshot to `:error-fn`. A `:state-machine` reports its own, by function."
+  [{:keys [config] :as node} index failure]
+  (when (and failure (:reducer config))
+    (report/notify! node :snapshot failure {:index index})))
+
 (defn- publish-snapshot!
   "Moves `draft` to `path` unless `failure` is set or the node is closed; otherwise deletes it. Returns the failure."
   [gate ^Path draft ^String path failure]
@@ -199,7 +232,7 @@
 
 (defn- write-snapshot!
   "The machine writes to a file of its own. It may finish after a restart, when `path` stands for a later index."
-  [{:keys [machine gate closed? ^AtomicLong snapshots-begun] :as node} ticket path]
+  [{:keys [machine gate closed? ^AtomicLong snapshots-begun] :as node} ticket index path]
   (.incrementAndGet snapshots-begun)
   (let [draft (Path/of (str path "." (random-uuid)) (make-array String 0))]
     (machine/begin-snapshot! machine (str draft)
@@ -208,6 +241,7 @@
                                  ;; While the node closes, close reports a failure itself.
                                  (when (and failure (not (closed?)))
                                    (log-failure (str "Writing a snapshot failed on " (:name node)) failure))
+                                 (report-failure! node index failure)
                                  (answer-snapshot! node abi/op-snapshot-done ticket failure))))))
 
 (defn- install-snapshot! [{:keys [machine on-installed ^AtomicLong applied] :as node} ticket index path]
@@ -215,6 +249,7 @@
     (if failure
       (log-failure (str "Installing the snapshot " path " failed on " (:name node)) failure)
       (.set applied (long index)))
+    (report-failure! node index failure)
     (on-installed index failure)
     (answer-snapshot! node abi/op-install-done ticket failure)))
 
@@ -267,7 +302,7 @@
                 (results/add! results entry result))
               (when-let [waiter (and (.-local? entry) (pending/take! pending (.-sequence entry)))]
                 (gather! node outcomes since waiter (outcome-of entry result)))))))
-      (snapshot! [_ ticket _index path] (when-not (gate/shut? gate) (write-snapshot! node ticket path)))
+      (snapshot! [_ ticket index path] (when-not (gate/shut? gate) (write-snapshot! node ticket index path)))
       (install! [_ ticket index path] (when-not (gate/shut? gate) (install-snapshot! node ticket index path)))
       (digest! [_ index] (when-not (gate/shut? gate) (on-digest index))))))
 

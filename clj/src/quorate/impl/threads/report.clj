@@ -101,6 +101,12 @@
        (log/error error message)
        (tell-all! rt where error data message nil warn!)))))
 
+(defn notify!
+  "Like [[report!]], for an `error` that the caller logs."
+  [rt where error data]
+  (when-not (gate/refusal? error)
+    (tell-all! rt where error data (sentence data where error) nil warn!)))
+
 (defn warning!
   "Like [[report!]], for an `error` whose message says it all: logs that as a warning, without a stack trace."
   [rt where error data]

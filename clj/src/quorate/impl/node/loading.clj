@@ -1,0 +1,70 @@
+(ns quorate.impl.node.loading
+  "Tracks whether a node has loaded the snapshot that it started with. Until then a reducer still holds its initial
+  state, which must not be shown."
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.config :as config]
+            [quorate.impl.machine :as machine]
+            [quorate.impl.machine.snapshot-files :as files]
+            [quorate.impl.machine.user-snapshots :as user-snapshots]
+            [quorate.impl.node :as node]
+            [quorate.impl.per-node :refer [defstate]]))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(defstate ^:private progress
+  "Promises that are delivered once the first load has been `:attempted`, and once the state is `:loaded`."
+  [rt]
+  {:attempted (or (user-snapshots/restored (:machine rt)) (promise)), :loaded (promise)})
+
+(defn attempted!
+  "Records an attempt to load a snapshot. Without a snapshot, call it with `loaded?` true."
+  [rt loaded?]
+  (when loaded?
+    (deliver (:loaded (progress rt)) true))
+  (deliver (:attempted (progress rt)) true))
+
+(defn await-attempt!
+  "Waits for the first attempt, for `:snapshot-timeout-ms` at most, if the node's state machine can load snapshots."
+  [{:keys [config] :as rt}]
+  (when (and (or (:reducer config) (config/user-snapshots? config))
+             (not (deref (:attempted (progress rt))
+                         (:snapshot-timeout-ms config config/snapshot-timeout-ms-default)
+                         false)))
+    (log/warn "The newest snapshot is still loading; the node is starting without waiting for it.")))
+
+(defn check-initial-state!
+  "Warns if the reducer's initial state cannot be snapshotted. Java's codecs are left alone until the first snapshot."
+  [{:keys [config machine] :as rt}]
+  (when (and (:reducer config) (not (:quorate/state-data config)))
+    (when-let [refusal (files/refusal (codec/machine-types config) (:initial-state config))]
+      (machine/digest-failed! machine refusal)
+      (log/warn (str "The :initial-state of " (:name rt) " cannot be written to a snapshot. While that is so, the log"
+                     " is never trimmed and is replayed at each start. " (ex-message refusal))))))
+
+(defn loaded?
+  "True once the state includes the snapshot that the node started with."
+  [rt]
+  (realized? (:loaded (progress rt))))
+
+(defn- not-loaded [rt]
+  (cond
+    (node/closed? rt)
+    (errors/error :raft/shutdown "The node was closed before it had loaded its snapshot, so it has no state.")
+
+    (realized? (:attempted (progress rt)))
+    (errors/error :raft/unavailable
+                  "This server has no state, because its snapshot could not be loaded. See :problem in its status.")
+
+    :else
+    (errors/error :raft/unavailable
+                  "This server is still loading its snapshot. Retry later, or wait for it with a linearizable read.")))
+
+(defn state
+  "The reducer's current state. Never waits. Throws ex-info `:raft/unavailable` until it is [[loaded?]]."
+  [{:keys [machine config] :as rt}]
+  (when (and (:reducer config) (not (loaded? rt)))
+    (throw (not-loaded rt)))
+  (machine/current machine))
