@@ -12,7 +12,8 @@
             [quorate.impl.config.layout :as layout]
             [quorate.impl.config.rules :as rules]
             [quorate.impl.config.settings :as settings :refer [server-name? text?]]
-            [quorate.impl.config.suggest :as suggest])
+            [quorate.impl.config.suggest :as suggest]
+            [quorate.impl.log-queue :as log-queue])
   (:import (java.util List Map)))
 
 (set! *warn-on-reflection* true)
@@ -266,6 +267,7 @@
   "`config` with the defaults, after all checks that need neither disk nor network. Unknown keys cause a warning that
   names the nearest known key, or with `:strict-config` an error. Throws ex-info `:raft/config` with the `:key`."
   [config]
+  (log-queue/name-sources!)
   (let [config (doto (from-java config) check-named check-keys (->> (check-values known)) check-types)
         given  (into {} (remove (fn [[k v]] (and (nil? v) (not= :initial-state k)))) config)
         config (merge defaults (when (= :strict (:compat given)) {:forward? false}) given)

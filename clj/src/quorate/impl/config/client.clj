@@ -6,7 +6,8 @@
             [quorate.impl.config :as config]
             [quorate.impl.config.rules :as rules]
             [quorate.impl.config.settings :as settings]
-            [quorate.impl.config.suggest :as suggest])
+            [quorate.impl.config.suggest :as suggest]
+            [quorate.impl.log-queue :as log-queue])
   (:import (java.util Map)
            (java.util.function Supplier)))
 
@@ -39,6 +40,7 @@
 (defn checked
   "`given` with its defaults. Throws ex-info `:raft/config` with the `:key`."
   [given]
+  (log-queue/name-sources!)
   (when-not (instance? Map given)
     (config/refuse! nil "The configuration must be a map, such as {:servers [\"127.0.0.1:23000\"]}."))
   (let [{:keys [servers token] :as given} (into {} (remove (comp nil? val)) (config/from-java given))]
