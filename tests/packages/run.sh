@@ -69,8 +69,8 @@ with_deps_edn() {
     stored env -u QUORATE_LIBRARY java -cp "$(cat path)" clojure.main -m hello
 }
 
-# block LANGUAGE: the first code in that language in README.md.
-block() { awk -v "fence=\`\`\`$1" '/^```$/ { if (inside) exit } inside; $0 == fence { inside = 1 }' "$root/README.md"; }
+# block LANGUAGE: the code in that language in README.md.
+block() { awk -v "fence=\`\`\`$1" '/^```$/ { inside = 0 } inside; $0 == fence { inside = 1 }' "$root/README.md"; }
 
 readme_clojure() {
     mkdir "$work/readme-clojure" && cd "$work/readme-clojure"
@@ -78,6 +78,7 @@ readme_clojure() {
     echo "{:deps {quorate/quorate {:local/root \"quorate-$version.jar\"}}}" >deps.edn
     resolve_deps
     block clojure | sed "s#/tmp/quorate#$PWD/data#" | java -cp "$(cat path)" clojure.main -r | tee said
+    grep -q :ok said
     grep -q '{:name "Ada"}' said
 }
 
