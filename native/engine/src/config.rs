@@ -90,6 +90,11 @@ pub struct NodeConfig {
     pub snapshot_format: Option<String>,
     /// Whether servers with different kinds of state machine are kept apart even if no snapshot would pass between them.
     pub strict_kind: bool,
+    /// The version of the application's state machine on this server; 0 for none. The cluster's effective version rises
+    /// to the lowest of its members, and a server stops applying before anything of a higher version than its own.
+    pub machine_version: u32,
+    /// The tags that a hosted machine on this server can read, see [`crate::node::Node::majority_reads`].
+    pub machine_readers: Vec<String>,
     /// Interval of the leader's heartbeats.
     pub heartbeat_ms: u64,
     /// A follower that hears nothing for 1.2 to 1.8 times this long starts an election. Should be at least twice the
@@ -173,6 +178,10 @@ pub struct NodeConfig {
     pub relay: bool,
 }
 
+/// The [`NodeConfig::machine_name`] of a machine whose initial state comes from its code.
+pub const REDUCER: &str = "reducer";
+/// Highest [`NodeConfig::machine_version`] that is accepted, so that it fits a Java `int`.
+pub const MACHINE_VERSION_MAX: u32 = i32::MAX as u32;
 /// Default of [`NodeConfig::heartbeat_ms`].
 pub const HEARTBEAT_MS: u64 = 100;
 /// Default of [`NodeConfig::election_timeout_ms`].
@@ -233,6 +242,8 @@ impl NodeConfig {
             machine_name: None,
             snapshot_format: None,
             strict_kind: false,
+            machine_version: 0,
+            machine_readers: Vec::new(),
             heartbeat_ms: HEARTBEAT_MS,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
             snapshot_commands: SNAPSHOT_COMMANDS,
@@ -310,6 +321,8 @@ impl NodeConfig {
             machine_name: self.machine_name,
             snapshot_format: self.snapshot_format,
             strict_kind: self.strict_kind,
+            machine_version: self.machine_version,
+            machine_readers: self.machine_readers,
             storage: self.storage.or(node.storage.filter(|_| self.machine == MachineKind::KeyValue)),
             snapshot_commands: self.snapshot_commands,
             snapshot_commands_fixed: self.snapshot_commands_fixed,
@@ -376,6 +389,12 @@ impl NodeConfig {
     pub(crate) fn shared_among(self, shares: u64) -> NodeConfig {
         let log_bytes = (self.log_bytes / shares).max(LOG_BYTES_MIN);
         NodeConfig { log_bytes, log_keep_bytes: self.log_keep_bytes / shares, ..self }
+    }
+
+    /// Whether the machine's initial state comes from its code. That may differ between servers and between starts, so
+    /// only a snapshot says for certain what the log was applied to.
+    pub(crate) fn has_initial_state(&self) -> bool {
+        self.snapshots && self.machine_name.as_deref() == Some(REDUCER)
     }
 
     /// Whether this is the configuration of a partition's replica.

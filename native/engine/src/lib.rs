@@ -8,8 +8,8 @@
 //! `node::apply::applier` drops repetitions (`dedup`) and passes the rest to the [`machine::StateMachine`] →
 //! `node::state::pending` answers the callers on this node.
 //!
-//! Only `consensus` and `node` call openraft, only `consensus::log` uses raft-engine, only `kv` uses sled. Nothing
-//! here depends on a JVM: the bridge drives a [`session::Session`].
+//! Only `consensus` and `node` call openraft, only `consensus::log` uses raft-engine, only `kv` uses sled and
+//! fjall. Nothing here depends on a JVM: the bridge drives a [`session::Session`].
 //!
 //! Programs use the items on this page; `tests/node/public.rs` keeps them stable. Start with [`node::Node`] and
 //! `examples/counter`.

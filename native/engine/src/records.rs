@@ -7,7 +7,7 @@ mod queue;
 
 use bytes::BufMut;
 
-use crate::base::machine::{Committed, Outcome};
+use crate::base::machine::{Committed, Outcome, VersionChange};
 use crate::base::numbered::numbered;
 
 pub use queue::RecordQueue;
@@ -34,6 +34,8 @@ numbered! {
         Routes = 8,
         /// A notice about a lock, ephemeral keys or watches.
         Notice = 9,
+        /// The replica has diverged, or is out of service.
+        Problem = 10,
     }
 }
 
@@ -51,6 +53,10 @@ numbered! {
         Closed = 4,
         /// A request for a digest of the state.
         Digest = 5,
+        /// A change of the effective machine version.
+        Version = 6,
+        /// A request for a dry run of a migration.
+        TryMigration = 7,
     }
 }
 
@@ -88,6 +94,11 @@ pub fn leader(out: &mut Vec<u8>, edn: &str) {
 /// Appends a ROUTES event; `edn` is an EDN map.
 pub fn routes(out: &mut Vec<u8>, edn: &str) {
     record(out, EventRecord::Routes as u8, |out| out.put_slice(edn.as_bytes()));
+}
+
+/// Appends a PROBLEM event; `edn` is an EDN map.
+pub fn problem(out: &mut Vec<u8>, edn: &str) {
+    record(out, EventRecord::Problem as u8, |out| out.put_slice(edn.as_bytes()));
 }
 
 /// Appends a NOTICE, whose bytes `encode` appends.
@@ -186,6 +197,15 @@ fn transfer(out: &mut Vec<u8>, kind: ApplyRecord, ticket: u64, index: u64, path:
 /// Appends a DIGEST request: the host must compute a digest of its state as of `index`.
 pub fn digest(out: &mut Vec<u8>, index: u64) {
     record(out, ApplyRecord::Digest as u8, |out| out.put_u64_le(index));
+}
+
+/// Appends a VERSION or TRY_MIGRATION request, as `kind` says, for the state as of `index`.
+pub fn version_change(out: &mut Vec<u8>, kind: ApplyRecord, ticket: u64, index: u64, change: VersionChange) {
+    record(out, kind as u8, |out| {
+        out.put_u64_le(ticket);
+        out.put_u64_le(index);
+        change.encode(out);
+    });
 }
 
 /// Appends the CLOSED record of the apply queue.

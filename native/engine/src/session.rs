@@ -22,6 +22,7 @@
 //!                   answer with Op::Answered
 //!   ROUTES     8 := EDN map in UTF-8, with the routing keys of Op::Parameters: the store was split
 //!   NOTICE     9 := see coordination/notice.rs
+//!   PROBLEM   10 := EDN map in UTF-8, with :problem (:diverged or :out-of-service) and :message
 //!
 //! Queue::Apply
 //!   ENTRY      1 := index u64 · term u64 · time_ms u64 · seed u64 · local u8 · node u64 · incarnation u64 · sequence u64 · body
@@ -29,6 +30,9 @@
 //!   INSTALL    3 := ticket u64 · index u64 · path in UTF-8: replace the state by that file, then Op::InstallDone
 //!   CLOSED     4 := nothing; the last record of the queue
 //!   DIGEST     5 := index u64: give a digest of the state as of `index` by Op::Digested, or none
+//!   VERSION    6 := ticket u64 · index u64 · from u32 · to u32 · migrate u8: the effective machine version is `to` from
+//!                   here on. Migrate the state if asked to, then Op::MigrationDone
+//!   TRY_MIGRATION 7 := the same fields: migrate a copy of the state in the background, then Op::MigrationDone
 //! ```
 //!
 //! The ticket of a command is the `sequence` of its id, with the number of its partition from bit 48 on; tickets of other requests start at 2^62.
@@ -55,7 +59,8 @@ numbered! {
         Read = 2,
         /// Wait until this node has applied everything committed before the call: `consistency u8`. Completes with the
         /// applied index as `u64`. A key may follow: in a store with partitions, only its partition is waited for then,
-        /// and the index is that one's.
+        /// and the index is that one's. For an application's state machine, the key `\0machine-version` adds the
+        /// effective machine version to the answer, as `u32`.
         Barrier = 3,
         /// Change the membership: `operation u8 · name (u32 length, UTF-8) · address (u32 length, UTF-8)`, operation 1
         /// add, 2 remove, 3 transfer leadership, 4 add as learner. Completes with an empty payload.
@@ -160,12 +165,20 @@ numbered! {
         /// would make the others wait for its sync. Empty answer.
         Gather = 11,
         /// The host computed the digest requested by a DIGEST record: `index u64 · digest u64 · processor time in µs
-        /// u64`. Empty answer. `Invalid` when it is no longer wanted: harmless.
+        /// u64 · optional inconclusive u8`, see [`crate::node::Node::host_digested_inconclusively`]. Empty answer.
+        /// `Invalid` when it is no longer wanted: harmless.
         Digested = 12,
+        /// The host finished a VERSION or TRY_MIGRATION request: the body of [`Op::SnapshotDone`]. Empty answer.
+        MigrationDone = 44,
+        /// [`crate::node::Node::stop_applying`]: the cause in UTF-8. Empty answer.
+        StopApplying = 45,
+        /// [`crate::node::Node::majority_reads`]: the tag in UTF-8 → `known u8`. Blocks while it asks the voters.
+        MajorityReads = 46,
         /// A page of the commands that took effect, see [`crate::node::apply::history`]. Blocks while it reads the log.
         History = 14,
         /// Writes the newest state that a snapshot has up to an index to a file: `index u64 · path in UTF-8` → the
-        /// state's index, or nothing when there is none. Blocks while it writes.
+        /// state's index and, unless it is 0, its machine version; or nothing when there is no such state. Blocks while
+        /// it writes.
         StateBefore = 15,
         /// The path of the newest snapshot, in UTF-8; empty when there is none. Empty body.
         SnapshotPath = 16,

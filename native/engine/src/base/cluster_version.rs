@@ -7,4 +7,5 @@
 /// Version 2 adds the commands on queues and logs, wall-clock expiry, writes that keep a TTL, and undeclaring.
 /// Version 3 adds snapshots of a host's state machine that use the application's own types.
 /// It also adds stamped batches, in which deadlines have no slack, and ticks that bypass the submission window.
-pub const CLUSTER_VERSION: u16 = 3;
+/// Version 4 adds machine versions, and a reducer's snapshots that keep the types of its values.
+pub const CLUSTER_VERSION: u16 = 4;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, ready};
+use serde::{Deserialize, Serialize};
 
 use crate::base::command::CommandId;
 use crate::base::error::Failure;
@@ -39,6 +40,21 @@ pub type Alarm = Box<dyn Fn() + Send + Sync>;
 
 /// Receives the 64-bit digest of a state and the processor time it took; called from any thread, must not block.
 pub type Digested = Box<dyn FnOnce(u64, Duration) + Send>;
+
+/// A change of the effective machine version, see [`crate::NodeConfig::machine_version`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionChange {
+    /// The version so far.
+    pub from: u32,
+    /// The version from now on.
+    pub to: u32,
+    /// Whether the state must be migrated. It must not be when an empty cluster starts at `to`, or when it came from a
+    /// snapshot of that version.
+    pub migrate: bool,
+}
+
+/// Receives the outcome of [`StateMachine::try_migration`]; called from any thread, must not block.
+pub type Tried = Box<dyn FnOnce(Result<(), Failure>) + Send>;
 
 /// A bookkeeping key and its new value (`None` removes it).
 pub type Note = (Vec<u8>, Option<Vec<u8>>);
@@ -98,9 +114,23 @@ pub trait StateMachine: Send + 'static {
         drop(done);
     }
 
-    /// Completes when the work that the last [`StateMachine::apply`] or [`StateMachine::install`] left to others is
-    /// done: a host has made room, or has installed. Awaited after each such successful call, on the applying thread,
-    /// whose only timers are those of [`crate::runtime::worker`]. Fails as the call would have.
+    /// Makes `change.to` the effective version, and migrates the state if `change` says so. A machine that stores its
+    /// state must store the result atomically with the notes of the next [`StateMachine::apply`]. After a failure the
+    /// node is out of service until it is restarted.
+    fn change_version(&mut self, _change: VersionChange) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// Tells `done`, immediately or later, whether the current state could be migrated as `change` says and then
+    /// written to a snapshot. Must neither change the state nor delay applies.
+    fn try_migration(&mut self, _change: VersionChange, done: Tried) {
+        done(Ok(()));
+    }
+
+    /// Completes when the work that the last [`StateMachine::apply`], [`StateMachine::install`] or
+    /// [`StateMachine::change_version`] left to others is done: a host has made room, has installed, or has migrated.
+    /// Awaited after each such successful call, on the applying thread, whose only timers are those of
+    /// [`crate::runtime::worker`]. Fails as the call would have.
     fn settled(&mut self) -> BoxFuture<'_, Result<(), Failure>> {
         ready(Ok(())).boxed()
     }

@@ -9,6 +9,7 @@ pub mod edn;
 pub mod error;
 pub mod limits;
 pub mod machine;
+pub mod machine_version;
 pub mod memory;
 pub mod meter;
 pub mod numbered;

@@ -231,6 +231,18 @@ pub enum Defect {
     PipelineEvictsResults = 117,
     /// A client does not start over from its oldest command after a gap.
     PipelineSkipsResend = 118,
+    /// A server applies entries and snapshots of a higher machine version than its code has.
+    OldCodeAppliesNewVersion = 119,
+    /// Digests from before and after a migration are compared.
+    DigestsSurviveMigration = 120,
+    /// An empty cluster with a machine version takes no snapshot of its initial state.
+    InitialStateNotKept = 121,
+    /// Submissions do not wait for an empty cluster's first machine version.
+    SubmissionsPrecedeVersion = 122,
+    /// The machine version rises without a dry run of the migration.
+    MigrationNotTried = 123,
+    /// A reducer that joins replays the log from its own initial state.
+    NewcomerReplaysLog = 124,
 }
 
 #[cfg(feature = "planted")]

@@ -117,7 +117,7 @@ impl ClientSession {
         }
         self.events.check_room()?;
         let pending = state.cluster().map(|_| &state.window(0).pending)?;
-        let first = pending.submit_all(bundle::decode(bundle)?)?;
+        let first = pending.submit_all(bundle::decode(bundle)?, 0)?;
         state.submitted.notify_one();
         let room = self.events.is_half_free() && pending.is_half_free();
         Ok([&first.to_le_bytes()[..], &[room.into()]].concat())

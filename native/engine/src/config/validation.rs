@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use super::{
-    ELECTION_TIMEOUT_MS_MAX, HEARTBEAT_MS_MIN, LOG_BYTES_MIN, MachineKind, NodeConfig, SPLIT_BYTES_MIN, TransportKind,
+    ELECTION_TIMEOUT_MS_MAX, HEARTBEAT_MS_MIN, LOG_BYTES_MIN, MACHINE_VERSION_MAX, MachineKind, NodeConfig,
+    SPLIT_BYTES_MIN, TransportKind,
 };
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{GROUP_NAME_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX};
@@ -38,6 +39,9 @@ impl NodeConfig {
         self.validate_read_replica()?;
         if self.storage.is_some() && self.machine != MachineKind::KeyValue {
             return Err(Failure::invalid("Only the key-value store has a storage engine: leave out :storage."));
+        }
+        if self.machine_version > MACHINE_VERSION_MAX {
+            return Err(Failure::invalid(format!(":machine-version must be at most {MACHINE_VERSION_MAX}.")));
         }
         if self.snapshot_commands == 0 {
             return Err(Failure::invalid("The snapshot threshold must be at least 1 command."));

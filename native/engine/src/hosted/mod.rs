@@ -20,8 +20,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
-use crate::base::machine::{Applied, Committed, Digested, Frozen, Note, StateMachine};
-use crate::records::{self, RecordQueue};
+use crate::base::machine::{Applied, Committed, Digested, Frozen, Note, StateMachine, Tried, VersionChange};
+use crate::records::{self, ApplyRecord, RecordQueue};
 use crate::session::Polled;
 
 /// Limits for the commands that the host has not acknowledged.
@@ -66,6 +66,8 @@ pub struct Host {
     snapshot_timeout: Duration,
     /// The index of the last digest requested from the host, and who receives it.
     digest: Mutex<Option<(u64, Digested)>>,
+    /// The dry run of a migration that the host is working on: its ticket, and who receives the outcome.
+    dry_run: Mutex<Option<(u64, Tried)>>,
 }
 
 /// The state machine as the engine sees it.
@@ -77,6 +79,8 @@ pub struct HostedMachine {
     wanted: Option<usize>,
     /// The installation that the host has not finished yet.
     installing: Option<Installing>,
+    /// The change of version that the host has not finished yet.
+    changing: Option<Task>,
 }
 
 /// Creates both sides. `scratch` is a directory for files exchanged with the host, `snapshot_timeout` is how long the
@@ -102,8 +106,9 @@ pub fn pair(
         scratch,
         snapshot_timeout,
         digest: Mutex::new(None),
+        dry_run: Mutex::new(None),
     });
-    Ok((HostedMachine { host: host.clone(), index: 0, wanted: None, installing: None }, host))
+    Ok((HostedMachine { host: host.clone(), index: 0, wanted: None, installing: None, changing: None }, host))
 }
 
 impl Host {
@@ -130,8 +135,13 @@ impl Host {
         self.changed.notify_waiters();
     }
 
-    /// The host finished a snapshot or an installation. Fails with `Invalid` for a ticket that is not open.
+    /// The host finished a snapshot, an installation or a migration. Fails with `Invalid` for a ticket that is not open.
     pub fn finished(&self, ticket: u64, result: Result<(), Failure>) -> Result<(), Failure> {
+        let dry_run = self.dry_run.lock().take_if(|(open, _)| *open == ticket);
+        if let Some((_, done)) = dry_run {
+            done(result);
+            return Ok(());
+        }
         let mut window = self.window.lock();
         let task = window
             .tasks
@@ -185,6 +195,7 @@ impl Host {
         }
         drop(window);
         self.changed.notify_waiters();
+        self.dry_run.lock().take();
         let mut last = Vec::new();
         records::apply_closed(&mut last);
         self.queue.close(last);
@@ -304,8 +315,33 @@ impl StateMachine for HostedMachine {
         Ok(())
     }
 
+    fn change_version(&mut self, change: VersionChange) -> Result<(), Failure> {
+        let (ticket, path) = self.host.open_task()?;
+        self.changing = Some(Task { host: self.host.clone(), ticket, path });
+        let mut record = Vec::new();
+        records::version_change(&mut record, ApplyRecord::Version, ticket, self.index, change);
+        self.host.queue.push(record);
+        Ok(())
+    }
+
+    fn try_migration(&mut self, change: VersionChange, done: Tried) {
+        // Locked first, so that a concurrent close drops `done`.
+        let mut dry_run = self.host.dry_run.lock();
+        let Ok((ticket, _)) = self.host.open_task() else { return };
+        // The answer goes to `done`, not to the table of tasks.
+        self.host.give_up(ticket);
+        *dry_run = Some((ticket, done));
+        drop(dry_run);
+        let mut record = Vec::new();
+        records::version_change(&mut record, ApplyRecord::TryMigration, ticket, self.index, change);
+        self.host.queue.push(record);
+    }
+
     fn settled(&mut self) -> BoxFuture<'_, Result<(), Failure>> {
         async move {
+            if let Some(task) = self.changing.take() {
+                self.host.answer(task.ticket).await?;
+            }
             if let Some(bytes) = self.wanted.take() {
                 let host = &self.host;
                 host.until(|window| {

@@ -48,6 +48,7 @@ use crate::node::state::read_queue::ReadQueue;
 use crate::node::state::reclaiming::Reclaiming;
 use crate::node::state::requests::Requests;
 use crate::node::state::space::Space;
+use crate::node::state::upgrade::Upgrade;
 use crate::node::state::view::{Leader, View};
 use crate::node::state::write_budget::WriteBudget;
 use crate::partitions::Routes;
@@ -233,6 +234,8 @@ pub struct Core {
     pub snapshots: Snapshots,
     /// Giving disk space back.
     pub reclaiming: Reclaiming,
+    /// What it knows about the members' state machines.
+    pub upgrade: Upgrade,
     /// When the cluster was last backed up.
     pub last_backup: LastBackup,
     /// The configured servers that belong to other clusters.

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 
 use self::resumable::Resumable;
 use crate::base::codec::Reader;
+use crate::base::edn::Edn;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{
     DATAGRAMS_BYTES_MAX, DATAGRAMS_MAX, EVENTS_BYTES_MAX, EVENTS_MAX, LEADER_EVENTS_MAX, WATCHES_MAX,
@@ -20,7 +21,7 @@ use crate::base::machine::Outcome;
 use crate::coordination::{Coordinator, Notice, NoticeKind, Notices};
 use crate::kv::{self, WatchSink};
 use crate::node::report::{parameters, status};
-use crate::node::state::observer::{AuditKind, LeaderEvent, Observer};
+use crate::node::state::observer::{AuditKind, LeaderEvent, Observer, StateProblem};
 use crate::node::state::routed_watches::WatchSource;
 use crate::partitions::Routes;
 use crate::records::{self, RecordQueue};
@@ -165,6 +166,17 @@ impl Observer for Events {
         let mut encoded = Vec::new();
         records::leader(&mut encoded, &status::leader_event(&self.server, event));
         self.offer_leader(encoded);
+    }
+
+    /// Dropped if the queue is full; the status and the log have it too.
+    fn state_problem(&self, problem: StateProblem, message: &str) {
+        let name = match problem {
+            StateProblem::Diverged => "diverged",
+            StateProblem::OutOfService => "out-of-service",
+        };
+        let mut encoded = Vec::new();
+        records::problem(&mut encoded, &Edn::map().keyword("problem", name).text("message", message).end());
+        self.queue.offer(encoded);
     }
 
     /// Never dropped; the number of partitions bounds these records.

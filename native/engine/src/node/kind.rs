@@ -26,6 +26,9 @@ pub enum Machine {
 
 /// Records the kind of `machine` in `data`. Fails with `Invalid` when the directory belongs to another kind.
 pub fn check(data: &mut DataDir, machine: &Machine, config: &NodeConfig) -> Result<(), Failure> {
+    if config.machine_version > 0 && matches!(machine, Machine::KeyValue | Machine::KeyValueWithin(_)) {
+        return Err(Failure::invalid("The key-value store has no machine version: leave out :machine-version."));
+    }
     let kind = match (machine, &config.machine_name) {
         _ if config.partitions.is_some() || config.is_partition() => crate::partitions::MACHINE,
         (Machine::KeyValue | Machine::KeyValueWithin(_), _) => KEY_VALUE,

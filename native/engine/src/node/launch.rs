@@ -21,6 +21,7 @@ use crate::hosted::{self, Host};
 use crate::kv::{KvMachine, KvReader, StoreOptions};
 use crate::node::apply::applier::{self, Applier};
 use crate::node::apply::apply_queue::ApplyQueue;
+use crate::node::apply::machine_code::MachineCode;
 use crate::node::apply::placed::Placed;
 use crate::node::apply::shared::{Progress, Shared};
 use crate::node::apply::snapshots::Snapshots;
@@ -163,8 +164,7 @@ pub fn open(
     let bounds = surroundings.as_ref().map(|around| around.host_bounds).unwrap_or_default();
     let (machine, sides) = open_machine(machine, &data, &config, bounds, shares)?;
     sides.reader.iter().for_each(|store| store.wait_for_room_in(&config.data_dir));
-    let (applier, shared) =
-        open_applier(machine, &snapshots, &identity, observer, pace, Links::new(config.partitions.clone()))?;
+    let (applier, shared) = open_applier(machine, &snapshots, &identity, observer, pace, &config)?;
     if data.recovery().is_some() {
         kind::check_restored(applier.books(), &config)?;
     }
@@ -234,7 +234,7 @@ fn open_applier(
     identity: &Known,
     observer: Arc<dyn Observer>,
     pace: Pace,
-    links: Links,
+    config: &NodeConfig,
 ) -> Result<(Applier, Arc<Shared>), Failure> {
     let pending = Arc::new(Pending::default());
     if identity.cluster.is_some() {
@@ -253,11 +253,13 @@ fn open_applier(
         handed: Mutex::default(),
         divergence: Divergence::default(),
         placed: watch::channel(Placed::default()).0,
-        links,
+        links: Links::new(config.partitions.clone()),
         clients: Default::default(),
         renewals: Default::default(),
         kept: ResultCache::default(),
         lineage: Default::default(),
+        service: Default::default(),
+        code: MachineCode::of(config),
     });
     let applier = Applier::open(machine, snapshots.latest()?, shared.clone())?.reviving(snapshots.clone());
     let books = applier.books();
@@ -305,6 +307,7 @@ fn assemble(
         problems: shared.problems.clone(),
         snapshots: Snapshots::new(snapshots, shared.clone(), possible),
         reclaiming: Default::default(),
+        upgrade: Default::default(),
         applier: shared,
         observer,
         leadership: watch::channel(View::default()).0,

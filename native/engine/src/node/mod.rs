@@ -34,14 +34,15 @@ pub use self::kind::{Around, Machine};
 pub use self::partitions::watching::Watching;
 pub use self::report::inspect::{EntryKind, Inspection, LogEntry};
 pub use self::report::status::types::{
-    CertificateStatus, ClientPortStatus, Election, ForeignPeer, LocalReplica, LogStatus, MemberStatus, PlacedPartition,
-    Placement, Status,
+    CertificateStatus, ClientPortStatus, Election, ForeignPeer, LocalReplica, LogStatus, MachineVersionStatus,
+    MemberStatus, PlacedPartition, Placement, Status,
 };
 pub use self::session::start;
 pub use self::start::Node;
 pub use self::state::client_port::ClientConnection;
 pub use self::state::divergence::Diverged;
-pub use self::state::observer::{AuditKind, LeaderEvent, Observer, Role};
+pub use self::state::observer::{AuditKind, LeaderEvent, Observer, Role, StateProblem};
 pub use self::state::pending::{Fate, Reply};
+pub use self::state::upgrade::Blocker;
 pub use self::tasks::transfers::SnapshotTransfer;
 pub use crate::runtime::disk::DiskSpace;

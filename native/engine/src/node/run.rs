@@ -45,8 +45,10 @@ use crate::node::tasks::heartbeats;
 use crate::node::tasks::keepalive;
 use crate::node::tasks::last_backup;
 use crate::node::tasks::leadership;
+use crate::node::tasks::machine;
 use crate::node::tasks::membership::departure::Departure;
 use crate::node::tasks::membership::{self, read_replica, replica_registry};
+use crate::node::tasks::out_of_service;
 use crate::node::tasks::proposer;
 use crate::node::tasks::reads;
 use crate::node::tasks::reclaiming::{self, fetch, last_resort};
@@ -107,6 +109,8 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
             foreign::watch(&core).boxed(),
             resources::watch(&core).boxed(),
             watchdog::run(&core).boxed(),
+            out_of_service::report(&core).boxed(),
+            core.snapshots.keep_initial_state().boxed(),
             relays::run(&core).boxed(),
             congestion::run(&core).boxed(),
             watch_deadlines(core.clone()).boxed(),
@@ -254,6 +258,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(membership::completion::finish_changes(core.clone(), raft.clone()).boxed(), "Membership work ended."),
         ends(replica_registry::expire(core, raft).boxed(), "Read replica expiry ended."),
         ends(cluster_version::run(core, raft.clone()).boxed(), "The cluster version monitor ended."),
+        ends(machine::versions::run(core, raft).boxed(), "The machine version monitor ended."),
         ends(addresses::route(core, raft).boxed(), "Member discovery stopped unexpectedly."),
         ends(single_voter::watch(core, raft).boxed(), "The voter check stopped unexpectedly."),
         ends(event_recorder::run(core, raft).boxed(), "The event recorder ended."),
@@ -534,7 +539,9 @@ async fn hand_over_when_stuck(core: &Arc<Core>, raft: RaftNode) {
     loop {
         tokio::time::sleep(STUCK_HOST / 10).await;
         let (_, waiting, still) = host.lag();
-        if waiting == 0 || still < STUCK_HOST || core.leadership.borrow().role != Role::Leader {
+        // One that is out of service has handed over already, if any other server can lead.
+        let is_stuck = waiting > 0 && still >= STUCK_HOST && !core.applier.service.is_out();
+        if !is_stuck || core.leadership.borrow().role != Role::Leader {
             continue;
         }
         let Some(target) = membership::most_caught_up(&raft, *raft.node_id()) else { continue };

@@ -1,6 +1,6 @@
 //! A node as a [`Session`]: its events and committed commands as records for a host to poll.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
@@ -130,7 +130,12 @@ impl Session for NodeSession {
             Op::Status => Ok(self.node.status().into_bytes()),
             Op::Metrics => Ok(self.node.metrics().into_bytes()),
             Op::Outcome => self.outcome(body),
-            Op::SnapshotDone | Op::InstallDone => self.host_finished(body),
+            Op::SnapshotDone | Op::InstallDone | Op::MigrationDone => self.host_finished(body),
+            Op::StopApplying => {
+                self.node.stop_applying(&String::from_utf8_lossy(&body));
+                Ok(Vec::new())
+            }
+            Op::MajorityReads => self.majority_reads(&body),
             Op::Watch => self.watches.add(body),
             Op::WatchFrom => self.watches.add_resumable(body),
             Op::TakeChanges => self.watches.take(body),
@@ -339,8 +344,18 @@ impl NodeSession {
     fn digested(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
         let mut reader = Reader::new(body);
         let (index, digest, took) = (reader.u64()?, reader.u64()?, Duration::from_micros(reader.u64()?));
-        self.node.host_digested(index, digest, took)?;
+        match reader.remaining() > 0 && reader.u8()? == 1 {
+            true => self.node.host_digested_inconclusively(index, digest, took)?,
+            false => self.node.host_digested(index, digest, took)?,
+        }
         Ok(Vec::new())
+    }
+
+    fn majority_reads(&self, tag: &[u8]) -> Result<Vec<u8>, Failure> {
+        let (reply, answer) = mpsc::channel();
+        let reply = Reply::Call(Box::new(move |outcome| drop(reply.send(outcome))));
+        self.node.begin_majority_reads(String::from_utf8_lossy(tag).into_owned(), reply)?;
+        Ok(answer.recv().map_err(|_| Failure::closed())??.to_vec())
     }
 
     fn results(&self, body: Bytes) -> Result<Vec<u8>, Failure> {

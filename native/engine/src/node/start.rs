@@ -7,7 +7,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::runtime::EnterGuard;
 
-use crate::base::command::CommandId;
 use crate::base::error::Failure;
 use crate::base::machine::Outcome;
 use crate::base::meter::Phase;
@@ -44,8 +43,10 @@ use crate::node::tasks::rebuild;
 use crate::partitions::recovery::Order;
 use crate::partitions::{PartitionStatus, RecoverFrom, SplitOptions, SplitStatus, Survivors, group_name};
 use crate::runtime::chance::is_inline;
-use crate::session::{Consistency, Polled};
+use crate::session::Consistency;
 use crate::surroundings::Surroundings;
+
+mod hosting;
 
 /// One running member of a cluster. Dropping it closes it.
 pub struct Node {
@@ -135,7 +136,7 @@ impl Node {
         if self.core.reader.is_some() {
             return writing::submit(&self.core, body, timeout, reply);
         }
-        self.core.pending.submit(body, 0, timeout, reply)
+        self.core.pending.submit(body, self.core.submission_level(), timeout, reply)
     }
 
     /// As [`Node::submit`] with [`Reply::Observer`], for all of `commands` or none; returns the sequence number of the first. Fails with
@@ -148,7 +149,7 @@ impl Node {
             ));
         }
         let _clock = self.clock();
-        self.core.pending.submit_all(commands)
+        self.core.pending.submit_all(commands, self.core.submission_level())
     }
 
     /// Deadlines of an inline node use the clock of its runtime, on whatever thread it is called.
@@ -468,46 +469,6 @@ impl Node {
             Some(carried) => carried.deliver(datagram),
             None => Err(Failure::invalid("This node does not use the host's transport, so it accepts no datagrams.")),
         }
-    }
-
-    /// For the host of a hosted machine: polls its records and reports how far it has applied, see [`Session::poll`]. Returns
-    /// `Closed` if the machine is not hosted.
-    ///
-    /// [`Session::poll`]: crate::session::Session::poll
-    pub fn poll_host(&self, out: &mut [u8], acknowledged: u64, wait: Duration) -> Polled {
-        let Some(host) = &self.core.host else { return Polled::Closed };
-        let _clock = self.clock();
-        host.acknowledge(acknowledged);
-        let moved = self.core.host_applied.send_if_modified(|applied| {
-            let moved = acknowledged > *applied;
-            *applied = acknowledged.max(*applied);
-            moved
-        });
-        if moved {
-            self.core.pending.acknowledge(acknowledged);
-        }
-        host.poll(out, wait)
-    }
-
-    /// The host of a hosted machine finished the snapshot or the installation `ticket`; an error says why it failed. Fails with
-    /// `Invalid` when nobody waits for it.
-    pub fn host_finished(&self, ticket: u64, outcome: Result<(), Failure>) -> Result<(), Failure> {
-        let host = self.core.host.as_ref();
-        let host = host.ok_or_else(|| Failure::invalid("This node's state machine does not run in the host."))?;
-        host.finished(ticket, outcome)
-    }
-
-    /// The host of a hosted machine computed the digest of its state at `index`, which took `took` of processor time. Fails
-    /// with `Invalid` when nobody waits for it.
-    pub fn host_digested(&self, index: u64, digest: u64, took: Duration) -> Result<(), Failure> {
-        let host = self.core.host.as_ref();
-        let host = host.ok_or_else(|| Failure::invalid("This node's state machine does not run in the host."))?;
-        host.digested(index, digest, took)
-    }
-
-    /// Passes on a hosted machine's `outcome` for a command that [is a client's](CommandId::is_client).
-    pub fn host_result(&self, id: CommandId, outcome: Outcome) {
-        self.core.applier.clients.fill(vec![(id, outcome)]);
     }
 
     /// The address of the client port, if the node has one.

@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use crate::base::command::Command;
 use crate::base::error::Failure;
+use crate::base::machine::VersionChange;
 use crate::kv::op::{
     Append, Condition, Due, Guard, JobRef, Life, LogOp, QueueOp, Settlement, Shortage, SplitOp, TwoPhase, Txn, Upkeep,
     Write as Change,
@@ -30,6 +31,10 @@ pub fn entry(entry: &Entry, store: bool) -> Result<String, Failure> {
             let (commands, bytes, time) = (decoded.commands.len(), batch.0.len(), decoded.time_ms);
             if decoded.level > 0 {
                 return Ok(out + &format!("cluster version {}\n", decoded.level));
+            }
+            if let Some(VersionChange { from, to, migrate }) = VersionChange::of_batch(batch) {
+                let how = if migrate { format!("migrating from {from}") } else { "of a new cluster".into() };
+                return Ok(out + &format!("machine version {to}, {how}\n"));
             }
             // Writing to a String cannot fail.
             let _ = writeln!(out, "batch of {commands} commands, {bytes} bytes, time {time} ms");

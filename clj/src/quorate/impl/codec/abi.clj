@@ -32,6 +32,9 @@
 (def ^:const op-deliver 10)
 (def ^:const op-gather 11)
 (def ^:const op-digested 12)
+(def ^:const op-migration-done 44)
+(def ^:const op-stop-applying 45)
+(def ^:const op-majority-reads 46)
 (def ^:const op-history 14)
 (def ^:const op-state-before 15)
 (def ^:const op-snapshot-path 16)
@@ -87,6 +90,7 @@
 (def ^:const event-ask 7)
 (def ^:const event-routes 8)
 (def ^:const event-notice 9)
+(def ^:const event-problem 10)
 
 ;; ApplyRecord in records.rs
 (def ^:const apply-entry 1)
@@ -94,6 +98,8 @@
 (def ^:const apply-install 3)
 (def ^:const apply-closed 4)
 (def ^:const apply-digest 5)
+(def ^:const apply-version 6)
+(def ^:const apply-try-migration 7)
 
 ;; Action in access/questions.rs
 (def ^:const action-read 1)

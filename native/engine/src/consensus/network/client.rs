@@ -90,17 +90,28 @@ impl Client {
         option: &RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, Failure> {
         self.appends.silence.pass().await?;
-        let head = encode(&(vote, snapshot.meta))?;
-        let stall = SNAPSHOT_STALL.min(option.hard_ttl());
-        let sending = self.peers.send_snapshot(&self.address, self.target, head, snapshot.snapshot, stall);
-        // `stall` is not enough: a receiver whose disk hangs after the last chunk still sends signs of life.
-        let sent = || self.peers.stats_of(&self.address, self.target)?.snapshot;
-        let answer = while_progressing(sending, sent, option.hard_ttl()).await.ok_or_else(|| {
-            let message = format!("Sending a snapshot made no progress for {} ms.", option.hard_ttl().as_millis());
-            Failure::new(Code::Timeout, message)
-        })?;
-        decode(&answer?)
+        send_snapshot(&self.peers, &self.address, self.target, vote, snapshot, option.hard_ttl()).await
     }
+}
+
+/// Has the node `target` install `snapshot` from the leader with `vote`. Gives up after `patience` without progress.
+pub async fn send_snapshot(
+    peers: &Peers,
+    address: &str,
+    target: u64,
+    vote: Vote,
+    snapshot: Snapshot,
+    patience: Duration,
+) -> Result<SnapshotResponse<TypeConfig>, Failure> {
+    let head = encode(&(vote, snapshot.meta))?;
+    let sending = peers.send_snapshot(address, target, head, snapshot.snapshot, SNAPSHOT_STALL.min(patience));
+    // That limit is not enough: a receiver whose disk hangs after the last chunk still sends signs of life.
+    let sent = || peers.stats_of(address, target)?.snapshot;
+    let answer = while_progressing(sending, sent, patience).await.ok_or_else(|| {
+        let message = format!("Sending a snapshot made no progress for {} ms.", patience.as_millis());
+        Failure::new(Code::Timeout, message)
+    })?;
+    decode(&answer?)
 }
 
 /// Waits for `work`; `None` once `progress` has not changed for about `limit`.

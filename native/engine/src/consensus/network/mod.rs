@@ -29,7 +29,7 @@ use std::time::Duration;
 use openraft::network::RaftNetworkFactory;
 
 pub use acknowledged::Forgot;
-pub use client::Client;
+pub use client::{Client, send_snapshot};
 pub use confirm::{HEAD_START, LeaderState, confirm, hands_over};
 pub use inbound::RaftInbound;
 pub use promise::still_leads;

@@ -96,7 +96,7 @@ pub fn check_memory(bytes: u64) -> Result<(), Failure> {
 
 /// Fails unless `bytes` of records fit on the disk: filling it would stop the server.
 fn check_room(target: &Location, bytes: u64) -> Result<(), Failure> {
-    let doing = format_args!("Rewriting the store in {}", target.root.display());
+    let doing = format!("Rewriting the store in {}", target.root.display());
     room::check(&target.root, room_for(target.storage, bytes), doing).map_err(|lack| {
         Failure::new(lack.code, format!("{lack} The store is unchanged. Free some space and try again."))
     })

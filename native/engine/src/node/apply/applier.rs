@@ -24,7 +24,7 @@ use crate::node::apply::shared::{Numbered, Shared};
 use crate::node::apply::until_closed::UntilClosed;
 use crate::node::state::divergence::BatchClock;
 use crate::node::state::observer::Observer;
-use crate::node::state::pending::{Due, MAPPED, Reply};
+use crate::node::state::pending::{Due, MACHINE_STARTED, MAPPED, Reply};
 use crate::node::state::problems::Problem;
 use crate::node::state::result_cache::{self, Decided};
 use crate::raft_types::{Entry, SnapshotMeta, StoredMembership};
@@ -56,6 +56,8 @@ pub struct Applier {
     /// How long the earlier rounds of the same backlog took. The watchdog judges their sum, or it would not notice a
     /// machine that is slow for each entry.
     backlog_time: Option<Duration>,
+    /// The effective version that the machine knows of. `books` are ahead while a snapshot waits to be installed.
+    machine_version: u32,
 }
 
 fn published_splits(books: &Books) -> usize {
@@ -75,6 +77,7 @@ impl Applier {
         let former = StoredMembership::default();
         let (clock, commands, backlog_time) = (BatchClock::default(), Vec::new(), None);
         let mut applier = Applier {
+            machine_version: books.machine_version(),
             machine,
             books,
             former,
@@ -89,6 +92,9 @@ impl Applier {
         // Before the snapshot counts: nobody may read what is not installed yet.
         applier.shared.lineage.stored.lock().clone_from(&applier.books.lineage);
         applier.shared.clients.reset(applier.next_log_index(), &applier.books.clients);
+        if applier.machine_version > 0 && applier.supports(applier.machine_version, "Its state") {
+            applier.shared.divergence.own.forget_for(applier.machine_version);
+        }
         applier.publish();
         if let Some(snapshot) = snapshot {
             applier.shared.has_snapshot(&snapshot);
@@ -141,11 +147,18 @@ impl Applier {
     }
 
     async fn work(&mut self, work: Work) {
+        if let Some(refusal) = self.shared.service.stopped() {
+            // The log keeps the entries for the next start.
+            if let Work::Freeze(reply) = work {
+                drop(reply.send(Err(refusal)));
+            }
+            return;
+        }
         self.taken = self.taken.max(match &work {
             Work::Entries(entries) => entries.last().map(|entry| entry.log_id.index),
             Work::Range(_, last) => Some(*last),
             Work::Install(snapshot) => snapshot.meta.last_log_id.map(|log_id| log_id.index),
-            Work::Hold(_) | Work::Freeze(_) | Work::Digest | Work::Check => None,
+            Work::Hold(_) | Work::Freeze(_) | Work::Digest | Work::Check | Work::TryMigration(..) => None,
         });
         match work {
             Work::Entries(entries) => self.apply_merged(entries).await,
@@ -158,6 +171,7 @@ impl Applier {
             }
             Work::Hold(hold) => self.hold(hold).await,
             Work::Digest => self.take_digest(false),
+            Work::TryMigration(change, done) => self.try_migration(change, done),
             Work::Freeze(reply) => {
                 let _timing = self.shared.queue.busy.start();
                 let frozen = self.freeze();
@@ -173,6 +187,12 @@ impl Applier {
         for entry in entries {
             // Entries that a snapshot already covers come again after a restart.
             if Some(entry.log_id) <= self.books.applied.log_id {
+                continue;
+            }
+            if let Some(change) = self.version_change_in(&entry) {
+                if !self.finish(std::mem::take(&mut round)).await || !self.raise_version(change, entry).await {
+                    return false;
+                }
                 continue;
             }
             let splits = published_splits(&self.books);
@@ -361,14 +381,20 @@ impl Applier {
                 return Ok(None);
             }
             let books = Books::from_notes(&snapshot.notes)?;
+            if !this.supports(books.machine_version(), "The newest snapshot") {
+                return Ok(None);
+            }
             let mut payload = UntilClosed { stream: snapshot.payload()?, queue: this.shared.queue.clone() };
             this.announce_routes(&books);
             this.machine.install(snapshot.index, &mut payload, &snapshot.notes)?;
             Ok(Some(books))
         });
         let Some(Some(books)) = books.await else { return };
+        if !self.adopt_version(books.machine_version()).await {
+            return;
+        }
         self.books = books;
-        self.shared.divergence.own.forget();
+        self.shared.divergence.own.forget_for(self.machine_version);
         self.shared.has_snapshot(snapshot);
         self.shared.lineage.stored.lock().clone_from(&self.books.lineage);
         self.shared.clients.reset(self.next_log_index(), &self.books.clients);
@@ -463,11 +489,15 @@ impl Applier {
         });
         let (next, level) = (self.next_log_index(), self.books.level());
         let (mut raised, data_bytes) = (false, self.machine.data_bytes());
+        let mut started = false;
         self.shared.progress.send_modify(|progress| {
             // A reopened machine may be behind for a while, but published progress never goes back.
             if next >= progress.next_log_index {
+                let was_empty = progress.is_empty();
                 progress.next_log_index = next;
                 progress.index = self.books.applied.index;
+                progress.machine_version = self.machine_version;
+                started = was_empty && !progress.is_empty();
                 progress.data_bytes = data_bytes;
                 raised = level > progress.level;
                 progress.level = level;
@@ -476,6 +506,9 @@ impl Applier {
         });
         if raised {
             self.shared.pending.reach(level);
+        }
+        if started {
+            self.shared.pending.reach(MACHINE_STARTED);
         }
     }
 
@@ -523,3 +556,4 @@ mod revival;
 mod round;
 #[cfg(test)]
 mod tests;
+mod versions;

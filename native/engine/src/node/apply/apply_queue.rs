@@ -9,7 +9,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::base::error::Failure;
 use crate::base::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
-use crate::base::machine::Frozen;
+use crate::base::machine::{Frozen, Tried, VersionChange};
 use crate::base::memory::{self, Claim, ENTRIES};
 use crate::raft_types::{Entry, SnapshotMeta};
 use crate::runtime::stopwatch::Stopwatch;
@@ -57,6 +57,8 @@ pub enum Work {
     Check,
     /// Take a digest of the state as of now.
     Digest,
+    /// Try to migrate the state as of now, without changing it.
+    TryMigration(VersionChange, Tried),
     /// Freeze the state as of now.
     Freeze(oneshot::Sender<Result<FrozenState, Failure>>),
 }

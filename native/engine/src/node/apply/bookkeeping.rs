@@ -10,7 +10,7 @@ use crate::base::cluster_version::CLUSTER_VERSION;
 use crate::base::command::{Command, UNNUMBERED, UNNUMBERED_VERSION};
 use crate::base::dedup::{SessionTable, Verdict, Window};
 use crate::base::error::{Code, Failure};
-use crate::base::machine::{Note, Notes};
+use crate::base::machine::{Note, Notes, VersionChange};
 use crate::base::pipelined::{PIPELINED_VERSION, Pipelined};
 use crate::base::planted::{self, Defect};
 use crate::base::registrations::Registrations;
@@ -23,6 +23,7 @@ use crate::raft_types::{LogId, Membership, StoredMembership};
 const APPLIED_KEY: &[u8] = b"applied";
 const MEMBERSHIP_KEY: &[u8] = b"membership";
 const LEVEL_KEY: &[u8] = b"level";
+const MACHINE_VERSION_KEY: &[u8] = b"machine-version";
 const PLACED_KEY: &[u8] = b"partitions";
 const SPLITS_KEY: &[u8] = b"splits";
 const CLIENTS_KEY: &[u8] = b"clients";
@@ -62,10 +63,13 @@ pub struct Books {
     /// The cluster's level, see `node::tasks::cluster_version`; stored from level 1 on, because releases without levels do not know this
     /// note.
     level: u16,
+    /// The effective version of the application's state machine; stored once it is above 0.
+    machine_version: u32,
     /// Nodes whose window changed since the last [`Books::changes`].
     touched: Vec<u64>,
     membership_changed: bool,
     level_changed: bool,
+    machine_version_changed: bool,
     placed_changed: bool,
 }
 
@@ -81,6 +85,7 @@ impl Books {
                 PLACED_KEY => (map, users) = decode(value)?,
                 SPLITS_KEY => splits = decode(value)?,
                 LEVEL_KEY => books.level = known(decode(value)?)?,
+                MACHINE_VERSION_KEY => books.machine_version = decode(value)?,
                 LINEAGE_KEY => books.lineage = decode(value)?,
                 CLIENTS_KEY => books.clients.counters = decode(value)?,
                 key if key.starts_with(CLIENT_PREFIX) => {
@@ -105,6 +110,9 @@ impl Books {
         }
         if self.level > 0 {
             notes.push((LEVEL_KEY.to_vec(), encode(&self.level)?));
+        }
+        if self.machine_version > 0 {
+            notes.push((MACHINE_VERSION_KEY.to_vec(), encode(&self.machine_version)?));
         }
         if !self.lineage.is_empty() {
             notes.push((LINEAGE_KEY.to_vec(), encode(&self.lineage)?));
@@ -135,6 +143,9 @@ impl Books {
         }
         if std::mem::take(&mut self.level_changed) {
             notes.push((LEVEL_KEY.to_vec(), Some(encode(&self.level)?)));
+        }
+        if std::mem::take(&mut self.machine_version_changed) {
+            notes.push((MACHINE_VERSION_KEY.to_vec(), Some(encode(&self.machine_version)?)));
         }
         if std::mem::take(&mut self.clients.counters_changed) {
             notes.push((CLIENTS_KEY.to_vec(), Some(encode(&self.clients.counters)?)));
@@ -186,6 +197,18 @@ impl Books {
         Ok(())
     }
 
+    /// The effective version of the application's state machine.
+    pub fn machine_version(&self) -> u32 {
+        self.machine_version
+    }
+
+    /// Whether `change` takes effect if it is logged next. A leader that is behind may log one that is outdated, and a
+    /// command may get into the log before an empty cluster's first version.
+    pub fn accepts(&self, change: VersionChange) -> bool {
+        let is_empty = self.applied.index == 0 && self.machine_version == 0;
+        change.from == self.machine_version && change.to > change.from && (change.migrate || is_empty)
+    }
+
     /// Judges a command in log order; a new one gets the next user-visible index. A control command is carried out here, and
     /// dropped like a repetition.
     pub fn admit(&mut self, command: &Command) -> Verdict {
@@ -208,7 +231,14 @@ impl Books {
             return Verdict::New;
         }
         if node == CONTROL_NODE {
-            self.control(&command.body);
+            match VersionChange::of_command(command) {
+                Some(change) if self.accepts(change) => {
+                    self.machine_version = change.to;
+                    self.machine_version_changed = true;
+                }
+                Some(_) => {}
+                None => self.control(&command.body),
+            }
             return Verdict::Repeated;
         }
         if !(self.is_member(node) || self.placed.users.ids.contains(&node)) || self.placed.is_misrouted(&command.body) {
@@ -394,6 +424,30 @@ mod tests {
         let stored: Vec<_> = notes.into_iter().collect();
         assert_eq!(Books::from_notes(&stored).unwrap().level(), CLUSTER_VERSION);
         assert_eq!(Books::from_notes(&books.to_notes().unwrap()).unwrap().level(), CLUSTER_VERSION);
+    }
+
+    #[test]
+    fn a_machine_version_rises_only_from_the_current_one_and_skips_migration_only_in_an_empty_cluster() {
+        let log = |books: &mut Books, from, to, migrate| {
+            let commands = VersionChange { from, to, migrate }.to_batch(0).decode().unwrap().commands;
+            assert_eq!(books.admit(&commands[0]), Verdict::Repeated, "it takes no index");
+            books.machine_version()
+        };
+        let mut empty = Books::default();
+        assert_eq!(log(&mut empty, 0, 2, false), 2);
+        assert_eq!(log(&mut empty, 2, 3, false), 2, "the initial state has a version now");
+
+        let mut books = Books::default();
+        books.enter_membership(log_id(1), members(&[1]));
+        books.admit(&command(1, 1));
+        assert_eq!(log(&mut books, 0, 2, false), 0, "a command came first");
+        assert_eq!(log(&mut books, 0, 2, true), 2);
+        assert_eq!(log(&mut books, 0, 3, true), 2, "from a leader that was behind");
+        assert_eq!(log(&mut books, 2, 1, true), 2);
+        let mut notes = BTreeMap::new();
+        store(&mut notes, books.changes().unwrap());
+        assert_eq!(Books::from_notes(&Vec::from_iter(notes)).unwrap(), books);
+        assert_eq!(Books::from_notes(&books.to_notes().unwrap()).unwrap(), books);
     }
 
     #[test]

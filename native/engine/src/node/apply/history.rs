@@ -5,10 +5,12 @@
 //!
 //! ```text
 //! request := from u64 (0: the oldest) · to u64 (inclusive) · state (u32 length, bytes; empty in the first request)
-//! page    := state (the same; empty when there is no more) · commands u32 · command*
+//! page    := state (the same; empty when there is no more) · commands u32 · command* · [version u32 *]
 //! command := index u64 · term u64 · time_ms u64 · seed u64 · node u64 · incarnation u64 · sequence u64 ·
 //!            body (u32 length, bytes)
 //! ```
+//!
+//! The effective machine version of each command follows them all, unless it is 0 throughout the page.
 
 use std::fs::File;
 use std::io;
@@ -49,13 +51,14 @@ pub fn page(source: &dyn Source, request: Bytes) -> Result<Vec<u8>, Failure> {
     let (from, to, state) = (reader.u64()?, reader.u64()?, reader.bytes()?);
     reader.end()?;
     let books = if state.is_empty() { beginning(source, from)? } else { from_state(&state)? };
-    let mut page = Page { books, from, to, count: 0, commands: Vec::new() };
+    let mut page = Page { books, from, to, commands: Vec::new(), versions: Vec::new() };
     page.fill(source)?;
     page.encode()
 }
 
 /// Writes the newest state up to an index to a file. The request is `index u64 · path in UTF-8`; the answer the index
-/// of that state as `u64`, or nothing when there is no such state. Fails with `Corrupt`, `Io`.
+/// of that state as `u64` and, unless it is 0, its machine version as `u32`; or nothing when there is no such state.
+/// Fails with `Corrupt`, `Io`.
 pub fn state_before(source: &dyn Source, request: Bytes) -> Result<Vec<u8>, Failure> {
     let mut reader = Reader::new(request);
     let index = reader.u64()?;
@@ -65,7 +68,12 @@ pub fn state_before(source: &dyn Source, request: Bytes) -> Result<Vec<u8>, Fail
     let Some(Older { head, .. }) = states.last() else { return Ok(Vec::new()) };
     let failed = |error: io::Error| Failure::io(format!("Writing {}", path.display()), &error);
     io::copy(&mut head.payload()?, &mut File::create(path).map_err(failed)?).map_err(failed)?;
-    Ok(head.index.to_le_bytes().to_vec())
+    let mut answer = head.index.to_le_bytes().to_vec();
+    let version = Books::from_notes(&head.notes)?.machine_version();
+    if version > 0 {
+        answer.put_u32_le(version);
+    }
+    Ok(answer)
 }
 
 /// Enters `entry` into `books`, and returns those of its commands that took effect. Fails with `Corrupt`.
@@ -117,8 +125,9 @@ struct Page {
     books: Books,
     from: u64,
     to: u64,
-    count: u32,
     commands: Vec<u8>,
+    /// The machine version of each command.
+    versions: Vec<u32>,
 }
 
 impl Page {
@@ -153,7 +162,7 @@ impl Page {
                 .into_iter()
                 .for_each(|number| self.commands.put_u64_le(number));
             put_bytes(&mut self.commands, &command.body);
-            self.count += 1;
+            self.versions.push(self.books.machine_version());
         }
         Ok(())
     }
@@ -162,8 +171,11 @@ impl Page {
         let mut out = Vec::with_capacity(self.commands.len() + 1024);
         let state = if self.to == 0 { Vec::new() } else { state_of(&self.books)? };
         put_bytes(&mut out, &state);
-        out.put_u32_le(self.count);
+        out.put_u32_le(self.versions.len() as u32);
         out.extend_from_slice(&self.commands);
+        if self.versions.iter().any(|version| *version > 0) {
+            self.versions.iter().for_each(|version| out.put_u32_le(*version));
+        }
         Ok(out)
     }
 }

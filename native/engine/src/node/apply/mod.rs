@@ -8,6 +8,7 @@ pub mod conflict;
 pub mod freezing;
 pub mod history;
 pub mod jump;
+pub mod machine_code;
 pub mod placed;
 pub mod shared;
 mod snapshot_policy;

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::consensus::log::LogStore;
 use crate::node::apply::apply_queue::ApplyQueue;
+use crate::node::apply::machine_code::MachineCode;
 use crate::node::apply::placed::Placed;
 use crate::node::state::client_results::ClientResults;
 use crate::node::state::divergence::Divergence;
@@ -16,9 +17,10 @@ use crate::node::state::lineage::Lineage;
 use crate::node::state::links::Links;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::Pending;
-use crate::node::state::problems::Problems;
+use crate::node::state::problems::{Problem, Problems};
 use crate::node::state::renewals::Renewals;
 use crate::node::state::result_cache::ResultCache;
+use crate::node::state::service::Service;
 use crate::raft_types::{Entry, LogId, StoredMembership};
 use crate::runtime::delays::Pace;
 use crate::runtime::watch;
@@ -33,6 +35,8 @@ pub struct Progress {
     pub index: u64,
     /// The cluster's level, see `node::tasks::cluster_version`.
     pub level: u16,
+    /// The effective version of the application's state machine.
+    pub machine_version: u32,
     /// This node's own low-water mark as the applied log knows it.
     pub own_low: u64,
     /// User-visible index of the newest snapshot.
@@ -43,6 +47,13 @@ pub struct Progress {
     pub snapshot_bytes: u64,
     /// Bytes of live data, if the machine knows them.
     pub data_bytes: Option<u64>,
+}
+
+impl Progress {
+    /// Whether the state has neither a command nor a machine version yet.
+    pub fn is_empty(&self) -> bool {
+        self.index == 0 && self.machine_version == 0
+    }
 }
 
 /// How far committed commands have been given their user-visible index.
@@ -90,6 +101,10 @@ pub struct Shared {
     pub lineage: Lineage,
     /// Unnumbered renewals, while this node leads.
     pub renewals: Renewals,
+    /// Whether the state may still be used to answer requests.
+    pub service: Service,
+    /// What the machine's code supports.
+    pub code: MachineCode,
 }
 
 impl Shared {
@@ -134,10 +149,16 @@ impl Shared {
         }
     }
 
+    /// Takes this replica out of service until it is restarted. `cause` must name the remedy and hold no user data.
+    pub fn stop_applying(&self, cause: &str) {
+        self.service.stop(cause, |failure| self.problems.set(Problem::Stopped, failure.clone()));
+    }
+
     /// Notes that `snapshot` is on disk, unless a newer one is.
     pub fn has_snapshot(&self, snapshot: &OpenSnapshot) {
         self.progress.send_modify(|progress| {
-            if snapshot.index >= progress.snapshot_index {
+            // Several snapshots may have the same index, such as before and after a migration.
+            if (snapshot.index, snapshot.meta.last_log_id) >= (progress.snapshot_index, progress.snapshot_log_id) {
                 progress.snapshot_index = snapshot.index;
                 progress.snapshot_log_id = snapshot.meta.last_log_id;
                 progress.snapshot_bytes = snapshot.file.len;

@@ -19,6 +19,7 @@ use crate::consensus::log::LogStore;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::apply_queue::Work;
 use crate::node::apply::freezing;
+use crate::node::apply::machine_code::InitialState;
 use crate::node::apply::shared::{Progress, Shared};
 use crate::node::apply::snapshot_policy::{Shrinkage, is_due};
 use crate::node::state::problems::Problem;
@@ -101,19 +102,37 @@ impl Snapshots {
                 "This state machine has no snapshots; its whole log is kept.",
             ));
         }
-        let open = match self.write().await {
-            Ok(open) => open,
-            Err(failure) if failure.code == Code::Closed => return Err(failure),
-            Err(failure) => {
-                tracing::error!("Cannot take a snapshot: {failure}");
-                self.shared.problems.set(Problem::Snapshot, failure.clone());
-                return Err(failure);
-            }
-        };
+        // The status already has the cause, and the state machine would not answer.
+        self.shared.service.stopped().map_or(Ok(()), Err)?;
+        let open = self.write().await.inspect_err(|failure| self.report(failure))?;
         self.shared.problems.clear(Problem::Snapshot);
         // Only now may the log be purged.
         raft.trigger().snapshot().await.map_err(|_| Failure::closed())?;
         Ok(open)
+    }
+
+    fn report(&self, failure: &Failure) {
+        if failure.code != Code::Closed {
+            tracing::error!("Cannot take a snapshot: {failure}");
+            self.shared.problems.set(Problem::Snapshot, failure.clone());
+        }
+    }
+
+    /// Writes the initial state of an empty cluster when the applying thread offers it. Runs until dropped.
+    pub async fn keep_initial_state(&self) {
+        loop {
+            let InitialState { mut state, written } = self.shared.code.next_initial_state().await;
+            // Not under `busy`, whose holder may be waiting for the applying thread.
+            let write = async {
+                state.view.ready().await?;
+                freezing::write_exactly(&self.shared, state, self.directory.clone()).await
+            };
+            match write.await {
+                Ok(open) => self.shared.has_snapshot(&open),
+                Err(failure) => self.report(&failure),
+            }
+            drop(written);
+        }
     }
 
     /// No snapshot is taken while the guard lives.

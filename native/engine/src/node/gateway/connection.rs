@@ -116,7 +116,7 @@ impl<'a> Connection<'a> {
         self.leaderless = if led { 0 } else { self.leaderless + 1 };
         self.heartbeat_due = true;
         self.reads.cursors.evict_idle();
-        self.caller.target.health.check_serving()?;
+        self.caller.target.check_serving()?;
         if self.leaderless > LEADERLESS_HEARTBEATS_MAX || self.caller.target.is_closing() {
             return Err(Failure::new(Code::Unavailable, "The server has no leader."));
         }

@@ -113,7 +113,7 @@ fn check(target: &Core, hello: &Hello) -> Result<[u8; 16], Failure> {
         };
         return Err(Failure::new(Code::Refused, message));
     }
-    target.health.check_serving()?;
+    target.check_serving()?;
     target.require(REQUIRED_CLUSTER_VERSION, "A client")?;
     target.check_layout().map_err(|failure| unavailable(failure.message))?;
     if target.links().is_some() && target.map().is_none() {

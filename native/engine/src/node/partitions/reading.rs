@@ -29,7 +29,7 @@ use crate::node::state::unread;
 use crate::node::tasks::partition_service::{self, Reading, Request};
 use crate::node::tasks::reads;
 use crate::partitions::map::user;
-use crate::partitions::{ROOT_GROUP, Routes, end_of};
+use crate::partitions::{ROOT_GROUP, Routes, end_of, group_name};
 use crate::session::Consistency;
 
 /// The longest pause before a read of locked keys is repeated.
@@ -117,6 +117,7 @@ pub fn try_local(core: &Core, operation: &[u8]) -> Option<Vec<u8>> {
 fn is_here(core: &Core, owner: u16) -> bool {
     let (map, me) = (core.map(), &core.config.name);
     map.is_some_and(|map| map.partition(owner).is_some_and(|one| one.is_on(me) && !one.joining.contains(me)))
+        && core.groups.get(&group_name(owner)).is_none_or(|replica| !replica.applier.service.is_out())
 }
 
 async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question: Question) {

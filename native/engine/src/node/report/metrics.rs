@@ -80,6 +80,7 @@ fn own(core: &Core) -> String {
     }
     history(core, &mut out);
     stalls(core, &mut out);
+    machine(core, &mut out);
     latencies(core, &mut out);
     clients(core, &mut out);
     carried(core, &mut out);
@@ -98,6 +99,20 @@ fn history(core: &Core, out: &mut String) {
     gauge(out, "quorate_history_oldest_timestamp_seconds", "The oldest time in this server's history.", seconds);
     let exportable = f64::from(!core.problems.has(Problem::Export));
     gauge(out, "quorate_history_exportable", "0 if the disk has no room for an export of that history.", exportable);
+}
+
+fn machine(core: &Core, out: &mut String) {
+    let groups = if core.config.group.is_none() { core.groups.all() } else { Vec::new() };
+    let replicas = groups.iter().map(|group| &**group).chain([core]);
+    let out_of_service = replicas.filter(|replica| replica.applier.service.is_out()).count();
+    let help = "Replicas on this server that have stopped applying, or whose state is known to be wrong.";
+    gauge(out, "quorate_out_of_service", help, out_of_service as f64);
+    if core.config.machine_version > 0 {
+        let effective = f64::from(core.applier.progress.borrow().machine_version);
+        gauge(out, "quorate_machine_version", "The effective version of the application's state machine.", effective);
+        let supported = f64::from(core.config.machine_version);
+        gauge(out, "quorate_supported_machine_version", "The machine version of this server's code.", supported);
+    }
 }
 
 fn stalls(core: &Core, out: &mut String) {

@@ -10,8 +10,8 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftDataMetrics;
 
 use self::types::{
-    CertificateStatus, ClientPortStatus, Election, ForeignPeer, LocalReplica, LogStatus, MemberStatus, PlacedPartition,
-    Placement, Status,
+    CertificateStatus, ClientPortStatus, Election, ForeignPeer, LocalReplica, LogStatus, MachineVersionStatus,
+    MemberStatus, PlacedPartition, Placement, Status,
 };
 use crate::base::edn::{Edn, vector};
 use crate::node::apply::adapter::RaftNode;
@@ -76,12 +76,15 @@ pub fn status(core: &Core) -> Status {
         clients: client_port(core),
         level: progress.level,
         level_behind: core.behind(progress.level + 1),
+        machine_version: machine_version(core, progress.machine_version),
         log: None,
         apply_lag: core.host.as_ref().map_or(0, |host| host.lag().1 as u64),
         members: Vec::new(),
         split: splits::current(core),
         unsplittable: splits::unsplittable(core),
         placement: placement(core),
+        // In this order, so that the problem has the cause.
+        out_of_service: core.applier.service.refusal().map(|refusal| refusal.message),
         problem: problem(core),
         stalled: core.health.is_unfit(),
         stalled_partitions: stalled_partitions(core),
@@ -109,6 +112,12 @@ pub fn status(core: &Core) -> Status {
     };
     add_consensus(core, &mut status);
     status
+}
+
+fn machine_version(core: &Core, effective: u32) -> Option<MachineVersionStatus> {
+    let supported = core.config.machine_version;
+    let blockers = if effective < supported { core.upgrade.blockers.lock().clone() } else { Vec::new() };
+    (effective > 0 || supported > 0).then_some(MachineVersionStatus { effective, supported, blockers })
 }
 
 fn groups(core: &Core) -> Vec<String> {

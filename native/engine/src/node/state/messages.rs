@@ -74,6 +74,8 @@ pub const LAST_BACKUP: u8 = 53;
 pub const RECLAIMING: u8 = 58;
 /// Empty → how much more data this server can take, a `space::Room`. Needs level 3.
 pub const ROOM: u8 = 57;
+/// A `tasks::machine::Question` about a server's state machine. Releases before 0.6.0 reject it with `Invalid`.
+pub const MACHINE: u8 = 59;
 
 /// What a quorum's disks and links must achieve, see `tasks::trial`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

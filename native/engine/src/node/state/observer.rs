@@ -70,6 +70,16 @@ pub enum AuditKind {
     Write = 4,
 }
 
+/// What has gone wrong with a replica's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StateProblem {
+    /// It differs from that of other members. That alone may be a false alarm.
+    Diverged,
+    /// The replica has stopped applying, or its divergence is confirmed, so it refuses requests.
+    OutOfService,
+}
+
 /// Receives a node's events. Called on engine threads, so it must not block and must not call back into the node.
 pub trait Observer: Send + Sync {
     /// Answers of submissions, by ticket, in the order in which they were decided.
@@ -77,6 +87,9 @@ pub trait Observer: Send + Sync {
 
     /// The leader or this node's role changed.
     fn leader(&self, event: &LeaderEvent);
+
+    /// This replica has a new `problem`. The `message` names the cause and the remedy.
+    fn state_problem(&self, _problem: StateProblem, _message: &str) {}
 
     /// The store was split. Precedes the answers and watch events that depend on the new routes, and may be repeated.
     #[doc(hidden)]

@@ -71,9 +71,15 @@ impl Fate {
 /// A flag in a command's cluster version: the command also waits for the partition map. See [`Pending::reach`].
 pub const MAPPED: u16 = 1 << 15;
 
-/// The higher of two cluster versions, with [`MAPPED`] if either has it.
+/// Another such flag: the command waits until an empty cluster has its first machine version, or is known to start
+/// without one.
+pub const MACHINE_STARTED: u16 = 1 << 14;
+/// All such flags.
+pub const FLAGS: u16 = MAPPED | MACHINE_STARTED;
+
+/// The higher of two cluster versions, with the flags of both.
 fn combined(one: u16, other: u16) -> u16 {
-    (one & !MAPPED).max(other & !MAPPED) | ((one | other) & MAPPED)
+    (one & !FLAGS).max(other & !FLAGS) | ((one | other) & FLAGS)
 }
 
 struct Slot {
@@ -215,14 +221,14 @@ impl Pending {
         later(|reply| self.submit(body, level, timeout, reply)).await
     }
 
-    /// As [`Pending::submit`] for all of `commands` or none. They need no level, and the observer gets their outcomes. Returns the
-    /// sequence number of the first.
-    pub fn submit_all(&self, commands: Vec<(Bytes, Duration)>) -> Result<u64, Failure> {
+    /// As [`Pending::submit`] for all of `commands` or none. The observer gets their outcomes. Returns the sequence
+    /// number of the first.
+    pub fn submit_all(&self, commands: Vec<(Bytes, Duration)>, level: u16) -> Result<u64, Failure> {
         commands.iter().try_for_each(|(body, _)| check_size(body))?;
         let now = coarse::deadline(Duration::ZERO);
         let slot = |(body, timeout)| Slot {
             body,
-            level: 0,
+            level,
             deadline: now + timeout,
             reply: Reply::Observer,
             sent_at: None,
@@ -261,7 +267,7 @@ impl Pending {
         self.window.lock().has_room(IN_FLIGHT_MAX / 2, IN_FLIGHT_BYTES_MAX / 2)
     }
 
-    /// The cluster has `level`, or with [`MAPPED`] a partition map: sends the commands that waited for it.
+    /// The cluster has `level`, or what its [`FLAGS`] stand for: sends the commands that waited for it.
     pub fn reach(&self, level: u16) {
         let mut window = self.window.lock();
         let level = combined(level, window.level);
@@ -275,6 +281,12 @@ impl Pending {
         window.next_send = window.next_send.min(window.base + held as u64);
         drop(window);
         self.wake.notify_one();
+    }
+
+    /// Whether commands that need `level` are sent.
+    pub fn has_reached(&self, level: u16) -> bool {
+        let reached = self.window.lock().level;
+        combined(level, reached) == reached
     }
 
     /// While the cluster is `expected` to get its first version shortly, commands do not overtake those that wait for it.
@@ -438,6 +450,13 @@ impl Pending {
             }
         }
         due
+    }
+
+    /// As [`Pending::refuse_unsent`], but also for the commands that were passed over because they wait for a version.
+    pub fn refuse_all_unsent(&self, failure: &Failure) -> Vec<Due> {
+        let unsent = |(sequence, slot): (u64, &Slot)| slot.sent_at.is_none().then_some(sequence);
+        let sequences: Vec<u64> = self.window.lock().enumerate().filter_map(unsent).collect();
+        self.discard(sequences.into_iter(), failure)
     }
 
     /// Removes the commands that were sent at least once, which are answered with `failure`.

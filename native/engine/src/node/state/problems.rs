@@ -32,6 +32,8 @@ pub enum Problem {
     SingleVoter,
     /// The state machine: nothing is applied while it lasts.
     Machine,
+    /// The state machine applies nothing more until the server is restarted.
+    Stopped,
     /// Taking snapshots.
     Snapshot,
     /// The certificates on disk cannot be used; the former ones stay in use.

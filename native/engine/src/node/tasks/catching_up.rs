@@ -83,9 +83,12 @@ impl Core {
         }
     }
 
-    /// Why a barrier would not pass on this server: its consensus core keeps failing, or its store has no room while
-    /// other servers are fit. Remote clients then move on. A request is still retried until its own timeout.
+    /// Why a barrier would not pass on this server. Remote clients then move on. If its consensus core keeps failing, or
+    /// its store has no room while other servers are fit, a request is still retried until its own timeout.
     pub fn out_of_service(&self) -> Option<Failure> {
+        if let Some(refusal) = self.applier.service.refusal() {
+            return Some(refusal);
+        }
         let lasts =
             self.health.is_unfit() && (self.problems.has(Problem::Consensus) || self.health.check_serving().is_err());
         lasts.then(|| self.obstacle())?
@@ -121,7 +124,7 @@ impl Core {
 
     /// The error for a read or barrier that has timed out.
     pub fn read_timeout(&self) -> Failure {
-        if let Some(failure) = self.obstacle() {
+        if let Some(failure) = self.applier.service.refusal().or_else(|| self.obstacle()) {
             return failure;
         }
         let has_leader = self.leadership.borrow().leader.is_some();

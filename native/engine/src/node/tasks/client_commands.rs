@@ -22,6 +22,10 @@ const RETRY: Duration = Duration::from_millis(20);
 /// Performs `write` for `client`, within a bounded time. Must run on the core thread, unless it has commands.
 pub async fn write(replica: &Arc<Core>, client: u64, write: Write) -> Result<Written, Failure> {
     replica.require(REQUIRED_CLUSTER_VERSION, "A client")?;
+    replica.applier.service.check()?;
+    if matches!(write, Write::Execute(_) | Write::Pipelined(..)) {
+        replica.check_machine_started()?;
+    }
     let within = commit_timeout(replica);
     let written = match write {
         Write::Register => timeout(within, register(replica, client)).await.ok().transpose()?,

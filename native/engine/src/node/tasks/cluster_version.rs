@@ -27,7 +27,7 @@ use crate::kv::op::{SplitOp, TwoPhase, Txn, Upkeep};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::ABOUT;
-use crate::node::state::pending::MAPPED;
+use crate::node::state::pending::{FLAGS, MACHINE_STARTED, MAPPED};
 use crate::node::state::view::Leader;
 use crate::raft_types::Member;
 use crate::runtime::aligned;
@@ -68,7 +68,10 @@ impl Core {
             let message = "The partitions have not been bootstrapped yet; the command was not sent.";
             return Some(Failure::new(Code::Unavailable, message));
         }
-        self.require(version & !MAPPED, "This operation").err()
+        if version & MACHINE_STARTED != 0 {
+            return self.check_machine_started().err();
+        }
+        self.require(version & !FLAGS, "This operation").err()
     }
 
     /// The names of the members that are not known to support `version`, in order.

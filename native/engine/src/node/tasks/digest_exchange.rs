@@ -7,17 +7,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
 use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::applier;
 use crate::node::apply::apply_queue::Work;
 use crate::node::apply::shared::Progress;
 use crate::node::core::Core;
-use crate::node::state::divergence::{Digest, Diverged, Range};
-use crate::node::state::messages::{ABOUT, DIGESTS, decode, encode};
+use crate::node::state::divergence::{Diverged, Range, Report};
+use crate::node::state::messages::{ABOUT, DIGESTS, encode};
+use crate::node::state::observer::StateProblem;
 use crate::node::state::problems::Problem;
-use crate::node::tasks::rebuild;
+use crate::node::tasks::{machine_check, rebuild};
 use crate::raft_types::StoredMembership;
 use crate::runtime::aligned;
 
@@ -28,18 +31,29 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Releases of a lower cluster version know nothing of digests.
 const REQUIRED_VERSION: u16 = 1;
 
-/// The body of [`DIGESTS`] and of its answer: digests, then positions. Release 0.3.0 ignores the latter and sends none.
-type Report = (Vec<Digest>, Vec<Digest>);
-
-fn decode_report(body: &[u8]) -> Result<Report, Failure> {
-    let (digests, positions): Report = match postcard::take_from_bytes(body) {
-        Ok((digests, [])) => (digests, Vec::new()),
-        _ => decode(body)?,
+/// Reads the body of [`DIGESTS`] or of its answer.
+fn decode_report(mut body: &[u8]) -> Result<Report, Failure> {
+    let report = Report {
+        digests: next_field(&mut body)?,
+        positions: next_field(&mut body)?,
+        machine_version: next_field(&mut body)?,
+        inconclusive: next_field(&mut body)?,
     };
-    if ![&digests, &positions].iter().all(|list| list.is_sorted_by(|one, next| one.index < next.index)) {
+    if ![&report.digests, &report.positions].iter().all(|list| list.is_sorted_by(|one, next| one.index < next.index)) {
         return Err(Failure::new(Code::Corrupt, "The digests are not in ascending order."));
     }
-    Ok((digests, positions))
+    Ok(report)
+}
+
+/// The default if `body` has ended, as that of an older release does.
+fn next_field<T: DeserializeOwned + Default>(body: &mut &[u8]) -> Result<T, Failure> {
+    if body.is_empty() {
+        return Ok(T::default());
+    }
+    let unreadable = |error| Failure::new(Code::Corrupt, format!("The digests cannot be read: {error}"));
+    let (field, rest) = postcard::take_from_bytes(body).map_err(unreadable)?;
+    *body = rest;
+    Ok(field)
 }
 
 /// Takes digests when writing stops, sends all digests to the others, and reports who differs. Runs until dropped.
@@ -71,14 +85,11 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
 /// Sends this node's digests to the members that do not have them yet.
 async fn tell(core: &Arc<Core>, membership: &StoredMembership, told: &mut BTreeMap<u64, u64>) {
     let me = core.identity.read().node;
-    let (digests, version) = core.applier.divergence.own.taken();
-    core.applier.divergence.table.lock().tell(me, &digests, Instant::now());
-    let positions = core.applier.divergence.own.positions();
-    core.applier.divergence.positions.lock().tell(me, &positions, Instant::now());
+    let (report, version) = core.applier.divergence.enter_own(me);
     if version == 0 {
         return;
     }
-    let Ok(body) = encode(&(digests, positions)) else { return };
+    let Ok(body) = encode(&report) else { return };
     told.retain(|id, _| membership.get_node(id).is_some());
     let behind = membership.nodes().filter(|(id, _)| **id != me && told.get(id) != Some(&version));
     let calls = behind.map(|(id, member)| {
@@ -88,10 +99,9 @@ async fn tell(core: &Arc<Core>, membership: &StoredMembership, told: &mut BTreeM
     });
     for (id, before, heard) in join_all(calls).await {
         match heard {
-            Ok((digests, positions)) => {
+            Ok(report) => {
                 told.insert(id, version);
-                core.applier.divergence.table.lock().answer(id, before, &digests, Instant::now());
-                core.applier.divergence.positions.lock().answer(id, before, &positions, Instant::now());
+                core.applier.divergence.enter_answer(id, before, &report);
             }
             // The next check sends them again.
             Err(failure) => tracing::debug!("Cannot send digests to {id:x}: {failure}"),
@@ -119,14 +129,21 @@ pub async fn peer_version(core: &Core, id: u64, address: &str) -> Result<u16, Fa
 /// Accepts the digests of another member and returns this node's. Fails with `Unavailable` if this node does not know
 /// it as a member yet; the other one then sends them again.
 pub fn hear(core: &Core, from: u64, body: &[u8]) -> Result<Bytes, Failure> {
-    let (digests, positions) = decode_report(body)?;
+    let report = decode_report(body)?;
     if core.raft()?.server_metrics().borrow_watched().membership_config.get_node(&from).is_none() {
         return Err(Failure::new(Code::Unavailable, format!("This node does not know {from:x} as a member.")));
     }
-    core.applier.divergence.table.lock().tell(from, &digests, Instant::now());
-    core.applier.divergence.positions.lock().tell(from, &positions, Instant::now());
-    let own = &core.applier.divergence.own;
-    encode(&(own.taken().0, own.positions()))
+    // First, so that `report` is compared with this node's current machine version.
+    let (own, _) = core.applier.divergence.enter_own(core.identity.read().node);
+    core.applier.divergence.enter(from, &report);
+    encode(&own)
+}
+
+/// Puts this node back into service after its wrong state was replaced by another member's.
+pub fn state_replaced(core: &Core) {
+    let me = core.identity.read().node;
+    core.applier.divergence.enter(me, &Report::default());
+    core.applier.service.set_diverged(None);
 }
 
 fn evaluate(core: &Core, membership: &StoredMembership) {
@@ -144,6 +161,12 @@ fn evaluate(core: &Core, membership: &StoredMembership) {
     if former != diverged {
         report(core, &former, &diverged);
     }
+    // Without a machine version, an upgrade of the application may change the digest of the same state.
+    let can_confirm = core.reader.is_some() || core.applier.divergence.machine_version() > 0;
+    let me = core.identity.read().node;
+    let is_confirmed = can_confirm && core.applier.divergence.confirmed(&voters).contains(&me);
+    let cause = is_confirmed.then(|| format!("Its state differs from the majority's. {}", remedy(core)));
+    core.applier.service.set_diverged(cause.as_deref());
 }
 
 /// The members that reached another index than the others at the same log entry, each with a range of its own indexes.
@@ -163,19 +186,36 @@ fn misnumbered(core: &Core, voters: &BTreeSet<u64>, members: &BTreeSet<u64>) -> 
 
 fn report(core: &Core, former: &[Diverged], diverged: &[Diverged]) {
     for one in diverged.iter().filter(|one| !former.contains(one)) {
-        tracing::error!("{}", sentence(one));
+        tracing::error!("{}{}", core.config.of_group(), sentence(one, remedy(core)));
     }
     for one in former.iter().filter(|one| !diverged.iter().any(|still| still.node == one.node)) {
         tracing::info!("The state of the server {:?} matches the other members' again.", one.server);
     }
     let me = core.identity.read().node;
-    match diverged.iter().find(|one| one.node == me) {
-        Some(mine) => core.problems.set(Problem::Diverged, Failure::new(Code::StateMachine, sentence(mine))),
-        None => core.problems.clear(Problem::Diverged),
+    let Some(mine) = diverged.iter().find(|one| one.node == me) else { return core.problems.clear(Problem::Diverged) };
+    let message = sentence(mine, remedy(core));
+    core.problems.set(Problem::Diverged, Failure::new(Code::StateMachine, message.clone()));
+    if former.iter().all(|one| one.node != me) {
+        applier::contain("The observer", || core.observer.state_problem(StateProblem::Diverged, &message));
     }
 }
 
-fn sentence(one: &Diverged) -> String {
+/// How a server of this group gets rid of a wrong state.
+fn remedy(core: &Core) -> &'static str {
+    if core.config.is_partition() {
+        "To replace the replica, move the partition off that server with kv/move! or `quorate move`."
+    } else if core.reader.is_some() {
+        "To replace a wrong state by another member's, call (quorate.raft/rebuild! node) on its server. Replace a \
+         standalone server instead: stop it, move its data directory aside, and start it again."
+    } else if core.config.machine_name.as_deref() == Some(machine_check::STATE_MACHINE) {
+        "To replace the wrong state of a :state-machine, close that node, move its directory and its state aside, and \
+         start it again."
+    } else {
+        "To replace a wrong state by another member's, call (quorate.raft/rebuild! node) on its server."
+    }
+}
+
+fn sentence(one: &Diverged, remedy: &str) -> String {
     let Diverged { server, from, to, certain, .. } = one;
     let range = match from {
         0 => format!("it differed at index {to}"),
@@ -185,24 +225,28 @@ fn sentence(one: &Diverged) -> String {
         true => ("the majority's", ""),
         false => ("another member's", ", and no majority shows which is right"),
     };
-    format!(
-        "The state of the server {server:?} differs from {whose}: {range}{which}. To replace a wrong state by another \
-         member's, call (quorate.raft/rebuild! node) on its server. With a :state-machine, close that node instead, \
-         move its directory and its state aside, and start it again."
-    )
+    format!("The state of the server {server:?} differs from {whose}: {range}{which}. {remedy}")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::state::divergence::Digest;
+    use crate::node::state::messages::decode;
 
     #[test]
-    fn reports_are_compatible_with_release_0_3_0_in_both_directions() {
+    fn reports_are_compatible_with_earlier_releases_in_both_directions() {
         let digests = vec![Digest { index: 3, hash: 9 }];
-        let report = (digests.clone(), vec![Digest { index: 5, hash: 3 }]);
-        let (old, new) = (encode(&digests).unwrap(), encode(&report).unwrap());
+        let positions = vec![Digest { index: 5, hash: 3 }];
+        let of_0_3_0 = Report { digests: digests.clone(), ..Report::default() };
+        let of_0_5_0 = Report { positions: positions.clone(), ..of_0_3_0.clone() };
+        let report = Report { machine_version: 2, inconclusive: vec![3], ..of_0_5_0.clone() };
+        let old = encode(&digests).unwrap();
+        let new = encode(&report).unwrap();
         assert_eq!(decode(&new), Ok(digests.clone()));
-        assert_eq!(decode_report(&old), Ok((digests, Vec::new())));
+        assert_eq!(decode(&new), Ok((digests.clone(), positions.clone())));
+        assert_eq!(decode_report(&old), Ok(of_0_3_0));
+        assert_eq!(decode_report(&encode(&(digests, positions)).unwrap()), Ok(of_0_5_0));
         assert_eq!(decode_report(&new), Ok(report));
         let allowance = quorate_fuzz::Allowance { fixed: 4 << 20, per_byte: 64 };
         quorate_fuzz::fuzz("digests", &[old.to_vec(), new.to_vec()], &[], allowance, |body| drop(decode_report(&body)));
@@ -211,11 +255,11 @@ mod tests {
     #[test]
     fn the_sentence_says_who_since_when_and_what_to_do() {
         let one = Diverged { node: 1, server: "c".into(), from: 10, to: 30, certain: true };
-        let said = sentence(&one);
+        let said = sentence(&one, "Rebuild it.");
         let start =
             "The state of the server \"c\" differs from the majority's: it matched at index 10 and differed at 30.";
         assert!(said.starts_with(start), "{said}");
-        let said = sentence(&Diverged { from: 0, certain: false, ..one });
+        let said = sentence(&Diverged { from: 0, certain: false, ..one }, "");
         assert!(said.contains("another member's: it differed at index 30, and no majority"), "{said}");
     }
 }

@@ -5,8 +5,8 @@
 //! in which it votes for nobody else. If no leader is known, or after a lost round, it asks again 1 to 2 election timeouts
 //! later: that leaves time for the answers and for the news of a winner, and a random part that separates the candidates.
 //!
-//! An unfit node waits two election timeouts longer, so that a fit one wins if it can. It still votes. A node whose
-//! links have proved slow waits one longer.
+//! A node that is unfit or out of service waits two election timeouts longer, so that a fit one wins if it can. It
+//! still votes. A node whose links have proved slow waits one longer.
 //!
 //! A restarted node may still be bound to its former leader by a promise. So it asks that leader: if it no longer leads, as
 //! after a restart of all nodes, this node stands at once; else after one election timeout at the earliest.
@@ -147,7 +147,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
 /// How much later than the others this node stands, in election timeouts.
 fn delay(core: &Core) -> f64 {
     let server = core.parent.upgrade();
-    if core.health.is_unfit() || core.problems.has(Problem::Slow) {
+    if core.health.is_unfit() || core.problems.has(Problem::Slow) || core.applier.service.is_out() {
         UNFIT_DELAY
     } else if server.as_deref().unwrap_or(core).health.has_slow_links() {
         SLOW_LINKS_DELAY

@@ -66,7 +66,8 @@ pub fn is_eligible(core: &Core) -> Result<bool, Failure> {
         return Err(Failure::new(Code::Unavailable, format!("{} is closing too.", core.config.name)));
     }
     core.raft()?;
-    Ok(!core.health.is_unfit() && !core.problems.has(Problem::Machine) && !core.problems.has(Problem::Diverged))
+    let has_problem = core.problems.has(Problem::Machine) || core.problems.has(Problem::Diverged);
+    Ok(!core.health.is_unfit() && !has_problem && !core.applier.service.is_out())
 }
 
 async fn step_down(core: &Core, within: Duration) {

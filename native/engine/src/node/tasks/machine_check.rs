@@ -4,6 +4,7 @@
 //! could cost the cluster its quorum in the middle of an upgrade. A peer that names no state machine is accepted.
 
 use crate::base::error::{Code, Failure};
+use crate::config::REDUCER;
 use crate::node::core::Core;
 use crate::node::state::problems::Problem;
 use crate::transport::{MachineType, Peer};
@@ -12,9 +13,7 @@ use crate::transport::{MachineType, Peer};
 pub const KEY_VALUE: &str = "key-value store";
 /// The name of a hosted machine that has none of its own.
 pub const HOSTED: &str = "hosted state machine";
-/// The names of the JVM's machines. A reducer always has snapshots; the other only if it names their format.
-const REDUCER: &str = "reducer";
-/// The kind of machine that manages its own snapshots.
+/// The JVM's machine that manages its own snapshots. Unlike a [`REDUCER`], it has them only if it names their format.
 pub(super) const STATE_MACHINE: &str = "state machine";
 /// The supported way to change the kind, for error messages.
 pub const HOW_TO_SWITCH: &str = "A cluster cannot change its kind of state machine one server at a time: start a new \

@@ -27,6 +27,7 @@ use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, AS_LEARNER, About, Change, INVITE, Invite, LEAVE, Stage, decode, encode};
 use crate::node::tasks::change_requests::{late, majority_lost, unfinished};
 use crate::node::tasks::keepalive;
+use crate::node::tasks::machine::newcomers;
 use crate::node::tasks::partition_service;
 use crate::raft_types::{Member, MemberKind, Membership, TypeConfig};
 
@@ -247,6 +248,7 @@ async fn join_replacing(
             return Err(Failure::new(Code::Membership, format!("A cluster has at most {MEMBERS_MAX} members.")));
         }
         partition_service::check_newcomer(core, &member.name, core.config.reach(&member.name, &member.address)).await?;
+        newcomers::admit(core, raft, id, &member).await?;
         let who = format!("{} ({id:x}) at {}", member.name, member.address);
         add_learner(raft, id, Member { kind, ..member.clone() }).await?.map_err(refused)?;
         tracing::info!("Adding {who} to the cluster.");

@@ -154,7 +154,9 @@ pub fn replica(core: &Core, number: u16) -> Result<Arc<Core>, Failure> {
 pub fn leading(core: &Core, number: u16) -> Result<Arc<Core>, Failure> {
     // The map of a removed server is frozen, so it may name a group that a recovery has replaced.
     let removed = core.problems.has(Problem::TakenOut);
-    Some(replica(core, number)?).filter(|replica| replica.leads() && !removed).ok_or_else(Failure::not_leader)
+    // One that is out of service is about to hand over, and the caller then asks its successor.
+    let serves = |replica: &Arc<Core>| replica.leads() && !removed && !replica.applier.service.is_out();
+    Some(replica(core, number)?).filter(serves).ok_or_else(Failure::not_leader)
 }
 
 async fn while_leading<T>(replica: &Core, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

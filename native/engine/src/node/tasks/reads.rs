@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use futures_util::FutureExt;
 use openraft::ReadPolicy;
 use tokio::time::timeout;
 
 pub use self::worker::spawn_reader;
 use crate::base::error::{Code, Failure};
+use crate::base::machine_version::BARRIER_KEY;
 use crate::base::planted::{self, Defect};
 use crate::kv::op::Barrier;
 use crate::node::core::Core;
@@ -34,7 +35,10 @@ pub fn submit(core: &Arc<Core>, ticket: u64, consistency: Consistency, then: The
     if consistency == Consistency::Local {
         return proceed(core, one);
     }
-    core.reads.push(one);
+    match core.applier.service.refusal() {
+        Some(refusal) => core.answer(ticket, Err(refusal)),
+        None => core.reads.push(one),
+    }
 }
 
 /// Answers a local get on the calling thread. `None` leaves it to [`submit`], which alone waits and reports failures.
@@ -62,7 +66,7 @@ async fn pass_barriers(core: &Arc<Core>) {
             core.reads.pushed().await;
         }
         held.extend(core.reads.take());
-        if let Some(failure) = core.problems.of(Problem::TakenOut) {
+        if let Some(failure) = core.problems.of(Problem::TakenOut).or_else(|| core.applier.service.refusal()) {
             held.drain(..).for_each(|one| core.answer(one.ticket, Err(failure.clone())));
         }
         held.retain(|one| core.requests.deadline(one.ticket).is_some());
@@ -82,12 +86,18 @@ async fn serve(core: &Arc<Core>, waiting: Vec<Waiting>, policy: ReadPolicy) -> V
         return Vec::new();
     };
     let patience = Duration::from_millis(core.config.election_timeout_ms * 2);
-    match tokio::time::timeout_at(deadline, patient_barrier(core, policy, patience)).await {
-        Ok(Ok(())) => {
+    let passed = tokio::select! {
+        biased;
+        passed = tokio::time::timeout_at(deadline, patient_barrier(core, policy, patience)) => passed,
+        () = core.applier.service.until_stopped() => return waiting,
+    };
+    match passed {
+        // The state may have been found to be wrong meanwhile.
+        Ok(Ok(())) if !core.applier.service.is_out() => {
             waiting.into_iter().for_each(|one| await_intents(core, one));
             Vec::new()
         }
-        Ok(Err(_)) | Err(_) => waiting,
+        Ok(_) | Err(_) => waiting,
     }
 }
 
@@ -192,13 +202,17 @@ fn await_intents(core: &Arc<Core>, one: Waiting) {
 
 fn proceed(core: &Arc<Core>, one: Waiting) {
     let ticket = one.ticket;
-    if let Then::Index(_) = one.then {
+    if let Then::Index(key) = &one.then {
         let index = core.visible_index();
         // After a seal, this index says nothing about the keys that have moved.
         if core.links().and(core.reader.as_ref()).is_some_and(|reader| !reader.sealed_ranges().is_empty()) {
             return reroute(core, one);
         }
-        core.answer(ticket, Ok(Bytes::copy_from_slice(&index.to_le_bytes())));
+        let mut answer = index.to_le_bytes().to_vec();
+        if core.reader.is_none() && key == BARRIER_KEY {
+            answer.put_u32_le(core.applier.progress.borrow().machine_version);
+        }
+        core.answer(ticket, Ok(answer.into()));
     } else if let Some(user) = core.requests.user(ticket)
         && let Err(failure) = core.check_layout().and_then(|()| core.reads.hand_over(user, one))
     {

@@ -21,7 +21,7 @@ use crate::node::core::Core;
 use crate::node::state::divergence::Expected;
 use crate::node::state::messages::{Change, GIVE_STATE, decode, encode};
 use crate::node::state::view::Leader;
-use crate::node::tasks::digest_exchange::peer_version;
+use crate::node::tasks::digest_exchange::{peer_version, state_replaced};
 use crate::node::tasks::membership;
 use crate::raft_types::Member;
 use crate::runtime::chance::random_u64;
@@ -70,6 +70,7 @@ async fn rebuild(core: &Arc<Core>, deadline: Instant) -> Result<u64, Failure> {
     let Ok(_one_at_a_time) = core.applier.divergence.rebuilding.try_lock() else {
         return Err(Failure::new(Code::Unavailable, "This server's state is already being replaced."));
     };
+    core.applier.service.stopped().map_or(Ok(()), Err)?;
     let donors = donors(core)?;
     hand_over_leadership(core, &donors, deadline).await?;
     // A snapshot taken now would have the wrong state.
@@ -85,6 +86,9 @@ async fn rebuild(core: &Arc<Core>, deadline: Instant) -> Result<u64, Failure> {
     let (installed, done) = oneshot::channel();
     replace.send(Replacement { snapshot, installed }).map_err(|_| Failure::closed())?;
     done.await.map_err(|_| Failure::closed())?;
+    // The new state may need a newer machine version.
+    core.applier.service.stopped().map_or(Ok(()), Err)?;
+    state_replaced(core);
     // openraft must not see a snapshot of entries that it has not committed yet, and this node's next one would be
     // such.
     while core.applier.handed.lock().0 < last {
@@ -118,7 +122,9 @@ fn donors(core: &Core) -> Result<Vec<Donor>, Failure> {
 /// member that needs a snapshot, until the wrong state had the majority.
 pub async fn step_down_if_diverged(core: &Arc<Core>) {
     let me = core.identity.read().node;
-    if !core.leads() || !core.applier.divergence.diverged().iter().any(|one| one.node == me && one.certain) {
+    let is_wrong = core.applier.divergence.diverged().iter().any(|one| one.node == me && one.certain);
+    // One that is out of service hands over in `step_down`.
+    if !core.leads() || !is_wrong || core.applier.service.is_out() {
         return;
     }
     let transfer = async { hand_over_leadership(core, &donors(core)?, Instant::now() + HAND_OVER).await };
@@ -210,6 +216,7 @@ pub async fn give(core: &Arc<Core>, to: u64, body: &[u8]) -> Result<Bytes, Failu
     if core.applier.divergence.diverged().iter().any(|one| one.node == me && one.certain) {
         return Err(Failure::new(Code::Refused, "This server's state differs from the majority's, too."));
     }
+    core.applier.service.check()?;
     let raft = core.raft()?;
     let member = raft.server_metrics().borrow_watched().membership_config.get_node(&to).cloned();
     let member = member

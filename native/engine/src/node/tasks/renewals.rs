@@ -51,6 +51,8 @@ pub struct Renewal {
 /// Has the leader of the root group renew a session. Returns the revision at which that began, or 0 if there is none.
 pub async fn renew(core: &Core, owner: Owner, ttl_ms: u64) -> Result<u64, Failure> {
     check(core)?;
+    // Its application could not release the locks that the session holds.
+    core.applier.service.check()?;
     let mut leadership = core.leadership.subscribe();
     let view = leadership.borrow_and_update().clone();
     let renewal = Renewal { partition: ROOT_GROUP, owner, ttl_ms };

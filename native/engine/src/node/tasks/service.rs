@@ -19,9 +19,9 @@ use crate::consensus::network::{APPEND, is_consensus_call};
 use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
     ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, CLIENT_ADDRESS, CONGESTED, Change, DELAY, DIGESTS,
-    FITNESS, FORWARD, Facts, GIVE_STATE, INVITE, Invite, JOIN, LAST_BACKUP, LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE,
-    READ_INDEX, READ_REPLICA, RECLAIMING, REMEMBERED, RENEW, ROOM, Remembered, Stage, TRIAL, UNRESPONSIVE, ZONE,
-    decode, encode,
+    FITNESS, FORWARD, Facts, GIVE_STATE, INVITE, Invite, JOIN, LAST_BACKUP, LEAVE, MACHINE, MEMBER_REPORT, PARTITIONS,
+    PREPARE, READ_INDEX, READ_REPLICA, RECLAIMING, REMEMBERED, RENEW, ROOM, Remembered, Stage, TRIAL, UNRESPONSIVE,
+    ZONE, decode, encode,
 };
 use crate::node::tasks::partition_service;
 use crate::partitions::map::CONTROL_NODE;
@@ -36,6 +36,7 @@ use crate::node::tasks::forming;
 use crate::node::tasks::handover;
 use crate::node::tasks::keepalive;
 use crate::node::tasks::last_backup;
+use crate::node::tasks::machine;
 use crate::node::tasks::machine_check;
 use crate::node::tasks::membership;
 use crate::node::tasks::peer_validation::IncarnationValidator;
@@ -238,6 +239,7 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
         UNRESPONSIVE if core.config.level >= 3 => unresponsive::answer(&core, &body),
         DELAY if core.config.level >= 3 => trial::answer_delay(&core),
         CONGESTED if core.config.level >= 3 => congestion::receive(&core, from.node, body).await,
+        MACHINE if machine::is_understood(&core) => machine::answer(&core, decode(&body)?),
         ROOM => room_check::answer(&core).await,
         ZONE => zones::answer(&core, &from.name, &body),
         LAST_BACKUP => last_backup::answer(&core, &body),

@@ -1,7 +1,8 @@
 //! Makes way for another leader when this one cannot do its job.
 //!
 //! An unfit leader transfers its leadership. A transfer cannot be cancelled, so it begins only if a quorum of the other
-//! voters is fit. That never holds for a sole voter, or when all disks are slow.
+//! voters is fit. That never holds for a sole voter, or when all disks are slow. A leader that is out of service does
+//! the same, but counts towards that quorum, since it still votes and stores the log.
 //!
 //! A leader that is cut off from its quorum falls silent, as TigerBeetle's primary does, so that the followers it still
 //! reaches are free to vote. It resumes in the same term if its quorum returns first.
@@ -79,19 +80,26 @@ pub async fn when_unfit(core: &Core, raft: &RaftNode) {
     let mut transferred = None;
     loop {
         aligned::tick(election_timeout(core) / 2).await;
-        let successor = if core.health.is_unfit() { successor(core, raft).await } else { None };
+        let successor = if reason_to_leave(core, raft).is_some() { successor(core, raft).await } else { None };
         core.health.set_replaceable(successor.is_some());
         if let (Some(successor), Some(term)) = (successor, led_term(raft))
-            && core.health.is_unfit()
+            && let Some(reason) = reason_to_leave(core, raft)
             && !planted::is(Defect::UnfitLeaderPersists)
             && transferred.replace(term) != Some(term)
         {
-            transfer(core, raft, successor, term, "its disk is stalled or failing").await;
+            transfer(core, raft, successor, term, reason).await;
         }
     }
 }
 
-/// The most up-to-date fit voter, if a quorum is fit without this replica.
+fn reason_to_leave(core: &Core, raft: &RaftNode) -> Option<&'static str> {
+    if core.health.is_unfit() {
+        return Some("its disk is stalled or failing");
+    }
+    (core.applier.service.is_out() && led_term(raft).is_some()).then_some("it is out of service")
+}
+
+/// The most up-to-date fit voter, if it would have a quorum. An unfit replica is no part of that.
 async fn successor(core: &Core, raft: &RaftNode) -> Option<u64> {
     let voters = Voters::of(core, raft);
     let mut survey = fitness::survey(core, &voters).await;
@@ -102,6 +110,10 @@ async fn successor(core: &Core, raft: &RaftNode) -> Option<u64> {
     }
     let mut fit: Vec<u64> = survey.iter().filter(|(_, is)| **is == Fitness::Fit).map(|(id, _)| *id).collect();
     let successor = handover::most_up_to_date(raft, fit.iter().copied())?;
+    if !core.health.is_unfit() {
+        // This leader's quorum works, and will work for its successor.
+        return Some(successor);
+    }
     if voters.surplus(|id| fit.contains(&id)).is_none() {
         let beyond = fitness::survey_indirectly(core, &voters, &survey).await;
         fit.extend(beyond.into_iter().filter(|(_, is)| *is == Fitness::Fit).map(|(id, _)| id));

@@ -87,6 +87,8 @@ fn build(
         renewals: Default::default(),
         kept: Default::default(),
         lineage: Default::default(),
+        service: Default::default(),
+        code: Default::default(),
     });
     let thread = Applier::open(machine, None, shared.clone()).unwrap().spawn("suite").unwrap();
     let adapter = MachineAdapter::new(shared.clone(), snapshots);

@@ -31,7 +31,7 @@ impl Applier {
     ) -> Option<T> {
         loop {
             let attempted = match attempt(self) {
-                Ok(done) => self.machine.settled().await.map(|()| done),
+                Ok(done) => self.settled().await.map(|()| done),
                 Err(failure) => Err(failure),
             };
             match attempted {
@@ -51,6 +51,15 @@ impl Applier {
         }
     }
 
+    /// [`StateMachine::settled`]. Fails with `Closed` if the host says meanwhile that it has stopped applying.
+    pub(super) async fn settled(&mut self) -> Result<(), Failure> {
+        tokio::select! {
+            biased;
+            settled = self.machine.settled() => settled,
+            () = self.shared.service.until_stopped() => Err(Failure::closed()),
+        }
+    }
+
     /// Reopens the machine and queues what it lacks.
     fn revive(&mut self) -> Result<(), Failure> {
         let Some(revival) = &mut self.revival else { return Ok(()) };
@@ -63,6 +72,7 @@ impl Applier {
         let begins = snapshot.as_ref().map_or(books.applied.log_id, |snapshot| snapshot.meta.last_log_id);
         let next = begins.map_or(0, |log_id| log_id.index + 1);
         let range = self.taken.filter(|last| *last >= next).map(|last| (next, last));
+        self.machine_version = books.machine_version();
         (self.machine, self.books) = (machine, books);
         self.attend();
         if snapshot.is_none() && range.is_none() {

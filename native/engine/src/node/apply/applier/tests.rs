@@ -82,6 +82,8 @@ fn shared() -> Arc<Shared> {
         renewals: Default::default(),
         kept: Default::default(),
         lineage: Default::default(),
+        service: Default::default(),
+        code: Default::default(),
     })
 }
 

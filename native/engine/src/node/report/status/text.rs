@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::types::{ClientPortStatus, MemberStatus, PlacedPartition, Status};
+use super::types::{ClientPortStatus, MachineVersionStatus, MemberStatus, PlacedPartition, Status};
 use crate::base::edn::{Edn, vector};
 use crate::consensus::log::LogStats;
 use crate::kv::Usage;
@@ -42,6 +42,15 @@ fn progress(edn: Edn, status: &Status) -> Edn {
         .with(status.clients.as_ref(), |edn, clients| edn.raw("clients", client_port(clients).end()))
         .raw("level", status.level)
         .when(!status.level_behind.is_empty(), |edn| edn.texts("level-behind", &status.level_behind))
+        .with(status.machine_version.as_ref(), machine_version)
+}
+
+fn machine_version(edn: Edn, version: &MachineVersionStatus) -> Edn {
+    let blockers =
+        version.blockers.iter().map(|one| Edn::map().text("server", &one.server).text("reason", &one.reason));
+    edn.raw("machine-version", version.effective)
+        .raw("supported-machine-version", version.supported)
+        .maps("machine-version-blockers", blockers)
 }
 
 fn consensus(edn: Edn, status: &Status) -> Edn {
@@ -79,6 +88,7 @@ fn problems(edn: Edn, status: &Status) -> Edn {
     let diverged = diverged.map(|one| Edn::map().text("server", &one.server).raw("from", one.from).raw("to", one.to));
     let stalled = vector(status.stalled_partitions.iter().map(u16::to_string));
     edn.text_or_nil("problem", status.problem.as_deref())
+        .with(status.out_of_service.as_ref(), |edn, cause| edn.text("out-of-service", cause))
         .flag("stalled", status.stalled)
         .when(!status.stalled_partitions.is_empty(), |edn| edn.raw("stalled-partitions", stalled))
         .with(status.host_pause, |edn, pause| edn.raw("host-pause-ms", pause.as_millis()))

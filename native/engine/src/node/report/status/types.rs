@@ -10,6 +10,7 @@ use crate::node::core::OldestState;
 use crate::node::state::client_port::ClientConnection;
 use crate::node::state::divergence::Diverged;
 use crate::node::state::observer::Role;
+use crate::node::state::upgrade::Blocker;
 use crate::node::tasks::transfers::SnapshotTransfer;
 use crate::partitions::{PartitionStatus, SplitStatus, ZoneStatus};
 use crate::runtime::disk::DiskSpace;
@@ -63,6 +64,8 @@ pub struct Status {
     pub level: u16,
     /// The members that hold back the next cluster version.
     pub level_behind: Vec<String>,
+    /// The versions of the application's state machine, if it has any.
+    pub machine_version: Option<MachineVersionStatus>,
     /// Its log, once it belongs to a cluster.
     pub log: Option<LogStatus>,
     /// Committed entries that it has yet to apply.
@@ -77,6 +80,8 @@ pub struct Status {
     pub placement: Option<Placement>,
     /// What is wrong now.
     pub problem: Option<String>,
+    /// Why it refuses barriers, submissions and clients, and the remedy.
+    pub out_of_service: Option<String>,
     /// Whether its log or its native state machine is stalled or keeps failing.
     pub stalled: bool,
     /// The partitions whose replicas on this node are in that state.
@@ -123,6 +128,18 @@ pub struct Status {
     pub history: Option<OldestState>,
     /// False if the disk has no room for an export of that history.
     pub history_exportable: bool,
+}
+
+/// The versions of an application's state machine.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct MachineVersionStatus {
+    /// The cluster's version, as far as this server has applied its log.
+    pub effective: u32,
+    /// The version of this server's code.
+    pub supported: u32,
+    /// The members that keep the effective version below that.
+    pub blockers: Vec<Blocker>,
 }
 
 /// A node's client port.

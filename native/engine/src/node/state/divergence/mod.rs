@@ -5,6 +5,8 @@
 //! Digests are comparable if they are of the same index, whatever triggered them. So nodes that take digests at
 //! different moments compare less often, but never wrongly.
 //!
+//! A migration changes the state but not the index, so digests must also be of the same effective machine version.
+//!
 //! Replicas that applied different numbers of commands may never take a digest at the same index. So nodes also compare
 //! *positions*: which index they had reached at a log entry. A position is a [`Digest`] whose `index` counts log
 //! entries and whose `hash` is the user-visible index.
@@ -12,11 +14,14 @@
 mod own;
 mod table;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use self::own::Own;
 use self::table::Table;
@@ -35,6 +40,19 @@ pub struct Digest {
     pub index: u64,
     /// 64 bits that depend on all of the state.
     pub hash: u64,
+}
+
+/// What members tell each other about their states. Older releases send fewer fields, and ignore the later ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Report {
+    /// The newest digests, by ascending index.
+    pub digests: Vec<Digest>,
+    /// The newest positions, ascending. Since 0.4.0.
+    pub positions: Vec<Digest>,
+    /// The effective machine version of the digests. Since 0.6.0, like the next field.
+    pub machine_version: u32,
+    /// The indexes of the digests that depend on the application's code, and so cannot confirm a divergence.
+    pub inconclusive: Vec<u64>,
 }
 
 /// A member whose state is not what it should be.
@@ -69,6 +87,8 @@ pub struct Divergence {
     pub table: Mutex<Table>,
     /// All members' positions.
     pub positions: Mutex<Table>,
+    /// The machine version of everything in these two tables.
+    machine_version: AtomicU32,
     /// The members that differ.
     pub diverged: Mutex<Vec<Diverged>>,
     /// Held while this node's state is being replaced.
@@ -83,8 +103,98 @@ impl Divergence {
         self.diverged.lock().clone()
     }
 
+    /// Enters this node's own digests under its id `me`, and returns [`Own::report`]. After a change of the machine
+    /// version, it first discards all digests and verdicts. Only for the core thread, like [`Divergence::enter`].
+    pub fn enter_own(&self, me: u64) -> (Report, u64) {
+        let (report, revision) = self.own.report();
+        if self.machine_version.swap(report.machine_version, Ordering::Relaxed) != report.machine_version {
+            *self.table.lock() = Table::default();
+            *self.positions.lock() = Table::default();
+        }
+        self.enter(me, &report);
+        (report, revision)
+    }
+
+    /// Replaces the digests of `node`. Those of another machine version count as none.
+    pub fn enter(&self, node: u64, report: &Report) {
+        let none = Report::default();
+        let report = if report.machine_version == self.machine_version() { report } else { &none };
+        self.table.lock().tell(node, &report.digests, &report.inconclusive, Instant::now());
+        self.positions.lock().tell(node, &report.positions, &[], Instant::now());
+    }
+
+    /// As [`Divergence::enter`], for the answer to a request that was sent when `node` had reported `before` times. If
+    /// it has reported since, the answer is ignored: it may be older, and `node` reports newer digests by itself.
+    pub fn enter_answer(&self, node: u64, before: u64, report: &Report) {
+        if self.table.lock().spoke(node) == before {
+            self.enter(node, report);
+        }
+    }
+
+    /// The machine version of the digests that are being compared.
+    pub fn machine_version(&self) -> u32 {
+        self.machine_version.load(Ordering::Relaxed)
+    }
+
+    /// The members against which a majority has agreed, and which have not agreed with one since. None if they are a
+    /// majority of `voters` themselves, as they may be after others were removed.
+    pub fn confirmed(&self, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
+        let mut confirmed = self.table.lock().confirmed().clone();
+        confirmed.extend(self.positions.lock().confirmed());
+        if confirmed.intersection(voters).count() > voters.len() / 2 {
+            confirmed.clear();
+        }
+        confirmed
+    }
+
     /// The last index at which the state of `node` is known to match the majority's; 0 for none.
     pub fn agreed(&self, node: u64) -> u64 {
         self.table.lock().agreed(node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(machine_version: u32, index: u64, hash: u64) -> Report {
+        Report { digests: vec![Digest { index, hash }], machine_version, ..Report::default() }
+    }
+
+    fn confirmed(divergence: &Divergence, voters: &[u64]) -> Vec<u64> {
+        let voters = BTreeSet::from_iter(voters.iter().copied());
+        divergence.table.lock().evaluate(&voters, &voters, Instant::now());
+        Vec::from_iter(divergence.confirmed(&voters))
+    }
+
+    #[test]
+    fn an_answer_that_is_late_takes_nothing_back() {
+        let divergence = Divergence::default();
+        divergence.enter(1, &report(0, 20, 2));
+        divergence.enter_answer(1, 0, &report(0, 10, 1));
+        assert_eq!(divergence.table.lock().hash(1, 20), Some(2));
+        divergence.enter_answer(1, 1, &report(0, 20, 3));
+        assert_eq!(divergence.table.lock().hash(1, 20), Some(3));
+    }
+
+    #[test]
+    fn digests_of_another_machine_version_are_not_compared_and_a_raise_discards_all_verdicts() {
+        let divergence = Divergence::default();
+        divergence.enter(1, &report(0, 10, 7));
+        [2, 3].into_iter().for_each(|node| divergence.enter(node, &report(1, 10, 8)));
+        assert_eq!(confirmed(&divergence, &[1, 2, 3]), []);
+        [2, 3].into_iter().for_each(|node| divergence.enter(node, &report(0, 10, 8)));
+        assert_eq!(confirmed(&divergence, &[1, 2, 3]), [1]);
+        divergence.own.forget_for(1);
+        divergence.enter_own(2);
+        assert_eq!(confirmed(&divergence, &[1, 2, 3]), []);
+    }
+
+    #[test]
+    fn a_majority_is_never_confirmed_to_be_wrong() {
+        let divergence = Divergence::default();
+        (1..=5).for_each(|node| divergence.enter(node, &report(0, 10, node.min(3))));
+        assert_eq!(confirmed(&divergence, &[1, 2, 3, 4, 5]), [1, 2]);
+        assert_eq!(confirmed(&divergence, &[1, 2, 3]), []);
     }
 }

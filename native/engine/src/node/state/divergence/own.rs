@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{DIGESTS_KEPT, Digest};
+use super::{DIGESTS_KEPT, Digest, Report};
 use crate::base::machine::Digested;
 
 const PERIOD_MS: u64 = 10_000;
@@ -47,6 +47,10 @@ struct State {
     taken: Vec<Digest>,
     /// By log index, ascending.
     positions: Vec<Digest>,
+    /// The indexes of those in `taken` that cannot confirm a divergence, ascending.
+    inconclusive: Vec<u64>,
+    /// The effective machine version of them all.
+    machine_version: u32,
     /// Counts the changes of `taken` and `positions`.
     version: u64,
     /// Counts how often the state was replaced, so that late digests of a former state are ignored.
@@ -76,6 +80,8 @@ impl Default for Own {
         let state = State {
             taken: Vec::new(),
             positions: Vec::new(),
+            inconclusive: Vec::new(),
+            machine_version: 0,
             version: 0,
             generation: 0,
             asked: None,
@@ -150,14 +156,19 @@ impl Own {
         }
     }
 
-    /// The newest positions, ascending. The version of [`Own::taken`] covers them, too.
-    pub fn positions(&self) -> Vec<Digest> {
-        self.state.lock().positions.clone()
+    /// Notes that the digest of `index`, which is about to arrive, cannot confirm a divergence.
+    pub fn mark_inconclusive(&self, index: u64) {
+        let mut state = self.state.lock();
+        let oldest = state.taken.first().map_or(index, |digest| digest.index);
+        state.inconclusive.retain(|marked| (oldest..index).contains(marked));
+        state.inconclusive.push(index);
     }
 
-    /// Drops all digests, since the state was replaced.
-    pub fn forget(&self) {
+    /// Drops all digests, since the state was replaced or migrated. It has `machine_version` now.
+    pub fn forget_for(&self, machine_version: u32) {
         let mut state = self.state.lock();
+        state.machine_version = machine_version;
+        state.inconclusive.clear();
         state.taken.clear();
         state.positions.clear();
         state.version += 1;
@@ -165,10 +176,16 @@ impl Own {
         state.asked = None;
     }
 
-    /// The newest digests, by ascending index, and a version that changes whenever they do.
-    pub fn taken(&self) -> (Vec<Digest>, u64) {
+    /// The newest digests and positions, and a number that changes whenever they do.
+    pub fn report(&self) -> (Report, u64) {
         let state = self.state.lock();
-        (state.taken.clone(), state.version)
+        let report = Report {
+            digests: state.taken.clone(),
+            positions: state.positions.clone(),
+            machine_version: state.machine_version,
+            inconclusive: state.inconclusive.clone(),
+        };
+        (report, state.version)
     }
 }
 
@@ -214,7 +231,7 @@ mod tests {
         assert!(own.begin(8, false).is_none() && !own.is_due_in_quiet(8, hour));
         own.begin(9, true).unwrap()(1, hour);
         assert!(own.begin(10, true).is_none());
-        assert_eq!(own.taken().0, [7, 9].map(|index| Digest { index, hash: 1 }));
+        assert_eq!(own.report().0.digests, [7, 9].map(|index| Digest { index, hash: 1 }));
         assert_eq!(own.spent(), 2 * hour);
     }
 
@@ -224,13 +241,13 @@ mod tests {
         assert!(own.begin(0, true).is_none());
         (1..=20).for_each(|index| own.begin(index, true).unwrap()(index, Duration::ZERO));
         assert!(own.begin(20, true).is_none(), "again of the same index");
-        assert!(own.taken().0.iter().map(|digest| digest.index).eq(5..=20));
+        assert!(own.report().0.digests.iter().map(|digest| digest.index).eq(5..=20));
         own.begin(9, true).unwrap()(0, Duration::ZERO);
-        assert!(own.taken().0.iter().map(|digest| digest.index).eq(5..=9));
+        assert!(own.report().0.digests.iter().map(|digest| digest.index).eq(5..=9));
         let late = own.begin(10, true).unwrap();
-        own.forget();
+        own.forget_for(0);
         late(0, Duration::ZERO);
-        assert!(own.taken().0.is_empty());
+        assert!(own.report().0.digests.is_empty());
         assert!(own.is_due_in_quiet(10, QUIET));
     }
 }

@@ -24,6 +24,8 @@ pub struct Range {
 struct Seen {
     digest: Digest,
     at: Instant,
+    /// Whether it may confirm a divergence.
+    conclusive: bool,
 }
 
 /// What is known about the state at one index.
@@ -46,15 +48,27 @@ pub struct Table {
     /// The last index at which a member agreed.
     agreed: BTreeMap<u64, u64>,
     diverged: BTreeMap<u64, Range>,
+    /// Those of `diverged` against which a majority has agreed. They stay while no majority reports.
+    confirmed: BTreeSet<u64>,
 }
 
 impl Table {
-    /// Replaces the digests of `node` by these, which ascend by index.
-    pub fn tell(&mut self, node: u64, digests: &[Digest], now: Instant) {
+    /// Replaces the digests of `node` by these, which ascend by index. `inconclusive` has the indexes of those that
+    /// cannot confirm a divergence.
+    pub fn tell(&mut self, node: u64, digests: &[Digest], inconclusive: &[u64], now: Instant) {
+        if digests.is_empty() {
+            // The state that was wrong has been replaced.
+            self.confirmed.remove(&node);
+        }
         let former = self.rows.remove(&node).unwrap_or_default();
         let since = |digest: &Digest| former.iter().find(|seen| seen.digest == *digest).map_or(now, |seen| seen.at);
         let newest = &digests[digests.len().saturating_sub(DIGESTS_KEPT)..];
-        let row = newest.iter().map(|digest| Seen { digest: *digest, at: since(digest) }).collect();
+        let seen = |digest: &Digest| Seen {
+            digest: *digest,
+            at: since(digest),
+            conclusive: !inconclusive.contains(&digest.index),
+        };
+        let row = newest.iter().map(seen).collect();
         self.rows.insert(node, row);
         *self.spoke.entry(node).or_default() += 1;
     }
@@ -62,14 +76,6 @@ impl Table {
     /// How often `node` has reported.
     pub fn spoke(&self, node: u64) -> u64 {
         self.spoke.get(&node).copied().unwrap_or(0)
-    }
-
-    /// As [`Table::tell`], for the answer to a request that was sent when `node` had reported `before` times. If it has
-    /// reported since, the answer is ignored: it may be older, and `node` reports newer digests by itself.
-    pub fn answer(&mut self, node: u64, before: u64, digests: &[Digest], now: Instant) {
-        if self.spoke(node) == before {
-            self.tell(node, digests, now);
-        }
     }
 
     /// Which of `members` differ, and since which index. They stay listed until they agree with a majority of `voters`
@@ -84,7 +90,27 @@ impl Table {
             indexes.into_iter().map(|index| (index, self.verdict(index, voters, now))).collect();
         let evaluated: Vec<_> = self.rows.iter().map(|(node, row)| (*node, evaluated(row, &verdicts))).collect();
         evaluated.iter().for_each(|(node, evaluated)| self.conclude(*node, evaluated));
+        self.confirmed.retain(|node| self.diverged.contains_key(node));
+        for (node, evaluated) in &evaluated {
+            if let Some((index, Verdict::Right(right), false)) = evaluated.last()
+                && self.confirms(*node, Digest { index: *index, hash: *right }, voters)
+            {
+                self.confirmed.insert(*node);
+            }
+        }
         self.diverged.clone()
+    }
+
+    /// The members whose divergence is confirmed, as of the last evaluation.
+    pub fn confirmed(&self) -> &BTreeSet<u64> {
+        &self.confirmed
+    }
+
+    /// Whether the digest of `node` is conclusive, and so are those of a majority that has `right`.
+    fn confirms(&self, node: u64, right: Digest, voters: &BTreeSet<u64>) -> bool {
+        let conclusive = |node: &u64| at(self.rows.get(node)?, right.index).filter(|seen| seen.conclusive);
+        let witnesses = voters.iter().filter_map(conclusive).filter(|seen| seen.digest == right);
+        conclusive(&node).is_some() && witnesses.count() > voters.len() / 2
     }
 
     /// The last index at which `node` agreed with a majority; 0 when none is known.
@@ -164,7 +190,7 @@ mod tests {
         fn tell(&mut self, node: u64, digests: &[(u64, u64)]) {
             let digests: Vec<Digest> =
                 digests.iter().map(|(index, hash)| Digest { index: *index, hash: *hash }).collect();
-            self.table.tell(node, &digests, self.now);
+            self.table.tell(node, &digests, &[], self.now);
         }
 
         fn diverged(&mut self) -> Vec<(u64, u64, u64, bool)> {
@@ -211,16 +237,32 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_late_takes_nothing_back() {
-        let mut cluster = Cluster::of(2);
-        let before = cluster.table.spoke(1);
-        cluster.tell(1, &[(10, 1), (20, 2)]);
-        cluster.table.answer(1, before, &[Digest { index: 10, hash: 1 }], cluster.now);
-        cluster.tell(2, &[(20, 3)]);
-        assert_eq!(cluster.diverged(), [(1, 0, 20, false), (2, 0, 20, false)]);
-        let before = cluster.table.spoke(1);
-        cluster.table.answer(1, before, &[Digest { index: 20, hash: 3 }], cluster.now);
-        assert_eq!(cluster.diverged(), []);
+    fn a_confirmed_divergence_lasts_until_the_member_agrees_with_a_majority() {
+        let mut cluster = Cluster::of(3);
+        [(1, 1), (2, 1), (3, 7)].into_iter().for_each(|(node, hash)| cluster.tell(node, &[(10, hash)]));
+        cluster.diverged();
+        assert!(cluster.table.confirmed().iter().eq(&[3]));
+        // The second member is down, so no majority shows who is right.
+        [(1, 2), (3, 8)].into_iter().for_each(|(node, hash)| cluster.tell(node, &[(20, hash)]));
+        cluster.now += TIMEOUT;
+        assert!(cluster.diverged().iter().all(|(.., certain)| !certain));
+        assert!(cluster.table.confirmed().iter().eq(&[3]));
+        [1, 3].into_iter().for_each(|node| cluster.tell(node, &[(30, 3)]));
+        cluster.diverged();
+        assert!(cluster.table.confirmed().is_empty());
+    }
+
+    #[test]
+    fn an_inconclusive_digest_on_either_side_confirms_nothing() {
+        for doubtful in [1, 3] {
+            let mut cluster = Cluster::of(3);
+            for (node, hash) in [(1, 1), (2, 1), (3, 7)] {
+                let inconclusive: &[u64] = if node == doubtful { &[10] } else { &[] };
+                cluster.table.tell(node, &[Digest { index: 10, hash }], inconclusive, cluster.now);
+            }
+            assert_eq!(cluster.diverged(), [(3, 0, 10, true)]);
+            assert!(cluster.table.confirmed().is_empty());
+        }
     }
 
     #[test]
@@ -231,7 +273,7 @@ mod tests {
         assert_eq!(five.diverged(), []);
         let mut table = Table::default();
         let now = Instant::now();
-        let tell = |table: &mut Table, node, hash| table.tell(node, &[Digest { index: 5, hash }], now);
+        let tell = |table: &mut Table, node, hash| table.tell(node, &[Digest { index: 5, hash }], &[], now);
         [2, 3].iter().for_each(|node| tell(&mut table, *node, 8));
         tell(&mut table, 1, 7);
         let diverged = table.evaluate(&BTreeSet::from([1]), &BTreeSet::from([1, 2, 3]), now);

@@ -227,7 +227,7 @@ fn what_was_sent_once_is_not_refused_as_if_it_had_no_effect() {
 fn a_bundle_gets_consecutive_numbers_and_each_command_its_own_deadline() {
     let pending = pending();
     submit(&pending, b"a");
-    assert_eq!(pending.submit_all(vec![("b".into(), LONG), ("c".into(), TICK_MAX)]).unwrap(), 2);
+    assert_eq!(pending.submit_all(vec![("b".into(), LONG), ("c".into(), TICK_MAX)], 0).unwrap(), 2);
     assert_eq!(submit(&pending, b"d"), 4);
     let bodies: Vec<Bytes> = take(&pending, 9, 99).into_iter().map(|command| command.body).collect();
     assert_eq!(bodies, ["a", "b", "c", "d"]);
@@ -239,9 +239,9 @@ fn a_bundle_gets_consecutive_numbers_and_each_command_its_own_deadline() {
 fn a_bundle_is_accepted_whole_or_not_at_all() {
     let pending = pending();
     let bundle = |count| vec![(Bytes::from_static(b"x"), LONG); count];
-    pending.submit_all(bundle(IN_FLIGHT_MAX / 2)).unwrap();
+    pending.submit_all(bundle(IN_FLIGHT_MAX / 2), 0).unwrap();
     assert!(pending.is_half_free());
-    assert_eq!(pending.submit_all(bundle(IN_FLIGHT_MAX / 2 + 1)).unwrap_err().code, Code::Overloaded);
+    assert_eq!(pending.submit_all(bundle(IN_FLIGHT_MAX / 2 + 1), 0).unwrap_err().code, Code::Overloaded);
     assert_eq!(pending.in_flight(), (IN_FLIGHT_MAX / 2, IN_FLIGHT_MAX / 2));
     submit(&pending, b"x");
     assert!(!pending.is_half_free());

@@ -1,6 +1,6 @@
 //! The ring of slots behind [`Pending`](super::Pending): its limits, batches and invariants.
 
-use super::{INDEX_UNKNOWN, MAPPED, SPAN_MAX, Slot, Window};
+use super::{FLAGS, INDEX_UNKNOWN, SPAN_MAX, Slot, Window};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 
@@ -35,7 +35,7 @@ impl Window {
     pub(super) fn fitting(&self, from: u64, count: usize, bytes: usize) -> (u64, usize, usize) {
         let (mut end, mut taken, mut size) = (from, 0, 0);
         for slot in self.slots.range((from - self.base) as usize..) {
-            if self.expects_version && slot.as_ref().is_some_and(|slot| slot.level & !MAPPED > self.level & !MAPPED) {
+            if self.expects_version && slot.as_ref().is_some_and(|slot| slot.level & !FLAGS > self.level & !FLAGS) {
                 break;
             }
             if let Some(slot) = slot.as_ref().filter(|slot| slot.is_sendable(self.level)) {

@@ -1,0 +1,91 @@
+//! What the host of an application's state machine asks of its node, and reports to it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+
+use super::Node;
+use crate::base::command::CommandId;
+use crate::base::error::Failure;
+use crate::base::machine::Outcome;
+use crate::hosted::Host;
+use crate::node::state::pending::{Reply, later};
+use crate::node::state::requests::Effect;
+use crate::node::tasks::machine::readers;
+use crate::session::Polled;
+
+impl Node {
+    fn host(&self) -> Result<&Host, Failure> {
+        let host = self.core.host.as_deref();
+        host.ok_or_else(|| Failure::invalid("This node's state machine does not run in the host."))
+    }
+
+    /// For the host of a hosted machine: polls its records and reports how far it has applied, see [`Session::poll`]. Returns
+    /// `Closed` if the machine is not hosted.
+    ///
+    /// [`Session::poll`]: crate::session::Session::poll
+    pub fn poll_host(&self, out: &mut [u8], acknowledged: u64, wait: Duration) -> Polled {
+        let Some(host) = &self.core.host else { return Polled::Closed };
+        let _clock = self.clock();
+        host.acknowledge(acknowledged);
+        let moved = self.core.host_applied.send_if_modified(|applied| {
+            let moved = acknowledged > *applied;
+            *applied = acknowledged.max(*applied);
+            moved
+        });
+        if moved {
+            self.core.pending.acknowledge(acknowledged);
+        }
+        host.poll(out, wait)
+    }
+
+    /// The host of a hosted machine finished the snapshot, installation or migration `ticket`; an error says why it
+    /// failed. Fails with `Invalid` when nobody waits for it.
+    pub fn host_finished(&self, ticket: u64, outcome: Result<(), Failure>) -> Result<(), Failure> {
+        self.host()?.finished(ticket, outcome)
+    }
+
+    /// The host of a hosted machine computed the digest of its state at `index`, which took `took` of processor time. Fails
+    /// with `Invalid` when nobody waits for it.
+    pub fn host_digested(&self, index: u64, digest: u64, took: Duration) -> Result<(), Failure> {
+        self.host()?.digested(index, digest, took)
+    }
+
+    /// Passes on a hosted machine's `outcome` for a command that [is a client's](CommandId::is_client).
+    pub fn host_result(&self, id: CommandId, outcome: Outcome) {
+        self.core.applier.clients.fill(vec![(id, outcome)]);
+    }
+
+    /// As [`Node::host_digested`], for a digest that depends on the application's code. An upgrade may change it for the
+    /// same state, so it is compared, but never takes a server out of service.
+    pub fn host_digested_inconclusively(&self, index: u64, digest: u64, took: Duration) -> Result<(), Failure> {
+        self.core.applier.divergence.own.mark_inconclusive(index);
+        self.host_digested(index, digest, took)
+    }
+
+    /// Takes this replica out of service until it is restarted, because its state machine cannot apply the next command
+    /// as the other members do. `cause` appears in the status and in errors: it should name the remedy, and must not
+    /// quote the state.
+    pub fn stop_applying(&self, cause: &str) {
+        self.core.applier.stop_applying(cause);
+    }
+
+    /// Whether a majority of the voters is known to have `tag` in [`crate::NodeConfig::machine_readers`]. Takes a few
+    /// election timeouts if some do not answer. Fails with `Closed`, `Overloaded`.
+    pub fn majority_reads(&self, tag: &str) -> BoxFuture<'static, Result<bool, Failure>> {
+        later(|reply| self.begin_majority_reads(tag.into(), reply)).map(|answer| Ok(answer?[..] == [1])).boxed()
+    }
+
+    /// As [`Node::majority_reads`]; `reply` gets one byte.
+    pub(crate) fn begin_majority_reads(&self, tag: String, reply: Reply) -> Result<u64, Failure> {
+        let ticket = self.open_request(readers::time_limit(&self.core) * 2, reply, Effect::Report)?;
+        let core = self.core.clone();
+        self.spawn(async move {
+            let known = readers::majority_reads(&core, &tag).await;
+            core.answer(ticket, Ok(Bytes::from(vec![u8::from(known)])));
+        });
+        Ok(ticket)
+    }
+}

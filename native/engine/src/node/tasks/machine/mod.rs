@@ -1,0 +1,69 @@
+//! What members ask each other about an application's state machine, whose code may differ from server to server.
+//!
+//! - [`versions`]: the effective version rises only when every member is ready for it.
+//! - [`newcomers`]: a server joins only with code for the effective version, and starts from the cluster's state.
+//! - [`readers`]: a server that cannot read an entry stops only if a majority can.
+
+pub mod newcomers;
+pub mod readers;
+pub mod versions;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::base::error::{Code, Failure};
+use crate::base::machine::{Outcome, VersionChange};
+use crate::base::machine_version::REQUIRED_CLUSTER_VERSION;
+use crate::node::core::Core;
+use crate::node::state::messages::{MACHINE, decode, encode};
+use crate::raft_types::Member;
+
+/// The body of [`MACHINE`]. Later releases only append variants.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Question {
+    /// → the version of its code, a `u32`.
+    Version,
+    /// → its `Readiness` for this change. Starts a dry run if one is due.
+    Prepare(VersionChange),
+    /// → a [`newcomers::Newcomer`].
+    Newcomer,
+    /// → the tags that it can read, a `Vec<String>`.
+    Readers,
+}
+
+/// Whether this node answers [`MACHINE`]. Tests let a node claim the cluster version of a release that does not.
+pub fn is_understood(core: &Core) -> bool {
+    core.config.level >= REQUIRED_CLUSTER_VERSION
+}
+
+/// Answers `question` about this server, without waiting for its state machine.
+pub fn answer(core: &Arc<Core>, question: Question) -> Outcome {
+    match question {
+        Question::Version => encode(&core.config.machine_version),
+        Question::Prepare(change) => encode(&versions::prepare(core, change)),
+        Question::Newcomer => encode(&newcomers::introduce(core)),
+        Question::Readers => encode(&core.config.machine_readers),
+    }
+}
+
+/// The answer of the server `id`, which may be this one; `None` if its release does not know the question.
+async fn ask<T: DeserializeOwned>(
+    core: &Arc<Core>,
+    id: u64,
+    member: &Member,
+    question: Question,
+) -> Result<Option<T>, Failure> {
+    if id == core.identity.read().node {
+        return is_understood(core).then(|| decode(&answer(core, question)?)).transpose();
+    }
+    let address = core.config.reach(&member.name, &member.address);
+    let timeout = Duration::from_millis(core.config.election_timeout_ms) * 2;
+    match core.network.peers.call(address, Some(id), MACHINE, encode(&question)?, timeout).await {
+        Ok(answer) => decode(&answer).map(Some),
+        Err(failure) if failure.code == Code::Invalid => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
