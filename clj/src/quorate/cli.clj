@@ -140,7 +140,7 @@
               (late 'quorate.cli.directories/verify)]
    "log"     ["DIR [--from N] [--to N]" "print a stopped server's Raft log" [1 1]
               (late 'quorate.cli.directories/log)]
-   "replay"  ["FILE|DIR REDUCER [--to N] [--initial-state EDN]"
+   "replay"  ["FILE|DIR REDUCER [--to N] [--initial-state EDN] [--migrate FUNCTION]"
               "run a recording or a log through a reducer on CLASSPATH" [2 2] (late 'quorate.cli.directories/replay)]
    "load"    ["..." "import data or generate load; see quorate load --help" nil
               (fn [_ arguments] (apply (late 'quorate.load/-main) arguments))]

@@ -28,7 +28,7 @@
       :raft/overloaded       thrown: too many requests in flight; wait for some to finish, then retry
       :raft/command-timeout  no outcome in time; the entry may still commit, see `outcome`
       :raft/not-leader       with :forward? false: another node leads
-      :raft/unavailable      no quorum, or no leader, in time; nothing was done
+      :raft/unavailable      no quorum, or no leader, in time, or the server is out of service; nothing was done
       :raft/shutdown         the node was closed
       :raft/state-machine    the reducer threw, or did not return a pair; its state is unchanged
       :raft/denied           a client's token is unknown, or lacks a right; nothing was done
@@ -68,6 +68,7 @@
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.commands :as commands]
             [quorate.impl.node.exceptions :as exceptions]
+            [quorate.impl.node.machine-version :as machine-version]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.opening :as opening]
             [quorate.impl.node.outcomes :as outcomes]
@@ -150,6 +151,8 @@
       :reducer         (fn [state entry ctx] [state' result]), pure. `ctx`: `:index :term :time-ms` (the leader's clock)
                        `:seed` (a random long, the same on every node) `:id` (a string, see `outcome`)
       :initial-state   the reducer's first state (nil)
+      :machine-version the version of the state machine's code (0); see `machine-version`
+      :migrate         (fn [state to] state'), pure; converts a reducer's state when that version rises
       :state-machine   instead of a reducer: fluree's (fn [entry raft-state] result), which keeps its own state, with
                        fluree's :snapshot-write :snapshot-reify :snapshot-install :snapshot-xfer :snapshot-list-indexes
       :state-hash      for a :state-machine: (fn [] value), called between two entries. The value must depend on the
@@ -341,6 +344,8 @@
                                             `:group`
       :role                                 :leader :follower :candidate :learner :waiting :closed
       :waiting-for :problem                 a sentence when something prevents the node from working, else nil
+      :out-of-service                       present while this server refuses entries and linearizable reads, because it
+                                            has stopped applying or its state is wrong: the cause and the remedy
       :stalled :stalled-partitions          present while its log or store is stalled or failing; the numbers of the
                                             partitions whose replicas here are
       :host-pause-ms                        present once the JVM has not polled the engine for three seconds
@@ -355,6 +360,9 @@
       :partitions :draining                 with partitions: see `quorate.kv/partitions`, and the servers that give
                                             theirs up to be removed
       :local-replicas                       with partitions: [{:partition :revision :has-leader} ...] on this server
+      :machine-version                      with a version: the effective one, see `machine-version`
+      :supported-machine-version            the version of this server's code
+      :machine-version-blockers             [{:server :reason} ...] that keep the effective version below that
       :index                                index of the last entry applied here
       :latest-index                         greater than :index while this node is catching up
       :snapshot-index                       index of the last snapshot
@@ -488,6 +496,33 @@
        (sync node opts))
      (state-ref/local rt))))
 
+;; ------------------------------------------------------------------------------------------------------ versions
+
+(defn machine-version
+  "The effective machine version, or 0 if there is none. A server returns the one that it has applied, without waiting.
+  A client asks the cluster, and throws like [[sync]].
+
+  To upgrade a state machine, raise `:machine-version` in its configuration and restart the servers one by one. Once
+  every member has the new code, and a dry run of `:migrate` has succeeded on each, the cluster switches at one position
+  of its log: `:migrate` is called for each step, and from then on the reducer's `ctx`, or a `:state-machine`'s raft
+  state, has the new `:machine-version`. Until then the new code must behave like the old, and any server can be rolled
+  back. Afterwards a server with older code goes out of service instead of applying entries."
+  [node]
+  (let [rt (runtime node)]
+    (machine-version/effective rt (node/timeout-of rt nil))))
+
+(defn await-machine-version
+  "Waits until the effective [[machine-version]] is at least `version`, and returns it. Call it before you submit
+  entries that earlier versions do not know. `opts`: `:timeout-ms` (default :default-command-timeout).
+
+  Throws ex-info `:raft/unavailable`, on a server with the `:blockers` that are not ready and why; `:raft/invalid` if
+  this server's own code is older than `version`; `:raft/shutdown`."
+  ([node version] (await-machine-version node version nil))
+  ([node version opts]
+   (let [rt (runtime node)]
+     (machine-version/await! rt version
+                             (node/timeout-of rt (options/check! `await-machine-version #{:timeout-ms} opts))))))
+
 ;; ------------------------------------------------------------------------------------------------------- history
 
 (defn history
@@ -498,6 +533,7 @@
       :time-ms       the leader's clock when it sent the entry, in ms since 1970
       :id            of its submission, see `outcome`
       :entry         the value; for the store of `quorate.kv` a byte array, the encoded transaction
+      :machine-version   the effective one at the entry, if above 0
 
   `node` may also be the path of a stopped node's data directory, or of a copy of it. `opts`: `:from` and `:to`, the
   first and the last index. Each reduction reads the log anew, and blocks its thread. It throws ex-info
@@ -514,17 +550,16 @@
 (defn state-at
   "The state of the reducer after the entry `index`, 0 for the initial one. It applies the entries since the last
   snapshot before it once more, on this thread. `node` may also be the path of a stopped node's data directory, or of a
-  copy of it; then `opts` needs the `:reducer`, and its `:initial-state` and `:readers`, if it had any. Throws ex-info
-  `:raft/compacted` when the log does not reach back that far, see `:keep-history`, and `:raft/invalid` when there is no
-  such entry yet, or no reducer."
+  copy of it; then `opts` needs the `:reducer`, and any `:initial-state`, `:readers`, `:machine-version` and `:migrate`.
+  The state may include a migration that directly followed the entry. Throws ex-info `:raft/compacted` when the log does
+  not reach back that far, see `:keep-history`, and `:raft/invalid` when there is no such entry yet, or no reducer."
   ([node index] (state-at node index nil))
   ([node index opts]
    (node/member (::runtime node) "read the log")
    (when-not (nat-int? index)
      (throw (errors/error :raft/invalid (str "The index must be a non-negative integer, not " (pr-str index) "."))))
-   (machine/current (history/machine-at (history/source node
-                                                        (options/check! `state-at #{:reducer :initial-state :readers}
-                                                                        opts)) index))))
+   (let [known #{:reducer :initial-state :readers :machine-version :migrate :merge-duplicates-fn}]
+     (machine/current (history/machine-at (history/source node (options/check! `state-at known opts)) index)))))
 
 (defn explain
   "What happened on this server lately, in words: a vector of its last 256 events, oldest first, each with

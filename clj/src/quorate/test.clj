@@ -24,6 +24,15 @@
 (defn- seeds-of [{:keys [seed seeds]}]
   (if seed [seed] (range 1 (inc (long (or seeds seeds-default))))))
 
+(defn- versions-of [{:keys [machine-version from-version migrate] :or {machine-version 0}}]
+  (when (and migrate (not from-version))
+    (throw (errors/error :raft/invalid
+                         "To check :migrate, pass :from-version, and a state of that version as :initial-state."
+                         {:key :migrate})))
+  (when (and from-version (<= (long machine-version) (long from-version)))
+    (throw (errors/error :raft/invalid ":from-version must be below :machine-version." {:key :from-version})))
+  {:from (or from-version machine-version), :to machine-version})
+
 (defn check-reducer
   "Checks that `reducer`, `(fn [state entry ctx] [state' result])`, is deterministic.
 
@@ -36,6 +45,10 @@
       :seeds              the number of seeds to try, starting at 1 (100)
       :seed               a single seed, to reproduce a failure
       :readers :writers   as in the node's configuration
+      :machine-version    the effective version in `ctx` (0)
+      :from-version       checks an upgrade to `:machine-version`: `:initial-state` has this version, and each seed
+                          chooses the entry before which the version rises
+      :migrate            with `:from-version`, as in the node's configuration
 
   Returns `{:ok? true}` or the first problem found:
 
@@ -47,6 +60,7 @@
                     :unreadable        another value cannot be serialized, such as a function
                     :changed           another value changes in a snapshot
                     :lost              depends on something that snapshots drop, such as metadata
+                    :migration         `:migrate` throws
       :message      the likely cause and its fix
       :seed         the failing seed
       :entries      the shrunk sequence of entries
@@ -57,14 +71,19 @@
   detected only if it ticks during the check. Throws ex-info `:raft/unreadable` or `:raft/too-large` for an entry that
   a node would reject."
   [reducer opts]
-  (let [opts (options/check! `check-reducer #{:entries :initial-state :seeds :seed :readers :writers} opts)]
+  (let [opts (options/check! `check-reducer
+                             #{:entries :initial-state :seeds :seed :readers :writers :machine-version :from-version
+                               :migrate}
+                             opts)]
     (when-not (ifn? reducer)
       (throw (errors/error :raft/invalid "The reducer must be a function (fn [state entry ctx] [state' result]).")))
     (reducer/check {:reducer       reducer
                     :initial-state (:initial-state opts)
                     :types         (codec/machine-types opts)
                     :entry-types   (codec/types opts)
-                    :writers       (:writers opts)}
+                    :writers       (:writers opts)
+                    :versions      (versions-of opts)
+                    :migrate       (:migrate opts)}
                    (entries/source (:entries opts))
                    (seeds-of opts))))
 

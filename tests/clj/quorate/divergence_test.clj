@@ -114,7 +114,7 @@
         (start! "b" true false)
         (raft/submit!! a 10 patient)
         (is (eventually #(= ["b"] (map :server (:diverged (status "b"))))))
-        (is (re-find #"With a :state-machine, close that node" (:problem (status "b"))))
+        (is (re-find #"a :state-machine, close that node" (:problem (status "b"))))
         (raft/close (@running "b"))
         (let [^java.io.File directory (:log-directory (@configs "b"))]
           (is (.renameTo directory (java.io.File. (str directory "-aside")))))

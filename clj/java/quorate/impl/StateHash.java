@@ -35,11 +35,21 @@ import java.util.UUID;
  * A 64-bit hash of a whole value, with which replicas compare their states. One replica may have read its state from a
  * snapshot, so the hash only distinguishes values that {@link EdnWriter} and its helpers write differently. It ignores
  * the order of maps and sets, and metadata; an Integer equals the Long of its value, a Float the Double, any sequence a
- * list; byte arrays are compared by content. A record differs from its map.
+ * list; byte arrays are compared by content. {@link Mode} says how a record counts.
  *
  * <p>Members of one cluster compare it, so the algorithm must never change. An instance hashes one value, in one pass.
  */
 public final class StateHash {
+    /** How records are hashed. The replicated machine version chooses, so all members use the same way. */
+    public enum Mode {
+        /** By class name and all fields. */
+        BY_CLASS,
+        /** Like a map of the fields that are not nil, so that a record can be renamed or extended. */
+        BY_FIELDS,
+        /** Like {@link #BY_FIELDS}, for data in which any map may stand for a record. */
+        AS_MAPS
+    }
+
     private static final long NIL = 1;
     private static final long BOOLEAN = 2;
     private static final long INTEGER = 3;
@@ -73,6 +83,7 @@ public final class StateHash {
     private static final class Entries extends AFn {
         private final StateHash hash;
         private long sum;
+        private boolean skipsNil;
 
         private Entries(StateHash hash) {
             this.hash = hash;
@@ -85,18 +96,22 @@ public final class StateHash {
         }
 
         private void add(Object key, Object value) {
-            sum += mix(hash.any(key), hash.any(value));
+            if (value != null || !skipsNil) {
+                sum += mix(hash.any(key), hash.any(value));
+            }
         }
     }
 
     private final IFn others;
+    private final Mode mode;
     /** One per depth, so that small maps need no allocation. */
     private final List<Entries> entries = new ArrayList<>();
 
     private int depth;
 
-    private StateHash(IFn others) {
+    private StateHash(IFn others, Mode mode) {
         this.others = others;
+        this.mode = mode;
     }
 
     /**
@@ -104,8 +119,13 @@ public final class StateHash {
      * returns a value to use instead, or throws.
      */
     public static long of(Object value, IFn others) {
+        return of(value, others, Mode.BY_CLASS);
+    }
+
+    /** Like {@link #of(Object, IFn)}, with a choice of how records count. */
+    public static long of(Object value, IFn others, Mode mode) {
         try {
-            return new StateHash(others).any(value);
+            return new StateHash(others, mode).any(value);
         } catch (Refusal refusal) {
             throw refusal;
         } catch (RuntimeException | StackOverflowError failure) {
@@ -251,7 +271,9 @@ public final class StateHash {
 
     /** Checks types in the same order as {@code quorate.impl.codec.writer}. */
     private long inside(Object x) {
-        if (x instanceof IRecord) {
+        if (x instanceof IRecord && mode != Mode.BY_CLASS) {
+            return mix(MAP, map((Map<?, ?>) (x instanceof UnknownRecord unknown ? unknown.fields() : x), sum(true)));
+        } else if (x instanceof IRecord) {
             return mix(mix(RECORD, string(x.getClass().getName())), map((Map<?, ?>) x));
         } else if (x instanceof IPersistentMap) {
             return mix(
@@ -277,23 +299,27 @@ public final class StateHash {
         return mix(OTHER, any(others.invoke(x)));
     }
 
-    private Entries sum() {
+    private Entries sum(boolean ofRecord) {
         while (entries.size() <= depth) {
             entries.add(new Entries(this));
         }
         Entries sum = entries.get(depth);
         sum.sum = 0;
+        sum.skipsNil = ofRecord || mode == Mode.AS_MAPS;
         return sum;
     }
 
     private long reduced(IKVReduce map) {
-        Entries sum = sum();
+        Entries sum = sum(false);
         map.kvreduce(sum, sum);
         return sum.sum;
     }
 
     private long map(Map<?, ?> map) {
-        Entries sum = sum();
+        return map(map, sum(false));
+    }
+
+    private static long map(Map<?, ?> map, Entries sum) {
         for (Map.Entry<?, ?> entry : map.entrySet()) {
             sum.add(entry.getKey(), entry.getValue());
         }

@@ -233,6 +233,16 @@ public final class Cluster {
     }
 
     /**
+     * Says whether this server refuses commands and linearizable reads, because it has stopped applying or its state
+     * differs from the majority's. Never waits.
+     *
+     * @return the cause and its remedy, or empty if it is in service, or is a client
+     */
+    public Optional<String> outOfService() {
+        return Optional.ofNullable(Clj.text(status(), "out-of-service"));
+    }
+
+    /**
      * Waits until a quorum responds and this process has caught up with it.
      *
      * @param time how long to wait before failing with {@link QuorateException.Reason#UNAVAILABLE}

@@ -63,7 +63,7 @@ public final class Quorate {
         Args.given(name, "name");
         Args.given(initial, "initial");
         Args.given(apply, "apply");
-        return new ReplicatedState.Builder<>(name, initial, apply);
+        return new ReplicatedState.Builder<>(name, initial, (state, command, context) -> apply.apply(state, command));
     }
 
     /**
@@ -79,5 +79,41 @@ public final class Quorate {
      */
     public static <S, C, R> ReplicatedState.Builder<S, C, R> state(S initial, ReplicatedState.Apply<S, C, R> apply) {
         return state("local", initial, apply);
+    }
+
+    /**
+     * Like {@link #state(String, Object, ReplicatedState.Apply)}, for a transition function that needs the machine
+     * version, the time or a random seed.
+     *
+     * @param name the name of this server, unique in its cluster
+     * @param initial the initial state
+     * @param transition it must be deterministic: no I/O, and no clock or random numbers but those of its context
+     * @param <S> the type of the state, which must be immutable
+     * @param <C> the type of the commands
+     * @param <R> the type of their results
+     * @return a builder
+     */
+    public static <S, C, R> ReplicatedState.Builder<S, C, R> stateMachine(
+            String name, S initial, ReplicatedState.Transition<S, C, R> transition) {
+        Args.given(name, "name");
+        Args.given(initial, "initial");
+        Args.given(transition, "transition");
+        return new ReplicatedState.Builder<>(name, initial, transition);
+    }
+
+    /**
+     * Like {@link #stateMachine(String, Object, ReplicatedState.Transition)} with the server name {@code local}, for
+     * single servers and tests.
+     *
+     * @param initial the initial state
+     * @param transition it must be deterministic, because commands are replayed after a restart
+     * @param <S> the type of the state, which must be immutable
+     * @param <C> the type of the commands
+     * @param <R> the type of their results
+     * @return a builder
+     */
+    public static <S, C, R> ReplicatedState.Builder<S, C, R> stateMachine(
+            S initial, ReplicatedState.Transition<S, C, R> transition) {
+        return stateMachine("local", initial, transition);
     }
 }

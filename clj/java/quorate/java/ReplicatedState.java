@@ -5,6 +5,8 @@ import clojure.lang.IFn;
 import clojure.lang.IPersistentMap;
 import clojure.lang.RT;
 import clojure.lang.Symbol;
+import java.time.Duration;
+import java.time.Instant;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -68,6 +70,107 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     }
 
     /**
+     * A transition function that also gets the {@link Context} of its command.
+     *
+     * @param <S> the type of the state
+     * @param <C> the type of the commands
+     * @param <R> the type of their results
+     */
+    @FunctionalInterface
+    public interface Transition<S, C, R> {
+        /**
+         * Like {@link Apply#apply}.
+         *
+         * @param state the current state, which must not be mutated
+         * @param command the command
+         * @param context the same on every server
+         * @return never null
+         */
+        Step<S, R> apply(S state, C command, Context context);
+    }
+
+    /**
+     * Converts the state when the machine version rises.
+     *
+     * @param <S> the type of the state
+     */
+    @FunctionalInterface
+    public interface Migration<S> {
+        /**
+         * Takes one step. It must be deterministic and free of side effects, since it also runs as a dry run, on
+         * another thread.
+         *
+         * @param state the state at version {@code to - 1}, which must not be mutated
+         * @param to the version to convert it to
+         * @return never null
+         */
+        S migrate(S state, long to);
+    }
+
+    /** What the log records about a command. A transition function uses it in place of clocks and random numbers. */
+    public static final class Context {
+        private final Object context;
+
+        private Context(Object context) {
+            this.context = context;
+        }
+
+        /**
+         * Returns the effective version. Until it rises, new code must behave like the old.
+         *
+         * @return 0 if the cluster has none yet
+         */
+        public long machineVersion() {
+            return Clj.numberOr(context, "machine-version", 0);
+        }
+
+        /**
+         * Returns the command's position.
+         *
+         * @return 1 for the first command
+         */
+        public long index() {
+            return Clj.number(context, "index");
+        }
+
+        /**
+         * Returns the Raft term in which the command was logged.
+         *
+         * @return the term
+         */
+        public long term() {
+            return Clj.number(context, "term");
+        }
+
+        /**
+         * Returns the leader's clock when it logged the command.
+         *
+         * @return a time that may go back after a failover
+         */
+        public Instant time() {
+            return Instant.ofEpochMilli(Clj.number(context, "time-ms"));
+        }
+
+        /**
+         * Returns a random number for this command.
+         *
+         * @return a seed, such as for {@link java.util.Random}
+         */
+        public long seed() {
+            return Clj.number(context, "seed");
+        }
+
+        /**
+         * Returns the id of the submission.
+         *
+         * @return a string that is unique in the cluster
+         */
+        public String id() {
+            return Clj.text(context, "id");
+        }
+    }
+
+    /**
      * The state in a snapshot and in comparisons between the servers.
      *
      * @param value the state itself
@@ -88,14 +191,14 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
      */
     public static final class Builder<S, C, R> extends ServerOptions<ReplicatedState<S, C, R>, Builder<S, C, R>> {
         private final S initial;
-        private final Apply<S, C, R> apply;
+        private final Transition<S, C, R> transition;
         private StateCodec<C, S> codec;
         private Codec<R> results;
 
-        Builder(String name, S initial, Apply<S, C, R> apply) {
+        Builder(String name, S initial, Transition<S, C, R> transition) {
             super(name);
             this.initial = initial;
-            this.apply = apply;
+            this.transition = transition;
         }
 
         @Override
@@ -139,6 +242,39 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
             return this;
         }
 
+        /**
+         * Sets the version of this server's code. To upgrade, raise it and restart the servers one by one. Once every
+         * member has the new code, and a dry run of its {@link #migrate migration} has succeeded, the cluster switches
+         * at one position of its log; see {@link Context#machineVersion}. Until then any server can be rolled back.
+         * Afterwards a server with older code goes out of service instead of applying commands.
+         *
+         * @param version 0, the default, to 2147483647
+         * @return this object
+         */
+        public Builder<S, C, R> machineVersion(long version) {
+            return set("machine-version", version);
+        }
+
+        /**
+         * Sets the function that converts the state when the {@link #machineVersion} rises. A new cluster starts from
+         * the initial state without it. If it throws in the dry run, the version stays; if it throws afterwards, the
+         * server goes out of service until it is restarted with corrected code.
+         *
+         * @param migration called once for each step
+         * @return this object
+         */
+        public Builder<S, C, R> migrate(Migration<S> migration) {
+            Args.given(migration, "migration");
+            return set("migrate", new AFn() {
+                @Override
+                public Object invoke(Object state, Object to) {
+                    return new Held<>(Objects.requireNonNull(
+                            migration.migrate(Held.unwrap(state), (Long) to),
+                            "The migration returned null; return the same state if nothing changes."));
+                }
+            });
+        }
+
         @Override
         IPersistentMap config() {
             if (codec == null) {
@@ -179,18 +315,42 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
          *     decoding. The message shows the shortest failing sequence
          */
         public void check(List<C> examples) {
+            check(examples, Clj.map("initial-state", new Held<>(initial)));
+        }
+
+        /**
+         * Like {@link #check}, across an upgrade to the {@link #machineVersion}. The migration runs at varying points
+         * among the commands.
+         *
+         * @param fromVersion the version before the upgrade
+         * @param oldState a state of that version
+         * @param examples varied sample commands, in any order
+         * @throws IllegalStateException as for {@link #check}, and if the migration throws
+         */
+        public void checkUpgrade(long fromVersion, S oldState, List<C> examples) {
+            Args.given(oldState, "oldState");
+            check(
+                    examples,
+                    Clj.map(
+                            "initial-state", new Held<>(oldState),
+                            "from-version", fromVersion,
+                            "migrate", Clj.get(settings(), "migrate")));
+        }
+
+        private void check(List<C> examples, IPersistentMap options) {
             Args.given(examples, "examples");
             IPersistentMap config = config();
             Codec<C> commands = codec.commands();
             IFn check = Clj.function("quorate.test", "check-reducer");
             Object report = Clj.call(() -> check.invoke(
                     config.valAt(Clj.key("reducer")),
-                    Clj.map(
+                    Clj.with(
+                            options,
                             "entries",
                                     examples.stream()
                                             .map(command -> Bytes.write(commands, command))
                                             .toList(),
-                            "initial-state", config.valAt(Clj.key("initial-state")),
+                            "machine-version", config.valAt(Clj.key("machine-version")),
                             "readers", config.valAt(Clj.key("readers")),
                             "writers", config.valAt(Clj.key("writers")))));
             if (!Clj.truth(report, "ok?")) {
@@ -204,9 +364,9 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         private IFn reducer(Codec<C> commands, Codec<R> results) {
             return new AFn() {
                 @Override
-                @SuppressWarnings("unchecked")
                 public Object invoke(Object state, Object entry, Object context) {
-                    Step<S, R> step = apply.apply(((Held<S>) state).value(), Bytes.read(commands, entry));
+                    Step<S, R> step =
+                            transition.apply(Held.unwrap(state), Bytes.read(commands, entry), new Context(context));
                     Objects.requireNonNull(
                             step,
                             "The transition function returned null; return a Step, with the same state if nothing"
@@ -216,9 +376,8 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
             };
         }
 
-        @SuppressWarnings("unchecked")
         private static <T> Object encoded(Codec<T> states, Object held) {
-            return Bytes.write(states, ((Held<T>) held).value());
+            return Bytes.write(states, Held.<T>unwrap(held));
         }
     }
 
@@ -278,6 +437,27 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
             }
         })));
         return stop::invoke;
+    }
+
+    /**
+     * Returns the effective machine version, as this server has applied it. Never waits.
+     *
+     * @return 0 if there is none
+     */
+    public long machineVersion() {
+        return MachineVersions.effective(node);
+    }
+
+    /**
+     * Waits for an upgrade to take effect. Call it before you submit commands that earlier versions do not know.
+     *
+     * @param version at most this server's {@link Builder#machineVersion}
+     * @param timeout how long to wait before failing with {@link QuorateException.Reason#UNAVAILABLE}, whose message
+     *     says who is not ready and why
+     * @return the effective version, which is at least {@code version}
+     */
+    public long awaitMachineVersion(long version, Duration timeout) {
+        return MachineVersions.await(node, version, timeout);
     }
 
     /**

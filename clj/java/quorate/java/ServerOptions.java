@@ -306,7 +306,8 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
      * Handles exceptions from background callbacks such as listeners and workers. The handler also receives a
      * {@link QuorateException} with the reason {@code UNAVAILABLE} when key watches lose contact with the cluster,
      * {@code SESSION_EXPIRED} when ephemeral keys are lost, and {@code LOST} when a lock is lost, or a worker or reader
-     * loses ownership.
+     * loses ownership. It is also told when a snapshot or migration fails, and, with {@code UNAVAILABLE}, when this
+     * server diverges or goes out of service.
      *
      * @param listener the handler; by default exceptions are only logged
      * @return this object

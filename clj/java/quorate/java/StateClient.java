@@ -1,5 +1,6 @@
 package quorate.java;
 
+import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 
 /**
@@ -24,6 +25,26 @@ public final class StateClient<C, R> implements AutoCloseable {
      */
     public CompletableFuture<R> submit(C command) {
         return commands.submit(command);
+    }
+
+    /**
+     * Asks the cluster for its effective machine version, waiting for a quorum.
+     *
+     * @return 0 if there is none
+     */
+    public long machineVersion() {
+        return MachineVersions.effective(commands.node());
+    }
+
+    /**
+     * Waits for an upgrade to take effect. Call it before you submit commands that earlier versions do not know.
+     *
+     * @param version the version that those commands need
+     * @param timeout how long to wait before failing with {@link QuorateException.Reason#UNAVAILABLE}
+     * @return the effective version, which is at least {@code version}
+     */
+    public long awaitMachineVersion(long version, Duration timeout) {
+        return MachineVersions.await(commands.node(), version, timeout);
     }
 
     /**

@@ -133,19 +133,23 @@
   (try (edn/read-string (get options "--initial-state" "{}"))
        (catch RuntimeException e (stop 2 "--initial-state is not valid EDN: " (ex-message e) "."))))
 
+(defn- function [text]
+  (or (when (qualified-symbol? (symbol text))
+        (try (requiring-resolve (symbol text)) (catch java.io.FileNotFoundException _ nil)))
+      (stop 2 "Function " text " not found; name it like my.ns/reducer and add its code to CLASSPATH.")))
+
 (defn replay
   "For a recording, whether the reducer does the same as when it was recorded; for a directory, the state that it makes
   of the entries."
   [{:keys [options]} [path reducer]]
-  (let [f (or (when (qualified-symbol? (symbol reducer))
-                (try (requiring-resolve (symbol reducer)) (catch java.io.FileNotFoundException _ nil)))
-              (stop 2 "Function " reducer " not found; name it like my.ns/reducer and add its code to CLASSPATH."))]
+  (let [f       (function reducer)
+        migrate (some-> (options "--migrate") function)]
     (when (and (.isFile (File. ^String path)) (some options ["--to" "--initial-state"]))
       (stop 2 "--to and --initial-state apply only to data directories; a recording is replayed in full."))
     (if (.isDirectory (File. ^String path))
       (refusing (prn (raft/state-at path (or (index "--to" (options "--to") nil) (directories/last-index path))
-                                    {:reducer f, :initial-state (initial-state options)})))
-      (let [{:keys [ok?] :as result} (refusing (replay/run path f))]
+                                    {:reducer f, :initial-state (initial-state options), :migrate migrate})))
+      (let [{:keys [ok?] :as result} (refusing (replay/run path f {:migrate migrate}))]
         (prn result)
         (when-not ok?
           (stop 1 "The reducer's results differ from the recording."))))))

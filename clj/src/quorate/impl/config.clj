@@ -67,7 +67,9 @@
     (log/debug (str "The configuration key " k " is ignored: " because ".")))
   (doseq [k (conj (vec conventions/snapshot-keys) :state-hash)
           :when (and (some? (get config k)) (nil? (:state-machine config)))]
-    (log/warn (str "The configuration key " k " has no effect without a :state-machine."))))
+    (log/warn (str "The configuration key " k " has no effect without a :state-machine.")))
+  (when (and (some? (:migrate config)) (nil? (:machine-version config)))
+    (log/warn "The configuration key :migrate has no effect without a :machine-version.")))
 
 (defn check-values
   "Checks `config` against `rules`, a map like [[known]]."
@@ -228,6 +230,22 @@
   (when (and (contains? config :initial-state) (nil? reducer))
     (refuse! :initial-state ":initial-state needs a :reducer.")))
 
+(defn migrate
+  "The `:migrate` of `config`, which counts only with a `:machine-version`."
+  [config]
+  (when (:machine-version config)
+    (:migrate config)))
+
+(defn- check-version [{:keys [machine machine-version reducer] :as config}]
+  (when (and machine machine-version)
+    (refuse! :machine-version "The key-value store has no machine version: leave out :machine-version."))
+  (when-some [f (migrate config)]
+    (when-not reducer
+      (refuse! :migrate (str ":migrate needs a :reducer. A :state-machine converts its own state, when :machine-version"
+                             " rises in the raft state that it gets with an entry.")))
+    (when-not (ifn? f)
+      (refuse! :migrate (str ":migrate must be a function (fn [state to] state'), not " (errors/brief f) ".")))))
+
 (defn- check-times [{:keys [timeout-ms heartbeat-ms]}]
   (let [least (* 2 (long heartbeat-ms))]
     (when (> least (long timeout-ms))
@@ -274,6 +292,7 @@
         names  (server-names config)
         config (fluree-snapshots (with-transport config names))]
     (check-machine config)
+    (check-version config)
     (check-times config)
     (some-> (:clients config) client-port/for-engine)
     (layout/check! config (contains? config ::group))
@@ -367,10 +386,11 @@
 
 (defn- machine-for-engine
   "What a node and a group have in common; `rows` are the settings of the one in question."
-  [rows {:keys [machine reducer state-machine] :as config}]
+  [rows {:keys [machine reducer state-machine readers] :as config}]
   (cond-> (merge (rules/for-engine rows config) (snapshots-for-engine config) {:machine (or machine :hosted)})
-    reducer       (assoc :machine-name "reducer")
-    state-machine (assoc :machine-name "state machine")))
+    reducer                           (assoc :machine-name "reducer")
+    state-machine                     (assoc :machine-name "state machine")
+    (and (seq readers) (not machine)) (assoc :machine-readers (vec (sort (map str (keys readers)))))))
 
 (defn- for-node [{:keys [this-server transport tls clients], limit :quorate/memory-limit-bytes, :as config}]
   (cond-> (merge (machine-for-engine rows config)

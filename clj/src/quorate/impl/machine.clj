@@ -10,8 +10,10 @@
   the same on every replica, and a reducer's state stays unchanged. Each node reports the error, also for entries from
   other nodes.
 
-  The exception is an entry that fails on this node only, because the class of a record is missing. This node's state
-  would then differ from the others', so it stops applying entries."
+  The exception is an entry that fails on this node only, because the class of a record or the reader of a tag is
+  missing. This node's state would then differ from the others', so it stops applying entries.
+
+  A machine also holds the effective machine version, which starts at 0 and changes only when it is told to."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
@@ -19,9 +21,10 @@
             [quorate.impl.machine.capture :as capture]
             [quorate.impl.machine.snapshot-files :as files]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]]
+            [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang IPersistentVector)
-           (java.util.concurrent.atomic AtomicReference)
+           (java.util.concurrent.atomic AtomicLong AtomicReference)
            (quorate.impl LazyMap UnknownRecord$ClassMissing)
            (quorate.impl.codec.records Entry)))
 
@@ -29,7 +32,7 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (defprotocol-once Machine
-  "Called from the apply thread only, except [[current]], [[pending-index]] and [[digest-failed!]]."
+  "Called from the apply thread only, except [[current]], [[version]], [[pending-index]] and [[digest-failed!]]."
   (step! [_ entry]
     "Applies `entry`; returns its result, or [[result-unknown]]. Only throws ex-info `:raft/class-missing`, if this node
     cannot apply the entry like the others; then no later entry may be applied.")
@@ -39,7 +42,13 @@
   (replace! [_ path] "Replaces the state by that in the file `path`. Throws on failure; then it is called again.")
   (current [_] "The state after the last applied entry; throws ex-info if the node does not keep it.")
   (digest-failed! [_ t] "Reports that hashing the state threw `t`, which may have damaged a lazy sequence in it.")
-  (pending-index [_] "The index of the snapshot that the user's functions are writing, or nil."))
+  (pending-index [_] "The index of the snapshot that the user's functions are writing, or nil.")
+  (version [_] "The effective machine version.")
+  (set-version! [_ to] "Makes `to` the effective version, for a state that has that version already.")
+  (migrate! [_ to] "Migrates the state to the version `to`, step by step. If that throws, nothing has changed.")
+  (try-migration! [_ to finish!]
+    "Migrates a copy of the state on another thread, checks that a snapshot can hold the result, and discards it. Calls
+    `finish!` once, with nil or with the exception. Never throws."))
 
 (def result-unknown
   "The result of an entry that is part of a snapshot that this node installed."
@@ -88,8 +97,8 @@
 
 (defn- context
   "The reducer's `ctx` for an entry, built when the reducer first uses it."
-  [e]
-  (LazyMap. context-of e))
+  [e ^long version]
+  (LazyMap. (if (zero? version) context-of #(assoc (context-of %) :machine-version version)) e))
 
 (defn said
   "The message of `t`, or its class if it has none."
@@ -107,6 +116,16 @@
     (throw (errors/error :raft/class-missing
                          (str "Applying entries stopped at entry " (.-index e) ": " (ex-message missing) ".")
                          {:index (.-index e)}
+                         t))))
+
+(defn- stop-when-reader-missing!
+  "Throws ex-info if the failed entry `e` has a tag that most voters can read, but this node cannot."
+  [{:keys [missing-reader]} ^Entry e t]
+  (when-let [tag (and missing-reader (not (gate/refusal? t)) (missing-reader (.-body e) (not (from-client? e))))]
+    (throw (errors/error :raft/class-missing
+                         (str "Applying entries stopped at entry " (.-index e) ": this node has no reader for the tag #"
+                              tag ", which most servers have; restart it with :readers {" tag " function}.")
+                         {:index (.-index e), :tag tag}
                          t))))
 
 (defn- failed!
@@ -128,9 +147,9 @@
 
 (defn- reduced-by
   "`[state' result]`; on failure the old state and the exception."
-  [types report! reducer state ^Entry e]
+  [types report! reducer state version ^Entry e]
   (try
-    (let [pair (reducer state (value-of types e) (context e))]
+    (let [pair (reducer state (value-of types e) (context e (.get ^AtomicLong version)))]
       (if (and (instance? IPersistentVector pair) (== 2 (.length ^IPersistentVector pair)))
         pair
         (let [failure (machine-failure (.-index e) (rubbish pair) nil)]
@@ -138,6 +157,7 @@
           [state failure])))
     (catch Throwable t
       (stop-when-class-missing! e t)
+      (stop-when-reader-missing! types e t)
       (failed! report! e t)
       [state (machine-failure (.-index e) (said t) t)])))
 
@@ -152,10 +172,27 @@
   (try (f) nil
        (catch Throwable t t)))
 
-(deftype-once ReducerMachine [node-name types report! reducer ^AtomicReference state overflowed]
+(defn- migrated [migrate state ^long from ^long to]
+  (if migrate
+    (loop [state state, version from]
+      (if (< version to) (recur (migrate state (inc version)) (inc version)) state))
+    state))
+
+(defn- private-copy
+  "A copy of the value in `state` that shares nothing mutable with it."
+  [overflowed types ^AtomicReference state]
+  (let [decoded (volatile! nil)
+        encode! (fn [value]
+                  (vreset! decoded (codec/through-snapshot types value Long/MAX_VALUE))
+                  (fn []))
+        {:keys [value live?]} (capture/capture! overflowed types #(.get state) encode!)]
+    (if live? @decoded value)))
+
+(deftype-once ReducerMachine
+  [node-name types report! reducer migrate ^AtomicReference state ^AtomicLong effective overflowed]
   Machine
   (step! [_ entry]
-    (let [^IPersistentVector pair (reduced-by types report! reducer (.get state) entry)]
+    (let [^IPersistentVector pair (reduced-by types report! reducer (.get state) effective entry)]
       ;; Without the fence of a volatile write. Who learns of the entry does so by a later write of this thread.
       (.setRelease state (.nth pair 0))
       (.nth pair 1)))
@@ -170,16 +207,34 @@
     (reset! overflowed nil))
   (digest-failed! [_ t] (capture/note-failure! overflowed t))
   (current [_] (.get state))
-  (pending-index [_] nil))
+  (pending-index [_] nil)
+  (version [_] (.get effective))
+  (set-version! [_ to] (.set effective (long to)))
+  (migrate! [_ to]
+    (.set state (migrated migrate (.get state) (.get effective) to))
+    (.set effective (long to)))
+  (try-migration! [_ to finish!]
+    (let [from (.get effective)
+          copy (volatile! nil)
+          try! #(when-let [refusal (files/refusal types (migrated migrate @copy from to))]
+                  (throw refusal))]
+      (if-not migrate
+        (finish! nil)
+        (if-let [t (failure-of #(vreset! copy (private-copy overflowed types state)))]
+          (finish! t)
+          (apart! node-name #(finish! (failure-of try!))))))))
 
 (defn reducer-machine
   "A machine of the node `node-name` that starts with `initial-state` and applies the pure `reducer`,
   `(fn [state entry ctx] [state' result])`. `types` are those of its entries and its state, [[codec/machine-types]];
-  `(report! throwable {:index n :id s})` is called for each entry that fails, and must neither throw nor block."
+  `(report! throwable {:index n :id s})` is called for each entry that fails, and must neither throw nor block.
+  `migrate` is `(fn [state to] state')`, or nil."
   ([node-name reducer initial-state]
    (reducer-machine node-name reducer initial-state (codec/machine-types nil) (fn [_ _])))
   ([node-name reducer initial-state types report!]
-   (ReducerMachine. node-name types report! reducer (AtomicReference. initial-state) (atom nil))))
+   (reducer-machine node-name reducer initial-state types report! nil))
+  ([node-name reducer initial-state types report! migrate]
+   (ReducerMachine. node-name types report! reducer migrate (AtomicReference. initial-state) (AtomicLong.) (atom nil))))
 
 ;; ------------------------------------------------------------------------------------------ fluree's state machine
 
@@ -188,13 +243,19 @@
                 (str "This :state-machine has no snapshot functions, so this node cannot write or install its "
                      "snapshots. Add them, or use a :reducer.")))
 
-(deftype-once FunctionMachine [types report! f raft-state-at]
+(defn- with-version [raft-state ^long version]
+  (if (zero? version)
+    raft-state
+    (LazyMap. #(assoc % :machine-version version) raft-state)))
+
+(deftype-once FunctionMachine [types report! f raft-state-at ^AtomicLong effective]
   Machine
   (step! [_ entry]
     (try
-      (f (value-of types entry) (raft-state-at entry))
+      (f (value-of types entry) (with-version (raft-state-at entry) (.get effective)))
       (catch Throwable t
         (stop-when-class-missing! entry t)
+        (stop-when-reader-missing! types entry t)
         (failed! report! entry t)
         {:error (str "State machine error: " (said t))})))
   (begin-snapshot! [_ _ finish!] (finish! (no-snapshots)))
@@ -204,11 +265,15 @@
     (throw (errors/error :raft/invalid
                          (str "This node has a :state-machine, which keeps its own state; only the state of a :reducer "
                               "can be read."))))
-  (pending-index [_] nil))
+  (pending-index [_] nil)
+  (version [_] (.get effective))
+  (set-version! [_ to] (.set effective (long to)))
+  (migrate! [_ to] (.set effective (long to)))
+  (try-migration! [_ _ finish!] (finish! nil)))
 
 (defn function-machine
   "fluree's kind of machine: `f` is `(fn [entry raft-state] result)`; `raft-state-at` makes the raft state for an entry.
   `types` and `report!` as for [[reducer-machine]]."
   ([f raft-state-at] (function-machine f raft-state-at (codec/machine-types nil) (fn [_ _])))
   ([f raft-state-at types report!]
-   (FunctionMachine. types report! f raft-state-at)))
+   (FunctionMachine. types report! f raft-state-at (AtomicLong.))))

@@ -167,9 +167,11 @@
 (def ^:private places
   "The position of each key in a status."
   (zipmap [:name :group :groups :id :incarnation :cluster-id
-           :role :connected :gateway :failed :waiting-for :problem :stalled :stalled-partitions :host-pause-ms
+           :role :connected :gateway :failed :waiting-for :problem :out-of-service
+           :stalled :stalled-partitions :host-pause-ms
            :term :leader :leader-address :voted-for :members :peers :level :level-behind :partitions :draining
            :local-replicas :split :unsplittable
+           :machine-version :supported-machine-version :machine-version-blockers
            :index :latest-index :snapshot-index :snapshot-term
            :last-log-index :committed-index :applied-log-index :purged-log-index :log-first-index
            :diverged :agreed-index :foreign-peers :writes-refused :version
@@ -215,6 +217,8 @@
        (:client? rt)  (-> (dissoc :voted-for :foreign-peers :diverged) (update :failed abi/error-keywords))
        (:partitions raw) (partitions/readable (partial server rt))
        (:zones raw)   (update-in [:zones :voters] (partial mapv #(update % :name (partial server rt))))
+       (:machine-version-blockers raw) (update :machine-version-blockers
+                                               (partial mapv #(update % :server (partial server rt))))
        (:split raw)   (update :split partitions/readable-split)
        (:unsplittable raw) (update :unsplittable partitions/readable-reasons)
        @(:last-error rt) (assoc :last-error @(:last-error rt))
@@ -435,6 +439,11 @@
   (^Answer [rt opts stored-key]
    (request! rt abi/kind-barrier :sync (barrier-request opts stored-key) (timeout-of rt opts)
              (fn [payload] (.getLong (wire/buffer payload))))))
+
+(defn keyed-barrier!
+  "A linearizable barrier for `operation` whose key asks a question. Returns a CompletableFuture of `(decode payload)`."
+  ^Answer [rt operation question timeout-ms decode]
+  (request! rt abi/kind-barrier operation (barrier-request nil question) timeout-ms decode))
 
 (defn immediate-read!
   "Submits `body` as a read or barrier `kind`. Returns a CompletableFuture of the revision in its answer. That is

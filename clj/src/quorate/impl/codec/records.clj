@@ -19,14 +19,17 @@
   (watch! [_ watch event] "An event of a key-value watch, as bytes.")
   (notice! [_ notice] "A notice about a lock, ephemeral keys or watches, as bytes.")
   (datagram! [_ server bytes] "Send `bytes` to the node named `server`; they may get lost.")
-  (asked! [_ ticket from question] "The host of the node named `from` sent the request `question`, bytes."))
+  (asked! [_ ticket from question] "The host of the node named `from` sent the request `question`, bytes.")
+  (problem! [_ edn] "This server has diverged or is out of service; EDN as bytes."))
 
 (defprotocol-once Applies
   "The handler for records of the apply queue."
   (entry! [_ entry] "Apply this [[Entry]]; its body is only valid until this returns.")
   (snapshot! [_ ticket index path] "Write the state as of `index` to `path`.")
   (install! [_ ticket index path] "Replace the state by the file `path`, the state as of `index`.")
-  (digest! [_ index] "Compute a digest of the state, which is as of `index`."))
+  (digest! [_ index] "Compute a digest of the state, which is as of `index`.")
+  (version! [_ change] "Change the machine version: `{:ticket :index :from :to :migrate?}`.")
+  (try-migration! [_ change] "Try a migration without keeping its result: `{:ticket :index :from :to}`."))
 
 (deftype-once Entry [^long index ^long term ^long time-ms ^long seed local? ^long node ^long incarnation ^long sequence
                      ^Span body])
@@ -69,6 +72,7 @@
       (== type abi/event-log)        (log-line in end to)
       (== type abi/event-datagram)   (datagram! to (short-text in) (wire/take-bytes in (rest-of in end)))
       (== type abi/event-ask)        (asked! to (.getLong in) (short-text in) (wire/take-bytes in (rest-of in end)))
+      (== type abi/event-problem)    (problem! to (wire/take-bytes in (rest-of in end)))
       (== type abi/event-routes)     (routes! to (wire/take-bytes in (rest-of in end))))
     (== type abi/event-closed)))
 
@@ -109,6 +113,11 @@
   (Entry. (.u64 in 0) (.u64 in 8) (.u64 in 16) (.u64 in 24) (not (zero? (.u8 in 32))) (.u64 in 33) (.u64 in 41)
           (.u64 in 49) (.rest in 57)))
 
+(defn- version-change [^Records in]
+  (let [versions (.u64 in 16)]
+    {:ticket (.u64 in 0), :index (.u64 in 8)
+     :from   (bit-and versions 0xffffffff), :to (unsigned-bit-shift-right versions 32)}))
+
 (defn dispatch-applies!
   "Passes each record of the apply queue in the first `n` bytes of `buffer` to `to`, [[Applies]]; `in` holds them
   meanwhile. Skips unknown types. Returns true when the queue is closed."
@@ -121,6 +130,8 @@
           (== type abi/apply-entry)    (.entry! ^quorate.impl.codec.records.Applies to (entry in))
           (== type abi/apply-snapshot) (snapshot! to (.u64 in 0) (.u64 in 8) (.text in 16))
           (== type abi/apply-install)  (install! to (.u64 in 0) (.u64 in 8) (.text in 16))
-          (== type abi/apply-digest)   (digest! to (.u64 in 0)))
+          (== type abi/apply-digest)   (digest! to (.u64 in 0))
+          (== type abi/apply-version)  (version! to (assoc (version-change in) :migrate? (== 1 (.u8 in 24))))
+          (== type abi/apply-try-migration) (try-migration! to (version-change in)))
         (recur (or last? (== type abi/apply-closed))))
       last?)))

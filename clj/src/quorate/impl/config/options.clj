@@ -68,6 +68,10 @@
    :seeds         ["a positive integer" pos-int?]
    :seed          ["an integer" int?]
 
+   :machine-version ["a non-negative integer" nat-int?]
+   :from-version    ["a non-negative integer" nat-int?]
+   :migrate         ["a function (fn [state to] state')" ifn?]
+
    :undecodable-ms      ["a non-negative number of milliseconds" nat-int?]
    :thread-factory      ["a java.util.concurrent.ThreadFactory" #(instance? ThreadFactory %)]
    :skip-unknown-tags?  flag

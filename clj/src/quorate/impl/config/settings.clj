@@ -146,9 +146,15 @@
 (def ^:private state-machine
   [{:key :reducer, :in #{:node :group}, :valid ["a function (fn [state entry ctx] [state' result])" ifn?]
     :doc "A pure `(fn [state entry ctx] [state' result])`; see [State machines](state-machines.md). `ctx` has
-          `:index`, `:term`, `:id`, `:time-ms` (the leader's clock) and `:seed` (random, but the same on every node)"}
+          `:index`, `:term`, `:id`, `:time-ms` (the leader's clock) and `:seed` (random, but the same on every node). It
+          has `:machine-version` while the effective one is above 0"}
    {:key :initial-state, :in #{:node :group}, :type :any, :default-text "nil"
     :doc "The reducer's initial state"}
+   {:key :machine-version, :in #{:node :group}, :type :count, :range [0 2147483647], :default 0, :engine true
+    :doc "The version of your state machine's code. Raise it with each [change](changing-a-reducer.md). The cluster
+          switches to it once every member has it, and older code then stops applying entries"}
+   {:key :migrate, :in #{:node :group}, :type :any ; Checked separately, since it is ignored without a version.
+    :doc "A pure `(fn [state to] state')`, called for each step when a reducer's `:machine-version` rises"}
    {:key :state-machine, :in #{:node :group}, :valid ["a function (fn [entry raft-state] result)" ifn?]
     :doc "`(fn [entry raft-state] result)`, which manages its own state, as in fluree/raft"}
    {:key :machine, :in #{:node :group}, :type [:kv]
@@ -279,8 +285,9 @@
   [{:key :leader-change-fn, :in #{:node :group :client}, :type :function
     :doc "A [leader watch](clojure.md#leadership) registered at startup"}
    {:key :error-fn, :in #{:node :group :client}, :type :function
-    :doc "`(fn [{:keys [where error message instant]}])`, called when a callback throws or [watches](keys.md#watch)
-          lose contact with the cluster"}
+    :doc "`(fn [{:keys [where error message instant]}])`, called when a callback throws, [watches](keys.md#watch)
+          lose contact with the cluster, a snapshot or migration fails, or this server diverges or goes out of
+          service"}
    {:key :listener-backlog-bytes, :in #{:node :group :client}, :inherited? true, :type :bytes
     :default-text "shared by the process"
     :doc "A fixed bound on the data that waits for each [slow listener](keys.md#slow-listeners)"}

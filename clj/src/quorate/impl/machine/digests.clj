@@ -3,7 +3,10 @@
 
   A reducer's state is immutable, so the apply thread captures it between entries and a low-priority thread hashes it.
   For a `:state-machine`, the apply thread calls `:state-hash`, whose result must depend on the whole state, and that
-  result is hashed instead. Without `:state-hash`, replicas are not compared."
+  result is hashed instead. Without `:state-hash`, replicas are not compared.
+
+  Above machine version 0 a digest can take a server out of service, so it must not depend on how the code spells a
+  record. One that involves the user's functions is marked as inconclusive."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
@@ -15,7 +18,7 @@
             [quorate.impl.threads.runner :as runner])
   (:import (java.lang.management ManagementFactory)
            (java.util.concurrent.atomic AtomicBoolean)
-           (quorate.impl Refusal StateHash)))
+           (quorate.impl Refusal StateHash StateHash$Mode)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -31,16 +34,37 @@
                           best))
                       nil writers))))
 
+(defn- hash-in ^long [mode value writers writer-used!]
+  (StateHash/of value
+                (fn [x]
+                  (if-let [f (writer-for writers (class x))]
+                    (do (writer-used!)
+                        (f x))
+                    (if-let [{:keys [tag write]} (jdk-types/type-of x)]
+                      [tag (write x)]
+                      (throw (Refusal. x nil)))))
+                mode))
+
+(defn- mode-of [^long version]
+  (if (zero? version) StateHash$Mode/BY_CLASS StateHash$Mode/BY_FIELDS))
+
 (defn state-hash
   "A 64-bit hash of `value` that is stable across a snapshot round trip. `writers` maps user classes to conversion
-  functions. Throws a Refusal for objects that cannot be serialized."
-  ^long [value writers]
-  (StateHash/of value (fn [x]
-                        (if-let [f (writer-for writers (class x))]
-                          (f x)
-                          (if-let [{:keys [tag write]} (jdk-types/type-of x)]
-                            [tag (write x)]
-                            (throw (Refusal. x nil)))))))
+  functions. Above the machine `version` 0, a record counts as its non-nil fields. Throws a Refusal for objects that
+  cannot be serialized."
+  (^long [value writers] (state-hash value writers 0))
+  (^long [value writers version] (hash-in (mode-of version) value writers (fn []))))
+
+(defn digest
+  "The `:hash` of the `state` of a node with `config` at the machine `version`, and whether it is `:inconclusive?`.
+  Java's `:quorate/state-data` returns the state as data if that takes none of the user's functions."
+  [{:keys [writers state-machine :quorate/state-data]} version state]
+  (let [versioned? (pos? (long version))
+        data       (when (and versioned? state-data) (state-data state))
+        doubtful?  (volatile! (some? state-machine))
+        found      (hash-in (if data StateHash$Mode/AS_MAPS (mode-of version)) (or data state) writers
+                            #(vreset! doubtful? true))]
+    {:hash found, :inconclusive? (and versioned? @doubtful?)}))
 
 (defn- class-name
   "Classes hash by identity, which differs between processes, so recordings hash the name instead."
@@ -49,14 +73,15 @@
 
 (defn result-hash
   "Hashes a result. Results never leave the node and may be any object; those that EDN cannot represent are hashed by
-  class name. So are exceptions, whose messages may contain object addresses. See [[state-hash]] for `writers`."
-  ^long [{:keys [types writers]} result]
+  class name. So are exceptions, whose messages may contain object addresses. See [[state-hash]] for `writers` and
+  `version`."
+  ^long [{:keys [types writers version] :or {version 0}} result]
   (if (machine/failure? result)
     (hash (mapv class-name [result (ex-cause result)]))
     (try
       ;; Encoding is bounded, so it rejects infinite results before they are hashed.
       (codec/encode types result)
-      (state-hash result writers)
+      (state-hash result writers version)
       (catch Exception _ (hash (class-name result))))))
 
 (defn same-result?
@@ -68,8 +93,9 @@
                                          #(throw (Refusal. % nil)))]
         (= recorded (result-hash (assoc rules :types old-types) result)))))
 
-(defn- body ^bytes [^long index ^long digest ^long ns]
-  (-> (wire/sink) (wire/u64! index) (wire/u64! digest) (wire/u64! (quot ns 1000)) wire/built))
+(defn- body ^bytes [^long index {:keys [hash inconclusive?]} ^long ns]
+  (wire/built (cond-> (-> (wire/sink) (wire/u64! index) (wire/u64! hash) (wire/u64! (quot ns 1000)))
+                inconclusive? (wire/u8! 1))))
 
 (defn- answer! [handle index digest ns]
   (try
@@ -105,11 +131,14 @@
   (if-let [take-state (state-capturer rt)]
     (let [busy   (AtomicBoolean.)
           warned (AtomicBoolean.)
-          work   (fn [index state]
+          work   (fn [index version state]
                    (try
                      (let [started (cpu-ns)
-                           digest  (state-hash state (:writers config))]
-                       (answer! handle index digest (- (cpu-ns) started)))
+                           found   (digest config version state)]
+                       ;; A change of the version leaves the index as it is, so the engine could not tell.
+                       (locking machine
+                         (when (= version (machine/version machine))
+                           (answer! handle index found (- (cpu-ns) started)))))
                      (catch Throwable t
                        (machine/digest-failed! machine t)
                        (when (.compareAndSet warned false true)
@@ -119,7 +148,7 @@
       (fn [index]
         (when (.compareAndSet busy false true)
           (if-let [[state] (take-state)]
-            (doto (runner/daemon (str "quorate-digest-" name) (fn [] (work index state)))
+            (doto (runner/daemon (str "quorate-digest-" name) (partial work index (machine/version machine) state))
               (.setPriority Thread/MIN_PRIORITY)
               (.start))
             (.set busy false)))))

@@ -115,7 +115,11 @@
   (current [_]
     (machine/current step))
   (pending-index [_]
-    @(:pending context)))
+    @(:pending context))
+  (version [_] (machine/version step))
+  (set-version! [_ to] (machine/set-version! step to))
+  (migrate! [_ to] (machine/migrate! step to))
+  (try-migration! [_ to finish!] (machine/try-migration! step to finish!)))
 
 (defn user-machine
   "A machine that applies entries with the machine `step`, and makes snapshots with the functions of `config`. Call

@@ -13,6 +13,7 @@
             [quorate.impl.machine.transfer :as transfer]
             [quorate.impl.node :as node]
             [quorate.impl.node.commands :as commands]
+            [quorate.impl.node.migrations :as migrations]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
             [quorate.impl.node.state-watches :as state-watches]
@@ -96,10 +97,17 @@
 (def ^:private ^:const look-ms "How often close checks the progress of the snapshot." 100)
 
 (defn- news?
-  "True if a reducer has applied entries since the last snapshot."
-  [{:keys [config ^AtomicLong applied last-status]}]
+  "True if a reducer has applied entries, or may have been migrated, since the last snapshot."
+  [{:keys [config ^AtomicLong applied last-status] :as rt}]
   (and (some? (:reducer config))
-       (> (.get applied) (long (or (:snapshot-index @last-status) 0)))))
+       (or (> (.get applied) (long (or (:snapshot-index @last-status) 0)))
+           (migrations/migrated? rt))))
+
+(defn- stopped?
+  "True if the machine applies nothing more. One that is out of service for a divergence goes on."
+  [{:keys [problem last-status]}]
+  (let [{:keys [name out-of-service diverged]} @last-status]
+    (or @problem (and out-of-service (not-any? #(= name (:server %)) diverged)))))
 
 (defn- snapshot-timeout-ms ^long [{:keys [config]}]
   (:snapshot-timeout-ms config config/snapshot-timeout-ms-default))
@@ -133,7 +141,11 @@
   [{:keys [gate] :as rt}]
   (when (news? rt)
     (try
-      (when (or (gate/shut? gate) (nil? (await-snapshot! rt)))
+      (cond
+        (stopped? rt)
+        (without-snapshot! rt "it is out of service.")
+
+        (or (gate/shut? gate) (nil? (await-snapshot! rt)))
         (without-snapshot! rt (if (gate/shut? gate) "its reducer closed it." "it was not written in time.")))
       (catch Exception e
         (without-snapshot! rt (or (:reason (ex-data e)) (machine/said e)))))))

@@ -14,6 +14,8 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
+(def ^:private ^:const poll-ms "The interval at which start checks the load." 4)
+
 (defstate ^:private progress
   "Promises that are delivered once the first load has been `:attempted`, and once the state is `:loaded`."
   [rt]
@@ -26,14 +28,36 @@
     (deliver (:loaded (progress rt)) true))
   (deliver (:attempted (progress rt)) true))
 
+(defn loaded?
+  "True once the state includes the snapshot that the node started with."
+  [rt]
+  (realized? (:loaded (progress rt))))
+
+(defn- version-known?
+  "The engine sends a snapshot's machine version after the snapshot, and only then counts it as applied."
+  [{:keys [config] :as rt}]
+  (let [{:keys [snapshot-term applied-log-index]} (when (:machine-version config) (node/status rt))]
+    (or (nil? snapshot-term) (some? applied-log-index))))
+
+(defn- settled?
+  "True if a load was attempted, or never will be."
+  [rt]
+  (or (and (realized? (:attempted (progress rt)))
+           (or (not (loaded? rt)) (version-known? rt)))
+      (:out-of-service (node/status rt))))
+
 (defn await-attempt!
   "Waits for the first attempt, for `:snapshot-timeout-ms` at most, if the node's state machine can load snapshots."
   [{:keys [config] :as rt}]
-  (when (and (or (:reducer config) (config/user-snapshots? config))
-             (not (deref (:attempted (progress rt))
-                         (:snapshot-timeout-ms config config/snapshot-timeout-ms-default)
-                         false)))
-    (log/warn "The newest snapshot is still loading; the node is starting without waiting for it.")))
+  (when (or (:reducer config) (config/user-snapshots? config))
+    (let [timeout-ms (long (:snapshot-timeout-ms config config/snapshot-timeout-ms-default))
+          start      (System/nanoTime)]
+      (loop []
+        (when-not (settled? rt)
+          (if (< (quot (- (System/nanoTime) start) 1000000) timeout-ms)
+            (do (Thread/sleep (long poll-ms))
+                (recur))
+            (log/warn "The newest snapshot is still loading; the node is starting without waiting for it.")))))))
 
 (defn check-initial-state!
   "Warns if the reducer's initial state cannot be snapshotted. Java's codecs are left alone until the first snapshot."
@@ -44,17 +68,12 @@
       (log/warn (str "The :initial-state of " (:name rt) " cannot be written to a snapshot. While that is so, the log"
                      " is never trimmed and is replayed at each start. " (ex-message refusal))))))
 
-(defn loaded?
-  "True once the state includes the snapshot that the node started with."
-  [rt]
-  (realized? (:loaded (progress rt))))
-
 (defn- not-loaded [rt]
   (cond
     (node/closed? rt)
     (errors/error :raft/shutdown "The node was closed before it had loaded its snapshot, so it has no state.")
 
-    (realized? (:attempted (progress rt)))
+    (or (realized? (:attempted (progress rt))) (:out-of-service (node/status rt)))
     (errors/error :raft/unavailable
                   "This server has no state, because its snapshot could not be loaded. See :problem in its status.")
 

@@ -3,6 +3,7 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
             [quorate.impl.config.client :as client-config]
@@ -15,6 +16,7 @@
             [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.digests :as digests]
+            [quorate.impl.machine.missing-readers :as missing-readers]
             [quorate.impl.machine.session :as session]
             [quorate.impl.machine.transfer :as transfer]
             [quorate.impl.machine.user-snapshots :as user-snapshots]
@@ -25,6 +27,7 @@
             [quorate.impl.node.exceptions :as exceptions]
             [quorate.impl.node.loading :as loading]
             [quorate.impl.node.members :as members]
+            [quorate.impl.node.migrations :as migrations]
             [quorate.impl.node.notices :as notices]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.polling :as polling]
@@ -122,6 +125,11 @@
   (loading/attempted! rt (nil? failure))
   (node/monitored! rt :install-snapshot {:snapshot-index index, :success (nil? failure)} (System/nanoTime)))
 
+(defn- problem!
+  "Tells `:error-fn` that this server has `:diverged` or is `:out-of-service`. The engine has logged it."
+  [rt {:keys [problem message]}]
+  (report/notify! rt problem (errors/error :raft/unavailable message {:problem problem}) nil))
+
 (defn- progressed! [{:keys [monitor ^AtomicLong applied leadership] :as rt}]
   (state-watches/changed! rt)
   (when (monitor/on? monitor)
@@ -145,8 +153,9 @@
   (let [wrap (fn [config ks f] (reduce #(cond-> %1 (get %1 %2) (update %2 (partial f gate))) config ks))]
     ;; The wrappers hide the arities, from which the convention is inferred.
     (-> (cond-> config (user-snapshots/present? config) (assoc :callbacks (user-snapshots/kind config)))
+        (assoc :migrate (config/migrate config))
         (wrap [:state-machine :reducer] gate/step-fn)
-        (wrap (conj conventions/snapshot-keys :state-hash) gate/guarded))))
+        (wrap (conj conventions/snapshot-keys :state-hash :migrate) gate/guarded))))
 
 (defn- entry-failed
   "The function that hears of each entry that failed, or that the gate refused."
@@ -158,19 +167,21 @@
         (do (report! where error data)
             (exceptions/note! @runtime (:index data)))))))
 
-(defn- reducer-types
-  "The types of a reducer's entries and state. The cluster version decides the format of its snapshots."
-  [config runtime]
-  (assoc (codec/machine-types config)
-         :cluster-version? (fn [version] (and (realized? runtime) (cluster-version/at-least? @runtime version)))))
+(defn- machine-types
+  "The types of a machine's entries and state, with what they need to know of the cluster."
+  [config handle runtime]
+  (let [types (codec/machine-types config)]
+    (assoc types
+           :missing-reader   (missing-readers/finder handle types)
+           :cluster-version? (fn [version] (and (realized? runtime) (cluster-version/at-least? @runtime version))))))
 
 (defn- machine-for
-  [{:keys [this-server reducer state-machine initial-state] :as config} base leadership runtime failed!]
+  [{:keys [this-server reducer state-machine initial-state migrate] :as config} types base leadership failed!]
   (cond
-    reducer       (machine/reducer-machine (config/server-text this-server) reducer initial-state
-                                           (reducer-types config runtime) (partial failed! :reducer))
-    state-machine (cond-> (machine/function-machine state-machine (state-for-entry base leadership)
-                                                    (codec/machine-types config) (partial failed! :state-machine))
+    reducer       (machine/reducer-machine (config/server-text this-server) reducer initial-state types
+                                           (partial failed! :reducer) migrate)
+    state-machine (cond-> (machine/function-machine state-machine (state-for-entry base leadership) types
+                                                    (partial failed! :state-machine))
                     (user-snapshots/present? config) (user-snapshots/user-machine config))
     :else         nil))
 
@@ -210,7 +221,8 @@
              :opaque-id       (rand-int 100000)
              :servers         (into {} (map (juxt config/server-text identity)) (conj (config/names config) this))
              :identity        (atom nil)
-             :machine         (machine-for guarded base leadership runtime (entry-failed reports skipped runtime))
+             :machine         (machine-for guarded (machine-types config handle runtime) base leadership
+                                           (entry-failed reports skipped runtime))
              :state-hash      (:state-hash guarded)
              :gate            gate
              :skipped         skipped      ; whether the gate has refused an entry
@@ -287,6 +299,9 @@
            :on-routes    (fn [edn] (partitions/reroute! rt (:routes (codec/read-text edn))))
            :on-watch     (fn [watch event] (watch-event! rt watch event))
            :on-notice    (fn [notice] (notices/dispatch! rt notice))
+           :on-problem   (fn [edn] (problem! rt (codec/read-text edn)))
+           :on-version   (fn [change] (migrations/change! rt change))
+           :on-dry-run   (fn [change] (migrations/dry-run! rt change))
            :on-applied   (fn [body result] (entry-applied! rt body result))
            :on-digest    (digests/digester rt)
            :on-progress  (fn [] (progressed! rt))
@@ -320,8 +335,12 @@
         (Thread/sleep (long disk-look-ms))
         (recur)))))
 
-(defn- snapshot? [rt]
-  (pos? (long (:snapshot-index (node/status rt) 0))))
+(defn- snapshot?
+  "True if the node starts from a snapshot. A reducer's may precede the first entry."
+  [rt]
+  (let [{:keys [snapshot-index snapshot-term] :or {snapshot-index 0}} (node/status rt)]
+    (or (pos? (long snapshot-index))
+        (and (some? snapshot-term) (some? (:reducer (:config rt)))))))
 
 (defn- begin!
   "Starts the threads of `rt`, and waits until it has its state."

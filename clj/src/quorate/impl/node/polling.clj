@@ -143,7 +143,7 @@
          (finally (.countDown opened)))))
 
 (defn- event-sink [node outcomes window]
-  (let [{:keys [watches on-leader on-routes on-watch on-notice on-datagram on-ask]} node
+  (let [{:keys [watches on-leader on-routes on-watch on-notice on-datagram on-ask on-problem]} node
         ;; As one task, a blocked logger holds up only one of the threads for watches.
         lines (log-queue/queue #(runner/offer! watches %))]
     (reify records/Events
@@ -165,7 +165,9 @@
       (datagram! [_ server bytes]
         (on-datagram server bytes))
       (asked! [_ ticket from question]
-        (on-ask ticket from question)))))
+        (on-ask ticket from question))
+      (problem! [_ edn]
+        (on-problem edn)))))
 
 (defn- poll-events! [{:keys [handle callbacks] :as node} outcomes window sink]
   (poll-loop handle abi/queue-events (constantly 0)
@@ -179,7 +181,8 @@
   `:handle :name :closed?` (a function), `:callbacks` and `:watches` (runners), `:pending`, and functions that are
   called on this thread and must not block: `:on-leader` (EDN text), `:on-watch` (a watch's number and the event),
   `:on-datagram` (a server's name and bytes), `:on-routes` (EDN bytes), `:on-notice` (bytes), `:on-ask` (a ticket, a
-  server's name, bytes). After a failure it continues with the next poll. Returns the thread."
+  server's name, bytes), `:on-problem` (EDN bytes). After a failure it continues with the next poll. Returns the
+  thread."
   ^Thread [{:keys [closed?] :as node}]
   (let [outcomes (ArrayList.)
         window   (backpressure/window)
@@ -284,7 +287,7 @@
 
 (defn- apply-sink
   "Skips every record once the gate is shut. `applied` then stays at the last entry that is known to be in the state."
-  [{:keys [^Machine machine ^AtomicLong applied on-applied on-digest pending gate] :as node}]
+  [{:keys [^Machine machine ^AtomicLong applied on-applied on-digest on-version on-dry-run pending gate] :as node}]
   (let [{:keys [outcomes results]} (:gathered node)
         ^CountDownLatch open       (:open gate)
         ^AtomicBoolean skipped     (:skipped node)
@@ -304,7 +307,9 @@
                 (gather! node outcomes since waiter (outcome-of entry result)))))))
       (snapshot! [_ ticket index path] (when-not (gate/shut? gate) (write-snapshot! node ticket index path)))
       (install! [_ ticket index path] (when-not (gate/shut? gate) (install-snapshot! node ticket index path)))
-      (digest! [_ index] (when-not (gate/shut? gate) (on-digest index))))))
+      (digest! [_ index] (when-not (gate/shut? gate) (on-digest index)))
+      (version! [_ change] (when-not (gate/shut? gate) (on-version change)))
+      (try-migration! [_ change] (when-not (gate/shut? gate) (on-dry-run change))))))
 
 (defn- noted!
   "Calls `f`. If the machine cannot continue, keeps the reason in the atom `problem`."
@@ -327,21 +332,28 @@
                                (flush! node)
                                (on-progress)))))))
 
+(def ^:private internal-error
+  "Applying entries stopped after an internal Quorate error; see the log. Restart the node.")
+
+(defn- stay-stopped!
+  "Takes the server out of service, and discards its records until it closes, so that the library frees the session."
+  [{:keys [handle problem ^AtomicLong applied] :as node}]
+  (let [cause (swap! problem #(or % internal-error))]
+    (survives! node "apply" #(session/control handle abi/op-stop-applying (wire/utf-8 cause)))
+    (survives! node "apply" #(poll-loop handle abi/queue-apply (fn [] (.get applied)) (fn [_ _])))))
+
 (defn start-applies!
   "Starts the thread that applies entries to `:machine`. `:applied` (AtomicLong) is the index of the last one;
   `:snapshots-begun` counts the snapshots that the machine was asked for. It calls these functions, which must not
   block: `(:on-applied body result)` after each entry, `(:on-digest index)` when a digest of the state is needed,
   `(:on-progress)` after each batch, and `(:on-installed index failure)` after each attempt to install a snapshot;
-  `failure` is nil or a Throwable. An internal error ends the thread and is kept in the atom `:problem`, because
-  continuing would skip an entry; errors of the state machine do not. The engine then sees the lag and refuses
-  submissions. Returns the thread."
+  `failure` is nil or a Throwable. `:on-version` and `:on-dry-run` get the changes of the machine version. An internal
+  error takes the server out of service and is kept in the atom `:problem`, because continuing would skip an entry;
+  errors of the state machine do not. Returns the thread."
   ^Thread [{:keys [problem gate] :as node}]
   (let [apply-all! (fn [] (gate/inside gate #(poll-applies! node)))]
     (doto (runner/daemon (str "quorate-apply-" (:name node))
                          (fn []
                            (when-not (survives! node "apply" #(noted! problem apply-all!))
-                             (swap! problem
-                                    #(or %
-                                         (str "Applying entries stopped after an internal Quorate error; see the log. "
-                                              "Restart the node."))))))
+                             (stay-stopped! node))))
       (.start))))

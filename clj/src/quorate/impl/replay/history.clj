@@ -9,7 +9,8 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.archive :as archive]
-            [quorate.impl.machine.session :as session])
+            [quorate.impl.machine.session :as session]
+            [quorate.impl.replay.versions :as versions])
   (:import (clojure.lang IReduceInit)
            (java.io File)
            (java.nio ByteBuffer)
@@ -66,16 +67,22 @@
     (.position in (+ from size))
     (Entry. index term time-ms seed false node incarnation number (Span. payload from (+ from size)))))
 
+(defn- version!
+  "The next machine version in `in`. The engine leaves versions out where they are all 0."
+  [^ByteBuffer in]
+  (if (.hasRemaining in) (long (.getInt in)) 0))
+
 (defn- page!
   "Reads a page of `:entries`, with a continuation `:state` unless it is the last. See
-  `native/engine/src/node/apply/history.rs` for the format."
+  `native/engine/src/node/apply/history.rs` for the format. Each is `[entry machine-version]`."
   [handle from to state]
   (let [request (-> (wire/sink) (wire/u64! from) (wire/u64! to) (wire/blob! state) wire/built)
         payload (session/control handle abi/op-history request)
         in      (wire/buffer payload)
-        state   (wire/take-blob in)]
+        state   (wire/take-blob in)
+        found   (vec (repeatedly (.getInt in) (fn [] (entry payload in))))]
     {:state   (when (pos? (alength state)) state)
-     :entries (vec (repeatedly (.getInt in) (fn [] (entry payload in))))}))
+     :entries (mapv (fn [e] [e (version! in)]) found)}))
 
 (def ^:private ^:const attempts-max "Attempts to read the first page before reporting compaction." 3)
 
@@ -102,8 +109,8 @@
         :else          acc))))
 
 (defn entries
-  "A reducible of the entries from `from` to `to` inclusive; nil means unbounded. Reducing it throws ex-info
-  `:raft/compacted` if `from` is no longer in the log."
+  "A reducible of `[entry machine-version]` from `from` to `to` inclusive; nil means unbounded. Reducing it throws
+  ex-info `:raft/compacted` if `from` is no longer in the log."
   ^IReduceInit [{:keys [using]} from to]
   (reify IReduceInit
     (reduce [_ f init]
@@ -113,15 +120,16 @@
 
 (defn shown
   "The public form of an entry. For a key-value store, `:entry` is the encoded transaction."
-  [types kv? ^Entry e]
+  [types kv? [^Entry e version]]
   (let [^Span body (.-body e)]
-    {:index   (.-index e)
-     :term    (.-term e)
-     :time-ms (.-time_ms e)
-     :id      (machine/id-text (.-node e) (.-incarnation e) (.-sequence e))
-     :entry   (if kv?
-                (java.util.Arrays/copyOfRange ^bytes (.bytes body) (.from body) (.to body))
-                (codec/decode-span types body))}))
+    (cond-> {:index   (.-index e)
+             :term    (.-term e)
+             :time-ms (.-time_ms e)
+             :id      (machine/id-text (.-node e) (.-incarnation e) (.-sequence e))
+             :entry   (if kv?
+                        (java.util.Arrays/copyOfRange ^bytes (.bytes body) (.from body) (.to body))
+                        (codec/decode-span types body))}
+      (pos? (long version)) (assoc :machine-version version))))
 
 (defn shown-entries
   "A reducible of the [[shown]] form of `entries`. Not an eduction, which printers would try to traverse as a seq."
@@ -133,13 +141,16 @@
 ;; -------------------------------------------------------------------------------------------------------- states
 
 (defn- state-before!
-  "Writes the newest snapshot state at or before `index` to `file`. Returns its index, or nil if there is none."
+  "Writes the newest snapshot state at or before `index` to `file`. Returns its `:index` and `:version`, or nil
+  if there is none."
   [handle index ^File file]
   (let [path   (.getBytes (.getAbsolutePath file) StandardCharsets/UTF_8)
         answer (session/control handle abi/op-state-before
                                 (-> (wire/sink) (wire/u64! index) (wire/raw! path) wire/built))]
     (when (pos? (alength answer))
-      (.getLong (wire/buffer answer)))))
+      (let [in    (wire/buffer answer)
+            index (.getLong in)]
+        {:index index, :version (version! in)}))))
 
 (defn- with-temporary [f]
   (let [file (File/createTempFile "quorate" ".state")]
@@ -154,7 +165,7 @@
   (with-temporary
     (fn [file]
       (loop [oldest nil]
-        (let [found (state-before! handle (if oldest (dec (long oldest)) Long/MAX_VALUE) file)]
+        (let [found (:index (state-before! handle (if oldest (dec (long oldest)) Long/MAX_VALUE) file))]
           (if (and found (<= (max 1 least) (long found)))
             (recur found)
             oldest))))))
@@ -162,28 +173,33 @@
 (defn- newest-snapshot
   "The index of the newest snapshot, or 0."
   ^long [{:keys [using]}]
-  (long (or (with-temporary (fn [file] (using #(state-before! % Long/MAX_VALUE file)))) 0)))
+  (long (:index (with-temporary (fn [file] (using #(state-before! % Long/MAX_VALUE file)))) 0)))
 
 (defn last-state
   "The highest index for which [[machine-at]] works. The log may have no entry after the newest snapshot."
   ^long [source]
-  (long (or (reduce (fn [_ ^Entry e] (.-index e)) nil (entries source nil nil))
+  (long (or (reduce (fn [_ [^Entry e]] (.-index e)) nil (entries source nil nil))
             (newest-snapshot source))))
 
 (defn first-state
   "The lowest index for which [[machine-at]] works. The log may go back further, since older snapshots retain only
   metadata."
   ^long [{:keys [using] :as source}]
-  (let [before (reduce (fn [_ ^Entry e] (reduced (dec (.-index e)))) nil (entries source nil nil))]
+  (let [before (reduce (fn [_ [^Entry e]] (reduced (dec (.-index e)))) nil (entries source nil nil))]
     (long (cond (nil? before) (newest-snapshot source)
                 (= 0 before)  0
                 :else         (or (using #(oldest-snapshot % (long before))) 0)))))
 
 (defn- apply-from!
   "Applies the entries after `base`, up to `index`, to the machine `m`. Returns the last index applied."
-  ^long [m source base index]
+  ^long [m {:keys [config] :as source} base index]
   (try
-    (long (reduce (fn [_ ^Entry e] (machine/step! m e) (.-index e)) base (entries source (inc (long base)) index)))
+    (long (reduce (fn [_ [^Entry e version]]
+                    (versions/prepare! m config (.-index e) version)
+                    (machine/step! m e)
+                    (.-index e))
+                  base
+                  (entries source (inc (long base)) index)))
     (catch clojure.lang.ExceptionInfo e
       (throw (if (= :raft/compacted (:error (ex-data e)))
                (errors/error :raft/compacted
@@ -206,9 +222,11 @@
   [{:keys [using config] :as source} index]
   (check-reducer config)
   (let [{:keys [reducer initial-state]} config
-        m       (machine/reducer-machine "history" reducer initial-state (codec/machine-types config) (fn [_ _]))
+        m       (machine/reducer-machine "history" reducer initial-state (codec/machine-types config) (fn [_ _])
+                                         (:migrate config))
         base    (with-temporary (fn [file]
-                                  (when-let [base (using #(state-before! % index file))]
+                                  (when-let [{base :index, :keys [version]} (using #(state-before! % index file))]
+                                    (versions/assume! m config version)
                                     (machine/replace! m (str file))
                                     base)))
         reached (apply-from! m source (or base 0) index)]

@@ -1,12 +1,16 @@
 (ns quorate.impl.replay.recording
   "The recording file format: entries, with hashes of the reducer's results and states.
 
-      file  := \"quorrec\" · version u8 (1) · the rest, compressed with gzip, whose checksum detects corruption
+      file  := \"quorrec\" · format u8 · the rest, compressed with gzip, whose checksum detects corruption
       rest  := from u64 · state length u64 · the state before the entry `from`, as in a snapshot · item*
       item  := 1 u8 · index u64 · term u64 · time_ms u64 · seed u64 · node u64 · incarnation u64 · sequence u64
                · body length u32 · body · hash of the result u64
                · with state u8 · if that is 1, hash of the state after it u64
+             | 2 u8 · machine version u32, of the entries that follow
+             | 3 u8 · machine version u32, of the first state
              | 0 u8, the end
+
+  The format is 1, or 6, like the data format that brought them, if there are machine versions.
 
   Numbers are big-endian. State hashes are skipped when they would take longer than applying the entries."
   (:require [clojure.java.io :as io]
@@ -14,10 +18,12 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine :as machine]
-            [quorate.impl.machine.digests :as digests])
+            [quorate.impl.machine.digests :as digests]
+            [quorate.impl.replay.versions :as versions])
   (:import (java.io BufferedInputStream BufferedOutputStream DataInputStream DataOutputStream EOFException File
                     FileInputStream FileOutputStream
                     OutputStream)
+           (java.nio ByteBuffer)
            (java.nio.charset StandardCharsets)
            (java.nio.file CopyOption Files StandardCopyOption)
            (java.util.zip GZIPInputStream GZIPOutputStream ZipException)
@@ -28,13 +34,17 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^"[B" magic (.getBytes "quorrec" StandardCharsets/US_ASCII))
-(def ^:private ^:const version 1)
+(def ^:private ^:const plain-format 1)
+(def ^:private ^:const versioned-format 6)
+(def ^:private ^:const item-entry 1)
+(def ^:private ^:const item-version 2)
+(def ^:private ^:const item-first-version 3)
 (def ^:private ^:const buffer-bytes 65536)
 
 (defn rules
-  "The parts of `config` that [[digests/result-hash]] needs."
-  [{:keys [writers] :as config}]
-  {:types (codec/machine-types config), :writers writers})
+  "The parts of `config` that [[digests/result-hash]] and [[versions/prepare!]] need."
+  [{:keys [writers machine-version] :as config}]
+  {:types (codec/machine-types config), :writers writers, :machine-version machine-version})
 
 ;; ----------------------------------------------------------------------------------------------------- comparing
 
@@ -56,7 +66,7 @@
 (defn- write-item! [^DataOutputStream out ^Entry e result-hash state-hash]
   (let [^Span body (.-body e)
         size       (- (.to body) (.from body))]
-    (.writeByte out 1)
+    (.writeByte out item-entry)
     (run! #(.writeLong out (long %))
           [(.-index e) (.-term e) (.-time_ms e) (.-seed e) (.-node e) (.-incarnation e) (.-sequence e)])
     (.writeInt out size)
@@ -65,6 +75,10 @@
     (.writeByte out (if state-hash 1 0))
     (when state-hash
       (.writeLong out (long state-hash)))))
+
+(defn- write-version! [^DataOutputStream out item version]
+  (.writeByte out (int item))
+  (.writeInt out (int version)))
 
 (defn- write-state! [^DataOutputStream out types state]
   (let [file (File/createTempFile "quorate" ".state")]
@@ -80,11 +94,16 @@
   [^DataOutputStream out from {:keys [types writers] :as rules} m entries]
   (.writeLong out (long from))
   (write-state! out types (machine/current m))
+  (when (pos? (long (machine/version m)))
+    (write-version! out item-first-version (machine/version m)))
   (let [paced (pacer)
-        found (reduce (fn [[n _] ^Entry e]
+        found (reduce (fn [[n _] [^Entry e version]]
+                        (when (not= version (machine/version m))
+                          (versions/prepare! m rules (.-index e) version)
+                          (write-version! out item-version version))
                         (let [result (machine/step! m e)]
-                          (write-item! out e (digests/result-hash rules result)
-                                       (paced (fn [] (digests/state-hash (machine/current m) writers))))
+                          (write-item! out e (digests/result-hash (assoc rules :version version) result)
+                                       (paced (fn [] (digests/state-hash (machine/current m) writers version))))
                           [(inc (long n)) (.-index e)]))
                       [0 nil]
                       entries)]
@@ -100,12 +119,14 @@
     (try
       (let [found (with-open [raw (FileOutputStream. partial)]
                     (.write raw magic)
-                    (.write raw (int version))
+                    (.write raw (int plain-format))
                     (let [zipped (GZIPOutputStream. raw (int buffer-bytes))
                           out    (DataOutputStream. (BufferedOutputStream. zipped buffer-bytes))
                           found  (write-all! out from rules m entries)]
                       (.flush out)
                       (.finish zipped)
+                      (when (pos? (long (machine/version m)))
+                        (.write (.getChannel raw) (ByteBuffer/wrap (byte-array [versioned-format])) (alength magic)))
                       (.force (.getChannel raw) true)
                       found))]
         (Files/move (.toPath partial) target
@@ -125,10 +146,10 @@
     (when-not (and (= (alength magic) (.read raw head)) (java.util.Arrays/equals head magic))
       (throw (errors/error :raft/invalid (str file " is not a quorate.replay recording.") {:file (str file)})))
     (let [found (.read raw)]
-      (when (> found (long version))
+      (when-not (or (<= found plain-format) (== found versioned-format))
         (throw (errors/error :raft/refused
                              (str "The recording " file " has format " found
-                                  ", but this version of Quorate supports only " version "; upgrade Quorate.")
+                                  ", which this version of Quorate cannot read; upgrade Quorate.")
                              {:file (str file)}))))))
 
 (defn- read-state [^DataInputStream in types]
@@ -147,19 +168,29 @@
       (finally
         (.delete file)))))
 
+(defn- read-entry [^DataInputStream in]
+  (let [[index term time-ms seed node incarnation number] (vec (repeatedly 7 #(.readLong in)))
+        size (.readInt in)
+        _    (when (or (neg? size) (> size abi/entry-bytes-max))
+               (throw (EOFException.)))
+        body (byte-array size)]
+    (.readFully in body)
+    {:entry       (Entry. index term time-ms seed false node incarnation number (Span. body 0 size))
+     :result-hash (.readLong in)
+     :state-hash  (when (= 1 (.readByte in)) (.readLong in))}))
+
 (defn- read-item
-  "`{:entry :result-hash :state-hash}`, or nil at the end."
+  "`{:entry :result-hash :state-hash}`, or nil at the end. It has `:version` if that changes with the entry. The first
+  item may be `{:first-version n}`."
   [^DataInputStream in]
-  (when (= 1 (.readByte in))
-    (let [[index term time-ms seed node incarnation number] (vec (repeatedly 7 #(.readLong in)))
-          size (.readInt in)
-          _    (when (or (neg? size) (> size abi/entry-bytes-max))
-                 (throw (EOFException.)))
-          body (byte-array size)]
-      (.readFully in body)
-      {:entry       (Entry. index term time-ms seed false node incarnation number (Span. body 0 size))
-       :result-hash (.readLong in)
-       :state-hash  (when (= 1 (.readByte in)) (.readLong in))})))
+  (condp == (long (.readByte in))
+    item-entry         (read-entry in)
+    item-first-version {:first-version (long (.readInt in))}
+    item-version       (let [version (long (.readInt in))]
+                         (when-not (== item-entry (.readByte in))
+                           (throw (EOFException.)))
+                         (assoc (read-entry in) :version version))
+    nil))
 
 (defn reading
   "Calls `(f state next-item)` with the recording's initial state and a function that returns the next item; see

@@ -151,16 +151,18 @@
   (and leader (empty? joining) (empty? leaving)))
 
 (defn- formed?
-  "True once every node sees a leader and all servers as voters, and no partition is moving. Only then can the cluster
-  tolerate a failure."
+  "True once every node sees a leader, all servers as voters and the first machine version, and no partition is moving.
+  Only then can the cluster tolerate a failure."
   [{:keys [servers nodes]}]
-  (every? (fn [node]
-            (let [{:keys [leader members partitions]} (raft/status node)]
+  (let [statuses (map raft/status (vals @nodes))
+        lowest   (apply min (map #(:supported-machine-version % 0) statuses))]
+    (every? (fn [{:keys [leader members partitions machine-version] :or {machine-version 0}}]
               (and leader
                    (= (count servers) (count members))
                    (every? :voter members)
-                   (every? settled? partitions))))
-          (vals @nodes)))
+                   (= lowest machine-version)
+                   (every? settled? partitions)))
+            statuses)))
 
 (defn- leads?
   "True if `server` is the leader and is connected to a majority that follows it."

@@ -124,12 +124,20 @@
 
 (defn- explained
   "Diagnoses a difference exposed by `variant`."
-  [rules seed entries variant {:keys [part values refusal] :as found}]
-  (if refusal
+  [rules seed entries variant {:keys [at part values refusal migration?] :as found}]
+  (cond
+    migration?
+    {:mistake    :migration
+     :message    (str "The migration fails on the state after " at " of the entries: " (machine/said refusal))
+     :difference [:state]}
+
+    refusal
     (let [{:keys [path] c :class} (ex-data refusal)]
       {:mistake    (if (and c (isa? c clojure.lang.IRecord)) :record :unreadable)
        :message    (str "A snapshot cannot hold the state. " (machine/said refusal))
        :difference (into [:state] path)})
+
+    :else
     (let [[path one other :as where] (difference/first-difference (same-as rules) (first values) (second values))
           mistake (mistake rules seed entries variant found where)]
       {:mistake    mistake

@@ -65,12 +65,16 @@
    :reordered (fn [_ state] (reordered/reordered state)) ; reversed maps and sets
    :restored  snapshot})                                 ; a snapshot round trip
 
-(defn- machine-with [{:keys [reducer types]} state]
-  (machine/reducer-machine "test" reducer state types (fn [_ _])))
+(defn- machine-with [{:keys [reducer types migrate]} state version]
+  (doto (machine/reducer-machine "test" reducer state types (fn [_ _]) migrate)
+    (machine/set-version! version)))
+
+(defn- first-machine [{:keys [initial-state versions] :as rules}]
+  (machine-with rules initial-state (:from versions 0)))
 
 ;; ----------------------------------------------------------------------------------------------------- replicas
 
-(defn- step
+(defn- applied
   "Applies entry `i`. Returns the state and result, with their hashes at a checkpoint, or a difference if the state
   cannot be serialized."
   [{:keys [rules entries checkpoint?]} machine i]
@@ -83,13 +87,24 @@
         (catch Exception e {:at i, :part :state, :refusal e}))
       done)))
 
+(defn- step
+  "Like [[applied]], after the upgrade if that precedes entry `i`."
+  [{:keys [rules upgrade-at] :as run} machine i]
+  (if-let [failure (when (= i upgrade-at)
+                     (machine/failure-of #(machine/migrate! machine (:to (:versions rules) 0))))]
+    {:at i, :part :state, :refusal failure, :migration? true}
+    (applied run machine i)))
+
 (defn reference
   "Applies the encoded `entries` with contexts derived from `seed`. Returns the input for [[difference]], which
-  includes a `:difference` if the state cannot be serialized. `rules` has `:reducer`, `:initial-state`, `:writers` and
-  `:types` (see [[codec/machine-types]])."
-  [{:keys [initial-state] :as rules} seed entries]
-  (let [run     {:rules rules, :entries (committed seed entries), :checkpoint? (checkpoints seed (count entries))}
-        machine (machine-with rules initial-state)]
+  includes a `:difference` if the state cannot be serialized. `rules` has `:reducer`, `:initial-state`, `:writers`,
+  `:types` (see [[codec/machine-types]]), `:migrate`, and the machine `:versions`, `{:from :to}`."
+  [rules seed entries]
+  (let [run     {:rules       rules
+                 :entries     (committed seed entries)
+                 :checkpoint? (checkpoints seed (count entries))
+                 :upgrade-at  (mod seed (max 1 (count entries)))}
+        machine (first-machine rules)]
     (loop [i 0, steps []]
       (if (= i (count entries))
         (assoc run :steps steps)
@@ -118,7 +133,7 @@
   state. If the state cannot be serialized, `:refusal`, an ex-info, replaces `:values`."
   [{:keys [rules steps checkpoint?] :as reference} variant]
   (or (:difference reference)
-      (loop [i 0, machine (machine-with rules (:initial-state rules))]
+      (loop [i 0, machine (first-machine rules)]
         (when (< i (count steps))
           (let [own   (step reference machine i)
                 found (if (:refusal own) own (differs i (nth steps i) own))]
@@ -127,7 +142,7 @@
               (or (= :again variant) (not (checkpoint? i))) (recur (inc i) machine)
               :else (let [[state found] (changed-state rules variant i own)]
                       (or found
-                          (recur (inc i) (machine-with rules state))))))))))
+                          (recur (inc i) (machine-with rules state (machine/version machine)))))))))))
 
 (defn failures
   "Returns the reducer's first `:failure`, and `:results?`, which is true if any entry succeeded."
