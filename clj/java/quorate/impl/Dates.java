@@ -1,5 +1,6 @@
 package quorate.impl;
 
+import java.time.Instant;
 import java.time.LocalDate;
 import java.time.YearMonth;
 import java.util.Date;
@@ -9,8 +10,9 @@ import java.util.Date;
  * for which Java's calendars agree.
  */
 public final class Dates {
-    private static final String FORM = "0000-00-00T00:00:00.000";
+    private static final String FORM = "0000-00-00T00:00:00.000000000";
     private static final int WITHOUT_MILLISECONDS = 19;
+    private static final int WITH_MILLISECONDS = 23;
     private static final long DAY_MS = 86_400_000;
 
     private Dates() {
@@ -30,8 +32,15 @@ public final class Dates {
 
     /** The time in {@code text} if it has the format of {@link #write}, else null. */
     public static Date read(String text) {
+        Instant instant = text.length() <= WITH_MILLISECONDS + 1 ? instant(text) : null;
+        return instant == null ? null : new Date(instant.toEpochMilli());
+    }
+
+    /** The same for a text that may also have microseconds or nanoseconds. */
+    public static Instant instant(String text) {
         int end = text.length() - 1;
-        if ((end != WITHOUT_MILLISECONDS && end != FORM.length()) || text.charAt(end) != 'Z') {
+        boolean fraction = end >= WITH_MILLISECONDS && end <= FORM.length() && (end - WITH_MILLISECONDS) % 3 == 0;
+        if ((end != WITHOUT_MILLISECONDS && !fraction) || text.charAt(end) != 'Z') {
             return null;
         }
         for (int i = 0; i < end; i++) {
@@ -50,8 +59,12 @@ public final class Dates {
             || hour > 23 || minute > 59 || second > 59) {
             return null;
         }
-        int ms = end == WITHOUT_MILLISECONDS ? 0 : 10 * two(text, 20) + text.charAt(22) - '0';
-        return new Date(LocalDate.of(year, month, day).toEpochDay() * DAY_MS + ((hour * 60 + minute) * 60 + second) * 1000 + ms);
+        int nanos = 0;
+        for (int i = WITHOUT_MILLISECONDS + 1; i < FORM.length(); i++) {
+            nanos = 10 * nanos + (i < end ? text.charAt(i) - '0' : 0);
+        }
+        long hours = LocalDate.of(year, month, day).toEpochDay() * 24 + hour;
+        return Instant.ofEpochSecond((hours * 60 + minute) * 60 + second, nanos);
     }
 
     private static int two(String text, int at) {

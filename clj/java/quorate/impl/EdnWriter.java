@@ -1,6 +1,7 @@
 package quorate.impl;
 
 import clojure.lang.AFn;
+import clojure.lang.Counted;
 import clojure.lang.IFn;
 import clojure.lang.IKVReduce;
 import clojure.lang.Keyword;
@@ -10,8 +11,10 @@ import clojure.lang.PersistentVector;
 import clojure.lang.Util;
 import java.io.IOException;
 import java.io.OutputStream;
+import java.util.HashSet;
 import java.util.Iterator;
 import java.util.Map;
+import java.util.Set;
 
 /**
  * Writes a value as EDN text. This class writes the common types and leaves all others, and all refusals, to
@@ -31,9 +34,12 @@ public final class EdnWriter extends TextSink {
     /** The array of each thread's last text, which the next one reuses. */
     private static final ThreadLocal<byte[][]> SPARE = ThreadLocal.withInitial(() -> new byte[1][]);
 
-    private static final Keyword KEY = Keyword.intern("quorate", "key");
-    private static final Keyword ELEMENT = Keyword.intern("quorate", "element");
-    private static final Keyword FORM = Keyword.intern(null, "form");
+    /** The most entries of a map that is read as an array map, unless a tag says otherwise. */
+    static final int ARRAY_MAP_MAX = 8;
+
+    static final Keyword KEY = Keyword.intern("quorate", "key");
+    static final Keyword ELEMENT = Keyword.intern("quorate", "element");
+    static final Keyword FORM = Keyword.intern(null, "form");
 
     /** Writes the types that this class does not know. */
     public interface Others {
@@ -55,6 +61,7 @@ public final class EdnWriter extends TextSink {
     private final long limit;
     private final OutputStream stream;
     private final Others others;
+    private final boolean typed;
     /** Current nesting depth of collections. */
     private int depth;
     /** Current nesting depth of map keys and set elements. */
@@ -62,12 +69,15 @@ public final class EdnWriter extends TextSink {
     /** True before the first entry of a map. */
     private boolean first;
     private boolean suspect;
+    private final Set<Class<?>> recordClasses;
 
-    private EdnWriter(byte[] room, long limit, OutputStream stream, Others others) {
+    private EdnWriter(byte[] room, long limit, OutputStream stream, Others others, boolean typed) {
         super(room);
         this.limit = limit;
         this.stream = stream;
         this.others = others;
+        this.typed = typed;
+        this.recordClasses = stream == null ? null : new HashSet<>();
     }
 
     /** A writer that keeps the text, at most {@code limit} bytes. */
@@ -76,7 +86,7 @@ public final class EdnWriter extends TextSink {
         byte[] room = spare[0];
         // A lazy value may itself use a writer on this thread while it is written.
         spare[0] = null;
-        return new EdnWriter(room == null ? new byte[ROOM_BYTES] : room, limit, null, others);
+        return new EdnWriter(room == null ? new byte[ROOM_BYTES] : room, limit, null, others, false);
     }
 
     /** Returns a copy of the text. The writer cannot be used after that. */
@@ -89,13 +99,23 @@ public final class EdnWriter extends TextSink {
     }
 
     /** A writer that sends a text of any length to {@code stream}; {@link #spill} sends the last part. */
-    public static EdnWriter streaming(OutputStream stream, Others others) {
-        return new EdnWriter(new byte[ROOM_BYTES], Long.MAX_VALUE, stream, others);
+    public static EdnWriter streaming(OutputStream stream, Others others, boolean typed) {
+        return new EdnWriter(new byte[ROOM_BYTES], Long.MAX_VALUE, stream, others, typed);
+    }
+
+    /** True if the text has tags for the types that EDN does not distinguish. */
+    public boolean isTyped() {
+        return typed;
     }
 
     /** True if the text goes to a stream. */
     public boolean streams() {
         return stream != null;
+    }
+
+    /** For {@link Others} to note the record classes that it has met; null unless the text goes to a stream. */
+    public Set<Class<?>> recordClasses() {
+        return recordClasses;
     }
 
     /** The current nesting depth of collections. */
@@ -172,9 +192,19 @@ public final class EdnWriter extends TextSink {
             others.write(this, entries);
             return;
         }
+        if (typed) {
+            mapKind(entries instanceof PersistentArrayMap, ((Counted) entries).count());
+        }
         open();
         entries.kvreduce(ENTRY, this);
         close();
+    }
+
+    /** The two kinds differ in more than order: only an array map finds the key 0.5 by the Float of that value. */
+    private void mapKind(boolean array, int count) {
+        if (array != count <= ARRAY_MAP_MAX) {
+            append(array ? "#quorate/array-map " : "#quorate/hash-map ");
+        }
     }
 
     /** Appends a map of {@code entries}. */

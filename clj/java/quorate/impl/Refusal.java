@@ -14,7 +14,12 @@ public final class Refusal extends RuntimeException {
 
     /** {@code value} cannot be written; {@code because} is the reason or null. */
     public Refusal(Object value, String because) {
-        super(because, null, false, false);
+        this(value, because, null);
+    }
+
+    /** The same, with the exception that prevents it. */
+    public Refusal(Object value, String because, Throwable cause) {
+        super(because, cause, false, false);
         this.value = value;
     }
 

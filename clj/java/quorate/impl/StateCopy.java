@@ -1,7 +1,11 @@
 package quorate.impl;
 
 import clojure.lang.AFn;
+import clojure.lang.APersistentVector;
 import clojure.lang.BigInt;
+import clojure.lang.ChunkedCons;
+import clojure.lang.Cons;
+import clojure.lang.IMapEntry;
 import clojure.lang.IObj;
 import clojure.lang.IPersistentCollection;
 import clojure.lang.IPersistentMap;
@@ -10,13 +14,16 @@ import clojure.lang.IPersistentVector;
 import clojure.lang.ISeq;
 import clojure.lang.Keyword;
 import clojure.lang.LongRange;
+import clojure.lang.MapEntry;
 import clojure.lang.PersistentArrayMap;
 import clojure.lang.PersistentHashMap;
 import clojure.lang.PersistentList;
 import clojure.lang.PersistentQueue;
 import clojure.lang.PersistentVector;
 import clojure.lang.RT;
+import clojure.lang.Range;
 import clojure.lang.Ratio;
+import clojure.lang.Repeat;
 import clojure.lang.Symbol;
 import clojure.lang.TaggedLiteral;
 import java.lang.reflect.Field;
@@ -49,6 +56,17 @@ public final class StateCopy {
             Character.class, Byte.class, Short.class, Integer.class, Float.class, BigInt.class, BigInteger.class,
             BigDecimal.class, Ratio.class, Symbol.class, UUID.class, URI.class, LongRange.class, UnknownRecord.class);
 
+    /** Sequences whose first element cannot change. */
+    private static final Set<Class<?>> IMMUTABLE_SEQUENCES = Set.of(
+            PersistentList.class,
+            Cons.class,
+            ChunkedCons.class,
+            PersistentVector.ChunkedSeq.class,
+            APersistentVector.RSeq.class,
+            LongRange.class,
+            Range.class,
+            Repeat.class);
+
     /** The fields of a Java record; null if its module hides them. Accessors would not do: they may return copies. */
     private static final ClassValue<Field[]> FIELDS = new ClassValue<>() {
         @Override
@@ -74,7 +92,7 @@ public final class StateCopy {
         public Object invoke(Object map, Object key, Object value) {
             requireKey(key);
             Object copy = copy(value);
-            return copy == value ? map : ((IPersistentMap) map).assoc(key, copy);
+            return copy == value ? map : replaced((IPersistentMap) map, key, copy);
         }
     };
 
@@ -178,6 +196,15 @@ public final class StateCopy {
         return copy;
     }
 
+    private static Object replaced(IPersistentMap map, Object key, Object value) {
+        IPersistentMap copy = map.assoc(key, value);
+        // A map does not find a key that is not equal to itself, such as NaN.
+        if (copy.count() != map.count()) {
+            throw new Impossible();
+        }
+        return copy;
+    }
+
     private Object vector(IPersistentVector vector) {
         IPersistentVector copy = vector;
         for (int i = 0, n = vector.count(); i < n; i++) {
@@ -187,27 +214,42 @@ public final class StateCopy {
                 copy = copy.assocN(i, itemCopy);
             }
         }
-        return copy;
+        return copy != vector && vector instanceof IMapEntry ? MapEntry.create(copy.nth(0), copy.nth(1)) : copy;
     }
 
-    /** Sequences other than lists are always copied: even a realized one may be a view of an array or a Java map. */
+    /** Realizes a sequence. It is copied if an element is, or if it may be a view of an array or a Java map. */
     private Object sequence(IPersistentCollection x) {
-        boolean same = x instanceof PersistentList || x instanceof PersistentQueue;
-        // A list cannot stand in for a class of the user's, and a writer may omit a sequence, even an infinite one.
+        boolean eager = x instanceof PersistentList || x instanceof PersistentQueue || x == PersistentList.EMPTY;
+        // A copy cannot stand in for a class of the user's, and a writer may omit a sequence, even an infinite one.
         boolean foreign = !x.getClass().getPackageName().equals("clojure.lang");
-        if (foreign || (writers > 0 && !same && x != PersistentList.EMPTY)) {
+        if (foreign || (writers > 0 && !eager)) {
             throw new Impossible();
         }
-        List<Object> items = new ArrayList<>();
-        for (ISeq rest = x.seq(); rest != null; rest = rest.next()) {
+        List<Object> items = null;
+        int shared = 0;
+        for (ISeq rest = Sequences.seq(x); rest != null; rest = Sequences.next(rest)) {
             Object item = rest.first();
             Object copy = copy(item);
-            same &= copy == item;
-            items.add(copy);
+            if (items == null && copy == item && (eager || IMMUTABLE_SEQUENCES.contains(rest.getClass()))) {
+                shared++;
+            } else {
+                items = items == null ? first(shared, x) : items;
+                items.add(copy);
+            }
         }
-        if (same || items.isEmpty()) {
-            return x;
+        return items == null ? x : like(x, items);
+    }
+
+    private static List<Object> first(int count, IPersistentCollection x) {
+        List<Object> items = new ArrayList<>();
+        for (ISeq rest = x.seq(); items.size() < count; rest = rest.next()) {
+            items.add(rest.first());
         }
+        return items;
+    }
+
+    /** A queue, list or other sequence, as {@code x} is, of {@code items}, which must not be empty. */
+    private static Object like(IPersistentCollection x, List<Object> items) {
         if (x instanceof PersistentQueue) {
             IPersistentCollection queue = x.empty();
             for (Object item : items) {
@@ -215,7 +257,8 @@ public final class StateCopy {
             }
             return queue;
         }
-        return ((IObj) PersistentList.create(items)).withMeta(RT.meta(x));
+        Object copy = x instanceof PersistentList ? PersistentList.create(items) : PersistentVector.create(items).seq();
+        return ((IObj) copy).withMeta(RT.meta(x));
     }
 
     private Object other(Object x) {

@@ -1,6 +1,8 @@
 package quorate.impl;
 
+import clojure.lang.EdnReader;
 import clojure.lang.Keyword;
+import clojure.lang.PersistentArrayMap;
 import clojure.lang.Symbol;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
@@ -122,11 +124,9 @@ final class Tokens {
                 slash = i;
             }
         }
-        if (slash >= 0) {
-            part(bytes, start, slash);
-            part(bytes, slash + 1, to);
-        } else {
-            part(bytes, start, to);
+        boolean namespaceIsOrdinary = slash < 0 || ordinary(bytes, start, slash);
+        if (!namespaceIsOrdinary || !ordinary(bytes, slash < 0 ? start : slash + 1, to)) {
+            return byClojure(bytes, from, to);
         }
         String text = new String(bytes, start, to - start, StandardCharsets.ISO_8859_1);
         if (keyword) {
@@ -144,15 +144,46 @@ final class Tokens {
         }
     }
 
-    /** Checks that a namespace or a name has only ordinary characters. */
-    private static void part(byte[] bytes, int from, int to) {
-        if (from == to || (KIND[bytes[from]] & FIRST) == 0) {
-            throw EdnBytes.Elsewhere.INSTANCE;
+    /** True if a namespace or a name has only ordinary characters. */
+    private static boolean ordinary(byte[] bytes, int from, int to) {
+        if (from == to || !is(bytes[from], FIRST)) {
+            return false;
         }
         for (int i = from + 1; i < to; i++) {
-            if ((KIND[bytes[i]] & LATER) == 0) {
+            if (!is(bytes[i], LATER)) {
+                return false;
+            }
+        }
+        return true;
+    }
+
+    /** What {@code clojure.edn} makes of these bytes. Throws {@link EdnBytes.Elsewhere} unless that is one value. */
+    static Object byClojure(byte[] bytes, int from, int to) {
+        TextReader in = new TextReader(decoded(bytes, from, to));
+        Object value;
+        try {
+            value = EdnReader.read(in, true, null, false, PersistentArrayMap.EMPTY);
+        } catch (RuntimeException | AssertionError invalid) {
+            throw EdnBytes.Elsewhere.INSTANCE;
+        }
+        if (in.read() >= 0) {
+            throw EdnBytes.Elsewhere.INSTANCE;
+        }
+        return value;
+    }
+
+    /**
+     * These bytes as UTF-8. Throws {@link EdnBytes.Elsewhere} for invalid ones, where the number of replacement
+     * characters depends on the bytes that follow.
+     */
+    static String decoded(byte[] bytes, int from, int to) {
+        String text = new String(bytes, from, to - from, StandardCharsets.UTF_8);
+        if (text.indexOf('\ufffd') >= 0) {
+            byte[] again = text.getBytes(StandardCharsets.UTF_8);
+            if (!Arrays.equals(again, 0, again.length, bytes, from, to)) {
                 throw EdnBytes.Elsewhere.INSTANCE;
             }
         }
+        return text;
     }
 }

@@ -8,8 +8,9 @@
       3  the user's id, then the entry: `u32` length (little-endian) · the id as EDN text · a value of format 1 or 2
       4  numbers that the key-value store puts before an appended value, see [[numbers]], then a value of format 1 or 2
       5  a dead letter made by the engine, see `quorate.impl.codec.dead-letter`
+      6  only in snapshots, see `quorate.impl.codec.snapshots`
 
-  Numbers 6 and up are reserved for later versions; reading one is an error that says so.
+  Numbers 7 and up are reserved for later versions; reading one is an error that says so.
 
   Each node can add types to EDN, see [[types]]; by default the functions here only know the plain ones."
   (:require [clojure.java.io :as io]
@@ -18,12 +19,12 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.reader :as reader]
+            [quorate.impl.codec.snapshots :as snapshots]
             [quorate.impl.codec.writer :as writer])
-  (:import (java.io BufferedInputStream BufferedOutputStream ByteArrayInputStream ByteArrayOutputStream File
-                    FileInputStream FileOutputStream InputStream InputStreamReader OutputStream)
+  (:import (java.io BufferedOutputStream ByteArrayInputStream ByteArrayOutputStream File FileInputStream
+                    FileOutputStream InputStream)
            (java.nio ByteBuffer ByteOrder)
            (java.nio.channels FileChannel)
-           (java.nio.charset StandardCharsets)
            (java.nio.file OpenOption StandardOpenOption)
            (quorate.impl Span)))
 
@@ -75,11 +76,15 @@
 
 (defn machine-types
   "[[types]] for the values that a state machine gets. A record whose class is missing becomes an UnknownRecord, not a
-  tagged literal."
-  [{:keys [readers writers]}]
-  (if (or readers writers)
-    (writer/types readers writers true)
-    plain-for-machines))
+  tagged literal. Snapshots keep more types than entries do, unless the caller adds `:cluster-version?`, a function
+  that says whether the cluster has reached a version, and it is too early. Each machine needs its own result."
+  [{:keys [readers writers merge-duplicates-fn]}]
+  (assoc (if (or readers writers)
+           (writer/types readers writers true)
+           plain-for-machines)
+         :keep-types?         true
+         :loaded-typed        (atom false)
+         :merge-duplicates-fn merge-duplicates-fn))
 
 (defn- too-large [^long bytes]
   (errors/error :raft/too-large
@@ -205,27 +210,14 @@
   (reader/from-bytes bytes 0 (alength bytes)))
 
 (defn- opened ^InputStream [file]
-  (BufferedInputStream. (FileInputStream. (io/file file)) 65536))
-
-(defn- read-value [types ^InputStream in open]
-  (let [format (.read in)]
-    (if (= format (int format-edn))
-      (reader/from-reader (:tags types) (InputStreamReader. in StandardCharsets/UTF_8) open)
-      (throw (errors/error :raft/corrupt (str "The snapshot has format " format
-                                              ", which this version of Quorate cannot read; use a newer one."))))))
+  (FileInputStream. (io/file file)))
 
 (defn read-file
   "The value that [[write-file!]] wrote to `file`. Throws ex-info `:raft/corrupt`, or IOException."
   ([file] (read-file writer/plain file))
   ([types file]
    (with-open [in (opened file)]
-     (read-value types in #(opened file)))))
-
-(defn- write-value!
-  "Writes `value` to `out`, for [[read-value]]. Returns true if only reading it can show whether it is readable."
-  [types value ^OutputStream out]
-  (.write out (int format-edn))
-  (writer/stream! types value out))
+     (snapshots/read-value types in))))
 
 (defn begin-file!
   "Streams `value`, of any size, to `file`. Returns a function that forces the file to the disk and checks that it is
@@ -233,12 +225,12 @@
   [types value file]
   (let [^File file (io/file file)
         doubtful?  (with-open [out (BufferedOutputStream. (FileOutputStream. file) 65536)]
-                     (write-value! types value out))]
+                     (snapshots/write! types value out))]
     (fn []
       (with-open [channel (FileChannel/open (.toPath file) (into-array OpenOption [StandardOpenOption/WRITE]))]
         (.force channel true))
       (when doubtful?
-        (reader/check-readable #(read-file types file))))))
+        (snapshots/check! types #(opened file))))))
 
 (defn write-file!
   "Streams `value`, of any size, to `file` and forces it to the disk. Throws ex-info `:raft/unreadable`, or
@@ -246,26 +238,13 @@
   ([value file] (write-file! writer/plain value file))
   ([types value file] ((begin-file! types value file))))
 
-(defn- memory
-  "A stream to `buffer`. Throws ex-info `:raft/too-large` instead of writing more than `limit` bytes."
-  ^OutputStream [^ByteArrayOutputStream buffer ^long limit]
-  (proxy [OutputStream] []
-    (write
-      ([b] (.write buffer (int b)))
-      ([^bytes b off len]
-       (when (> (+ (.size buffer) (long len)) limit)
-         (throw (errors/error :raft/too-large (str "The value takes more than " limit " bytes as EDN.")
-                              {:limit limit})))
-       (.write buffer b (int off) (int len))))))
-
 (defn through-snapshot
   "`value` as [[read-file]] returns it after [[write-file!]], but in memory. Throws like these, and ex-info
   `:raft/too-large` beyond `limit` bytes."
   [types value ^long limit]
   (let [buffer    (ByteArrayOutputStream.)
-        doubtful? (write-value! types value (memory buffer limit))
-        bytes     (.toByteArray buffer)
-        read-it   (fn [] (read-value types (ByteArrayInputStream. bytes) #(ByteArrayInputStream. bytes)))]
+        doubtful? (snapshots/write! types value (snapshots/limited buffer limit))
+        bytes     (.toByteArray buffer)]
     (when doubtful?
-      (reader/check-readable read-it))
-    (read-it)))
+      (snapshots/check! types #(ByteArrayInputStream. bytes)))
+    (snapshots/read-value types (ByteArrayInputStream. bytes))))

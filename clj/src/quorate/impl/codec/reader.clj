@@ -6,7 +6,7 @@
   into a tagged literal, and a replica without the class would compute a different state. So a state machine gets an
   UnknownRecord instead, which it can keep but not look into.
 
-  `quorate.impl.EdnBytes`, which is faster, reads the common cases, `clojure.edn` all others; the values are the same."
+  `quorate.impl.EdnBytes` reads what the writer writes, and `clojure.edn` any other entry; the values are the same."
   (:require [clojure.edn :as edn]
             [clojure.instant :as instant]
             [clojure.pprint :as pprint]
@@ -15,7 +15,7 @@
             [quorate.impl.codec.jdk-types :as jdk-types]
             [quorate.impl.codec.tokens :as tokens])
   (:import (clojure.lang Compiler IPersistentMap IRecord IType PersistentQueue RT)
-           (java.io ByteArrayInputStream IOException InputStream PushbackReader Reader Writer)
+           (java.io ByteArrayInputStream IOException InputStream PushbackReader Writer)
            (java.lang.reflect Method)
            (java.nio.charset StandardCharsets)
            (java.time Instant)
@@ -29,7 +29,7 @@
   {'quorate/bytes      (fn [^String text] (.decode (Base64/getDecoder) text))
    'quorate/char       char
    'quorate/date       (fn [^long ms] (Date. ms))
-   'quorate/instant    (fn [^String text] (Instant/parse text))
+   'quorate/instant    (fn [^String text] (or (Dates/instant text) (Instant/parse text)))
    'quorate/sorted-map (fn [m] (into (sorted-map) m))
    'quorate/sorted-set (fn [s] (into (sorted-set) s))
    'quorate/queue      (fn [v] (into PersistentQueue/EMPTY v))})
@@ -164,7 +164,8 @@
   "The readers of tags: the functions of `more`, by symbol, then the built-in ones. With `strict?`, for a state machine,
   a record without its class is read as an UnknownRecord."
   [more strict?]
-  (let [more   (into {} (for [[tag f] (merge jdk-types/readers more)] [tag (partial read-tag tag f)]))
+  (let [users  (set (keys more))
+        more   (into {} (for [[tag f] (merge jdk-types/readers more)] [tag (partial read-tag tag f)]))
         by-tag (merge all-readers more)]
     {:by-tag  by-tag
      ;; The value of `#tag form`, the same as from `clojure.edn`.
@@ -177,6 +178,7 @@
                         (throw (ClassNotFoundException. (str tag)))
                         (tagged-literal tag form)))))
      :options {:readers (merge readers more), :default unknown-tag, :eof ::end}
+     :users   users
      :strict? strict?}))
 
 (def plain
@@ -202,6 +204,26 @@
   "True when a function reads `tag`."
   [tags tag]
   (contains? (:by-tag tags) tag))
+
+(defn users?
+  "True when a function of the user's reads `tag`."
+  [tags tag]
+  (contains? (:users tags) tag))
+
+(defn snapshot-reader
+  "The function that makes the value of `#tag form` in a snapshot. `braced?` says that a brace directly follows the tag,
+  as in a record. It looks for the record's class only once."
+  [{:keys [by-tag strict?]} tag braced?]
+  (or (by-tag tag)
+      (let [record? (record-tag? tag)
+            factory (when record? (record-factory tag))
+            create  #(.invoke factory nil (object-array [%]))]
+        (fn [form]
+          (cond
+            (not (and record? (map? form))) (tagged-literal tag form)
+            factory                         (read-tag tag create form)
+            (and strict? braced?)           (UnknownRecord. tag form)
+            :else                           (tagged-literal tag form))))))
 
 (defn- options-for
   "The options of clojure.edn for the text from `open`."
@@ -239,15 +261,9 @@
     ;; clojure.core's reader of #uuid asserts that it gets a string.
     (catch AssertionError e (throw (unreadable e)))))
 
-(defn from-reader
-  "The only value in the text of `in`. `open` is a function that returns a new stream of the same text in UTF-8. Throws
-  ex-info `:raft/corrupt` if there is no value, more than one, or invalid EDN, and `:raft/undecodable` if a tag's reader
-  fails."
-  [tags ^Reader in open]
-  (read-one (options-for tags open) (PushbackReader. in)))
-
 (defn from-bytes
-  "The only value in `bytes`, UTF-8, between `from` and `to`; see [[from-reader]]."
+  "The only value in `bytes`, UTF-8, between `from` and `to`. Throws ex-info `:raft/corrupt` if there is no value, more
+  than one, or invalid EDN, and `:raft/undecodable` if a tag's reader fails."
   ([^bytes bytes ^long from ^long to] (from-bytes plain bytes from to))
   ([tags ^bytes bytes ^long from ^long to]
    (let [value (EdnBytes/read bytes (int from) (int to) (:tagged tags))]

@@ -15,22 +15,26 @@
       #quorate/queue […]            a clojure.lang.PersistentQueue
       #my.ns.Rec{…}                 a record
 
-  and those of `quorate.impl.codec.jdk-types` and of the user's `:writers`.
+  and those of `quorate.impl.codec.jdk-types` and of the user's `:writers`. A snapshot may also have those of
+  `quorate.impl.codec.typed`.
 
   Metadata is not written."
   (:require [clojure.string :as str]
+            [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.jdk-types :as jdk-types]
             [quorate.impl.codec.reader :as reader]
-            [quorate.impl.codec.tokens :as tokens])
+            [quorate.impl.codec.tokens :as tokens]
+            [quorate.impl.codec.typed :as typed])
   (:import (clojure.lang BigInt IPersistentCollection IPersistentMap IPersistentSet IPersistentVector IRecord Keyword
                          Numbers PersistentArrayMap PersistentHashMap PersistentQueue PersistentTreeMap
-                         PersistentTreeSet PersistentVector Ratio RT Sequential Symbol TaggedLiteral)
+                         PersistentStructMap PersistentTreeSet PersistentVector Ratio RT Sequential Symbol
+                         TaggedLiteral)
            (java.io OutputStream)
            (java.math BigDecimal BigInteger)
            (java.time Instant)
            (java.util Base64 Date Iterator LinkedHashMap LinkedHashSet List Map Set SortedMap SortedSet UUID)
-           (quorate.impl Dates EdnWriter EdnWriter$Others LazyMap Refusal UnknownRecord)))
+           (quorate.impl Dates EdnWriter EdnWriter$Others LazyMap Refusal Sequences UnknownRecord)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -52,6 +56,11 @@
   [x because]
   (throw (Refusal. x because)))
 
+(defn path-text
+  "`path` for a message, abbreviated."
+  [path]
+  (binding [*print-length* 16 *print-level* 3] (pr-str path)))
+
 (defn- refused
   "The user's ex-info for `refusal`."
   [^Refusal refusal]
@@ -59,10 +68,11 @@
         because (ex-message refusal)]
     (errors/error :raft/unreadable
                   (str "The value cannot be read back: it has " (described (.value refusal))
-                       (when (seq path) (str " at " (binding [*print-length* 16 *print-level* 3] (pr-str path))))
+                       (when (seq path) (str " at " (path-text path)))
                        "; " (or because "convert it to plain data, or add its type to :writers and :readers")
                        ".")
-                  {:path path, :class (class (.value refusal))})))
+                  {:path path, :class (class (.value refusal))}
+                  (ex-cause refusal))))
 
 (def ^:private char-names
   {\newline "newline", \space "space", \tab "tab", \return "return", \backspace "backspace", \formfeed "formfeed"})
@@ -85,6 +95,9 @@
   (.. out (append (str (.numerator r))) (append \/) (append (str (.denominator r)))))
 
 (defn- write-number [^EdnWriter out ^Number x]
+  ;; A hash map keeps a Float apart from the Double that it is read as.
+  (when (and (instance? Float x) (.inKey out))
+    (.suspect out))
   (cond
     (or (instance? Integer x)
         (instance? Short x)
@@ -194,6 +207,12 @@
 
 (defn- write-record [^EdnWriter out tags ^Iterable r]
   (.append out (record-tag tags r))
+  (when-let [checked (.recordClasses out)]
+    ;; Only reading it shows whether the user's reader, or a later definition of the class, accepts these fields.
+    (when (.add checked (class r))
+      (let [class-name (.getName (class r))]
+        (when (or (reader/knows? tags (symbol class-name)) (not= (class r) (reader/class-named class-name)))
+          (.suspect out)))))
   (.entries out (.iterator r)))
 
 (defn- write-unknown-record [^EdnWriter out ^UnknownRecord r]
@@ -214,6 +233,9 @@
   (when (>= (.depth out) EdnWriter/DEPTH_MAX)
     (refuse! x (str "collections may be nested at most " EdnWriter/DEPTH_MAX " deep"))))
 
+(defn- iterator-of ^Iterator [^EdnWriter out items]
+  (if (.streams out) (Sequences/iterator items) (clojure.lang.SeqIterator. items)))
+
 (defn- write-collection
   "Appends the collection `x`; refuses anything else."
   [^EdnWriter out tags x]
@@ -226,7 +248,7 @@
     (instance? IPersistentSet x)     (write-set out x)
     (instance? PersistentQueue x)    (write-items out "#quorate/queue [" (.iterator ^Iterable x) "]")
     (and (instance? Sequential x)
-         (instance? IPersistentCollection x)) (write-items out "(" (clojure.lang.SeqIterator. x) ")")
+         (instance? IPersistentCollection x)) (write-items out "(" (iterator-of out x) ")")
     (instance? TaggedLiteral x)      (write-tagged out x)
     (instance? Map x)                (do
                                        (check-kind out x)
@@ -234,7 +256,8 @@
                                        (.entries out (.iterator (.entrySet ^Map x))))
     (instance? Set x)                (do (.suspect out) (write-set out x))
     (and (instance? List x)
-         (not (instance? clojure.core.Eduction x))) (write-items out "[" (.iterator ^List x) "]")
+         (not (instance? clojure.core.Eduction x))) (do (when (.inKey out) (.suspect out))
+                                                         (write-items out "[" (.iterator ^List x) "]"))
     :else                            (refuse! x nil)))
 
 (defn- write-jdk-type [^EdnWriter out gate {:keys [tag write]} x]
@@ -260,6 +283,48 @@
     :else                   (if-let [type (jdk-types/type-of x)]
                               (write-jdk-type out gate type x)
                               (write-collection out tags x))))
+
+;; --------------------------------------------------------------------------------------------------- snapshots
+
+(defn- write-typed
+  "Appends `x` with the tag of its `type`, one of `quorate.impl.codec.typed`."
+  [^EdnWriter out {:keys [tag shape form]} x]
+  (when-not (= :number shape)
+    (check-depth out x))
+  (.. out (append \#) (append (str tag)) (append \space))
+  (let [form (if form (form x) x)]
+    (case shape
+      :number   (if (instance? Long form) (.append out (long form)) (write-number out form))
+      :items    (write-items out "[" (if (seq? form) (iterator-of out form) (.iterator ^Iterable form)) "]")
+      ;; Java's collections can keep equal keys apart.
+      :entries  (doto out .suspect (.entries (.iterator (.entrySet ^Map form))))
+      :elements (doto out .suspect (.append "#{") (.elements (.iterator ^Set form)) (.append \})))))
+
+(def ^:private ^java.lang.ClassValue lost-classes
+  "For each class, a delay that warns if it is a collection that a snapshot holds as one of Clojure's."
+  (proxy [java.lang.ClassValue] []
+    (computeValue [^Class c]
+      (delay
+        (when (and (some #(.isAssignableFrom ^Class % c) [Map Set List IPersistentCollection])
+                   (not-any? #(.isAssignableFrom ^Class % c) [IRecord LazyMap])
+                   (or (= PersistentStructMap c) (not= "clojure.lang" (.getPackageName c))))
+          (log/warn (str "The state has a " (.getName c) ", which comes back from a snapshot as one of Clojure's"
+                         " collections. To keep its class, add it to :writers and :readers.")))))))
+
+(defn- stays-distinct?
+  "True if keys of the type of `x` differ after reading if they did before."
+  [x]
+  (or (keyword? x) (symbol? x) (char? x) (instance? UUID x) (instance? Instant x)
+      (and (number? x) (not (instance? Float x)))))
+
+(defn- write-in-snapshot [^EdnWriter out tags gate x]
+  (when (and (.inKey out) (not (stays-distinct? x)))
+    (.suspect out))
+  (if-let [type (when (.isTyped out) (typed/type-of x))]
+    (write-typed out type x)
+    (do (write-other out tags gate x)
+        (when (.isTyped out)
+          (force (.get lost-classes (class x)))))))
 
 ;; ------------------------------------------------------------------------------------------------- users' types
 
@@ -288,8 +353,10 @@
   [tags f x]
   (let [made       (try (f x)
                         (catch Exception e
-                          (refuse! x
-                                   (str "its function in :writers threw: " (or (ex-message e) (.getName (class e)))))))
+                          (throw (Refusal. x
+                                           (str "its function in :writers threw: "
+                                                (or (ex-message e) (.getName (class e))))
+                                           e))))
         [tag form] (when (and (vector? made) (= 2 (count made))) made)]
     (when-not (and (symbol? tag) (tokens/readable-tag? tag))
       (refuse! x "its function in :writers must return [tag form], the tag a symbol"))
@@ -312,7 +379,9 @@
     (write [_ out x]
       (if-let [f (when writers (writer-for writers (class x)))]
         (write-by out tags f x)
-        (write-other out tags gate x)))
+        (if (.streams out)
+          (write-in-snapshot out tags gate x)
+          (write-other out tags gate x))))
     (tooLarge [_ limit]
       (errors/error :raft/too-large (str "The value takes more than " limit " bytes as EDN.") {:limit limit}))))
 
@@ -354,12 +423,12 @@
       bytes)))
 
 (defn stream!
-  "Writes `x` as EDN text of any length in UTF-8 to `stream`, a java.io.OutputStream. Stricter than [[text]]: it refuses
-  sorted collections with a custom comparator, and other maps and sets that would be read back as another kind. Returns
-  true if only reading the text can show whether it is readable; then the caller must do that. Throws ex-info
-  `:raft/unreadable`, and exceptions of the stream."
-  [types x ^OutputStream stream]
-  (let [out (EdnWriter/streaming stream (:others types))]
+  "Writes `x` as EDN text of any length in UTF-8 to `stream`, a java.io.OutputStream; if `typed?`, with the tags of
+  `quorate.impl.codec.typed`. Stricter than [[text]]: it refuses sorted collections with a custom comparator, and other
+  maps and sets that would lose their order. Returns true if only reading the text can show whether it is readable; then
+  the caller must do that. Throws ex-info `:raft/unreadable`, and exceptions of the stream."
+  [types typed? x ^OutputStream stream]
+  (let [out (EdnWriter/streaming stream (:others types) (boolean typed?))]
     (write! out x)
     (.spill out stream)
     (.isSuspect out)))

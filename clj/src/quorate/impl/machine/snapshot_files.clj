@@ -11,6 +11,7 @@
             [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.snapshots :as snapshots]
             [quorate.impl.machine.capture :as capture]
             [quorate.impl.machine.platform :as platform])
   (:import (clojure.lang PersistentArrayMap PersistentHashMap)
@@ -81,15 +82,20 @@
     found))
 
 (defn refusal
-  "The ex-info with which a snapshot of a reducer's `state` would be refused, or nil. Writes no file."
-  [types state]
-  (try
-    (codec/through-snapshot types state Long/MAX_VALUE)
-    nil
-    (catch Throwable t
-      (if (= :raft/unreadable (:error (ex-data t)))
-        t
-        (errors/error :raft/snapshot (str "The state cannot be written: " (ex-message (capture/explained t))) nil t)))))
+  "The ex-info with which a snapshot of a reducer's `state` would be refused, or nil. Needs neither a file nor a copy of
+  the state. Gives up, and returns nil, after `limit-bytes` of text, which ends an infinite sequence. If `state` is the
+  live one, pass the result to [[capture/note-failure!]]."
+  ([types state] (refusal types state Long/MAX_VALUE))
+  ([types state limit-bytes]
+   (try
+     (snapshots/dry-run! types state limit-bytes)
+     nil
+     (catch Throwable t
+       (case (:error (ex-data t))
+         :raft/too-large  nil
+         :raft/unreadable t
+         (errors/error :raft/snapshot (str "The state cannot be written: " (ex-message (capture/explained t)))
+                       nil t))))))
 
 ;; -------------------------------------------------------------------------------------------------------- record
 

@@ -59,11 +59,15 @@
                 (recur))
             (log/warn "The newest snapshot is still loading; the node is starting without waiting for it.")))))))
 
+(def ^:private ^:const checked-bytes-max
+  "How much of the initial state is checked, as text. It may have an infinite sequence, which keeps what is realized."
+  (* 4 1024 1024))
+
 (defn check-initial-state!
   "Warns if the reducer's initial state cannot be snapshotted. Java's codecs are left alone until the first snapshot."
   [{:keys [config machine] :as rt}]
   (when (and (:reducer config) (not (:quorate/state-data config)))
-    (when-let [refusal (files/refusal (codec/machine-types config) (:initial-state config))]
+    (when-let [refusal (files/refusal (codec/machine-types config) (:initial-state config) checked-bytes-max)]
       (machine/digest-failed! machine refusal)
       (log/warn (str "The :initial-state of " (:name rt) " cannot be written to a snapshot. While that is so, the log"
                      " is never trimmed and is replayed at each start. " (ex-message refusal))))))
