@@ -25,6 +25,7 @@
             [quorate.impl.machine.backup-files :as backup-files]
             [quorate.impl.machine.backup-format :as backup-format]
             [quorate.impl.machine.progress :as progress]
+            [quorate.impl.machine.snapshot-check :as snapshot-check]
             [quorate.impl.node.backups :as backups]
             [quorate.impl.node.partitions :as partitions])
   (:import (clojure.lang ExceptionInfo)
@@ -191,8 +192,12 @@
 
 (defn verify
   "Verifies a backup, or all files in a stopped server's data directory, without modifying them. Returns
-  `[{:part :ok? :found} ..]`, where `:found` describes the result."
+  `[{:part :ok? :found} ..]`, where `:found` describes the result.
+
+  The newest snapshot of a reducer is also parsed. If it cannot be loaded, as with equal keys in a map, there is a
+  failed part \"contents\". That check does not cover your record classes and `:readers`."
   ([dir] (verify dir nil))
   ([dir opts]
-   (mapv #(cond-> % (and (:ok? %) (= "backup" (:part %))) (update :found split-keys/in-words))
-         (archive/verify dir (progress/guarded (:progress-fn (options/check! `verify #{:progress-fn} opts)))))))
+   (let [parts (archive/verify dir (progress/guarded (:progress-fn (options/check! `verify #{:progress-fn} opts))))]
+     (into (mapv #(cond-> % (and (:ok? %) (= "backup" (:part %))) (update :found split-keys/in-words)) parts)
+           (snapshot-check/failures dir parts)))))

@@ -6,7 +6,7 @@
   is added when the snapshot is read, because an idle cluster serves the same snapshot for days."
   (:require [quorate.impl.codec.errors :as errors])
   (:import (clojure.lang ExceptionInfo SeqEnumeration)
-           (java.io ByteArrayInputStream EOFException InputStream SequenceInputStream)
+           (java.io ByteArrayInputStream EOFException FilterInputStream InputStream SequenceInputStream)
            (java.nio ByteBuffer ByteOrder)
            (java.nio.charset StandardCharsets)
            (java.util Arrays)
@@ -112,6 +112,19 @@
   it is read, ex-info `:raft/corrupt`, and `:raft/refused` for a newer format."
   ^InputStream [in]
   (SequenceInputStream. (SeqEnumeration. (map stream-of (cons (read-header in) (chunks in 0 0))))))
+
+(defn payload
+  "The state machine's bytes in the snapshot or backup `in`. Closing the stream closes `in`. Throws like [[checked]]."
+  ^InputStream [^InputStream in]
+  (try
+    (read-header in)
+    (let [contents (fn [^ByteBuffer chunk] (ByteArrayInputStream. (.array chunk) 8 (.getInt chunk 0)))
+          chunks   (SequenceInputStream. (SeqEnumeration. (map contents (chunks in 0 0))))]
+      (proxy [FilterInputStream] [chunks]
+        (close [] (.close in))))
+    (catch Throwable t
+      (.close in)
+      (throw t))))
 
 (defn stamped
   "`{:stream :bytes}` for the snapshot of `size` bytes in `in`, as a backup taken at `time-ms`. Closing the stream
