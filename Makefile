@@ -16,7 +16,7 @@ demo: servers    ## start three servers and show a failover, a lost quorum, a re
 	@dev/demo.sh
 cluster: servers    ## run three servers on ports 3000, 4000 and 5000 (clients: 23000, 24000, 25000) until Ctrl-C
 	@dev/cluster.sh
-repl: build    ## a REPL with dev/user.clj: (go) starts three nodes
+repl: build    ## a REPL with clj/dev/user.clj: (go) starts three nodes
 	@lein repl
 test:    ## test every feature, in about five minutes after the build; any single test: ONLY=quorate.kv-test
 	@dev/test.sh $(if $(ONLY),only $(foreach name,$(ONLY),'$(name)'),quick)
