@@ -55,11 +55,13 @@ maven_repository() {
     [ ! -d "$work/m2" ] || return 0
     mkdir -p "$work/m2" "${HOME:?}/.m2/repository"
     find "$HOME/.m2/repository" -mindepth 1 -maxdepth 1 ! -name quorate -exec ln -s -t "$work/m2" {} +
-    local place=$work/m2/quorate/quorate/0.5.0
+    local version place
+    version=$(dev/version.sh)
+    place=$work/m2/quorate/quorate/$version
     mkdir -p "$place"
-    cp "$library" "$place/quorate-0.5.0.jar"
+    cp "$library" "$place/quorate-$version.jar"
     (cd "$work" && jar --extract --file "$library" META-INF/maven/quorate/quorate/pom.xml)
-    mv "$work/META-INF/maven/quorate/quorate/pom.xml" "$place/quorate-0.5.0.pom"
+    mv "$work/META-INF/maven/quorate/quorate/pom.xml" "$place/quorate-$version.pom"
 }
 
 the_tests_of_the_maven_project_pass() {
