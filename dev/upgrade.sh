@@ -2,7 +2,8 @@
 # Upgrades three servers of an earlier release to the present sources, one by one, under load: dev/upgrade.sh RELEASE.
 # RELEASE is a number from tests/released/README.md, or a commit.
 # Builds the earlier release once, below target/upgrade. Exits with 0 if no write was lost or doubled and each server's upgrade caused
-# at most one election, if a client of each release worked throughout, and if a second cluster of embedded stores kept its queues, logs and locks.
+# at most one election, if a client of each release worked throughout, if embedded stores kept their queues, logs and locks,
+# and if the replicas of a reducer stayed equal.
 # QUORATE_LIBRARY and QUORATE_RELEASED_LIBRARY may name native libraries of the present sources and of RELEASE, which are then not built.
 set -euo pipefail
 shopt -s inherit_errexit

@@ -237,7 +237,7 @@
       (let [{upgraded true, outdated false} (group-by (comp boolean :new?) @servers)]
         (when (and outdated (< (:level old) (:level new)))
           (check-held-back old upgraded outdated))
-        (when (and outdated job-run (< (:level old) job-control-level))
+        (when (and outdated job-run (not (:job-control? job-run)))
           (jobs/check-refused job-run))
         (when (and outdated (< (:level old) clients-level))
           (check-client-refused upgraded outdated))))))
@@ -264,7 +264,8 @@
         _       (System/setProperty "quorate.library" (:library new))
         waiting (future (clients/connect @servers :connect-timeout-ms (* 1000 ready-seconds)))
         both    (start-clients old new @servers)
-        job-run (when both {:old #(clients/ask-all (first both) %), :store @waiting, :check check})
+        job-run (when both {:old #(clients/ask-all (first both) %), :store @waiting, :check check
+                            :job-control? (<= job-control-level (:level old))})
         stored  (some-> job-run jobs/prepare!)
         stop?   (atom false)
         load    (mapv #(future (write-until servers stop? %)) (range writers))]

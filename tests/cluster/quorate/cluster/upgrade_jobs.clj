@@ -3,7 +3,8 @@
   obeys the rules of cluster version 3.
 
   `run` has `:old`, which executes a command of `quorate.cluster.upgrade-worker`, a `:store` of the present release,
-  and `:check`, which takes a verdict, a description and what was found."
+  `:job-control?`, which says whether the earlier release has cluster version 3, and `:check`, which takes a verdict, a
+  description and what was found."
   (:require [clojure.string :as str]
             [quorate.cluster.clients :as clients]
             [quorate.clusters :as clusters]
@@ -148,21 +149,24 @@
           (sort-by first (map (juxt :id :value :cron) (old run 'schedules :ticks)))))
 
 (defn- check-management
-  "The old client does not know blocked jobs: it counts and cancels them, but does not list them."
-  [{:keys [store] :as run}]
+  "A client without job control does not know blocked jobs: it counts and cancels them, but does not list them."
+  [{:keys [store job-control?] :as run}]
   (let [queue     (q/queue store :managed)
         put!      #(q/put!! queue {:name %1} (merge {:key :k} %2))
         _         (run! #(put! % {:id %}) [:a :b :c])
         generated (mapv #(put! % nil) [:d :e :f])
-        listed    #(map (juxt :id :state (comp :name :value)) (:jobs (old run 'jobs :managed)))]
+        listed    #(map (juxt :id :state (comp :name :value)) (:jobs (old run 'jobs :managed)))
+        blocked   #(when job-control? (for [[id name] (partition 2 %&)] [id :blocked name]))]
     (expect run "the old @queue counts blocked jobs" [6 0 0] (counts run :managed))
-    (expect run "the old jobs lists a key's first job" [[:a :ready :a]] (listed))
+    (expect run "the old jobs lists a key's jobs"
+            (cons [:a :ready :a] (apply blocked :b :b :c :c (interleave generated [:d :e :f]))) (listed))
     (expect run "the old cancel! removes blocked and first jobs" [true true true]
             (mapv #(old run 'cancel!! :managed %) [:c (generated 0) :a]))
     (expect run "the old job finds one that was blocked" {:id :b, :state :ready, :value {:name :b}}
             (select-keys (old run 'job :managed :b) [:id :state :value]))
     (old run :settle :managed (old run :take :managed) 'dead!! "Scripted failure")
-    (expect run "a dead letter unblocks its key" [[(generated 1) :ready :e]] (listed))
+    (expect run "a dead letter unblocks its key" (cons [(generated 1) :ready :e] (blocked (generated 2) :f))
+            (listed))
     (expect run "the old cancel! finds a generated id that was blocked" true (old run 'cancel!! :managed (generated 1)))
     (expect run "the old retry-dead! moves the letter" 1 (old run 'retry-dead!! :managed))
     (old run :work :managed)
