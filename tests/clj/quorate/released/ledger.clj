@@ -27,12 +27,13 @@
 (defn- audit
   "A summary of `state`. Snapshots of cluster version 3 turn floats into doubles, so their type is left out."
   [state version]
-  (let [accounts (vals (:accounts state))]
+  (let [accounts (vals (:accounts state))
+        widened  (reduce #(update-in %1 [(:id %2) :average] double) (:accounts state) accounts)]
     (assoc (select-keys state [:deposits :migrations])
            :version  version
            :total    (reduce + (concat (map :balance accounts) (keep :fees accounts)))
            :fees     (reduce + 0M (keep :fees accounts))
-           :accounts (values/described (reduce #(update-in %1 [(:id %2) :average] double) (:accounts state) accounts)))))
+           :accounts (values/described widened))))
 
 (defn- reducer [state [op writer id] {:keys [machine-version] :or {machine-version 0}}]
   (case op
@@ -46,11 +47,12 @@
   (-> (reduce #(assoc-in %1 [:accounts %2 :fees] 0M) state (range accounts))
       (update :migrations conj to)))
 
+(def ^:private initial-accounts
+  (into (sorted-map) (for [id (range accounts)] [id (->Account id 0M (float 0))])))
+
 (def ^:private config
   {:reducer                 reducer
-   :initial-state           {:accounts   (into (sorted-map) (for [id (range accounts)] [id (->Account id 0M (float 0))]))
-                             :deposits   {}
-                             :migrations []}
+   :initial-state           {:accounts initial-accounts, :deposits {}, :migrations []}
    :snapshot-threshold      100
    :log-keep-entries        10
    :log-bytes               1048576
@@ -71,7 +73,8 @@
 (defn- commands [node writer errors]
   (let [finish   (promise)
         deposits (future (deposit-until! node writer finish))]
-    {:status   #(select-keys (raft/status node) [:level :index :last-log-index :purged-log-index :agreed-index :diverged])
+    {:status   #(select-keys (raft/status node) [:level :index :last-log-index :purged-log-index :agreed-index :diverged
+                                                 :machine-version-blockers])
      :audit    #(raft/submit!! node [:audit])
      :audited  #(:audit (raft/state node {:consistency :linearizable}))
      :snapshot #(deref (raft/snapshot! node))

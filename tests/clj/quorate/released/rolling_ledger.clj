@@ -1,5 +1,6 @@
 (ns quorate.released.rolling-ledger
-  "Upgrades three members of `quorate.released.ledger` under load, and passes snapshots between the two releases.
+  "Upgrades three members of `quorate.released.ledger` under load, and passes snapshots between the two releases. The
+  upgraded members set a machine version, which must take effect only after the last one.
 
   `make upgrade` runs it against processes of a real release, and `quorate.released.rolling-test` within one JVM."
   (:require [clojure.java.io :as io]
@@ -14,9 +15,7 @@
 
 (def ^:private settings
   "What the application adds to its configuration on each release."
-  {:old {}, :new {}})
-
-(def ^:private final-version (:machine-version (:new settings) 0))
+  {:old {}, :new {:machine-version 1}})
 
 (defn- call [{:keys [members]} server & command]
   (let [{:keys [result error message]} ((:execute (@members server)) (vec command))]
@@ -101,6 +100,8 @@
   (testing "the new release loads the snapshot that the old one took when it closed"
     (restart! run "b" :new)
     (check-stage! run from 0))
+  (testing "the status names the server that holds the machine version back"
+    (await! "the blockers" #(= ["a"] (map :server (status run "b" :machine-version-blockers)))))
   (testing "the old release installs a snapshot of the new one, and follows a new leader"
     (restart-from-snapshot! run "a" :old)
     (check-stage! run from 0))
@@ -116,12 +117,12 @@
   (testing "the versions rise once every server is upgraded"
     (restart! run "b" :new)
     (restart! run "a" :new)
-    (await! "the machine version to rise" #(= final-version (:version (audit! run))))
-    (check-stage! run to final-version))
+    (await! "the machine version to rise" #(= 1 (:version (audit! run))))
+    (check-stage! run to 1))
   (testing "snapshots of the new version are installed and loaded"
     (restart-from-snapshot! run "c" :new)
     (restart! run "b" :new)
-    (check-stage! run to final-version)))
+    (check-stage! run to 1)))
 
 (defn- check-end! [{:keys [acknowledged] :as run}]
   (testing "the digests agree"
@@ -133,7 +134,7 @@
     (run! #(finish! run %) servers)
     (let [{:keys [deposits fees]} (audit! run)]
       (is (= @acknowledged deposits))
-      (is (= (pos? final-version) (pos? fees)) "the new behaviour has begun"))))
+      (is (pos? fees) "the new behaviour has begun"))))
 
 (defn check!
   "Upgrades from cluster version `from` to `to`, and reports through `clojure.test`. `(launch! release options)` starts
