@@ -7,6 +7,7 @@
             [quorate.impl.machine.digests :as digests]
             [quorate.impl.machine.missing-readers :as missing-readers]
             [quorate.raft :as raft]
+            [quorate.ring.api :as api]
             [quorate.test :as qt])
   (:import (java.util Currency)
            (quorate.impl Span UnknownRecord)))
@@ -93,12 +94,20 @@
 (deftest a-server-without-a-reader-that-most-have-stops-until-it-has-it
   (let [readers (atom #{"a" "b"})]
     (with-open [cluster (clusters/start 3 #(merge {:reducer totals, :initial-state {}} (when (@readers %) currencies)))]
-      (let [[a c] (map #(qt/node cluster %) ["a" "c"])]
+      (let [[a c]  (map #(qt/node cluster %) ["a" "c"])
+            client (qt/client cluster {:servers ["c" "b"]})
+            http   (api/serve c)]
+        (eventually #(= 200 (api/status http "GET /_ready")))
         (is (= :ok (raft/submit!! a {:currency euro, :amount 5} (assoc patient :id "\"first\""))))
         (eventually #(:out-of-service (raft/status c)))
         (let [{:keys [error message]} (failure (raft/sync c))]
           (is (= :raft/unavailable error))
           (is (str/includes? message "no reader for the tag #my/currency")))
+        (let [{:keys [status text]} (api/call http "GET /_ready")]
+          (is (= 503 status))
+          (is (str/starts-with? text "This server is out of service.")))
+        (is (= 1 (raft/sync client patient)))
+        (eventually #(= "b" (:gateway (raft/status client))))
         (swap! readers conj "c")
         (is (= {"EUR" 5} (raft/state (qt/restart! cluster "c") linearizable)))))))
 

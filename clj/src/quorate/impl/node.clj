@@ -10,6 +10,7 @@
       ...-2 and so on           continue for one of these two when a function of the user blocks it; `quorate-lookout`
                                 detects that
       quorate-lane-NAME-n       run leader watches and `:error-fn`, each in its own lane
+      quorate-state-watches-NAME   runs the watches of a reducer's state, from the first one on
       quorate-monitor-NAME quorate-timers-NAME quorate-snapshot-NAME   exist while they are needed
       quorate-transfer-NAME     sends users' snapshots to other nodes
       quorate-send-NAME-SERVER  calls a user's `:send-rpc-fn`

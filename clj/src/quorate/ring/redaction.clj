@@ -45,6 +45,6 @@
 (defn status
   "A node's `status` with placeholders for the keys and TLS files that its messages name."
   [status context]
-  (some-> status (merge (-> (select-keys status [:problem :last-problems :waiting-for])
+  (some-> status (merge (-> (select-keys status [:problem :last-problems :waiting-for :out-of-service])
                             without-keys
                             (without-paths context)))))

@@ -5,11 +5,16 @@ import java.util.Map;
 import quorate.java.KvStore;
 import quorate.java.Status;
 
-/** Up if the instance has not failed, and is in contact with a quorum. It uses only what is known, so never blocks. */
+/**
+ * Up if the instance has not failed, is in service, and is in contact with a quorum. It uses only what is known, so
+ * never blocks.
+ */
 record StoreHealth(boolean up, Map<String, Object> details) {
     static StoreHealth of(KvStore store, String failure) {
         Status status = store.status();
-        boolean up = status.leader() != null && failure == null;
+        boolean up = status.leader() != null
+                && failure == null
+                && store.cluster().outOfService().isEmpty();
         Map<String, Object> details = new LinkedHashMap<>();
         details.put("name", status.name());
         details.put("role", status.role().name());

@@ -26,11 +26,12 @@
 (defn- unhealthy
   "503 with the problems that the node reports, if any."
   [{:keys [store] :as context} ms]
-  (let [{:keys [problem waiting-for leader index latest-index]} (redaction/status (store/status store) context)
+  (let [{:keys [problem waiting-for out-of-service leader index latest-index]}
+        (redaction/status (store/status store) context)
         cause (if (and leader latest-index (< (long index) (long latest-index)))
                 (str "This server did not catch up with its leader within " ms " ms; it is at index " index ".")
                 (str "This server could not confirm a leader within " ms " ms."))]
-    (response/unavailable (text/distinct-sentences [cause problem waiting-for]))))
+    (response/unavailable (text/distinct-sentences [(or out-of-service cause) problem waiting-for]))))
 
 (defn- with-quorum
   "The health of a server that has a quorum. That may be a quorum of one, in the wrong cluster."
