@@ -11,6 +11,7 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.jdk-types :as jdk-types]
+            [quorate.impl.codec.typed :as typed]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.session :as session]
@@ -34,15 +35,18 @@
                           best))
                       nil writers))))
 
-(defn- hash-in ^long [mode value writers writer-used!]
+(defn- hash-in ^long [mode value writers inconclusive!]
   (StateHash/of value
                 (fn [x]
                   (if-let [f (writer-for writers (class x))]
-                    (do (writer-used!)
+                    (do (inconclusive!)
                         (f x))
                     (if-let [{:keys [tag write]} (jdk-types/type-of x)]
                       [tag (write x)]
-                      (throw (Refusal. x nil)))))
+                      ;; Arrays and deques are mutable, so later entries may change them while they are hashed.
+                      (let [data (or (typed/as-data x) (throw (Refusal. x nil)))]
+                        (inconclusive!)
+                        data))))
                 mode))
 
 (defn- mode-of [^long version]
