@@ -1,42 +1,55 @@
 (ns quorate.direct-memory-test
-  "A node outlasts a shortage of the JVM's direct memory."
-  (:require [clojure.string :as str]
+  "A node outlasts a shortage of direct memory. The scenario needs a JVM of its own, which runs [[-main]]."
+  (:require [clojure.java.io :as io]
+            [clojure.string :as str]
             [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.impl.node.polling :as polling]
             [quorate.logged :as logged]
-            [quorate.raft :as raft]
-            [quorate.test :as qt]))
+            [quorate.raft :as raft])
+  (:import (java.nio ByteBuffer)
+           (java.util ArrayList)
+           (java.util.concurrent TimeUnit)))
 
 (set! *warn-on-reflection* true)
 
-(defn- with-shortage
-  "Calls `(f node shortage?)`. While that atom is true, polls get no new buffer. A real shortage would hit the other
-  tests of this JVM too."
-  [f]
-  (let [shortage? (atom false)
-        allocate  polling/fresh-buffer]
-    (with-redefs [polling/fresh-buffer (fn [handle queue ^long bytes]
-                                         (when @shortage?
-                                           (throw (OutOfMemoryError. "Cannot reserve direct buffer memory")))
-                                         (allocate handle queue bytes))]
-      (with-open [cluster (clusters/start 1 {:reducer (fn [_ entry _] [nil (count entry)])})]
-        (let [node (doto (qt/node cluster "a") (raft/submit!! "first"))]
-          (reset! shortage? true)
-          (f node shortage?))))))
+(defn- exhaust!
+  "Returns a list of buffers that leave less than 16 KiB of direct memory."
+  ^ArrayList []
+  (let [held (ArrayList.)]
+    (try (while true (.add held (ByteBuffer/allocateDirect 16384)))
+         (catch OutOfMemoryError _ nil))
+    held))
+
+(defn- scenario [directory warnings]
+  (with-open [node (raft/start {:this-server "a", :servers ["a"], :log-directory directory, :log-level :error
+                                :log-bytes clusters/log-bytes, :default-command-timeout 60000
+                                :reducer (fn [_ entry _] [nil (count entry)])})]
+    (raft/submit!! node "first")
+    (let [held  (exhaust!)
+          ;; These fill the poll's buffer, which then tries to grow.
+          small (set (map deref (mapv (fn [_] (raft/submit node (byte-array 1000))) (range 2000))))
+          large (raft/submit node (byte-array 2000000))]
+      (eventually (fn [] (some #(str/includes? % "-XX:MaxDirectMemorySize") @warnings)))
+      (.clear held)
+      {:small small, :large @large})))
+
+(defn -main [directory]
+  (prn (logged/with-warnings #(scenario directory %)))
+  (System/exit 0))
 
 ;; The OutOfMemoryError ended the apply thread, so the node applied nothing until it was restarted.
-(deftest a-large-entry-is-applied-once-there-is-memory
-  (logged/with-warnings
-    (fn [warnings]
-      (with-shortage
-        (fn [node shortage?]
-          (let [result (raft/submit node (byte-array 2000000) {:timeout-ms 60000})]
-            (eventually (fn [] (some #(str/includes? % "-XX:MaxDirectMemorySize") @warnings)))
-            (reset! shortage? false)
-            (is (= 2000000 @result))))))))
-
-(deftest a-buffer-that-cannot-grow-is-kept
-  (with-shortage
-    (fn [node _]
-      (is (= #{1000} (set (map deref (mapv (fn [_] (raft/submit node (byte-array 1000))) (range 2000)))))))))
+(deftest small-entries-go-on-and-a-large-one-is-applied-once-there-is-memory
+  (clusters/with-directory
+   (fn [directory]
+     (let [[out err] (map #(io/file directory %) ["out" "err"])
+           command   (clusters/java-command "-XX:MaxDirectMemorySize=16m" "-cp" (System/getProperty "java.class.path")
+                                            "clojure.main" "-m" "quorate.direct-memory-test"
+                                            (str (io/file directory "a")))
+           process   (-> (ProcessBuilder. command)
+                         (.redirectOutput ^java.io.File out)
+                         (.redirectError ^java.io.File err)
+                         .start)]
+       (try
+         (is (.waitFor process 180 TimeUnit/SECONDS))
+         (is (str/includes? (slurp out) "{:small #{1000}, :large 2000000}") (slurp err))
+         (finally (.destroyForcibly process)))))))

@@ -96,20 +96,32 @@
       (is (= 2 (raft/await-machine-version (deploy! "a" v2) 2 patient))))))
 
 (deftest a-dry-run-does-not-touch-a-mutable-state
-  (let [config #(assoc % :reducer (fn [state _ _] [state nil])
-                       :initial-state (StringBuilder.)
-                       :writers {StringBuilder (fn [text] ['my/text (str text)])}
-                       :readers {'my/text (fn [^String text] (StringBuilder. text))}
-                       :migrate (fn [^StringBuilder text to] (.append text (str to))))]
-    (with-cluster 1 (config v1)
-      (fn [_ deploy!]
-        (is (= "2" (str @(doto (deploy! "a" (config v2)) (raft/await-machine-version 2 patient))))))))
-  (let [config #(assoc % :reducer (fn [state _ _] [state nil])
-                       :initial-state (ArrayList.)
-                       :migrate (fn [state to] (doto (ArrayList. ^java.util.List state) (.add to))))]
-    (with-cluster 1 (config v1)
-      (fn [_ deploy!]
-        (is (= [2] @(doto (deploy! "a" (config v2)) (raft/await-machine-version 2 patient))))))))
+  (let [common {:reducer (fn [state _ _] [state nil])
+                :writers {StringBuilder (fn [text] ['my/text (str text)])}
+                :readers {'my/text (fn [^String text] (StringBuilder. text))}}]
+    ;; A list can be copied; an object of another class has to be encoded.
+    (doseq [[state migrate expected] [[(ArrayList.) (fn [^ArrayList steps to] (doto steps (.add to))) "[2]"]
+                                      [(StringBuilder.) (fn [^StringBuilder steps to] (.append steps (str to))) "2"]]
+            :let [config (assoc common :initial-state state, :migrate migrate)]]
+      (with-cluster 1 (assoc config :machine-version 1)
+        (fn [_ deploy!]
+          (let [node (deploy! "a" (assoc config :machine-version 2))]
+            (raft/await-machine-version node 2 patient)
+            (is (= expected (str @node)))))))))
+
+(deftest a-slow-dry-run-holds-up-no-entry-and-a-crash-repeats-the-migration
+  (with-cluster 1 v1
+    (fn [cluster deploy!]
+      (let [running (promise)
+            release (promise)
+            config  (assoc v2 :migrate (fn [state to] (deliver running true) @release (to-cents state to)))
+            node    (deploy! "a" config)]
+        (is (deref running 60000 false))
+        (is (= 1 (raft/submit!! node 5 patient)))
+        (deliver release true)
+        (raft/await-machine-version node 2 patient)
+        (qt/kill! cluster "a")
+        (is (= {:balance 500, :steps [2]} (current (deploy! "a" config))))))))
 
 (deftest a-migration-that-fails-after-all-stops-the-server-until-it-is-corrected
   (with-cluster 1 v1

@@ -91,6 +91,21 @@
         (is (= [0 "{:sum 3}\n" ""] (replay one "--to" "2")))
         (is (= [0 "{:sum 7}\n" ""] (replay other)))))))
 
+(defn negated [state _to]
+  (update state :sum -))
+
+(deftest replay-migrates-where-the-cluster-did
+  (nodes/with-folder
+    (fn [folder]
+      (doseq [version [1 2]]
+        (with-open [node (raft/start {:this-server "s", :servers ["s"], :log-directory folder, :log-level :error
+                                      :reducer total, :initial-state {}, :machine-version version, :migrate negated
+                                      :keep-history 100, :default-command-timeout 30000})]
+          (raft/await-machine-version node version)
+          (run! #(raft/submit!! node %) [1 2])))
+      (is (= [0 "{:sum -2}\n" ""]
+             (quorate 0 "replay" (str folder) (str `total) "--to" "3" "--migrate" (str `negated)))))))
+
 (deftest the-table-says-who-has-no-vote
   (let [status {:members [{:name "a", :voter true} {:name "b", :voter false}]}
         lines  (tables/members {:members (for [server ["a" "b" "c"]]
