@@ -20,7 +20,8 @@
            (java.lang.management ManagementFactory)
            (java.time Instant)
            (java.util ArrayList Currency Hashtable)
-           (java.util.concurrent ExecutionException)))
+           (java.util.concurrent ExecutionException)
+           (quorate.java Codec Quorate ReplicatedState ReplicatedState$Apply ReplicatedState$Step)))
 
 (set! *warn-on-reflection* true)
 
@@ -58,8 +59,11 @@
 ;; The Floats came back as Doubles, so the second snapshot had each key twice, and the third start failed.
 (deftest floats-survive-restarts
   (in-directory [root]
-    (is (= [nil nil] [(vote! root 4) (vote! root 4)]))
+    (dotimes [_ 2]
+      (with-open [node (start root 4 tally)]
+        (submit-all! node 4 ratings)))
     (with-open [node (start root 4 tally)]
+      (is (= 20 (:snapshot-index (raft/status node))) "closing took a snapshot")
       (is (= {[Float 2] 10} (frequencies (map (juxt (comp class key) val) (:votes (current node)))))))))
 
 (deftest before-cluster-version-4-the-log-is-kept-instead-of-a-snapshot-with-equal-keys
@@ -158,6 +162,26 @@
         @(raft/snapshot! node {:timeout-ms 30000}))
       (with-open [_ (start root level readme)]
         (is (= expected ((juxt vector? (comp class first)) (deref installed 30000 nil))))))))
+
+;; ----------------------------------------------------------------------------------------------------------- Java
+
+(defn- java-tally ^ReplicatedState [^File directory]
+  (-> (Quorate/state {} (reify ReplicatedState$Apply
+                          (apply [_ votes rating]
+                            (ReplicatedState$Step. (update votes (Float/valueOf ^String rating) (fnil inc 0)) nil))))
+      (.codecs (Codec/text) (Codec/edn))
+      (doto (.directory (.toPath directory)))
+      .open))
+
+(deftest a-java-codec-that-makes-keys-equal-keeps-the-log
+  (in-directory [root]
+    (let [failures (vec (repeatedly 2 #(with-open [state (java-tally root)]
+                                         (run! (fn [rating] @(.submit state rating)) ratings)
+                                         (snapshot-failure (.unwrap state)))))]
+      (is (nil? (first failures)))
+      (is (re-find #"cannot be read back" (str (second failures)))))
+    (with-open [state (java-tally root)]
+      (is (= 20 (reduce + (vals (.current state))))))))
 
 ;; ------------------------------------------------------------------------------------------------- lazy sequences
 

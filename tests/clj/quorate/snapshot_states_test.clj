@@ -15,7 +15,7 @@
   (:import (clojure.lang MapEntry PersistentHashMap PersistentTreeMap)
            (java.io ByteArrayInputStream ByteArrayOutputStream)
            (java.util ArrayList Collection Currency Date HashMap HashSet Map Random WeakHashMap)
-           (quorate.impl Refusal StateCopy)))
+           (quorate.impl StateCopy)))
 
 (set! *warn-on-reflection* true)
 
@@ -46,8 +46,7 @@
   (ArrayList. ^Collection items))
 
 (defn- digest [state]
-  (try (digests/state-hash state (:writers states/config))
-       (catch Refusal _ :none)))
+  (digests/state-hash state (:writers states/config)))
 
 (deftest generated-states-come-back-as-they-were-or-are-refused-with-a-path
   (in-directory [root]

@@ -34,6 +34,7 @@
            (java.math BigDecimal BigInteger)
            (java.time Instant)
            (java.util Base64 Date Iterator LinkedHashMap LinkedHashSet List Map Set SortedMap SortedSet UUID)
+           (java.util.concurrent.atomic AtomicBoolean)
            (quorate.impl Dates EdnWriter EdnWriter$Others LazyMap Refusal Sequences UnknownRecord)))
 
 (set! *warn-on-reflection* true)
@@ -106,7 +107,8 @@
         (instance? Float x))     (write-double out (.doubleValue x))
     (or (instance? BigInt x)
         (instance? BigInteger x)) (.. out (append (str x)) (append \N))
-    (instance? BigDecimal x)     (.. out (append (str x)) (append \M))
+    ;; A BigDecimal keeps its text, which would double its size in a state; so this prints a copy.
+    (instance? BigDecimal x)     (.. out (append (str (.scaleByPowerOfTen ^BigDecimal x 0))) (append \M))
     (instance? Ratio x)          (write-ratio out x)
     :else                        (refuse! x nil)))
 
@@ -300,16 +302,20 @@
       :entries  (doto out .suspect (.entries (.iterator (.entrySet ^Map form))))
       :elements (doto out .suspect (.append "#{") (.elements (.iterator ^Set form)) (.append \})))))
 
-(def ^:private ^java.lang.ClassValue lost-classes
-  "For each class, a delay that warns if it is a collection that a snapshot holds as one of Clojure's."
+(def ^:private ^java.lang.ClassValue warnings-due
+  "For each class, a flag that starts as true for a collection that a snapshot holds as one of Clojure's. It is the
+  JDK's type, or the JDK's classes would keep our class loader alive."
   (proxy [java.lang.ClassValue] []
     (computeValue [^Class c]
-      (delay
-        (when (and (some #(.isAssignableFrom ^Class % c) [Map Set List IPersistentCollection])
-                   (not-any? #(.isAssignableFrom ^Class % c) [IRecord LazyMap])
-                   (or (= PersistentStructMap c) (not= "clojure.lang" (.getPackageName c))))
-          (log/warn (str "The state has a " (.getName c) ", which comes back from a snapshot as one of Clojure's"
-                         " collections. To keep its class, add it to :writers and :readers.")))))))
+      (AtomicBoolean. (boolean (and (some #(.isAssignableFrom ^Class % c) [Map Set List IPersistentCollection])
+                                    (not-any? #(.isAssignableFrom ^Class % c) [IRecord LazyMap])
+                                    (or (= PersistentStructMap c) (not= "clojure.lang" (.getPackageName c)))))))))
+
+(defn- warn-if-lost! [^Class c]
+  (let [^AtomicBoolean due (.get warnings-due c)]
+    (when (and (.get due) (.getAndSet due false))
+      (log/warn (str "The state has a " (.getName c) ", which comes back from a snapshot as one of Clojure's"
+                     " collections. To keep its class, add it to :writers and :readers.")))))
 
 (defn- stays-distinct?
   "True if keys of the type of `x` differ after reading if they did before."
@@ -324,7 +330,7 @@
     (write-typed out type x)
     (do (write-other out tags gate x)
         (when (.isTyped out)
-          (force (.get lost-classes (class x)))))))
+          (warn-if-lost! (class x))))))
 
 ;; ------------------------------------------------------------------------------------------------- users' types
 
