@@ -1,6 +1,7 @@
 (ns quorate.snapshot-states-test
   "A snapshot gives back a state on which a reducer behaves as before, or it is refused with the path of the reason."
   (:require [clojure.java.io :as io]
+            [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
             [quorate.clusters :refer [failure]]
             [quorate.fluree.nodes :refer [in-directory]]
@@ -14,7 +15,7 @@
             [quorate.states :as states])
   (:import (clojure.lang MapEntry PersistentHashMap PersistentTreeMap)
            (java.io ByteArrayInputStream ByteArrayOutputStream)
-           (java.util ArrayList Collection Currency Date HashMap HashSet Map Random WeakHashMap)
+           (java.util ArrayList Collection Currency Date HashMap HashSet Map WeakHashMap)
            (quorate.impl StateCopy)))
 
 (set! *warn-on-reflection* true)
@@ -133,20 +134,22 @@
       [:a]       {:a (conj (set floats) 29999.5)}
       [:a 40000] {:a (conj (vec (range 40000)) (assoc (zipmap floats (range)) 7.5 0))}
       [:balance] (states/->Account (vec (range 40000)) (doto (HashMap. ^Map (zipmap floats (range))) (.put 0.5 0))))
+    (doseq [opening ["[#{" "[{" "[#quorate/sorted-map {"]
+            :let    [text (str (char snapshots/plain-format) opening (str/join " " (range 100000)) " 0 -1}]")]]
+      (is (= [0] (:path (failure (snapshots/check! (types-at 3) #(io/input-stream (.getBytes text)))))) opening))
     (testing "keys that only have the same hash are not"
       (let [colliding (into #{"Aa" "BB"} floats)]
         (is (= (count colliding) (count (back (types-at 3) colliding))))))))
 
 ;; Whether a hash set keeps the two apart depends on the order of insertion, which a snapshot does not have.
 (deftest floats-and-the-doubles-of-their-values-stay-apart
-  (doseq [seed (states/seeds 100)
-          :let [random (Random. seed)
-                number #((if (.nextBoolean random) float double) (/ (.nextInt random 20) 2))
-                ks     (reduce #((if (zero? (mod %2 3)) disj conj) %1 (number)) #{} (range 80))
-                state  [ks (reduce #(assoc %1 %2 0) PersistentHashMap/EMPTY (sort ks))]
-                loaded (back (types-at 4) state)]]
-    (is (= (states/observed state) (states/observed loaded)))
-    (is (every? #(= (class %) (class ((first loaded) %))) ks))))
+  (let [others (map #(float (/ % 2)) (range 2 40))
+        twins  (apply disj (conj (set others) (float 0.5) 0.5) others)
+        state  [twins (apply dissoc (assoc (zipmap others others) (float 0.5) :float, 0.5 :double) others)]
+        loaded (back (types-at 4) state)]
+    (is (= [2 2] (map count state) (map count loaded)))
+    (is (= [Float Double] (map (comp class (first loaded)) [(float 0.5) 0.5])))
+    (is (= [:float :double] (map (second loaded) [(float 0.5) 0.5])))))
 
 (deftest a-check-in-small-batches-agrees-with-loading
   (doseq [version [3 4]
