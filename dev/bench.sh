@@ -36,6 +36,7 @@ waiting       no     7  bench.waiting
 timers        no     7  bench.timers
 starts        no     7  bench.starts
 undo          no    30  bench.undo
+snapshots     no    14  bench.snapshots
 writers       no     7  -
 compare       no    20  -
 '
