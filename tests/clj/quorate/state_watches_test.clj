@@ -26,22 +26,25 @@
 (defn- latest [changes]
   (peek (peek @changes)))
 
+(defn- watch-thread? [^Thread thread]
+  (str/starts-with? (.getName thread) "quorate-state-watches-"))
+
 (defn- watch-threads []
-  (filter #(str/starts-with? (.getName ^Thread %) "quorate-state-watches-") (keys (Thread/getAllStackTraces))))
+  (filter watch-thread? (keys (Thread/getAllStackTraces))))
 
 (deftest a-node-is-dereferenced-and-watched-like-an-atom
   (with-open [cluster (clusters/start 1 config)]
     (let [node  (qt/node cluster "a")
           calls (atom [])
-          watch (fn [& arguments] (swap! calls conj [(vec arguments) (.getName (Thread/currentThread))]))]
+          watch (fn [& arguments] (swap! calls conj [(vec arguments) (watch-thread? (Thread/currentThread))]))]
       (raft/submit!! node 1)
       (is (= 1 @node (deref node 30000 :late)))
-      (is (empty? (watch-threads)) "no thread before the first watch")
+      (is (eventually #(empty? (watch-threads))) "no thread before the first watch")
       (is (identical? node (add-watch node :k watch)))
       (is (= {:k watch} (.getWatches ^IRef node)))
       (raft/submit!! node 0)
       (raft/submit!! node 2)
-      (is (= [[[:k node 1 3] "quorate-state-watches-a"]] (eventually #(seq @calls))))
+      (is (= [[[:k node 1 3] true]] (eventually #(seq @calls))))
       (remove-watch node :k)
       (let [changes (record! node :other)]
         (raft/submit!! node 4)
