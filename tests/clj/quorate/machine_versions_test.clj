@@ -147,7 +147,7 @@
           (is (= 2 (raft/submit!! node :x))))
         (let [node (deploy! "a" config)]
           (eventually #(:out-of-service (raft/status node)))
-          (is (= [1 1] ((juxt :index :machine-version) (raft/status node)))))))))
+          (is (eventually #(= [1 1] ((juxt :index :machine-version) (raft/status node))))))))))
 
 (deftest a-group-has-its-own-version
   (with-open [cluster (clusters/start 1)]
