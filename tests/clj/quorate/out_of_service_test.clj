@@ -106,8 +106,8 @@
         (let [{:keys [status text]} (api/call http "GET /_ready")]
           (is (= 503 status))
           (is (str/starts-with? text "This server is out of service.")))
-        (is (= 1 (raft/sync client patient)))
         (eventually #(= "b" (:gateway (raft/status client))))
+        (is (= 1 (raft/sync client patient)))
         (swap! readers conj "c")
         (is (= {"EUR" 5} (raft/state (qt/restart! cluster "c") linearizable)))))))
 
