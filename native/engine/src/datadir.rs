@@ -18,6 +18,7 @@
 //! These files are replaced atomically: written to a temporary file, fsynced, renamed, the directory fsynced.
 
 mod copies;
+mod diverged_marker;
 pub(crate) mod fetch_marker;
 mod incarnations;
 mod last_backup;

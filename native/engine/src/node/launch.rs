@@ -46,6 +46,7 @@ use crate::node::state::requests::Requests;
 use crate::node::state::result_cache::ResultCache;
 use crate::node::state::view::View;
 use crate::node::tasks::bootstrap;
+use crate::node::tasks::digest_exchange;
 use crate::node::tasks::forming;
 use crate::node::tasks::peer_validation::IncarnationValidator;
 use crate::node::tasks::reads;
@@ -171,6 +172,7 @@ pub fn open(
     *shared.lineage.own.lock() = data.identity().map(|stored| stored.cluster);
     let core = assemble(config, data, identity, shared, sides, snapshots.clone(), within)?;
     core.check_layout()?;
+    digest_exchange::recall_verdict(&core)?;
     if core.shared_wal.exists()
         && let Err(failure) = core.shared_wal.ready()
     {

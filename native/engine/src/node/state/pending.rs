@@ -283,12 +283,6 @@ impl Pending {
         self.wake.notify_one();
     }
 
-    /// Whether commands that need `level` are sent.
-    pub fn has_reached(&self, level: u16) -> bool {
-        let reached = self.window.lock().level;
-        combined(level, reached) == reached
-    }
-
     /// While the cluster is `expected` to get its first version shortly, commands do not overtake those that wait for it.
     pub fn expect_version(&self, expected: bool) {
         if mem::replace(&mut self.window.lock().expects_version, expected) && !expected {
@@ -501,7 +495,7 @@ impl Pending {
     }
 
     /// Removes commands past their deadline, with `Unavailable` if they were never sent, else with `Timeout`. `missing` gives the
-    /// reason why the cluster lacks a level, if it does.
+    /// reason why the cluster lacks a level, if it does; it runs while the window is locked.
     pub fn expire(&self, now: Instant, missing: impl Fn(u16) -> Option<Failure>) -> Vec<Due> {
         let mut window = self.window.lock();
         if window.earliest.is_none_or(|earliest| earliest > now) {

@@ -2,6 +2,7 @@
 //! would succeed, and which tags the voters can read.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -97,6 +98,8 @@ pub struct Readers {
 pub struct Upgrade {
     /// Ordered by name; empty unless this server's code has a higher version than the effective one.
     pub blockers: Mutex<Vec<Blocker>>,
+    /// Set once a member has reported version 0. An empty cluster then starts without a version.
+    pub starts_unversioned: AtomicBool,
     /// Those of this server.
     pub dry_runs: Mutex<DryRuns>,
     /// By Raft id.

@@ -23,6 +23,7 @@ use crate::node::state::problems::Problem;
 use crate::node::tasks::{machine_check, rebuild};
 use crate::raft_types::StoredMembership;
 use crate::runtime::aligned;
+use crate::runtime::durable::blocking;
 
 /// How often to check whether there is work; new digests are sent at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -78,6 +79,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
         tell(&core, &membership(), &mut told).await;
         // New members may have sent their digests meanwhile, and do not repeat them.
         evaluate(&core, &membership());
+        save_verdict(&core).await;
         rebuild::step_down_if_diverged(&core).await;
     }
 }
@@ -140,10 +142,48 @@ pub fn hear(core: &Core, from: u64, body: &[u8]) -> Result<Bytes, Failure> {
 }
 
 /// Puts this node back into service after its wrong state was replaced by another member's.
-pub fn state_replaced(core: &Core) {
+pub async fn state_replaced(core: &Arc<Core>) {
     let me = core.identity.read().node;
     core.applier.divergence.enter(me, &Report::default());
-    core.applier.service.set_diverged(None);
+    *core.applier.divergence.wrong_at.lock() = None;
+    set_service(core, None);
+    save_verdict(core).await;
+}
+
+/// Keeps this node out of service if its state was known to be wrong when it stopped. Fails with `Io`.
+pub fn recall_verdict(core: &Core) -> Result<(), Failure> {
+    let wrong_at = core.data.lock().load_diverged()?;
+    *core.applier.divergence.wrong_at.lock() = wrong_at;
+    // Nothing else runs yet.
+    if let Ok(mut saved) = core.applier.divergence.saved_wrong_at.try_lock() {
+        *saved = wrong_at;
+    }
+    set_service(core, wrong_at);
+    Ok(())
+}
+
+/// After a failure, the next evaluation tries again.
+async fn save_verdict(core: &Arc<Core>) {
+    let mut saved = core.applier.divergence.saved_wrong_at.lock().await;
+    let wrong_at = *core.applier.divergence.wrong_at.lock();
+    if *saved == wrong_at {
+        return;
+    }
+    let owner = core.clone();
+    match blocking(move || owner.data.lock().save_diverged(wrong_at)).await {
+        Ok(()) => *saved = wrong_at,
+        Err(failure) => {
+            let line = format!("Cannot record whether this server's state is wrong: {failure}");
+            if let Some(line) = core.problems.said.line("diverged marker", line) {
+                tracing::warn!("{}{line}", core.config.of_group());
+            }
+        }
+    }
+}
+
+fn set_service(core: &Core, wrong_at: Option<u64>) {
+    let cause = wrong_at.map(|_| format!("Its state differs from the majority's. {}", remedy(core)));
+    core.applier.service.set_diverged(cause.as_deref());
 }
 
 fn evaluate(core: &Core, membership: &StoredMembership) {
@@ -162,11 +202,10 @@ fn evaluate(core: &Core, membership: &StoredMembership) {
         report(core, &former, &diverged);
     }
     // Without a machine version, an upgrade of the application may change the digest of the same state.
-    let can_confirm = core.reader.is_some() || core.applier.divergence.machine_version() > 0;
-    let me = core.identity.read().node;
-    let is_confirmed = can_confirm && core.applier.divergence.confirmed(&voters).contains(&me);
-    let cause = is_confirmed.then(|| format!("Its state differs from the majority's. {}", remedy(core)));
-    core.applier.service.set_diverged(cause.as_deref());
+    if core.reader.is_some() || core.applier.divergence.machine_version() > 0 {
+        let me = core.identity.read().node;
+        set_service(core, core.applier.divergence.judge_own(me, &voters));
+    }
 }
 
 /// The members that reached another index than the others at the same log entry, each with a range of its own indexes.
@@ -203,7 +242,8 @@ fn report(core: &Core, former: &[Diverged], diverged: &[Diverged]) {
 /// How a server of this group gets rid of a wrong state.
 fn remedy(core: &Core) -> &'static str {
     if core.config.is_partition() {
-        "To replace the replica, move the partition off that server with kv/move! or `quorate move`."
+        "To replace the replica, move the partition off that server with kv/move! or `quorate move`. If no other \
+         server can take it, replace the server."
     } else if core.reader.is_some() {
         "To replace a wrong state by another member's, call (quorate.raft/rebuild! node) on its server. Replace a \
          standalone server instead: stop it, move its data directory aside, and start it again."

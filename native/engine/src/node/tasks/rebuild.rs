@@ -88,7 +88,7 @@ async fn rebuild(core: &Arc<Core>, deadline: Instant) -> Result<u64, Failure> {
     done.await.map_err(|_| Failure::closed())?;
     // The new state may need a newer machine version.
     core.applier.service.stopped().map_or(Ok(()), Err)?;
-    state_replaced(core);
+    state_replaced(core).await;
     // openraft must not see a snapshot of entries that it has not committed yet, and this node's next one would be
     // such.
     while core.applier.handed.lock().0 < last {

@@ -91,6 +91,10 @@ pub struct Divergence {
     machine_version: AtomicU32,
     /// The members that differ.
     pub diverged: Mutex<Vec<Diverged>>,
+    /// While this node's own divergence is confirmed: an index at which its state was wrong.
+    pub wrong_at: Mutex<Option<u64>>,
+    /// What the data directory has of that. Locked while it is written.
+    pub saved_wrong_at: tokio::sync::Mutex<Option<u64>>,
     /// Held while this node's state is being replaced.
     pub rebuilding: tokio::sync::Mutex<()>,
     /// The snapshot that is to replace it.
@@ -136,15 +140,24 @@ impl Divergence {
         self.machine_version.load(Ordering::Relaxed)
     }
 
-    /// The members against which a majority has agreed, and which have not agreed with one since. None if they are a
-    /// majority of `voters` themselves, as they may be after others were removed.
-    pub fn confirmed(&self, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
+    /// Updates and returns [`Divergence::wrong_at`] for this node, `me`, after an evaluation. A confirmed divergence
+    /// lasts until the node agrees with a majority again. None counts if a majority of `voters` has one, as it may after
+    /// others were removed.
+    pub fn judge_own(&self, me: u64, voters: &BTreeSet<u64>) -> Option<u64> {
         let mut confirmed = self.table.lock().confirmed().clone();
         confirmed.extend(self.positions.lock().confirmed());
-        if confirmed.intersection(voters).count() > voters.len() / 2 {
-            confirmed.clear();
-        }
-        confirmed
+        let found = self.diverged().iter().find(|one| one.node == me).map(|one| one.to);
+        let agreed = self.agreed(me);
+        let mut wrong_at = self.wrong_at.lock();
+        *wrong_at = if confirmed.intersection(voters).count() > voters.len() / 2 {
+            None
+        } else if confirmed.contains(&me) {
+            wrong_at.or(found)
+        } else {
+            // The tables know nothing of a verdict from before a restart.
+            wrong_at.filter(|index| agreed < *index)
+        };
+        *wrong_at
     }
 
     /// The last index at which the state of `node` is known to match the majority's; 0 for none.
@@ -161,10 +174,13 @@ mod tests {
         Report { digests: vec![Digest { index, hash }], machine_version, ..Report::default() }
     }
 
-    fn confirmed(divergence: &Divergence, voters: &[u64]) -> Vec<u64> {
+    /// Whether the first of `voters` is confirmed to be wrong.
+    fn is_wrong(divergence: &Divergence, voters: &[u64]) -> bool {
         let voters = BTreeSet::from_iter(voters.iter().copied());
-        divergence.table.lock().evaluate(&voters, &voters, Instant::now());
-        Vec::from_iter(divergence.confirmed(&voters))
+        let found = divergence.table.lock().evaluate(&voters, &voters, Instant::now());
+        let name = |(node, Range { from, to, certain })| Diverged { node, server: String::new(), from, to, certain };
+        *divergence.diverged.lock() = found.into_iter().map(name).collect();
+        divergence.judge_own(1, &voters).is_some()
     }
 
     #[test]
@@ -182,19 +198,19 @@ mod tests {
         let divergence = Divergence::default();
         divergence.enter(1, &report(0, 10, 7));
         [2, 3].into_iter().for_each(|node| divergence.enter(node, &report(1, 10, 8)));
-        assert_eq!(confirmed(&divergence, &[1, 2, 3]), []);
+        assert!(!is_wrong(&divergence, &[1, 2, 3]));
         [2, 3].into_iter().for_each(|node| divergence.enter(node, &report(0, 10, 8)));
-        assert_eq!(confirmed(&divergence, &[1, 2, 3]), [1]);
+        assert!(is_wrong(&divergence, &[1, 2, 3]));
         divergence.own.forget_for(1);
         divergence.enter_own(2);
-        assert_eq!(confirmed(&divergence, &[1, 2, 3]), []);
+        assert!(divergence.table.lock().confirmed().is_empty() && divergence.table.lock().hash(1, 10).is_none());
     }
 
     #[test]
     fn a_majority_is_never_confirmed_to_be_wrong() {
         let divergence = Divergence::default();
         (1..=5).for_each(|node| divergence.enter(node, &report(0, 10, node.min(3))));
-        assert_eq!(confirmed(&divergence, &[1, 2, 3, 4, 5]), [1, 2]);
-        assert_eq!(confirmed(&divergence, &[1, 2, 3]), []);
+        assert!(is_wrong(&divergence, &[1, 2, 3, 4, 5]));
+        assert!(!is_wrong(&divergence, &[1, 2, 3]));
     }
 }

@@ -93,7 +93,7 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
         cluster.eventually(behind, |nodes| is_at(&nodes[name], 0, behind));
         let refused = cluster.nodes[name].core().require(CLUSTER_VERSION, "Counting backwards").unwrap_err();
         assert_eq!(refused.code, Code::Unavailable);
-        assert!(refused.message.starts_with("Counting backwards needs cluster version 3"), "{refused}");
+        assert!(refused.message.starts_with("Counting backwards needs cluster version 4"), "{refused}");
         assert!(refused.message.contains(&format!("(not yet {behind})")), "{refused}");
         // Members of the old release would refuse it, and end with another state.
         cluster.eventually("the refusal to count", |_| {
@@ -103,14 +103,14 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
         cluster.add(name, name);
     }
     cluster.run("c", CLUSTER_VERSION);
-    cluster.eventually("level 3", |nodes| nodes.values().all(|node| is_at(node, 3, "")));
+    cluster.eventually("level 4", |nodes| nodes.values().all(|node| is_at(node, 4, "")));
     assert_eq!(cluster.nodes["c"].core().require(CLUSTER_VERSION, "Counting backwards"), Ok(()));
     assert!(cluster.has("c", "a") && cluster.has("c", "b") && !cluster.has("c", "n"));
     cluster.count_up("c", TIMEOUT).unwrap();
     assert!(cluster.has("a", "n"));
     let marked = |name: &str| fs::read_to_string(cluster.root.path().join(name).join("node")).unwrap();
     cluster.eventually("the mark that earlier releases refuse", |_| {
-        ["a", "b", "c"].iter().all(|name| marked(name).starts_with("quorate-node 5\n"))
+        ["a", "b", "c"].iter().all(|name| marked(name).starts_with("quorate-node 6\n"))
     });
 
     // An isolated node can learn the version only from its disk: first from its state, then from a snapshot.
@@ -119,7 +119,7 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
     for lost in ["nothing", "group-0/state"] {
         let _absent = fs::remove_dir_all(cluster.root.path().join("a").join(lost));
         cluster.run("a", CLUSTER_VERSION);
-        cluster.eventually("level 3 of a node that is alone", |nodes| nodes["a"].report().level == 3);
+        cluster.eventually("level 4 of a node that is alone", |nodes| nodes["a"].report().level == 4);
         cluster.nodes.clear();
     }
 }
@@ -127,12 +127,12 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
 #[test]
 fn an_older_release_is_refused_by_name_as_newcomer_and_as_member() {
     let mut cluster = Cluster::start(&["a", "b", "c"], CLUSTER_VERSION);
-    cluster.eventually("level 3", |nodes| nodes.values().all(|node| node.report().level == 3));
+    cluster.eventually("level 4", |nodes| nodes.values().all(|node| node.report().level == 4));
     let address = free_address();
     cluster.servers.insert("d".into(), address.clone());
     cluster.run("d", 0);
     let sentence = "Node \"d\" runs an older release than its cluster: it supports cluster version 0, \
-         and the cluster uses version 3.";
+         and the cluster uses version 4.";
     cluster.eventually("the refusal of d", |nodes| says(&nodes["d"], sentence));
     let added = cluster.runtime.block_on(cluster.nodes["a"].add_member("d", &address, true, TIMEOUT)).unwrap_err();
     assert!(added.message.contains("runs an older release than its cluster"), "{added}");

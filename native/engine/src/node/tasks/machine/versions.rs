@@ -7,6 +7,7 @@
 //! An empty cluster starts at that version without migrating, and its submissions wait until it has.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -46,8 +47,9 @@ impl Core {
 
     /// Fails with `Unavailable` while submissions wait for an empty cluster's first machine version.
     pub fn check_machine_started(&self) -> Result<(), Failure> {
-        let level = self.submission_level();
-        if level == 0 || self.pending.has_reached(level) {
+        let has_started =
+            !self.applier.progress.borrow().is_empty() || self.upgrade.starts_unversioned.load(Ordering::Relaxed);
+        if has_started || self.submission_level() == 0 {
             return Ok(());
         }
         let message = format!(
@@ -120,6 +122,7 @@ async fn next_change(core: &Arc<Core>, raft: &RaftNode) -> Option<VersionChange>
         };
         // The cluster starts without a version, so there is nothing to wait for.
         if version == 0 && answer.is_ok() {
+            core.upgrade.starts_unversioned.store(true, Ordering::Relaxed);
             core.pending.reach(MACHINE_STARTED);
         }
         lowest = lowest.min(version);

@@ -73,6 +73,8 @@ fn full() -> Status {
         problems: vec![(s("s"), s("q"))],
     };
     Status {
+        machine_version: None,
+        out_of_service: None,
         name: s("a"),
         read_replica: true,
         group: None,
