@@ -33,6 +33,7 @@ mod layers;
 mod learners;
 mod lost_entries;
 mod machine_kinds;
+mod machine_versions;
 mod member_reports;
 mod membership_changes;
 mod memory;

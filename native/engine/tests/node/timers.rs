@@ -226,7 +226,7 @@ fn deadlines_keep_their_slack_when_the_cluster_reaches_version_3() {
         put(fleet, "owned", Life::Session).await;
         fleet.close("c").await;
         fleet.start_each("c").await;
-        await_node(fleet.a(), |node| node.report().level == 3).await;
+        await_node(fleet.a(), |node| node.report().level >= 3).await;
         expires_punctually(fleet, "new", 100).await;
         becomes(fleet.a(), b"pending", 0, sent, 6_000..=7_600).await;
         pass(15).await;

@@ -58,7 +58,7 @@ fn upgrade_the_last_server(tune: fn(&mut NodeConfig)) {
         cluster.put("a", key, "not held up").unwrap();
     }
     for name in ["a", "b"] {
-        assert!(!formats(&cluster, name).contains(&"quorate-node 5".into()), "{name} can no longer be rolled back");
+        assert!(!formats(&cluster, name).contains(&"quorate-node 6".into()), "{name} can no longer be rolled back");
     }
 
     cluster.stop("c");
@@ -69,7 +69,7 @@ fn upgrade_the_last_server(tune: fn(&mut NodeConfig)) {
         assert_eq!(expiry.found.unwrap().value, format!("\u{1}{{:expires-at {YEAR_2100}}}"));
     }
     eventually("the new format in every directory", || {
-        cluster.nodes.keys().flat_map(|name| formats(&cluster, name)).all(|format| format == "quorate-node 5")
+        cluster.nodes.keys().flat_map(|name| formats(&cluster, name)).all(|format| format == "quorate-node 6")
     });
 }
 

@@ -56,7 +56,7 @@ fn transactions_span_partitions_only_once_every_server_is_upgraded() {
         fleet.close_each("c").await;
         fleet.tune = |_| {};
         fleet.start_each("c").await;
-        until(|| fleet.a().report().level == 3).await;
+        until(|| fleet.a().report().level >= 3).await;
         fleet.write(transfer()).await;
         assert_eq!((fleet.balance("a").await, fleet.balance("x").await), (-1, 1));
     });

@@ -157,9 +157,23 @@ impl Fleet {
     }
 
     pub async fn start_on(&mut self, config: NodeConfig, disk: Arc<dyn Disk>, delays: Arc<dyn Delays>) -> &Node {
+        self.launch(config, Machine::KeyValue, disk, delays).await
+    }
+
+    pub async fn start_machine(&mut self, config: NodeConfig, machine: Machine) -> &Node {
+        self.launch(config, machine, Arc::new(OsDisk), Arc::new(SlowSync)).await
+    }
+
+    async fn launch(
+        &mut self,
+        config: NodeConfig,
+        machine: Machine,
+        disk: Arc<dyn Disk>,
+        delays: Arc<dyn Delays>,
+    ) -> &Node {
         let (name, wire) = (config.name.clone(), self.network.wire(host_of(config.address())));
         let around = Surroundings { wire, disk, delays, host_bounds: Bounds::default() };
-        let node = Node::start_inline(config, Machine::KeyValue, self.events.clone(), around).await.unwrap();
+        let node = Node::start_inline(config, machine, self.events.clone(), around).await.unwrap();
         self.nodes.insert(name.clone(), node);
         self.node(&name)
     }

@@ -1,0 +1,7 @@
+//! Upgrades of an application's state machine, and replicas that are out of service, in virtual time.
+
+mod counter;
+mod divergence;
+mod initial_state;
+mod readers;
+mod upgrades;
