@@ -30,6 +30,9 @@
     (try
       (let [[value more] [(edn/read opts in) (edn/read opts in)]]
         (if (and (not= (:eof opts) value) (= (:eof opts) more)) (states/observed value) ::failed))
+      ;; It may compare keys of different hashes, which a snapshot's reader does not.
+      (catch ClassCastException _ ::incomparable)
+      (catch NullPointerException _ ::incomparable)
       (catch Exception _ ::failed)
       (catch AssertionError _ ::failed))))
 
@@ -56,7 +59,7 @@
           :let [snapshot (snapshot-of plain seed)]
           :when snapshot
           :let [expected (by-clojure snapshot)]
-          :when (not= ::failed expected)]
+          :when (not (#{::failed ::incomparable} expected))]
     (is (= expected (as-entry snapshot) (streamed plain snapshot (inc (mod seed 23))) (streamed plain snapshot 4096))
         (str "QUORATE_STATE_SEED=" seed))))
 
@@ -72,7 +75,7 @@
   (doseq [token tokens
           text  [token (str "[" token "]") (str "{" token " " token ", 5 6}")]
           :let  [expected (by-clojure (of-text text))]]
-    (is (not= ::failed expected) text)
+    (is (not (keyword? expected)) text)
     (is (= #{expected}
            (into #{(as-entry (of-text text))}
                  (for [padding (range 65)]
@@ -98,9 +101,11 @@
 
 (deftest damaged-text-is-read-as-by-clojure-edn-or-fails
   (doseq [[seed snapshot buffer-bytes] (mutations plain 400)
-          :let [found (streamed plain snapshot 4096)]]
+          :let [found    (streamed plain snapshot 4096)
+                expected (by-clojure snapshot)]]
     (is (= found (streamed plain snapshot buffer-bytes)) seed)
-    (is (every? (hash-set ::failed (by-clojure snapshot)) [found (as-entry snapshot)]) seed)))
+    (is (contains? (hash-set ::failed expected) (as-entry snapshot)) seed)
+    (is (or (= ::incomparable expected) (contains? (hash-set ::failed expected) found)) seed)))
 
 (deftest a-damaged-snapshot-with-types-passes-the-check-exactly-if-it-loads
   (doseq [[seed snapshot buffer-bytes] (mutations typed 400)

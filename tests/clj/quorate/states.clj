@@ -103,10 +103,14 @@
    (fn [ks _] (filled (TreeSet.) ks)) (fn [ks _] (filled (TreeSet. (Comparator/reverseOrder)) ks))
    (fn [ks _] (filled (ConcurrentSkipListSet.) ks))])
 
-(defn- value [^Random random depth]
+(defn- value
+  "Parts that are `excluded?` become nil."
+  [^Random random excluded? depth]
   (let [small #(.nextInt random 4)
         size  (pick random [0 1 2 2 3 4 6 24])
-        parts #(vec (repeatedly size (fn [] (value random (if (< 6 size) (min 1 (small) (dec depth)) (dec depth))))))
+        part  #(let [x (value random excluded? (if (< 6 size) (min 1 (small) (dec depth)) (dec depth)))]
+                 (when-not (excluded? x) x))
+        parts #(vec (repeatedly size part))
         roll  (.nextInt random 100)]
     (cond
       (zero? (.nextInt random 400))   ((pick random unsupported) (long (small)))
@@ -118,12 +122,17 @@
       :else (let [make-key (pick random (conj (filterv #(not (ratio? (% 1))) numbers) str #(Instant/ofEpochSecond %)))]
               ((pick random sorted-collections) (vec (repeatedly size #(make-key (long (small))))) (parts))))))
 
+(defn- hashed-by-identity? [^Object x]
+  (and (some? x) (or (instance? IdentityHashMap x) (= (.hashCode x) (System/identityHashCode x)))))
+
 (defn state
   "The state for `seed`; a new object on each call."
   [seed]
-  (let [random (Random. (hash seed))]
-    ;; Clojure itself cannot compare some keys, such as a sorted map with a map of other keys.
-    (first (keep (fn [_] (try {:value (value random (inc (.nextInt random 3)))}
+  ;; Clojure cannot compare a sorted map with a map of other keys. Whether it tries depends on the hashes of their
+  ;; neighbours, so a state never has both sorted collections and hashes that differ from run to run.
+  (let [random    (Random. (hash seed))
+        excluded? (pick random [sorted? hashed-by-identity?])]
+    (first (keep (fn [_] (try {:value (value random excluded? (inc (.nextInt random 3)))}
                               (catch ClassCastException _ nil)
                               (catch NullPointerException _ nil)))
                  (iterate inc 0)))))

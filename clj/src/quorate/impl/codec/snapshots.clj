@@ -8,7 +8,7 @@
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.typed :as typed]
             [quorate.impl.codec.writer :as writer])
-  (:import (clojure.lang ExceptionInfo PersistentHashSet RT)
+  (:import (clojure.lang ExceptionInfo PersistentHashSet PersistentVector RT)
            (java.io ByteArrayInputStream ByteArrayOutputStream InputStream OutputStream PipedInputStream
                     PipedOutputStream)
            (java.util.concurrent.atomic AtomicLong)
@@ -62,7 +62,12 @@
    'quorate/sorted-set {:shape :elements, :read #(into (sorted-set) (PersistentHashSet/createWithCheck ^objects %))}})
 
 (defn- built-in ^EdnFile$Tag [{:keys [shape read]}]
-  (EdnFile$Tag. (case shape :entries EdnFile$Takes/ENTRIES, :elements EdnFile$Takes/ELEMENTS, EdnFile$Takes/FORM) read))
+  (case shape
+    :entries  (EdnFile$Tag. EdnFile$Takes/ENTRIES read)
+    :elements (EdnFile$Tag. EdnFile$Takes/ELEMENTS read)
+    :number   (EdnFile$Tag. EdnFile$Takes/FORM read)
+    ;; An array would take a number for its size.
+    :items    (EdnFile$Tag. EdnFile$Takes/FORM #(read (cast PersistentVector %)))))
 
 (declare read-value)
 
