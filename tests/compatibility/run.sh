@@ -28,8 +28,9 @@ mkdir -p "$results"
 lein with-profile +test native-library
 QUORATE_LIBRARY=$(realpath -- "${QUORATE_LIBRARY:-${CARGO_TARGET_DIR:-target}/${QUORATE_PROFILE:-checks}/libquorate.so}")
 export QUORATE_LIBRARY
-lein update-in : assoc :target-path "\"$work\"" -- published quorate-server quorate-fluree >/dev/null
-jars=$(printf '%s:' "$work"/quorate-*[0-9].jar)
+lein update-in : assoc :target-path "\"$work\"" -- published >/dev/null
+version=$(dev/version.sh)
+jars=$(printf '%s:' "$work"/quorate{,-server,-fluree}-"$version".jar)
 
 # dependencies PROFILE: the jars of other projects, so nothing of the source tree.
 dependencies() { lein with-profile "$1" classpath | tail -n 1 | tr : '\n' | grep '\.jar$' | paste -sd:; }
@@ -62,6 +63,17 @@ suite() {
         echo "{:release \"$release\", :test \"$name\", :failures [\"The JVM ended early; see $log.\"]}" >>"$results/$name.edn"
 }
 
+# Runs the current folder's Maven projects for Spring Boot and ShedLock, as one test, if the release has them.
+integrations() {
+    local name=$release-integrations failures=
+    [ -f tests/integrations/run.sh ] && grep -qP -- "$only" <<<integrations || return 0
+    echo "Running $name; its output is in ${results#"$root"/}/$name.log."
+    sed -i "s|<version>$release</version>|<version>$version</version>|" examples/spring-boot/pom.xml
+    QUORATE_MAVEN_REPOSITORY=$work/maven tests/integrations/run.sh </dev/null >"$results/$name.log" 2>&1 ||
+        failures="\"See $results/$name.log.\""
+    echo "{:release \"$release\", :test \"integrations\", :failures [$failures]}" >"$results/$name.edn"
+}
+
 for release; do
     mkdir "$work/$release"
     git archive "$(commit_of "$release")" | tar -x -C "$work/$release"
@@ -83,6 +95,7 @@ for release; do
         suite programs "$usual" "${programs[@]}" tests/packages/*.clj
         suite library "$usual" "${in_one_jvm[@]}"
         suite ring "$stock_ring" "${with_ring[@]}"
+        integrations
         [ -z "${ONLY:-}" ] || suite servers "$usual" tests/cluster/quorate/cluster/*_test.clj
     )
 done
