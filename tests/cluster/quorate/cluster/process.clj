@@ -55,26 +55,27 @@
       (swap! started conj server)
       server)))
 
-(defn- program-builder ^ProcessBuilder [jvm-options main args]
-  (let [^List command (concat (java-with-library) jvm-options
-                              ["-Dclojure.spec.skip-macros=true" "-cp" (System/getProperty "java.class.path")
-                               "clojure.main" "-m" (str main)]
+(defn- program-builder ^ProcessBuilder [jvm-options paths main args]
+  (let [class-path    (str/join File/pathSeparator (cons (System/getProperty "java.class.path") paths))
+        ^List command (concat (java-with-library) jvm-options
+                              ["-Dclojure.spec.skip-macros=true" "-cp" class-path "clojure.main" "-m" (str main)]
                               args)]
     (ProcessBuilder. command)))
 
 (defn program
   "Starts the namespace `main` of the tests as a process, with `args`, texts. What it prints goes to the file `out`."
   ^Process [main args ^File out]
-  (.start (doto (program-builder nil main args)
+  (.start (doto (program-builder nil nil main args)
             (.redirectErrorStream true)
             (.redirectOutput out))))
 
 (defn interactive
-  "Like [[program]], with pipes for stdin and stdout. Returns `{:process :err}`; [[kill-all]] ends it."
-  [jvm-options main args]
+  "Like [[program]], with pipes for stdin and stdout, and more `paths` on its class path. Returns `{:process :err}`;
+  [[kill-all]] ends it."
+  [jvm-options main args & {:keys [paths]}]
   (let [err     (doto (File/createTempFile "quorate-program" ".err") .deleteOnExit)
         ;; The JVM would write its own warnings to stdout.
-        builder (program-builder (concat ["-Xlog:disable" "-Xlog:all=warning:stderr"] jvm-options) main args)]
+        builder (program-builder (concat ["-Xlog:disable" "-Xlog:all=warning:stderr"] jvm-options) paths main args)]
     (doto {:process (.start (.redirectError builder err)), :err err}
       (->> (swap! started conj)))))
 
