@@ -38,6 +38,9 @@ groups:
       - alert: QuorateDiverged
         expr: quorate_diverged > 0
         annotations: {summary: "The state of a member differs from the majority's"}
+      - alert: QuorateOutOfService
+        expr: quorate_out_of_service > 0
+        annotations: {summary: "A replica on {{ $labels.instance }} is out of service; its status has the cause and the remedy"}
       - alert: QuorateForeignPeers
         expr: quorate_foreign_peers > 0
         annotations: {summary: "{{ $labels.instance }} lists servers that belong to another cluster; see quorate status"}

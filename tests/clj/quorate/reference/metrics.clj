@@ -54,7 +54,9 @@
                  (kv/put!! client "key" 1)
                  (eventually #(str/includes? (raft/metrics store) "quorate_history_exportable"))
                  (families (str (raft/metrics store) (raft/metrics client))))))
-           (with-node {:reducer (fn [state _ _] [state nil]), :transport :user, :send-rpc-fn (fn [& _])} raft/start
+           (with-node {:reducer (fn [state _ _] [state nil]), :machine-version 1
+                       :transport :user, :send-rpc-fn (fn [& _])}
+             raft/start
              (comp families raft/metrics)))))
 
 (defn- scraped []

@@ -8,6 +8,7 @@ tests:
       - {series: 'quorate_quorum{instance="a"}', values: '1x60'}
       - {series: 'quorate_problems{instance="a"}', values: '0x60'}
       - {series: 'quorate_diverged{instance="a"}', values: '0x60'}
+      - {series: 'quorate_out_of_service{instance="a"}', values: '0x60'}
       - {series: 'quorate_peer_connected{instance="a",server="b"}', values: '1x60'}
       - {series: 'quorate_term{instance="a"}', values: '1 2x59'}
       - {series: 'quorate_log_used_ratio{instance="a",log="events"}', values: '0.5x60'}
@@ -15,6 +16,7 @@ tests:
       - {eval_time: 10m, alertname: QuorateNoMajority}
       - {eval_time: 10m, alertname: QuorateProblem}
       - {eval_time: 10m, alertname: QuorateDiverged}
+      - {eval_time: 10m, alertname: QuorateOutOfService}
       - {eval_time: 10m, alertname: QuorateMemberDown}
       - {eval_time: 10m, alertname: QuorateElections}
       - {eval_time: 10m, alertname: QuorateLogFull}
@@ -24,6 +26,7 @@ tests:
       - {series: 'quorate_quorum{instance="a"}', values: '1 0x60'}
       - {series: 'quorate_problems{instance="a"}', values: '2x60'}
       - {series: 'quorate_diverged{instance="a"}', values: '1x60'}
+      - {series: 'quorate_out_of_service{instance="a"}', values: '1x60'}
       - {series: 'quorate_peer_connected{instance="a",server="b"}', values: '1 0x60'}
       - {series: 'quorate_term{instance="a"}', values: '1+1x60'}
       - {series: 'quorate_log_used_ratio{instance="a",log="events"}', values: '0.9x60'}
@@ -38,6 +41,9 @@ tests:
       - eval_time: 10m
         alertname: QuorateDiverged
         exp_alerts: [{exp_labels: {instance: a}, exp_annotations: {summary: "The state of a member differs from the majority's"}}]
+      - eval_time: 10s
+        alertname: QuorateOutOfService
+        exp_alerts: [{exp_labels: {instance: a}, exp_annotations: {summary: "A replica on a is out of service; its status has the cause and the remedy"}}]
       - eval_time: 10m
         alertname: QuorateMemberDown
         exp_alerts: [{exp_labels: {instance: a, server: b}, exp_annotations: {summary: "b does not answer a"}}]
