@@ -100,8 +100,10 @@ nav:
       - reference/metrics.md
       - reference/clojure.md
       - Java API: javadoc/index.html
+      - reference/state-machine-details.md
       - errors.md
       - limits.md
+      - known-issues.md
       - platforms.md
       - Changelog: repository/CHANGELOG.md
   - Internals:
