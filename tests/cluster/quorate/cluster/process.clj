@@ -56,7 +56,9 @@
       server)))
 
 (defn- program-builder ^ProcessBuilder [jvm-options paths main args]
-  (let [class-path    (str/join File/pathSeparator (cons (System/getProperty "java.class.path") paths))
+  (let [class-path    (if paths
+                        (str/join File/pathSeparator (cons (classpath) paths))
+                        (System/getProperty "java.class.path"))
         ^List command (concat (java-with-library) jvm-options
                               ["-Dclojure.spec.skip-macros=true" "-cp" class-path "clojure.main" "-m" (str main)]
                               args)]
@@ -70,8 +72,8 @@
             (.redirectOutput out))))
 
 (defn interactive
-  "Like [[program]], with pipes for stdin and stdout, and more `paths` on its class path. Returns `{:process :err}`;
-  [[kill-all]] ends it."
+  "Like [[program]], with pipes for stdin and stdout. Returns `{:process :err}`; [[kill-all]] ends it. With `paths`, it
+  has those and the servers' [[classpath]], and starts faster: on the tests' class path, a node compiles core.async."
   [jvm-options main args & {:keys [paths]}]
   (let [err     (doto (File/createTempFile "quorate-program" ".err") .deleteOnExit)
         ;; The JVM would write its own warnings to stdout.
