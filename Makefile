@@ -122,7 +122,7 @@ soak:    # run three nodes under full load and check that memory and disk stay b
 damage:    # damage files of stopped nodes and restart them: ALONE=200 THREE=50 SEED=
 	@$(CRASH) damage --alone $(or $(ALONE),200) --among-three $(or $(THREE),50) $(if $(SEED),--seed $(SEED))
 
-sim:    # run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 SPLITS=1 OPERATOR=1 QUEUES=1 CLIENTS=1 LIVENESS=1 SPACE=1 PROFILE=long
-	@$(call program,simulation,simulation) run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(SPLITS),--splits) $(if $(OPERATOR),--operator) $(if $(QUEUES),--queues) $(if $(CLIENTS),--clients) $(if $(LIVENESS),--liveness) $(if $(SPACE),--space)
+sim:    # run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 SPLITS=1 OPERATOR=1 QUEUES=1 CLIENTS=1 LIVENESS=1 SPACE=1 UPGRADES=1 PROFILE=long
+	@$(call program,simulation,simulation) run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(SPLITS),--splits) $(if $(OPERATOR),--operator) $(if $(QUEUES),--queues) $(if $(CLIENTS),--clients) $(if $(LIVENESS),--liveness) $(if $(SPACE),--space) $(if $(UPGRADES),--upgrades)
 mutants:    # plant known defects and see how soon the simulation finds each: ONLY=number FROM=number SEEDS=2000
 	@cargo run --locked --profile $(or $(PROFILE),checks) -p quorate-simulation --features planted -- mutants --seeds $(or $(SEEDS),2000) $(if $(ONLY),--only $(ONLY)) $(if $(FROM),--from $(FROM))

@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.." || exit
 checks() {
     cat <<END
 seeds sim PROFILE=long SEEDS=2000
-$(printf 'seeds sim PROFILE=long SEEDS=1000 %s=1\n' PARTITIONS SPLITS OPERATOR QUEUES CLIENTS LIVENESS)
+$(printf 'seeds sim PROFILE=long SEEDS=1000 %s=1\n' PARTITIONS SPLITS OPERATOR QUEUES CLIENTS LIVENESS UPGRADES)
 seeds sim PROFILE=long SEEDS=200 SPACE=1
 mutants mutants PROFILE=long
 fuzz fuzz

@@ -270,6 +270,7 @@ impl Clients {
 
     fn acknowledged(&mut self, ticket: Ticket, write: Write, bytes: &Bytes, stamp: u64, world: &mut World) {
         self.counts.acknowledged += 1;
+        world.judge.note(world.versions.served(ticket.node, ticket.life, write.call));
         let answer = if self.store { operations::answer(bytes, &write.ask) } else { Answer::decode(bytes) };
         let answer = answer.ok().filter(|answer| answer.id == write.ask.id);
         let Some(answer) = answer else {
@@ -319,6 +320,7 @@ impl Clients {
         match outcome {
             Ok(seen) => {
                 self.counts.reads += 1;
+                world.judge.note(world.versions.served(read.node, read.life, read.call));
                 world.note(who, format_args!("reads {} {seen:?}, {:?} since {}", read.key, read.how, read.call));
                 self.saw(read, seen, stamp);
             }

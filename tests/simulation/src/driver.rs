@@ -25,6 +25,7 @@ use crate::plan::Plan;
 use crate::queues::clients::QueueClients;
 use crate::remote::{self, Application};
 use crate::store::owners::Owners;
+use crate::upgrades::Rollout;
 use crate::world::{Happening, Shared};
 
 /// Interval between two comparisons of all nodes' logs, in ms.
@@ -59,6 +60,8 @@ pub struct Report {
     pub client_cases: BTreeMap<&'static str, u64>,
     /// How often each case occurred for the bank.
     pub bank_cases: BTreeMap<String, u64>,
+    /// How often each case of an upgrade occurred.
+    pub upgrade_cases: BTreeMap<&'static str, u64>,
     /// The longest wait of a write or read under permanent faults, in tenths of an election timeout.
     pub outage: Option<u64>,
     /// How many probes of each kind were served under permanent faults.
@@ -89,6 +92,7 @@ pub struct Run<'a> {
     pub(crate) replicas: Replicas,
     pub(crate) agenda: Agenda,
     pub(crate) operator: Operator,
+    pub(crate) rollout: Rollout,
     pub(crate) progress: Progress,
     pub(crate) rng: Rng,
     pub(crate) report: Report,
@@ -135,6 +139,7 @@ impl<'a> Run<'a> {
             besides: NamedGroup::all(plan),
             agenda: Agenda::new(plan),
             operator: Operator::new(plan, root),
+            rollout: Rollout::default(),
             progress: Progress::default(),
             rng: rng.split(2),
             report: Report::default(),
@@ -226,6 +231,7 @@ impl<'a> Run<'a> {
         if deep {
             self.check_replica_refusals();
             self.check_deleted_replicas();
+            self.watch_rollout()?;
             for host in self.agenda.damaged.keys().copied().collect::<Vec<_>>() {
                 self.begin_anew(host)?;
             }
@@ -347,6 +353,7 @@ impl<'a> Run<'a> {
             (report.turns, report.ended) = (self.owners.turns, world.judge.expiry.ended);
             report.client_cases = std::mem::take(&mut world.remote.cases);
             report.bank_cases = std::mem::take(&mut world.bank.cases);
+            report.upgrade_cases = std::mem::take(&mut world.versions.cases);
             report.queue_cases = world.judge.queues.take().map(|model| model.cases).unwrap_or_default();
             if let Some(violation) = &report.violation {
                 world.note("VIOLATION", violation);

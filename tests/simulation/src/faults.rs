@@ -80,6 +80,7 @@ impl Run<'_> {
         }
         self.agenda.present.insert(host);
         self.agenda.roles.remove(&host);
+        self.prepare_build(host);
         let groups: Vec<_> = self.besides.iter().map(|group| group.shared.clone()).collect();
         let started = self.hosts[host].start(self.now, &self.network, &self.shared, &groups);
         if !self.hosts[host].power.is_on() {
@@ -171,6 +172,7 @@ impl Run<'_> {
         self.hosts[host].wipe()?;
         self.agenda.damaged.remove(&host);
         *self.agenda.wipes.entry(host).or_default() += 1;
+        self.shared.lock().versions.members.remove(&host);
         self.agenda.wiped = Some((host, None));
         Ok(())
     }
@@ -290,6 +292,8 @@ impl Run<'_> {
             Kind::Split(split) => self.operator.elastic.splits.push_back(split),
             Kind::Races(commit, split) => self.operator.elastic.races = Some((commit, split)),
             Kind::Coordinator { disruption, ms } => return self.disrupt(Target::Coordinator, disruption, ms),
+            Kind::Deploy { host, build, kill, down_ms } => self.deploy(host, build, kill, down_ms)?,
+            Kind::Idle { ms } => self.clients.rest_until(self.now + ms),
             Kind::Ambush { ms } => self.agenda.ambush = Some(ms),
             Kind::Grow { host } => {
                 self.start(host)?;
@@ -448,6 +452,7 @@ impl Run<'_> {
                 }
                 self.agenda.removed = Some(host);
                 self.agenda.taken_out.insert(host);
+                self.shared.lock().versions.members.remove(&host);
                 self.shared.lock().judge.voters.dismiss(&self.hosts[host].name);
                 self.agenda.later(self.now + ms, Act::Readmit(host));
                 let (name, via) = (self.hosts[host].name.clone(), self.who(Who::Any(self.now)));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_engine::Storage;
-use quorate_engine::config::TransportKind;
+use quorate_engine::config::{REDUCER, TransportKind};
 use quorate_engine::node::{Machine, Node, Reply};
 use quorate_engine::surroundings::{Surroundings, enter};
 use quorate_engine::{Failure, NodeConfig};
@@ -27,6 +27,7 @@ use crate::process::{Hosting, Place, Process};
 use crate::state::State;
 use crate::store::locks::Locks;
 use crate::store::observed;
+use crate::upgrades::{Build, Reducer};
 use crate::world::{Shared, SimObserver};
 
 /// The wall clock at the beginning, in ms since 1970.
@@ -119,6 +120,10 @@ pub struct Host {
     pub jumped_ms: i64,
     /// Why its last start failed, if it did.
     pub refused: Option<Failure>,
+    /// The code of its reducer, if it runs one.
+    pub(crate) build: Option<Build>,
+    /// The version whose initial state that code has.
+    pub(crate) initial: u32,
     directory: PathBuf,
     graves: PathBuf,
     /// The configuration of its next start.
@@ -163,6 +168,8 @@ impl Host {
             drift: shape.drift,
             jumped_ms: 0,
             refused: None,
+            build: plan.upgrades.as_ref().map(|upgrades| Build::sound(upgrades.first[index])),
+            initial: 0,
             config: config(plan, index, &directory),
             hosting: plan.hosting,
             store: plan.store.is_some(),
@@ -200,6 +207,7 @@ impl Host {
         if self.lives.is_multiple_of(4) {
             self.config.storage = Storage::ALL.into_iter().find(|other| Some(*other) != self.config.storage);
         }
+        self.config.machine_version = self.build.map_or(0, |build| build.version);
         let config = self.config.clone();
         let (begun, started) = runtime.block_on(async {
             let begun = Instant::now();
@@ -250,7 +258,7 @@ impl Host {
 
     fn start_groups(&self, node: &Node, network: &Network, groups: &[Shared]) -> Result<Vec<(Node, State)>, Failure> {
         let one = |(group, shared): (usize, &Shared)| -> Result<(Node, State), Failure> {
-            let (machine, registers) = RegisterMachine::new(self.index, shared.clone(), self.broken.clone());
+            let (machine, registers) = RegisterMachine::new(self.index, shared.clone(), self.broken.clone(), None);
             let (power, shared, network) = (self.power.clone(), shared.clone(), network.clone());
             let observer = SimObserver { node: self.index, life: self.lives, power, shared, waiters: None, network };
             let config = NodeConfig { group: Some(named_groups::name(group)), ..self.config.clone() };
@@ -268,12 +276,13 @@ impl Host {
             let place = observed::Place { node: self.index, shared, broken, position: Arc::clone(&position) };
             return (Machine::KeyValueWithin(observed::observe(place)), State::Store(position), None);
         }
+        let reducer = self.build.map(|build| Reducer::new(self.index, build, self.initial, shared.clone()));
         let Some(hosting) = self.hosting else {
-            let (machine, registers) = RegisterMachine::new(self.index, shared, broken);
+            let (machine, registers) = RegisterMachine::new(self.index, shared, broken, reducer);
             return (Machine::Own(Box::new(machine)), State::Registers(registers), None);
         };
         let place = Place { node: self.index, life: self.lives, shared, delays: delays.clone(), broken };
-        let mut process = Process::new(place, hosting, rng.split(3));
+        let mut process = Process::new(place, hosting, rng.split(3), reducer);
         if self.calm {
             process.calm();
         }
@@ -455,6 +464,7 @@ fn config(plan: &Plan, index: usize, directory: &Path) -> NodeConfig {
     if let Some(filling) = plan.filling() {
         filling.configure(&mut config);
     }
+    config.machine_name = plan.upgrades.as_ref().map(|_| REDUCER.into());
     config.read_replica_ttl_ms = crate::operator::read_replicas::TTL_MS;
     config.join_only = index >= plan.founders;
     config.insecure = true;

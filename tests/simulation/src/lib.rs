@@ -38,4 +38,5 @@ pub mod shrink;
 pub mod state;
 pub mod store;
 pub mod tally;
+pub mod upgrades;
 pub mod world;

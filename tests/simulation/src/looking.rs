@@ -39,7 +39,7 @@ impl Run<'_> {
         let Some((life, seen)) = self.hosts[host].with(|life| (life.number, life.node.inspect())) else { return };
         let mut looked = self.looked[host];
         let diverged = self.hosts[host].with(|life| life.node.diverged()).unwrap_or_default();
-        if !diverged.is_empty() {
+        if !diverged.iter().all(|one| self.is_true_alarm(one)) {
             let what = format!("node {host} reports that states differ: {diverged:?}");
             self.shared.lock().judge.note(Err(Violation::new("states_agree", what)));
         }

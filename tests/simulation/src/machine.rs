@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_engine::machine::{Applied, Committed, Digested, Frozen, Note, Notes, StateMachine};
+use quorate_engine::machine::{Applied, Committed, Digested, Frozen, Note, Notes, StateMachine, Tried, VersionChange};
 use quorate_engine::planted::{self, Defect};
 use quorate_engine::{Code, Failure};
 
 use crate::command::{Answer, Ask, Deed, hash};
 use crate::invariants::same_everywhere::{SameEverywhere, Step};
+use crate::upgrades::{Reducer, Schema};
 use crate::world::Shared;
 
 /// The node whose state diverges when [`Defect::StateAstray`] is planted, and the command at which this happens.
@@ -25,11 +26,13 @@ const ASTRAY: (usize, u64) = (0, 20);
 pub struct Registers {
     /// The last command applied.
     pub index: u64,
+    /// What a reducer's code has contributed; `None` for other machines.
+    pub schema: Option<Schema>,
     values: BTreeMap<u32, u32>,
     lists: BTreeMap<u32, Vec<u32>>,
     /// Digest of the state: the sum of the hashes of its parts.
     hash: u64,
-    /// The error added to the digest when [`Defect::StateAstray`] is planted.
+    /// The error added to the digest by [`Registers::corrupt`].
     astray: u64,
 }
 
@@ -42,6 +45,11 @@ fn part(kind: u8, key: u32, place: u32, value: u32) -> u64 {
 }
 
 impl Registers {
+    /// The empty state of a reducer.
+    pub fn with_schema(schema: Schema) -> Registers {
+        Registers { schema: Some(schema), ..Registers::default() }
+    }
+
     /// The value of a register; 0 for none.
     pub fn get(&self, key: u32) -> u32 {
         self.values.get(&key).copied().unwrap_or(0)
@@ -54,18 +62,29 @@ impl Registers {
 
     /// The digest that replicas compare.
     pub fn digest(&self) -> u64 {
-        self.hash.wrapping_add(self.astray)
+        let schema = self.schema.map_or(0, |schema| hash(&schema.encode()));
+        self.hash.wrapping_add(self.astray).wrapping_add(schema)
+    }
+
+    /// Makes this replica differ from the others, in a part of its memory that clients and snapshots do not read.
+    pub fn corrupt(&mut self) {
+        self.astray = 1;
+    }
+
+    /// Whether it has been corrupted.
+    pub fn is_corrupt(&self) -> bool {
+        self.astray != 0
     }
 
     /// Makes the state diverge after the command `index` on `node`, if the defect is planted and this is its place.
     pub fn applied(&mut self, node: usize, index: u64) {
         self.index = index;
         if planted::is(Defect::StateAstray) && (node, index) == ASTRAY {
-            self.astray = 1;
+            self.corrupt();
         }
     }
 
-    /// Hash of the whole state.
+    /// Hash of the registers and lists.
     pub fn state(&self) -> u64 {
         self.hash
     }
@@ -108,7 +127,7 @@ impl Registers {
             out.write_all(&(list.len() as u32).to_le_bytes())?;
             list.iter().try_for_each(|value| out.write_all(&value.to_le_bytes()))?;
         }
-        Ok(())
+        self.schema.map_or(Ok(()), |schema| out.write_all(&schema.encode()))
     }
 
     /// Reads the output of [`Registers::write_to`]. Fails as `input` does, and if it ends too early.
@@ -129,7 +148,9 @@ impl Registers {
                 registers.append(key, number()?);
             }
         }
-        Ok(registers)
+        let mut rest = Vec::new();
+        input.read_to_end(&mut rest)?;
+        Ok(Registers { schema: Schema::decode(&rest), ..registers })
     }
 }
 
@@ -139,13 +160,19 @@ pub struct RegisterMachine {
     registers: Arc<Mutex<Registers>>,
     shared: Shared,
     broken: Arc<AtomicBool>,
+    reducer: Option<Reducer>,
 }
 
 impl RegisterMachine {
     /// An empty state machine of `node`. It fails while `broken` is true.
-    pub fn new(node: usize, shared: Shared, broken: Arc<AtomicBool>) -> (RegisterMachine, Arc<Mutex<Registers>>) {
-        let registers = Arc::new(Mutex::new(Registers::default()));
-        (RegisterMachine { node, registers: registers.clone(), shared, broken }, registers)
+    pub fn new(
+        node: usize,
+        shared: Shared,
+        broken: Arc<AtomicBool>,
+        reducer: Option<Reducer>,
+    ) -> (RegisterMachine, Arc<Mutex<Registers>>) {
+        let registers = Arc::new(Mutex::new(reducer.as_ref().map(Reducer::initial_state).unwrap_or_default()));
+        (RegisterMachine { node, registers: registers.clone(), shared, broken, reducer }, registers)
     }
 
     fn check(&self) -> Result<(), Failure> {
@@ -160,6 +187,9 @@ impl RegisterMachine {
         let done = registers.act(ask.deed);
         self.shared.order(self.node, registers.index, command.index);
         registers.applied(self.node, command.index);
+        if let Some(reducer) = &self.reducer {
+            reducer.applied(registers);
+        }
         let context = [command.term, command.time_ms, command.seed].map(u64::to_le_bytes).concat();
         let step = Step { id: command.id, body: hash(&command.body), context: hash(&context), state: registers.hash };
         self.shared.applied(self.node, command.index, step);
@@ -190,13 +220,24 @@ impl StateMachine for RegisterMachine {
 
     fn install(&mut self, index: u64, payload: &mut dyn Read, _: &[(Vec<u8>, Vec<u8>)]) -> Result<(), Failure> {
         self.check()?;
-        let registers =
+        let mut registers =
             Registers::read_from(payload).map_err(|error| Failure::io("Reading a snapshot's payload", &error))?;
+        if let Some(reducer) = &self.reducer {
+            reducer.installed(index, &mut registers);
+        }
         let before = self.registers.lock().index;
         let state = (registers.index, registers.state());
         self.shared.installed(self.node, before, index, state, SameEverywhere::installed);
         *self.registers.lock() = registers;
         Ok(())
+    }
+
+    fn change_version(&mut self, change: VersionChange) -> Result<(), Failure> {
+        self.reducer.as_mut().map_or(Ok(()), |reducer| reducer.change_version(change, &mut self.registers.lock()))
+    }
+
+    fn try_migration(&mut self, change: VersionChange, done: Tried) {
+        done(self.reducer.as_ref().map_or(Ok(()), |reducer| reducer.try_migration(change, &self.registers.lock())));
     }
 
     fn checkpoint(&mut self) -> Result<(), Failure> {

@@ -8,7 +8,9 @@ use clap::{Args, Parser};
 use quorate_simulation::links::{self, Scenario, Transfer};
 use quorate_simulation::mutants::Mutant;
 use quorate_simulation::network::Bandwidth;
-use quorate_simulation::plan::{CONNECTED, ELASTIC, Focus, LIVENESS, OPERATED, PARTITIONED, Plan, QUEUED, SPACE};
+use quorate_simulation::plan::{
+    CONNECTED, ELASTIC, Focus, LIVENESS, OPERATED, PARTITIONED, Plan, QUEUED, SPACE, UPGRADED,
+};
 use quorate_simulation::runner::{self, Order};
 use quorate_simulation::{mutants, shrink, tally};
 
@@ -75,6 +77,9 @@ struct RunOptions {
     /// Use the range of seeds in which the cluster runs out of space.
     #[arg(long)]
     space: bool,
+    /// Use the range of seeds with rolling upgrades of a reducer.
+    #[arg(long)]
+    upgrades: bool,
     /// Do not mix in seeds with operator actions or queues.
     #[arg(long)]
     no_operator: bool,
@@ -196,6 +201,8 @@ fn run(options: RunOptions) -> io::Result<bool> {
         LIVENESS.start - 1
     } else if options.space {
         SPACE.start - 1
+    } else if options.upgrades {
+        UPGRADED.start - 1
     } else if options.splits {
         ELASTIC.start - 1
     } else if options.partitions {

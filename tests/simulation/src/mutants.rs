@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::liveness::{Flood, LastingFault};
-use crate::plan::{CONNECTED, ELASTIC, Focus, LIVENESS, OPERATED, PARTITIONED, Plan, QUEUED, SPACE};
+use crate::plan::{CONNECTED, ELASTIC, Focus, LIVENESS, OPERATED, PARTITIONED, Plan, QUEUED, SPACE, UPGRADED};
 #[cfg(feature = "planted")]
 use crate::runner;
 
@@ -137,6 +137,12 @@ pub const ALL: &[Mutant] = &[
     Mutant { number: 116, name: "a pipelined batch applies without its predecessor", focus: Focus::Clients },
     Mutant { number: 117, name: "a pipelined batch evicts earlier results", focus: Focus::Clients },
     Mutant { number: 118, name: "a client does not start over after a gap", focus: Focus::Clients },
+    Mutant { number: 119, name: "old code applies a newer machine version", focus: Focus::Upgrades },
+    Mutant { number: 120, name: "digests survive a migration", focus: Focus::Upgrades },
+    Mutant { number: 121, name: "a new cluster takes no snapshot of its initial state", focus: Focus::Upgrades },
+    Mutant { number: 122, name: "submissions precede the first machine version", focus: Focus::Upgrades },
+    Mutant { number: 123, name: "the version rises without a dry run", focus: Focus::Upgrades },
+    Mutant { number: 124, name: "a newcomer replays the log from its own initial state", focus: Focus::Upgrades },
 ];
 
 /// How a defect was found.
@@ -166,6 +172,9 @@ pub fn plan(mutant: &Mutant, seed: u64) -> Plan {
     }
     if mutant.focus == Focus::Splits {
         return Plan::new(ELASTIC.start - 1 + seed);
+    }
+    if mutant.focus == Focus::Upgrades {
+        return Plan::new(UPGRADED.start - 1 + seed);
     }
     if mutant.focus == Focus::Space {
         return Plan::new(SPACE.start - 1 + seed);

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_engine::codec::Reader;
 use quorate_engine::hosted::{Bounds, host_failure};
-use quorate_engine::machine::Outcome;
+use quorate_engine::machine::{Outcome, VersionChange};
 use quorate_engine::node::Node;
 use quorate_engine::session::Polled;
 use quorate_engine::{CommandId, Failure};
@@ -23,6 +23,7 @@ use crate::command::{Answer, Ask, hash};
 use crate::invariants::Violation;
 use crate::invariants::same_everywhere::{SameEverywhere, Step};
 use crate::machine::Registers;
+use crate::upgrades::Reducer;
 use crate::world::{Happening, Shared, World};
 
 /// Kinds of records (see `quorate_engine::records`).
@@ -31,6 +32,8 @@ const SNAPSHOT: u8 = 2;
 const INSTALL: u8 = 3;
 const CLOSED: u8 = 4;
 const DIGEST: u8 = 5;
+const VERSION: u8 = 6;
+const TRY_MIGRATION: u8 = 7;
 
 /// The behaviour of a run's host processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +115,9 @@ struct Task {
 enum Work {
     Write(Registers),
     Install(u64),
+    ChangeVersion(VersionChange),
+    /// Passes on the outcome of a dry run.
+    Report(Result<(), Failure>),
     Fail,
 }
 
@@ -134,6 +140,7 @@ pub struct Process {
     place: Place,
     hosting: Hosting,
     rng: Rng,
+    reducer: Option<Reducer>,
     registers: Arc<Mutex<Registers>>,
     waiters: SharedWaiters,
     polled: VecDeque<Bytes>,
@@ -142,23 +149,29 @@ pub struct Process {
     writing: Vec<Task>,
     installing: Option<Task>,
     still_until: u64,
+    /// Whether it has told the engine that it applies nothing more.
+    stopped: bool,
 }
 
 impl Process {
     /// A process with an empty state.
-    pub fn new(place: Place, hosting: Hosting, rng: Rng) -> Process {
+    pub fn new(place: Place, hosting: Hosting, rng: Rng, reducer: Option<Reducer>) -> Process {
+        // Records contain paths, so with a small buffer a run also depends on the length of its directory's name.
+        let buffer = vec![0; if reducer.is_some() { 1 << 20 } else { 64 }];
         Process {
             place,
             hosting,
             rng,
-            registers: Arc::default(),
+            registers: Arc::new(Mutex::new(reducer.as_ref().map(Reducer::initial_state).unwrap_or_default())),
+            reducer,
             waiters: Arc::default(),
             polled: VecDeque::new(),
             acknowledged: 0,
-            buffer: vec![0; 64],
+            buffer,
             writing: Vec::new(),
             installing: None,
             still_until: 0,
+            stopped: false,
         }
     }
 
@@ -188,7 +201,7 @@ impl Process {
             return;
         }
         for _ in 0..1 + self.rng.below(self.hosting.most) {
-            if self.installing.is_some() || !self.step(now, node) {
+            if self.stopped || self.installing.is_some() || !self.step(now, node) {
                 return;
             }
         }
@@ -228,7 +241,13 @@ impl Process {
 
     fn take(&mut self, now: u64, mut record: Reader, node: &Node) -> Result<(), Failure> {
         match record.u8()? {
+            ENTRY if self.reducer.as_ref().is_some_and(Reducer::lacks_class) => {
+                node.stop_applying("A class is missing. Restart the server with it.");
+                self.stopped = true;
+                Ok(())
+            }
             ENTRY => self.entry(record, node),
+            kind @ (VERSION | TRY_MIGRATION) => self.migration(now, kind, record),
             kind @ (SNAPSHOT | INSTALL) => {
                 let (ticket, index) = (record.u64()?, record.u64()?);
                 let path = String::from_utf8_lossy(&record.take(record.remaining())?).into_owned();
@@ -256,6 +275,9 @@ impl Process {
         let done = registers.act(ask.deed);
         self.place.shared.order(self.place.node, registers.index, index);
         registers.applied(self.place.node, index);
+        if let Some(reducer) = &self.reducer {
+            reducer.applied(&registers);
+        }
         let context = hash(&[term, time_ms, seed].map(u64::to_le_bytes).concat());
         let step = Step { id, body: hash(&body), context, state: registers.state() };
         drop(registers);
@@ -269,6 +291,26 @@ impl Process {
             let mut world = self.place.shared.lock();
             let stamp = world.stamp();
             world.happened.push(Happening::Answered { node, life, sequence, outcome, stamp });
+        }
+        Ok(())
+    }
+
+    /// Begins a change of version, which holds up all later records, or its dry run, which does not.
+    fn migration(&mut self, now: u64, kind: u8, mut record: Reader) -> Result<(), Failure> {
+        let ticket = record.u64()?;
+        let index = record.u64()?;
+        let change = VersionChange { from: record.u32()?, to: record.u32()?, migrate: record.u8()? == 1 };
+        let state = self.registers.lock().clone();
+        if state.index != index {
+            self.violated(format!("{change:?} of {index} was requested at {}", state.index));
+        }
+        let due = now + self.rng.below(self.hosting.snapshot_ms + 1);
+        let task = |work| Task { due, ticket, path: String::new(), work };
+        if kind == VERSION {
+            self.installing = Some(task(Work::ChangeVersion(change)));
+        } else {
+            let outcome = self.reducer.as_ref().map_or(Ok(()), |reducer| reducer.try_migration(change, &state));
+            self.writing.push(task(Work::Report(outcome)));
         }
         Ok(())
     }
@@ -310,6 +352,11 @@ impl Process {
     fn carry_out(&mut self, task: &Task) -> Result<(), Failure> {
         let path = Path::new(&task.path);
         match &task.work {
+            Work::ChangeVersion(change) => {
+                let state = &mut self.registers.lock();
+                self.reducer.as_mut().map_or(Ok(()), |reducer| reducer.change_version(*change, state))
+            }
+            Work::Report(outcome) => outcome.clone(),
             _ if self.place.broken.load(Ordering::Relaxed) => Err(host_failure("The host fails on purpose.")),
             Work::Fail => Err(host_failure("The host refuses on purpose.")),
             Work::Write(state) => {
@@ -319,7 +366,10 @@ impl Process {
             }
             Work::Install(index) => {
                 let read = fs::read(path).and_then(|bytes| Registers::read_from(&mut &bytes[..]));
-                let state = read.map_err(|error| Failure::io("Reading a snapshot for the host", &error))?;
+                let mut state = read.map_err(|error| Failure::io("Reading a snapshot for the host", &error))?;
+                if let Some(reducer) = &self.reducer {
+                    reducer.installed(*index, &mut state);
+                }
                 let before = self.registers.lock().index;
                 let (node, installed) = (self.place.node, (state.index, state.state()));
                 self.place.shared.installed(node, before, *index, installed, SameEverywhere::installed);

@@ -46,6 +46,7 @@ impl Run<'_> {
         }
         self.settle_partitions()?;
         self.await_voters()?;
+        self.await_rollout()?;
         self.settle_applications()?;
         self.read_everything(&hosts)?;
         self.judge_end(&hosts);
@@ -69,6 +70,7 @@ impl Run<'_> {
         for host in 0..self.hosts.len() {
             self.mend_host(host);
         }
+        self.deploy_newest()?;
         for host in self.agenda.present.clone() {
             self.start(host)?;
         }

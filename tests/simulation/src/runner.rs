@@ -66,6 +66,8 @@ pub struct Sum {
     pub client_cases: BTreeMap<&'static str, u64>,
     /// How often each case occurred for the bank.
     pub bank_cases: BTreeMap<String, u64>,
+    /// How often each case of an upgrade occurred.
+    pub upgrade_cases: BTreeMap<&'static str, u64>,
     /// The outage of each liveness seed that held, in tenths of an election timeout, with the seed.
     pub outages: BTreeSet<(u64, u64)>,
     /// How many probes of each kind were served under permanent faults.
@@ -98,6 +100,7 @@ impl Sum {
         report.queue_cases.iter().for_each(|(case, count)| *self.queue_cases.entry(case).or_default() += count);
         report.client_cases.iter().for_each(|(case, count)| *self.client_cases.entry(case).or_default() += count);
         report.bank_cases.iter().for_each(|(case, count)| *self.bank_cases.entry(case.clone()).or_default() += count);
+        report.upgrade_cases.iter().for_each(|(case, count)| *self.upgrade_cases.entry(case).or_default() += count);
         self.outages.extend(report.outage.map(|outage| (outage, seed)));
         report.probes.iter().for_each(|(kind, count)| *self.probes.entry(kind).or_default() += count);
         self.panics += report.panics;
@@ -142,6 +145,9 @@ impl Sum {
         }
         if !self.bank_cases.is_empty() {
             println!("bank: {:?}", self.bank_cases);
+        }
+        if !self.upgrade_cases.is_empty() {
+            println!("upgrades: {:?}", self.upgrade_cases);
         }
         let Harm { sectors_lost, torn, names_lost, cuts, no_space, write_errors, sync_errors, short_writes } =
             self.harm;

@@ -14,6 +14,7 @@ use crate::bank::Ledger;
 use crate::disk::Power;
 use crate::invariants::revisions::Revisions;
 use crate::invariants::same_everywhere::{SameEverywhere, Step};
+use crate::invariants::versions::Versions;
 use crate::invariants::{Holds, Judge, Violation};
 use crate::network::Network;
 use crate::process::{self, SharedWaiters};
@@ -51,8 +52,10 @@ pub struct World {
     pub now: u64,
     /// The invariants.
     pub judge: Judge,
-    /// The one invariant that outlasts a restore or a recovery.
+    /// The revisions that were used, also before a restore or a recovery.
     pub revisions: Revisions,
+    /// The machine versions, likewise.
+    pub versions: Versions,
     /// What remote clients were told.
     pub remote: Records,
     /// What the bank was told.

@@ -23,6 +23,7 @@ pub mod revisions;
 pub mod same_everywhere;
 pub mod serializable;
 pub mod takes_effect_once;
+pub mod versions;
 pub mod voters;
 
 use std::fmt;

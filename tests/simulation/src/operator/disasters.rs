@@ -1,4 +1,4 @@
-//! Backup, restore and recover, for plans with the key-value store and without owners.
+//! Backup, restore and recover, for plans with a reducer, or with the key-value store and without owners.
 //!
 //! A restore or a recovery may lose writes, so it begins an era with fresh checkers and keys. The revision tracker
 //! checks what must hold across eras.
@@ -108,6 +108,7 @@ impl Run<'_> {
         self.replicas = Default::default();
         self.hosts[first].config.join_only = false;
         self.reconfigure();
+        self.next_rollout_era(first);
         let mut world = self.shared.lock();
         let old = std::mem::replace(&mut world.judge, Judge::new(self.plan));
         world.judge.note(old.verdict().cloned().map_or_else(|| old.acknowledged.at_end(&[], &old.once), Err));

@@ -8,6 +8,7 @@ mod copies;
 mod disasters;
 mod elastic;
 mod members;
+mod out_of_service;
 pub(crate) mod read_replicas;
 mod revision_tracker;
 mod strays;
@@ -124,6 +125,8 @@ impl Run<'_> {
             Procedure::Restore { extra, starts } => self.restore(extra, starts),
             Procedure::Recover { who, starts } => self.recover_from(self.who(who), starts).map(|()| true),
             Procedure::Stray { who } => self.stray(self.who(who)).map(|()| true),
+            Procedure::RollBack { who, kill } => self.roll_back(self.who(who), kill),
+            Procedure::Diverge { who, ms } => self.diverge(self.who(who), ms).map(|()| true),
         }
     }
 

@@ -36,10 +36,11 @@ pub(super) struct RevisionTracker {
 }
 
 impl RevisionTracker {
-    /// It is idle unless `plan` has a backup or a recovery.
+    /// It is idle unless `plan` has the store, and a backup or a recovery.
     pub fn new(plan: &Plan) -> RevisionTracker {
         let needs = |kind| matches!(kind, Kind::Operate(Procedure::Backup | Procedure::Recover { .. }));
-        let next_at = if plan.faults.iter().any(|fault| needs(fault.kind)) { 0 } else { u64::MAX };
+        let next_at =
+            if plan.store.is_some() && plan.faults.iter().any(|fault| needs(fault.kind)) { 0 } else { u64::MAX };
         RevisionTracker { marks: Marks::new(), open: BTreeMap::new(), sent: 0, next_at }
     }
 }
@@ -109,6 +110,9 @@ impl Run<'_> {
 
     /// Waits until every group has acknowledged a new mark.
     pub(super) fn mark_every_group(&mut self) -> Step {
+        if self.plan.store.is_none() {
+            return Ok(());
+        }
         let from = self.operator.revision_tracker.sent + 1;
         self.until("progress", |run| {
             let marks = &run.operator.revision_tracker.marks;
@@ -119,6 +123,9 @@ impl Run<'_> {
 
     /// Checks that the marks have kept their revisions, and that a cursor of the lost cluster is told of its gap.
     pub(super) fn audit_marks(&mut self) -> Step {
+        if self.plan.store.is_none() {
+            return Ok(());
+        }
         for group in self.groups() {
             let marks = self.operator.revision_tracker.marks.clone();
             let found = self.read_marks(group)?;

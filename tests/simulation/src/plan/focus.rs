@@ -41,6 +41,8 @@ pub enum Focus {
     Liveness,
     /// Runaway writers that fill the disks or the quota.
     Space,
+    /// Rolling upgrades of a reducer, under any faults.
+    Upgrades,
 }
 
 impl Focus {
@@ -68,6 +70,7 @@ impl Focus {
             Focus::Splits,
             Focus::Liveness,
             Focus::Space,
+            Focus::Upgrades,
         ])
     }
 
@@ -85,7 +88,7 @@ impl Focus {
             Focus::Damage => &[1, 2, 24, 24, 23],
             Focus::Expiry => &[0, 5, 6, 18, 18, 19, 23, 30, 30, 30, 30],
             Focus::Partitions => &[2, 21],
-            Focus::Operator | Focus::Clients | Focus::Splits | Focus::Liveness | Focus::Space => &[],
+            Focus::Operator | Focus::Clients | Focus::Splits | Focus::Liveness | Focus::Space | Focus::Upgrades => &[],
             Focus::Queues => &[0, 0, 5, 17, 23],
         }
     }
@@ -123,7 +126,8 @@ impl Focus {
             | Focus::Clients
             | Focus::Splits
             | Focus::Liveness
-            | Focus::Space => {}
+            | Focus::Space
+            | Focus::Upgrades => {}
             Focus::Disks => plan.padding = 2_000,
             Focus::Expiry => {
                 plan.duration_ms += 4_000;

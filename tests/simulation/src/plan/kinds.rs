@@ -5,6 +5,7 @@ use crate::bank::{CommitRace, Disruption, Split, SplitRace};
 use crate::chance::Slow;
 use crate::network::Weather;
 use crate::remote::ClientFault;
+use crate::upgrades::Build;
 
 /// The target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +108,10 @@ pub enum Kind {
     Races(CommitRace, SplitRace),
     /// A fault of a process that coordinates a transfer of the bank.
     Coordinator { disruption: Disruption, ms: u64 },
+    /// The server is shut down or killed, and started again with `build`.
+    Deploy { host: usize, build: Build, kill: bool, down_ms: u64 },
+    /// The clients begin no operations.
+    Idle { ms: u64 },
     /// The operator acts. Later faults are postponed by the time that it takes to prepare.
     Operate(Procedure),
 }
@@ -167,6 +172,8 @@ impl Kind {
             Kind::Split(_) => "split requested",
             Kind::Races(..) => "races staged",
             Kind::Coordinator { .. } => "coordinator fails",
+            Kind::Deploy { .. } => "code deployed",
+            Kind::Idle { .. } => "clients idle",
             Kind::Operate(procedure) => procedure.name(),
         }
     }

@@ -14,6 +14,7 @@ mod procedures;
 mod queued;
 mod scarce;
 mod stale;
+mod upgraded;
 
 use std::fmt;
 
@@ -28,6 +29,7 @@ use crate::process::Hosting;
 use crate::queues::Workload;
 use crate::remote::Fleet;
 use crate::store;
+use crate::upgrades::Upgrades;
 
 pub use connected::CONNECTED;
 pub use elastic::ELASTIC;
@@ -39,6 +41,7 @@ pub use partitioned::PARTITIONED;
 pub use procedures::{Data, Outage, Procedure, Servers, Starts};
 pub use queued::QUEUED;
 pub use scarce::SPACE;
+pub use upgraded::UPGRADED;
 
 /// One machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +79,8 @@ pub struct Plan {
     pub bank: Option<Bank>,
     /// The permanent faults that follow the others, if any.
     pub liveness: Option<Liveness>,
+    /// The upgrades, if the state machine is a reducer.
+    pub upgrades: Option<Upgrades>,
     /// Named groups beside the nodes.
     pub groups: usize,
     /// Interval of heartbeats, in ms.
@@ -140,6 +145,9 @@ impl Plan {
 
     /// The plan of a seed.
     pub fn new(seed: u64) -> Plan {
+        if UPGRADED.contains(&seed) {
+            return upgraded::plan(seed);
+        }
         if SPACE.contains(&seed) {
             return scarce::plan(seed);
         }
@@ -170,6 +178,9 @@ impl Plan {
 
     /// The plan of a seed with a focus.
     pub fn focused(seed: u64, focus: Focus) -> Plan {
+        if focus == Focus::Upgrades {
+            return upgraded::plan(seed);
+        }
         if focus == Focus::Space {
             return scarce::plan(seed);
         }
@@ -208,6 +219,7 @@ impl Plan {
             fleet: None,
             bank: None,
             liveness: None,
+            upgrades: None,
             groups: 0,
             heartbeat_ms: 50,
             election_ms: 300,
@@ -257,6 +269,7 @@ impl Plan {
             fleet: None,
             bank: None,
             liveness: None,
+            upgrades: None,
             groups: draw::groups(&mut Rng::new(seed).split(14)),
             heartbeat_ms,
             election_ms: heartbeat_ms * rng.range(3, 8),
@@ -332,6 +345,9 @@ impl fmt::Display for Plan {
         }
         if let Some(liveness) = &self.liveness {
             writeln!(f, "  {liveness:?}")?;
+        }
+        if let Some(upgrades) = &self.upgrades {
+            writeln!(f, "  {upgrades:?}")?;
         }
         if self.groups > 0 {
             writeln!(f, "  {} groups beside the nodes", self.groups)?;

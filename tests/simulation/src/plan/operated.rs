@@ -68,7 +68,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     plan
 }
 
-fn starts(rng: &mut Rng) -> Starts {
+pub(super) fn starts(rng: &mut Rng) -> Starts {
     Starts {
         order: rng.below(120),
         apart_ms: *rng.pick(&[0, 100, 600, 600, 2_000]).unwrap_or(&0),

@@ -88,6 +88,10 @@ pub enum Procedure {
     Recover { who: Who, starts: Starts },
     /// For a while `who` runs on the data of another cluster: the last backup, or else that of a run on its own.
     Stray { who: Who },
+    /// `who` is shut down or killed, and runs for a while with code that is older than the effective machine version.
+    RollBack { who: Who, kill: bool },
+    /// The reducer's state on `who` is corrupted. It is rebuilt `ms` after that has been noticed.
+    Diverge { who: Who, ms: u64 },
 }
 
 impl Procedure {
@@ -108,6 +112,8 @@ impl Procedure {
             Procedure::Restore { .. } => "operator: restore on several servers",
             Procedure::Recover { .. } => "operator: recover",
             Procedure::Stray { .. } => "operator: stray server",
+            Procedure::RollBack { .. } => "operator: late rollback",
+            Procedure::Diverge { .. } => "operator: rebuild",
         }
     }
 }

@@ -14,3 +14,4 @@ mod queues;
 mod regressions;
 mod space;
 mod splits;
+mod upgrades;
