@@ -14,7 +14,7 @@ use crate::invariants::{Holds, Violation, ensure, voters};
 
 /// How long a server is down when the operator corrects its code, in ms.
 const RESTART_MS: u64 = 100;
-/// The limit for a raise, in ms. A dry run that a fault has slowed down is repeated only after ten times as long.
+/// The limit for a raise, in ms. A slow dry run that fails is repeated only after ten times its duration.
 const BOUND_MS: u64 = 120_000;
 
 /// The state of a run's upgrades.
@@ -56,7 +56,8 @@ impl Run<'_> {
     /// Chooses the initial state for the next start of `host`. It is that of its own version wherever the manual allows
     /// a change, and else the one that the cluster began with.
     pub(crate) fn prepare_build(&mut self, host: usize) {
-        let (Some(upgrades), Some(build)) = (&self.plan.upgrades, self.hosts[host].build) else { return };
+        let Some(upgrades) = &self.plan.upgrades else { return };
+        let Some(build) = self.hosts[host].build else { return };
         let server = self.agenda.identity(host);
         let mut world = self.shared.lock();
         if self.rollout.started.insert(server) {
@@ -131,7 +132,8 @@ impl Run<'_> {
 
     /// Checks that a server is out of service only for a cause that it really has.
     fn check_service(&self, host: usize, build: Build, status: &Status) -> Holds {
-        let (Some(cause), Some(life)) = (&status.out_of_service, &self.hosts[host].life) else { return Ok(()) };
+        let Some(cause) = &status.out_of_service else { return Ok(()) };
+        let Some(life) = &self.hosts[host].life else { return Ok(()) };
         let mut world = self.shared.lock();
         if cause.contains("differs") && self.rollout.corrupted == Some(host) && world.versions.effective() > 0 {
             return Ok(());
