@@ -18,7 +18,6 @@
 //! These files are replaced atomically: written to a temporary file, fsynced, renamed, the directory fsynced.
 
 mod copies;
-mod diverged_marker;
 pub(crate) mod fetch_marker;
 mod incarnations;
 mod last_backup;
@@ -30,6 +29,7 @@ mod size;
 #[allow(clippy::unwrap_used)]
 mod tests;
 mod text;
+mod verdicts;
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};

@@ -57,6 +57,8 @@ numbered! {
         Version = 6,
         /// A request for a dry run of a migration.
         TryMigration = 7,
+        /// A request to return to the initial state.
+        Reset = 8,
     }
 }
 
@@ -206,6 +208,11 @@ pub fn version_change(out: &mut Vec<u8>, kind: ApplyRecord, ticket: u64, index: 
         out.put_u64_le(index);
         change.encode(out);
     });
+}
+
+/// Appends a RESET request.
+pub fn reset(out: &mut Vec<u8>) {
+    record(out, ApplyRecord::Reset as u8, |_| {});
 }
 
 /// Appends the CLOSED record of the apply queue.

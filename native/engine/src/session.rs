@@ -30,9 +30,10 @@
 //!   INSTALL    3 := ticket u64 · index u64 · path in UTF-8: replace the state by that file, then Op::InstallDone
 //!   CLOSED     4 := nothing; the last record of the queue
 //!   DIGEST     5 := index u64: give a digest of the state as of `index` by Op::Digested, or none
-//!   VERSION    6 := ticket u64 · index u64 · from u32 · to u32 · migrate u8: the effective machine version is `to` from
-//!                   here on. Migrate the state if asked to, then Op::MigrationDone
+//!   VERSION    6 := ticket u64 · index u64 · from u32 · to u32 · migrate u8: the effective machine version is `to`
+//!                   from here on. Migrate the state if asked to, then Op::MigrationDone
 //!   TRY_MIGRATION 7 := the same fields: migrate a copy of the state in the background, then Op::MigrationDone
+//!   RESET      8 := nothing: return to the initial state of the code, without an answer
 //! ```
 //!
 //! The ticket of a command is the `sequence` of its id, with the number of its partition from bit 48 on; tickets of other requests start at 2^62.

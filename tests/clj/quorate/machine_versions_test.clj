@@ -220,3 +220,26 @@
                                                 (assoc-in [:initial-state :balance] 1000)
                                                 (update :log-directory str "-new")))]
           (is (= {:balance 5, :steps []} (current replacement))))))))
+
+(deftest an-empty-cluster-starts-from-the-initial-state-of-its-first-version
+  (testing "a snapshot of the state before versions is discarded"
+    (with-cluster 1 v0
+      (fn [cluster deploy!]
+        (current (qt/leader cluster))
+        @(raft/snapshot! (qt/leader cluster))
+        (let [node (deploy! "a" (assoc v2 :initial-state {:balance 700, :steps []}))]
+          (raft/submit!! node 1 patient)
+          (is (= {:balance 800, :steps []} (current node)))))))
+  (testing "a founder with newer code gets the others' state"
+    (with-open [cluster (clusters/start 3 #(if (= "a" %) (assoc v2 :initial-state {:balance 700, :steps []}) v1))]
+      (raft/submit!! (qt/node cluster "a") 1 patient)
+      (is (= {:balance 1, :steps []} (current (qt/node cluster "a")))))))
+
+(deftest an-upgrade-across-too-many-versions-is-held-back
+  (with-cluster 1 v1
+    (fn [cluster deploy!]
+      (raft/submit!! (qt/leader cluster) 1 patient)
+      (let [errors (atom [])
+            node   (deploy! "a" (assoc v1 :machine-version 20270104, :error-fn (fn [& args] (swap! errors conj args))))]
+        (eventually #(str/includes? (pr-str @errors) "the limit is 10000 calls"))
+        (is (= 1 (raft/machine-version node)))))))

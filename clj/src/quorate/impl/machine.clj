@@ -172,7 +172,13 @@
   (try (f) nil
        (catch Throwable t t)))
 
+(def ^:private ^:const steps-max "The most calls of `:migrate` in one upgrade. Applying waits for them." 10000)
+
 (defn- migrated [migrate state ^long from ^long to]
+  (when (and migrate (< steps-max (- to from)))
+    (throw (errors/error :raft/invalid
+                         (str ":migrate is called for each version from " (inc from) " to " to ", but the limit is "
+                              steps-max " calls. Number the versions 1, 2, 3 and so on."))))
   (if migrate
     (loop [state state, version from]
       (if (< version to) (recur (migrate state (inc version)) (inc version)) state))
@@ -223,6 +229,11 @@
         (if-let [t (failure-of #(vreset! copy (private-copy overflowed types state)))]
           (finish! t)
           (apart! node-name #(finish! (failure-of try!))))))))
+
+(defn reset-reducer!
+  "Makes `state` that of the reducer's `machine`. Call it on the apply thread."
+  [^ReducerMachine machine state]
+  (.set ^AtomicReference (.-state machine) state))
 
 (defn reducer-machine
   "A machine of the node `node-name` that starts with `initial-state` and applies the pure `reducer`,

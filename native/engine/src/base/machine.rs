@@ -121,6 +121,10 @@ pub trait StateMachine: Send + 'static {
         Ok(())
     }
 
+    /// Returns to the initial state of the machine's code. Called before an empty cluster gets its first version, if
+    /// the state came from a snapshot, which code without a version took of its own initial state.
+    fn reset(&mut self) {}
+
     /// Tells `done`, immediately or later, whether the current state could be migrated as `change` says and then
     /// written to a snapshot. Must neither change the state nor delay applies.
     fn try_migration(&mut self, _change: VersionChange, done: Tried) {

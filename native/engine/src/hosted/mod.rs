@@ -135,7 +135,8 @@ impl Host {
         self.changed.notify_waiters();
     }
 
-    /// The host finished a snapshot, an installation or a migration. Fails with `Invalid` for a ticket that is not open.
+    /// The host finished a snapshot, an installation or a migration. Fails with `Invalid` for a ticket that is not
+    /// open.
     pub fn finished(&self, ticket: u64, result: Result<(), Failure>) -> Result<(), Failure> {
         let dry_run = self.dry_run.lock().take_if(|(open, _)| *open == ticket);
         if let Some((_, done)) = dry_run {
@@ -322,6 +323,12 @@ impl StateMachine for HostedMachine {
         records::version_change(&mut record, ApplyRecord::Version, ticket, self.index, change);
         self.host.queue.push(record);
         Ok(())
+    }
+
+    fn reset(&mut self) {
+        let mut record = Vec::new();
+        records::reset(&mut record);
+        self.host.queue.push(record);
     }
 
     fn try_migration(&mut self, change: VersionChange, done: Tried) {

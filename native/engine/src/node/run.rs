@@ -110,7 +110,7 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
             resources::watch(&core).boxed(),
             watchdog::run(&core).boxed(),
             out_of_service::report(&core).boxed(),
-            core.snapshots.keep_initial_state().boxed(),
+            machine::initial_state::run(&core).boxed(),
             relays::run(&core).boxed(),
             congestion::run(&core).boxed(),
             watch_deadlines(core.clone()).boxed(),
@@ -523,6 +523,7 @@ async fn watch_deadlines(core: Arc<Core>) {
         aligned::tick(interval).await;
         let now = Instant::now();
         core.pending.tell();
+        out_of_service::fail_commands(&core);
         let mut due = core.pending.expire(now, |level| core.missing(level));
         core.explain_lag(&mut due);
         due.extend(core.requests.expire(now, || core.read_timeout()));

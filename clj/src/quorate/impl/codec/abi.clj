@@ -100,6 +100,7 @@
 (def ^:const apply-digest 5)
 (def ^:const apply-version 6)
 (def ^:const apply-try-migration 7)
+(def ^:const apply-reset 8)
 
 ;; Action in access/questions.rs
 (def ^:const action-read 1)

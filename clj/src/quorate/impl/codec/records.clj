@@ -29,7 +29,8 @@
   (install! [_ ticket index path] "Replace the state by the file `path`, the state as of `index`.")
   (digest! [_ index] "Compute a digest of the state, which is as of `index`.")
   (version! [_ change] "Change the machine version: `{:ticket :index :from :to :migrate?}`.")
-  (try-migration! [_ change] "Try a migration without keeping its result: `{:ticket :index :from :to}`."))
+  (try-migration! [_ change] "Try a migration without keeping its result: `{:ticket :index :from :to}`.")
+  (reset-state! [_] "Return to the initial state."))
 
 (deftype-once Entry [^long index ^long term ^long time-ms ^long seed local? ^long node ^long incarnation ^long sequence
                      ^Span body])
@@ -132,6 +133,7 @@
           (== type abi/apply-install)  (install! to (.u64 in 0) (.u64 in 8) (.text in 16))
           (== type abi/apply-digest)   (digest! to (.u64 in 0))
           (== type abi/apply-version)  (version! to (assoc (version-change in) :migrate? (== 1 (.u8 in 24))))
-          (== type abi/apply-try-migration) (try-migration! to (version-change in)))
+          (== type abi/apply-try-migration) (try-migration! to (version-change in))
+          (== type abi/apply-reset)    (reset-state! to))
         (recur (or last? (== type abi/apply-closed))))
       last?)))

@@ -309,7 +309,8 @@
       (install! [_ ticket index path] (when-not (gate/shut? gate) (install-snapshot! node ticket index path)))
       (digest! [_ index] (when-not (gate/shut? gate) (on-digest index)))
       (version! [_ change] (when-not (gate/shut? gate) (on-version change)))
-      (try-migration! [_ change] (when-not (gate/shut? gate) (on-dry-run change))))))
+      (try-migration! [_ change] (when-not (gate/shut? gate) (on-dry-run change)))
+      (reset-state! [_] (machine/reset-reducer! machine (:initial-state (:config node)))))))
 
 (defn- noted!
   "Calls `f`. If the machine cannot continue, keeps the reason in the atom `problem`."

@@ -1,17 +1,29 @@
 //! What the applying thread needs to know about the code of an application's state machine.
 
+use std::sync::atomic::AtomicBool;
+
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
 use crate::config::NodeConfig;
-use crate::node::apply::apply_queue::FrozenState;
+use crate::node::apply::apply_queue::{FrozenState, Replacement};
 
-/// The state of an empty cluster, which the applying thread wants on disk before it applies the first command.
-pub struct InitialState {
-    /// What to write.
-    pub state: FrozenState,
-    /// The applying thread waits until this is dropped.
-    pub written: oneshot::Sender<()>,
+/// What the applying thread needs before it applies the first command of a cluster with a machine version.
+pub enum InitialState {
+    /// Its own initial state, in a snapshot on disk.
+    Write {
+        /// What to write.
+        state: Box<FrozenState>,
+        /// The applying thread waits until this is dropped.
+        written: oneshot::Sender<()>,
+    },
+    /// The state of another member, because the cluster starts at a lower version than that of this server's code.
+    Fetch {
+        /// Gets the first log index that the state need not cover.
+        next: oneshot::Receiver<u64>,
+        /// Dropped if no member can provide one.
+        replace: oneshot::Sender<Replacement>,
+    },
 }
 
 /// See the module.
@@ -21,8 +33,10 @@ pub struct MachineCode {
     pub version: u32,
     /// See [`NodeConfig::has_initial_state`].
     pub has_initial_state: bool,
-    unwritten: Mutex<Option<InitialState>>,
-    offered: Notify,
+    /// Set during [`InitialState::Fetch`]. The state is not the cluster's yet, so no other server may get it.
+    pub is_fetching: AtomicBool,
+    request: Mutex<Option<InitialState>>,
+    requested: Notify,
 }
 
 impl MachineCode {
@@ -32,19 +46,19 @@ impl MachineCode {
         MachineCode { version: config.machine_version, has_initial_state, ..MachineCode::default() }
     }
 
-    /// Passes `initial` to the core thread: the applying thread has neither timers nor threads for the disk.
-    pub fn offer_initial_state(&self, initial: InitialState) {
-        *self.unwritten.lock() = Some(initial);
-        self.offered.notify_one();
+    /// Passes `request` to the core thread: the applying thread has no timers, network or threads for the disk.
+    pub fn request(&self, request: InitialState) {
+        *self.request.lock() = Some(request);
+        self.requested.notify_one();
     }
 
-    /// Waits for [`MachineCode::offer_initial_state`].
-    pub async fn next_initial_state(&self) -> InitialState {
+    /// Waits for [`MachineCode::request`].
+    pub async fn next_request(&self) -> InitialState {
         loop {
-            if let Some(initial) = self.unwritten.lock().take() {
-                return initial;
+            if let Some(request) = self.request.lock().take() {
+                return request;
             }
-            self.offered.notified().await;
+            self.requested.notified().await;
         }
     }
 }

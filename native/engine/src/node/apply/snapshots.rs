@@ -17,9 +17,8 @@ use crate::base::planted::{self, Defect};
 use crate::config::NodeConfig;
 use crate::consensus::log::LogStore;
 use crate::node::apply::adapter::RaftNode;
-use crate::node::apply::apply_queue::Work;
+use crate::node::apply::apply_queue::{FrozenState, Work};
 use crate::node::apply::freezing;
-use crate::node::apply::machine_code::InitialState;
 use crate::node::apply::shared::{Progress, Shared};
 use crate::node::apply::snapshot_policy::{Shrinkage, is_due};
 use crate::node::state::problems::Problem;
@@ -118,20 +117,16 @@ impl Snapshots {
         }
     }
 
-    /// Writes the initial state of an empty cluster when the applying thread offers it. Runs until dropped.
-    pub async fn keep_initial_state(&self) {
-        loop {
-            let InitialState { mut state, written } = self.shared.code.next_initial_state().await;
-            // Not under `busy`, whose holder may be waiting for the applying thread.
-            let write = async {
-                state.view.ready().await?;
-                freezing::write_exactly(&self.shared, state, self.directory.clone()).await
-            };
-            match write.await {
-                Ok(open) => self.shared.has_snapshot(&open),
-                Err(failure) => self.report(&failure),
-            }
-            drop(written);
+    /// Writes a `state` for which the applying thread is waiting. A failure shows in the status.
+    pub async fn write_frozen(&self, mut state: FrozenState) {
+        // Not under `busy`, whose holder may be waiting for the applying thread.
+        let write = async {
+            state.view.ready().await?;
+            freezing::write_exactly(&self.shared, state, self.directory.clone()).await
+        };
+        match write.await {
+            Ok(open) => self.shared.has_snapshot(&open),
+            Err(failure) => self.report(&failure),
         }
     }
 

@@ -161,6 +161,8 @@ impl<'a> Connection<'a> {
     }
 
     fn respond(&mut self, outbound: &mut Outbound) -> Result<(), Failure> {
+        // Ending the connection makes the client repeat its requests elsewhere, which a refusal of each would not.
+        self.caller.target.applier.service.check()?;
         // Taken before the events and sent after them, so that a watch has a change before its writer is answered.
         let responses = self.outbox.take_responses();
         let due = self.heartbeat_due || !responses.is_empty() || self.outbox.has_events() || self.watches.is_urgent();

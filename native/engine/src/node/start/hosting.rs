@@ -22,8 +22,8 @@ impl Node {
         host.ok_or_else(|| Failure::invalid("This node's state machine does not run in the host."))
     }
 
-    /// For the host of a hosted machine: polls its records and reports how far it has applied, see [`Session::poll`]. Returns
-    /// `Closed` if the machine is not hosted.
+    /// For the host of a hosted machine: polls its records and reports how far it has applied, see [`Session::poll`].
+    /// Returns `Closed` if the machine is not hosted.
     ///
     /// [`Session::poll`]: crate::session::Session::poll
     pub fn poll_host(&self, out: &mut [u8], acknowledged: u64, wait: Duration) -> Polled {
@@ -47,8 +47,8 @@ impl Node {
         self.host()?.finished(ticket, outcome)
     }
 
-    /// The host of a hosted machine computed the digest of its state at `index`, which took `took` of processor time. Fails
-    /// with `Invalid` when nobody waits for it.
+    /// The host of a hosted machine computed the digest of its state at `index`, which took `took` of processor time.
+    /// Fails with `Invalid` when nobody waits for it.
     pub fn host_digested(&self, index: u64, digest: u64, took: Duration) -> Result<(), Failure> {
         self.host()?.digested(index, digest, took)
     }
@@ -58,8 +58,8 @@ impl Node {
         self.core.applier.clients.fill(vec![(id, outcome)]);
     }
 
-    /// As [`Node::host_digested`], for a digest that depends on the application's code. An upgrade may change it for the
-    /// same state, so it is compared, but never takes a server out of service.
+    /// As [`Node::host_digested`], for a digest that depends on the application's code. An upgrade may change it for
+    /// the same state, so it is compared, but never takes a server out of service.
     pub fn host_digested_inconclusively(&self, index: u64, digest: u64, took: Duration) -> Result<(), Failure> {
         self.core.applier.divergence.own.mark_inconclusive(index);
         self.host_digested(index, digest, took)

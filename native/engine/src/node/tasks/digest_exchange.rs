@@ -248,8 +248,7 @@ fn remedy(core: &Core) -> &'static str {
         "To replace a wrong state by another member's, call (quorate.raft/rebuild! node) on its server. Replace a \
          standalone server instead: stop it, move its data directory aside, and start it again."
     } else if core.config.machine_name.as_deref() == Some(machine_check::STATE_MACHINE) {
-        "To replace the wrong state of a :state-machine, close that node, move its directory and its state aside, and \
-         start it again."
+        "With a :state-machine, close that node, move its directory and its state aside, and start it again."
     } else {
         "To replace a wrong state by another member's, call (quorate.raft/rebuild! node) on its server."
     }

@@ -34,17 +34,19 @@ fn announce(core: &Core, refusal: Option<&Failure>) {
     let text = refusal.map_or("This server is in service again.", |refusal| &refusal.message);
     let term = core.leadership.borrow().term;
     core.diagnostics.events.note(Kind::Problem, term, text.to_owned());
-    let Some(refusal) = refusal else { return tracing::info!("{group}{name}: {text}") };
+    if refusal.is_none() {
+        return tracing::info!("{group}{name}: {text}");
+    }
     tracing::error!("{group}{name}: {text}");
     applier::contain("The observer", || core.observer.state_problem(StateProblem::OutOfService, text));
-    fail_commands(core, refusal);
 }
 
-/// Fails all commands that this replica would have to answer. The proposer calls it instead of sending them.
-pub fn fail_commands(core: &Core, refusal: &Failure) {
-    core.clients.relayed.refuse_all(refusal);
+/// While this replica is out of service, fails the commands that it would have to answer. The proposer sends none of
+/// them meanwhile, but cannot do this itself, since it does not run while the node is still starting.
+pub fn fail_commands(core: &Core) {
+    let Some(refusal) = core.applier.service.refusal() else { return };
     let unknown = format!("The command was sent and may still take effect, but its result is unknown. {refusal}");
     let mut due = core.pending.abandon_sent(&Failure::new(Code::Timeout, unknown));
-    due.extend(core.pending.refuse_all_unsent(refusal));
+    due.extend(core.pending.refuse_all_unsent(&refusal));
     applier::deliver(due, core.observer.as_ref());
 }

@@ -25,7 +25,6 @@ use crate::node::state::messages::FORWARD;
 use crate::node::state::problems::Problem;
 use crate::node::state::view::{Leader, View};
 use crate::node::tasks::foreign;
-use crate::node::tasks::out_of_service;
 use crate::node::tasks::pace::Pace;
 use crate::node::tasks::send_order::{SendOrder, Sent};
 use crate::node::tasks::ticker::Ticker;
@@ -123,10 +122,6 @@ impl Proposer {
             self.core.clients.relayed.refuse_all(&failure);
             return self.core.refuse_unsent(&failure);
         }
-        // As the leader, it still proposes the commands of the other members.
-        if let Some(refusal) = self.core.applier.service.refusal() {
-            out_of_service::fail_commands(&self.core, &refusal);
-        }
         applier::deliver(self.core.pending.refuse_growth(), self.core.observer.as_ref());
         match &view.leader {
             Some(Leader::Me) => self.propose(view.term).await,
@@ -191,6 +186,7 @@ impl Proposer {
         if leads && !std::mem::take(&mut self.renewed) && self.add_renewals(&mut batch, &mut replies) {
             return (batch, own, replies);
         }
+        // A leader that is out of service still proposes the commands of the other members.
         let sends_own =
             (leads || self.core.config.forward) && self.order.may_send() && !self.core.applier.service.is_out();
         // The sources take turns to go first. Otherwise a busy one would starve the others' large batches.

@@ -5,6 +5,7 @@
 //! other member sends the file like any snapshot; the token of the request distinguishes it from openraft's.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -155,6 +156,28 @@ pub async fn take_from_member(
     take_from(core, &Donor { id, member, voter: false }, next, deadline).await
 }
 
+/// Receives another member's snapshot with at least the log entries below `next`. `None` if all have refused, or cannot
+/// take one. Fails if one that might provide it does not answer.
+pub async fn take_if_available(core: &Core, next: u64, deadline: Instant) -> Result<Option<OpenSnapshot>, Failure> {
+    let donors = match donors(core) {
+        Err(failure) if failure.code == Code::Membership => Vec::new(),
+        donors => donors?,
+    };
+    let mut outcome = Ok(None);
+    for donor in donors {
+        match take_from(core, &donor, next, deadline).await {
+            Ok(snapshot) => return Ok(Some(snapshot)),
+            Err(failure) if failure == no_state_yet() || failure.code == Code::StateMachine => {}
+            Err(failure) => outcome = Err(failure),
+        }
+    }
+    outcome
+}
+
+fn no_state_yet() -> Failure {
+    Failure::new(Code::Refused, "This server does not have the cluster's initial state either.")
+}
+
 /// If this node leads, transfers the leadership: a leader that applies nothing answers nobody.
 async fn hand_over_leadership(core: &Arc<Core>, donors: &[Donor], deadline: Instant) -> Result<(), Failure> {
     let leads = || core.leadership.borrow().leader == Some(Leader::Me);
@@ -215,6 +238,10 @@ pub async fn give(core: &Arc<Core>, to: u64, body: &[u8]) -> Result<Bytes, Failu
     let me = core.identity.read().node;
     if core.applier.divergence.diverged().iter().any(|one| one.node == me && one.certain) {
         return Err(Failure::new(Code::Refused, "This server's state differs from the majority's, too."));
+    }
+    let has_stopped_empty = core.applier.service.is_out() && core.applier.progress.borrow().is_empty();
+    if core.applier.code.is_fetching.load(Ordering::Acquire) || has_stopped_empty {
+        return Err(no_state_yet());
     }
     core.applier.service.check()?;
     let raft = core.raft()?;

@@ -66,6 +66,10 @@ impl StateMachine for Counter {
         Ok(())
     }
 
+    fn reset(&mut self) {
+        self.count = self.code.initial;
+    }
+
     fn try_migration(&mut self, _: VersionChange, done: Tried) {
         let fails = self.code.migration == Migration::Fails;
         done(if fails { Err(Failure::internal("the secret balance is negative")) } else { Ok(()) });

@@ -14,7 +14,7 @@ use quorate_engine::{Code, Failure};
 
 use super::counter::{Release, run, version};
 use crate::clients::support as clients;
-use crate::support::fleet::{await_node, pass, put, until};
+use crate::support::fleet::{await_node, pass, put};
 use crate::support::inline::TIMEOUT;
 use crate::support::network::APP;
 use crate::support::store::command;
@@ -69,6 +69,25 @@ fn a_restart_puts_a_diverged_server_back_into_service_only_once_it_agrees() {
         pass(1).await;
         fleet.deploy("c", version(1)).await;
         assert_eq!(fleet.add("c").await, 2);
+    });
+}
+
+/// The copy used to outvote the one server whose state was right.
+#[test]
+fn a_leader_whose_state_is_disputed_does_not_give_it_to_a_newcomer() {
+    run(async |fleet| {
+        fleet.deploy("a", Release { wrong_at: Some(1), ..version(1) }).await;
+        fleet.deploy("bc", version(1)).await;
+        fleet.await_version(1).await;
+        fleet.lead("a").await;
+        fleet.kill("c").await;
+        fleet.add("a").await;
+        fleet.node("a").snapshot(TIMEOUT).await.unwrap();
+        fleet.await_status("a", "no majority shows which is right").await;
+        fleet.wipe("c");
+        fleet.deploy("c", version(1)).await;
+        fleet.await_out_of_service("a").await;
+        assert_eq!((fleet.add("b").await, fleet.add("c").await), (2, 3));
     });
 }
 
@@ -150,7 +169,8 @@ fn clients_leave_a_diverged_store_which_returns_once_it_agrees_again() {
             put(fleet.node("a")).await;
             let cause = fleet.await_out_of_service("c").await;
             assert!(cause.contains("Replace a standalone server"), "{cause}");
-            until(|| client.report().gateway.is_some_and(|gateway| gateway != "c")).await;
+            client.barrier(Linearizable, TIMEOUT).await.unwrap();
+            assert_ne!(client.report().gateway.as_deref(), Some("c"));
             let write = command(&Txn::put("k", "w"));
             client.write(write.clone(), TIMEOUT).await.unwrap();
             assert_eq!(fleet.node("c").write(write, TIMEOUT).await.unwrap_err().message, cause);

@@ -29,5 +29,9 @@ fn a_tag_counts_only_if_a_majority_is_known_to_read_it() {
             assert_eq!(fleet.node("c").majority_reads("my/rare").await, Ok(false));
         }
         assert!(asked.elapsed().as_secs() < 1, "a silent voter is not waited for each time");
+
+        fleet.deploy("c", version(0)).await;
+        fleet.add("c").await;
+        assert_eq!(fleet.node("c").majority_reads("my/money").await, Ok(true), "as b reported before the restart");
     });
 }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_engine::Code;
 use quorate_engine::session::Consistency::{Linearizable, Local};
+use quorate_engine::snapshot::SnapshotDir;
+use quorate_engine::{Code, recovery};
 use tokio::time::Instant;
 
 use super::counter::{Migration, Release, blockers, effective, run, version};
@@ -123,6 +124,29 @@ fn old_code_stops_before_a_newer_entry_or_snapshot_but_still_votes_and_resumes_w
             assert_eq!(fleet.add("c").await, 12);
         });
     }
+}
+
+#[test]
+fn a_restored_cluster_keeps_its_version_and_old_code_refuses_it_at_once() {
+    run(async |fleet| {
+        fleet.deploy("abc", version(2)).await;
+        fleet.add("a").await;
+        fleet.node("a").snapshot(TIMEOUT).await.unwrap();
+        fleet.close_each("abc").await;
+        let snapshots = SnapshotDir::open(&fleet.dir("a").join("group-0/snapshots")).unwrap();
+        recovery::restore(&snapshots.latest().unwrap().unwrap().file.path, &fleet.dir("r"), None).unwrap();
+        fleet.tune = |config| {
+            config.servers.retain(|name, _| name == "r");
+            config.join_only = false;
+        };
+        fleet.deploy("r", version(1)).await;
+        let asked = Instant::now();
+        let refusal = fleet.try_add("r").await.unwrap_err();
+        assert!(refusal.message.contains("needs machine version 2") && asked.elapsed() < TIMEOUT / 4, "{refusal}");
+        fleet.deploy("r", version(3)).await;
+        fleet.await_version(3).await;
+        assert_eq!(fleet.add("r").await, 11);
+    });
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! How the applying thread changes the effective machine version, and stops before a version that its code lacks.
 
+use std::sync::atomic::Ordering;
+
 use tokio::sync::oneshot;
 
 use super::Applier;
@@ -7,6 +9,7 @@ use super::round::Round;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::{Tried, VersionChange};
 use crate::base::planted::{self, Defect};
+use crate::node::apply::apply_queue::Hold;
 use crate::node::apply::machine_code::InitialState;
 use crate::raft_types::{Entry, Payload};
 
@@ -32,7 +35,14 @@ impl Applier {
 
     /// Applies `entry`, which logs `change`. False if the server has stopped before it, or closes.
     pub(super) async fn raise_version(&mut self, change: VersionChange, entry: Entry) -> bool {
-        if !self.supports(change.to, "The next entry in its log") || !self.tell_machine(change).await {
+        if !self.supports(change.to, "The next entry in its log") {
+            return false;
+        }
+        let starts_from_code = !change.migrate && self.shared.code.has_initial_state;
+        if starts_from_code && self.shared.progress.borrow().snapshot_log_id.is_some() {
+            self.machine.reset();
+        }
+        if !self.tell_machine(change).await {
             return false;
         }
         // The index stays the same, so digests from before and after would otherwise be compared.
@@ -43,10 +53,13 @@ impl Applier {
         if let Err(failure) = self.enter(entry, &mut round) {
             return self.stop_applying("applying a committed entry", &failure).await;
         }
+        if starts_from_code && change.to < self.shared.code.version {
+            return self.fetch_initial_state(change.to).await;
+        }
         if !self.finish(round).await {
             return false;
         }
-        if !change.migrate && self.shared.code.has_initial_state && !planted::is(Defect::InitialStateNotKept) {
+        if starts_from_code && !planted::is(Defect::InitialStateNotKept) {
             self.keep_initial_state().await;
         }
         true
@@ -88,6 +101,28 @@ impl Applier {
         ));
     }
 
+    /// Gets another member's state, because the log starts from the initial state of `version`, which this server's
+    /// newer code does not have. False if the entries that follow must not be applied.
+    async fn fetch_initial_state(&mut self, version: u32) -> bool {
+        let (held, next) = oneshot::channel();
+        let (replace, replacement) = oneshot::channel();
+        self.shared.code.is_fetching.store(true, Ordering::Release);
+        self.shared.code.request(InitialState::Fetch { next, replace });
+        self.hold(Hold { held, replacement }).await;
+        let is_installed = self.shared.progress.borrow().next_log_index >= self.next_log_index();
+        // A newer snapshot from the leader may be waiting to take the place of the fetched one.
+        if !is_installed && !self.shared.queue.is_superseded() && !self.shared.queue.is_closed() {
+            self.shared.stop_applying(&format!(
+                "Its log starts from the initial state of machine version {version}, but its code has version {}, \
+                 and neither it nor another member has a snapshot. Start it once with the code of version {version}, \
+                 or restore a backup.",
+                self.shared.code.version
+            ));
+        }
+        self.shared.code.is_fetching.store(false, Ordering::Release);
+        is_installed
+    }
+
     /// Waits until the initial state is in a snapshot, or has turned out not to fit into one. From then on, code with
     /// another initial state no longer changes what the log is applied to.
     async fn keep_initial_state(&mut self) {
@@ -96,7 +131,7 @@ impl Applier {
             Err(failure) => return tracing::warn!("Cannot take a snapshot of the initial state: {failure}"),
         };
         let (written, done) = oneshot::channel();
-        self.shared.code.offer_initial_state(InitialState { state, written });
+        self.shared.code.request(InitialState::Write { state: Box::new(state), written });
         tokio::select! {
             biased;
             _ = done => {}

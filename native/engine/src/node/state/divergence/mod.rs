@@ -141,8 +141,8 @@ impl Divergence {
     }
 
     /// Updates and returns [`Divergence::wrong_at`] for this node, `me`, after an evaluation. A confirmed divergence
-    /// lasts until the node agrees with a majority again. None counts if a majority of `voters` has one, as it may after
-    /// others were removed.
+    /// lasts until the node agrees with a majority again. None counts if a majority of `voters` has one, as it may
+    /// after others were removed.
     pub fn judge_own(&self, me: u64, voters: &BTreeSet<u64>) -> Option<u64> {
         let mut confirmed = self.table.lock().confirmed().clone();
         confirmed.extend(self.positions.lock().confirmed());

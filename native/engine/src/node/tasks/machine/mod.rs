@@ -1,9 +1,11 @@
 //! What members ask each other about an application's state machine, whose code may differ from server to server.
 //!
 //! - [`versions`]: the effective version rises only when every member is ready for it.
+//! - [`initial_state`]: the founders start from the same state.
 //! - [`newcomers`]: a server joins only with code for the effective version, and starts from the cluster's state.
 //! - [`readers`]: a server that cannot read an entry stops only if a majority can.
 
+pub mod initial_state;
 pub mod newcomers;
 pub mod readers;
 pub mod versions;

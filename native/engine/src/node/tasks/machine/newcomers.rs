@@ -17,6 +17,7 @@ use crate::base::planted::{self, Defect};
 use crate::consensus::{Snapshot, network};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
+use crate::node::state::problems::Problem;
 use crate::raft_types::Member;
 use crate::runtime::durable::blocking;
 use crate::snapshot::OpenSnapshot;
@@ -50,11 +51,12 @@ pub struct Newcomer {
 pub(super) fn introduce(core: &Core) -> Newcomer {
     let config = &core.config;
     let is_empty = core.applier.handed.lock().0.is_none();
-    let origin = match config.keep_history {
+    let keeps_history = config.keep_history > 0 || config.history_retention_ms > 0;
+    let origin = match keeps_history {
         _ if !is_empty || !config.has_initial_state() => Origin::Log,
-        0 => Origin::NewestSnapshot,
-        _ if config.machine_version > 0 => Origin::OldestSnapshot,
-        _ => Origin::Log,
+        false => Origin::NewestSnapshot,
+        true if config.machine_version > 0 => Origin::OldestSnapshot,
+        true => Origin::Log,
     };
     Newcomer { machine_version: config.machine_version, origin }
 }
@@ -97,7 +99,7 @@ fn would_replay_the_log(core: &Core, raft: &RaftNode) -> bool {
         || membership.nodes().any(|(_, member)| has_snapshot(member))
 }
 
-/// `None` if this server has no snapshot and cannot take one. The log is then all that there is.
+/// `None` if this server has no suitable snapshot and cannot take one. The log is then all that there is.
 async fn snapshot_for(core: &Core, raft: &RaftNode, origin: Origin) -> Result<Option<OpenSnapshot>, Failure> {
     // Its snapshots may have the wrong state. It is about to hand over.
     core.applier.service.check()?;
@@ -106,7 +108,10 @@ async fn snapshot_for(core: &Core, raft: &RaftNode, origin: Origin) -> Result<Op
         Origin::OldestSnapshot => Ok(directory.older()?.into_iter().find(|older| older.whole).map(|older| older.head)),
         Origin::NewestSnapshot | Origin::Log => directory.latest(),
     });
+    // A copy of a disputed state would count as a second vote for it.
+    let agreed = core.applier.divergence.agreed(*raft.node_id());
     match stored.await? {
+        stored if core.problems.has(Problem::Diverged) => Ok(stored.filter(|snapshot| snapshot.index <= agreed)),
         Some(snapshot) => Ok(Some(snapshot)),
         // The status reports a failure.
         None => Ok(core.snapshots.newest(raft).await.ok()),

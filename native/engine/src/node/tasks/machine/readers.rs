@@ -1,7 +1,8 @@
 //! Finds out whether a majority of the voters can read a tag that this server cannot.
 //!
 //! If it can, an entry with that tag fails on this server alone, which must stop rather than diverge. Otherwise the
-//! entry just fails, so that no entry can stop the whole cluster.
+//! entry just fails, so that no entry can stop the whole cluster. A server that stops saves the answers, because it
+//! meets the entry again after a restart, when some of those voters may be down.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +12,12 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Question, ask};
+use crate::base::error::Failure;
 use crate::node::core::Core;
+use crate::node::state::messages::{decode, encode};
 use crate::node::state::upgrade::Readers;
 use crate::raft_types::Member;
+use crate::runtime::durable::blocking;
 
 /// How long an answer counts. A voter's readers change when it is restarted.
 const ANSWER_TTL: Duration = Duration::from_secs(1);
@@ -33,6 +37,9 @@ pub async fn majority_reads(core: &Arc<Core>, tag: &str) -> bool {
     let membership = core.applier.handed.lock().1.clone();
     let voters: Vec<(u64, &Member)> =
         membership.voter_ids().filter_map(|id| Some((id, membership.get_node(&id)?))).collect();
+    if let Err(failure) = recall(core).await {
+        tracing::warn!("{}Cannot read which tags the voters had: {failure}", core.config.of_group());
+    }
     core.upgrade.readers.lock().retain(|id, _| voters.iter().any(|(voter, _)| voter == id));
     let mut answers: FuturesUnordered<_> = voters.iter().map(|(id, member)| reads(core, *id, member, tag)).collect();
     let majority = voters.len() / 2 + 1;
@@ -40,7 +47,35 @@ pub async fn majority_reads(core: &Arc<Core>, tag: &str) -> bool {
     while reading < majority && reading + answers.len() >= majority {
         reading += usize::from(answers.next().await == Some(true));
     }
+    if reading >= majority
+        && let Err(failure) = save(core).await
+    {
+        tracing::warn!("{}Cannot record which tags the voters have: {failure}", core.config.of_group());
+    }
     reading >= majority
+}
+
+/// Each voter's Raft id and tags.
+type Saved = Vec<(u64, Vec<String>)>;
+
+/// Starts from the saved answers, as expired ones, unless there are newer.
+async fn recall(core: &Arc<Core>) -> Result<(), Failure> {
+    if !core.upgrade.readers.lock().is_empty() {
+        return Ok(());
+    }
+    let owner = core.clone();
+    let Some(encoded) = blocking(move || owner.data.lock().load_readers()).await? else { return Ok(()) };
+    let saved: Saved = decode(&encoded)?;
+    let expired = saved.into_iter().map(|(id, tags)| (id, Readers { tags, expires: Instant::now() }));
+    core.upgrade.readers.lock().extend(expired);
+    Ok(())
+}
+
+async fn save(core: &Arc<Core>) -> Result<(), Failure> {
+    let saved: Saved = core.upgrade.readers.lock().iter().map(|(id, known)| (*id, known.tags.clone())).collect();
+    let encoded = encode(&saved)?;
+    let owner = core.clone();
+    blocking(move || owner.data.lock().save_readers(&encoded)).await
 }
 
 /// Whether the voter `id` has a reader for `tag`, or had one when it last answered.

@@ -24,8 +24,10 @@ use crate::base::machine_version::REQUIRED_CLUSTER_VERSION;
 use crate::base::planted::{self, Defect};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::apply_queue::Work;
+use crate::node::apply::shared::Progress;
 use crate::node::core::Core;
 use crate::node::state::pending::MACHINE_STARTED;
+use crate::node::state::problems::Problem;
 use crate::node::state::upgrade::{Blocker, Readiness};
 use crate::runtime::aligned;
 use crate::runtime::chance::wall_ms;
@@ -52,6 +54,9 @@ impl Core {
         if has_started || self.submission_level() == 0 {
             return Ok(());
         }
+        if let Some(problem) = self.problems.of(Problem::Machine) {
+            return Err(Failure::new(Code::Unavailable, format!("The command was not sent. {problem}")));
+        }
         let message = format!(
             "The command was not sent: this server does not know the cluster's machine version yet. A new cluster \
              chooses it once it has heard from all of its servers.{}",
@@ -77,11 +82,12 @@ pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
         }
         poll(core, raft).await;
         // A new cluster should not wait for the next poll.
+        let has_risen = |now: &Progress| now.level != before.level || now.machine_version != before.machine_version;
         tokio::select! {
             biased;
             () = aligned::tick(POLL_INTERVAL) => {}
             _ = leadership.changed() => {}
-            _ = progress.wait_for(|now| now.level != before.level || now.machine_version != before.machine_version) => {}
+            _ = progress.wait_for(has_risen) => {}
         }
     }
 }
@@ -218,6 +224,11 @@ pub(super) fn prepare(core: &Arc<Core>, change: VersionChange) -> Readiness {
 async fn dry_run(core: &Core, change: VersionChange) -> Option<Readiness> {
     // Without a snapshot, a restart would apply the log to the initial state of the new code.
     if core.config.has_initial_state() && core.applier.progress.borrow().snapshot_log_id.is_none() {
+        let line = "This server had no snapshot, so it has applied the log to the :initial-state of its current code. \
+                    If the cluster started with another one, its state is wrong: rebuild it, or restore a backup.";
+        if let Some(line) = core.problems.said.line("no snapshot", line.into()) {
+            tracing::warn!("{}{line}", core.config.of_group());
+        }
         let raft = core.raft().ok()?;
         if core.snapshots.take(&raft).await.is_err() {
             return Some(Readiness::SnapshotFailed);

@@ -18,6 +18,7 @@ use crate::base::limits::MEMBERS_MAX;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{Change, READ_REPLICA, decode};
+use crate::node::tasks::machine::newcomers;
 use crate::node::tasks::partition_service;
 use crate::raft_types::{LogId, Member, MemberKind};
 
@@ -83,7 +84,7 @@ async fn is_in_log(core: &Core, log_id: Option<LogId>) -> Option<bool> {
 
 /// Adds or updates a read replica without waiting for it to catch up. Never changes the voters.
 pub(super) async fn admit(
-    core: &Core,
+    core: &Arc<Core>,
     raft: &RaftNode,
     id: u64,
     member: Member,
@@ -121,6 +122,12 @@ pub(super) async fn admit(
         return Err(refusal(format!(
             "A cluster with {ADMISSION_LIMIT} members accepts no more read replicas. Connect as a client instead."
         )));
+    }
+    if present.get_node(&id).is_none() {
+        // The replica reports only this kind of refusal as its problem.
+        let reported =
+            |failure: Failure| if failure.code == Code::Refused { refusal(failure.message) } else { failure };
+        newcomers::admit(core, raft, id, &member).await.map_err(reported)?;
     }
     let changes = vec![
         ChangeMembers::RemoveNodes(replaced.into_iter().collect()),
