@@ -81,11 +81,15 @@
       1 {:items nil}        {}
       1 (->Basket {:a nil}) (->Basket {}))))
 
+(defrecord Cached [value cache])
+
 (deftest a-digest-that-depends-on-the-users-functions-is-inconclusive
   (are [inconclusive? config state] (= inconclusive? (:inconclusive? (digests/digest config 1 state)))
     false currencies            {:since (java.time.LocalDate/of 2024 1 1)}
     true  currencies            {:currency euro}
-    true  {:state-machine list} 7))
+    true  {:state-machine list} 7
+    ;; Its writer may leave out a field, which the digest includes.
+    true  {:writers {Cached (fn [cached] ['my/cached (:value cached)])}} {:cached (->Cached 1 2)}))
 
 (defn- totals [state {:keys [^Currency currency amount]} _ctx]
   [(update state (.getCurrencyCode currency) (fnil + 0) amount) :ok])

@@ -17,7 +17,9 @@
             [quorate.impl.machine.session :as session]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.lang.management ManagementFactory)
+  (:import (clojure.lang IPersistentCollection)
+           (java.lang.management ManagementFactory)
+           (java.util List Map Set)
            (java.util.concurrent.atomic AtomicBoolean)
            (quorate.impl Refusal StateHash StateHash$Mode)))
 
@@ -59,13 +61,21 @@
   (^long [value writers] (state-hash value writers 0))
   (^long [value writers version] (hash-in (mode-of version) value writers (fn []))))
 
+(defn- bypassed?
+  "True if instances of `c` may be hashed as collections, without their writer. A writer may leave parts out, such as
+  a cache, so the digest of such a value can change with a restart."
+  [^Class c]
+  (or (.isInterface c)
+      (= Object c)
+      (some #(.isAssignableFrom ^Class % c) [IPersistentCollection Map Set List])))
+
 (defn digest
   "The `:hash` of the `state` of a node with `config` at the machine `version`, and whether it is `:inconclusive?`.
   Java's `:quorate/state-data` returns the state as data if that takes none of the user's functions."
   [{:keys [writers state-machine :quorate/state-data]} version state]
   (let [versioned? (pos? (long version))
         data       (when (and versioned? state-data) (state-data state))
-        doubtful?  (volatile! (some? state-machine))
+        doubtful?  (volatile! (boolean (or state-machine (some bypassed? (keys writers)))))
         found      (hash-in (if data StateHash$Mode/AS_MAPS (mode-of version)) (or data state) writers
                             #(vreset! doubtful? true))]
     {:hash found, :inconclusive? (and versioned? @doubtful?)}))
