@@ -15,7 +15,11 @@
   "Installs [[LogSources]] if the lines go to java.util.logging. That reads its configuration on first use, which a
   program may set after loading Quorate, so call this only when a node or client starts."
   []
-  (when (= "java.util.logging" (log-impl/name log/*logger-factory*))
+  (when (case (log-impl/name log/*logger-factory*)
+          "java.util.logging" true
+          ;; The server's jar has this provider of SLF4J.
+          "org.slf4j"         (.getResource (.getClassLoader LogSources) "org/slf4j/jul/JULServiceProvider.class")
+          false)
     (LogSources/install)))
 
 (def ^:const lines-max "The most lines that wait in a queue." 4096)
