@@ -18,8 +18,8 @@
     Changes that are concurrent, or arrive faster than a watch handles them, may be coalesced. Watches follow the cache:
     the first old value is what `@` shows when the watch is added, so the first change may be a write that had already
     been acknowledged to another process. To exclude those, call `(deref ref ms default)` first.
-  - **Validators** reject this process's changes, as in Clojure. The entries that they read can conflict too. Invalid
-    changes made by other processes are reported to `:error-fn`.
+  - **Validators** reject this process's changes, as in Clojure. In [[dosync]], the entries that they read can conflict
+    too, so use it for a rule that spans entries. Invalid changes by other processes are reported to `:error-fn`.
   - **`.close`** stops a reference's watches. The cache is freed soon after the last reference is closed; see also
     [[delete!]]. A closed reference still works, but may have to load the structure again.
   - In a **partitioned** store, each map or set must be within one partition; otherwise opening it fails with

@@ -37,6 +37,18 @@
                 (catch Exception e (throw (IllegalStateException. "Invalid reference state" e))))
       (throw (IllegalStateException. "Invalid reference state")))))
 
+(defn- validate-update
+  "Like [[validate]], for an update outside a transaction. The validator's reads count only if it rejects `value`:
+  otherwise one that scans a map would make all updates of that map conflict."
+  [view validator value]
+  (when validator
+    (try
+      (validate validator (view/plain view value))
+      (catch RuntimeException e
+        (when (view/prefix? view)
+          (validate validator value))
+        (throw e)))))
+
 (defn- unreachable? [e]
   (contains? #{:raft/unavailable :raft/command-timeout} (:error (ex-data e))))
 
@@ -128,16 +140,15 @@
   Structure
   (change! [_ f]
     (io!
-      (let [check (fn [value] (validate @validator value))]
-        (if-let [t (transaction-of cache)]
-          (transaction/change! t (handle/source! h timeout-ms) f check)
-          (changed cache view #(handle/source! h timeout-ms) f check timeout-ms)))))
+      (if-let [t (transaction-of cache)]
+        (transaction/change! t (handle/source! h timeout-ms) f #(validate @validator %))
+        (changed cache view #(handle/source! h timeout-ms) f #(validate-update view @validator %) timeout-ms))))
   (send! [this f]
     (transaction/check-outside "d/send")
     (io!
       (sends/send! sent f (notices/same-cluster (.-rt ^Cache cache))
                    (fn [f] (change! this f))
-                   (fn [value] (validate @validator value)))))
+                   #(validate-update view @validator %))))
   (add! [this n]
     (io!
       (let [t (transaction-of cache)]
