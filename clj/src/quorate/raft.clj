@@ -723,7 +723,7 @@
   majority. Returns a CompletableFuture of the index from which on the states agree. A leader first transfers its
   leadership; this node applies nothing meanwhile. `opts` may have `:timeout-ms` (600000). Fails with ex-info if no
   member could send a state; then this node's state is unchanged. Not for a `:state-machine`: close its node, move its
-  directory and its state aside, and start it again."
+  directory and its state aside, and start it again. If no majority agrees, any other member's state may be copied."
   ([node] (rebuild! node nil))
   ([node opts]
    (let [rt (runtime node)]

@@ -77,8 +77,8 @@
   (let [{:keys [name diverged]} (node/status rt)]
     (when (some #(= name (:server %)) diverged)
       (throw (errors/error :raft/unavailable
-                           (str "The state of " name
-                                " differs from the majority's; take the backup from another server."))))))
+                           (str "The state of " name " differs from other members'. Take the backup from a server that "
+                                "is not listed as :diverged. If all are, stop one and copy its data directory."))))))
 
 (defn- open-snapshot! [rt timeout-ms]
   (let [from-engine  #(node/request! rt abi/kind-backup :backup (byte-array [1]) (node/check-timeout timeout-ms)

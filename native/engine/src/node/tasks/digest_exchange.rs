@@ -260,11 +260,14 @@ fn sentence(one: &Diverged, remedy: &str) -> String {
         0 => format!("it differed at index {to}"),
         from => format!("it matched at index {from} and differed at {to}"),
     };
-    let (whose, which) = match certain {
-        true => ("the majority's", ""),
-        false => ("another member's", ", and no majority shows which is right"),
-    };
-    format!("The state of the server {server:?} differs from {whose}: {range}{which}. {remedy}")
+    if *certain {
+        return format!("The state of the server {server:?} differs from the majority's: {range}. {remedy}");
+    }
+    format!(
+        "The state of the server {server:?} differs from another member's: {range}, and no majority shows which is \
+         right. This state may be the correct one: start any voters that are down, or compare the states yourself, \
+         before you replace one. {remedy}"
+    )
 }
 
 #[cfg(test)]
@@ -300,5 +303,6 @@ mod tests {
         assert!(said.starts_with(start), "{said}");
         let said = sentence(&Diverged { from: 0, certain: false, ..one }, "");
         assert!(said.contains("another member's: it differed at index 30, and no majority"), "{said}");
+        assert!(said.contains("may be the correct one: start any voters that are down"), "{said}");
     }
 }
