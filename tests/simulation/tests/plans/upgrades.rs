@@ -63,6 +63,11 @@ fn seeds_with_upgrades_hold() {
 }
 
 #[test]
+fn a_new_leader_that_is_still_migrating_does_not_admit_old_code() {
+    hold("migrating-leader", &Plan::new(200_000_450), &[]);
+}
+
+#[test]
 fn a_server_is_rolled_back_before_the_raise_and_the_next_upgrade_skips_a_version() {
     let plan = plan(0, &[&[deploy(0, Build::sound(1))], &[deploy(0, Build::sound(0))]]);
     hold_both("early-rollback", plan, &["rolled back before the raise", "raised by several steps"]);

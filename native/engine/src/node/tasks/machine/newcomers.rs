@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Question, ask};
 use crate::base::error::{Code, Failure};
@@ -64,7 +64,7 @@ pub(super) fn introduce(core: &Core) -> Newcomer {
 /// Prepares the server `id` for becoming a learner. Fails with `Refused` if its code is older than the effective
 /// version, and with `Unavailable` or `NotLeader` if it should ask again.
 pub async fn admit(core: &Arc<Core>, raft: &RaftNode, id: u64, member: &Member) -> Result<(), Failure> {
-    let effective = core.applier.progress.borrow().machine_version;
+    let effective = effective_version(core, raft).await?;
     let sends_snapshot = would_replay_the_log(core, raft) && !planted::is(Defect::NewcomerReplaysLog);
     if effective == 0 && !sends_snapshot {
         return Ok(());
@@ -83,6 +83,19 @@ pub async fn admit(core: &Arc<Core>, raft: &RaftNode, id: u64, member: &Member) 
     }
     let Some(snapshot) = snapshot_for(core, raft, newcomer.origin).await? else { return Ok(()) };
     once_started(|| send(core, raft, id, member, &snapshot)).await
+}
+
+/// The version at the end of the log. A new leader may not have applied the last raise yet.
+async fn effective_version(core: &Core, raft: &RaftNode) -> Result<u32, Failure> {
+    let mut progress = core.applier.progress.subscribe();
+    if progress.borrow().machine_version < core.config.machine_version {
+        let last = raft.data_metrics().borrow_watched().last_log.map_or(0, |id| id.index);
+        if timeout(START_TIMEOUT, progress.wait_for(|now| now.next_log_index > last)).await.is_err() {
+            let message = "The new server was not added, because the leader is still applying its log. Try again.";
+            return Err(Failure::new(Code::Unavailable, message));
+        }
+    }
+    Ok(core.applier.progress.borrow().machine_version)
 }
 
 /// Whether Raft would give a reducer the log from its beginning, although the cluster has a snapshot.
