@@ -236,6 +236,12 @@ impl StateMachine for RegisterMachine {
         self.reducer.as_mut().map_or(Ok(()), |reducer| reducer.change_version(change, &mut self.registers.lock()))
     }
 
+    fn reset(&mut self) {
+        if let Some(reducer) = &self.reducer {
+            *self.registers.lock() = reducer.initial_state();
+        }
+    }
+
     fn try_migration(&mut self, change: VersionChange, done: Tried) {
         done(self.reducer.as_ref().map_or(Ok(()), |reducer| reducer.try_migration(change, &self.registers.lock())));
     }

@@ -34,6 +34,7 @@ const CLOSED: u8 = 4;
 const DIGEST: u8 = 5;
 const VERSION: u8 = 6;
 const TRY_MIGRATION: u8 = 7;
+const RESET: u8 = 8;
 
 /// The behaviour of a run's host processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -258,6 +259,12 @@ impl Process {
             DIGEST => {
                 // The engine may not need it any more.
                 drop(node.host_digested(record.u64()?, self.registers.lock().digest(), Duration::ZERO));
+                Ok(())
+            }
+            RESET => {
+                if let Some(reducer) = &self.reducer {
+                    *self.registers.lock() = reducer.initial_state();
+                }
                 Ok(())
             }
             CLOSED => Ok(()),
