@@ -104,7 +104,8 @@
                                       [(StringBuilder.) (fn [^StringBuilder steps to] (.append steps (str to))) "2"]]
             :let [config (assoc common :initial-state state, :migrate migrate)]]
       (with-cluster 1 (assoc config :machine-version 1)
-        (fn [_ deploy!]
+        (fn [cluster deploy!]
+          (raft/submit!! (qt/node cluster "a") 0 patient)
           (let [node (deploy! "a" (assoc config :machine-version 2))]
             (raft/await-machine-version node 2 patient)
             (is (= expected (str @node)))))))))
@@ -112,6 +113,7 @@
 (deftest a-slow-dry-run-holds-up-no-entry-and-a-crash-repeats-the-migration
   (with-cluster 1 v1
     (fn [cluster deploy!]
+      (raft/submit!! (qt/node cluster "a") 0 patient)
       (let [running (promise)
             release (promise)
             config  (assoc v2 :migrate (fn [state to] (deliver running true) @release (to-cents state to)))
@@ -225,8 +227,8 @@
   (testing "a snapshot of the state before versions is discarded"
     (with-cluster 1 v0
       (fn [cluster deploy!]
-        (current (qt/leader cluster))
-        @(raft/snapshot! (qt/leader cluster))
+        (current (qt/node cluster "a"))
+        @(raft/snapshot! (qt/node cluster "a"))
         (let [node (deploy! "a" (assoc v2 :initial-state {:balance 700, :steps []}))]
           (raft/submit!! node 1 patient)
           (is (= {:balance 800, :steps []} (current node)))))))
@@ -238,7 +240,7 @@
 (deftest an-upgrade-across-too-many-versions-is-held-back
   (with-cluster 1 v1
     (fn [cluster deploy!]
-      (raft/submit!! (qt/leader cluster) 1 patient)
+      (raft/submit!! (qt/node cluster "a") 1 patient)
       (let [errors (atom [])
             node   (deploy! "a" (assoc v1 :machine-version 20270104, :error-fn (fn [& args] (swap! errors conj args))))]
         (eventually #(str/includes? (pr-str @errors) "the limit is 10000 calls"))
