@@ -57,6 +57,33 @@
           (is (str/includes? (:message (failure (raft/state node))) "could not be loaded"))
           (is (= :snapshot (:where (eventually #(first @errors))))))))))
 
+(deftest a-new-server-that-cannot-load-the-snapshot-that-it-was-sent-has-no-state
+  (let [configs (atom {})
+        broken? (atom true)
+        changes (atom [])
+        start!  (fn ^java.io.Closeable [config before-reading]
+                  (start (:log-directory config) before-reading (assoc config :machine-version 1)))]
+    (clusters/with-nodes
+      ["a" "b" "c"]
+      (fn [config] (swap! configs assoc (:this-server config) config) (start! config (fn [])))
+      raft/close
+      (fn [{:strs [a b c]}]
+        (raft/submit!! a "mallory" {:timeout-ms 60000})
+        (run! (fn [node] (raft/sync node {:timeout-ms 60000}) @(raft/snapshot! node)) [a b])
+        (raft/close c)
+        (let [failed (promise)
+              config (-> (@configs "c")
+                         (assoc :join? true, :error-fn #(when (= :snapshot (:where %)) (deliver failed true)))
+                         (update :log-directory str "-new"))]
+          (with-open [^java.io.Closeable node (start! config #(when @broken? (throw (ex-info "Obsolete" {}))))]
+            (add-watch node :k (fn [_ _ _ new] (swap! changes conj new)))
+            (is (deref failed 60000 false))
+            (is (= :raft/unavailable (error-of @node)))
+            (is (re-find #"could not be loaded" (str (:message (failure (raft/state node))))))
+            (reset! broken? false)
+            (is (= banned (raft/state node {:consistency :linearizable, :timeout-ms 60000})))
+            (is (= [banned] (eventually #(seq @changes))))))))))
+
 (deftest a-failed-snapshot-is-passed-to-the-error-fn
   (let [errors (atom [])]
     (with-open [cluster (clusters/start 1 {:reducer  (fn [_ _ _] [{:f inc} nil])

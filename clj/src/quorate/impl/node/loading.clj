@@ -1,6 +1,6 @@
 (ns quorate.impl.node.loading
-  "Tracks whether a node has loaded the snapshot that it started with. Until then a reducer still holds its initial
-  state, which must not be shown."
+  "Tracks whether a node has loaded the snapshot that it started with, or the first that it was sent. Until then a
+  reducer still holds its initial state, which must not be shown."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
@@ -9,7 +9,8 @@
             [quorate.impl.machine.snapshot-files :as files]
             [quorate.impl.machine.user-snapshots :as user-snapshots]
             [quorate.impl.node :as node]
-            [quorate.impl.per-node :refer [defstate]]))
+            [quorate.impl.per-node :refer [defstate]])
+  (:import (java.util.concurrent.atomic AtomicLong)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -17,21 +18,33 @@
 (def ^:private ^:const poll-ms "The interval at which start checks the load." 4)
 
 (defstate ^:private progress
-  "Promises that are delivered once the first load has been `:attempted`, and once the state is `:loaded`."
+  "A promise that is delivered once the first load has been `:attempted`, and an atom of the state's `:source`:
+  `:initial-state`, `:snapshot`, or nil while there is none."
   [rt]
-  {:attempted (or (user-snapshots/restored (:machine rt)) (promise)), :loaded (promise)})
+  {:attempted (or (user-snapshots/restored (:machine rt)) (promise)), :source (atom nil)})
 
-(defn attempted!
-  "Records an attempt to load a snapshot. Without a snapshot, call it with `loaded?` true."
-  [rt loaded?]
-  (when loaded?
-    (deliver (:loaded (progress rt)) true))
+(defn- note! [rt f]
+  (swap! (:source (progress rt)) f)
   (deliver (:attempted (progress rt)) true))
 
-(defn loaded?
-  "True once the state includes the snapshot that the node started with."
+(defn no-snapshot!
+  "Records that the node starts from its initial state."
   [rt]
-  (realized? (:loaded (progress rt))))
+  (note! rt (constantly :initial-state)))
+
+(defn attempted!
+  "Records an attempt to load a snapshot. After a failure, an initial state to which no entry was applied is not known
+  to have been the cluster's. Any other state is only stale."
+  [{:keys [^AtomicLong applied] :as rt} loaded?]
+  (note! rt (fn [source]
+              (cond
+                loaded?                                         :snapshot
+                (or (= :snapshot source) (pos? (.get applied))) source))))
+
+(defn loaded?
+  "True if the node has a state to show."
+  [rt]
+  (some? @(:source (progress rt))))
 
 (defn- version-known?
   "The engine sends a snapshot's machine version after the snapshot, and only then counts it as applied."

@@ -351,7 +351,7 @@
   (let [snapshot? (snapshot? rt)]
     (when-not snapshot?
       (loading/check-initial-state! rt)
-      (loading/attempted! rt true))
+      (loading/no-snapshot! rt))
     (exceptions/recall! rt snapshot?)
     (let [threw? (exceptions/threw? rt)]
       (start-threads! rt)

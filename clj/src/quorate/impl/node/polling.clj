@@ -252,8 +252,8 @@
     (if failure
       (log-failure (str "Installing the snapshot " path " failed on " (:name node)) failure)
       (.set applied (long index)))
-    (report-failure! node index failure)
     (on-installed index failure)
+    (report-failure! node index failure)
     (answer-snapshot! node abi/op-install-done ticket failure)))
 
 (defn- gather!

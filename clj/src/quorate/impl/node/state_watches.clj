@@ -31,7 +31,7 @@
   (let [{:keys [watches report!]} (registry rt)
         old @seen
         new (state-or-unseen rt)]
-    (when (and (not (identical? old new)) (identical? watch (get @watches key)))
+    (when (and (not (identical? old new)) (not (identical? ::unseen new)) (identical? watch (get @watches key)))
       (vreset! seen new)
       (try
         (notify (when-not (identical? ::unseen old) old) new)
