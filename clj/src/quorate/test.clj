@@ -60,7 +60,7 @@
                     :unreadable        another value cannot be serialized, such as a function
                     :changed           another value changes in a snapshot
                     :lost              depends on something that snapshots drop, such as metadata
-                    :migration         `:migrate` throws
+                    :migration         `:migrate` throws, or returns nil
       :message      the likely cause and its fix
       :seed         the failing seed
       :entries      the shrunk sequence of entries

@@ -95,6 +95,31 @@
         (is (= {:balance 5, :steps []} @node)))
       (is (= 2 (raft/await-machine-version (deploy! "a" v2) 2 patient))))))
 
+(deftest a-migration-that-returns-nil-or-is-not-deterministic-fails-its-dry-run
+  (doseq [[migrate advice] [[(fn [state to] (when (= 2 to) state)) #"returned nil for version 3.*Return the state"]
+                            [(fn [state _] (assoc state :id (random-uuid))) #"different results"]
+                            [(fn [state _] (assoc state :at (System/currentTimeMillis))) #"different results"]]]
+    (with-cluster 1 v1
+      (fn [cluster deploy!]
+        (raft/submit!! (qt/node cluster "a") 5 patient)
+        (let [errors (atom [])
+              node   (deploy! "a" (assoc v1 :machine-version 3, :migrate migrate, :error-fn #(swap! errors conj %)))]
+          (eventually #(or (seq @errors) (= 3 (raft/machine-version node))))
+          (is (re-find advice (str (ex-message (:error (first @errors))))))
+          (is (= [true 1 {:balance 5, :steps []}] [(:dry-run? (first @errors)) (raft/machine-version node) @node])))))))
+
+(deftest a-dry-run-accepts-a-nil-state-and-differences-that-a-writer-may-explain
+  (doseq [config [{:initial-state nil, :migrate (fn [state _] state)}
+                  {:initial-state []
+                   :migrate       (fn [_ _] (StringBuilder.))
+                   :writers       {StringBuilder (fn [_] ['my/cache (rand)])}
+                   :readers       {'my/cache (fn [_] (StringBuilder.))}}]
+          :let   [config (assoc config :reducer (fn [state _ _] [state nil]))]]
+    (with-cluster 1 (assoc config :machine-version 1)
+      (fn [cluster deploy!]
+        (raft/submit!! (qt/node cluster "a") 5 patient)
+        (is (= 2 (raft/await-machine-version (deploy! "a" (assoc config :machine-version 2)) 2 patient)))))))
+
 (deftest a-dry-run-does-not-touch-a-mutable-state
   (let [common {:reducer (fn [state _ _] [state nil])
                 :writers {StringBuilder (fn [text] ['my/text (str text)])}
@@ -192,6 +217,7 @@
     (is (= :clock-or-random (:mistake (check {:migrate (fn [state _] (assoc state :at (rand)))}))))
     (is (= :unreadable (:mistake (check {:migrate (fn [state _] (assoc state :rate inc))}))))
     (is (= :migration (:mistake (check {:migrate (fn [state _] (update state :balance #(/ 1 (dec %))))}))))
+    (is (= :migration (:mistake (check {:migrate (fn [state to] (when (= 3 to) state))}))))
     (is (= :raft/invalid (error-of (check {:from-version nil})) (error-of (check {:from-version 2}))))
     (is (= [true false] (map #(:ok? (qt/check-reducer clocked {:entries [1], :machine-version %, :seeds 1})) [1 2])))))
 

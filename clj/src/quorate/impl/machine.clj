@@ -46,9 +46,10 @@
   (version [_] "The effective machine version.")
   (set-version! [_ to] "Makes `to` the effective version, for a state that has that version already.")
   (migrate! [_ to] "Migrates the state to the version `to`, step by step. If that throws, nothing has changed.")
-  (try-migration! [_ to finish!]
-    "Migrates a copy of the state on another thread, checks that a snapshot can hold the result, and discards it. Calls
-    `finish!` once, with nil or with the exception. Never throws."))
+  (try-migration! [_ to digest finish!]
+    "Migrates a copy of the state on another thread, checks that a snapshot can hold the result, and discards it. Unless
+    `(digest result)` is nil, a second migration must have the same digest. Calls `finish!` once, with nil or with the
+    exception. Never throws."))
 
 (def result-unknown
   "The result of an entry that is part of a snapshot that this node installed."
@@ -174,6 +175,14 @@
 
 (def ^:private ^:const steps-max "The most calls of `:migrate` in one upgrade. Applying waits for them." 10000)
 
+(defn- migrated-once [migrate state to]
+  (let [result (migrate state to)]
+    (when (and (nil? result) (some? state))
+      (throw (errors/error :raft/invalid
+                           (str ":migrate returned nil for version " to ", which would erase the state. Return the"
+                                " state unchanged for a version that needs no conversion."))))
+    result))
+
 (defn- migrated [migrate state ^long from ^long to]
   (when (and migrate (< steps-max (- to from)))
     (throw (errors/error :raft/invalid
@@ -181,18 +190,32 @@
                               steps-max " calls. Number the versions 1, 2, 3 and so on."))))
   (if migrate
     (loop [state state, version from]
-      (if (< version to) (recur (migrate state (inc version)) (inc version)) state))
+      (if (< version to) (recur (migrated-once migrate state (inc version)) (inc version)) state))
     state))
 
 (defn- private-copy
-  "A copy of the value in `state` that shares nothing mutable with it."
-  [overflowed types ^AtomicReference state]
+  "A copy of `state` that shares nothing mutable with it."
+  [overflowed types state]
   (let [decoded (volatile! nil)
         encode! (fn [value]
                   (vreset! decoded (codec/through-snapshot types value Long/MAX_VALUE))
                   (fn []))
-        {:keys [value live?]} (capture/capture! overflowed types #(.get state) encode!)]
+        {:keys [value live?]} (capture/capture! overflowed types (constantly state) encode!)]
     (if live? @decoded value)))
+
+(def ^:private ^:const tick-ms "The pause between two dry runs, so that a migration that reads the clock differs." 20)
+
+(defn- dry-run!
+  "Throws unless `(migrate (copy))` returns a state that a snapshot can hold, with the same `digest` each time."
+  [types migrate digest copy]
+  (let [checked (fn [state] (some-> (files/refusal types state) throw) state)]
+    (when-some [expected (digest (checked (migrate (copy))))]
+      (Thread/sleep (long tick-ms))
+      (when (not= expected (digest (migrate (copy))))
+        (throw (errors/error :raft/invalid
+                             (str "The migration returned different results for the same state, so the servers would"
+                                  " diverge. It must not use a clock, random numbers or anything outside the"
+                                  " state.")))))))
 
 (deftype-once ReducerMachine
   [node-name types report! reducer migrate ^AtomicReference state ^AtomicLong effective overflowed]
@@ -219,14 +242,15 @@
   (migrate! [_ to]
     (.set state (migrated migrate (.get state) (.get effective) to))
     (.set effective (long to)))
-  (try-migration! [_ to finish!]
+  (try-migration! [_ to digest finish!]
     (let [from (.get effective)
           copy (volatile! nil)
-          try! #(when-let [refusal (files/refusal types (migrated migrate @copy from to))]
-                  (throw refusal))]
+          ;; A migration may change its argument in place, so each run gets its own copy.
+          try! (fn []
+                 (dry-run! types #(migrated migrate % from to) digest #(private-copy overflowed types @copy)))]
       (if-not migrate
         (finish! nil)
-        (if-let [t (failure-of #(vreset! copy (private-copy overflowed types state)))]
+        (if-let [t (failure-of #(vreset! copy (private-copy overflowed types (.get state))))]
           (finish! t)
           (apart! node-name #(finish! (failure-of try!))))))))
 
@@ -280,7 +304,7 @@
   (version [_] (.get effective))
   (set-version! [_ to] (.set effective (long to)))
   (migrate! [_ to] (.set effective (long to)))
-  (try-migration! [_ _ finish!] (finish! nil)))
+  (try-migration! [_ _ _ finish!] (finish! nil)))
 
 (defn function-machine
   "fluree's kind of machine: `f` is `(fn [entry raft-state] result)`; `raft-state-at` makes the raft state for an entry.

@@ -80,6 +80,14 @@
                             #(vreset! doubtful? true))]
     {:hash found, :inconclusive? (and versioned? @doubtful?)}))
 
+(defn conclusive-hash
+  "The hash of [[digest]], or nil if that is inconclusive or the state cannot be hashed."
+  [config version state]
+  (try
+    (let [{:keys [hash inconclusive?]} (digest config version state)]
+      (when-not inconclusive? hash))
+    (catch Refusal _ nil)))
+
 (defn- class-name
   "Classes hash by identity, which differs between processes, so recordings hash the name instead."
   [x]

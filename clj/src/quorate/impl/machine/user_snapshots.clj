@@ -119,7 +119,7 @@
   (version [_] (machine/version step))
   (set-version! [_ to] (machine/set-version! step to))
   (migrate! [_ to] (machine/migrate! step to))
-  (try-migration! [_ to finish!] (machine/try-migration! step to finish!)))
+  (try-migration! [_ to digest finish!] (machine/try-migration! step to digest finish!)))
 
 (defn user-machine
   "A machine that applies entries with the machine `step`, and makes snapshots with the functions of `config`. Call

@@ -7,6 +7,7 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine :as machine]
+            [quorate.impl.machine.digests :as digests]
             [quorate.impl.machine.session :as session]
             [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.gate :as gate]
@@ -61,9 +62,9 @@
 
 (defn dry-run!
   "Tries the migration to the version `to` in the background. Call it on the apply thread."
-  [{:keys [machine] :as rt} {:keys [ticket index from to]}]
+  [{:keys [machine config] :as rt} {:keys [ticket index from to]}]
   (machine/try-migration!
-   machine to
+   machine to (partial digests/conclusive-hash config to)
    (fn [failure]
      (when-not (gate/refusal? failure)
        (when (news? rt failure)
