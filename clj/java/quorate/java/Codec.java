@@ -60,7 +60,10 @@ public interface Codec<T> {
     @Target(ElementType.TYPE)
     @interface IdentifiedByKey {}
 
-    /** Names former components of a record, which {@link Codec#record} drops on every write instead of keeping them. */
+    /**
+     * Names former components of a record, which {@link Codec#record} drops on every write instead of keeping them. It
+     * has no effect on the state of a {@link ReplicatedState}, where only a migration can drop a value.
+     */
     @Documented
     @Retention(RetentionPolicy.RUNTIME)
     @Target(ElementType.TYPE)
@@ -204,13 +207,14 @@ public interface Codec<T> {
      */
     static Codec<Object> edn() {
         return new EdnCodec<>(
-                data -> data instanceof byte[] bytes ? bytes.clone() : data, Edn::copy, UnknownFields.NONE);
+                data -> data instanceof byte[] bytes ? bytes.clone() : data, Edn::copy, UnknownFields.NONE, null);
     }
 
     /**
      * Stores records as Clojure maps, like {@link #edn}: the component {@code unitPrice} becomes {@code :unit-price},
      * and the enum constant {@code ON_HOLD} becomes {@code :on-hold}. Reading ignores unknown keys; a missing key is
-     * null or an empty {@code Optional}, and an error for a primitive. Sets and maps lose their order.
+     * null or an empty {@code Optional}, and an error for a primitive. Sets and maps lose their order. The state
+     * of a {@link ReplicatedState} has {@linkplain ReplicatedState.Builder#codec stricter rules}.
      *
      * <p>Old and new versions of a record can share a {@link SharedMap} or {@link SharedValue}. Comparisons ignore
      * unknown keys, and updates that are given or compare the old value keep them, as does a {@code put} or {@code set}

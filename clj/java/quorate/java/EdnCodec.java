@@ -2,8 +2,16 @@ package quorate.java;
 
 import java.util.function.Function;
 
-/** A codec whose values are stored as Clojure data instead of bytes. Used directly, it reads and writes EDN text. */
-record EdnCodec<T>(Function<Object, T> fromData, Function<T, Object> toData, UnknownFields unknown)
+/**
+ * A codec whose values are stored as Clojure data instead of bytes. Used directly, it reads and writes EDN text.
+ *
+ * @param forState makes the variant for the state in a snapshot; null if there is none
+ */
+record EdnCodec<T>(
+        Function<Object, T> fromData,
+        Function<T, Object> toData,
+        UnknownFields unknown,
+        Function<StateRules, Codec<T>> forState)
         implements Codec<T> {
     @Override
     public byte[] encode(T value) {
@@ -27,6 +35,10 @@ record EdnCodec<T>(Function<Object, T> fromData, Function<T, Object> toData, Unk
     public <U> Codec<U> as(Function<T, U> read, Function<U, T> write) {
         Args.given(read, "read");
         Args.given(write, "write");
-        return new EdnCodec<>(fromData.andThen(read), write.andThen(toData), unknown);
+        return new EdnCodec<>(
+                fromData.andThen(read),
+                write.andThen(toData),
+                unknown,
+                forState == null ? null : rules -> forState.apply(rules).as(read, write));
     }
 }

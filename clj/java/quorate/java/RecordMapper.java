@@ -86,11 +86,24 @@ final class RecordMapper {
     /** Includes the records still being analyzed, so that a record can refer to itself. */
     private final Map<Class<?>, Mapping> records = new HashMap<>();
 
-    private RecordMapper() {}
+    /** Null unless the values are states in snapshots. */
+    private final StateRules state;
+
+    private RecordMapper(StateRules state) {
+        this.state = state;
+    }
 
     static <T> Codec<T> codec(Class<T> type) {
-        Mapping mapping = new RecordMapper().of(type, type.getSimpleName());
-        return new EdnCodec<>(data -> type.cast(mapping.read(data)), new ToData<>(mapping), mapping.unknown());
+        return codec(type, null);
+    }
+
+    private static <T> Codec<T> codec(Class<T> type, StateRules state) {
+        Mapping mapping = new RecordMapper(state).of(type, type.getSimpleName());
+        return new EdnCodec<>(
+                data -> type.cast(mapping.read(data)),
+                new ToData<>(mapping),
+                mapping.unknown(),
+                rules -> codec(type, rules));
     }
 
     /** Whether {@code codec} comes straight from {@link #codec}, so that none of the user's functions is part of it. */
@@ -180,7 +193,8 @@ final class RecordMapper {
         if (!List.of(Optional.class, List.class, Set.class, Map.class).contains(raw)) {
             throw unsupported(type, where);
         }
-        Mapping first = of(type.getActualTypeArguments()[0], where);
+        Type firstType = type.getActualTypeArguments()[0];
+        Mapping first = of(firstType, where);
         if (raw == Optional.class) {
             return new Mapping(
                     data -> Optional.of(first.read(data)),
@@ -195,12 +209,35 @@ final class RecordMapper {
                     new UnknownFields.OfList(first.part()));
         }
         if (raw == Set.class) {
-            return new Mapping(
-                    data -> Collections.unmodifiableSet(new LinkedHashSet<>(each(data, first::read, where))),
-                    value -> PersistentHashSet.create(each(value, first::write, where)),
-                    new UnknownFields.OfSet(first.part()));
+            return state == null ? set(first, where) : stateSet(firstType, first, where);
         }
-        return map(first, of(type.getActualTypeArguments()[1], where), where);
+        Mapping second = of(type.getActualTypeArguments()[1], where);
+        return state == null ? map(first, second, where) : stateMap(firstType, first, second, where);
+    }
+
+    private static Mapping set(Mapping elements, String where) {
+        return new Mapping(
+                data -> Collections.unmodifiableSet(new LinkedHashSet<>(each(data, elements::read, where))),
+                value -> PersistentHashSet.create(each(value, elements::write, where)),
+                new UnknownFields.OfSet(elements.part()));
+    }
+
+    private Mapping stateSet(Type elementType, Mapping elements, String where) {
+        Mapping plain = set(elements, where);
+        return new Mapping(
+                data -> StateRules.readSet(expect(Collection.class, data, where), elementType, elements::read),
+                set -> StateRules.ordered(set)
+                        ? state.writeSet((Set<?>) set, elements::write, where)
+                        : plain.write(set));
+    }
+
+    private Mapping stateMap(Type keyType, Mapping keys, Mapping values, String where) {
+        Mapping plain = map(keys, values, where);
+        return new Mapping(
+                data -> StateRules.readMap(expect(Map.class, data, where), keyType, keys::read, values::read),
+                map -> StateRules.ordered(map)
+                        ? state.writeMap((Map<?, ?>) map, keys::write, values::write, where)
+                        : plain.write(map));
     }
 
     private static List<Object> each(Object items, UnaryOperator<Object> convert, String where) {
@@ -236,10 +273,12 @@ final class RecordMapper {
                 new ArrayList<>(),
                 new HashSet<>(),
                 type.isAnnotationPresent(Codec.IdentifiedByKey.class));
-        Mapping mapping = new Mapping(
-                data -> construct(constructor, components, data), value -> deconstruct(components, value), unknown);
-        records.put(type, mapping);
         Set<Object> keys = unknown.components().keySet();
+        Mapping mapping = new Mapping(
+                data -> construct(constructor, components, keys, data),
+                value -> deconstruct(components, value),
+                unknown);
+        records.put(type, mapping);
         boolean marked = Arrays.stream(type.getRecordComponents()).anyMatch(RecordMapper::markedAsId);
         for (RecordComponent component : type.getRecordComponents()) {
             String where = type.getSimpleName() + "." + component.getName();
@@ -282,9 +321,12 @@ final class RecordMapper {
         }
     }
 
-    private static Object construct(Constructor<?> constructor, List<Component> components, Object data) {
+    private Object construct(Constructor<?> constructor, List<Component> components, Set<Object> keys, Object data) {
         String name = constructor.getDeclaringClass().getSimpleName();
         Map<?, ?> fields = expect(Map.class, untagged(data), name);
+        if (state != null) {
+            state.checkFields(constructor.getDeclaringClass(), keys, fields);
+        }
         try {
             return constructor.newInstance(
                     components.stream().map(component -> component.read(fields)).toArray());

@@ -13,6 +13,7 @@ import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
+import quorate.impl.TypedWriter;
 
 /**
  * A replicated state machine: every server applies the same commands in the same order.
@@ -97,8 +98,8 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     @FunctionalInterface
     public interface Migration<S> {
         /**
-         * Takes one step. It must be deterministic and free of side effects, since it also runs as a dry run, on
-         * another thread.
+         * Takes one step. It must be deterministic and free of side effects, since it also runs twice in each dry
+         * run, on another thread.
          *
          * @param state the state at version {@code to - 1}, which must not be mutated
          * @param to the version to convert it to
@@ -182,6 +183,49 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         }
     }
 
+    /** Converts a {@link Held} state to and from its form in a snapshot. Calling it returns the plain form. */
+    private static final class Snapshots<S> extends AFn implements TypedWriter {
+        private final Codec<S> states;
+        private final boolean versioned;
+
+        Snapshots(Codec<S> states, boolean versioned) {
+            this.states = states;
+            this.versioned = versioned;
+        }
+
+        private Codec<S> under(StateRules rules) {
+            return states instanceof EdnCodec<S> edn && edn.forState() != null
+                    ? edn.forState().apply(rules)
+                    : states;
+        }
+
+        Object plain(Object held) {
+            return Bytes.write(states, Held.<S>unwrap(held));
+        }
+
+        @Override
+        public Object invoke(Object held) {
+            return RT.vector(TAG, plain(held));
+        }
+
+        @Override
+        public Object writeTyped(Object held) {
+            StateRules rules = new StateRules(versioned);
+            Object form = Bytes.write(under(rules), Held.<S>unwrap(held));
+            if (rules.mayLoseComparators()) {
+                // A record's constructor may put them back.
+                StateRules restored = new StateRules(versioned);
+                Bytes.write(under(restored), read(form).value());
+                rules.checkComparators(restored);
+            }
+            return RT.vector(TAG, form);
+        }
+
+        Held<S> read(Object form) {
+            return new Held<>(Bytes.read(under(new StateRules(versioned)), form));
+        }
+    }
+
     /**
      * Configures a replicated state machine.
      *
@@ -208,7 +252,11 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
 
         /**
          * Sets the codecs for commands and states. Required. The transition function must not depend on anything that
-         * a codec loses, such as the order of a set or map in {@link Codec#record}; {@link #check} tests for that.
+         * a codec loses; {@link #check} tests for that.
+         *
+         * <p>With {@link Codec#record}, the maps and sets of a command lose their order. Those of the state keep it,
+         * once all servers run Quorate 0.6.0 or later. With a {@link #machineVersion}, a snapshot is refused if it
+         * would lose a custom comparator, and is not loaded if it has a value for a component that the record lacks.
          *
          * @param codec both codecs
          * @return this object
@@ -283,6 +331,8 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
             }
             // The server must not see what is done to this builder later.
             Codec<S> states = codec.states();
+            boolean versioned = Clj.get(settings(), "machine-version") instanceof Number n && n.longValue() > 0;
+            Snapshots<S> snapshots = new Snapshots<>(states, versioned);
             return Clj.with(
                     settings(),
                     "initial-state",
@@ -290,11 +340,11 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
                     "reducer",
                     reducer(codec.commands(), results),
                     "quorate/state-data",
-                    Clj.fn(held -> RecordMapper.made(states) ? encoded(states, held) : null),
+                    Clj.fn(held -> RecordMapper.made(states) ? snapshots.plain(held) : null),
                     "readers",
-                    Map.of(TAG, Clj.fn(bytes -> new Held<>(Bytes.read(states, bytes)))),
+                    Map.of(TAG, Clj.fn(snapshots::read)),
                     "writers",
-                    Map.of(Held.class, Clj.fn(held -> RT.vector(TAG, encoded(states, held)))));
+                    Map.of(Held.class, snapshots));
         }
 
         @Override
@@ -375,10 +425,6 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
                 }
             };
         }
-
-        private static <T> Object encoded(Codec<T> states, Object held) {
-            return Bytes.write(states, Held.<T>unwrap(held));
-        }
     }
 
     final Object node;
@@ -403,7 +449,8 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
      * Returns the local replica's state, which may be stale.
      *
      * @return the value, which must not be mutated
-     * @throws QuorateException with the reason {@code UNAVAILABLE} until the server has loaded its snapshot
+     * @throws QuorateException with the reason {@code UNAVAILABLE} until the server has loaded its snapshot,
+     *     or if it has no state yet and cannot load the one that it was sent
      */
     public S local() {
         return Held.unwrap(Clj.call(() -> STATE.invoke(node)));

@@ -163,7 +163,7 @@ class CodecTest {
         var builder = Quorate.state(new Waiting(Set.of()), (Waiting waiting, Long id) -> {
                     Set<Long> ids = new LinkedHashSet<>(waiting.ids());
                     ids.add(id);
-                    return new Step<>(new Waiting(ids), ids.iterator().next());
+                    return new Step<>(new Waiting(Set.copyOf(ids)), waiting.ids().toString());
                 })
                 .codecs(Codec.number(), Codec.record(Waiting.class));
         String message = assertThrows(IllegalStateException.class, () -> builder.check(List.of(5L, 4L, 3L, 2L, 1L)))

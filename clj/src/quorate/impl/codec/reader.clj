@@ -89,15 +89,19 @@
   (when-let [c (class-named (name tag))]
     (.get factories c)))
 
+(defn- reader-failure
+  "Java's ReplicatedState has a tag of its own, and its users know nothing of `:readers`."
+  [tag t]
+  (let [cause (or (ex-message t) (ex-cause t) t)]
+    (if (= "quorate.java/state" (str tag))
+      (str "The codec cannot decode the state. " cause)
+      (str "The reader of the tag #" tag " failed: " cause ". Fix its function in :readers, or replace the value."))))
+
 (defn- read-tag
   "Returns `(read-it form)`. The text is valid EDN, so a failure is `:raft/undecodable` rather than corruption. The
   data of a user's ex-info takes precedence."
   [tag read-it form]
-  (let [failed (fn [t]
-                 (ex-info (str "The reader of the tag #" tag " failed: " (or (ex-message t) (ex-cause t) t)
-                               ". Fix its function in :readers, or replace the value.")
-                          (merge {:error :raft/undecodable, :tag tag} (ex-data t))
-                          t))]
+  (let [failed #(ex-info (reader-failure tag %) (merge {:error :raft/undecodable, :tag tag} (ex-data %)) %)]
     (try
       (let [value (read-it form)]
         (when (or (instance? IRecord value) (instance? IType value))

@@ -35,7 +35,7 @@
            (java.time Instant)
            (java.util Base64 Date Iterator LinkedHashMap LinkedHashSet List Map Set SortedMap SortedSet UUID)
            (java.util.concurrent.atomic AtomicBoolean)
-           (quorate.impl Dates EdnWriter EdnWriter$Others LazyMap Refusal Sequences UnknownRecord)))
+           (quorate.impl Dates EdnWriter EdnWriter$Others LazyMap Refusal Sequences TypedWriter UnknownRecord)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -372,7 +372,8 @@
 
 (defn- write-by [^EdnWriter out tags f x]
   (check-depth out x)
-  (let [[tag form] (tag-and-form tags f x)]
+  (let [f          (if (and (.isTyped out) (instance? TypedWriter f)) #(.writeTyped ^TypedWriter f %) f)
+        [tag form] (tag-and-form tags f x)]
     ;; Only reading it shows whether the user's reader accepts it.
     (.suspect out)
     (.. out (append \#) (append (str tag)) (append \space))

@@ -1,0 +1,247 @@
+package quorate.java;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import clojure.java.api.Clojure;
+import clojure.lang.IFn;
+import java.nio.file.Path;
+import java.util.Collection;
+import java.util.Collections;
+import java.util.Comparator;
+import java.util.EnumMap;
+import java.util.EnumSet;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.SortedMap;
+import java.util.SortedSet;
+import java.util.TreeMap;
+import java.util.TreeSet;
+import java.util.UUID;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.function.Function;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import quorate.java.ReplicatedState.Builder;
+import quorate.java.ReplicatedState.Step;
+
+/** What a snapshot gives back of a state that is stored with {@link Codec#record}. */
+class RecordStateTest {
+    private static final List<String> NAMES = List.of("z", "m", "b", "y", "c", "x", "d", "w", "e", "v", "f");
+
+    @TempDir
+    Path directory;
+
+    private record Key(String name) implements Comparable<Key> {
+        @Override
+        public int compareTo(Key other) {
+            return name.compareTo(other.name);
+        }
+    }
+
+    private enum Day {
+        SATURDAY,
+        MONDAY,
+        FRIDAY
+    }
+
+    private record Shelves(List<Map<Key, Long>> maps, List<Set<Key>> sets, Map<Day, Long> hours, Set<Day> closed) {}
+
+    private record Index(Set<String> names) {}
+
+    private record SortedIndex(Set<String> names) {
+        SortedIndex {
+            names = ignoringCase(names);
+        }
+    }
+
+    private record Owned(long total, String owner) {}
+
+    private record Moving(long total, String owner, String holder) {}
+
+    @Codec.Retired("owner")
+    private record Moved(long total, String holder) {}
+
+    private record Owners(List<Owned> all) {}
+
+    private record Holders(List<Moved> all) {}
+
+    private static Set<String> ignoringCase(Collection<String> names) {
+        Set<String> sorted = new TreeSet<>(String.CASE_INSENSITIVE_ORDER);
+        sorted.addAll(names);
+        return sorted;
+    }
+
+    private static Map<Key, Long> filled(Map<Key, Long> map) {
+        NAMES.forEach(name -> map.put(new Key(name), 1L));
+        return map;
+    }
+
+    private static Set<Key> filled(Set<Key> set) {
+        NAMES.forEach(name -> set.add(new Key(name)));
+        return set;
+    }
+
+    private static Shelves shelves() {
+        return new Shelves(
+                List.of(
+                        filled(new LinkedHashMap<>()),
+                        filled(new TreeMap<>()),
+                        filled(new TreeMap<>(Comparator.reverseOrder())),
+                        new TreeMap<>(Comparator.reverseOrder()),
+                        Collections.unmodifiableMap(filled(new LinkedHashMap<>())),
+                        filled(new HashMap<>())),
+                List.of(
+                        filled(new LinkedHashSet<>()),
+                        filled(new TreeSet<>()),
+                        filled(new TreeSet<>(Comparator.reverseOrder())),
+                        new TreeSet<>(Comparator.reverseOrder()),
+                        Collections.unmodifiableSet(filled(new LinkedHashSet<>())),
+                        filled(new HashSet<>())),
+                new EnumMap<>(Day.class),
+                EnumSet.allOf(Day.class));
+    }
+
+    /** A state machine that keeps {@code state}, and answers every command with {@code query}. */
+    private <S> Builder<S, Long, String> keeping(S state, Codec<S> codec, Function<S, String> query) {
+        return Quorate.state(state, (S same, Long n) -> new Step<>(same, query.apply(same)))
+                .codecs(Codec.number(), codec)
+                .directory(directory)
+                .set("default-command-timeout", Fixtures.LONG.toMillis())
+                .set("log-bytes", 1 << 20)
+                .set("log-level", "error");
+    }
+
+    @SuppressWarnings("unchecked")
+    private <S extends Record> Builder<S, Long, String> keeping(S state) {
+        return keeping(state, Codec.record((Class<S>) state.getClass()), Object::toString);
+    }
+
+    /** Starts the server, submits a command, and closes it, which takes a snapshot. */
+    private static <S> S run(Builder<S, Long, String> builder) throws Exception {
+        try (var server = builder.open()) {
+            server.submit(1L).get();
+            return server.local();
+        }
+    }
+
+    private static List<Object> kinds(Shelves shelves) {
+        return List.of(
+                shelves.maps.subList(0, 5).stream().map(Object::getClass).toList(),
+                shelves.sets.subList(0, 5).stream().map(Object::getClass).toList(),
+                ((SortedMap<Key, Long>) shelves.maps.get(3)).comparator(),
+                ((SortedSet<Key>) shelves.sets.get(3)).comparator(),
+                shelves.hours.getClass(),
+                shelves.closed.getClass());
+    }
+
+    @Test
+    void mapsAndSetsKeepTheirOrderAndKind() throws Exception {
+        Shelves before = run(keeping(shelves()).machineVersion(1));
+        for (int restart = 0; restart < 2; restart++) {
+            Shelves after = run(keeping(new Shelves(null, null, null, null)).machineVersion(1));
+            assertEquals(before.toString(), after.toString());
+            assertEquals(kinds(before), kinds(after));
+        }
+    }
+
+    @Test
+    void aDerivedCodecKeepsTheOrderWithoutAMachineVersion() {
+        Codec<Set<String>> codec = Codec.record(Index.class).as(Index::names, Index::new);
+        keeping(new LinkedHashSet<>(NAMES), codec, Object::toString).check(List.of(1L, 2L));
+        keeping(ignoringCase(NAMES), codec, Object::toString).check(List.of(1L, 2L));
+    }
+
+    @Test
+    void commandsDigestsAndEarlierSnapshotsKeepThePlainForm() throws Exception {
+        Shelves state = shelves();
+        Codec<Shelves> codec = Codec.record(Shelves.class);
+        String plain = Fixtures.text(codec.encode(state));
+        assertFalse(plain.contains("quorate"), plain);
+        IFn forms = (IFn) Clojure.var("clojure.core", "load-string").invoke("""
+                (fn [config]
+                  (let [types (assoc (quorate.impl.codec/machine-types config) :cluster-version? (constantly false))
+                        out   (java.io.ByteArrayOutputStream.)]
+                    (quorate.impl.codec.snapshots/write! types (:initial-state config) out)
+                    [(str out) ((:quorate/state-data config) (:initial-state config))]))""");
+        var config = Builder.class.getDeclaredMethod("config");
+        config.setAccessible(true);
+        List<?> found = (List<?>) forms.invoke(config.invoke(keeping(state).machineVersion(1)));
+        assertEquals("\1#quorate.java/state " + plain, found.get(0));
+        assertEquals(plain, Edn.write(found.get(1)));
+    }
+
+    @Test
+    void aComparatorThatWouldBeLostIsRefusedWithAMachineVersion() {
+        var lost = keeping(new Index(ignoringCase(NAMES))).machineVersion(1);
+        String message = assertThrows(IllegalStateException.class, () -> lost.check(List.of(1L)))
+                .getMessage();
+        assertTrue(message.contains("Index.names is sorted by a comparator"), message);
+        keeping(new SortedIndex(Set.of("a")), Codec.record(SortedIndex.class), index -> "" + index.names.contains("A"))
+                .machineVersion(1)
+                .check(List.of(1L, 2L));
+    }
+
+    private static void assertNotLoaded(Builder<?, Long, String> builder) {
+        List<Throwable> errors = new CopyOnWriteArrayList<>();
+        try (var server = builder.onError(errors::add).open()) {
+            assertEquals(
+                    QuorateException.Reason.UNAVAILABLE,
+                    assertThrows(QuorateException.class, server::local).reason());
+            Fixtures.until(() -> !errors.isEmpty() && server.status().problem() != null);
+            for (String message : List.of(errors.get(0).getMessage(), server.status().problem())) {
+                assertTrue(message.contains("a value for :owner, but Moved has no such component"), message);
+                assertTrue(message.contains("until a migration has set it to null"), message);
+                assertFalse(message.contains("Ann") || message.contains(":readers"), message);
+            }
+        }
+    }
+
+    @Test
+    void aComponentIsRenamedOnlyAfterAMigrationHasEmptiedIt() throws Exception {
+        run(keeping(new Owned(7, "Ann")).machineVersion(1));
+        assertNotLoaded(keeping(new Moved(0, null)).machineVersion(2));
+        assertEquals(new Owned(7, "Ann"), run(keeping(new Owned(0, null)).machineVersion(1)));
+        try (var server = keeping(new Moving(0, null, null))
+                .machineVersion(2)
+                .migrate((old, to) -> new Moving(old.total, null, old.owner))
+                .open()) {
+            server.awaitMachineVersion(2, Fixtures.LONG);
+        }
+        assertEquals(new Moved(7, "Ann"), run(keeping(new Moved(0, null)).machineVersion(2)));
+    }
+
+    @Test
+    void aNestedComponentIsDroppedOnlyWithoutAMachineVersion() throws Exception {
+        run(keeping(new Owners(List.of(new Owned(7, "Ann")))));
+        assertNotLoaded(keeping(new Holders(List.of())).machineVersion(1));
+        assertEquals(new Holders(List.of(new Moved(7, null))), run(keeping(new Holders(List.of()))));
+    }
+
+    @Test
+    void aMigrationThatReturnsNullOrIsNotDeterministicFailsItsDryRun() throws Exception {
+        run(keeping(new Owned(7, "Ann")).machineVersion(1));
+        Map<String, ReplicatedState.Migration<Owned>> migrations = Map.of(
+                "returned null", (old, to) -> null,
+                "different results", (old, to) -> new Owned(7, UUID.randomUUID().toString()));
+        migrations.forEach((cause, migration) -> {
+            List<Throwable> errors = new CopyOnWriteArrayList<>();
+            try (var server = keeping(new Owned(0, null))
+                    .machineVersion(2)
+                    .migrate(migration)
+                    .onError(errors::add)
+                    .open()) {
+                Fixtures.until(() -> !errors.isEmpty() || server.machineVersion() == 2);
+                assertEquals(new Owned(7, "Ann"), server.local());
+                assertTrue(errors.get(0).getMessage().contains(cause), errors.toString());
+            }
+        });
+    }
+}
