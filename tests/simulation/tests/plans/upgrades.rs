@@ -68,6 +68,11 @@ fn a_new_leader_that_is_still_migrating_does_not_admit_old_code() {
 }
 
 #[test]
+fn a_founder_with_newer_code_waits_for_a_member_whose_snapshot_has_failed() {
+    hold("failed-snapshot", &Plan::new(200_000_024), &[]);
+}
+
+#[test]
 fn a_server_is_rolled_back_before_the_raise_and_the_next_upgrade_skips_a_version() {
     let plan = plan(0, &[&[deploy(0, Build::sound(1))], &[deploy(0, Build::sound(0))]]);
     hold_both("early-rollback", plan, &["rolled back before the raise", "raised by several steps"]);

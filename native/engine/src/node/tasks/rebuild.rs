@@ -156,8 +156,8 @@ pub async fn take_from_member(
     take_from(core, &Donor { id, member, voter: false }, next, deadline).await
 }
 
-/// Receives another member's snapshot with at least the log entries below `next`. `None` if all have refused, or cannot
-/// take one. Fails if one that might provide it does not answer.
+/// Receives another member's snapshot with at least the log entries below `next`. `None` if none has a state to give.
+/// Fails if one that might provide it does not answer, or cannot take a snapshot at the moment.
 pub async fn take_if_available(core: &Core, next: u64, deadline: Instant) -> Result<Option<OpenSnapshot>, Failure> {
     let donors = match donors(core) {
         Err(failure) if failure.code == Code::Membership => Vec::new(),
@@ -167,7 +167,7 @@ pub async fn take_if_available(core: &Core, next: u64, deadline: Instant) -> Res
     for donor in donors {
         match take_from(core, &donor, next, deadline).await {
             Ok(snapshot) => return Ok(Some(snapshot)),
-            Err(failure) if failure == no_state_yet() || failure.code == Code::StateMachine => {}
+            Err(failure) if failure == no_state_yet() => {}
             Err(failure) => outcome = Err(failure),
         }
     }

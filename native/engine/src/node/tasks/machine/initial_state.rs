@@ -19,6 +19,8 @@ use crate::runtime::durable::blocking;
 /// How long the other members get to send their state, before they are asked again.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(100);
+/// The pause between requests doubles up to this, since each may make a member try to write a snapshot.
+const RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// Serves the requests of the applying thread. Runs until dropped.
 pub async fn run(core: &Arc<Core>) {
@@ -42,15 +44,25 @@ pub async fn run(core: &Arc<Core>) {
 
 async fn fetch_persistently(core: &Core, next: u64) -> Option<Replacement> {
     let _one_at_a_time = core.applier.divergence.rebuilding.lock().await;
+    let mut pause = RETRY;
     // A recovery has no other members, and starts its consensus core only after it has applied the log.
     while core.data.lock().recovery().is_none() {
         match fetch(core, next).await {
             Ok(replacement) => return replacement,
+            Err(failure) if pause == RETRY_MAX => report(core, &failure),
             Err(failure) => tracing::debug!("Asking for the cluster's initial state again: {failure}"),
         }
-        sleep(RETRY).await;
+        sleep(pause).await;
+        pause = RETRY_MAX.min(pause * 2);
     }
     None
+}
+
+fn report(core: &Core, failure: &Failure) {
+    let line = format!("This server applies nothing until another member has sent it the cluster's state: {failure}");
+    if let Some(line) = core.problems.said.line("initial state", line) {
+        tracing::warn!("{}{line}", core.config.of_group());
+    }
 }
 
 /// `None` if every other member has said that it has no state to give.
