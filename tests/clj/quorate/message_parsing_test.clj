@@ -12,6 +12,7 @@
   {"impl/codec/errors.clj"     "compares a timeout with fluree/raft's sentence, which is frozen"
    "impl/codec/split_keys.clj" "fills in the placeholders for keys"
    "impl/codec/reader.clj"     "clojure.edn's errors have no data"
+   "impl/machine/capture.clj"  "removes a final period"
    "load.clj"                  "removes a final period"
    "tools/entries.clj"         "removes a final period"
    "ring/environment.clj"      "hides the quoted value of a variable, and prefixes its name"

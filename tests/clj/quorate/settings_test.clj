@@ -56,10 +56,10 @@
 
 (deftest the-engine-knows-every-setting-that-it-is-given
   ;; A test cluster sets :listen and :join? itself, and the default of :keep-history, 0, cannot be written. A memory
-  ;; budget would apply to all later tests of this process.
+  ;; budget would apply to all later tests of this process. A store has no machine version.
   (let [rows   (->> (settings/rows :node :store)
                     (filter :engine)
-                    (remove (comp #{:listen :join? :native-memory-bytes} :key)))
+                    (remove (comp #{:listen :join? :native-memory-bytes :machine-version} :key)))
         config (merge (into {} (map (juxt :key example)) rows)
                       (settings/defaults rows)
                       {:keep-history 1})]

@@ -128,13 +128,15 @@
      release
      (fn [directory]
        (let [snapshot #(first (filter (fn [file] (str/ends-with? file ".snap"))
-                                      (file-seq (io/file directory % "group-0/snapshots"))))]
-         (doseq [file  (cons (snapshot "kv-closed")
-                             (filter #(str/ends-with? % ".backup") (file-seq (io/file directory))))
+                                      (file-seq (io/file directory % "group-0/snapshots"))))
+             backups  (group-by #(if (str/ends-with? % "values.backup") :reducer :store)
+                                (filter #(str/ends-with? % ".backup") (file-seq (io/file directory))))]
+         (doseq [file  (cons (snapshot "kv-closed") (:store backups))
                  :let  [child (str (gensym "restored"))]]
            (backup/restore! file (io/file directory child))
            (with-open [^AutoCloseable store (kv/open (fixtures/config directory child (spi/backup-layout file)))]
              (let [[live saved] [(output (:url (api/serve store)) "export") (output no-server "export" "--from" file)]]
                (is (true? (and (seq live) (= (without-ttls live) (without-ttls saved)))) (str file)))))
-         (is (re-find #"^1 .*not a snapshot of a key-value store"
-                      (failure no-server "export" "--from" (snapshot "reducer")))))))))
+         (doseq [file (cons (snapshot "reducer") (:reducer backups))]
+           (is (re-find #"^1 .*not a snapshot of a key-value store"
+                        (failure no-server "export" "--from" file)))))))))
