@@ -61,13 +61,16 @@
   {'quorate/sorted-map {:shape :entries, :read #(into (sorted-map) (RT/map %))}
    'quorate/sorted-set {:shape :elements, :read #(into (sorted-set) (PersistentHashSet/createWithCheck ^objects %))}})
 
+(defn- as-vector [form]
+  (cast PersistentVector form))
+
 (defn- built-in ^EdnFile$Tag [{:keys [shape read]}]
   (case shape
     :entries  (EdnFile$Tag. EdnFile$Takes/ENTRIES read)
     :elements (EdnFile$Tag. EdnFile$Takes/ELEMENTS read)
     :number   (EdnFile$Tag. EdnFile$Takes/FORM read)
     ;; An array would take a number for its size.
-    :items    (EdnFile$Tag. EdnFile$Takes/FORM #(read (cast PersistentVector %)))))
+    :items    (EdnFile$Tag. EdnFile$Takes/FORM (comp read as-vector))))
 
 (declare read-value)
 
