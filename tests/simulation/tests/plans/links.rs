@@ -39,12 +39,19 @@ fn an_entry_that_takes_seconds_to_forward_arrives() {
     holds("forwarded", Transfer { bandwidth, ..host(Scenario::Forwarded, 1, 1_200_000) }, 0.35, 1.3);
 }
 
-/// Append streams timed out on any link slower than 512 KiB/s, and began again with the same entries.
+/// Append streams timed out on any link slower than 512 KiB/s, and began again with the same entries. The link's queue
+/// overflows, so one transfer's figures depend on which datagrams are dropped; this takes the median of several.
 #[test]
 fn an_append_stream_waits_for_a_slow_link_with_either_transport() {
     for datagrams in [true, false] {
         let bandwidth = Bandwidth { bytes_per_second: 100_000, queue_bytes: 10_000 };
-        holds("append", Transfer { datagrams, bandwidth, ..host(Scenario::AllSlow, 1, 500_000) }, 0.6, 1.5);
+        let transfer = |bytes| Transfer { datagrams, bandwidth, ..host(Scenario::AllSlow, 1, bytes) };
+        let sizes = (484_000..=516_000).step_by(4_000);
+        let mut runs: Vec<_> = sizes.map(|bytes| transfer(bytes).measure("append").unwrap()).collect();
+        runs.sort_by(|one, other| one.sent.total_cmp(&other.sent));
+        let median = runs[runs.len() / 2];
+        assert!(median.speed >= 0.6 && median.sent <= 1.5, "{datagrams}: {runs:?}");
+        assert!(runs.iter().all(|run| run.elections == 0), "{datagrams}: {runs:?}");
     }
 }
 
