@@ -59,13 +59,24 @@
    :log-level               :error
    :default-command-timeout timeout-ms})
 
+(defn- deposit!
+  "Returns the number of deposits of `writer`. A member that is catching up may get its own deposit as part of a
+  snapshot, and so without a result; it then reads the number."
+  [node writer id]
+  (try
+    (raft/submit!! node [:deposit writer id])
+    (catch clojure.lang.ExceptionInfo e
+      (when-not (= :raft/command-timeout (:error (ex-data e)))
+        (throw e))
+      (get-in (raft/state node {:consistency :linearizable}) [:deposits writer]))))
+
 (defn- deposit-until!
   "Returns the number of deposits."
   [node writer finish]
   (loop [n 0]
     (if (deref finish pause-ms false)
       n
-      (let [counted (raft/submit!! node [:deposit writer (mod n accounts)])]
+      (let [counted (deposit! node writer (mod n accounts))]
         (when (not= (inc n) counted)
           (throw (ex-info (str "Deposit " (inc n) " of " writer " was counted as number " counted ".") {})))
         (recur (inc n))))))
@@ -76,6 +87,8 @@
     {:status   #(select-keys (raft/status node) [:level :index :last-log-index :purged-log-index :agreed-index :diverged
                                                  :machine-version-blockers])
      :audit    #(raft/submit!! node [:audit])
+     ;; Throws if a deposit has failed.
+     :check    #(deref deposits 0 nil)
      :audited  #(:audit (raft/state node {:consistency :linearizable}))
      :snapshot #(deref (raft/snapshot! node))
      :backup   #(some? (backup/save! node %))

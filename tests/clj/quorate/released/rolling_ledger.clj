@@ -70,6 +70,7 @@
   (let [before (:deposits (audit! run))]
     (await! "deposits of three members"
             #(do (call run "a" :audit)
+                 (run! (fn [server] (call run server :check)) servers)
                  (<= 3 (count (remove (set before) (:deposits (call run "a" :audited)))))))))
 
 (defn- check-stage! [run level version]
