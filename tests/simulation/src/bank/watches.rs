@@ -69,10 +69,11 @@ impl Sink {
         let id = watch.id;
         watch.advance(&event)?;
         let holds = match &event {
-            Event::Put { key, value, .. } if let Some(account) = keys::account_of(key) => {
+            Event::Put { key, value, .. } => {
+                let Some(account) = keys::account_of(key) else { return Ok(()) };
                 watch.changed(account, keys::version(number(value) as i64))
             }
-            Event::Put { .. } | Event::Progress { .. } => return Ok(()),
+            Event::Progress { .. } => return Ok(()),
             Event::Delete { key, .. } => match world.bank.expiring.get(key) {
                 Some(one) => ensure(one.earliest <= world.now, "expiry", || format!("{key:?} expired early: {one:?}")),
                 None if world.bank.discarded().any(|(draft, _)| draft == key) => Ok(()),

@@ -94,18 +94,22 @@ impl QueueClient {
             28..36 => vec![enqueue.clone(), enqueue],
             36..70 => vec![enqueue],
             74..77 => vec![on(QueueOp::RunSchedule(SCHEDULE.into()))],
-            77..82 if let Some(place) = rng.pick(&self.letters) => {
-                vec![on(QueueOp::RetryDead { options, from: self.queue.dead_name().into(), place: place.clone() })]
+            77..82 if !self.letters.is_empty() => {
+                let place = rng.pick(&self.letters).cloned().unwrap_or_default();
+                vec![on(QueueOp::RetryDead { options, from: self.queue.dead_name().into(), place })]
             }
             82..102 if held.is_some() => vec![follow],
             _ if self.unsure => vec![on(QueueOp::ReleaseExcept(self.held.keys().cloned().collect()))],
-            _ if let Some((place, token)) = held => {
-                let key = self.queue.job(State::Held, place).into();
-                guards.push(Guard { key, condition: Condition::ModRevision(*token) });
-                let settle = on(QueueOp::Settle { place: place.clone(), settlement: settlement(rng, value, wall_ms) });
-                if rng.chance(20) { vec![settle, enqueue] } else { vec![settle] }
-            }
-            _ => vec![on(QueueOp::Claim(rng.range(1, 4) as u32))],
+            _ => match held {
+                Some((place, token)) => {
+                    let key = self.queue.job(State::Held, place).into();
+                    guards.push(Guard { key, condition: Condition::ModRevision(*token) });
+                    let settle =
+                        on(QueueOp::Settle { place: place.clone(), settlement: settlement(rng, value, wall_ms) });
+                    if rng.chance(20) { vec![settle, enqueue] } else { vec![settle] }
+                }
+                None => vec![on(QueueOp::Claim(rng.range(1, 4) as u32))],
+            },
         };
         Txn { guards, writes, else_writes: Vec::new() }
     }

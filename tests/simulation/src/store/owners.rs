@@ -180,7 +180,10 @@ impl Owners {
             (None, 0..40) => (Errand::Take, work::take(id)),
             (_, 0..65) => (Errand::Other, work::put(id)),
             (_, 65..80) => (Errand::Other, work::log(id)),
-            (_, 80..82) if let Some(txn) = owner.read.trim(id) => (Errand::Other, txn),
+            (_, 80..82) => match owner.read.trim(id) {
+                Some(txn) => (Errand::Other, txn),
+                None => return self.turn_page(number, host, shared),
+            },
             _ => return self.turn_page(number, host, shared),
         };
         self.submit(Some(number), errand, &txn, now, host, shared);
