@@ -30,7 +30,8 @@ pub async fn report(core: &Core) {
 }
 
 fn announce(core: &Core, refusal: Option<&Failure>) {
-    let (group, name) = (core.config.of_group(), &core.config.name);
+    let group = core.config.of_group();
+    let name = &core.config.name;
     let text = refusal.map_or("This server is in service again.", |refusal| &refusal.message);
     let term = core.leadership.borrow().term;
     core.diagnostics.events.note(Kind::Problem, term, text.to_owned());
