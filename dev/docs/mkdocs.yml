@@ -101,6 +101,15 @@ nav:
       - reference/clojure.md
       - Java API: javadoc/index.html
       - reference/state-machine-details.md
+      - Operations:
+          - reference/server-details.md
+          - reference/cluster-details.md
+          - reference/recovery-details.md
+          - reference/storage-details.md
+          - reference/memory-details.md
+          - reference/security-details.md
+          - reference/audit-log.md
+          - reference/status.md
       - errors.md
       - limits.md
       - known-issues.md

@@ -278,5 +278,5 @@
                (json/read line)))))))
 
 (deftest the-manual-describes-every-field
-  (let [manual (slurp "docs/security.md")]
+  (let [manual (slurp "docs/reference/audit-log.md")]
     (is (= [] (remove #(str/includes? manual (str "`" (name %) "`")) format/fields)))))

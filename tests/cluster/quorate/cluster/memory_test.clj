@@ -155,7 +155,7 @@
 ;; -------------------------------------------------------------------------------------------------------- tests
 
 (defn- follow-the-runbook [lab variables]
-  (let [[serve look] (map second (re-seq #"(?s)```sh\n(.*?)\n```" (slurp "docs/memory.md")))
+  (let [[serve look] (map second (re-seq #"(?s)```sh\n *(.*?)\n *```" (slurp "docs/memory.md")))
         large        (data-set "large" 1000000 (* 256 mib))
         small        (data-set "small" 400 (* 8 mib))
         fill         #(reduce (fn [server data] (write! server data (range (:keys data)))) % [small large])

@@ -46,7 +46,7 @@
 
 (defn- runbook []
   (let [[_ commands] (re-find #"(?s)## Out of disk space.*?```sh\n(.*?)```" (slurp "docs/operations.md"))]
-    (map #(rest (str/split % #" ")) (str/split-lines commands))))
+    (map #(rest (str/split % #" ")) (map str/trim (str/split-lines (str/trim commands))))))
 
 (deftest deleting-is-the-way-out-of-full-disks
   (nodes/with-folder
