@@ -54,6 +54,11 @@
   [message visible?]
   (split-keys/masked message visible?))
 
+(defn name-keys
+  "A `message` with the keys that it names in hex as text. Call [[mask-keys]] first."
+  [message]
+  (split-keys/in-words message))
+
 (defn contenders
   "`quorate.locks/info` with each contender's `:since-ms`. Only `{:capped? true}` if there are more than `:limit`."
   [store lock-name opts]
