@@ -66,7 +66,7 @@ starter() {
     in_a_copy_of tests/integrations/starter
     java_of_the_manual >src/test/java/manual/Manual.java
     [[ $1 != 3.* ]] || sed -i 's/LockRegistry<?>/LockRegistry/' src/test/java/manual/Manual.java
-    tests_pass "$(own_tests)" -Dboot.version="$1" -Djson.starter="$2"
+    tests_pass "$(own_tests)" -Dboot.version="$1" -Djson.starter="$2" -Dmanual="$root/docs"
 }
 
 # write_classpath FILE MAVEN-ARGUMENT...: that of the project in the current folder.

@@ -50,9 +50,7 @@ final class HandlerPool {
             threads.add(thread);
             return thread;
         }));
-        if (handler.timeout() != null) {
-            options.add(WorkOption.timeout(handler.timeout()));
-        }
+        options.addAll(handler.workOptions());
         workers = queue.work(handler.threads(), this::run, options.toArray(WorkOption[]::new));
     }
 

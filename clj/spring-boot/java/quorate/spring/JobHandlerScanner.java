@@ -12,7 +12,9 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.function.Function;
+import java.util.stream.Stream;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.aop.framework.autoproxy.AutoProxyUtils;
@@ -22,9 +24,7 @@ import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.config.EmbeddedValueResolver;
 import org.springframework.boot.convert.DurationStyle;
-import org.springframework.core.GenericTypeResolver;
 import org.springframework.core.MethodIntrospector;
-import org.springframework.core.ResolvableType;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.core.annotation.AnnotationUtils;
 import org.springframework.scheduling.annotation.Async;
@@ -32,8 +32,10 @@ import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 import quorate.java.Codec;
 import quorate.java.Job;
+import quorate.java.QueueOption;
 import quorate.java.QuorateException;
 import quorate.java.Recurrence;
+import quorate.java.WorkOption;
 
 /** Finds and checks the annotated methods. It looks at the beans' types, so it also finds those of lazy beans. */
 final class JobHandlerScanner {
@@ -41,10 +43,12 @@ final class JobHandlerScanner {
 
     private final ConfigurableListableBeanFactory beans;
     private final EmbeddedValueResolver placeholders;
+    private final QuorateProperties.Jobs properties;
 
     JobHandlerScanner(ConfigurableListableBeanFactory beans) {
         this.beans = beans;
         placeholders = new EmbeddedValueResolver(beans);
+        properties = beans.getBean(QuorateProperties.class).getJobs();
     }
 
     List<JobHandler> scan() {
@@ -59,7 +63,11 @@ final class JobHandlerScanner {
                 handlers.addAll(find(name, type, QuorateScheduled.class, this::schedule));
             }
         }
-        handlers.forEach(handler -> checkScheduleIsAlone(handler, handlers));
+        for (int i = 0; i < handlers.size(); i++) {
+            for (JobHandler earlier : handlers.subList(0, i)) {
+                checkSharing(earlier, handlers.get(i));
+            }
+        }
         beans.addBeanPostProcessor(new LateHandlerWarning());
         return handlers;
     }
@@ -122,18 +130,24 @@ final class JobHandlerScanner {
 
     private JobHandler listener(QuorateListener listener, Target target) {
         String codecBean = resolve(listener.codec());
-        Type payload = payloadType(target);
+        Type payload = Payloads.of(target.method(), target.type());
         return new JobHandler(
                 target.bean(),
                 target.method(),
                 invocable(target),
                 required("queue", listener.queue()),
+                payload,
                 codecBean.isEmpty()
                         ? beans.getBean(QuorateCodecs.class).forType(payload)
                         : beans.getBean(codecBean, Codec.class),
                 count("threads", required("threads", listener.threads())),
-                optional(listener.timeout(), text -> duration("timeout", text)),
-                optional(listener.attempts(), text -> count("attempts", text)),
+                present(Stream.of(
+                        attempts(listener.attempts()),
+                        retryAfter(listener.retryAfter()),
+                        maxBackoff(listener.maxBackoff()),
+                        optional(listener.jitter(), text -> QueueOption.jitter(fraction("jitter", text))),
+                        optional(listener.concurrency(), text -> QueueOption.concurrency(count("concurrency", text))))),
+                present(Stream.of(timeout(listener.timeout()), skipUndecodableFor(listener.skipUndecodableFor()))),
                 null);
     }
 
@@ -153,28 +167,42 @@ final class JobHandlerScanner {
                 target.bean(),
                 target.method(),
                 invocable(target),
-                required("name", scheduled.name()),
+                properties.getSchedulePrefix() + required("name", scheduled.name()),
+                String.class,
                 Codec.text(),
                 1,
-                optional(scheduled.timeout(), text -> duration("timeout", text)),
-                optional(scheduled.attempts(), text -> count("attempts", text)),
+                present(Stream.of(
+                        attempts(scheduled.attempts()),
+                        retryAfter(scheduled.retryAfter()),
+                        maxBackoff(scheduled.maxBackoff()))),
+                timeout(scheduled.timeout()).stream().toList(),
                 every.isEmpty()
                         ? Recurrence.cron(cron, ZoneId.of(zone.isEmpty() ? "UTC" : zone))
                         : Recurrence.every(duration("every", every)));
     }
 
-    /** The type of the value parameter, or else the type argument of the Job. Bytes if neither says. */
-    private static Type payloadType(Target target) {
-        List<ResolvableType> parameters = Arrays.stream(target.method().getGenericParameterTypes())
-                .map(type -> ResolvableType.forType(GenericTypeResolver.resolveType(type, target.type())))
-                .toList();
-        List<ResolvableType> values = parameters.stream().filter(type -> type.toClass() != Job.class).toList();
-        check(values.size() <= 1, "The method can take only the job's value and the Job.");
-        if (!values.isEmpty()) {
-            return values.get(0).getType();
-        }
-        ResolvableType ofJob = parameters.isEmpty() ? ResolvableType.NONE : parameters.get(0).getGeneric();
-        return ofJob.resolve() == null ? byte[].class : ofJob.getType();
+    private Optional<QueueOption> attempts(String attribute) {
+        return optional(attribute, text -> QueueOption.attempts(count("attempts", text)));
+    }
+
+    private Optional<QueueOption> retryAfter(String attribute) {
+        return optional(attribute, text -> QueueOption.retryAfter(duration("retryAfter", text)));
+    }
+
+    private Optional<QueueOption> maxBackoff(String attribute) {
+        return optional(attribute, text -> QueueOption.maxBackoff(duration("maxBackoff", text)));
+    }
+
+    private Optional<WorkOption> timeout(String attribute) {
+        return optional(attribute, text -> WorkOption.timeout(duration("timeout", text)));
+    }
+
+    private Optional<WorkOption> skipUndecodableFor(String attribute) {
+        return optional(attribute, text -> {
+            Duration time = DurationStyle.detectAndParse(text);
+            check(!time.isNegative(), "Set skipUndecodableFor to a positive duration or 0, not " + text + ".");
+            return WorkOption.skipUndecodableFor(time);
+        });
     }
 
     /** The method to call on the bean, such that the advice of its proxy applies. */
@@ -198,15 +226,25 @@ final class JobHandlerScanner {
         return invocable;
     }
 
-    private static void checkScheduleIsAlone(JobHandler handler, List<JobHandler> all) {
-        for (JobHandler other : all) {
-            if (handler.recurrence() != null && other != handler && other.queue().equals(handler.queue())) {
-                throw new SetupException(
-                        ClassUtils.getQualifiedMethodName(handler.method()) + " and "
-                                + ClassUtils.getQualifiedMethodName(other.method()) + " both use the queue "
-                                + handler.queue() + ".",
-                        "Give each @QuorateScheduled method a name of its own.");
+    private void checkSharing(JobHandler first, JobHandler second) {
+        if (!first.queue().equals(second.queue())) {
+            return;
+        }
+        String sharing = first.methodName() + " and " + second.methodName() + " both use the queue " + first.queue();
+        if (first.recurrence() != null || second.recurrence() != null) {
+            throw new SetupException(sharing + ".", "Give each @QuorateScheduled method a name of its own.");
+        }
+        // Only a warning by default, because two versions of one job may share a queue on purpose.
+        List<String> types = Stream.of(first.payload(), second.payload()).map(Payloads::name).distinct().toList();
+        if (types.size() > 1) {
+            String problem = sharing + ", but take " + String.join(" and ", types)
+                    + ". Each job goes to either method, whatever its type.";
+            String remedy = "Give each type its own queue, or use one listener that takes a polymorphic type.";
+            if (properties.isFailOnConflictingListeners()) {
+                throw new SetupException(problem, remedy);
             }
+            LOG.warn(problem + " " + remedy + " To make this an error, set"
+                    + " quorate.jobs.fail-on-conflicting-listeners=true.");
         }
     }
 
@@ -222,9 +260,17 @@ final class JobHandlerScanner {
         return text;
     }
 
-    private <T> T optional(String attribute, Function<String, T> parse) {
-        String text = resolve(attribute);
-        return text.isEmpty() ? null : parse.apply(text);
+    private <T> Optional<T> optional(String attribute, Function<String, T> parse) {
+        return Optional.of(resolve(attribute)).filter(text -> !text.isEmpty()).map(parse);
+    }
+
+    private static <T> List<T> present(Stream<Optional<T>> options) {
+        return options.flatMap(Optional::stream).toList();
+    }
+
+    private static double fraction(String name, String text) {
+        check(text.matches("[0-9]*\\.?[0-9]+"), "Set " + name + " to a number from 0 to 1, not " + text + ".");
+        return Double.parseDouble(text);
     }
 
     private static int count(String name, String text) {

@@ -9,10 +9,10 @@ import org.springframework.boot.actuate.endpoint.SanitizingFunction;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Import;
 import org.springframework.core.env.Environment;
@@ -22,7 +22,7 @@ import quorate.shedlock.QuorateLockProvider;
 
 /** Configures a {@link KvStore} and what builds on it. Each bean gives way to one that the application defines. */
 @AutoConfiguration
-@ConditionalOnProperty(name = "quorate.enabled", matchIfMissing = true)
+@Conditional(EnabledCondition.Starter.class)
 @EnableConfigurationProperties(QuorateProperties.class)
 @Import({Boot3HealthConfiguration.class, Boot4HealthConfiguration.class})
 public final class QuorateAutoConfiguration {
@@ -51,7 +51,7 @@ public final class QuorateAutoConfiguration {
     }
 
     @Bean
-    @ConditionalOnProperty(name = "quorate.jobs.enabled", matchIfMissing = true)
+    @Conditional(EnabledCondition.Jobs.class)
     JobWorkers quorateJobWorkers(
             KvStore store, QuorateProperties properties, ConfigurableApplicationContext context, Watchdog watchdog) {
         return new JobWorkers(store, properties.getJobs(), context, watchdog);

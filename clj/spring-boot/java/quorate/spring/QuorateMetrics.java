@@ -17,6 +17,7 @@ import quorate.java.KvStore;
 import quorate.java.QuorateException.Reason;
 import quorate.java.Registration;
 import quorate.java.Request;
+import quorate.java.Status;
 
 /**
  * Publishes a store's metrics to Micrometer: the timer {@code quorate.requests}, whose tags {@code kind} and
@@ -42,15 +43,24 @@ public final class QuorateMetrics implements MeterBinder, AutoCloseable {
 
     @Override
     public void bindTo(MeterRegistry registry) {
-        Gauge.builder("quorate.connected", store, observed -> observed.status().leader() == null ? 0 : 1)
+        Gauge.builder("quorate.connected", store, QuorateMetrics::connected)
                 .description("1 while this instance is in contact with a quorum")
                 .tags(tags)
                 .register(registry);
+        // A mock of the store has neither a cluster nor a status.
+        if (store.cluster() == null) {
+            return;
+        }
         Map<Series, Timer> timers = new ConcurrentHashMap<>();
         listeners.add(store.cluster().observeRequests(request -> {
             Series series = new Series(request.kind(), request.failure());
             timers.computeIfAbsent(series, absent -> timer(registry, absent)).record(request.latency());
         }));
+    }
+
+    private static double connected(KvStore store) {
+        Status status = store.status();
+        return status == null || status.leader() == null ? 0 : 1;
     }
 
     private Timer timer(MeterRegistry registry, Series series) {

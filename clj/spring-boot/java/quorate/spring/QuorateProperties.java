@@ -367,6 +367,12 @@ public class QuorateProperties {
         /** Whether jobs start only after the application's runners have returned, instead of before they are called. */
         private boolean waitForRunners = true;
 
+        /** Prefix of the names of schedules and their queues. Give each service that shares a cluster its own. */
+        private String schedulePrefix = "";
+
+        /** Whether startup fails, instead of warning, if two listeners of one queue take different types. */
+        private boolean failOnConflictingListeners;
+
         /** Creates the defaults. */
         public Jobs() {}
 
@@ -424,6 +430,34 @@ public class QuorateProperties {
          */
         public void setWaitForRunners(boolean waitForRunners) {
             this.waitForRunners = waitForRunners;
+        }
+
+        /** {@return the property {@code quorate.jobs.schedule-prefix}} */
+        public String getSchedulePrefix() {
+            return schedulePrefix;
+        }
+
+        /**
+         * Sets {@code quorate.jobs.schedule-prefix}.
+         *
+         * @param schedulePrefix the value
+         */
+        public void setSchedulePrefix(String schedulePrefix) {
+            this.schedulePrefix = schedulePrefix;
+        }
+
+        /** {@return the property {@code quorate.jobs.fail-on-conflicting-listeners}} */
+        public boolean isFailOnConflictingListeners() {
+            return failOnConflictingListeners;
+        }
+
+        /**
+         * Sets {@code quorate.jobs.fail-on-conflicting-listeners}.
+         *
+         * @param failOnConflictingListeners the value
+         */
+        public void setFailOnConflictingListeners(boolean failOnConflictingListeners) {
+            this.failOnConflictingListeners = failOnConflictingListeners;
         }
     }
 

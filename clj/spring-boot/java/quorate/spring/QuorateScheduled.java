@@ -22,7 +22,12 @@ public @interface QuorateScheduled {
     /** As {@link #cron} or {@link #every}, makes this instance neither store nor run the schedule. */
     String DISABLED = "-";
 
-    /** {@return the name of the schedule and of its queue, which identifies it across the cluster} */
+    /**
+     * Identifies the schedule across the cluster. Services that share a cluster should each set
+     * {@code quorate.jobs.schedule-prefix}, which is put before it.
+     *
+     * @return the name of the schedule and of its queue
+     */
     String name();
 
     /** {@return a cron expression of six fields as in Spring, or of five as in Unix} */
@@ -39,4 +44,10 @@ public @interface QuorateScheduled {
 
     /** {@return how often a tick is tried before it is dead-lettered, if the method throws or its instance dies} */
     String attempts() default "1";
+
+    /** {@return the backoff before the first retry, as in {@link QuorateListener#retryAfter}} */
+    String retryAfter() default "";
+
+    /** {@return the longest backoff, as in {@link QuorateListener#maxBackoff}} */
+    String maxBackoff() default "";
 }

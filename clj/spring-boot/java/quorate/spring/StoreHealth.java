@@ -12,6 +12,9 @@ import quorate.java.Status;
 record StoreHealth(boolean up, Map<String, Object> details) {
     static StoreHealth of(KvStore store, String failure) {
         Status status = store.status();
+        if (status == null) {
+            return new StoreHealth(false, Map.of("problem", "The store is a mock."));
+        }
         boolean up = status.leader() != null
                 && failure == null
                 && store.cluster().outOfService().isEmpty();

@@ -7,9 +7,6 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import clojure.java.api.Clojure;
-import com.jayway.jsonpath.JsonPath;
-import java.io.InputStream;
-import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -198,27 +195,10 @@ class ConnectionTest {
         }
     }
 
-    private void openssl(String arguments) throws Exception {
-        String common = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 90 ";
-        Process process = new ProcessBuilder((common + arguments).split(" "))
-                .directory(files.toFile())
-                .redirectErrorStream(true)
-                .start();
-        String said = new String(process.getInputStream().readAllBytes());
-        assertThat(process.waitFor()).as(said).isZero();
-    }
-
     @Test
     void itConnectsWithTlsAndANarrowTokenFromTheEnvironment(CapturedOutput output) throws Exception {
-        openssl("-subj /CN=ca -keyout ca.key -out ca.pem");
-        openssl("-subj /CN=a -keyout a.key -out a.pem -CA ca.pem -CAkey ca.key"
-                + " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE");
-        try (KvStore server = Quorate.kv("a")
-                .directory(files.resolve("data"))
-                .tls(files.resolve("a.pem"), files.resolve("a.key"), files.resolve("ca.pem"))
-                .clients("127.0.0.1:0")
+        try (KvStore server = Apps.tlsServer(files)
                 .clientTokens(Token.of("app", SECRET).queues("narrow").write("shedlock/").read("shedlock/"))
-                .waitForCluster(Duration.ofMinutes(1))
                 .open()) {
             String address = server.cluster().clientAddress().orElseThrow();
             Map<String, Object> variables = Map.of(
@@ -258,14 +238,10 @@ class ConnectionTest {
 
     @Test
     void everyPropertyHasMetadata() throws Exception {
-        String jar = QuorateProperties.class.getResource("QuorateProperties.class").toString();
-        String metadata = jar.replaceAll("quorate/spring/[^/]*$", "META-INF/spring-configuration-metadata.json");
-        try (InputStream in = URI.create(metadata).toURL().openStream()) {
-            List<Map<String, Object>> properties = JsonPath.read(in, "$.properties");
-            assertThat(properties).allSatisfy(property -> assertThat(property).containsKey("description"));
-            assertThat(properties).anySatisfy(property -> assertThat(property)
-                    .containsEntry("name", "quorate.jobs.grace-period")
-                    .containsEntry("defaultValue", "20s"));
-        }
+        List<Map<String, Object>> properties = Apps.propertyMetadata();
+        assertThat(properties).allSatisfy(property -> assertThat(property).containsKey("description"));
+        assertThat(properties).anySatisfy(property -> assertThat(property)
+                .containsEntry("name", "quorate.jobs.grace-period")
+                .containsEntry("defaultValue", "20s"));
     }
 }

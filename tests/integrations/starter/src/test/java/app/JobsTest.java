@@ -5,6 +5,7 @@ import static app.Apps.client;
 import static app.Apps.until;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.assertj.core.api.InstanceOfAssertFactories.STRING;
 
 import java.io.IOException;
 import java.time.Duration;
@@ -18,7 +19,10 @@ import java.util.concurrent.CountDownLatch;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
 import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.annotation.Bean;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
@@ -35,6 +39,7 @@ import quorate.java.Recurrence;
 import quorate.spring.QuorateListener;
 import quorate.spring.QuorateScheduled;
 
+@ExtendWith(OutputCaptureExtension.class)
 class JobsTest {
     private static JobQueue<String> queue(String name, String... jobs) {
         JobQueue<String> queue = STORE.queue(name, Codec.text());
@@ -272,6 +277,100 @@ class JobsTest {
         queue("configurable").delete().join();
         client(Configurable.class).run("--every=1s", "--quorate.jobs.enabled=false").close();
         assertThat(queue("configurable").exists()).isFalse();
+    }
+
+    static class Tuned {
+        @QuorateListener(
+                queue = "tuned",
+                attempts = "20",
+                retryAfter = "5s",
+                maxBackoff = "10m",
+                jitter = "${jitter:0.25}",
+                concurrency = "3")
+        void listen(String job) {}
+
+        @QuorateScheduled(name = "tuned-ticks", every = "1h", attempts = "9", retryAfter = "2s", maxBackoff = "1m")
+        void tick() {}
+    }
+
+    @Test
+    void annotationsSetTheBackoffAndTheConcurrencyLimit() {
+        client(Tuned.class).run().close();
+        assertThat(queue("tuned").options().attempts()).isEqualTo(20);
+        assertThat(queue("tuned").options().retryAfter()).hasSeconds(5);
+        assertThat(queue("tuned").controls().maxBackoff()).hasValue(Duration.ofMinutes(10));
+        assertThat(queue("tuned").controls().jitter()).isEqualTo(0.25);
+        assertThat(queue("tuned").controls().concurrency()).hasValue(3);
+        assertThat(queue("tuned-ticks").options().attempts()).isEqualTo(9);
+        assertThat(queue("tuned-ticks").options().retryAfter()).hasSeconds(2);
+        assertThat(queue("tuned-ticks").controls().maxBackoff()).hasValue(Duration.ofMinutes(1));
+        assertThatThrownBy(() -> client(Tuned.class).run("--jitter=20%"))
+                .hasMessageContaining("Tuned.listen")
+                .hasMessageContaining("Set jitter to a number from 0 to 1");
+    }
+
+    static class OldVersion {
+        @QuorateListener(queue = "patient", attempts = "1", skipUndecodableFor = "1h")
+        void patient(Mail mail) {}
+
+        @QuorateListener(queue = "impatient", attempts = "1")
+        void impatient(Mail mail) {}
+    }
+
+    @Test
+    void aLoneListenerCanLeaveUndecodableJobsToANewerVersion() {
+        try (var app = client(OldVersion.class).run()) {
+            JobQueue<String> patient = queue("patient", "{\"to\":[\"ada\"]}", "{\"to\":\"bob\"}");
+            JobQueue<String> impatient = queue("impatient", "{\"to\":[\"ada\"]}");
+            until(() -> patient.stats().completed() == 1 && impatient.stats().dead() == 1);
+            assertThat(patient.stats().dead()).isZero();
+            assertThat(patient.stats().jobs()).isOne();
+        }
+    }
+
+    static class TwoTypes {
+        @QuorateListener(queue = "two-types")
+        void one(Mail mail) {}
+
+        @QuorateListener(queue = "two-types")
+        void many(List<Mail> mails) {}
+    }
+
+    static class OneType extends Generic<List<Mail>> {
+        @QuorateListener(queue = "inherited")
+        void job(Job<List<Mail>> job) {
+            seen.add(job.value());
+        }
+    }
+
+    @Test
+    void listenersOfDifferentTypesOnOneQueueAreReported(CapturedOutput output) {
+        try (var app = client(OneType.class).run()) {
+            queue("inherited", "[{\"to\":\"ada\"}]");
+            List<Object> seen = app.getBean(OneType.class).seen;
+            until(() -> !seen.isEmpty());
+            assertThat(seen).containsExactly(List.of(new Mail("ada")));
+        }
+        assertThat(output).doesNotContain("both use the queue");
+        client(TwoTypes.class).run().close();
+        assertThat(output.getAll().lines().filter(line -> line.contains("both use the queue two-types")))
+                .singleElement(STRING)
+                .contains("WARN", "TwoTypes.one", "TwoTypes.many", "quorate.jobs.fail-on-conflicting-listeners");
+    }
+
+    @Test
+    void replacingAScheduleWithADifferentOneIsReported(CapturedOutput output) {
+        for (String same : List.of("--every=1h", "--every=60m")) {
+            client(Configurable.class).run("--quorate.jobs.schedule-prefix=billing.", same).close();
+        }
+        for (int start = 0; start < 2; start++) {
+            client(Configurable.class).run("--quorate.jobs.schedule-prefix=search.", "--cron=0 0  3 * * mon").close();
+        }
+        assertThat(output).doesNotContain("changed the schedule");
+        client(Configurable.class).run("--quorate.jobs.schedule-prefix=billing.", "--cron=0 0 3 * * *").close();
+        assertThat(output.getAll().lines().filter(line -> line.contains("changed the schedule billing.configurable")))
+                .singleElement(STRING)
+                .contains("WARN", "Configurable.run", "PT1H", "0 0 3 * * *", "quorate.jobs.schedule-prefix");
     }
 
     static class Asynchronous {
