@@ -91,7 +91,8 @@ install_biome() {
 # Checks the hosted workflows.
 install_actionlint() {
     if PATH=$PATH:target/actionlint/bin command -v actionlint >/dev/null; then return; fi
-    local version=1.7.12
+    # Later releases need a newer Go than the 1.19 of Debian 12.
+    local version=1.7.7
     if command -v micromamba >/dev/null; then
         micromamba create --quiet --yes --prefix "$PWD/target/actionlint" --channel conda-forge actionlint=$version && return
     else
