@@ -16,9 +16,10 @@ x-environment: &environment
   DATA_DIR: /data
   # Keeps a day of history for quorate export --at, as far as the disk has room.
   QUORATE_HISTORY_RETENTION_MS: "86400000"
-  # Refuse writes while there is still room to delete and compact. Size the quota, here 8 GiB, at a tenth of the disk.
+  # Refuse writes while there is still room to delete and compact. Keep the quota, here 512 MiB, at most a tenth of the
+  # disk. With small records, also keep it at most a quarter of mem_limit, because each key takes memory.
   QUORATE_COMPACTION_RESERVE: "true"
-  QUORATE_QUOTA_BYTES: "8589934592"
+  QUORATE_QUOTA_BYTES: "536870912"
   HTTPS: "true"
   TLS_CERT: /run/secrets/tls.crt
   TLS_KEY: /run/secrets/tls.key

@@ -48,11 +48,19 @@
           path  (reverse (reductions conj [] below))]
       (apply io/file root mount (conj path (if (= "cgroup2" kind) "memory.max" "memory.limit_in_bytes"))))))
 
+(defn- limits-in
+  "The limit in `file`. In version 1, the statistics beside it also have that of ancestors which are not visible."
+  [^File file]
+  (cons (first (lines file))
+        (for [line (when (= "memory.limit_in_bytes" (.getName file)) (lines (io/file (.getParent file) "memory.stat")))]
+          (second (re-matches #"hierarchical_memory_limit (\d+)" line)))))
+
 (defn limit
   "The memory limit of this process in bytes, or nil if it has none."
   [root]
   (some->> (limit-files root)
-           (keep #(some-> (first (lines %)) parse-long))
+           (mapcat limits-in)
+           (keep #(some-> % parse-long))
            (filter #(< (long %) unlimited))
            seq
            (apply min)))

@@ -37,6 +37,10 @@
     400 "4:memory:/a/b\n0::/" (v1 "/") {"memory/a/memory.limit_in_bytes"   400
                                         "memory/a/b/memory.limit_in_bytes" 9223372036854771712}
     nil "4:memory:/\n0::/" (v1 "/") {"memory/memory.limit_in_bytes" 9223372036854771712}
+    ;; As on ECS, where the limit is on a parent that the container cannot see.
+    800 "4:memory:/task/box" (v1 "/task/box") {"memory/memory.limit_in_bytes" 9223372036854771712
+                                               "memory/memory.stat"           "cache 1\nhierarchical_memory_limit 800"}
+    nil "4:memory:/" (v1 "/") {"memory/memory.stat" "hierarchical_memory_limit 9223372036854771712"}
     nil "4:memory:/other" (v1 "/docker/f") {"memory/memory.limit_in_bytes" 600}
     nil "nonsense" "nonsense" {})
   (is (nil? (clusters/with-directory memory/limit)) "no /proc"))
