@@ -73,7 +73,7 @@
           (is (Instant/parse time))
           (is (= {:server "a", :port "http", :token "alice", :address "127.0.0.1", :operation "deleteKeys"
                   :target "prod/", :outcome "ok", :status 200, :count 1}
-                 (dissoc entry :time))))
+                 (dissoc entry :time :revision))))
 
         (doseq [[line body expected]
                 [["POST /_keys" "{\"key\":\"z\",\"value\":\"classified\"}\n{\"key\":\"b\",\"value\":\"\"}"
@@ -92,6 +92,22 @@
           (api/call alice line :body body)
           (is (= [expected] (map #(select-keys % (keys expected)) (entries))) line))
         (is (not-any? logged? ["classified" (:token alice) api/admin]))))))
+
+(deftest the-revision-of-a-delete-leads-to-the-state-before-it
+  (with-log
+    (api/with-server [store server {:audit-writes? true}]
+      (let [raw    (kv/raw store)
+            before (:revision (kv/txn!! raw {:then (mapv #(vector :put (str "k/" %) (byte-array 1)) (range 1500))}))]
+        (is (= 1500 (:deleted (api/data server "DELETE /_keys?prefix=k/"))) "in two batches")
+        (let [[{:keys [revision]}] (entries 1)
+              first-key            #(:key (first (:keys (api/data server (str "GET /_history?prefix=k/0&at=" %)))))]
+          (is (< (long before) (long revision)))
+          (is (eventually #(= "k/0" (first-key (dec (long revision))))))
+          (is (eventually #(= [] (:keys (api/data server (str "GET /_history?prefix=k/0&at=" revision)))))))
+        (let [written (:revision (kv/put!! raw "one" (byte-array 1)))]
+          (entries 2)
+          (api/call server "DELETE /one")
+          (is (< (long written) (long (:revision (first (entries 1)))))))))))
 
 (deftest both-ports-log-refusals-and-name-the-token
   (with-log

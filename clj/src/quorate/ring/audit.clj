@@ -43,8 +43,8 @@
   (assoc route :audit (some (fn [[group ids]] (when (ids id) group)) operations)))
 
 (defn note!
-  "Adds to the request's notes: its `:target`, its `:parameters`, its `:writes`, a transaction for the store, or what
-  its `:listing` asks for."
+  "Adds to the request's notes: its `:target`, its `:parameters`, its `:writes`, a transaction for the store, the
+  `:revision` of its first write, or what its `:listing` asks for."
   [{:keys [notes]} k x]
   (some-> notes (swap! assoc k x)))
 
@@ -99,6 +99,7 @@
                                    (:parameters notes)))
      :outcome    (outcome answer route)
      :status     status
+     :revision   (:revision notes)
      :count      (when (map? data) (some data [:deleted :written :purged :retried]))}))
 
 ;; --- transactions. The client port has the same numbers in the engine, and a test compares the two ports.

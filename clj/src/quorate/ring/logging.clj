@@ -6,10 +6,11 @@
             [clojure.string :as str]
             [quorate.common.text :as text]
             [quorate.impl.audit :as audit]
-            [quorate.impl.log-queue :as log-queue])
+            [quorate.impl.log-queue :as log-queue]
+            [quorate.ring.audit-outputs :as audit-outputs])
   (:import (java.io PrintWriter StringWriter)
            (java.time ZoneId ZonedDateTime)
-           (java.util.logging ConsoleHandler ErrorManager Formatter Handler Level LogManager LogRecord Logger)))
+           (java.util.logging ConsoleHandler Formatter Handler Level LogManager LogRecord Logger)))
 
 (set! *warn-on-reflection* true)
 
@@ -67,24 +68,17 @@
 
 (defonce ^:private direct-handlers (atom []))
 
-(defn- audit-handlers
-  "A handler that cannot be created, as for a file in a missing directory, is simply left out of its logger."
+(defn- shared-handlers
+  "Those of the root logger, if the audit log goes there too. A handler that cannot be created, as for a file in a
+  missing directory, is simply left out of its logger."
   [^Logger logger own]
   (let [missing? (and (empty? own)
                       (not (str/blank? (.getProperty (LogManager/getLogManager) (str audit/logger-name ".handlers")))))]
     (when missing?
       (.warning (Logger/getLogger "quorate.ring.logging")
                 "The handlers of quorate.audit could not be created, so its lines go to this log. Check their paths."))
-    (cond-> own (or missing? (.getUseParentHandlers logger)) (into @direct-handlers))))
-
-(defn- note-failures
-  "A handler throws nothing if its disk is full. This has it set the atom `failure`."
-  [^Handler handler failure]
-  (let [first-only (.getErrorManager handler)]
-    (.setErrorManager handler (proxy [ErrorManager] []
-                                (error [message thrown code]
-                                  (reset! failure (or thrown (Exception. (str message))))
-                                  (.error first-only message thrown code))))))
+    (when (or missing? (.getUseParentHandlers logger))
+      @direct-handlers)))
 
 (defn keep-audit-log
   "Lets the audit log write to its handlers itself. Otherwise it would share the queue of other lines, and would end as
@@ -93,19 +87,16 @@
   (when (= log-factory/jul-factory (System/getProperty "clojure.tools.logging.factory"))
     (let [logger   (Logger/getLogger audit/logger-name)
           own      (vec (.getHandlers logger))
-          handlers (audit-handlers logger own)
-          failure  (atom nil)
+          outputs  (into (mapv audit-outputs/own own) (map audit-outputs/shared) (shared-handlers logger own))
           levels   (into {} (filter #(.isLoggable logger ^Level (val %))) {:info Level/INFO, :warn Level/WARNING})]
       ;; The reset would close them.
       (run! #(.removeHandler logger %) own)
-      (run! #(note-failures % failure) own)
       (audit/write-with! (fn [level ^String text]
                            (when-let [^Level level (levels level)]
                              (let [record (doto (LogRecord. level text)
                                             (.setLoggerName audit/logger-name)
                                             (.setSourceClassName nil))]
-                               (run! #(.publish ^Handler % record) handlers)
-                               (some-> (first (reset-vals! failure nil)) throw))))))))
+                               (some-> (some identity (mapv #(% record) outputs)) throw))))))))
 
 (defn- queue-console []
   (let [root (Logger/getLogger "")]

@@ -3,7 +3,7 @@
   (:require [clojure.java.io :as io]
             [clojure.java.shell :as shell]
             [clojure.string :as str]
-            [clojure.test :refer [deftest is]]
+            [clojure.test :refer [deftest is testing]]
             [quorate.cluster.clients :as clients]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
@@ -20,15 +20,26 @@
   (nodes/with-folder
     (fn [folder]
       (let [[_ settings] (re-find #"(?s)```properties\n(.*?)```" (slurp "docs/security.md"))
+            logs         (doto (io/file folder "logs") .mkdir)
             file         (doto (io/file folder "logging.properties")
-                           (spit (str/replace settings "/var/lib/quorate" folder)))
+                           (spit (str/replace settings "/var/lib/quorate" (str logs))))
             [server]     (nodes/start (assoc (clients/with-port (alone folder))
                                              "JDK_JAVA_OPTIONS" (str "-Djava.util.logging.config.file=" file)
                                              "SHUTDOWN_DELAY_MS" 60000))
-            logged?      (fn [pattern] (eventually #(re-find pattern (slurp (io/file folder "audit-0.log")))))]
+            logged?      (fn [pattern] (eventually #(re-find pattern (slurp (io/file logs "audit-0.log")))))]
         (with-open [store (clients/connect [server])]
           (kv/put!! store :k 1))
         (is (logged? #"\"port\":\"client\".*\"operation\":\"putKey\",\"target\":\":k\""))
+        (testing "the handler would keep writing to a deleted file"
+          (clusters/delete-tree logs)
+          (http/ask server "DELETE" "/_keys?prefix=lost/")
+          (is (eventually #(re-find #"\nquorate_audit_dropped_total 1\n" (:text (http/ask server "GET" "/metrics")))))
+          (is (eventually #(str/includes? (process/err-text server) "cannot be opened again")))
+          (.mkdir logs)
+          (doseq [prefix ["first" "second"]]
+            (http/ask server "DELETE" (str "/_keys?prefix=" prefix))
+            (is (logged? (re-pattern prefix)))
+            (is (.delete (io/file logs "audit-0.log")))))
         (.destroy ^Process (:process server))
         (is (eventually #(= 503 (:status (http/ask server "GET" "/_ready")))))
         (is (= 200 (:status (http/ask server "DELETE" "/_keys?prefix=late/"))))

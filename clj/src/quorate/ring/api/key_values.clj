@@ -2,6 +2,7 @@
   "Reads, writes and deletes one key."
   (:require [quorate.impl.futures :refer [done then then-compose]]
             [quorate.ring.api.writes :as writes]
+            [quorate.ring.audit :as audit]
             [quorate.ring.conditions :as conditions]
             [quorate.ring.hints :as hints]
             [quorate.ring.keyspaces :as keyspaces]
@@ -35,9 +36,10 @@
 
 (defn- written
   "The response to a write: `(well revision)` if it took effect, and nil if there was no key to delete."
-  [^CompletableFuture outcome condition well]
+  [^CompletableFuture outcome context condition well]
   (then outcome (fn [{:keys [revision failed]}]
-                  (cond revision (well revision)
+                  (cond revision (do (audit/note! context :revision revision)
+                                     (well revision))
                         failed   (response/sentence 412 (conditions/sentence condition failed))))))
 
 (def ^:private created (response/text 201 "created"))
@@ -46,7 +48,7 @@
   (response/header created "ETag" (conditions/etag revision)))
 
 (defn- put-value [{:keys [store] :as context} k condition life value]
-  (within context (written (writes/write! store [:put k value life] condition) condition created-at)))
+  (within context (written (writes/write! store [:put k value life] condition) context condition created-at)))
 
 (defn put-key
   "Checks everything that does not need the body before asking the client to send it (RFC 9110, 10.1.1)."
@@ -72,7 +74,7 @@
   "A future of the response to a key's deletion."
   [{:keys [store] :as context} {{k :key} :path-params, :keys [headers] :as request}]
   (-> (writes/write! store [:delete (keyspaces/checked-key context :write k)] (conditions/of-headers headers))
-      (written (conditions/of-headers headers) (constantly (response/empty-body 204)))
+      (written context (conditions/of-headers headers) (constantly (response/empty-body 204)))
       (then-compose #(if % (done %) (hints/no-such-key context request k)))))
 
 (defn no-key

@@ -1,6 +1,7 @@
 (ns quorate.ring.api.prefix-deletes
   "`DELETE /_keys`. It deletes what a listing would show, so reserved keys are out of its reach."
   (:require [quorate.impl.futures :refer [all done otherwise then-compose]]
+            [quorate.ring.audit :as audit]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
@@ -24,6 +25,9 @@
      (then-compose
       (delete-batch! store (map :key entries))
       (fn [outcomes]
+        ;; The state before the first batch is the one to go back to. Partitions have no common revision.
+        (when (and (zero? (long deleted)) (not (store/partitioned? store)))
+          (audit/note! context :revision (:revision (first outcomes))))
         (let [deleted (+ (long deleted) (count (filter :existed? (mapcat :results outcomes))))]
           ;; Stopping before the first deletion could keep a client repeating forever.
           (if (and next (< deleted (long limit)) (or (zero? deleted) (< (System/nanoTime) (long deadline-ns))))
