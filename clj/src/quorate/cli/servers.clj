@@ -45,22 +45,29 @@
     (and (following leader) (< (count voters) (* 2 (count (filter following voters))))
          (every? :leader partitions) (not (:writes-refused own)))))
 
-(defn- stalled-majority
-  "A sentence if stalls leave the cluster or a partition without a working majority. `/_health` misses that, because it
-  only reads."
+(defn- blocked-majority
+  "A sentence if stalls or a lack of space leave the cluster or a partition without a majority that accepts writes.
+  `/_health` misses that, because it only reads."
   [{:keys [members partitions]}]
   (let [reachable (into {} (for [{:keys [name reachable status]} members :when reachable] [name status]))
-        blocked?  (fn [servers stalled?]
+        blocked?  (fn [servers unfit?]
                     (let [up (map reachable (filter #(contains? reachable %) servers))]
-                      (and (some stalled? up) (<= (* 2 (count (remove stalled? up))) (count servers)))))
+                      (and (some unfit? up) (<= (* 2 (count (remove unfit? up))) (count servers)))))
         voters    (distinct (map :name (filter :voter (:members (:status (first members))))))
-        blocked   (for [{number :partition, :keys [servers joining leaving]} partitions
-                        :when (blocked? (concat (remove (set joining) servers) leaving)
-                                        #(some #{number} (:stalled-partitions %)))]
-                    number)]
+        blocked   (fn [unfit?]
+                    (seq (for [{number :partition, :keys [servers joining leaving]} partitions
+                               :when (blocked? (concat (remove (set joining) servers) leaving) #(unfit? % number))]
+                           number)))
+        stalled?  (fn [status number] (some #{number} (:stalled-partitions status)))
+        stalled   (blocked stalled?)
+        full      (blocked #(or (:out-of-space %1) (stalled? %1 %2)))
+        advice    ". Writes that add data are refused; delete data, or raise the quota or the disk's size."]
     (cond (blocked? voters :stalled) "Too many voters have a stalled or failing disk."
-          (seq blocked)              (str "Too many replicas of these partitions are stalled or failing: "
-                                          (str/join ", " blocked) "."))))
+          stalled (str "Too many replicas of these partitions are stalled or failing: " (str/join ", " stalled) ".")
+          full    (str "Too many replicas of these partitions are out of space: " (str/join ", " full) advice)
+
+          (and (empty? partitions) (blocked? voters (some-fn :out-of-space :stalled)))
+          (str "Too many voters are out of space" advice))))
 
 (defn status
   "Prints the cluster's status. Members may just be slow to report, so in case of doubt `/_health` decides."
@@ -69,7 +76,7 @@
         [answer failure] (when-not (evidently-available? found)
                            (await-health (failover/only context @(:current context)) election-seconds))
         found            (if answer (data context "/_cluster") found)
-        reason           (if failure (ex-message failure) (stalled-majority found))]
+        reason           (if failure (ex-message failure) (blocked-majority found))]
     (apply say context (assoc found :available (nil? reason)) (tables/cluster found))
     (when reason
       (stop 3 "No majority is available for writes. " reason))))

@@ -168,7 +168,7 @@
                {:starting :serve, :returns (ok :Trends)}]
               [:get "/metrics" :token pages/metrics "getMetrics" "Read the Prometheus metrics"
                {:starting :serve, :timed? true, :returns (ok :text)}])
-        [:get "/_health" :public pages/health "checkHealth" "Check that this server can read and write"
+        [:get "/_health" :public pages/health "checkHealth" "Check that this server has a quorum and is up to date"
          {:takes [:check_host], :probe? true, :timed? true, :returns (ok :text)}]
         [:get "/_ready" :public pages/ready "checkReady" "Check that this server is ready for traffic"
          {:takes [:check_host], :probe? true, :timed? true, :returns (ok :text)}]

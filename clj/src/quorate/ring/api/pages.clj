@@ -36,10 +36,13 @@
 (defn- with-quorum
   "The health of a server that has a quorum. That may be a quorum of one, in the wrong cluster."
   [store host-problem]
-  (let [{:keys [writes-refused foreign-peers]} (store/status store)]
+  (let [{:keys [writes-refused foreign-peers out-of-space]} (store/status store)]
     (if writes-refused
       (response/unavailable writes-refused)
       (response/text 200 (apply str "ok\n" (when host-problem (str "warning: " host-problem "\n"))
+                                (when out-of-space
+                                  (str "warning: this server is out of space, so writes that add data may be refused; "
+                                       "see quorate status.\n"))
                                 (for [{:keys [name]} foreign-peers]
                                   (str "warning: " (pr-str name) " is listed in CLUSTER but belongs to "
                                        "another cluster; see quorate status.\n")))))))
@@ -86,8 +89,8 @@
         (then-compose #(if % (done %) (then host answer))))))
 
 (defn health
-  "200 if all keys can be read and written here: a majority confirms a leader, in the root group and in every
-  partition, and this node has caught up."
+  "200 if a majority confirms a leader, in the root group and in every partition, and this node has caught up. A lack
+  of space is only a warning, because reads and deletes still work."
   [{:keys [store] :as context} request]
   (probe context request #(confirm store %) (constantly nil)))
 
@@ -130,7 +133,8 @@
 (defn explain
   "The response with this node's recent events."
   [{:keys [store grant]} _]
-  (response/json 200 {:events (redaction/for-token (store/events store) grant)}))
+  (response/json 200 {:events (mapv #(update % :text inspection/name-keys)
+                                    (redaction/for-token (store/events store) grant))}))
 
 (defn trends
   "The response with this server's recent rates and latencies."
