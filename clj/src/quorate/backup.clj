@@ -24,6 +24,7 @@
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.backup-files :as backup-files]
             [quorate.impl.machine.backup-format :as backup-format]
+            [quorate.impl.machine.gzip :as gzip]
             [quorate.impl.machine.progress :as progress]
             [quorate.impl.machine.snapshot-check :as snapshot-check]
             [quorate.impl.node.backups :as backups]
@@ -92,24 +93,24 @@
 (defn restore!
   "Restores `backup`, a file or an InputStream, into `dir`, which may exist but must not contain data. Returns
   `{:index n}`. Changes nothing and throws ex-info `:raft/corrupt` if the backup is damaged, or `:raft/invalid` if `dir`
-  contains data. A stream is first copied to a temporary file on the disk of `dir`, and stays open.
+  contains data. A stream stays open. It is first copied to a temporary file on the disk of `dir`, and so is a
+  gzipped backup.
 
   `opts`: `:revision`, the revision the new cluster continues from, for machines with a wrong clock. It must exceed
   every revision ever used. Throws `:raft/invalid` if it (or the clock) is behind the backup or too close to 2^53."
   ([backup dir] (restore! backup dir nil))
   ([backup dir opts]
    (let [{:keys [revision progress-fn]} (options/check! `restore! #{:revision :progress-fn} opts)
-         f    (progress/guarded progress-fn)
-         copy (when (instance? InputStream backup) (backup-files/spool! backup {:restore-into dir, :progress-fn f}))]
-     (try {:index (archive/restore! (or copy backup) dir revision f)}
-          (finally (some-> ^java.io.File copy .delete))))))
+         f (progress/guarded progress-fn)]
+     {:index (backup-files/with-plain-file backup {:restore-into dir, :progress-fn f}
+                                           #(archive/restore! % dir revision f))})))
 
 (defn taken-at
   "The Instant at which the file `backup` was taken: it has every write acknowledged before then. Nil if the file does
   not record that, as before release 0.5.0. Reads only its header; throws ex-info `:raft/corrupt` if that is damaged."
   [backup]
   (with-open [in (io/input-stream (io/file backup))]
-    (some-> (backup-format/taken-ms in) Instant/ofEpochMilli)))
+    (some-> (gzip/unpacking in backup-format/taken-ms) Instant/ofEpochMilli)))
 
 (defn survey
   "A dry run of [[recover!]]. Describes what a cluster bootstrapped from the stopped server's `dir` would contain:
@@ -190,14 +191,22 @@
   [dir]
   (archive/confirm-copy! dir))
 
+(defn- verify-plain [path progress-fn]
+  (let [parts (archive/verify path progress-fn)]
+    (into (mapv #(cond-> % (and (:ok? %) (= "backup" (:part %))) (update :found split-keys/in-words)) parts)
+          (snapshot-check/failures path parts))))
+
 (defn verify
   "Verifies a backup, or all files in a stopped server's data directory, without modifying them. Returns
-  `[{:part :ok? :found} ..]`, where `:found` describes the result.
+  `[{:part :ok? :found} ..]`, where `:found` describes the result. A gzipped backup is unpacked to a temporary file.
 
   The newest snapshot of a reducer is also parsed. If it cannot be loaded, as with equal keys in a map, there is a
   failed part \"contents\". That check does not cover your record classes and `:readers`."
   ([dir] (verify dir nil))
   ([dir opts]
-   (let [parts (archive/verify dir (progress/guarded (:progress-fn (options/check! `verify #{:progress-fn} opts))))]
-     (into (mapv #(cond-> % (and (:ok? %) (= "backup" (:part %))) (update :found split-keys/in-words)) parts)
-           (snapshot-check/failures dir parts)))))
+   (let [f (progress/guarded (:progress-fn (options/check! `verify #{:progress-fn} opts)))]
+     (try (backup-files/with-plain-file dir {:progress-fn f} #(verify-plain % f))
+          (catch ExceptionInfo e
+            (if (and (= :raft/corrupt (:error (ex-data e))) (gzip/packed? dir))
+              [{:part "backup", :ok? false, :found (ex-message e)}]
+              (throw e)))))))

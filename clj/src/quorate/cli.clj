@@ -39,7 +39,7 @@
               "run a server; settings come from flags, --config FILE or the environment" nil
               (fn [_ flags] ((late 'quorate.ring.main/serve) flags))]
    "status"  ["" "show members, roles, lag, problems and partitions" [0 0] servers/status]
-   "health"  ["[--wait SECONDS]" "check that the server can read and write" [0 0] servers/health]
+   "health"  ["[--wait SECONDS]" "check that the server has a quorum and is up to date" [0 0] servers/health]
    "members" ["" "same as status" [0 0] servers/status]
    "explain" ["" "show recent events on the server" [0 0] servers/explain]
    "keys"    ["[PREFIX] [--keys text|edn] [--cursor-file FILE]" "list keys" [0 1] keys/list-keys]
@@ -52,11 +52,12 @@
    "watch"   ["[PREFIX] [--keys text|edn] [--cursor-file FILE]" "stream changes" [0 1] keys/watch]
    "export"  ["[PREFIX] [--prefix PREFIX] [--at TIME|REVISION] [--from BACKUP|-] [--keys raw|text|edn] [--output FILE]"
               "print keys, values and TTLs as JSON Lines, also from the past or a backup" [0 1]
-              (late 'quorate.cli.transfer/export)]
-   "import"  [(str "[FILE] [--dry-run] [--format jsonl|csv|etcd|consul] [--keys text|edn] [--separator TEXT] "
-                   "[--key-column NAME] [--value-column NAME] [--skip LINES] [--lease-ttl SECONDS] [--empty-values]")
+              (late 'quorate.cli.exports/export)]
+   "import"  [(str "[FILE] [--strict] [--dry-run] [--format jsonl|csv|etcd|consul] [--keys text|edn] "
+                   "[--separator TEXT] [--key-column NAME] [--value-column NAME] [--skip LINES] [--lease-ttl SECONDS] "
+                   "[--empty-values]")
               "write keys from JSON Lines, CSV, or a dump from etcd or Consul" [0 1]
-              (late 'quorate.cli.transfer/import-keys)]
+              (late 'quorate.cli.imports/import-keys)]
    "queues list" ["[--keys edn]"
                   "list queues with their depth and workers" [0 0] (late 'quorate.cli.queues/list-queues)]
    "queues show" ["QUEUE [--keys edn]"
@@ -173,6 +174,7 @@
        connection-help "\n\n--json prints JSON, for scripts.\n"
        "--keys text selects the string keys of Clojure and Java programs, and --keys edn all of their keys.\n"
        "Exit status: 0 success, 1 not found, rejected or corrupt, 2 usage error, 3 no server or no majority.\n"
+       "status also exits with 3 if the cluster is out of space.\n"
        "lock exits with its command's status, or 124 if --wait ran out, 125 if the lock was lost."))
 
 (def ^:private only-text "Commands that cannot print JSON." #{"serve" "log" "lock" "replay" "load" "help"})

@@ -12,7 +12,7 @@
 (def ^:private switches
   "Options without a value."
   #{"--json" "--force" "--admin" "--all" "--follow" "--dry-run" "--edn" "--long" "--cancel" "--partial" "--empty"
-    "--lose-moved-keys" "--replace" "--metrics" "--empty-values"})
+    "--lose-moved-keys" "--replace" "--metrics" "--empty-values" "--strict"})
 (def ^:private repeatable (into #{} (map :option) grants/lists))
 
 (defn- check-decoded

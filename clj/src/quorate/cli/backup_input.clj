@@ -1,5 +1,5 @@
 (ns quorate.cli.backup-input
-  "The backup that a command reads: a file, a named pipe, or `-` for standard input."
+  "The backup that a command reads: a file, a named pipe, or `-` for standard input. It may be gzipped."
   (:require [clojure.java.io :as io]
             [quorate.cli.progress :as progress]
             [quorate.spi.directories :as directories]
@@ -21,8 +21,8 @@
   (and (.canRead file) (not (.isFile file)) (not (.isDirectory file))))
 
 (defn with-file
-  "Returns `(f file)`. For a pipe, or the `path` `-`, that is a verified, temporary copy: in `TMPDIR`, or on the disk of
-  the directory that it is restored into."
+  "Returns `(f file)`. For a pipe, a gzipped file or the `path` `-`, that is a verified, temporary copy: in `TMPDIR`, or
+  on the disk of the directory that it is restored into."
   ([path f] (with-file path nil f))
   ([path restore-into f]
    (cond (= "-" path)
@@ -30,7 +30,7 @@
            (stop 2 "Standard input is a terminal; pipe a backup into this command, or name a file.")
            (with-copy System/in restore-into f))
 
-         (pipe? (io/file path))
+         (or (pipe? (io/file path)) (directories/gzipped? path))
          (with-open [^InputStream in (io/input-stream (io/file path))]
            (with-copy in restore-into f))
 

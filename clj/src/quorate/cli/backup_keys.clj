@@ -3,21 +3,17 @@
   (:require [quorate.ring.keyspaces :as keyspaces]
             [quorate.spi.directories :as directories]
             [quorate.tools.answers :refer [refusing]]
-            [quorate.tools.servers :as servers])
-  (:import (java.time Instant)))
+            [quorate.tools.servers :as servers]))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private field-names {:key "key", :key-base64 "key_base64", :value "value", :base64 "base64", :edn "edn"})
 
-(defn- now ^Instant []
-  (Instant/now))
-
-(defn- listed [context {:keys [value], {:keys [ttl-ms ^Instant expires-at ephemeral?]} :expiry, k :key}]
+(defn- listed [context {:keys [value], {:keys [ttl-ms expires-at ephemeral?]} :expiry, k :key}]
   (cond-> (update-keys (merge (keyspaces/key-json context k) (keyspaces/value-json context value)) field-names)
     ttl-ms     (assoc "ttl_ms" (max 1 (long ttl-ms)))
     ephemeral? (assoc "ephemeral" true)
-    expires-at (assoc "expires_at" (str expires-at), "expired" (.isBefore expires-at (now)))))
+    expires-at (assoc "expires_at" (str expires-at))))
 
 (defn- pages [scan keyspace prefix]
   (let [context {:keyspace (keyword keyspace)}]
@@ -30,8 +26,7 @@
 
 (defn reading
   "Returns `(f pages)`. `(pages keyspace prefix)` is a reducible of vectors of entries, with the progress as metadata.
-  An entry that a restore would delete at once is `\"expired\"`. The whole file is checked before the first page, which
-  `report!` follows unless it is nil."
+  The whole file is checked before the first page, which `report!` follows unless it is nil."
   [file report! f]
   (refusing (directories/read-backup file {:progress-fn report!, :folder (servers/variable "TMPDIR")}
                                      #(f (partial pages %)))))

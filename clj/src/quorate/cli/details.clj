@@ -6,8 +6,11 @@
 (def ^:private importing
   "Writes in order, in batches, and overwrites existing keys. A file is read twice, so a malformed record means that
   nothing is written. Standard input is written as it arrives; a partial batch waits at most 200 ms for more. Only the
-  server checks EDN and access rights. After a failure, the message says how many keys were imported.
+  server checks EDN and access rights. After a failure, the message says how many keys were imported. Ephemeral
+  keys, and keys whose expires_at has passed, are skipped and counted.
 
+    --strict             check all input first; write nothing and exit with 1 if a key would be skipped, a dump is
+                         incomplete, there are no keys, or the last line has no line end
     --dry-run            print the parsed entries instead
     --format FORMAT      by default it is detected, as are UTF-8 and UTF-16
     --keys text|edn      the keyspace of entries that name none; by default raw
@@ -45,8 +48,10 @@
 (def ^:private texts
   {"status"
    "Also shows any running split or snapshot transfer. Exits with 3 if the cluster or a partition still cannot accept
-  writes after three seconds, or if stalled disks leave it without a working majority."
-   "health" "Succeeds if any of the given servers can."
+  writes after three seconds, or if stalled disks or a lack of space leave it without a working majority."
+   "health"
+   "Succeeds if any of the given servers does. It writes nothing. A server that is out of space only prints a warning,
+  so that a rolling restart can continue; use quorate status to check that writes are accepted."
    "keys"   "--cursor-file saves the position from which quorate watch continues."
    "get"    "Prints its exact bytes."
    "put"
@@ -65,8 +70,9 @@
     --at WHEN      a revision; or an RFC 3339 time, or one such as \"1h 30m ago\" (in seconds, minutes, hours and days)
                    by the server's clock. That gives the state before the first write that its leader stamped later,
                    even if clocks went backwards afterwards
-    --from BACKUP  a backup of any release, or - for standard input
-    --output FILE  the file appears only once it is complete, and only its owner can read it"
+    --from BACKUP  a backup of any release, plain or gzipped, or - for standard input
+    --output FILE  the file appears only once it is complete, only its owner can read it, and it never replaces a
+                   backup"
    "import"       importing
    "queues put"
    "Prints the job's ref or id. --delay or --at postpones it, --id deduplicates it while it exists, and jobs with the
@@ -87,6 +93,8 @@
   1 unless you add --force. --replicas applies to the first split. --cancel works until the cutover has begun."
    "compact"      "Compacts one server at a time, while it keeps serving."
    "backup"       "With -, the backup goes to standard output, and messages, also those of --json, to standard error."
+   "restore"      "The backup may be gzipped."
+   "verify"       "A backup may be gzipped."
    "recover"
    "DIR is the directory of a stopped server. --partition lists the surviving replicas; with --force, it recovers the
   partition online from the best one, from --survivor, from a backup in the server's data directory (--from),

@@ -2,13 +2,9 @@
   "Lists the keys as they were at an earlier time or revision, through `GET /_history`."
   (:require [quorate.cli.requests :as requests]
             [quorate.tools.answers :refer [stop warn]]
-            [quorate.tools.http :as http])
-  (:import (java.time Instant)))
+            [quorate.tools.http :as http]))
 
 (set! *warn-on-reflection* true)
-
-(defn- now ^Instant []
-  (Instant/now))
 
 (defn- local-problem
   "What keeps this server from answering, if another may do better: it lacks that history, or its files are damaged."
@@ -49,14 +45,11 @@
             (report! {:phase phase, :done done, :total total, :entries? (not= "snapshot" phase)}))
           (recur context export parameters)))))
 
-(defn- dated [{deadline "expires_at", :as entry}]
-  (cond-> entry deadline (assoc "expired" (.isBefore (Instant/parse deadline) (now)))))
-
 (defn reading
   "Returns the map `(f pages)` with the `:revision` that `at` means; see `quorate.cli.backup-keys/reading`."
   [context at report! f]
   (let [export {:at (atom at), :servers (atom (vec (:servers context))), :report! report!}
         result (f (fn [keyspace prefix]
                     (iteration #(page context export {:prefix prefix, :keys keyspace, :cursor %})
-                               :kf #(% "next"), :vf #(mapv dated (% "keys")))))]
+                               :kf #(% "next"), :vf #(% "keys"))))]
     (assoc result :revision @(:at export))))

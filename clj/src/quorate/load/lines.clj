@@ -5,6 +5,7 @@
   Lines are read on demand, so the process that writes them is slowed down to the speed of the servers. The bytes of
   operations in flight are limited. A line waits for earlier lines with the same key."
   (:require [quorate.load.operation :as operation :refer [->Operation]]
+            [quorate.ring.times :as times]
             [quorate.tools.entries :as entries]
             [quorate.tools.formats :as formats]
             [quorate.tools.input :as input]
@@ -110,7 +111,12 @@
   "Like [[operation-of]] for a record of `quorate.tools.entries`."
   [{:keys [said] {:keys [invalid notice]} :reports :as state} {:keys [number entry problem]}]
   (cond problem              (do (invalid number problem) nil)
-        (entry "ephemeral")  (do (some-> (once said "Ephemeral keys are skipped.") notice) nil)
+        (times/omission entry)
+        (do (some-> (once said (case (times/omission entry)
+                                 :ephemeral "Ephemeral keys are skipped."
+                                 :expired   "Keys whose expiry time has passed are skipped."))
+                    notice)
+            nil)
         (entry "key_base64") (do (invalid number "has a binary key; use quorate import") nil)
         :else                (let [{keyspace "keys", k "key"} entry]
                                (ordered state number [(some? keyspace) (if (= "text" keyspace) (pr-str k) k)]

@@ -144,7 +144,8 @@
            (request/refuse 400 "Unexpected content after " (shown found) "; send one value."))
          found))
      (catch JsonProcessingException e
-       (request/refuse 400 "Invalid JSON: " (reason e) ".")))))
+       (request/refuse 400 "Invalid JSON: " (reason e) "."
+                       (when (cut-short? e) " It may be truncated; check the program that wrote it."))))))
 
 (defn only
   "`item` if it is an object without other keys than `known`. Throws like [[read]]."

@@ -17,8 +17,8 @@
 
 (defn- timestamp [text]
   (try
-    ;; In a query, the unescaped plus of an offset arrives as a space.
-    (let [time (OffsetDateTime/parse (str/replace text " " "+"))]
+    ;; RFC 3339 allows a space for the T. In a query, the unescaped plus of an offset also arrives as a space.
+    (let [time (OffsetDateTime/parse (-> text (str/replace #"^(\d{4}-\d\d-\d\d) " "$1T") (str/replace " " "+")))]
       (when (and (pos? (.toEpochSecond time)) (<= (.getYear time) 9999))
         (.toInstant time)))
     (catch DateTimeParseException _ nil)))
@@ -87,6 +87,16 @@
       (if other
         (refuse item "Specify " (:field one) " or " (:field other) ", not both")
         opts))))
+
+(defn- now ^Instant []
+  (Instant/now))
+
+(defn omission
+  "Why exports and imports leave out `entry`, a line of `POST /_keys`, or nil. An `:ephemeral` key would outlive its
+  owner, and writing an `:expired` one would delete the key's current value."
+  [{:strs [ephemeral], deadline "expires_at"}]
+  (cond ephemeral                                                       :ephemeral
+        (and deadline (.isAfter (now) (instant "expires_at" deadline))) :expired))
 
 (defn query-expiry
   "[[expiry]] for the query string of a PUT."

@@ -2,6 +2,7 @@
   "What the command line needs for backups and for the data directory of a stopped server; see `quorate.spi`."
   (:require [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.backup-files :as backup-files]
+            [quorate.impl.machine.gzip :as gzip]
             [quorate.impl.replay.history :as history]))
 
 (defn log-text!
@@ -19,11 +20,6 @@
   [file options f]
   (archive/read-backup file options f))
 
-(defn backup?
-  "Whether the file at `path` begins like a backup."
-  [path]
-  (backup-files/backup? path))
-
 (defn whole-backup?
   "Whether the backup `file` has its full length."
   [file]
@@ -38,6 +34,11 @@
   "Copies the backup in `stream` to `out` while it verifies it, and returns its size; see [[backup-files/copy!]]."
   [stream out options]
   (backup-files/copy! stream out options))
+
+(defn gzipped?
+  "Whether the file at `path` is, so that it must be spooled."
+  [path]
+  (gzip/packed? path))
 
 (defn spool-backup!
   "A verified, temporary file with the backup in `stream`; see [[backup-files/spool!]]."

@@ -242,6 +242,11 @@
                 :when           n]
             (fmt sentence (fmt "%,d key%s" n (if (= 1 n) "" "s")) (json/write example)))))
 
+(defn gaps
+  "The sentences of the [[report]] about keys that are skipped or missing."
+  [findings]
+  (report (update findings :losses dissoc :lease-ttl :flags :namespaces :revisions :sessions)))
+
 (defn left-behind
   "The number of permanent keys that were skipped. Those of leases and locks would not have outlived their owners."
   ^long [{:keys [losses skipped] :or {skipped 0}}]

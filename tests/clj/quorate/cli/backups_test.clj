@@ -22,7 +22,8 @@
            (java.nio.file.attribute FileAttribute)
            (java.time Instant)
            (java.util Arrays)
-           (java.util.concurrent TimeUnit)))
+           (java.util.concurrent TimeUnit)
+           (java.util.zip GZIPOutputStream)))
 
 (set! *warn-on-reflection* true)
 
@@ -93,6 +94,37 @@
              (is (nil? (last-backup restored)))
              (is (= 409 (api/status (api/serve restored)
                                     (str "POST /_backup?id=" (:cluster-id (raft/status store)) "-" taken)))))))))))
+
+(defn- gzipped
+  "`parts` as one member each, as from several runs of gzip."
+  ^bytes [& parts]
+  (let [out (ByteArrayOutputStream.)]
+    (doseq [^bytes part parts]
+      (with-open [zip (GZIPOutputStream. out)] (.write zip part)))
+    (.toByteArray out)))
+
+(deftest a-gzipped-backup-is-read
+  (clusters/with-directory
+   (fn [directory]
+     (api/with-server [store {:keys [url]} {:replicas 1}]
+       (kv/put!! store :k "kept")
+       (let [[_ ^bytes whole] (streamed url)
+             file             (io/file directory "monday.backup.gz")]
+         (io/copy (gzipped (Arrays/copyOf whole 100) (Arrays/copyOfRange whole 100 (alength whole))) file)
+         (is (re-find #"^ok +backup.*\nIt was taken at" (output url "verify" file)))
+         (is (= [true] (map :ok? (backup/verify file))))
+         (is (= (Instant/ofEpochMilli (last-backup store)) (backup/taken-at file)))
+         (is (str/includes? (output url "export" "--from" file) "kept"))
+         (output url "restore" file (io/file directory "by-command"))
+         (backup/restore! file (io/file directory "by-function"))
+         (doseq [restored ["by-command" "by-function"]]
+           (with-open [other (open-store (io/file directory restored) {:replicas 1})]
+             (is (= "kept" (:value (kv/get!! other :k))))))
+         (is (re-find #"unpack it" (:message (clusters/failure (backup/recover-partition! store 1 {:backup file})))))
+         (io/copy (Arrays/copyOf (gzipped whole) 50) file)
+         (is (= [false] (map :ok? (backup/verify file))))
+         (is (= :raft/corrupt (clusters/error-of (backup/restore! file (io/file directory "cut")))))
+         (is (= #{"monday.backup.gz" "by-command" "by-function"} (names directory))))))))
 
 (deftest a-backup-and-a-token-are-read-from-named-pipes
   (clusters/with-directory

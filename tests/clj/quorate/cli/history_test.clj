@@ -4,7 +4,6 @@
             [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
             [quorate.backup :as backup]
-            [quorate.cli.past-keys :as past-keys]
             [quorate.cli.support :refer [failure objects output run]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.kv :as kv]
@@ -70,7 +69,7 @@
              (let [[status out err] (run url "export" "--at" revision)]
                (is (= [0 true] [status (= before (without-ttls (str/trim out)))]))
                (is (= (str "Skipped 1 ephemeral key.\nExported 304 keys as of revision " revision ".\n") err)))
-             (with-redefs [past-keys/now #(.plusSeconds deadline 1)]
+             (with-redefs [times/now #(.plusSeconds deadline 1)]
                (is (re-find #"^0 Skipped 1 key whose expiry"
                             (failure url "export" ":offer" "--keys" "edn" "--at" revision))))
              (let [[result] (objects url "export" "--prefix" "prod/" "--keys" "raw" "--at" time "--output" saved)]
@@ -158,7 +157,7 @@
         random (Random. 74)]
     (are [text seconds] (= (.minusSeconds now seconds) (times/past text now))
       "10 minutes ago" 600, "1 Hour ago" 3600, "1h30m ago" 5400, "2 days 5 s ago" 172805
-      "2030-01-31T10:00:00 02:00" 3600)
+      "2030-01-31T10:00:00 02:00" 3600, "2030-01-31 10:00:00+02:00" 3600, "2030-01-31 10:00:00 02:00" 3600)
     (is (= 17 (times/past "17" now)))
     (dotimes [_ 2000]
       (let [parts ["1" "999999999" "0" " " "d" "minutes" "m" " ago" "-" "." "2030-01-31T" "09:00:00" "Z"]

@@ -4,7 +4,7 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [quorate.backup :as backup]
-            [quorate.cli.backup-keys :as backup-keys]
+            [quorate.cli.lines :as lines]
             [quorate.cli.requests :as requests]
             [quorate.cli.support :refer [failure objects output run]]
             [quorate.clusters :as clusters]
@@ -12,6 +12,7 @@
             [quorate.queues :as q]
             [quorate.released.fixtures :as fixtures]
             [quorate.ring.api :as api]
+            [quorate.ring.times :as times]
             [quorate.spi :as spi]
             [quorate.test :as qt]
             [quorate.tools.terminal :as terminal])
@@ -112,7 +113,7 @@
                      (is (= ["prod/299"] (map :key (objects no-server "export" "prod/299" "--from" "-")))))
                    (finally (System/setIn before))))))
         (testing "a key whose time has passed would delete its successor"
-          (with-redefs [backup-keys/now #(.plusSeconds deadline 1)]
+          (with-redefs [times/now #(.plusSeconds deadline 1)]
             (is (= [0 "" "Skipped 1 key whose expiry time has passed.\n"]
                    (run no-server "export" "soon" "--from" file)))))
         (doseq [[pattern words] {#"^2 .*directory" [directory]
@@ -121,6 +122,26 @@
                                  #"^1 .*missing"   [(io/file directory "missing")]
                                  #"^1 Invalid EDN" [file "[" "--keys" "edn"]}]
           (is (re-find pattern (apply failure no-server "export" "--from" words))))))))
+
+(deftest a-line-that-has-expired-leaves-the-live-key-alone
+  (with-server nil
+    (fn [store url directory]
+      (let [file  (io/file directory "old.jsonl")
+            lines (str "{\"key\":\"licence\",\"value\":\"old\",\"expires_at\":\"2024-01-31T09:00:00Z\"}\n"
+                       "{\"key\":\"offer\",\"value\":\"new\",\"expires_at\":\"2999-01-31T09:00:00Z\"}\n")
+            raw   (kv/raw store)]
+        (spit file lines)
+        (output url "put" "licence" "renewed")
+        (is (re-find #"^1 Skipped 1 key whose.*\n.*omit --strict.\nNothing was imported"
+                     (failure url "import" file "--strict")))
+        (is (nil? (kv/get!! raw "offer")))
+        (is (= [0 "Imported 1 key.\n" "Skipped 1 key whose expiry time has passed.\n"] (run url "import" file)))
+        (is (= {:written 1, :expired 1} (dissoc (api/data {:url url} "POST /_keys" :body lines) :revision)))
+        (testing "only by the server's clock"
+          (with-redefs [lines/omitted-as (constantly nil)]
+            (is (= [{:imported 1, :skipped 0, :expired 1}] (objects url "import" file)))
+            (is (re-find #"(?s)^1 .*expired after the input was checked" (failure url "import" file "--strict")))))
+        (is (= ["none" "renewed"] [(output url "ttl" "licence") (slurp (:value (kv/get!! raw "licence")))]))))))
 
 (deftest the-backups-of-every-release-give-what-a-restore-serves
   (doseq [release (fixtures/releases)]

@@ -4,11 +4,12 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.backup-format :as backup-format]
+            [quorate.impl.machine.gzip :as gzip]
             [quorate.impl.machine.platform :as platform]
             [quorate.impl.machine.progress :as progress])
   (:import (clojure.lang ExceptionInfo)
            (java.io File FileOutputStream IOException InputStream OutputStream)
-           (java.nio.file CopyOption Files StandardCopyOption)
+           (java.nio.file Files)
            (java.nio.file.attribute FileAttribute)))
 
 (set! *warn-on-reflection* true)
@@ -19,12 +20,6 @@
 
         (and (.exists file) (not (.isFile file)))
         (throw (errors/error :raft/invalid (str file " is not a regular file; specify a file for the backup.")))))
-
-(defn backup?
-  "Whether `path` is a readable, regular file that begins like a backup."
-  [path]
-  (let [file (io/file path)]
-    (and (.isFile file) (.canRead file) (with-open [in (io/input-stream file)] (backup-format/begins? in)))))
 
 (defn whole?
   "See [[backup-format/whole?]]. Throws IOException."
@@ -55,9 +50,7 @@
         (progress/copy! from out total progress-fn)
         (.force (.getChannel out) true))
       (check-integrity (.toFile part) file progress-fn)
-      (Files/move part (.toPath file) (into-array CopyOption [StandardCopyOption/ATOMIC_MOVE]))
-      ;; The rename is durable only once the directory is synced (fsync(2)).
-      (platform/force! (.toFile folder))
+      (platform/move-into-place! (.toFile part) file)
       (finally
         (Files/deleteIfExists part)))))
 
@@ -84,9 +77,9 @@
                      (iterate #(.getParentFile ^File %) (.getAbsoluteFile (io/file dir))))))
 
 (defn spool!
-  "Copies the backup stream `from` to a private, temporary file, which the caller deletes. That is on the disk of the
-  directory `:restore-into`, which is checked first, or else in `:folder` or the JVM's temporary directory. Throws like
-  [[copy!]], and then leaves nothing behind."
+  "Copies the backup stream `from`, which may be gzipped, to a private, temporary file, which the caller deletes. That
+  is on the disk of the directory `:restore-into`, which is checked first, or else in `:folder` or the JVM's temporary
+  directory. Throws like [[copy!]], and then leaves nothing behind."
   ^File [from {:keys [restore-into folder] :as options}]
   (some-> restore-into check-empty)
   (let [folder (io/file (or (some-> restore-into nearest-directory) folder (System/getProperty "java.io.tmpdir")))
@@ -95,10 +88,21 @@
                  .deleteOnExit)]
     (try
       (with-open [out (FileOutputStream. file)]
-        (copy! from out options))
+        (gzip/unpacking from #(copy! % out options)))
       file
       (catch Throwable e
         (.delete file)
         (throw (if (instance? IOException e)
                  (IOException. (str "Copying the backup to " folder ": " (ex-message e)) e)
                  e))))))
+
+(defn with-plain-file
+  "Returns `(f file)` for `backup`, a path or a stream. The engine reads only plain files, so for a stream or a gzipped
+  file that is a temporary copy; see [[spool!]]."
+  [backup options f]
+  (cond (instance? InputStream backup) (let [copy (spool! backup options)]
+                                         (try (f (str copy))
+                                              (finally (.delete copy))))
+        (gzip/packed? backup)          (with-open [in (io/input-stream (io/file backup))]
+                                         (with-plain-file in options f))
+        :else                          (f backup)))

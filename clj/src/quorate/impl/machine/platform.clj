@@ -1,8 +1,8 @@
 (ns quorate.impl.machine.platform
   "What differs between operating systems."
-  (:import (java.io File)
+  (:import (java.io File IOException)
            (java.nio.channels FileChannel)
-           (java.nio.file OpenOption StandardOpenOption)))
+           (java.nio.file CopyOption Files OpenOption StandardCopyOption StandardOpenOption)))
 
 (set! *warn-on-reflection* true)
 
@@ -20,3 +20,20 @@
     (let [access (if (windows?) StandardOpenOption/WRITE StandardOpenOption/READ)]
       (with-open [channel (FileChannel/open (.toPath file) (into-array OpenOption [access]))]
         (.force channel true)))))
+
+(def ^:private unsupported-message
+  "The text of EINVAL in this process's locale, since Java does not report error numbers. Linux returns that error for
+  whatever cannot be synced, such as /dev/null."
+  (delay (try (force! (File. "/dev/null"))
+              "Invalid argument"
+              (catch IOException e (ex-message e)))))
+
+(defn move-into-place!
+  "Atomically renames `part` to `file`, and makes that durable unless the file system cannot sync a directory, like some
+  network and FUSE ones. That is good enough for a backup or an export, but not for a data directory."
+  [^File part ^File file]
+  (Files/move (.toPath part) (.toPath file) (into-array CopyOption [StandardCopyOption/ATOMIC_MOVE]))
+  (try (force! (.getParentFile file))
+       (catch IOException e
+         (when-not (= @unsupported-message (ex-message e))
+           (throw e)))))

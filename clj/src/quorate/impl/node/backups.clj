@@ -7,6 +7,7 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.futures :as futures]
             [quorate.impl.machine.backup-format :as backup-format]
+            [quorate.impl.machine.gzip :as gzip]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions])
   (:import (clojure.lang ExceptionInfo)
@@ -143,6 +144,9 @@
 
     (next (filter identity [server backup start-empty?]))
     (invalid! "A partition is recovered from one source: pass only one of :server, :backup and :empty?.")
+
+    (some-> backup str gzip/packed?)
+    (invalid! "The backup is compressed; unpack it with gunzip first.")
 
     server       [2 (if (keyword? server) (subs (str server) 1) (str server))]
     backup       [3 (.getAbsolutePath (io/file (str backup)))]

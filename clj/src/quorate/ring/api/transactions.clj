@@ -135,17 +135,16 @@
         :else (request/refuse 400 "Specify either key or key_base64, as a string: " (json/shown item) ".")))
 
 (defn- line
-  "The line's write. Nil for an ephemeral key, which would outlive its owner."
+  "The line's write, or the keyword of its `times/omission`."
   [context n text]
   (try
     (when (re-find #"^\s*(?:\[|\{\s*$)" text)
       (request/refuse 400 "Expected JSON Lines, with one object on each line; convert an array with jq -c '.[]'."))
     (let [item  (json/read-object text line-fields)
           write (put context (line-key context item) item)]
-      (case (item "ephemeral")
-        (nil false) write
-        true        nil
-        (request/refuse 400 "ephemeral must be true or false.")))
+      (when-not (contains? #{nil false true} (item "ephemeral"))
+        (request/refuse 400 "ephemeral must be true or false."))
+      (or (times/omission item) write))
     (catch clojure.lang.ExceptionInfo e
       (request/refuse (:status (response/failure e)) "Line " (inc (long n)) ": " (ex-message e)))))
 
@@ -183,13 +182,15 @@
 (defn load-keys
   "All lines are read before the first one is written, so that a mistake in one changes nothing."
   [{:keys [store] :as context} {:keys [octets]}]
-  (let [lines (remove (comp str/blank? second) (map-indexed vector (str/split-lines (values/body-text octets))))
-        puts  (into [] (keep (fn [[n text]] (line context n text))) lines)
-        parts (partition-all part-lines puts)]
+  (let [lines   (into [] (keep-indexed #(when-not (str/blank? %2) (line context %1 %2)))
+                      (str/split-lines (values/body-text octets)))
+        puts    (filterv vector? lines)
+        omitted (frequencies (keep {:ephemeral :skipped, :expired :expired} (filter keyword? lines)))
+        parts   (partition-all part-lines puts)]
     (audit/note! context :writes {:then puts})
     (then (if (and (store/partitioned? store) (next (distinct (map #(store/partition-of store (second %)) puts))))
             (write-partitioned store parts 0)
             (write-parts store parts 0 nil))
-          #(if (and (:data %) (< (count puts) (count lines)))
-             (response/json 200 (assoc (:data %) :skipped (- (count lines) (count puts))))
+          #(if (and (:data %) (seq omitted))
+             (response/json 200 (merge (:data %) omitted))
              %))))

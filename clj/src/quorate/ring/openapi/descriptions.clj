@@ -30,7 +30,8 @@
    "If any line is invalid, nothing is written. Lines are written in order within each partition, in batches of 1,000.
    If the cluster fails partway, the response says how many keys were written; in a partitioned store, more may have
    been. Entries from `/_keys?values=true&ttl=true` can be loaded unchanged: a remaining TTL counts from the load, and
-   ephemeral keys are `skipped`. `revision` is null if the keys are in several partitions."
+   ephemeral keys are `skipped`. A line whose `expires_at` has passed is not written, and counts as `expired`.
+   `revision` is null if the keys are in several partitions."
    "deleteKeys"
    "Not atomic. A request stops after `limit` keys or half of `COMMAND_TIMEOUT_MS`; repeat it while `more` is true.
    Tokens, locks, queues and logs are never deleted."

@@ -69,7 +69,7 @@
      :LoadLine (doc (closed {} (update-vals (merge any-key value) nullable) expiry
                             {:revision (doc {} "Ignored."), :ephemeral (doc (nullable flag) "Skips the line.")})
                     "One line, with one form of the key and one of the value.")
-     :Loaded   (object {:written natural, :revision (nullable natural)} {:skipped natural})
+     :Loaded   (object {:written natural, :revision (nullable natural)} {:skipped natural, :expired natural})
      :Deleted  (object {:deleted natural, :more (doc flag "Repeat the request while this is true.")})
      :Change   (object {:type (choice "put" "delete"), :revision natural} any-key value)
      :Changes  (object {:changes (arrays-of :Change)

@@ -1,0 +1,28 @@
+(ns quorate.cli.lines
+  "What `quorate export` and `quorate import` share: the line of an entry, and the count of those left out."
+  (:require [quorate.cli.tables :as tables]
+            [quorate.ring.json :as json]
+            [quorate.ring.times :as times]
+            [quorate.tools.terminal :as terminal]))
+
+(set! *warn-on-reflection* true)
+
+(defn line
+  "`entry` as a line of JSON Lines, with its line end."
+  ^String [entry]
+  (str (terminal/safe-line (json/write entry)) "\n"))
+
+(defn omitted-as
+  "The count to which `entry` adds if it is left out, `:skipped` or `:expired`; otherwise nil."
+  [entry]
+  (case (times/omission entry)
+    :ephemeral :skipped
+    :expired   :expired
+    nil        nil))
+
+(defn omissions
+  "A sentence for each of those counts that is not zero."
+  [{:keys [skipped expired]}]
+  (cond-> []
+    (some-> skipped long pos?) (conj (str "Skipped " (tables/amount skipped "ephemeral key") "."))
+    (some-> expired long pos?) (conj (str "Skipped " (tables/amount expired "key") " whose expiry time has passed."))))
