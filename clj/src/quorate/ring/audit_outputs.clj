@@ -25,8 +25,8 @@
   [^Handler handler]
   (let [pattern (pattern)
         limit   (max 0 (number "limit" 0))
-        files   (int (max 1 (number "count" 1)))]
-    #(doto (FileHandler. pattern limit files true)
+        files   (max 1 (number "count" 1))]
+    #(doto (FileHandler. pattern (long limit) (int files) (boolean true))
        (.setEncoding (.getEncoding handler))
        (.setFormatter (.getFormatter handler))
        (.setFilter (.getFilter handler))
