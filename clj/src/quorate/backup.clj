@@ -93,8 +93,8 @@
 (defn restore!
   "Restores `backup`, a file or an InputStream, into `dir`, which may exist but must not contain data. Returns
   `{:index n}`. Changes nothing and throws ex-info `:raft/corrupt` if the backup is damaged, or `:raft/invalid` if `dir`
-  contains data. A stream stays open. It is first copied to a temporary file on the disk of `dir`, and so is a
-  gzipped backup.
+  contains data. A stream stays open. It is first copied to a temporary file in `dir`, and so is a gzipped
+  backup.
 
   `opts`: `:revision`, the revision the new cluster continues from, for machines with a wrong clock. It must exceed
   every revision ever used. Throws `:raft/invalid` if it (or the clock) is behind the backup or too close to 2^53."

@@ -10,28 +10,26 @@
 
 (set! *warn-on-reflection* true)
 
-(defn- with-copy [in restore-into f]
-  (let [options    {:restore-into restore-into, :folder (servers/variable "TMPDIR")}
-        ^File file (refusing (progress/showing "Reading" #(directories/spool-backup!
-                                                           in (assoc options :progress-fn (progress/wanted %)))))]
-    (try (f (str file))
-         (finally (.delete file)))))
+(defn- with-plain [backup restore-into f]
+  (let [showing (fn [spool] (progress/showing "Reading" #(spool (progress/wanted %))))]
+    (refusing (directories/with-plain-backup
+                backup {:restore-into restore-into, :folder (servers/variable "TMPDIR"), :showing showing} f))))
 
 (defn- pipe? [^File file]
   (and (.canRead file) (not (.isFile file)) (not (.isDirectory file))))
 
 (defn with-file
   "Returns `(f file)`. For a pipe, a gzipped file or the `path` `-`, that is a verified, temporary copy: in `TMPDIR`, or
-  on the disk of the directory that it is restored into."
+  in the directory that it is restored into."
   ([path f] (with-file path nil f))
   ([path restore-into f]
    (cond (= "-" path)
          (if (terminal/terminal? 0)
            (stop 2 "Standard input is a terminal; pipe a backup into this command, or name a file.")
-           (with-copy System/in restore-into f))
+           (with-plain System/in restore-into f))
 
-         (or (pipe? (io/file path)) (directories/gzipped? path))
+         (pipe? (io/file path))
          (with-open [^InputStream in (io/input-stream (io/file path))]
-           (with-copy in restore-into f))
+           (with-plain in restore-into f))
 
-         :else (f path))))
+         :else (with-plain path restore-into f))))

@@ -68,8 +68,7 @@
    "Covers both keyspaces, unless --keys selects one.
 
     --at WHEN      a revision; or an RFC 3339 time, or one such as \"1h 30m ago\" (in seconds, minutes, hours and days)
-                   by the server's clock. That gives the state before the first write that its leader stamped later,
-                   even if clocks went backwards afterwards
+                   by the server's clock. A time is refused if it is ambiguous because a leader's clock went back
     --from BACKUP  a backup of any release, plain or gzipped, or - for standard input
     --output FILE  the file appears only once it is complete, only its owner can read it, and it never replaces a
                    backup"

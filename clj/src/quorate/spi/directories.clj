@@ -2,7 +2,6 @@
   "What the command line needs for backups and for the data directory of a stopped server; see `quorate.spi`."
   (:require [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.backup-files :as backup-files]
-            [quorate.impl.machine.gzip :as gzip]
             [quorate.impl.replay.history :as history]))
 
 (defn log-text!
@@ -35,12 +34,7 @@
   [stream out options]
   (backup-files/copy! stream out options))
 
-(defn gzipped?
-  "Whether the file at `path` is, so that it must be spooled."
-  [path]
-  (gzip/packed? path))
-
-(defn spool-backup!
-  "A verified, temporary file with the backup in `stream`; see [[backup-files/spool!]]."
-  [stream options]
-  (backup-files/spool! stream options))
+(defn with-plain-backup
+  "Returns `(f file)` for `backup`, a path or a stream that may be gzipped; see [[backup-files/with-plain-file]]."
+  [backup options f]
+  (backup-files/with-plain-file backup options f))

@@ -6,9 +6,9 @@
             [quorate.impl.machine.backup-format :as backup-format]
             [quorate.impl.machine.gzip :as gzip]
             [quorate.impl.machine.platform :as platform]
-            [quorate.impl.machine.progress :as progress])
-  (:import (clojure.lang ExceptionInfo)
-           (java.io File FileOutputStream IOException InputStream OutputStream)
+            [quorate.impl.machine.progress :as progress]
+            [quorate.impl.machine.restoring :as restoring])
+  (:import (java.io File FileOutputStream IOException InputStream OutputStream)
            (java.nio.file Files)
            (java.nio.file.attribute FileAttribute)))
 
@@ -62,27 +62,11 @@
     (.flush to)
     size))
 
-(defn- check-empty
-  "The engine checks the directory before it opens the backup, so restoring an empty file asks only that."
-  [dir]
-  (let [stand-in (when (platform/windows?) (File/createTempFile "quorate" ".empty"))]
-    (try (archive/restore! (or stand-in "/dev/null") dir nil nil)
-         (catch ExceptionInfo e
-           (when-not (= :raft/corrupt (:error (ex-data e)))
-             (throw e)))
-         (finally (some-> ^File stand-in .delete)))))
-
-(defn- nearest-directory [dir]
-  (first (drop-while #(not (.isDirectory ^File %))
-                     (iterate #(.getParentFile ^File %) (.getAbsoluteFile (io/file dir))))))
-
-(defn spool!
+(defn- spool!
   "Copies the backup stream `from`, which may be gzipped, to a private, temporary file, which the caller deletes. That
-  is on the disk of the directory `:restore-into`, which is checked first, or else in `:folder` or the JVM's temporary
-  directory. Throws like [[copy!]], and then leaves nothing behind."
-  ^File [from {:keys [restore-into folder] :as options}]
-  (some-> restore-into check-empty)
-  (let [folder (io/file (or (some-> restore-into nearest-directory) folder (System/getProperty "java.io.tmpdir")))
+  is in `:folder`, or the JVM's temporary directory. Throws like [[copy!]], and then leaves nothing behind."
+  ^File [from {:keys [folder] :as options}]
+  (let [folder (io/file (or folder (System/getProperty "java.io.tmpdir")))
         ;; It holds all data and tokens, so it must not outlive an interrupted process.
         file   (doto (.toFile (Files/createTempFile (.toPath folder) "quorate" ".part" (make-array FileAttribute 0)))
                  .deleteOnExit)]
@@ -98,11 +82,19 @@
 
 (defn with-plain-file
   "Returns `(f file)` for `backup`, a path or a stream. The engine reads only plain files, so for a stream or a gzipped
-  file that is a temporary copy; see [[spool!]]."
-  [backup options f]
-  (cond (instance? InputStream backup) (let [copy (spool! backup options)]
-                                         (try (f (str copy))
-                                              (finally (.delete copy))))
-        (gzip/packed? backup)          (with-open [in (io/input-stream (io/file backup))]
-                                         (with-plain-file in options f))
-        :else                          (f backup)))
+  file that is a verified, temporary copy: in the directory `:restore-into`, which is checked first, or in `:folder`.
+  In place of a `:progress-fn`, `:showing` may be a function that calls its argument with one."
+  [backup {:keys [restore-into progress-fn showing] :as options} f]
+  (let [showing   (or showing #(% progress-fn))
+        with-copy (fn [options]
+                    (let [^File copy (showing #(spool! backup (assoc options :progress-fn %)))]
+                      (try (f (str copy))
+                           (finally (.delete copy)))))]
+    (cond (not (instance? InputStream backup))
+          (if (gzip/packed? backup)
+            (with-open [in (io/input-stream (io/file backup))]
+              (with-plain-file in options f))
+            (f backup))
+
+          restore-into (restoring/marked restore-into #(with-copy (assoc options :folder restore-into)))
+          :else        (with-copy options))))

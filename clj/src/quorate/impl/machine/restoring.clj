@@ -1,0 +1,59 @@
+(ns quorate.impl.machine.restoring
+  "Marks a data directory while the backup for it is still arriving. Otherwise a restore that is killed then would leave
+  the directory empty, and a server would bootstrap a new cluster there. The engine refuses to start on the marker; see
+  its `datadir/unfinished.rs`."
+  (:require [clojure.java.io :as io]
+            [quorate.impl.machine.archive :as archive]
+            [quorate.impl.machine.platform :as platform])
+  (:import (clojure.lang ExceptionInfo)
+           (java.io File)
+           (java.nio.file Files)
+           (java.nio.file.attribute FileAttribute PosixFilePermissions)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(defn- check-empty
+  "The engine checks the directory before it opens the backup, so restoring an empty file asks only that."
+  [dir]
+  (let [stand-in (when (platform/windows?) (File/createTempFile "quorate" ".empty"))]
+    (try (archive/restore! (or stand-in "/dev/null") dir nil nil)
+         (catch ExceptionInfo e
+           (when-not (= :raft/corrupt (:error (ex-data e)))
+             (throw e)))
+         (finally (some-> ^File stand-in .delete)))))
+
+(defn- missing-directories
+  "`dir` and its ancestors, as far as they do not exist; innermost first."
+  [dir]
+  (vec (take-while #(not (.exists ^File %)) (iterate #(.getParentFile ^File %) (.getAbsoluteFile (io/file dir))))))
+
+(defn- create!
+  "Like the engine, it makes the directories of a node and of its groups private, but not their ancestors."
+  [^File dir]
+  (let [private    (PosixFilePermissions/asFileAttribute (PosixFilePermissions/fromString "rwx------"))
+        attributes (into-array FileAttribute (when-not (platform/windows?) [private]))
+        parent     (.getParentFile dir)]
+    (when-not (.exists dir)
+      (if (.startsWith (.getName dir) "group-") (create! parent) (.mkdirs parent))
+      (Files/createDirectory (.toPath dir) attributes))))
+
+(defn marked
+  "Returns `(restore)`, during which `dir` exists and is marked. If that fails, `dir` is left as it was. Throws ex-info
+  `:raft/invalid` if it has data, and IOException."
+  [dir restore]
+  (check-empty dir)
+  (let [dir     (.getCanonicalFile (io/file dir))
+        missing (missing-directories dir)
+        marker  (io/file dir "restoring")
+        new?    (not (.exists marker))]
+    (try
+      (create! dir)
+      (spit marker "")
+      (let [result (restore)]
+        (.delete marker)
+        result)
+      (catch Throwable e
+        (when new?
+          (run! #(.delete ^File %) (cons marker missing)))
+        (throw e)))))
