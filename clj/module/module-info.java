@@ -1,4 +1,5 @@
 /** Replicated, durable state. The module is open because Clojure loads namespaces by reflection. */
+@SuppressWarnings("module") // The starter is built after this module.
 open module quorate {
     requires clojure;
     requires java.management;
@@ -7,6 +8,7 @@ open module quorate {
     requires java.sql;
     requires static org.junit.jupiter.api;
 
+    exports quorate.impl.fields to quorate.spring.boot.starter;
     exports quorate.java;
     exports quorate.java.junit;
     exports quorate.jni;

@@ -4,6 +4,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import java.util.Objects;
 import java.util.function.Predicate;
+import quorate.impl.fields.Identities;
 
 /** Converts between stored values and the byte arrays that Java sees. */
 final class Bytes {
@@ -71,7 +72,7 @@ final class Bytes {
             return made(edn.fromData().apply(value), "decode");
         }
         if (codec instanceof MixedCodec<T> mixed && value != null && !(value instanceof byte[])) {
-            return made(mixed.decodeData(value), "decode");
+            return made(mixed.fromData().apply(value), "decode");
         }
         return value == null ? null : made(codec.decode(of(value, "This value").clone()), "decode");
     }
@@ -102,9 +103,18 @@ final class Bytes {
         Object kept = over(codec, stored, written);
         boolean same = derived
                 || Objects.deepEquals(kept, written)
-                || codec instanceof EdnCodec<T> edn && edn.unknown().sameRecord(stored, written)
+                || sameRecord(codec, stored, written)
                 || Identities.comparable(written).equals(form(codec, Undecodable.orNull(() -> read(codec, stored))));
         return same ? kept : written;
+    }
+
+    private static boolean sameRecord(Codec<?> codec, Object stored, Object written) {
+        if (codec instanceof EdnCodec<?> edn) {
+            return edn.unknown().sameRecord(stored, written);
+        }
+        return stored instanceof byte[] before
+                && written instanceof byte[] after
+                && codec.isSameRecord(before.clone(), after.clone());
     }
 
     /**

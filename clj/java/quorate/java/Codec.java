@@ -40,10 +40,10 @@ public interface Codec<T> {
     }
 
     /**
-     * Marks the components that identify a record, for {@link Codec#record}. The default is the component named
-     * {@code id}, if there is one. A record keeps its unknown fields when it replaces one with the same id, and
-     * when it is edited within a list or set in which its id is unique. It never gets those of a record with another
-     * id.
+     * Marks the components that identify a record, for {@link Codec#record} and the Spring starter's JSON codecs. The
+     * default is the component named {@code id}, if there is one. A record keeps its unknown fields when it replaces
+     * one with the same id, and when it is edited within a list or set in which its id is unique. It never gets those
+     * of a record with another id.
      */
     @Documented
     @Retention(RetentionPolicy.RUNTIME)
@@ -61,8 +61,9 @@ public interface Codec<T> {
     @interface IdentifiedByKey {}
 
     /**
-     * Names former components of a record, which {@link Codec#record} drops on every write instead of keeping them. It
-     * has no effect on the state of a {@link ReplicatedState}, where only a migration can drop a value.
+     * Names former components of a record, which {@link Codec#record} and the Spring starter's JSON codecs drop on
+     * every write instead of keeping them. It has no effect on the state of a {@link ReplicatedState}, where only a
+     * migration can drop a value.
      */
     @Documented
     @Retention(RetentionPolicy.RUNTIME)
@@ -87,8 +88,9 @@ public interface Codec<T> {
     /**
      * Adds the fields that this codec does not know to a value that replaces another. {@link SharedMap} and
      * {@link SharedValue} do this for updates of a value, as described at {@link #record}; a {@code put} or {@code set}
-     * without a read counts only if it changes no known field. With plain keys, call it yourself, and write the result
-     * with {@link PutOption#ifRevision}. The default implementation returns {@code encoded}.
+     * without a read counts only if it changes no known field, or if {@link #isSameRecord}. With plain keys, call it
+     * yourself, and write the result with {@link PutOption#ifRevision}. The default implementation returns
+     * {@code encoded}.
      *
      * @param stored the previous value; never null, but possibly undecodable
      * @param encoded the new value, from {@link #encode}
@@ -96,6 +98,19 @@ public interface Codec<T> {
      */
     default byte[] keepUnknownFields(byte[] stored, byte[] encoded) {
         return encoded;
+    }
+
+    /**
+     * Tests whether a value is a version of the one that it replaces, for example because both have the same
+     * {@link Id}. If so, a {@code put} or {@code set} without a read keeps the unknown fields too. The default
+     * implementation returns false.
+     *
+     * @param stored the previous value; never null, but possibly undecodable
+     * @param encoded the new value, from {@link #encode}
+     * @return whether both are the same record
+     */
+    default boolean isSameRecord(byte[] stored, byte[] encoded) {
+        return false;
     }
 
     /**
@@ -127,6 +142,11 @@ public interface Codec<T> {
             @Override
             public byte[] keepUnknownFields(byte[] stored, byte[] encoded) {
                 return inner.keepUnknownFields(stored, encoded);
+            }
+
+            @Override
+            public boolean isSameRecord(byte[] stored, byte[] encoded) {
+                return inner.isSameRecord(stored, encoded);
             }
 
             @Override
@@ -165,10 +185,20 @@ public interface Codec<T> {
      */
     default Codec<T> orData(Conversion<Object, T> read) {
         Args.given(read, "read");
-        if (this instanceof EdnCodec) {
-            throw QuorateException.invalid("This codec already reads data; call orData only on a codec of bytes.");
-        }
-        return new MixedCodec<>(this, unchecked(read, "decode", QuorateException::undecodable));
+        return new MixedCodec<>(
+                this, unchecked(read, "decode", QuorateException::undecodable).compose(MixedCodec::plain));
+    }
+
+    /**
+     * Like {@link #orData(Conversion)}, but reads data with another codec.
+     *
+     * @param reader a codec of data, such as {@link #record} or {@link #deadLetter}
+     * @return the codec
+     * @throws QuorateException if this codec stores data itself
+     */
+    default Codec<T> orData(Codec<T> reader) {
+        Args.given(reader, "reader");
+        return new MixedCodec<>(this, data -> Bytes.read(reader, data));
     }
 
     private static <A, B> Function<A, B> unchecked(
@@ -235,6 +265,19 @@ public interface Codec<T> {
     static <T extends Record> Codec<T> record(Class<T> type) {
         Args.given(type, "type");
         return RecordMapper.codec(type);
+    }
+
+    /**
+     * Reads the letters of a dead-letter queue that is opened by name, such as one of
+     * {@link QueueOption#deadLettersTo}. {@link JobQueue#deadLetters} needs no codec.
+     *
+     * @param jobs the codec of the queue in which the jobs failed
+     * @param <T> the type of the jobs
+     * @return the codec
+     */
+    static <T> Codec<DeadLetter<T>> deadLetter(Codec<T> jobs) {
+        Args.given(jobs, "jobs");
+        return LetterCodecs.of(jobs);
     }
 
     /**

@@ -27,6 +27,13 @@ record EdnCodec<T>(
     }
 
     @Override
+    public boolean isSameRecord(byte[] stored, byte[] encoded) {
+        Args.given(stored, "stored");
+        Args.given(encoded, "encoded");
+        return unknown.sameRecord(Undecodable.orNull(() -> Edn.parse(stored)), Edn.parse(encoded));
+    }
+
+    @Override
     public T decode(byte[] bytes) {
         return fromData.apply(Edn.parse(bytes));
     }

@@ -13,6 +13,7 @@ import java.util.Set;
 import java.util.function.BiConsumer;
 import java.util.function.Predicate;
 import java.util.stream.Stream;
+import quorate.impl.fields.Identities;
 
 /**
  * The entries of a {@link SharedMap} at one moment. Only methods that return a value throw if it is undecodable. For

@@ -13,6 +13,12 @@ import quorate.impl.UnknownRecord;
 
 /** A codec of bytes that can also read Clojure data. See {@link Codec#orData}. */
 record MixedCodec<T>(Codec<T> inner, Function<Object, T> fromData) implements Codec<T> {
+    MixedCodec {
+        if (inner instanceof EdnCodec) {
+            throw QuorateException.invalid("This codec already reads data; call orData only on a codec of bytes.");
+        }
+    }
+
     @Override
     public byte[] encode(T value) {
         return inner.encode(value);
@@ -21,6 +27,11 @@ record MixedCodec<T>(Codec<T> inner, Function<Object, T> fromData) implements Co
     @Override
     public byte[] keepUnknownFields(byte[] stored, byte[] encoded) {
         return inner.keepUnknownFields(stored, encoded);
+    }
+
+    @Override
+    public boolean isSameRecord(byte[] stored, byte[] encoded) {
+        return inner.isSameRecord(stored, encoded);
     }
 
     @Override
@@ -33,12 +44,8 @@ record MixedCodec<T>(Codec<T> inner, Function<Object, T> fromData) implements Co
         return new MixedCodec<>(inner.as(read, write), fromData.andThen(read));
     }
 
-    T decodeData(Object data) {
-        return fromData.apply(plain(data));
-    }
-
     /** Follows the JSON mapping of the HTTP API, which is in another artifact. */
-    private static Object plain(Object data) {
+    static Object plain(Object data) {
         if (data instanceof UnknownRecord record) {
             return plain(record.fields());
         }

@@ -100,7 +100,12 @@ final class RecordMapper {
     private static <T> Codec<T> codec(Class<T> type, StateRules state) {
         Mapping mapping = new RecordMapper(state).of(type, type.getSimpleName());
         return new EdnCodec<>(
-                data -> type.cast(mapping.read(data)),
+                data -> {
+                    if (state == null && mapping.unknown() instanceof UnknownFields.OfRecord record) {
+                        LetterCodecs.refuseAsJob(data, type, record.components().keySet());
+                    }
+                    return type.cast(mapping.read(data));
+                },
                 new ToData<>(mapping),
                 mapping.unknown(),
                 rules -> codec(type, rules));

@@ -4,11 +4,13 @@ import clojure.lang.IPersistentMap;
 import clojure.lang.PersistentHashSet;
 import java.util.ArrayList;
 import java.util.Collection;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.function.UnaryOperator;
+import quorate.impl.fields.Identities;
 
 /**
  * Copies the fields that a record does not declare from a stored value to the value that replaces it. There is one
@@ -49,7 +51,16 @@ interface UnknownFields {
      *
      * @param known decodes data and encodes it again, which leaves only what this version can see
      */
-    record Part(UnknownFields unknown, UnaryOperator<Object> known) {}
+    record Part(UnknownFields unknown, UnaryOperator<Object> known) {
+        Identities identities(List<Object> stored, List<Object> written) {
+            return Identities.of(stored, written, unknown::id, this::content);
+        }
+
+        /** In a list, because null is a valid element. */
+        private Object content(Object element) {
+            return Undecodable.orNull(() -> Collections.singletonList(Identities.comparable(known.apply(element))));
+        }
+    }
 
     /**
      * A record.
@@ -107,7 +118,7 @@ interface UnknownFields {
                 return written;
             }
             List<Object> after = keys.stream().map(written::valAt).toList();
-            Identities identities = keys.size() == 1 ? null : Identities.of(type, before, after);
+            Identities identities = keys.size() == 1 ? null : type.identities(before, after);
             IPersistentMap kept = written;
             for (int to = 0; to < keys.size(); to++) {
                 if (after.get(to) != null) {
@@ -150,7 +161,7 @@ interface UnknownFields {
             }
             List<Object> before = new ArrayList<>((Collection<?>) stored);
             List<Object> after = new ArrayList<>((Collection<?>) written);
-            Identities.of(element, before, after)
+            element.identities(before, after)
                     .pairs(before)
                     .forEach((to, from) -> after.set(to, element.unknown().keep(before.get(from), after.get(to))));
             return Clj.vector(after.toArray());
@@ -171,7 +182,7 @@ interface UnknownFields {
             }
             List<Object> before = new ArrayList<>((Collection<?>) stored);
             List<Object> after = new ArrayList<>((Collection<?>) written);
-            List<List<Integer>> matches = Identities.of(element, before, after).matches();
+            List<List<Integer>> matches = element.identities(before, after).matches();
             List<Object> kept = new ArrayList<>();
             for (int to = 0; to < after.size(); to++) {
                 if (matches.get(to).isEmpty()) {
@@ -203,7 +214,7 @@ interface UnknownFields {
             Map<?, ?> fresh = (Map<?, ?>) written;
             List<Object> before = new ArrayList<>(old.keySet());
             List<Object> after = new ArrayList<>(fresh.keySet());
-            List<List<Integer>> matches = Identities.of(key, before, after).matches();
+            List<List<Integer>> matches = key.identities(before, after).matches();
             IPersistentMap kept = Clj.map();
             for (int to = 0; to < after.size(); to++) {
                 Object name = after.get(to);

@@ -1,10 +1,15 @@
 package quorate.spring;
 
+import com.fasterxml.jackson.annotation.JsonIgnoreProperties;
+import com.fasterxml.jackson.core.JsonFactory;
 import com.fasterxml.jackson.databind.AnnotationIntrospector;
+import com.fasterxml.jackson.databind.BeanDescription;
+import com.fasterxml.jackson.databind.DeserializationConfig;
 import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.JavaType;
 import com.fasterxml.jackson.databind.MapperFeature;
 import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.ObjectWriter;
 import com.fasterxml.jackson.databind.PropertyName;
 import com.fasterxml.jackson.databind.PropertyNamingStrategies;
 import com.fasterxml.jackson.databind.PropertyNamingStrategy;
@@ -18,15 +23,16 @@ import com.fasterxml.jackson.databind.introspect.NopAnnotationIntrospector;
 import java.io.IOException;
 import java.lang.reflect.Type;
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Stream;
 import org.springframework.beans.factory.BeanFactory;
-import quorate.java.Codec;
 
 /** JSON codecs for Jackson 2. */
-final class Jackson2Codecs implements QuorateCodecs {
+final class Jackson2Codecs extends JacksonCodecs {
     private final ObjectMapper mapper;
     private final ObjectMapper dataMapper;
 
@@ -55,15 +61,85 @@ final class Jackson2Codecs implements QuorateCodecs {
     }
 
     @Override
-    public Codec<?> forType(Type type) {
-        JavaType target = mapper.constructType(type);
-        return Codec.<Object>of(bytes -> mapper.readValue(bytes, target), value -> write(target, value))
-                .orData(data -> dataMapper.readValue(mapper.writeValueAsBytes(data), target));
+    Object read(byte[] json, Type type) throws IOException {
+        return mapper.readValue(json, mapper.constructType(type));
     }
 
-    /** Only a container is written as its declared type, which has the type ids of its elements. */
-    private byte[] write(JavaType target, Object value) throws IOException {
-        return (target.isContainerType() ? mapper.writerFor(target) : mapper.writer()).writeValueAsBytes(value);
+    @Override
+    Object readData(Object data, Type type) throws IOException {
+        return dataMapper.readValue(mapper.writeValueAsBytes(data), mapper.constructType(type));
+    }
+
+    @Override
+    byte[] write(Object value, Type type) throws IOException {
+        return writer(value, type).writeValueAsBytes(value);
+    }
+
+    /**
+     * The declared type has the type ids, also those of type arguments. The value's class has all its properties, which
+     * Jackson would cut down to those of the declared class.
+     */
+    private ObjectWriter writer(Object value, Type type) {
+        JavaType declared = mapper.constructType(type);
+        boolean open = declared.isAbstract() || declared.isJavaLangObject();
+        if (declared.isContainerType() || open && mapper.getSerializationConfig().getDefaultTyper(declared) != null) {
+            return mapper.writerFor(declared);
+        }
+        if (!declared.hasGenericTypes()) {
+            return mapper.writer();
+        }
+        // A serializer that is fetched eagerly forgets the type arguments of a polymorphic value.
+        return mapper.writer()
+                .without(SerializationFeature.EAGER_SERIALIZER_FETCH)
+                .forType(mapper.getTypeFactory().constructSpecializedType(declared, value.getClass(), true));
+    }
+
+    @Override
+    JsonTree writeTree(Object value, Type type) throws IOException {
+        return Jackson2Trees.write(mapper, writer(value, type), value);
+    }
+
+    @Override
+    Object parse(byte[] json) throws IOException {
+        return Jackson2Trees.parse(mapper, json);
+    }
+
+    @Override
+    byte[] print(Object tree) throws IOException {
+        return Jackson2Trees.print(mapper, tree);
+    }
+
+    @Override
+    boolean writesJson() {
+        return JsonFactory.FORMAT_NAME_JSON.equals(mapper.getFactory().getFormatName());
+    }
+
+    @Override
+    JsonClass introspect(Class<?> type) {
+        DeserializationConfig config = mapper.getDeserializationConfig();
+        BeanDescription read = config.introspect(mapper.constructType(type));
+        BeanDescription written = mapper.getSerializationConfig().introspect(mapper.constructType(type));
+        List<JsonClass.Property> properties = Stream.of(read, written)
+                .flatMap(description -> description.findProperties().stream())
+                .map(property -> new JsonClass.Property(
+                        property.getName(),
+                        property.getInternalName(),
+                        aliases(config, property.getPrimaryMember()),
+                        property.getPrimaryType(),
+                        property.couldDeserialize()))
+                .toList();
+        Set<String> ignored = new HashSet<>(read.getIgnoredPropertyNames());
+        JsonIgnoreProperties.Value listed = config.getDefaultPropertyIgnorals(type, read.getClassInfo());
+        if (listed != null) {
+            ignored.addAll(listed.getIgnored());
+        }
+        return new JsonClass(type, properties, ignored);
+    }
+
+    private static List<String> aliases(DeserializationConfig config, Annotated member) {
+        List<PropertyName> names =
+                member == null ? null : config.getAnnotationIntrospector().findPropertyAliases(member);
+        return names == null ? List.of() : names.stream().map(PropertyName::getSimpleName).toList();
     }
 
     /** The method {@code copy} throws for a subclass that does not override it. */

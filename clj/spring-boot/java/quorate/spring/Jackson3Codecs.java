@@ -1,32 +1,39 @@
 package quorate.spring;
 
+import com.fasterxml.jackson.annotation.JsonIgnoreProperties;
 import java.io.IOException;
 import java.lang.reflect.Type;
 import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import org.springframework.beans.factory.BeanFactory;
-import quorate.java.Codec;
 import tools.jackson.core.JacksonException;
 import tools.jackson.databind.AnnotationIntrospector;
+import tools.jackson.databind.BeanDescription;
+import tools.jackson.databind.DeserializationConfig;
 import tools.jackson.databind.JavaType;
 import tools.jackson.databind.MapperFeature;
+import tools.jackson.databind.ObjectWriter;
 import tools.jackson.databind.PropertyName;
 import tools.jackson.databind.PropertyNamingStrategies;
 import tools.jackson.databind.PropertyNamingStrategy;
+import tools.jackson.databind.SerializationFeature;
 import tools.jackson.databind.cfg.MapperConfig;
 import tools.jackson.databind.introspect.Annotated;
 import tools.jackson.databind.introspect.AnnotatedField;
 import tools.jackson.databind.introspect.AnnotatedMethod;
 import tools.jackson.databind.introspect.AnnotatedParameter;
+import tools.jackson.databind.introspect.ClassIntrospector;
 import tools.jackson.databind.introspect.NopAnnotationIntrospector;
 import tools.jackson.databind.json.JsonMapper;
 
 /** JSON codecs for Jackson 3. */
-final class Jackson3Codecs implements QuorateCodecs {
+final class Jackson3Codecs extends JacksonCodecs {
     private final JsonMapper mapper;
     private final JsonMapper dataMapper;
 
@@ -50,17 +57,89 @@ final class Jackson3Codecs implements QuorateCodecs {
     }
 
     @Override
-    public Codec<?> forType(Type type) {
-        JavaType target = mapper.constructType(type);
-        return Codec.<Object>of(
-                        bytes -> checked(() -> mapper.readValue(bytes, target)),
-                        value -> checked(() -> write(target, value)))
-                .orData(data -> checked(() -> dataMapper.readValue(mapper.writeValueAsBytes(data), target)));
+    Object read(byte[] json, Type type) throws IOException {
+        return checked(() -> mapper.readValue(json, mapper.constructType(type)));
     }
 
-    /** Only a container is written as its declared type, which has the type ids of its elements. */
-    private byte[] write(JavaType target, Object value) {
-        return (target.isContainerType() ? mapper.writerFor(target) : mapper.writer()).writeValueAsBytes(value);
+    @Override
+    Object readData(Object data, Type type) throws IOException {
+        return checked(() -> dataMapper.readValue(mapper.writeValueAsBytes(data), mapper.constructType(type)));
+    }
+
+    @Override
+    byte[] write(Object value, Type type) throws IOException {
+        return checked(() -> writer(value, type).writeValueAsBytes(value));
+    }
+
+    /**
+     * The declared type has the type ids, also those of type arguments. The value's class has all its properties, which
+     * Jackson would cut down to those of the declared class.
+     */
+    private ObjectWriter writer(Object value, Type type) {
+        JavaType declared = mapper.constructType(type);
+        boolean open = declared.isAbstract() || declared.isJavaLangObject();
+        if (declared.isContainerType() || open && mapper.serializationConfig().getDefaultTyper(declared) != null) {
+            return mapper.writerFor(declared);
+        }
+        if (!declared.hasGenericTypes()) {
+            return mapper.writer();
+        }
+        // A serializer that is fetched eagerly forgets the type arguments of a polymorphic value.
+        return mapper.writer()
+                .without(SerializationFeature.EAGER_SERIALIZER_FETCH)
+                .forType(mapper.getTypeFactory().constructSpecializedType(declared, value.getClass(), true));
+    }
+
+    @Override
+    JsonTree writeTree(Object value, Type type) throws IOException {
+        return checked(() -> Jackson3Trees.write(mapper, writer(value, type), value));
+    }
+
+    @Override
+    Object parse(byte[] json) throws IOException {
+        return checked(() -> Jackson3Trees.parse(mapper, json));
+    }
+
+    @Override
+    byte[] print(Object tree) throws IOException {
+        return checked(() -> Jackson3Trees.print(mapper, tree));
+    }
+
+    @Override
+    boolean writesJson() {
+        return true;
+    }
+
+    @Override
+    JsonClass introspect(Class<?> type) {
+        DeserializationConfig config = mapper.deserializationConfig();
+        JavaType target = mapper.constructType(type);
+        ClassIntrospector reading = config.classIntrospectorInstance().forOperation(config);
+        ClassIntrospector writing = config.classIntrospectorInstance().forOperation(mapper.serializationConfig());
+        BeanDescription read = reading.introspectForDeserialization(target, reading.introspectClassAnnotations(target));
+        BeanDescription written =
+                writing.introspectForSerialization(target, writing.introspectClassAnnotations(target));
+        List<JsonClass.Property> properties = Stream.of(read, written)
+                .flatMap(description -> description.findProperties().stream())
+                .map(property -> new JsonClass.Property(
+                        property.getName(),
+                        property.getInternalName(),
+                        aliases(config, property.getPrimaryMember()),
+                        property.getPrimaryType(),
+                        property.couldDeserialize()))
+                .toList();
+        Set<String> ignored = new HashSet<>(read.getIgnoredPropertyNames());
+        JsonIgnoreProperties.Value listed = config.getDefaultPropertyIgnorals(type, read.getClassInfo());
+        if (listed != null) {
+            ignored.addAll(listed.getIgnored());
+        }
+        return new JsonClass(type, properties, ignored);
+    }
+
+    private static List<String> aliases(DeserializationConfig config, Annotated member) {
+        List<PropertyName> names =
+                member == null ? null : config.getAnnotationIntrospector().findPropertyAliases(config, member);
+        return names == null ? List.of() : names.stream().map(PropertyName::getSimpleName).toList();
     }
 
     /** A codec turns only checked exceptions into a QuorateException, and those of Jackson 3 are unchecked. */

@@ -1,6 +1,8 @@
 package quorate.spring;
 
+import java.lang.reflect.ParameterizedType;
 import java.lang.reflect.Type;
+import java.lang.reflect.WildcardType;
 import java.util.Locale;
 import java.util.function.Supplier;
 import java.util.regex.Pattern;
@@ -8,6 +10,7 @@ import org.springframework.beans.factory.BeanFactory;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.function.SingletonSupplier;
 import quorate.java.Codec;
+import quorate.java.DeadLetter;
 
 /** The default codecs. Jackson is looked up on first use, so an application that stores no JSON does not need it. */
 final class JsonCodecs implements QuorateCodecs {
@@ -25,7 +28,23 @@ final class JsonCodecs implements QuorateCodecs {
         if (type == byte[].class) {
             return Codec.bytes();
         }
-        return type == String.class ? Codec.text().orData(String.class::cast) : jackson.get().forType(type);
+        if (type == String.class) {
+            return Codec.text().orData(String.class::cast);
+        }
+        Codec<?> json = jackson.get().forType(type);
+        if (type instanceof ParameterizedType generic && generic.getRawType() == DeadLetter.class) {
+            Type job = generic.getActualTypeArguments()[0];
+            job = job instanceof WildcardType wildcard ? wildcard.getUpperBounds()[0] : job;
+            // A job of no particular type need not be JSON, and stays as the HTTP API shows it.
+            return job == Object.class ? json : orLetters(json, forType(job));
+        }
+        return json;
+    }
+
+    /** The cluster writes a letter as data, around the job's own bytes. */
+    @SuppressWarnings("unchecked")
+    private static <T> Codec<?> orLetters(Codec<?> json, Codec<T> jobs) {
+        return ((Codec<DeadLetter<T>>) json).orData(Codec.deadLetter(jobs));
     }
 
     /** If both versions are on the class path, the one that has a mapper bean is the application's. */

@@ -1,4 +1,4 @@
-package quorate.java;
+package quorate.impl.fields;
 
 import java.nio.ByteBuffer;
 import java.util.ArrayList;
@@ -7,29 +7,36 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.function.Function;
 import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 
 /**
- * Finds the stored elements of a collection among the written ones, for {@link UnknownFields}. An element is identified
- * by its {@link Codec.Id} if that is unique, and otherwise by all its known fields. Its position alone is never enough:
- * an edited element looks exactly like a new one in the same place.
+ * Finds the stored elements of a collection among the written ones, for every codec that keeps unknown fields. An
+ * element is identified by its id if that is unique, and otherwise by all its known fields. Its position alone is never
+ * enough: an edited element looks exactly like a new one in the same place.
  *
  * @param stored the identity of each stored element
  * @param written the identity of each written element
  */
-record Identities(List<Object> stored, List<Object> written) {
+public record Identities(List<Object> stored, List<Object> written) {
     private record ById(Object id) {}
 
     private record ByContent(Object content) {}
 
-    static Identities of(UnknownFields.Part type, List<Object> stored, List<Object> written) {
-        List<Object> storedIds = stored.stream().map(type.unknown()::id).toList();
-        List<Object> writtenIds = written.stream().map(type.unknown()::id).toList();
+    /**
+     * @param id returns an element's id, or null if it has none
+     * @param content returns an element's known fields in a form that {@code equals} compares, or null if it is
+     *     undecodable
+     */
+    public static <E> Identities of(
+            List<E> stored, List<E> written, Function<E, Object> id, Function<E, Object> content) {
+        List<Object> storedIds = stored.stream().map(id).toList();
+        List<Object> writtenIds = written.stream().map(id).toList();
         Set<Object> repeated = repeated(storedIds);
         repeated.addAll(repeated(writtenIds));
         return new Identities(
-                identify(type, stored, storedIds, repeated), identify(type, written, writtenIds, repeated));
+                identify(stored, storedIds, repeated, content), identify(written, writtenIds, repeated, content));
     }
 
     private static Set<Object> repeated(List<Object> ids) {
@@ -37,23 +44,22 @@ record Identities(List<Object> stored, List<Object> written) {
         return ids.stream().filter(id -> !seen.add(id)).collect(Collectors.toCollection(HashSet::new));
     }
 
-    private static List<Object> identify(
-            UnknownFields.Part type, List<Object> elements, List<Object> ids, Set<Object> repeated) {
+    private static <E> List<Object> identify(
+            List<E> elements, List<Object> ids, Set<Object> repeated, Function<E, Object> content) {
         return IntStream.range(0, elements.size())
                 .mapToObj(i -> ids.get(i) == null || repeated.contains(ids.get(i))
-                        ? content(type, elements.get(i))
+                        ? byContent(content.apply(elements.get(i)))
                         : new ById(ids.get(i)))
                 .toList();
     }
 
     /** An undecodable element equals no other. */
-    private static Object content(UnknownFields.Part type, Object element) {
-        Object content = Undecodable.orNull(() -> new ByContent(comparable(type.known().apply(element))));
-        return content == null ? new Object() : content;
+    private static Object byContent(Object content) {
+        return content == null ? new Object() : new ByContent(content);
     }
 
     /** A copy of Clojure data whose {@code equals} also works for byte arrays and NaN. */
-    static Object comparable(Object data) {
+    public static Object comparable(Object data) {
         if (data instanceof Map<?, ?> map) {
             Map<Object, Object> copy = new HashMap<>();
             map.forEach((key, value) -> copy.put(comparable(key), comparable(value)));
@@ -69,7 +75,7 @@ record Identities(List<Object> stored, List<Object> written) {
     }
 
     /** For each written element, the indexes of the stored elements with its identity. */
-    List<List<Integer>> matches() {
+    public List<List<Integer>> matches() {
         Map<Object, List<Integer>> found = indexes(stored, 0, stored.size());
         return written.stream()
                 .map(identity -> found.getOrDefault(identity, List.of()))
@@ -81,7 +87,7 @@ record Identities(List<Object> stored, List<Object> written) {
      * identity are told apart by an unchanged start or end of the list, or by their order if there are as many as
      * before. Otherwise they stay unpaired, since a guess could give one the fields of another.
      */
-    Map<Integer, Integer> pairs(List<Object> elements) {
+    public Map<Integer, Integer> pairs(List<?> elements) {
         int before = stored.size();
         int after = written.size();
         int shorter = Math.min(before, after);
@@ -121,7 +127,7 @@ record Identities(List<Object> stored, List<Object> written) {
      * For the components of one type: which of the stored {@code values} became the written one at {@code to}. That is
      * its predecessor in the same place, unless the identities show a move. Null if it is new, or in doubt.
      */
-    Object origin(int to, List<Object> values) {
+    public <E> E origin(int to, List<E> values) {
         if (!changed(to)) {
             return values.get(to);
         }
@@ -145,7 +151,7 @@ record Identities(List<Object> stored, List<Object> written) {
         return !stored.get(index).equals(written.get(index));
     }
 
-    private static boolean alike(List<Object> elements, List<Integer> indexes) {
+    private static boolean alike(List<?> elements, List<Integer> indexes) {
         return indexes.stream().map(i -> comparable(elements.get(i))).distinct().count() == 1;
     }
 
