@@ -721,13 +721,18 @@
 (defn rebuild!
   "Replaces this node's state, which the status lists as `:diverged`, with the state of a member that agrees with the
   majority. Returns a CompletableFuture of the index from which on the states agree. A leader first transfers its
-  leadership; this node applies nothing meanwhile. `opts` may have `:timeout-ms` (600000). Fails with ex-info if no
-  member could send a state; then this node's state is unchanged. Not for a `:state-machine`: close its node, move its
-  directory and its state aside, and start it again. If no majority agrees, any other member's state may be copied."
+  leadership; this node applies nothing meanwhile. Fails with ex-info if no member could send a state; then this node's
+  state is unchanged. Not for a `:state-machine`: close its node, move its directory and its state aside, and start it
+  again. `opts`:
+
+    :from        the server to copy. If no majority agrees, a reducer with a machine version requires it; otherwise
+                 any other member's state may be copied
+    :timeout-ms  600000"
   ([node] (rebuild! node nil))
   ([node opts]
-   (let [rt (runtime node)]
-     (rpc/rebuild! rt (:timeout-ms (options/check! `rebuild! #{:timeout-ms} opts) rebuild-timeout-ms)))))
+   (let [rt   (runtime node)
+         opts (options/check! `rebuild! #{:from :timeout-ms} opts)]
+     (rpc/rebuild! rt (:from opts) (:timeout-ms opts rebuild-timeout-ms)))))
 
 ;; ----------------------------------------------------------------------------------------------------- printing
 

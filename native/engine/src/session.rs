@@ -74,9 +74,9 @@ numbered! {
         /// `StateMachine` (the host refused, with its message), `TooLarge` (the answer), and at once with `Overloaded`
         /// when [`crate::base::limits::ASKS_MAX`] are open.
         Ask = 6,
-        /// Replace this node's state, which differs from that of the other members, by theirs: empty body. Completes
-        /// with the index, as `u64`, at which it was replaced. Fails with `Membership` (nobody has a different state),
-        /// `Unavailable`, `Timeout`.
+        /// Replace this node's state, which differs from that of the other members, by theirs. The body is empty, or
+        /// the name of the member to copy in UTF-8. Completes with the index, as `u64`, at which it was replaced. Fails
+        /// with `Membership` (no suitable member), `Unavailable`, `Timeout`.
         Rebuild = 7,
         /// Move a partition, see [`crate::node::Node::move_partition`]: `number u16 · (server: u32 length, UTF-8)*`.
         /// Completes with an empty payload.

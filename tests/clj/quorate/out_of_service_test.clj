@@ -46,7 +46,9 @@
       (is (str/includes? (:out-of-service (raft/status c)) "rebuild!"))
       (is (= :raft/unavailable (error-of (raft/state c linearizable)) (error-of (raft/submit!! c -60))))
       (is (= [{:balance 100} {:balance 0}] [@c (raft/state a linearizable)]) "local reads stay possible")
-      @(raft/rebuild! c)
+      (is (str/includes? (ex-message (ex-cause (is (thrown? Exception @(raft/rebuild! c {:from :x})))))
+                         "Cannot rebuild from \"x\""))
+      @(raft/rebuild! c {:from "a"})
       (eventually #(not (:out-of-service (raft/status c))))
       (is (= {:balance 0} (raft/state c linearizable))))))
 

@@ -104,7 +104,8 @@ impl Session for NodeSession {
             }
             Kind::Rebuild => {
                 let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Possible)?;
-                self.node.begin_rebuild(self.node.core(), ticket);
+                let from = (!body.is_empty()).then(|| String::from_utf8_lossy(&body).into_owned());
+                self.node.begin_rebuild(self.node.core(), from, ticket);
                 Ok(ticket)
             }
             Kind::Snapshot => {

@@ -414,7 +414,12 @@ impl Node {
     /// Replaces the wrong state of this node by another member's, and returns the index of the new state. A leader transfers
     /// its leadership first. Nothing is applied here meanwhile. Fails with `Membership`, `Unavailable`, `Timeout`.
     pub fn rebuild(&self, timeout: Duration) -> BoxFuture<'static, Outcome> {
-        self.request(timeout, Effect::Possible, |core, ticket| self.begin_rebuild(core, ticket))
+        self.request(timeout, Effect::Possible, |core, ticket| self.begin_rebuild(core, None, ticket))
+    }
+
+    /// As [`Node::rebuild`], from the member `server`: for when no majority shows which state is right.
+    pub fn rebuild_from(&self, server: &str, timeout: Duration) -> BoxFuture<'static, Outcome> {
+        self.request(timeout, Effect::Possible, |core, ticket| self.begin_rebuild(core, Some(server.into()), ticket))
     }
 
     /// Queries the other members and answers `ticket`.
@@ -423,8 +428,8 @@ impl Node {
     }
 
     /// Replaces the state and answers `ticket`.
-    pub(crate) fn begin_rebuild(&self, core: &Arc<Core>, ticket: u64) {
-        self.spawn(rebuild::serve(core.clone(), ticket));
+    pub(crate) fn begin_rebuild(&self, core: &Arc<Core>, from: Option<String>, ticket: u64) {
+        self.spawn(rebuild::serve(core.clone(), from, ticket));
     }
 
     /// Asks the host of the member `server` and returns its answer. Fails with `Unavailable`, `Timeout`, `StateMachine` (that

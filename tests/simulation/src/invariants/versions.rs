@@ -107,14 +107,14 @@ impl Versions {
         if has_snapshot_of_it {
             return Ok(());
         }
-        let is_empty = replica.index == 0 && change.from == 0;
-        let is_due = replica.schema.version == change.from && (change.migrate || is_empty);
+        let is_due = if change.migrate { replica.schema.version == change.from } else { replica.index == 0 };
         ensure(is_due, NAME, || format!("{change:?} repeats or skips a migration of {replica:?}"))?;
         self.effective = self.effective.max(change.to);
         if !self.raises.insert((replica.index, change.from, change.to)) {
             return Ok(());
         }
         self.count(match change {
+            VersionChange { from: 1.., migrate: false, .. } => "empty cluster started again",
             VersionChange { migrate: false, .. } => "empty cluster got its version",
             VersionChange { from, to, .. } if to > from + 1 => "raised by several steps",
             VersionChange { from: 0, .. } => "raised from no version",

@@ -86,6 +86,9 @@ impl Reducer {
         let schema = state.schema.get_or_insert_default();
         if change.migrate {
             schema.migrations += change.to.saturating_sub(change.from);
+        } else if self.initial == 0 && schema.version != change.to {
+            // The code keeps the initial state of version 0 only for a log that has commands of that version.
+            schema.initial = self.build.version;
         }
         schema.version = change.to;
         self.effective = change.to;

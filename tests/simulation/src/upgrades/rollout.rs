@@ -75,8 +75,8 @@ impl Run<'_> {
         } else {
             self.rollout.barred.remove(&server);
         }
-        let founding = upgrades.first.iter().copied().min().unwrap_or(0);
-        self.hosts[host].initial = if self.rollout.protected.contains(&server) { build.version } else { founding };
+        let is_protected = !upgrades.first.contains(&0) || self.rollout.protected.contains(&server);
+        self.hosts[host].initial = if is_protected { build.version } else { 0 };
     }
 
     /// Begins a restored or recovered cluster on `first`. All its new servers start from a snapshot.
@@ -138,11 +138,17 @@ impl Run<'_> {
         if cause.contains("differs") && self.rollout.corrupted == Some(host) && world.versions.effective() > 0 {
             return Ok(());
         }
+        let snapshots_fail = self.plan.hosting.is_some_and(|hosting| hosting.refused + hosting.forgotten > 0);
+        if snapshots_fail && cause.contains("fails while installing a snapshot") {
+            world.versions.count("failed to load a snapshot");
+            return Ok(());
+        }
         let case = match build.flaw {
             _ if needed_version(cause) > Some(build.version) && cause.contains("entry") => "stopped before an entry",
             _ if needed_version(cause) > Some(build.version) => "stopped before a snapshot",
             Some(Flaw::Migration | Flaw::MigrationAtEntry) if cause.contains("migration") => "stopped at a migration",
             Some(Flaw::MissingClass) if cause.contains("class") => "stopped by its host",
+            _ if snapshots_fail && former_version(cause).is_some() => "upgraded while every snapshot had failed",
             _ => return Err(Violation::new("out_of_service", format!("node {host} with {build:?} says: {cause}"))),
         };
         let stamp = world.stamp();
@@ -155,6 +161,9 @@ impl Run<'_> {
 
     /// The code that `host` needs in place of `build`, if it has stopped, cannot join, or fails its dry run.
     fn remedy(&self, host: usize, build: Build, status: &Status) -> Option<Build> {
+        if let Some(former) = status.out_of_service.as_deref().and_then(former_version) {
+            return Some(Build::sound(former));
+        }
         let named = status.out_of_service.as_deref().and_then(needed_version);
         let needed = named.unwrap_or(0).max(self.shared.lock().versions.effective());
         let mut blockers = status.machine_version.iter().flat_map(|version| &version.blockers);
@@ -211,6 +220,11 @@ impl Run<'_> {
 
 fn effective(status: &Status) -> u32 {
     status.machine_version.as_ref().map_or(0, |version| version.effective)
+}
+
+/// The machine version whose initial state a stopped server lacks.
+fn former_version(cause: &str) -> Option<u32> {
+    cause.split_once("Start it once with the code of version ")?.1.split_once(',')?.0.parse().ok()
 }
 
 /// The machine version that a stopped server asks for.

@@ -68,6 +68,13 @@ fn a_new_leader_that_is_still_migrating_does_not_admit_old_code() {
 }
 
 #[test]
+fn founders_may_be_upgraded_before_any_has_a_snapshot() {
+    for seed in [200_000_040, 200_000_052, 200_000_224] {
+        hold("started-again", &Plan::new(seed), &[]);
+    }
+}
+
+#[test]
 fn a_founder_with_newer_code_waits_for_a_member_whose_snapshot_has_failed() {
     hold("failed-snapshot", &Plan::new(200_000_024), &[]);
 }

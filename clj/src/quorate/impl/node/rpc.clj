@@ -4,6 +4,7 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.config :as config]
             [quorate.impl.fluree.channels :as channels]
             [quorate.impl.fluree.monitor :as monitor]
             [quorate.impl.fluree.registered :as registered]
@@ -73,8 +74,9 @@
     (node/monitored! rt operation data started)))
 
 (defn rebuild!
-  "Replaces this node's state with another member's. Returns a CompletableFuture of the index of that state."
-  ^java.util.concurrent.CompletableFuture [{:keys [config] :as rt} timeout-ms]
+  "Replaces this node's state with that of the member `from`, or of any suitable one if that is nil. Returns a
+  CompletableFuture of the index of that state."
+  ^java.util.concurrent.CompletableFuture [{:keys [config] :as rt} from timeout-ms]
   (node/member rt "rebuild a replica")
   (when (:state-machine config)
     (throw (errors/error :raft/invalid
@@ -82,7 +84,7 @@
                               "node, move its "
                               "directory and its state aside, then start it: it rejoins and gets the state from the "
                               "other servers."))))
-  (node/request! rt abi/kind-rebuild :rebuild (byte-array 0) timeout-ms
+  (node/request! rt abi/kind-rebuild :rebuild (wire/utf-8 (config/server-text from)) timeout-ms
                  (fn [payload] (.getLong (wire/buffer payload)))))
 
 (defn- take-snapshot! [rt data callback]

@@ -86,6 +86,7 @@ impl RaftStateMachine<TypeConfig> for MachineAdapter {
         let snapshots = self.snapshots.clone();
         let adopted = blocking(move || snapshots.adopt_file(snapshot)).await?;
         *self.shared.handed.lock() = (meta.last_log_id, meta.last_membership.clone());
+        self.shared.divergence.own.note_copy(adopted.index);
         self.shared.queue.push(Work::Install(adopted));
         Ok(())
     }

@@ -19,6 +19,7 @@ use crate::base::machine::{Applied as Answer, Committed, Outcome, StateMachine};
 use crate::base::planted::{self, Defect};
 use crate::node::apply::apply_queue::{FrozenState, Hold, Replacement, Work};
 use crate::node::apply::bookkeeping::Books;
+use crate::node::apply::machine_code::{InitialState, no_initial_state};
 use crate::node::apply::placed::other_layout;
 use crate::node::apply::shared::{Numbered, Shared};
 use crate::node::apply::until_closed::UntilClosed;
@@ -58,6 +59,7 @@ pub struct Applier {
     backlog_time: Option<Duration>,
     /// The effective version that the machine knows of. `books` are ahead while a snapshot waits to be installed.
     machine_version: u32,
+    initial_state: InitialState,
 }
 
 fn published_splits(books: &Books) -> usize {
@@ -88,6 +90,7 @@ impl Applier {
             clock,
             commands,
             backlog_time,
+            initial_state: InitialState::Present,
         };
         // Before the snapshot counts: nobody may read what is not installed yet.
         applier.shared.lineage.stored.lock().clone_from(&applier.books.lineage);
@@ -181,13 +184,19 @@ impl Applier {
         }
     }
 
-    /// False when the entries were not applied: the node closes, or they are in the queue again.
+    /// False when the entries were not applied: the node closes, they are in the queue again, or they wait in the log
+    /// for the initial state.
     async fn apply_round(&mut self, entries: impl Iterator<Item = Entry>) -> bool {
         let mut round = Round { commands: std::mem::take(&mut self.commands), ..Round::default() };
         for entry in entries {
             // Entries that a snapshot already covers come again after a restart.
             if Some(entry.log_id) <= self.books.applied.log_id {
                 continue;
+            }
+            if self.must_wait_for_initial_state(&entry) {
+                self.initial_state = InitialState::Needed;
+                self.finish(round).await;
+                return false;
             }
             if let Some(change) = self.version_change_in(&entry) {
                 if !self.finish(std::mem::take(&mut round)).await || !self.raise_version(change, entry).await {
@@ -394,6 +403,9 @@ impl Applier {
             return;
         }
         self.books = books;
+        if std::mem::take(&mut self.initial_state) == InitialState::Needed {
+            self.shared.queue.put_back(None, self.taken.map(|last| (self.next_log_index(), last)));
+        }
         self.shared.divergence.own.forget_for(self.machine_version);
         self.shared.has_snapshot(snapshot);
         self.shared.lineage.stored.lock().clone_from(&self.books.lineage);
@@ -416,6 +428,7 @@ impl Applier {
         };
         let Some(Replacement { snapshot, installed }) = replacement else { return };
         self.taken = self.taken.max(snapshot.meta.last_log_id.map(|log_id| log_id.index));
+        self.shared.divergence.own.note_copy(snapshot.index);
         self.install(&snapshot).await;
         // The requester may have given up.
         let _told = installed.send(());
@@ -440,6 +453,9 @@ impl Applier {
     }
 
     fn freeze(&mut self) -> Result<FrozenState, Failure> {
+        if self.initial_state.is_missing() {
+            return Err(no_initial_state());
+        }
         self.books.belong_to(*self.shared.lineage.own.lock());
         let old = planted::is(Defect::SnapshotOldMembership);
         let last_membership = if old { self.former.clone() } else { self.books.membership.clone() };
@@ -493,11 +509,12 @@ impl Applier {
         self.shared.progress.send_modify(|progress| {
             // A reopened machine may be behind for a while, but published progress never goes back.
             if next >= progress.next_log_index {
-                let was_empty = progress.is_empty();
+                let had_started = progress.has_started();
                 progress.next_log_index = next;
                 progress.index = self.books.applied.index;
                 progress.machine_version = self.machine_version;
-                started = was_empty && !progress.is_empty();
+                progress.initial_state = self.initial_state;
+                started = !had_started && progress.has_started();
                 progress.data_bytes = data_bytes;
                 raised = level > progress.level;
                 progress.level = level;

@@ -203,10 +203,9 @@ impl Books {
     }
 
     /// Whether `change` takes effect if it is logged next. A leader that is behind may log one that is outdated, and a
-    /// command may get into the log before an empty cluster's first version.
+    /// command may get into the log before the version at which an empty cluster starts.
     pub fn accepts(&self, change: VersionChange) -> bool {
-        let is_empty = self.applied.index == 0 && self.machine_version == 0;
-        change.from == self.machine_version && change.to > change.from && (change.migrate || is_empty)
+        change.from == self.machine_version && change.to > change.from && (change.migrate || self.applied.index == 0)
     }
 
     /// Judges a command in log order; a new one gets the next user-visible index. A control command is carried out here, and

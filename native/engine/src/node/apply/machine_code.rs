@@ -1,29 +1,45 @@
 //! What the applying thread needs to know about the code of an application's state machine.
 
-use std::sync::atomic::AtomicBool;
-
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
+use crate::base::error::{Code, Failure};
 use crate::config::NodeConfig;
-use crate::node::apply::apply_queue::{FrozenState, Replacement};
+use crate::node::apply::apply_queue::FrozenState;
 
-/// What the applying thread needs before it applies the first command of a cluster with a machine version.
+/// Whether a reducer has the state to which the cluster's first command applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum InitialState {
-    /// Its own initial state, in a snapshot on disk.
-    Write {
-        /// What to write.
-        state: Box<FrozenState>,
-        /// The applying thread waits until this is dropped.
-        written: oneshot::Sender<()>,
-    },
-    /// The state of another member, because the cluster starts at a lower version than that of this server's code.
-    Fetch {
-        /// Gets the first log index that the state need not cover.
-        next: oneshot::Receiver<u64>,
-        /// Dropped if no member can provide one.
-        replace: oneshot::Sender<Replacement>,
-    },
+    /// It has that state, or a later one.
+    #[default]
+    Present,
+    /// It comes from this server's code, and is being written to a snapshot.
+    Unsaved,
+    /// The cluster has started at a lower version than that of this server's code, so another member must send it.
+    /// Entries that leave the state alone are still applied.
+    Missing,
+    /// It is missing, and the next entry cannot be applied without it.
+    Needed,
+}
+
+impl InitialState {
+    /// Whether the machine holds its own code's initial state instead, which must not get into a snapshot.
+    pub fn is_missing(self) -> bool {
+        matches!(self, InitialState::Missing | InitialState::Needed)
+    }
+}
+
+/// The error of a server that is asked for a state that [is missing](InitialState::is_missing).
+pub fn no_initial_state() -> Failure {
+    Failure::new(Code::Refused, "This server has not received the cluster's initial state from another member yet.")
+}
+
+/// Asks for a snapshot of the initial state.
+pub struct Save {
+    /// What to write.
+    pub state: FrozenState,
+    /// The applying thread waits until this is dropped.
+    pub written: oneshot::Sender<()>,
 }
 
 /// See the module.
@@ -33,9 +49,7 @@ pub struct MachineCode {
     pub version: u32,
     /// See [`NodeConfig::has_initial_state`].
     pub has_initial_state: bool,
-    /// Set during [`InitialState::Fetch`]. The state is not the cluster's yet, so no other server may get it.
-    pub is_fetching: AtomicBool,
-    request: Mutex<Option<InitialState>>,
+    request: Mutex<Option<Save>>,
     requested: Notify,
 }
 
@@ -46,14 +60,14 @@ impl MachineCode {
         MachineCode { version: config.machine_version, has_initial_state, ..MachineCode::default() }
     }
 
-    /// Passes `request` to the core thread: the applying thread has no timers, network or threads for the disk.
-    pub fn request(&self, request: InitialState) {
+    /// Passes `request` to the core thread: the applying thread has no threads for the disk.
+    pub fn request(&self, request: Save) {
         *self.request.lock() = Some(request);
         self.requested.notify_one();
     }
 
     /// Waits for [`MachineCode::request`].
-    pub async fn next_request(&self) -> InitialState {
+    pub async fn next_request(&self) -> Save {
         loop {
             if let Some(request) = self.request.lock().take() {
                 return request;

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::consensus::log::LogStore;
 use crate::node::apply::apply_queue::ApplyQueue;
-use crate::node::apply::machine_code::MachineCode;
+use crate::node::apply::machine_code::{InitialState, MachineCode};
 use crate::node::apply::placed::Placed;
 use crate::node::state::client_results::ClientResults;
 use crate::node::state::divergence::Divergence;
@@ -37,6 +37,8 @@ pub struct Progress {
     pub level: u16,
     /// The effective version of the application's state machine.
     pub machine_version: u32,
+    /// Only a reducer with a machine version is ever without it.
+    pub initial_state: InitialState,
     /// This node's own low-water mark as the applied log knows it.
     pub own_low: u64,
     /// User-visible index of the newest snapshot.
@@ -53,6 +55,12 @@ impl Progress {
     /// Whether the state has neither a command nor a machine version yet.
     pub fn is_empty(&self) -> bool {
         self.index == 0 && self.machine_version == 0
+    }
+
+    /// Whether a machine with a version may submit commands. An initial state is in a snapshot by then, so the log
+    /// never gets a command whose state exists only in code that may be replaced.
+    pub fn has_started(&self) -> bool {
+        !self.is_empty() && self.initial_state == InitialState::Present
     }
 }
 

@@ -19,6 +19,7 @@ use crate::consensus::log::LogStore;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::apply_queue::{FrozenState, Work};
 use crate::node::apply::freezing;
+use crate::node::apply::machine_code::no_initial_state;
 use crate::node::apply::shared::{Progress, Shared};
 use crate::node::apply::snapshot_policy::{Shrinkage, is_due};
 use crate::node::state::problems::Problem;
@@ -111,7 +112,7 @@ impl Snapshots {
     }
 
     fn report(&self, failure: &Failure) {
-        if failure.code != Code::Closed {
+        if failure.code != Code::Closed && *failure != no_initial_state() {
             tracing::error!("Cannot take a snapshot: {failure}");
             self.shared.problems.set(Problem::Snapshot, failure.clone());
         }
@@ -208,7 +209,8 @@ impl Snapshots {
             self.purge(&raft, config, &mut purge).await;
             let (progress, logged) = (*self.shared.progress.borrow(), self.logged_bytes());
             let shrunk = shrinkage.is_due(&progress, Instant::now());
-            let due = is_due(config, &progress, growth.since(progress.snapshot_log_id, logged)) || shrunk;
+            let is_overdue = shrunk || self.has_failed_to_keep_initial_state(&progress);
+            let due = is_due(config, &progress, growth.since(progress.snapshot_log_id, logged)) || is_overdue;
             if !due && failed {
                 // Another member sent one before this node could take its own.
                 self.shared.problems.clear(Problem::Snapshot);
@@ -227,6 +229,12 @@ impl Snapshots {
                 self.reclaim_log(snapshot, false);
             }
         }
+    }
+
+    /// Until a reducer with a version has a snapshot, its log depends on the initial state in its code.
+    fn has_failed_to_keep_initial_state(&self, progress: &Progress) -> bool {
+        let needs_snapshot = self.shared.code.has_initial_state && progress.machine_version > 0;
+        needs_snapshot && progress.snapshot_log_id.is_none() && self.shared.problems.has(Problem::Snapshot)
     }
 
     /// Waits for the next check. `active` is when there was last something to do.

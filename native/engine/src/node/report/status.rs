@@ -216,7 +216,7 @@ fn stalled_partitions(core: &Core) -> Vec<u16> {
 fn problem(core: &Core) -> Option<String> {
     let mut sentences = core.problems.sentences();
     if !core.problems.has(Problem::Stopped) && !core.problems.has(Problem::Diverged) {
-        // A divergence from before the last start.
+        // A failing machine, or a divergence from before the last start.
         sentences.extend(core.applier.service.refusal().map(|refusal| refusal.message));
     }
     sentences.extend(watchdog::describe(core));

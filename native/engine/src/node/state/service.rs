@@ -1,4 +1,4 @@
-//! Whether a replica is out of service: it has stopped applying, or its state is known to be wrong.
+//! Whether a replica is out of service: it has stopped applying, cannot load a snapshot, or its state is known to be wrong.
 //!
 //! Such a replica refuses barriers, submissions and clients, and leads only if no other can. It still votes, stores the
 //! log and answers local reads.
@@ -6,11 +6,13 @@
 use crate::base::error::{Code, Failure};
 use crate::runtime::watch;
 
-/// Why a replica is out of service; neither while it serves.
+/// Why a replica is out of service; none while it serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Causes {
     /// It applies nothing more until it is restarted.
     stopped: Option<Failure>,
+    /// Its machine fails, for example to load a snapshot. It returns once an attempt succeeds.
+    failing: Option<Failure>,
     /// A majority agrees on another state. It keeps applying, and returns once it agrees too.
     diverged: Option<Failure>,
 }
@@ -18,7 +20,11 @@ pub struct Causes {
 impl Causes {
     /// The error for the requests that it refuses.
     pub fn refusal(&self) -> Option<Failure> {
-        self.stopped.clone().or_else(|| self.diverged.clone())
+        self.first().cloned()
+    }
+
+    fn first(&self) -> Option<&Failure> {
+        self.stopped.as_ref().or(self.failing.as_ref()).or(self.diverged.as_ref())
     }
 }
 
@@ -43,8 +49,7 @@ impl Service {
 
     /// Whether the replica is out of service.
     pub fn is_out(&self) -> bool {
-        let causes = self.0.borrow();
-        causes.stopped.is_some() || causes.diverged.is_some()
+        self.0.borrow().first().is_some()
     }
 
     /// The refusal, if the replica has stopped applying.
@@ -62,6 +67,12 @@ impl Service {
             }
             is_first
         });
+    }
+
+    /// Notes the `cause` of the machine's last failure, or that it works again.
+    pub fn set_failing(&self, cause: Option<&str>) {
+        let failing = cause.map(refusal);
+        self.0.send_if_modified(|causes| std::mem::replace(&mut causes.failing, failing.clone()) != failing);
     }
 
     /// Notes the `cause` of a confirmed divergence, or that there is none.

@@ -39,6 +39,7 @@ fn decode_report(mut body: &[u8]) -> Result<Report, Failure> {
         positions: next_field(&mut body)?,
         machine_version: next_field(&mut body)?,
         inconclusive: next_field(&mut body)?,
+        copied_at: next_field(&mut body)?,
     };
     if ![&report.digests, &report.positions].iter().all(|list| list.is_sorted_by(|one, next| one.index < next.index)) {
         return Err(Failure::new(Code::Corrupt, "The digests are not in ascending order."));
@@ -282,7 +283,7 @@ mod tests {
         let positions = vec![Digest { index: 5, hash: 3 }];
         let of_0_3_0 = Report { digests: digests.clone(), ..Report::default() };
         let of_0_5_0 = Report { positions: positions.clone(), ..of_0_3_0.clone() };
-        let report = Report { machine_version: 2, inconclusive: vec![3], ..of_0_5_0.clone() };
+        let report = Report { machine_version: 2, inconclusive: vec![3], copied_at: 1, ..of_0_5_0.clone() };
         let old = encode(&digests).unwrap();
         let new = encode(&report).unwrap();
         assert_eq!(decode(&new), Ok(digests.clone()));

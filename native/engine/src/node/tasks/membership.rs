@@ -262,10 +262,14 @@ async fn join_replacing(
         // A newcomer stops asking once it is told yes, so its vote must be committed.
         return if voter { check_settled(raft) } else { take_vote(raft, id, changes).await };
     }
+    let ready = async {
+        catch_up(core, raft, id, &member).await?;
+        if voter { newcomers::await_loaded(core, id, &member).await } else { Ok(()) }
+    };
     let finish = async {
         tokio::select! {
             biased;
-            caught_up = catch_up(core, raft, id, &member) => caught_up?,
+            ready = ready => ready?,
             failure = superseded(core, id, &member) => return Err(failure),
         }
         promote(raft, id, voter, namesakes().map(|(former, _)| *former).chain(replaced).collect(), changes).await

@@ -5,7 +5,6 @@
 //! other member sends the file like any snapshot; the token of the request distinguishes it from openraft's.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,6 +17,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::base::error::{Code, Failure};
 use crate::node::apply::apply_queue::{Hold, Replacement, Work};
+use crate::node::apply::machine_code::no_initial_state;
 use crate::node::core::Core;
 use crate::node::state::divergence::Expected;
 use crate::node::state::messages::{Change, GIVE_STATE, decode, encode};
@@ -53,9 +53,9 @@ struct Donor {
     voter: bool,
 }
 
-/// Replaces the state of this node by that of a member that agrees with the majority, and answers `ticket` with the
-/// index of the new state.
-pub async fn serve(core: Arc<Core>, ticket: u64) {
+/// Replaces the state of this node by that of the member `from`, or of one that agrees with the majority, and answers
+/// `ticket` with the index of the new state.
+pub async fn serve(core: Arc<Core>, from: Option<String>, ticket: u64) {
     let Some(deadline) = core.requests.deadline(ticket) else { return };
     let late = || {
         Failure::new(
@@ -63,17 +63,20 @@ pub async fn serve(core: Arc<Core>, ticket: u64) {
             "The rebuild did not finish in time: the state is either unchanged or already replaced.",
         )
     };
-    let outcome = timeout_at(deadline, rebuild(&core, deadline)).await.unwrap_or_else(|_| Err(late()));
+    let outcome = timeout_at(deadline, rebuild(&core, from.as_deref(), deadline)).await.unwrap_or_else(|_| Err(late()));
     core.answer(ticket, outcome.map(|index| Bytes::copy_from_slice(&index.to_le_bytes())));
 }
 
-async fn rebuild(core: &Arc<Core>, deadline: Instant) -> Result<u64, Failure> {
+async fn rebuild(core: &Arc<Core>, from: Option<&str>, deadline: Instant) -> Result<u64, Failure> {
     let Ok(_one_at_a_time) = core.applier.divergence.rebuilding.try_lock() else {
         return Err(Failure::new(Code::Unavailable, "This server's state is already being replaced."));
     };
     core.applier.service.stopped().map_or(Ok(()), Err)?;
-    let donors = donors(core)?;
+    let mut donors = donors(core)?;
+    let is_chosen = |donor: &Donor| from.is_none_or(|name| donor.member.name == name);
+    check_choice(core, from, donors.iter().any(is_chosen))?;
     hand_over_leadership(core, &donors, deadline).await?;
+    donors.retain(is_chosen);
     // A snapshot taken now would have the wrong state.
     let _no_snapshots = core.snapshots.suspend().await;
     let (held, next) = oneshot::channel();
@@ -97,6 +100,26 @@ async fn rebuild(core: &Arc<Core>, deadline: Instant) -> Result<u64, Failure> {
     }
     tracing::info!("Replaced this server's state by another member's, as of index {index}.");
     Ok(index)
+}
+
+/// Fails with `Membership` unless it is clear whose state is wanted.
+fn check_choice(core: &Core, from: Option<&str>, is_donor: bool) -> Result<(), Failure> {
+    let me = core.identity.read().node;
+    let is_disputed = core.applier.divergence.diverged().iter().any(|one| one.node == me && !one.certain)
+        && core.applier.divergence.wrong_at.lock().is_none();
+    let message = match from {
+        Some(name) if !is_donor => format!(
+            "Cannot rebuild from {name:?}: it must be another member, and its state must not differ from the majority's."
+        ),
+        // Without a version, any member is copied, as in earlier releases.
+        None if is_disputed && core.applier.divergence.machine_version() > 0 => {
+            "No majority shows which state is right, and it may be this server's. Compare the states, then name the \
+             server to copy with :from."
+                .into()
+        }
+        Some(_) | None => return Ok(()),
+    };
+    Err(Failure::new(Code::Membership, message))
 }
 
 /// The other members that may send their state: those that agree with the majority first, the busy leader after its
@@ -167,15 +190,11 @@ pub async fn take_if_available(core: &Core, next: u64, deadline: Instant) -> Res
     for donor in donors {
         match take_from(core, &donor, next, deadline).await {
             Ok(snapshot) => return Ok(Some(snapshot)),
-            Err(failure) if failure == no_state_yet() => {}
+            Err(failure) if failure == no_initial_state() => {}
             Err(failure) => outcome = Err(failure),
         }
     }
     outcome
-}
-
-fn no_state_yet() -> Failure {
-    Failure::new(Code::Refused, "This server does not have the cluster's initial state either.")
 }
 
 /// If this node leads, transfers the leadership: a leader that applies nothing answers nobody.
@@ -239,9 +258,9 @@ pub async fn give(core: &Arc<Core>, to: u64, body: &[u8]) -> Result<Bytes, Failu
     if core.applier.divergence.diverged().iter().any(|one| one.node == me && one.certain) {
         return Err(Failure::new(Code::Refused, "This server's state differs from the majority's, too."));
     }
-    let has_stopped_empty = core.applier.service.is_out() && core.applier.progress.borrow().is_empty();
-    if core.applier.code.is_fetching.load(Ordering::Acquire) || has_stopped_empty {
-        return Err(no_state_yet());
+    let now = *core.applier.progress.borrow();
+    if now.initial_state.is_missing() || now.is_empty() && core.applier.service.stopped().is_some() {
+        return Err(no_initial_state());
     }
     core.applier.service.check()?;
     let raft = core.raft()?;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_engine::config::REDUCER;
 use quorate_engine::machine::{Applied, Committed, Digested, Frozen, Note, Notes, StateMachine, Tried, VersionChange};
 use quorate_engine::node::{Machine, Node};
-use quorate_engine::{Failure, NodeConfig};
+use quorate_engine::{Code, Failure, NodeConfig};
 
 use crate::support::fleet::{Fleet, await_node, simulate};
 use crate::support::inline::TIMEOUT;
@@ -28,13 +28,16 @@ pub struct Release {
     pub migration: Migration,
     /// The index of a command at which it adds 1,000 too much.
     pub wrong_at: Option<u64>,
+    /// How many attempts to load a snapshot fail.
+    pub failing_loads: u32,
+    /// How many attempts to take a snapshot fail.
+    pub failing_snapshots: u32,
 }
 
 pub fn version(version: u32) -> Release {
     Release { version, ..Release::default() }
 }
 
-#[derive(Clone)]
 struct Counter {
     code: Release,
     count: u64,
@@ -76,7 +79,9 @@ impl StateMachine for Counter {
     }
 
     fn freeze(&mut self) -> Result<Box<dyn Frozen>, Failure> {
-        Ok(Box::new(self.clone()))
+        let fails = self.code.failing_snapshots > 0;
+        self.code.failing_snapshots -= u32::from(fails);
+        Ok(Box::new(Snapshot((!fails).then_some(self.count))))
     }
 
     fn digest(&mut self, done: Digested) {
@@ -84,6 +89,10 @@ impl StateMachine for Counter {
     }
 
     fn install(&mut self, _: u64, payload: &mut dyn Read, _: &[(Vec<u8>, Vec<u8>)]) -> Result<(), Failure> {
+        if self.code.failing_loads > 0 {
+            self.code.failing_loads -= 1;
+            return Err(Failure::new(Code::StateMachine, "no class for the secret balance"));
+        }
         let mut count = [0; 8];
         payload.read_exact(&mut count).map_err(|error| Failure::io("Reading the count", &error))?;
         self.count = u64::from_le_bytes(count);
@@ -95,9 +104,13 @@ impl StateMachine for Counter {
     }
 }
 
-impl Frozen for Counter {
+/// The count, unless writing it is to fail.
+struct Snapshot(Option<u64>);
+
+impl Frozen for Snapshot {
     fn write_to(self: Box<Self>, out: &mut dyn Write) -> Result<(), Failure> {
-        out.write_all(&self.count.to_le_bytes()).map_err(|error| Failure::io("Writing the count", &error))
+        let count = self.0.ok_or_else(|| Failure::internal("The snapshot fails on purpose."))?;
+        out.write_all(&count.to_le_bytes()).map_err(|error| Failure::io("Writing the count", &error))
     }
 }
 

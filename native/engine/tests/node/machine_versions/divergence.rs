@@ -17,6 +17,7 @@ use crate::clients::support as clients;
 use crate::support::fleet::{await_node, pass, put};
 use crate::support::inline::TIMEOUT;
 use crate::support::network::APP;
+use crate::support::status::purged_index;
 use crate::support::store::command;
 
 /// It used to confirm writes and to serve linearizable reads from that state.
@@ -88,6 +89,38 @@ fn a_leader_whose_state_is_disputed_does_not_give_it_to_a_newcomer() {
         fleet.deploy("c", version(1)).await;
         fleet.await_out_of_service("a").await;
         assert_eq!((fleet.add("b").await, fleet.add("c").await), (2, 3));
+    });
+}
+
+/// Once the log is purged, the leader has nothing else to send.
+#[test]
+fn a_copy_of_a_disputed_state_decides_nothing_and_the_operator_names_the_right_state() {
+    run(async |fleet| {
+        fleet.tune = |config| config.log_keep_entries = 0;
+        fleet.deploy("a", Release { wrong_at: Some(1), ..version(1) }).await;
+        fleet.deploy("bc", version(1)).await;
+        fleet.await_version(1).await;
+        fleet.lead("a").await;
+        fleet.kill("c").await;
+        fleet.add("a").await;
+        fleet.await_status("b", "no majority shows which is right").await;
+        fleet.node("a").snapshot(TIMEOUT).await.unwrap();
+        await_node(fleet.node("a"), |node| purged_index(node).is_some()).await;
+        fleet.deploy("c", version(1)).await;
+        assert_eq!(fleet.add("c").await, 1_002);
+        pass(30).await;
+        assert_eq!(fleet.add("b").await, 3);
+
+        let refusal = fleet.node("b").rebuild(TIMEOUT).await.unwrap_err();
+        assert!(refusal.message.contains("name the server to copy"), "{refusal}");
+        assert_eq!(fleet.node("a").rebuild_from("a", TIMEOUT).await.unwrap_err().code, Code::Membership);
+        for name in ["a", "c"] {
+            fleet.node(name).rebuild_from("b", TIMEOUT).await.unwrap();
+        }
+        assert_eq!((fleet.add("a").await, fleet.add("c").await), (4, 5));
+        for node in fleet.nodes.values() {
+            await_node(node, |node| node.report().problem.is_none()).await;
+        }
     });
 }
 

@@ -4,6 +4,7 @@ use quorate_engine::Code;
 use quorate_engine::session::Consistency::Linearizable;
 
 use super::counter::{Release, effective, run, version};
+use crate::support::fleet::{Fleet, await_node, pass};
 use crate::support::inline::TIMEOUT;
 use crate::support::status::purged_index;
 
@@ -32,6 +33,84 @@ fn a_snapshot_of_an_empty_cluster_without_a_version_does_not_become_its_first_ve
     });
 }
 
+async fn close_and_lose_snapshots(fleet: &mut Fleet, names: &str) {
+    fleet.close_each(names).await;
+    for name in names.chars() {
+        std::fs::remove_dir_all(fleet.dir(&name.to_string()).join("group-0/snapshots")).unwrap();
+    }
+}
+
+/// Without a snapshot, they used to go out of service, or to wait for the wiped server, which could not join.
+#[test]
+fn a_cluster_that_is_upgraded_before_its_first_command_starts_again_at_the_new_version() {
+    for (has_snapshots, is_wiped) in [(true, false), (false, false), (false, true)] {
+        run(async |fleet| {
+            fleet.deploy("abc", Release { initial: 5, ..version(1) }).await;
+            fleet.await_version(1).await;
+            pass(1).await;
+            if has_snapshots {
+                fleet.close_each("abc").await;
+            } else {
+                close_and_lose_snapshots(fleet, "abc").await;
+            }
+            if is_wiped {
+                fleet.wipe("c");
+            }
+            fleet.deploy("ab", Release { initial: 700, ..version(3) }).await;
+            fleet.deploy("c", Release { initial: 80, ..version(2) }).await;
+            fleet.await_version(2).await;
+            assert_eq!((fleet.add("a").await, fleet.add("c").await), (81, 82));
+        });
+    }
+}
+
+#[test]
+fn no_command_is_submitted_while_nobody_has_the_initial_state() {
+    run(async |fleet| {
+        fleet.deploy("abc", Release { initial: 5, ..version(1) }).await;
+        fleet.await_version(1).await;
+        pass(1).await;
+        close_and_lose_snapshots(fleet, "abc").await;
+        fleet.deploy("ab", Release { initial: 700, ..version(2) }).await;
+        let refusal = fleet.try_add("a").await.unwrap_err();
+        assert!(refusal.message.contains("has not received the cluster's initial state"), "{refusal}");
+        assert!(refusal.message.contains("Waiting for c"), "{refusal}");
+        fleet.deploy("c", Release { initial: 5, ..version(1) }).await;
+        assert_eq!((fleet.add("c").await, fleet.add("a").await), (6, 7));
+    });
+}
+
+#[test]
+fn a_failed_snapshot_of_the_initial_state_is_retried() {
+    run(async |fleet| {
+        fleet.deploy("abc", Release { initial: 5, failing_snapshots: 3, ..version(1) }).await;
+        fleet.add("a").await;
+        pass(10).await;
+        fleet.close_each("abc").await;
+        fleet.deploy("abc", Release { initial: 700, ..version(2) }).await;
+        fleet.await_version(2).await;
+        assert_eq!(fleet.add("a").await, 61);
+    });
+}
+
+/// It used to become a voter, so that every server could be replaced with one that has no state.
+#[test]
+fn a_newcomer_that_cannot_load_the_snapshot_is_out_of_service_and_has_no_vote_until_it_can() {
+    run(async |fleet| {
+        fleet.deploy("abc", version(1)).await;
+        fleet.add("a").await;
+        fleet.deploy("d", Release { failing_loads: 6, ..version(1) }).await;
+        let cause = fleet.await_out_of_service("d").await;
+        assert!(cause.contains("fails while installing a snapshot") && !cause.contains("secret"), "{cause}");
+        pass(10).await;
+        fleet.await_members("a b c (d)").await;
+        assert_eq!(fleet.try_add("d").await.unwrap_err().message, cause);
+        await_node(fleet.node("d"), |node| node.report().out_of_service.is_none()).await;
+        fleet.await_members("a b c d").await;
+        assert_eq!(fleet.add("d").await, 2);
+    });
+}
+
 /// The log used to be replayed on the new code's initial state, which was then migrated a second time.
 #[test]
 fn newer_code_that_has_lost_its_snapshots_gets_another_members_state_or_stops() {
@@ -42,10 +121,7 @@ fn newer_code_that_has_lost_its_snapshots_gets_another_members_state_or_stops() 
         fleet.deploy("abc", newer).await;
         fleet.await_version(2).await;
         for names in ["c", "abc"] {
-            fleet.close_each(names).await;
-            for name in names.chars() {
-                std::fs::remove_dir_all(fleet.dir(&name.to_string()).join("group-0/snapshots")).unwrap();
-            }
+            close_and_lose_snapshots(fleet, names).await;
             fleet.deploy(names, newer).await;
             if names == "c" {
                 assert_eq!(fleet.add("c").await, 61);
@@ -110,7 +186,7 @@ fn a_server_that_joins_gets_the_clusters_snapshot_although_the_whole_log_is_ther
             fleet.wipe("c");
             fleet.deploy("c", Release { initial: 700, ..version(0) }).await;
             fleet.await_members("a b c").await;
-            crate::support::fleet::pass(5).await;
+            pass(5).await;
             assert_eq!(fleet.add("c").await, 8);
             assert_eq!(purged_index(fleet.node("a")), None);
         });

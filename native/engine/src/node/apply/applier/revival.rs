@@ -37,7 +37,9 @@ impl Applier {
             match attempted {
                 Ok(done) => {
                     self.shared.problems.clear(Problem::Machine);
-                    self.failures = 0;
+                    if std::mem::take(&mut self.failures) > 0 {
+                        self.shared.service.set_failing(None);
+                    }
                     return Some(done);
                 }
                 Err(failure) => self.bear(doing, &failure).await?,
@@ -92,6 +94,13 @@ impl Applier {
             tracing::error!("The state machine failed while {doing}: {failure}");
         }
         self.shared.problems.set(Problem::Machine, failure.clone());
+        // Without a version, requests keep waiting for the next attempt, as in earlier releases.
+        if failure.code == Code::StateMachine && self.shared.code.version > 0 {
+            self.shared.service.set_failing(Some(&format!(
+                "Its state machine fails while {doing}; see the server's log. It keeps trying. If its code lacks a \
+                 class or a reader, restart it with corrected code."
+            )));
+        }
         pause(RETRY * (1 << self.failures.min(RETRY_DOUBLINGS_MAX))).await;
         self.failures += 1;
         Some(())

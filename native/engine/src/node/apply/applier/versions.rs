@@ -1,7 +1,5 @@
 //! How the applying thread changes the effective machine version, and stops before a version that its code lacks.
 
-use std::sync::atomic::Ordering;
-
 use tokio::sync::oneshot;
 
 use super::Applier;
@@ -9,8 +7,8 @@ use super::round::Round;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::{Tried, VersionChange};
 use crate::base::planted::{self, Defect};
-use crate::node::apply::apply_queue::Hold;
-use crate::node::apply::machine_code::InitialState;
+use crate::node::apply::history::commands_of;
+use crate::node::apply::machine_code::{InitialState, Save};
 use crate::raft_types::{Entry, Payload};
 
 impl Applier {
@@ -53,16 +51,35 @@ impl Applier {
         if let Err(failure) = self.enter(entry, &mut round) {
             return self.stop_applying("applying a committed entry", &failure).await;
         }
-        if starts_from_code && change.to < self.shared.code.version {
-            return self.fetch_initial_state(change.to).await;
+        if starts_from_code {
+            let is_own = change.to == self.shared.code.version;
+            self.initial_state = if is_own { InitialState::Unsaved } else { InitialState::Missing };
         }
         if !self.finish(round).await {
             return false;
         }
-        if starts_from_code && !planted::is(Defect::InitialStateNotKept) {
-            self.keep_initial_state().await;
+        if self.initial_state == InitialState::Unsaved {
+            if !planted::is(Defect::InitialStateNotKept) {
+                self.keep_initial_state().await;
+            }
+            self.initial_state = InitialState::Present;
+            self.publish();
         }
         true
+    }
+
+    /// Whether `entry` must stay in the log until another member has sent its state. Other entries are applied, so that
+    /// a cluster in which nobody has the state can still change its members, and start again at a higher version.
+    pub(super) fn must_wait_for_initial_state(&self, entry: &Entry) -> bool {
+        match self.initial_state {
+            InitialState::Present | InitialState::Unsaved => false,
+            InitialState::Needed => true,
+            InitialState::Missing => {
+                let mut after = self.books.clone();
+                let has_commands = commands_of(entry.clone(), &mut after).is_ok_and(|commands| !commands.is_empty());
+                has_commands || self.version_change_in(entry).is_some_and(|change| change.migrate)
+            }
+        }
     }
 
     /// Tells the machine that the snapshot that it has just installed has `version`. False as for
@@ -101,28 +118,6 @@ impl Applier {
         ));
     }
 
-    /// Gets another member's state, because the log starts from the initial state of `version`, which this server's
-    /// newer code does not have. False if the entries that follow must not be applied.
-    async fn fetch_initial_state(&mut self, version: u32) -> bool {
-        let (held, next) = oneshot::channel();
-        let (replace, replacement) = oneshot::channel();
-        self.shared.code.is_fetching.store(true, Ordering::Release);
-        self.shared.code.request(InitialState::Fetch { next, replace });
-        self.hold(Hold { held, replacement }).await;
-        let is_installed = self.shared.progress.borrow().next_log_index >= self.next_log_index();
-        // A newer snapshot from the leader may be waiting to take the place of the fetched one.
-        if !is_installed && !self.shared.queue.is_superseded() && !self.shared.queue.is_closed() {
-            self.shared.stop_applying(&format!(
-                "Its log starts from the initial state of machine version {version}, but its code has version {}, \
-                 and neither it nor another member has a snapshot. Start it once with the code of version {version}, \
-                 or restore a backup.",
-                self.shared.code.version
-            ));
-        }
-        self.shared.code.is_fetching.store(false, Ordering::Release);
-        is_installed
-    }
-
     /// Waits until the initial state is in a snapshot, or has turned out not to fit into one. From then on, code with
     /// another initial state no longer changes what the log is applied to.
     async fn keep_initial_state(&mut self) {
@@ -131,7 +126,7 @@ impl Applier {
             Err(failure) => return tracing::warn!("Cannot take a snapshot of the initial state: {failure}"),
         };
         let (written, done) = oneshot::channel();
-        self.shared.code.request(InitialState::Write { state: Box::new(state), written });
+        self.shared.code.request(Save { state, written });
         tokio::select! {
             biased;
             _ = done => {}

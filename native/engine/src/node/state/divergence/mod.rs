@@ -49,10 +49,12 @@ pub struct Report {
     pub digests: Vec<Digest>,
     /// The newest positions, ascending. Since 0.4.0.
     pub positions: Vec<Digest>,
-    /// The effective machine version of the digests. Since 0.6.0, like the next field.
+    /// The effective machine version of the digests. Since 0.6.0, like the next fields.
     pub machine_version: u32,
     /// The indexes of the digests that depend on the application's code, and so cannot confirm a divergence.
     pub inconclusive: Vec<u64>,
+    /// The index at which it last got its state from another member; 0 if it has not since it was started.
+    pub copied_at: u64,
 }
 
 /// A member whose state is not what it should be.
@@ -124,6 +126,10 @@ impl Divergence {
         let none = Report::default();
         let report = if report.machine_version == self.machine_version() { report } else { &none };
         self.table.lock().tell(node, &report.digests, &report.inconclusive, Instant::now());
+        // Without a version, a copy votes as in earlier releases.
+        if report.machine_version > 0 {
+            self.table.lock().note_copy(node, report.copied_at);
+        }
         self.positions.lock().tell(node, &report.positions, &[], Instant::now());
     }
 

@@ -51,6 +51,8 @@ struct State {
     inconclusive: Vec<u64>,
     /// The effective machine version of them all.
     machine_version: u32,
+    /// See [`Report::copied_at`].
+    copied_at: u64,
     /// Counts the changes of `taken` and `positions`.
     version: u64,
     /// Counts how often the state was replaced, so that late digests of a former state are ignored.
@@ -82,6 +84,7 @@ impl Default for Own {
             positions: Vec::new(),
             inconclusive: Vec::new(),
             machine_version: 0,
+            copied_at: 0,
             version: 0,
             generation: 0,
             asked: None,
@@ -164,6 +167,11 @@ impl Own {
         state.inconclusive.push(index);
     }
 
+    /// Notes that the state is about to be replaced by another member's as of `index`.
+    pub fn note_copy(&self, index: u64) {
+        self.state.lock().copied_at = index;
+    }
+
     /// Drops all digests, since the state was replaced or migrated. It has `machine_version` now.
     pub fn forget_for(&self, machine_version: u32) {
         let mut state = self.state.lock();
@@ -184,6 +192,7 @@ impl Own {
             positions: state.positions.clone(),
             machine_version: state.machine_version,
             inconclusive: state.inconclusive.clone(),
+            copied_at: state.copied_at,
         };
         (report, state.version)
     }

@@ -39,6 +39,15 @@ enum Verdict {
     Open,
 }
 
+/// Members have differed without a majority, and no majority has agreed since. A state that was copied meanwhile may only
+/// repeat one side, so it has no vote until all parties agree.
+struct Dispute {
+    /// The first index at which they differed.
+    since: u64,
+    /// The members that have reported such an index.
+    parties: BTreeSet<u64>,
+}
+
 /// The last reported digests of every member.
 #[derive(Default)]
 pub struct Table {
@@ -50,6 +59,9 @@ pub struct Table {
     diverged: BTreeMap<u64, Range>,
     /// Those of `diverged` against which a majority has agreed. They stay while no majority reports.
     confirmed: BTreeSet<u64>,
+    /// The index at which a member last got its state from another.
+    copied_at: BTreeMap<u64, u64>,
+    dispute: Option<Dispute>,
 }
 
 impl Table {
@@ -73,6 +85,12 @@ impl Table {
         *self.spoke.entry(node).or_default() += 1;
     }
 
+    /// Notes that `node` got its state from another member at `index`. It forgets that when it restarts.
+    pub fn note_copy(&mut self, node: u64, index: u64) {
+        let known = self.copied_at.entry(node).or_default();
+        *known = index.max(*known);
+    }
+
     /// How often `node` has reported.
     pub fn spoke(&self, node: u64) -> u64 {
         self.spoke.get(&node).copied().unwrap_or(0)
@@ -86,8 +104,13 @@ impl Table {
         self.agreed.retain(|node, _| members.contains(node));
         self.diverged.retain(|node, _| members.contains(node));
         let indexes: BTreeSet<u64> = self.rows.values().flatten().map(|seen| seen.digest.index).collect();
-        let verdicts: BTreeMap<u64, Verdict> =
-            indexes.into_iter().map(|index| (index, self.verdict(index, voters, now))).collect();
+        self.copied_at.retain(|node, _| members.contains(node));
+        let mut verdicts = BTreeMap::new();
+        for index in indexes {
+            let verdict = self.verdict(index, voters, now);
+            self.follow_dispute(index, verdict);
+            verdicts.insert(index, verdict);
+        }
         let evaluated: Vec<_> = self.rows.iter().map(|(node, row)| (*node, evaluated(row, &verdicts))).collect();
         evaluated.iter().for_each(|(node, evaluated)| self.conclude(*node, evaluated));
         self.confirmed.retain(|node| self.diverged.contains_key(node));
@@ -123,17 +146,37 @@ impl Table {
         at(self.rows.get(&node)?, index).map(|seen| seen.digest.hash)
     }
 
+    fn differ(&self, index: u64) -> bool {
+        let mut hashes = self.rows.values().filter_map(|row| at(row, index)).map(|seen| seen.digest.hash);
+        let first = hashes.next();
+        hashes.any(|hash| Some(hash) != first)
+    }
+
+    /// Called for each index in ascending order.
+    fn follow_dispute(&mut self, index: u64, verdict: Verdict) {
+        if matches!(verdict, Verdict::Right(_)) {
+            self.dispute.take_if(|dispute| dispute.since <= index);
+        } else if self.differ(index) {
+            let dispute = self.dispute.get_or_insert(Dispute { since: index, parties: BTreeSet::new() });
+            dispute.since = dispute.since.min(index);
+            dispute.parties.extend(self.rows.iter().filter(|(_, row)| at(row, index).is_some()).map(|(node, _)| *node));
+        }
+    }
+
     fn verdict(&self, index: u64, voters: &BTreeSet<u64>, now: Instant) -> Verdict {
         let told: BTreeMap<u64, &Seen> =
             self.rows.iter().filter_map(|(node, row)| Some((*node, at(row, index)?))).collect();
-        let votes = |hash| told.iter().filter(|(node, seen)| seen.digest.hash == hash && voters.contains(node)).count();
-        let mut hashes = told.values().map(|seen| seen.digest.hash);
-        if let Some(right) = hashes.clone().find(|hash| votes(*hash) > voters.len() / 2) {
+        let differ = self.differ(index);
+        let all = voters.iter().all(|voter| told.contains_key(voter));
+        let is_unsettled = |dispute: &&Dispute| {
+            differ || dispute.parties.iter().any(|party| self.rows.contains_key(party) && !told.contains_key(party))
+        };
+        let since = self.dispute.as_ref().filter(is_unsettled).map_or(u64::MAX, |dispute| dispute.since);
+        let has_vote = |node: &u64| voters.contains(node) && self.copied_at.get(node).is_none_or(|at| *at < since);
+        let votes = |hash| told.iter().filter(|(node, seen)| seen.digest.hash == hash && has_vote(node)).count();
+        if let Some(right) = told.values().map(|seen| seen.digest.hash).find(|hash| votes(*hash) > voters.len() / 2) {
             return Verdict::Right(right);
         }
-        let first = hashes.next();
-        let differ = hashes.any(|hash| Some(hash) != first);
-        let all = voters.iter().all(|voter| told.contains_key(voter));
         let late = told.values().all(|seen| now.saturating_duration_since(seen.at) >= TIMEOUT);
         if differ && (all || late) { Verdict::Unclear } else { Verdict::Open }
     }
@@ -250,6 +293,24 @@ mod tests {
         [1, 3].into_iter().for_each(|node| cluster.tell(node, &[(30, 3)]));
         cluster.diverged();
         assert!(cluster.table.confirmed().is_empty());
+    }
+
+    #[test]
+    fn a_state_that_was_copied_during_a_dispute_has_no_vote_until_the_parties_agree() {
+        for (copied_at, is_independent) in [(5, true), (10, false)] {
+            let mut cluster = Cluster::of(3);
+            [1, 2].into_iter().for_each(|node| cluster.tell(node, &[(10, node)]));
+            cluster.diverged();
+            cluster.table.note_copy(3, copied_at);
+            [1, 3].into_iter().for_each(|node| cluster.tell(node, &[(20, 1)]));
+            cluster.diverged();
+            cluster.tell(2, &[(20, 2)]);
+            assert_eq!(cluster.diverged().iter().any(|(.., certain)| *certain), is_independent);
+            assert_eq!(cluster.table.confirmed().contains(&2), is_independent);
+            [2, 3].into_iter().for_each(|node| cluster.table.note_copy(node, 30));
+            [1, 2, 3].into_iter().for_each(|node| cluster.tell(node, &[(30, 3)]));
+            assert_eq!(cluster.diverged(), []);
+        }
     }
 
     #[test]

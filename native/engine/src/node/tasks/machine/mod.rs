@@ -34,6 +34,8 @@ pub enum Question {
     Newcomer,
     /// → the tags that it can read, a `Vec<String>`.
     Readers,
+    /// → the first log index that it has not applied, a `u64`; as an `Option`, which is `None` while it is out of service.
+    Applied,
 }
 
 /// Whether this node answers [`MACHINE`]. Tests let a node claim the cluster version of a release that does not.
@@ -48,6 +50,7 @@ pub fn answer(core: &Arc<Core>, question: Question) -> Outcome {
         Question::Prepare(change) => encode(&versions::prepare(core, change)),
         Question::Newcomer => encode(&newcomers::introduce(core)),
         Question::Readers => encode(&core.config.machine_readers),
+        Question::Applied => encode(&newcomers::applied(core)),
     }
 }
 

@@ -26,6 +26,8 @@ use crate::snapshot::OpenSnapshot;
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a transfer may go without progress, as when the newcomer syncs the file. Other membership changes wait.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a newcomer may take to load a snapshot. If it needs longer, it asks for its vote again.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(100);
 
 /// What a server wants to start from. Sent to other servers, so the order is fixed.
@@ -83,6 +85,31 @@ pub async fn admit(core: &Arc<Core>, raft: &RaftNode, id: u64, member: &Member) 
     }
     let Some(snapshot) = snapshot_for(core, raft, newcomer.origin).await? else { return Ok(()) };
     once_started(|| send(core, raft, id, member, &snapshot)).await
+}
+
+/// See [`Question::Applied`].
+pub(super) fn applied(core: &Core) -> Option<u64> {
+    (!core.applier.service.is_out()).then(|| core.applier.progress.borrow().next_log_index)
+}
+
+/// With a machine version, waits until the learner `id` has loaded the snapshot that it was sent. Otherwise the servers
+/// could be replaced one by one with code that cannot read the state. Fails with `Unavailable`.
+pub async fn await_loaded(core: &Arc<Core>, id: u64, member: &Member) -> Result<(), Failure> {
+    let progress = *core.applier.progress.borrow();
+    let Some(snapshot) = progress.snapshot_log_id.filter(|_| progress.machine_version > 0) else { return Ok(()) };
+    let deadline = Instant::now() + LOAD_TIMEOUT;
+    let cause = loop {
+        match once_started(|| ask::<Option<u64>>(core, id, member, Question::Applied)).await?.flatten() {
+            None => break "is out of service; see its status",
+            Some(next) if next > snapshot.index => return Ok(()),
+            Some(_) if Instant::now() >= deadline => break "is still loading the cluster's state",
+            Some(_) => sleep(RETRY).await,
+        }
+    };
+    Err(Failure::new(
+        Code::Unavailable,
+        format!("The new server {:?} stays a learner, because it {cause}.", member.name),
+    ))
 }
 
 /// The version at the end of the log. A new leader may not have applied the last raise yet.

@@ -4,7 +4,7 @@
 //! the lowest of them. Once every member has also migrated a copy of its state to it, the leader logs the change. Until
 //! then any server can be rolled back, and the status names the members that are not ready.
 //!
-//! An empty cluster starts at that version without migrating, and its submissions wait until it has.
+//! A cluster without commands starts at that version without migrating, and its submissions wait until it has.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,6 +24,7 @@ use crate::base::machine_version::REQUIRED_CLUSTER_VERSION;
 use crate::base::planted::{self, Defect};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::apply_queue::Work;
+use crate::node::apply::machine_code::no_initial_state;
 use crate::node::apply::shared::Progress;
 use crate::node::core::Core;
 use crate::node::state::pending::MACHINE_STARTED;
@@ -50,12 +51,17 @@ impl Core {
     /// Fails with `Unavailable` while submissions wait for an empty cluster's first machine version.
     pub fn check_machine_started(&self) -> Result<(), Failure> {
         let has_started =
-            !self.applier.progress.borrow().is_empty() || self.upgrade.starts_unversioned.load(Ordering::Relaxed);
+            self.applier.progress.borrow().has_started() || self.upgrade.starts_unversioned.load(Ordering::Relaxed);
         if has_started || self.submission_level() == 0 {
             return Ok(());
         }
         if let Some(problem) = self.problems.of(Problem::Machine) {
             return Err(Failure::new(Code::Unavailable, format!("The command was not sent. {problem}")));
+        }
+        if self.applier.progress.borrow().initial_state.is_missing() {
+            let blockers = describe(&self.upgrade.blockers.lock());
+            let message = format!("The command was not sent. {}{blockers}", no_initial_state().message);
+            return Err(Failure::new(Code::Unavailable, message));
         }
         let message = format!(
             "The command was not sent: this server does not know the cluster's machine version yet. A new cluster \
@@ -135,7 +141,7 @@ async fn next_change(core: &Arc<Core>, raft: &RaftNode) -> Option<VersionChange>
         blockers.push(Blocker { server: server.clone(), reason });
     }
     let progress = *core.applier.progress.borrow();
-    let change = VersionChange { from: progress.machine_version, to: lowest, migrate: !progress.is_empty() };
+    let change = VersionChange { from: progress.machine_version, to: lowest, migrate: progress.index > 0 };
     let mut is_ready = change.to > change.from && progress.level >= REQUIRED_CLUSTER_VERSION && !versions.is_empty();
     if is_ready {
         let unready = unready_members(core, raft, change).await;
@@ -205,7 +211,7 @@ pub(super) fn prepare(core: &Arc<Core>, change: VersionChange) -> Readiness {
         // There is nothing to migrate, or the asker is behind and its entry would have no effect.
         return Readiness::Ready;
     }
-    if effective < change.from || core.applier.progress.borrow().is_empty() {
+    if effective < change.from || core.applier.progress.borrow().index == 0 {
         return Readiness::Behind;
     }
     let mut dry_runs = core.upgrade.dry_runs.lock();
