@@ -80,7 +80,9 @@
             (is (deref failed 60000 false))
             (is (= :raft/unavailable (error-of @node)))
             (is (re-find #"could not be loaded" (str (:message (failure (raft/state node))))))
+            (is (re-find #"fails while installing a snapshot" (eventually #(:out-of-service (raft/status node)))))
             (reset! broken? false)
+            (eventually #(not (:out-of-service (raft/status node))))
             (is (= banned (raft/state node {:consistency :linearizable, :timeout-ms 60000})))
             (is (= [banned] (eventually #(seq @changes))))))))))
 
