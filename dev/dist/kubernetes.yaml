@@ -107,9 +107,10 @@ spec:
             - {name: CLIENT_PORT, value: "23000"}
             - {name: CLIENT_LISTEN, value: 0.0.0.0}
             - {name: DATA_DIR, value: /data/quorate}
-            # Refuse writes while there is still room to delete and compact. Raise the quota, 2 GiB, with the volume.
+            # Refuse writes while there is still room to delete and compact. Raise the quota, 512 MiB, with the volume.
+            # With small records, keep it at most a quarter of the memory limit, because each key takes memory.
             - {name: QUORATE_COMPACTION_RESERVE, value: "true"}
-            - {name: QUORATE_QUOTA_BYTES, value: "2147483648"}
+            - {name: QUORATE_QUOTA_BYTES, value: "536870912"}
             - {name: HTTPS, value: "true"}
             - {name: TLS_CERT, value: /etc/quorate/tls/tls.crt}
             - {name: TLS_KEY, value: /etc/quorate/tls/tls.key}
