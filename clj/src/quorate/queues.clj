@@ -98,7 +98,7 @@
 (def ^:private put-options (conj write-options :delay-ms :at :id :replace? :successor? :key))
 (def ^:private work-options
   #{:threads :within-ms :grace-ms :interrupt? :weights :undecodable-ms :skip-unknown-tags? :keep-alive?
-    :thread-factory :detach-on-close?})
+    :thread-factory :detach-on-close? :on-drained})
 (def ^:private queue-options #{:attempts :retry-ms :retry-max-ms :retry-jitter :concurrency :dead :replace-options?})
 (def ^:private queue-amounts {:limit #{:count :bytes}})
 
@@ -286,6 +286,11 @@
       :keep-alive? b      keeps the JVM running until the workers are closed, and drains them when it shuts down
       :thread-factory f   a `ThreadFactory` for the workers, for example of virtual threads (daemon threads)
       :detach-on-close? b closing the workers returns at once, and closing the store then does not wait for them
+      :on-drained f       implies :detach-on-close?; `(f)` is called once the handlers have ended after closing, or
+                          two seconds after the grace period
+
+  A warning is logged for a job that has run for five minutes without :within-ms, and for a run of more than ten seconds
+  that makes its schedule skip a tick.
 
   If a job times out, is cancelled or deleted, or the session may have expired, its thread is interrupted and
   `:error-fn` gets ex-info `:queues/lost`. With `:interrupt? false`, `f` runs on, possibly while another worker has the
@@ -359,6 +364,7 @@
       :due-in-ms or :at     when a delayed job is due; :at for a blocked job that is not due yet
       :key                  its ordering key; a dead letter has its job's as :former-key
       :error :failed-at     why and when its last attempt failed; a dead letter has :failed-at
+      :stack-trace          of the exception that made it a dead letter, with its causes; at most 8192 characters
       :crashed?             true if that attempt ended in a crash, whose time is unknown
       :holder :held-since   the server or client that holds it: its name or, if that is unknown here, its id
       :successor?           true if a successor waits for it

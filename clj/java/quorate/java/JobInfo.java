@@ -180,6 +180,15 @@ public final class JobInfo<T> {
                 .map(letter -> Clj.text(letter, "reason"));
     }
 
+    /**
+     * Returns the stack trace of the exception that made this a dead letter, with its causes.
+     *
+     * @return at most 8,192 characters; empty if none was stored, as after a timeout or a crash
+     */
+    public Optional<String> stackTrace() {
+        return Optional.ofNullable(Clj.text(inner, "stack-trace"));
+    }
+
     @Override
     public String toString() {
         return "JobInfo[id=" + id() + ", state=" + state() + ", attempts=" + attempts() + "]";

@@ -89,4 +89,17 @@ public final class WorkOption extends Option {
     public static WorkOption detachOnClose() {
         return new WorkOption("detachOnClose", "detach-on-close?", true);
     }
+
+    /**
+     * Like {@link #detachOnClose}, and tells the framework when it may continue. A worker that closes its own pool, or
+     * that has called {@code System.exit}, is not waited for.
+     *
+     * @param action called on a background thread after each {@code close}: once the workers have ended, or two seconds
+     *     after the {@link #gracePeriod}
+     * @return the option
+     */
+    public static WorkOption onDrained(Runnable action) {
+        Args.given(action, "action");
+        return new WorkOption("onDrained", "on-drained", action);
+    }
 }

@@ -6,10 +6,8 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -27,9 +25,8 @@ final class HandlerPool {
     private final JobHandler handler;
     private final ObservationRegistry observations;
     private final Watchdog watchdog;
-    private final List<Thread> threads = new CopyOnWriteArrayList<>();
     private final Map<Thread, Job<?>> jobs = new ConcurrentHashMap<>();
-    private final Set<Thread> exiting = ConcurrentHashMap.newKeySet();
+    private final CompletableFuture<Void> drained = new CompletableFuture<>();
     private final AtomicInteger alive;
     private Registration workers;
     private volatile boolean stopping;
@@ -44,12 +41,8 @@ final class HandlerPool {
     void start(JobQueue<?> queue, Duration gracePeriod, ThreadFactory factory) {
         List<WorkOption> options = new ArrayList<>();
         options.add(WorkOption.gracePeriod(gracePeriod));
-        options.add(WorkOption.detachOnClose());
-        options.add(WorkOption.threadFactory(work -> {
-            Thread thread = factory.newThread(() -> supervise(work));
-            threads.add(thread);
-            return thread;
-        }));
+        options.add(WorkOption.onDrained(() -> drained.complete(null)));
+        options.add(WorkOption.threadFactory(work -> factory.newThread(() -> supervise(work))));
         options.addAll(handler.workOptions());
         workers = queue.work(handler.threads(), this::run, options.toArray(WorkOption[]::new));
     }
@@ -81,54 +74,28 @@ final class HandlerPool {
         return thread != null && jobs.containsKey(thread);
     }
 
-    private static boolean isExiting(Thread thread, Thread closer) {
-        return thread == closer || Threads.isInSystemExit(thread);
-    }
-
     /**
-     * Fails the jobs whose handlers are ending the application, which would otherwise end one instance after the other
-     * for ever. {@code closer} is the thread that closes the context, or null.
+     * Fails the job of the thread that is closing the context, if it has one. That job would otherwise end one instance
+     * after the other for ever.
      */
-    private void failExitingJobs(Thread closer) {
-        jobs.forEach((thread, job) -> {
-            if (isExiting(thread, closer) && exiting.add(thread)) {
-                CompletableFuture.supplyAsync(() -> job.fail("The handler shut the application down."), Runnable::run)
-                        .thenCompose(failing -> failing)
-                        .orTimeout(5, TimeUnit.SECONDS)
-                        .exceptionally(failure -> {
-                            LOG.warn("Failed to record that the job " + job.id() + " ended the application.", failure);
-                            return null;
-                        })
-                        .join();
-            }
-        });
+    void failJobOfThisThread() {
+        Job<?> job = jobs.get(Thread.currentThread());
+        if (job != null) {
+            CompletableFuture.supplyAsync(() -> job.fail("The handler shut the application down."), Runnable::run)
+                    .thenCompose(failing -> failing)
+                    .orTimeout(5, TimeUnit.SECONDS)
+                    .exceptionally(failure -> {
+                        LOG.warn("Failed to record that the job " + job.id() + " ended the application.", failure);
+                        return null;
+                    })
+                    .join();
+        }
     }
 
-    /** Returns at once. From then on, closing the store does not wait for these workers. */
-    void close() {
+    /** Returns at once. A handler that outlasts the result keeps its job until the store closes. */
+    CompletableFuture<Void> drain() {
         stopping = true;
         workers.close();
-    }
-
-    /** A worker without a job can end the application too, in a listener for the failure that it reports. */
-    private boolean isWorthWaitingFor(Thread thread, Thread closer) {
-        return thread.isAlive() && (jobs.containsKey(thread) ? !exiting.contains(thread) : !isExiting(thread, closer));
-    }
-
-    /** Waits for at most {@code limit}. A handler that is still running then keeps its job until the store closes. */
-    void awaitEnd(Thread closer, Duration limit) throws InterruptedException {
-        long began = System.nanoTime();
-        failExitingJobs(closer);
-        for (Thread thread : threads) {
-            while (isWorthWaitingFor(thread, closer)) {
-                if (limit.minusNanos(System.nanoTime() - began).isNegative()) {
-                    LOG.warn("Shutdown continues without " + thread.getName() + ", which is still busy after the grace"
-                            + " period. Its job is requeued when the store closes.");
-                    break;
-                }
-                thread.join(100);
-                failExitingJobs(closer);
-            }
-        }
+        return drained;
     }
 }

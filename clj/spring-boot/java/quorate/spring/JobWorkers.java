@@ -2,6 +2,7 @@ package quorate.spring;
 
 import io.micrometer.observation.ObservationRegistry;
 import java.time.Duration;
+import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -15,11 +16,12 @@ import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.DisposableBean;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.boot.context.event.ApplicationReadyEvent;
-import org.springframework.context.ApplicationEvent;
+import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ApplicationListener;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.SmartLifecycle;
 import org.springframework.context.event.ContextClosedEvent;
+import org.springframework.core.Ordered;
 import org.springframework.core.task.VirtualThreadTaskExecutor;
 import org.springframework.scheduling.concurrent.CustomizableThreadFactory;
 import org.springframework.util.ClassUtils;
@@ -29,11 +31,13 @@ import quorate.java.QuorateException;
 
 /** Runs the annotated methods. They start when the application is ready, and stop before all other beans. */
 final class JobWorkers
-        implements SmartInitializingSingleton, SmartLifecycle, DisposableBean, ApplicationListener<ApplicationEvent> {
+        implements SmartInitializingSingleton,
+                SmartLifecycle,
+                DisposableBean,
+                ApplicationListener<ApplicationReadyEvent> {
     private static final Log LOG = LogFactory.getLog(JobWorkers.class);
 
-    /** How long an interrupted handler gets to end. */
-    private static final Duration UNWIND = Duration.ofSeconds(2);
+    private static final String PHASE_TIMEOUT = "spring.lifecycle.timeout-per-shutdown-phase";
 
     private static final Executor AFTER_SLOW_START = CompletableFuture.delayedExecutor(10, TimeUnit.SECONDS);
 
@@ -67,18 +71,21 @@ final class JobWorkers
     public void afterSingletonsInstantiated() {
         handlers = new JobHandlerScanner(context.getBeanFactory()).scan();
         context.getBeanProvider(ObservationRegistry.class).ifUnique(registry -> observations = registry);
+        // Draining ends by itself after the grace period.
+        Duration limit = Binder.get(context.getEnvironment())
+                .bind(PHASE_TIMEOUT, Duration.class)
+                .orElse(ChronoUnit.FOREVER.getDuration());
+        context.addApplicationListener(new DrainOnClose(limit));
     }
 
     @Override
-    public void onApplicationEvent(ApplicationEvent event) {
-        if (event instanceof ApplicationReadyEvent started && started.getApplicationContext() == context) {
+    public void onApplicationEvent(ApplicationReadyEvent event) {
+        if (event.getApplicationContext() == context) {
             onReady();
-        } else if (event instanceof ContextClosedEvent closed && closed.getApplicationContext() == context) {
-            closer = Thread.currentThread();
         }
     }
 
-    /** A failure must stop the startup, and the closing thread must be known. */
+    /** A failure must stop the startup. */
     @Override
     public boolean supportsAsyncExecution() {
         return false;
@@ -194,25 +201,57 @@ final class JobWorkers
     /** Stops them in parallel: all stop taking jobs at once, and share one grace period. */
     private synchronized CompletableFuture<Void> stopPools() {
         running = false;
-        CompletableFuture<?>[] stopping = pools.stream().map(this::stopPool).toArray(CompletableFuture<?>[]::new);
+        CompletableFuture<?>[] stopping = pools.stream().map(HandlerPool::drain).toArray(CompletableFuture<?>[]::new);
         pools.clear();
         CompletableFuture<Void> end = stopped;
         return CompletableFuture.allOf(stopping).thenRun(() -> end.complete(null));
     }
 
-    private CompletableFuture<Void> stopPool(HandlerPool pool) {
-        // On this thread: Spring may stop waiting and close the store, and a handler that is closing the context must
-        // not be interrupted.
-        pool.close();
-        CompletableFuture<Void> done = new CompletableFuture<>();
-        Threads.start("quorate-stop-workers", true, () -> {
-            try {
-                pool.awaitEnd(closer, properties.getGracePeriod().plus(UNWIND));
-            } finally {
-                done.complete(null);
+    /** Fails the job of a handler that is closing the context. Waits for a start in progress. */
+    private synchronized CompletableFuture<Void> stopForClosing() {
+        closer = Thread.currentThread();
+        List<HandlerPool> started = List.copyOf(pools);
+        // First, or another worker of this instance would take the failed job again.
+        CompletableFuture<Void> drained = stopPools();
+        started.forEach(HandlerPool::failJobOfThisThread);
+        return drained;
+    }
+
+    /**
+     * No phase stops before the default one, which the beans that jobs use may have. Executors even reject tasks from
+     * this event on, so this listener comes first.
+     */
+    private final class DrainOnClose implements ApplicationListener<ContextClosedEvent>, Ordered {
+        private final Duration limit;
+
+        DrainOnClose(Duration limit) {
+            this.limit = limit;
+        }
+
+        @Override
+        public void onApplicationEvent(ContextClosedEvent event) {
+            if (event.getApplicationContext() != context) {
+                return;
             }
-        });
-        return done;
+            boolean drained = stopForClosing()
+                    .thenApply(ignored -> true)
+                    .completeOnTimeout(false, TimeUnit.MILLISECONDS.convert(limit), TimeUnit.MILLISECONDS)
+                    .join();
+            if (!drained) {
+                LOG.warn("Shutdown continues without waiting for the running jobs, because " + PHASE_TIMEOUT
+                        + " has passed. Set it above quorate.jobs.grace-period.");
+            }
+        }
+
+        @Override
+        public boolean supportsAsyncExecution() {
+            return false;
+        }
+
+        @Override
+        public int getOrder() {
+            return Ordered.HIGHEST_PRECEDENCE;
+        }
     }
 
     /** Waits for a start in progress, whose first workers may already be ending the application. */

@@ -55,7 +55,9 @@ final class Watchdog implements SmartLifecycle, DisposableBean, ApplicationListe
         stopped = latch;
         Threads.start("quorate-watchdog", true, () -> {
             while (!latch.await(250, TimeUnit.MILLISECONDS)) {
-                if (store.status().role() == Status.Role.CLOSED && latch.getCount() > 0) {
+                // A test's mock of the store has no status.
+                Status status = store.status();
+                if (status != null && status.role() == Status.Role.CLOSED && latch.getCount() > 0) {
                     fail("Quorate's store has closed.");
                     return;
                 }

@@ -74,6 +74,7 @@
 
    :undecodable-ms      ["a non-negative number of milliseconds" nat-int?]
    :thread-factory      ["a java.util.concurrent.ThreadFactory" #(instance? ThreadFactory %)]
+   :on-drained          ["a function without arguments" #(instance? Runnable %)]
    :skip-unknown-tags?  flag
    :skip-if-unfinished? flag})
 

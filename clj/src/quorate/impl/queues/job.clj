@@ -10,6 +10,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
+            [quorate.impl.log-queue :as log-queue]
             [quorate.impl.node :as node]
             [quorate.impl.node.coordination :as coordination]
             [quorate.impl.printing :as printing]
@@ -17,11 +18,11 @@
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.layout :as layout]
             [quorate.impl.queues.ops :as ops]
+            [quorate.impl.queues.reasons :as reasons]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.background :as background])
   (:import (clojure.lang IDeref)
            (java.io Closeable)
-           (java.nio.charset StandardCharsets)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
@@ -31,7 +32,6 @@
   "How long the engine retries a command that no caller is waiting for."
   abi/timeout-ms-max)
 (def ^:private ^:const resend-ms "Delay before such a command is resubmitted after a failure." 500)
-(def ^:private ^:const reason-chars-max "Longest description of an exception in a dead letter." 8192)
 
 ;; A job's `:state` is an atom of:
 ;;     :phase      :held, :ending (a command is in flight), :ended or :lost
@@ -50,9 +50,14 @@
 (defn- queue [job] (:queue (:inside job)))
 (defn- runtime [job] (:rt (queue job)))
 
+(defn label
+  "Names `job` in the log, after \"the\"."
+  [{:keys [id attempt] :as job}]
+  (str "job " (pr-str id) " of the queue " (pr-str (:name (queue job))) " (attempt " attempt ")"))
+
 (defn- lost-error [{:keys [id] :as job} cause text]
   (let [queue-name (:name (queue job))]
-    (errors/error :queues/lost (str "The job " (pr-str id) " of the queue " (pr-str queue-name) " " text)
+    (errors/error :queues/lost (str "The " (label job) " " text)
                   {:queue queue-name, :id id, :cause cause})))
 
 (defn- not-held [job]
@@ -78,14 +83,8 @@
     "A retry was requested after the last attempt." "A retry was requested."
     reason))
 
-(defn- describe [^Throwable failure]
-  (let [text (str (.getName (class failure)) (some->> (ex-message failure) (str ": ")))]
-    ;; The round trip replaces unpaired surrogates, which cannot be stored.
-    (String. (.getBytes (subs text 0 (min (count text) (long reason-chars-max))) StandardCharsets/UTF_8)
-             StandardCharsets/UTF_8)))
-
 (defn- encode-reason [job reason]
-  (codec/encode (:types (queue job)) (if (instance? Throwable reason) (describe reason) reason)))
+  (reasons/encode (:types (queue job)) reason))
 
 (defn retry
   "The action that retries after `ms`, or after the queue's backoff if that is nil."
@@ -129,12 +128,20 @@
 (defn- denied? [failure]
   (= :raft/denied (:error (ex-data failure))))
 
+(defn- log-if-dead!
+  "Only the cluster knows which attempt was the last."
+  [job {:keys [succeeded? results]}]
+  (when (and succeeded? (= ops/dead-lettered (:value (first results))))
+    (log-queue/later
+     (log/warn (str "The " (label job) " is now a dead letter, and does not run again unless it is retried.")))))
+
 (defn- persist!
   "Resubmits `action` until it has an outcome or the node closes. If `repeated?`, a job that is no longer held was
   probably settled by the earlier command."
   [job action repeated? ^Answer out]
   (futures/on-complete! (submit! job action background-timeout-ms nil)
-                        (fn [{:keys [succeeded?]} failure]
+                        (fn [{:keys [succeeded?] :as outcome} failure]
+                          (log-if-dead! job outcome)
                           (if (and failure (not (node/closed? (runtime job))) (not (denied? failure)))
                             (do (log/log (if repeated? :debug :warn) failure
                                          (str "Failed to settle " (pr-str job) "; retrying."))
@@ -220,7 +227,7 @@
                        (fn [outcome failure]
                          (cond
                            failure               (do (settle-failed! job action grant failure) (throw failure))
-                           (:succeeded? outcome) (do (end! job :ended) (result outcome))
+                           (:succeeded? outcome) (do (log-if-dead! job outcome) (end! job :ended) (result outcome))
                            :else                 (do (end! job :lost) (throw (not-held job))))))
        (futures/failed (if (node/closed? (runtime job))
                          (node/closed-error (runtime job))
@@ -242,6 +249,12 @@
   [job]
   (let [current @(state job)]
     (and (= :held (:phase current)) (contains? current :on-lost))))
+
+(defn undecided?
+  "True if [[finish!]] will apply the action that it is given."
+  [job]
+  (let [{:keys [phase intent aborted? outage?]} @(state job)]
+    (and (= :held phase) (not (or intent aborted? outage?)))))
 
 (defn abort!
   "Makes [[finish!]] refund the attempt, however the holder ends."
@@ -265,7 +278,8 @@
     (when (and (not alive?) (:on-lost @(state job)))
       (revoke! job release
                (lost-error job :session (str "was given up because this server lost contact with the cluster and its"
-                                             " session may have expired. It will be redelivered."))))
+                                             " session may have expired. If it has, this attempt counts: the job runs"
+                                             " again if it has attempts left, and otherwise becomes a dead letter."))))
     alive?))
 
 (defn check-session!
@@ -292,7 +306,7 @@
 
 (defn- time-out! [job ms worker?]
   (let [error (lost-error job :timeout (str "exceeded its visibility timeout of " ms
-                                            " ms. Raise :within-ms if jobs need longer."))]
+                                            " ms, so this attempt has failed. Raise the timeout if jobs need longer."))]
     (revoke! job (retry job (when-not worker? 0) (ex-message error)) error)))
 
 (defn assign!

@@ -12,7 +12,8 @@
             [quorate.impl.queues.holders :as holders]
             [quorate.impl.queues.inspection :as inspection]
             [quorate.impl.queues.job :as job]
-            [quorate.impl.queues.layout :as layout])
+            [quorate.impl.queues.layout :as layout]
+            [quorate.impl.queues.reasons :as reasons])
   (:import (java.time Instant)))
 
 (set! *warn-on-reflection* true)
@@ -119,6 +120,8 @@
            :blocked (when (ahead? (:due-ms header)) {:at (instant (:due-ms header))})
            nil)
          (last-failure types job)
+         (when-let [trace (reasons/stack-trace (or (reasons/of-letter value) (:error details)))]
+           {:stack-trace trace})
          (into {} (for [k [:key :former-key] :when (k details)] [k (decoded "key" entries/element-of (k details))]))
          (when (:successor? details) {:successor? true})))
 

@@ -52,6 +52,8 @@
   [queue n]
   (-> (begin queue 2) (wire/u32! n) write))
 
+(def dead-lettered "The result of a [[settle]] that has turned the job into a dead letter." 2)
+
 (defn settle
   "Applies an *action* to a held job. Its `:kind` is :done, :retry (after `:ms`, or else the backoff), :dead, :release
   (also after `:delay-ms` or `:at` a time), :skip (for `:ms`, until `:limit-ms` after the first skip) or :lease (for

@@ -164,6 +164,17 @@
              (catch clojure.lang.ExceptionInfo e
                {:undecodable (ex-message e)})))))
 
+(defn exclusive-of!
+  "A future of the schedule with `:skip-if-unfinished?` that enqueues jobs with ids like `job-id`, or of nil."
+  ^Answer [{:keys [rt types timeout-ms] :as queue} job-id]
+  (if (and (vector? job-id) (= 2 (count job-id)) (pos-int? (peek job-id)))
+    (futures/then (entries/get! rt :local (schedule-key queue (first job-id)) timeout-ms)
+                  (fn [{:keys [value]}]
+                    (let [schedule (when value (describe types [(first job-id) value]))]
+                      (when (:skip-if-unfinished? schedule)
+                        schedule))))
+    (futures/done nil)))
+
 (defn schedules
   "See [[quorate.queues/schedules]]."
   [{{:keys [rt name types prefix timeout-ms]} :inside}]

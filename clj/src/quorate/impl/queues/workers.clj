@@ -8,16 +8,19 @@
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.acks :as acks]
             [quorate.impl.queues.dispatcher :as dispatcher]
+            [quorate.impl.queues.drain :as drain]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.keep-alive :as keep-alive]
+            [quorate.impl.queues.layout :as layout]
+            [quorate.impl.queues.reasons :as reasons]
             [quorate.impl.queues.selector :as selector]
             [quorate.impl.queues.skipping :as skipping]
+            [quorate.impl.queues.slow-jobs :as slow-jobs]
             [quorate.impl.queues.worker-registry :as registry]
             [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.interrupts :as interrupts]
-            [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner])
+            [quorate.impl.threads.report :as report])
   (:import (java.io Closeable)
            (java.util Arrays)
            (java.util.concurrent CompletableFuture)
@@ -27,31 +30,39 @@
 
 (def ^:private ^:const default-grace-ms "How long close waits for running jobs before interrupting them." 10000)
 (def ^:private ^:const default-undecodable-ms 3600000)
-(def ^:private ^:const unwind-ms "How long interrupted handlers get to end." 2000)
+(def ^:private ^:const options-ms "How long the report of a failure waits for the queue's options." 1000)
 (def ^:private ^:const pause-ms "Delay after the store failed a worker." 500)
 (def ^:private no-space-pause-ms "Delay before a job is released because the store had no room." 5000)
 
-;; A worker's `:state` is an atom of its pending take (`:taking`), its running `:job`, why that was `:lost`, and
-;; whether the worker is `:stopping?` or even `:aborted?`. The atom's monitor keeps an interrupt from hitting the next
-;; job. The rest of a worker is shared by its pool: its `:queues`, their `skipping` states by id in `:skips`, and
-;; an atom of the `:selector`. A pool with one queue does without a selector until it has skipped a job.
+;; A worker's `:state` is an atom of its pending take (`:taking`), its running `:job`, when that began (`:began-ns`),
+;; why it was `:lost`, and whether the worker is `:stopping?` or even `:aborted?`. The atom's monitor keeps an interrupt
+;; from hitting the next job. The rest of a worker is shared by its pool: its `:queues`, their `skipping` states by id
+;; in `:skips`, and an atom of the `:selector`. A pool with one queue does without a selector until it skips a job.
 
 (defrecord-once Worker [rt queues weights f within-ms skips selector states state take-opts])
 
 (defn- queue-of [job]
   (:queue (:inside job)))
 
-(defn- report-data [{:keys [queues]} job]
-  {:key   (:id job)
-   :queue (cond
-            job           (:name (queue-of job))
-            (next queues) (mapv :name queues)
-            :else         (:name (first queues)))})
+(defn- report-data
+  "`fate` says what becomes of `job`, or is nil."
+  [{:keys [queues]} job fate]
+  (let [queue-name (cond
+                     job           (:name (queue-of job))
+                     (next queues) (mapv :name queues)
+                     :else         (:name (first queues)))]
+    {:key             (:id job)
+     :queue           queue-name
+     ::report/subject (if job
+                        (str "on the " (job/label job) (some->> fate (str ", which ")))
+                        (str "on the queue " (pr-str queue-name)))}))
 
-(defn- report! [{:keys [rt] :as worker} job failure]
-  (if (node/closed? rt)
-    (log/debug failure "Closing the store aborted the job" (:id job))
-    (report/report! rt :work failure (report-data worker job))))
+(defn- report!
+  ([worker job failure] (report! worker job failure nil))
+  ([{:keys [rt] :as worker} job failure fate]
+   (if (node/closed? rt)
+     (log/debug failure "Closing the store aborted the job" (:id job))
+     (report/report! rt :work failure (report-data worker job fate)))))
 
 (defn- on-lost! [{:keys [state interrupt?] :as worker} ^Thread thread job error]
   (locking state
@@ -59,14 +70,6 @@
       (swap! state assoc :lost (:cause (ex-data error)))
       (when interrupt? (.interrupt thread))))
   (report! worker job error))
-
-(defn- stop! [{:keys [state]}]
-  (some-> ^Answer (:taking (swap! state assoc :stopping? true)) (.complete nil)))
-
-(defn- abort! [{:keys [state]} ^Thread thread]
-  (locking state
-    (some-> (:job (swap! state assoc :aborted? true)) job/abort!)
-    (.interrupt thread)))
 
 (defn- check-not-hogging
   "Fails an attempt if earlier ones, having ignored their timeout's interrupt, still block half of the threads."
@@ -78,7 +81,8 @@
       (when (>= (* 2 hung) (count states))
         (throw (errors/error :raft/overloaded
                              (str "Timed-out attempts of this job still block " hung " of " (count states)
-                                  " worker threads. Make the handler respond to interrupts, or poll held?.")))))))
+                                  " worker threads. Make the handler respond to interrupts, or check whether the job is"
+                                  " still held.")))))))
 
 (defn- no-space? [failure]
   (some #(= :raft/no-space (:error (ex-data %))) (take 10 (iterate ex-cause failure))))
@@ -101,9 +105,30 @@
        (or skip-alone? (other-workers? worker job))))
 
 (defn- skip! [{:keys [skips undecodable-ms report-often!] :as worker} job failure]
-  (report-often! :work failure (report-data worker job))
+  (report-often! :work failure (report-data worker job "this process cannot decode"))
   (let [ms (skipping/skip! (skips (:id (queue-of job))) (:place (:inside job)))]
-    (job/skip job (min (long ms) (long undecodable-ms)) undecodable-ms failure)))
+    (job/skip job (min (long ms) (long undecodable-ms)) undecodable-ms (reasons/summary failure))))
+
+(defn- attempts-left
+  "How often `job` may still be tried, or nil if that cannot be found out now."
+  [job]
+  (try
+    (let [options (layout/options! (assoc (queue-of job) :timeout-ms options-ms) :local)]
+      (max 0 (- (long (:attempts (interrupts/uninterrupted #(deref options)))) (long (:attempt job)))))
+    (catch Exception e
+      (log/debug e "Failed to read the options of a queue."))))
+
+(defn- fail!
+  "Only a dead letter keeps the stack trace: in an outage, one for each waiting job could fill the store."
+  [worker job failure]
+  (let [left   (attempts-left job)
+        retry? (and left (pos? (long left)))]
+    (report! worker job failure
+             (when (job/undecided? job)
+               (cond retry? (str "will be retried (attempts left: " left ")")
+                     left   "becomes a dead letter"
+                     :else  "is retried if it has attempts left, and otherwise becomes a dead letter")))
+    (job/retry job nil (if retry? (reasons/summary failure) failure))))
 
 (defn- handle!
   "Calls the handler. Returns the action for `job`, in case it is still held."
@@ -111,18 +136,16 @@
   (let [failure (try (check-not-hogging worker job) (f job) nil (catch Throwable t t))
         {:keys [lost aborted?]} @state]
     (cond
-      (or lost aborted?)                       (do (log/debug failure "Interrupted the job" (:id job))
-                                                   job/release)
-      (nil? failure)                           job/done
-      (instance? InterruptedException failure) job/closed
+      (or lost aborted?)  (do (log/debug failure "Interrupted the job" (:id job))
+                              job/release)
+      (nil? failure)      job/done
       ;; Not the job's fault: counting these attempts would turn the whole queue into dead letters.
-      (no-space? failure)                      (do (report! worker job failure)
-                                                   (try (Thread/sleep (long no-space-pause-ms))
-                                                        (catch InterruptedException _ nil))
-                                                   job/release)
-      (skip? worker job)                       (skip! worker job failure)
-      :else                                    (do (report! worker job failure)
-                                                   (job/retry job nil failure)))))
+      (no-space? failure) (do (report! worker job failure "is requeued without using an attempt")
+                              (try (Thread/sleep (long no-space-pause-ms))
+                                   (catch InterruptedException _ nil))
+                              job/release)
+      (skip? worker job)  (skip! worker job failure)
+      :else               (fail! worker job failure))))
 
 (defn- selector!
   "The pool's selector, or nil if it needs none now."
@@ -151,7 +174,9 @@
 (defn- run-job!
   "Returns the job's settlement, or nil if it needs none."
   [{:keys [state within-ms take-opts] :as worker} job]
-  (let [{:keys [stopping?]} (locking state (swap! state #(-> % (assoc :job job) (assoc :lost nil))))]
+  (let [began-ns            (System/nanoTime)
+        {:keys [stopping?]} (locking state
+                              (swap! state #(-> % (assoc :job job) (assoc :lost nil) (assoc :began-ns began-ns))))]
     (job/settlement job (if (and (not stopping?) (job/runnable? job))
                           ;; The timeout starts only now, because the job may have waited for the last one's settlement.
                           (do (when within-ms (job/assign! job (queue-of job) (assoc take-opts :within-ms within-ms)))
@@ -213,65 +238,24 @@
         (catch InterruptedException _ nil)
         (catch clojure.lang.ExceptionInfo e
           (cond
-            (errors/closed? e)                    (stop! worker)
-            (= :raft/denied (:error (ex-data e))) (do (report! worker nil e) (stop! worker))
+            (errors/closed? e)                    (drain/stop! worker)
+            (= :raft/denied (:error (ex-data e))) (do (report! worker nil e) (drain/stop! worker))
             :else                                 (do (report! worker nil e) (Thread/sleep (long pause-ms)))))))))
 
-(defn- stop-all!
-  "Stops the workers, and aborts those that outlast `grace-ms`. Returns the threads of the latter."
-  [by-thread grace-ms]
-  (run! stop! (vals by-thread))
-  (doto (background/await-threads! (keys by-thread) grace-ms)
-    (->> (run! #(abort! (by-thread %) %)))))
-
-(defn- close! [by-thread grace-ms]
-  (let [running (stop-all! by-thread grace-ms)]
-    ;; Handlers that close their own workers would wait for each other.
-    (when-not (contains? by-thread (Thread/currentThread))
-      (doseq [thread (background/await-threads! running unwind-ms)]
-        (log/warn "Closing the workers waits for a handler that ignores its interrupt, and keeps its job meanwhile:"
-                  (pr-str (:job @(:state (by-thread thread)))) "Give its I/O a timeout, or poll held?."))
-      (run! interrupts/join! running))))
-
-(defn- detach!
-  "Stops the workers without waiting. Once this has returned, closing the store does not wait for them either. As in
-  [[close!]], a handler that closes its own workers is not interrupted."
-  [by-thread grace-ms]
-  (doseq [[thread {:keys [rt] :as worker}] by-thread]
-    (background/detach! rt thread)
-    (stop! worker))
-  (let [others (dissoc by-thread (Thread/currentThread))]
-    (.start (runner/daemon "quorate-close-workers" #(stop-all! others grace-ms)))))
-
-(deftype-once Workers [by-thread grace-ms detach?]
+(deftype-once Workers [rt by-thread grace-ms detach? on-drained]
   Closeable
   (close [_]
-    ((if detach? detach! close!) by-thread grace-ms)))
-
-(defn- exits? [^Thread thread]
-  (some (fn [^StackTraceElement frame]
-          (and (= "java.lang.Runtime" (.getClassName frame)) (= "exit" (.getMethodName frame))))
-        (.getStackTrace thread)))
-
-(defn- drain!
-  "Like closing, but releases the jobs of handlers that ignore their interrupt, since those end with the JVM. A job that
-  has itself ended the JVM uses its attempt, or it would do so for ever."
-  [by-thread grace-ms]
-  (let [exiting (filter exits? (keys by-thread))
-        job-of  #(:job @(:state (by-thread %)))]
-    (run! stop! (vals by-thread))
-    (doseq [job (keep job-of exiting)]
-      (job/finish! job (job/retry job nil "The handler called System.exit.")))
-    (doseq [thread (background/await-threads! (stop-all! (apply dissoc by-thread exiting) grace-ms) unwind-ms)]
-      (some-> (job-of thread) (job/finish! job/release)))))
+    (if detach?
+      (drain/detach! rt by-thread grace-ms on-drained)
+      (drain/close! by-thread grace-ms))))
 
 (defn- keep-alive! [{:keys [rt queues]} pool-name by-thread grace-ms ended leave!]
   (try
     (keep-alive/start! rt pool-name {:ended    ended
-                                     :drain!   #(drain! by-thread grace-ms)
+                                     :drain!   #(drain/before-exit! by-thread grace-ms)
                                      :flushed? #(and (every? future-done? (leave!)) (every? dispatcher/quiet? queues))})
     (catch IllegalStateException shutting-down
-      (run! stop! (vals by-thread))
+      (run! drain/stop! (vals by-thread))
       (throw shutting-down))))
 
 (defn- pool [[{:keys [rt]} :as queues] f {:keys [threads weights within-ms interrupt? undecodable-ms] :as opts}]
@@ -291,7 +275,7 @@
 
 (defn start!
   "See [[quorate.queues/work!]]. `source` is a queue, or a vector of queues."
-  ^Closeable [source f {:keys [grace-ms keep-alive? thread-factory] :as opts}]
+  ^Closeable [source f {:keys [grace-ms keep-alive? thread-factory detach-on-close? on-drained] :as opts}]
   (let [{:keys [rt queues states selector] :as pool} (pool (if (vector? source) source [source]) f opts)
         pool-name (str/join "+" (map :name queues))
         ;; At shutdown, the period must not depend on whether another hook closes the store first.
@@ -308,20 +292,21 @@
                     (let [worker (map->Worker (assoc pool :state state))]
                       [(background/start-thread! rt (str "quorate-work-" pool-name "-" n)
                                                  #(run worker)
-                                                 (fn [_] (stop! worker))
+                                                 (fn [_] (drain/stop! worker))
                                                  {:grace-ms grace-ms
-                                                  :abort!   #(abort! worker %)
+                                                  :abort!   #(drain/abort! worker %)
                                                   :factory  thread-factory})
                        worker]))
         by-thread (try
                     (into {} (map-indexed start) states)
                     (catch Throwable t
-                      (run! #(stop! {:state %}) states)
+                      (run! #(drain/stop! {:state %}) states)
                       (end!)
                       (throw t)))]
     (when keep-alive?
       (keep-alive! pool pool-name by-thread grace-ms ended leave!))
-    (Workers. by-thread (or grace-ms default-grace-ms) (:detach-on-close? opts))))
+    (slow-jobs/watch! rt by-thread ended)
+    (Workers. rt by-thread (or grace-ms default-grace-ms) (or detach-on-close? on-drained) on-drained)))
 
 (defn take-any!
   "See [[quorate.queues/take!]], for a vector of queues."

@@ -10,9 +10,10 @@
 
 (def ^:private ^:const quiet-ns "Minimum time between two log lines about frequent failures." 10000000000)
 
-(defn- sentence [{:keys [key index id]} where ^Throwable error]
+(defn- sentence [{:keys [key index id], ::keys [subject]} where ^Throwable error]
   (str "Error in " where
-       (when (some? key) (str " " (pr-str key)))
+       (cond subject     (str " " subject)
+             (some? key) (str " " (pr-str key)))
        (when (some? id) (str " at entry " index ", id " id))
        ": " (or (ex-message error) (.getName (class error)))))
 
@@ -74,7 +75,8 @@
 (defn- tell-all!
   "Keeps the failure for the status, with `more`, and passes it to `:error-fn`."
   [rt where error data message more full!]
-  (let [report (assoc data :where where, :error error, :message message, :instant (System/currentTimeMillis))]
+  (let [report (assoc (dissoc data ::subject)
+                      :where where, :error error, :message message, :instant (System/currentTimeMillis))]
     (when-let [last-error (:last-error rt)]
       (reset! last-error
               (merge {:where where, :message message, :at (str (Instant/ofEpochMilli (:instant report)))} more)))
@@ -93,7 +95,7 @@
       and whatever is in `data`
 
   `rt` is a runtime, or a configuration if there is no runtime yet; `where` a keyword; `error` a Throwable; `data` a map
-  or nil, whose `:key` appears in the message. Returns nil; never throws and never blocks."
+  or nil, whose `::subject` or else `:key` appears in the message. Returns nil; never throws and never blocks."
   ([rt where error] (report! rt where error nil))
   ([rt where ^Throwable error data]
    (when-not (gate/refusal? error)

@@ -59,7 +59,7 @@
 
 (defn- shown [payload queue {:keys [id value undecodable] :as job}]
   (merge (shown-id queue id)
-         (select-keys job [:state :attempts :due-in-ms :crashed? :successor?])
+         (select-keys job [:state :attempts :due-in-ms :crashed? :successor? :stack-trace])
          (update-vals (select-keys job [:at :failed-at :held-since]) str)
          (into {} (for [k [:error :holder] :when (some? (k job))] [k (as-text queue (k job))]))
          (shown-key queue job)

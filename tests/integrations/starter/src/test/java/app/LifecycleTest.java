@@ -32,11 +32,13 @@ import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.ApplicationContext;
+import org.springframework.context.SmartLifecycle;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.event.EventListener;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.core.env.PropertySource;
+import org.springframework.scheduling.concurrent.ThreadPoolTaskExecutor;
 import quorate.java.Codec;
 import quorate.java.JobQueue;
 import quorate.java.KvStore;
@@ -212,6 +214,63 @@ class LifecycleTest {
         } finally {
             service.finish.complete(null);
         }
+    }
+
+    /** Has the default phase, in which the workers used to stop too. */
+    static class Gateway implements SmartLifecycle {
+        private volatile boolean running;
+
+        @Override
+        public void start() {
+            running = true;
+        }
+
+        @Override
+        public void stop() {
+            running = false;
+        }
+
+        @Override
+        public boolean isRunning() {
+            return running;
+        }
+    }
+
+    static class GatewayUser {
+        final CountDownLatch began = new CountDownLatch(1);
+        final CompletableFuture<Void> finish = new CompletableFuture<>();
+
+        @Autowired
+        Gateway gateway;
+
+        @Autowired
+        ThreadPoolTaskExecutor executor;
+
+        @QuorateListener(queue = "uses-beans", attempts = "1")
+        void run(String job) throws Exception {
+            began.countDown();
+            finish.get();
+            assertThat(executor.submit(gateway::isRunning).get()).isTrue();
+        }
+    }
+
+    @Test
+    void aRunningJobCanUseEveryBeanUntilItEnds() {
+        JobQueue<String> queue = queue("uses-beans", "job");
+        var app = client(ThreadPoolTaskExecutor.class, Gateway.class, GatewayUser.class)
+                .run("--quorate.jobs.grace-period=1h");
+        GatewayUser user = app.getBean(GatewayUser.class);
+        Thread closer = new Thread(app::close);
+        try {
+            until(() -> user.began.getCount() == 0);
+            closer.start();
+            until(() -> closer.getState() == Thread.State.WAITING || closer.getState() == Thread.State.TIMED_WAITING);
+        } finally {
+            user.finish.complete(null);
+        }
+        until(() -> !closer.isAlive());
+        until(() -> queue.stats().jobs() == 0);
+        assertThat(queue.stats().completed()).isOne();
     }
 
     private static void assertBreaks(ApplicationContext app, String problem) {
