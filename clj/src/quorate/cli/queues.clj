@@ -1,6 +1,7 @@
 (ns quorate.cli.queues
   "Commands for queues and their dead letters."
   (:require [quorate.cli.arguments :as arguments]
+            [quorate.cli.queue-names :as queue-names]
             [quorate.cli.requests :as requests :refer [ask data]]
             [quorate.cli.tables :as tables]
             [quorate.ring.json :as json]
@@ -43,16 +44,20 @@
         path    (target context queue "/options")]
     (when (empty? changes)
       (stop 2 "Specify an option to change; see quorate queues configure --help."))
-    (ask context "PATCH" path {:body (.getBytes (json/write changes) "UTF-8")})
+    (queue-names/checking context queue #(ask context "PATCH" path {:body (.getBytes (json/write changes) "UTF-8")}))
     (let [stored (data context path)]
       (say context stored (str "Options: " (json/write stored))))))
 
+(defn- post-checked [context queue path]
+  (let [path (target context queue path)]
+    (queue-names/checking context queue #(ask context "POST" path))))
+
 (defn pause [context [queue]]
-  (ask context "POST" (target context queue "/pause"))
+  (post-checked context queue "/pause")
   (say context {:paused queue}))
 
 (defn resume [context [queue]]
-  (ask context "POST" (target context queue "/resume"))
+  (post-checked context queue "/resume")
   (say context {:resumed queue}))
 
 (defn- ordering-key
@@ -90,7 +95,8 @@
   (say context {:cancelled (or id ref)}))
 
 (defn purge [context [queue]]
-  (let [result (data context "POST" (target context queue "/purge") nil)]
+  (let [path   (target context queue "/purge")
+        result (queue-names/checking context queue #(data context "POST" path nil))]
     (say context result (str "Purged " (tables/amount (:purged result) "job") "."))))
 
 (defn delete [context [queue]]

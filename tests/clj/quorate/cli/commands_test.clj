@@ -142,6 +142,21 @@
     (is (re-find #"^\[:digest " (:ref (flow "run" ":digest" "--edn"))))
     (flow "delete")))
 
+(deftest a-command-for-the-wrong-queue-succeeds-with-a-warning
+  ;; `pause letters` used to create and pause the queue "letters" without a word, while :letters ran on.
+  (run! #(q/put!! (q/queue *store* %) 1) [:letters "invoices"])
+  (let [warning (fn [& words]
+                  (let [[status _ err] (apply run *url* "queues" words)]
+                    (is (= 0 status))
+                    err))]
+    (is (re-find #"no queue \"letters\".* Did you mean :letters \(with --keys edn\)\?" (warning "pause" "letters")))
+    (is (re-find #"several queues.* Did you mean :letters" (warning "resume" "letters")))
+    (doseq [words [["purge" "invocies"] ["resume" "invoice"] ["configure" "Invoyces" "--attempts" 2]]]
+      (is (re-find #"no queue .*\"invoices\"" (apply warning words))))
+    (is (re-find #"no queue :unlike .* queues list" (warning "pause" ":unlike" "--keys" "edn")))
+    (is (= "" (warning "pause" "invoices"))))
+  (run! #(q/delete!! (q/queue *store* %)) [:letters "letters" "invoices" "Invoyces" :unlike]))
+
 (deftest logs-are-managed
   (let [log      (q/log *store* "events")
         entries  #(apply objects *url* "logs" "read" "events" %&)
