@@ -127,10 +127,27 @@ groups:
         expr: max by (job, cluster, namespace, queue) (quorate_queue_paused) == 1
         for: 1h
         annotations: {summary: "The queue {{ $labels.queue }} has been paused for an hour: resume it with quorate queues resume"}
+      # No later tick of an exclusive schedule runs meanwhile, and no later job with the same ordering key.
+      - alert: QuorateJobHeldTooLong
+        expr: min by (job, cluster, namespace, queue) (quorate_queue_oldest_held_job_age_seconds) > 3600
+        for: 5m
+        annotations: {summary: "A job in the queue {{ $labels.queue }} has been held for more than an hour: if its worker hangs, cancel the job"}
+      # A job does not count as retrying during its attempts, so this looks back.
+      - alert: QuorateQueueFailing
+        expr: >-
+          min by (job, cluster, namespace, queue) (max_over_time(quorate_queue_retrying_jobs[5m])) > 0
+          unless max by (job, cluster, namespace, queue) (changes(quorate_queue_completed_total[5m])) > 0
+        for: 10m
+        annotations: {summary: "The jobs of the queue {{ $labels.queue }} fail, and none has been completed for 10 minutes"}
       - alert: QuorateDeadLetters
         expr: max by (job, cluster, namespace, queue) (quorate_queue_dead_letters) > 0
         for: 5m
         annotations: {summary: "The queue {{ $labels.queue }} has dead letters: retry or purge them"}
+      # Only a token that may read a lock sees its name. Silence this alert for one that is held for a process's life.
+      - alert: QuorateLockHeldTooLong
+        expr: min by (job, cluster, namespace, lock) (quorate_lock_held_seconds) > 3600
+        for: 5m
+        annotations: {summary: "A lock has been held for more than an hour: the server's log names it, and quorate locks shows its holder"}
       - alert: QuorateReaderLagging
         expr: min by (job, cluster, namespace, log) (quorate_log_reader_lag) > 10000
         for: 15m

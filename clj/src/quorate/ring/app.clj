@@ -3,6 +3,7 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [daemon-threads]]
             [quorate.ring.access :as access]
+            [quorate.ring.attention-log :as attention-log]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.handler :as handler]
             [quorate.ring.kv-store :as kv-store]
@@ -50,6 +51,7 @@
   (let [registry (metrics/registry)
         polls    (long-polls/registry)
         samples  (trends/start registry store-now)
+        unwatch  (attention-log/start store-now)
         pool     (executor threads "answers" (:connections-max http) (:blocking-io? config))
         probes   (executor probe-threads "probes" (:connections-max http) (:blocking-io? config))
         status   #(some-> (store-now) store/status (assoc :disk (disk data-dir)))]
@@ -73,5 +75,6 @@
      :drain   #(long-polls/end! polls)
      :stop    (fn []
                 ((:stop samples))
+                (unwatch)
                 (.shutdown pool)
                 (.shutdown probes))}))

@@ -30,6 +30,11 @@
   [store kind object-name]
   ((case kind :queues queue-overview/summary, :logs log-overview/summary) (node/store-runtime store) object-name))
 
+(defn held-locks
+  "A reducible of `{:name :held-ms}` for each lock, except leader elections. `opts`: `:timeout-ms`, `:consistency`."
+  [store opts]
+  (locks/held (node/store-runtime store) opts))
+
 (defn unconfigured-logs
   "The names of the logs on the local replica that have no stored options, and are therefore never trimmed."
   [store]

@@ -83,7 +83,7 @@
   "A metric belongs to the first whose pattern matches the start of its name, after `quorate_`."
   [["HTTP" #"http_"]
    ["Clients" #"client|unconfirmed"]
-   ["Queues and logs" #"queue_|log_(entries|reader|unconfigured|used)|metrics_"]
+   ["Queues and logs" #"queue_|lock_|log_(entries|reader|unconfigured|used)|metrics_"]
    ["Partitions" #"partition|split"]
    ["Storage and memory" #"store_|disk_|quota|out_of_space|no_space|native_|history_|last_backup|log_|groups_|stalled"]
    ["Security" #"https_|certificate_|audit_"]

@@ -39,8 +39,8 @@
       (q/dead!! (q/take!! queue) "why")
       (call http "POST /_queues/mail/take?for=3600&wait=20")
       (is (= {:name "mail", :count 8, :ready 4, :delayed 3, :held 1, :dead 1, :workers 0, :writable false
-              :blocked 0, :successors 0, :completed 0, :failed 1}
-             (dissoc (stats) :bytes :oldest_age_ms :processes)))
+              :blocked 0, :successors 0, :completed 0, :failed 1, :retrying 0, :attention ["failing" "dead_letters"]}
+             (dissoc (stats) :bytes :oldest_age_ms :oldest_held_age_ms :processes)))
       (with-redefs [overview/count-max 2]
         (is (= [8 2 2 true] ((juxt :count :ready :delayed :capped) (stats))))))
     (let [log (q/log store :events)]
@@ -48,6 +48,27 @@
       (dotimes [n 3] (q/append!! log n))
       (.close ^Closeable (q/reader log :current {:from :now}))
       (is (= [[":events" 3 2 3]] (map (juxt :name :count :readers :lag) (details http "logs")))))))
+
+(deftest retries-are-told-from-scheduled-jobs
+  (with-server [store http]
+    (let [queue (q/queue store "mail")
+          later {:delay-ms 36000000}
+          stats #((juxt :delayed :retrying :attention) (data http "GET /_queues/mail/stats"))
+          end!  (fn [settle!] (q/put!! queue 1) (settle! (q/take!! queue)))]
+      (q/put!! queue 1 later)
+      (q/put!! queue 1 {:id "moved"})
+      @(q/reschedule! queue "moved" later)
+      (end! #(q/release!! % later))
+      (end! q/done!!)
+      (is (= [3 0 []] (stats)))
+      (end! #(q/retry!! % later))
+      (is (= [4 1 []] (stats)) "one failure is routine")
+      (dotimes [_ 8] (end! #(q/retry!! % later)))
+      (is (= [12 9 ["failing"]] (stats)))
+      (with-redefs [overview/sample-max 4]
+        (is (<= 7 (second (stats)) 9)))
+      (end! q/done!!)
+      (is (= [12 9 []] (stats))))))
 
 (deftest the-oldest-job-ages-from-when-it-was-due
   (with-server [store http]

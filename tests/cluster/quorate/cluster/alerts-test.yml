@@ -228,6 +228,42 @@ tests:
         exp_alerts:
           - exp_labels: {queue: paused}
             exp_annotations: {summary: "The queue paused has been paused for an hour: resume it with quorate queues resume"}
+  - name: JobHeldTooLong fires for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_queue_oldest_held_job_age_seconds{queue="a"}', values: '3600+60x20'}
+      - {series: 'quorate_queue_oldest_held_job_age_seconds{queue="b"}', values: '0+60x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateJobHeldTooLong
+        exp_alerts:
+          - exp_labels: {queue: a}
+            exp_annotations: {summary: "A job in the queue a has been held for more than an hour: if its worker hangs, cancel the job"}
+  - name: QueueFailing fires although attempts interrupt the retrying, but not while jobs are completed or after a brief fault
+    interval: 1m
+    input_series:
+      - {series: 'quorate_queue_retrying_jobs{queue="a"}', values: '1x15 0 1x3'}
+      - {series: 'quorate_queue_completed_total{queue="a"}', values: '7x20'}
+      - {series: 'quorate_queue_retrying_jobs{queue="busy"}', values: '1x20'}
+      - {series: 'quorate_queue_completed_total{queue="busy"}', values: '0+1x20'}
+      - {series: 'quorate_queue_retrying_jobs{queue="brief"}', values: '0x12 1x2 0x5'}
+      - {series: 'quorate_queue_completed_total{queue="brief"}', values: '7x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateQueueFailing
+        exp_alerts:
+          - exp_labels: {queue: a}
+            exp_annotations: {summary: "The jobs of the queue a fail, and none has been completed for 10 minutes"}
+  - name: LockHeldTooLong fires for a and for the locks without a name, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_lock_held_seconds{lock="a"}', values: '3600+60x20'}
+      - {series: 'quorate_lock_held_seconds{lock="b"}', values: '60+60x20'}
+      - {series: 'quorate_lock_held_seconds', values: '3600+60x20'}
+    promql_expr_test:
+      - expr: 'count by (lock) (ALERTS{alertname="QuorateLockHeldTooLong", alertstate="firing"})'
+        eval_time: 20m
+        exp_samples: [{labels: '{lock="a"}', value: 1}, {labels: '{}', value: 1}]
   - name: DeadLetters fires for a, not for b
     interval: 1m
     input_series:

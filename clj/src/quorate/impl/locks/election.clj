@@ -63,7 +63,7 @@
 (defn- lead-once!
   "Waits to be elected, then calls `f`."
   [store lock-name term f opts]
-  (let [grant @(grant/acquire! store lock-name grant/no-deadline opts)]
+  (let [grant @(grant/acquire! store lock-name grant/no-deadline (assoc opts :election? true))]
     (try
       ;; A loss before the term began has interrupted nobody.
       (when (and (begin-term! term grant) (grant/held? grant))

@@ -94,9 +94,15 @@
 (defn stamped
   "The encoded `value` with a time, in the header of [[codec/numbers]]. Every release skips that when decoding, whereas
   a new field would show up in the results of 0.3.0."
-  ^bytes [epoch-ms value]
-  (-> (wire/sink) (wire/u8! codec/format-numbered) (wire/u32! 0) (wire/u64! epoch-ms) (wire/u64! 0) (wire/u64! 0)
-      (wire/raw! value) wire/built))
+  (^bytes [epoch-ms value] (stamped epoch-ms false value))
+  (^bytes [epoch-ms election? value]
+   (-> (wire/sink) (wire/u8! codec/format-numbered) (wire/u32! 0) (wire/u64! epoch-ms) (wire/u64! (if election? 1 0))
+       (wire/u64! 0) (wire/raw! value) wire/built)))
+
+(defn election?
+  "True if the [[stamped]] `value` is a candidate's, which holds its lock for as long as it can."
+  [value]
+  (= 1 (nth (codec/numbers value) 2 nil)))
 
 (defn since-ms
   "The time of a [[stamped]] value, or nil."
@@ -104,9 +110,10 @@
   (second (codec/numbers value)))
 
 (defn value-bytes
-  "Encodes this node's entry. `permits` and the time are stored only for inspection."
-  [store note permits]
+  "Encodes this node's entry. `:permits`, `:election?` and the time are stored only for inspection."
+  [store {:keys [note permits election?] :or {permits 1}}]
   (stamped (System/currentTimeMillis)
+           election?
            (kv-op/value-bytes (:quorate.kv/coder store)
                               (cond-> {:server (:this-server (:quorate.raft/runtime store)), :note note}
                                 (not= 1 permits) (assoc :permits permits)))))

@@ -252,8 +252,7 @@
   (let [command (fn []
                   (txn/command entries/encoded
                                {:if   [[:create-revision k token]]
-                                :then [[:put k (entries/value-bytes store (:note opts) (:permits opts 1))
-                                        {:while-alive? true}]]}))]
+                                :then [[:put k (entries/value-bytes store opts) {:while-alive? true}]]}))]
     (when (= :held @state)
       (futures/on-complete! (futures/attempt #(node/request! rt abi/kind-command :lock (command)
                                                              (node/timeout-of rt nil) (constantly nil)))
@@ -384,7 +383,7 @@
   (in-transaction/check-outside "Acquiring a lock")
   (let [rt      (:quorate.raft/runtime store)
         lock-id (entries/lock-id (codec/check-key (:types rt) lock-name))
-        value   (entries/value-bytes store (:note opts) (:permits opts 1))
+        value   (entries/value-bytes store opts)
         out     (Answer/claim)
         attempt (->Attempt rt store lock-name lock-id value opts out (atom nil) (atom false))
         ;; Commands that callers have given up on would pile up during an outage.

@@ -22,6 +22,19 @@
                                        ;; Above any element's tag, but below the 0xff that would continue the name.
                                        after (assoc :after (byte-array (concat entries/root after [-2])))))))
 
+(defn held
+  "See `quorate.spi.inspection/held-locks`."
+  [rt opts]
+  (eduction (filter (comp entries/key-id :key))
+            (partition-by (comp entries/lock-of entries/key-id :key))
+            (map #(apply min-key :create-revision %))
+            (keep (fn [{k :key, :keys [value]}]
+                    (when-let [since-ms (when-not (entries/election? value) (entries/since-ms value))]
+                      (let [lock-name (second (keys/decode k))]
+                        (when-not (entries/internal? lock-name)
+                          {:name lock-name, :held-ms (max 0 (- (System/currentTimeMillis) (long since-ms)))})))))
+            (scanned rt entries/root opts)))
+
 (defn names
   "See [[quorate.locks/locks]]."
   [rt opts]

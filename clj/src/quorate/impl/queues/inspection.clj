@@ -46,12 +46,16 @@
                    :dead   @dead)
       limit (assoc :limit limit))))
 
-(defn oldest-age-ms
-  "How long the first ready job has been due, or nil. Blocks."
+(defn next-value
+  "The stored value of the first ready job, or nil. Blocks."
   [queue]
-  (let [[entry] (:entries @(layout/page! queue :local (:ready queue) {:limit 1}))]
-    (when-let [due-ms (some-> entry :value layout/header :due-ms)]
-      (max 0 (- (System/currentTimeMillis) (long due-ms))))))
+  (:value (first (:entries @(layout/page! queue :local (:ready queue) {:limit 1})))))
+
+(defn age-ms
+  "How long ago the time `k` of the [[layout/header]] of a job's stored `value` was, or nil."
+  [value k]
+  (when-let [epoch-ms (some-> value layout/header k)]
+    (max 0 (- (System/currentTimeMillis) (long epoch-ms)))))
 
 (defn stats
   "See [[quorate.queues/stats]]."
@@ -67,7 +71,7 @@
            others
            {:ready         (max 0 (- (long (:count total)) (long (reduce + (vals others)))))
             :dead          (:count (totals (layout/sibling queue (:dead options))))
-            :oldest-age-ms (oldest-age-ms queue)
+            :oldest-age-ms (age-ms (next-value queue) :due-ms)
             :paused?       (true? (:paused? options))}
            (select-keys options [:limit :concurrency]))))
 

@@ -106,6 +106,7 @@
                 :error      (doc string "Why the last attempt failed."), :failed_at timestamp
                 :crashed    (doc flag "The last attempt ended in a crash, whose time is unknown.")
                 :holder     string, :held_since timestamp
+                :stack_trace (doc string "Of the exception that made it a dead letter, with its causes.")
                 :successor  (doc flag "A successor waits for this job.")}
         flow   {:concurrency (doc (integer 1 1000) "The most jobs that are held at once."), :paused flag}
         letter {:queue (nullable string), :reason (nullable string), :job (named :FailedJob)}
@@ -125,10 +126,16 @@
      :QueueSummary (object (merge writable {:name string, :processes (arrays-of :Process)}
                                   (zipmap [:count :ready :delayed :held :blocked :successors] (repeat natural))
                                   {:dead      (doc natural "Letters in its dead-letter queue, even of other queues.")
+                                   :retrying  (doc natural "Delayed jobs that have failed; above 100, an estimate.")
+                                   :attention (doc {:type  "array"
+                                                    :items (choice "failing" "no_worker" "held_too_long" "stalled"
+                                                                   "dead_letters" "paused")}
+                                                   "Why the queue needs attention, most urgent first.")
                                    :completed (doc natural "Jobs acknowledged so far.")
                                    :failed    (doc natural "Attempts retried or dead-lettered so far.")
                                    :workers   (doc natural "Threads of JVM workers, idle or busy; not other takers.")})
-                           {:bytes natural, :oldest_age_ms (doc natural "How long the next ready job has been due.")}
+                           {:bytes natural, :oldest_age_ms (doc natural "How long the next ready job has been due.")
+                            :oldest_held_age_ms (doc natural "The longest time for which a job has been held.")}
                            limit flow capped)
      :QueuePage    (listing :queues :QueueSummary)
      :Job          (object state id due extras payload)
