@@ -64,16 +64,21 @@
      :context (doto (SSLContext/getInstance "TLS")
                 (.init (.getKeyManagers manager) nil nil))}))
 
-(defn trusting
-  "An SSLContext for clients of servers whose certificates the authority in the file `ca` has signed."
-  ^SSLContext [ca]
+(defn trust-managers
+  "The array of TrustManagers that accepts the certificates which the authority in the file `ca` has signed."
+  [ca]
   (let [store (empty-store)
         trust (TrustManagerFactory/getInstance (TrustManagerFactory/getDefaultAlgorithm))]
     (doseq [[i certificate] (map-indexed vector (pem/certificates ca))]
       (.setCertificateEntry store (str "ca" i) certificate))
     (.init trust store)
-    (doto (SSLContext/getInstance "TLS")
-      (.init nil (.getTrustManagers trust) nil))))
+    (.getTrustManagers trust)))
+
+(defn trusting
+  "An SSLContext for clients of servers whose certificates the authority in the file `ca` has signed."
+  ^SSLContext [ca]
+  (doto (SSLContext/getInstance "TLS")
+    (.init nil (trust-managers ca) nil)))
 
 (def ^:private dns-name "The tag of a DNS name among subject alternative names (RFC 5280)." 2)
 

@@ -5,7 +5,8 @@
             [quorate.common.certificates :as certificates]
             [quorate.impl.futures :refer [daemon-threads]]
             [quorate.ring.expiry :as expiry]
-            [quorate.ring.limits :as limits])
+            [quorate.ring.limits :as limits]
+            [quorate.ring.reloading :as reloading])
   (:import (java.io IOException)
            (java.nio.channels UnresolvedAddressException)
            (java.util.concurrent CompletableFuture Executors ScheduledExecutorService TimeUnit)
@@ -23,23 +24,6 @@
 (def ^:private certificates-ms "How often to check for new certificates." 2000)
 (def ^:private sweep-ms "How often to check the connections' deadlines." 200)
 (def ^:private ^:const day-ms (* 24 60 60 1000))
-
-(defn- certificate-reloader [^JettyServer jetty tls loaded served]
-  (let [known (atom loaded)]
-    (fn []
-      (let [now (certificates/changed tls)]
-        (when (not= now @known)
-          (try
-            (let [renewed (certificates/own tls)]
-              (.reload jetty (:context renewed))
-              (reset! served renewed))
-            (log/info "HTTPS uses the new certificate.")
-            (catch Exception thrown
-              (let [message (str "The new certificate for HTTPS cannot be used; keeping the previous one: "
-                                 (or (ex-message thrown) thrown))]
-                (swap! served assoc :reload-error message)
-                (log/warn message))))
-          (reset! known now))))))
 
 (defn- expiry-logger
   "Logs each warning once a day."
@@ -95,16 +79,15 @@
     :when-gone   `(when-gone f)` calls `f`, possibly repeatedly, soon after it does"
   [handler {:keys [host port scheme tls http] address :listen}]
   (let [{:keys [connections-max header-bytes-max idle-ms header-ms send-ms]} http
-        loaded    (when (= "https" scheme) (certificates/changed tls))
-        served    (when loaded (atom (certificates/own tls)))
+        served    (when (= "https" scheme) (atom (reloading/load! tls)))
         jetty     (JettyServer. handler (Limits. connections-max header-bytes-max idle-ms header-ms send-ms)
                                 (long response-budget-bytes) (some-> served deref :context))
         port      (listen jetty address port)
         scheduler (Executors/newSingleThreadScheduledExecutor (daemon-threads "http-limits"))]
     (every scheduler sweep-ms #(.sweep jetty))
-    (when loaded
+    (when served
       (warn-of-underscores host @served)
-      (every scheduler certificates-ms (certificate-reloader jetty tls loaded served))
+      (every scheduler certificates-ms (fn [] (reloading/check! tls served #(.reload jetty %))))
       (every scheduler certificates-ms (doto (expiry-logger served) (apply []))))
     {:jetty jetty, :port port, :scheduler scheduler, :certificate served}))
 

@@ -12,6 +12,7 @@
             [quorate.ring.expiry :as expiry]
             [quorate.ring.flags :as flags]
             [quorate.ring.peers :as peers]
+            [quorate.ring.reloading :as reloading]
             [quorate.ring.server :as server])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable IOException)
@@ -165,3 +166,30 @@
           (is (shows? "/metrics" "_seconds 4102444800\n"))
           (is (not (str/includes? (page "/_node") "HTTPS")))))
       (finally (kv/close store)))))
+
+;; A certificate of another CA was adopted silently, and no client could connect.
+(deftest a-renewal-that-fails-a-check-is-reported-and-tried-again
+  (let [tls       (assoc (issue! "a") :ca (path "ca.pem"))
+        trust!    #(spit (:ca tls) (slurp (:cert tls)) :append true)
+        served    (do (trust!) (atom (reloading/load! tls)))
+        first-one (:chain @served)
+        installed (atom 0)
+        check!    #(do (reloading/check! tls served (fn [_] (swap! installed inc)))
+                       (str (:reload-error @served)))]
+    (issue! "a" :until "20210101")
+    (trust!)
+    (is (str/includes? (check!) "has expired"))
+    (issue! "a")
+    (is (str/includes? (check!) "does not verify against"))
+    (is (= [0 first-one] [@installed (:chain @served)]))
+    (trust!)
+    (is (= ["" 1] [(check!) @installed]))
+    (is (not= first-one (:chain @served)))))
+
+(deftest a-certificate-that-the-ca-file-never-verified-is-still-renewed
+  (let [tls    (assoc (issue! "a") :ca (:ca (issue! "other")))
+        served (atom (reloading/load! tls))
+        before (:chain @served)]
+    (issue! "a")
+    (reloading/check! tls served identity)
+    (is (not= before (:chain @served)))))
