@@ -34,8 +34,10 @@ pub struct Settings {
     pub log_level: Option<LevelFilter>,
     /// The memory budget of the whole process, when the map gives one.
     pub native_memory_bytes: Option<u64>,
-    /// The limit from which that budget was derived, if it was.
+    /// The process's memory limit, if it has one.
     pub memory_limit_bytes: Option<u64>,
+    /// The budget was chosen, not derived from that limit.
+    pub fixed_memory_budget: bool,
     /// Which engine, with its own configuration.
     pub engine: Engine,
 }
@@ -81,6 +83,7 @@ pub fn read(text: &[u8]) -> Result<Settings, Failure> {
     let log_level = fields.log_level()?;
     let native_memory_bytes = fields.number("native-memory-bytes")?;
     let memory_limit_bytes = fields.number("memory-limit-bytes")?;
+    let fixed_memory_budget = fields.flag("fixed-memory-budget")?.unwrap_or(false);
     let engine = match kind {
         Kind::Node => Engine::Node(Box::new(read_node(&mut fields)?)),
         Kind::Group => {
@@ -100,7 +103,7 @@ pub fn read(text: &[u8]) -> Result<Settings, Failure> {
         }
     };
     fields.refuse_unknown()?;
-    Ok(Settings { log_level, native_memory_bytes, memory_limit_bytes, engine })
+    Ok(Settings { log_level, native_memory_bytes, memory_limit_bytes, fixed_memory_budget, engine })
 }
 
 /// Parses a log level. Fails with `Invalid`; `what` names the setting in the message.

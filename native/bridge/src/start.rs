@@ -20,7 +20,8 @@ pub fn start(
     log_lines::install(settings.log_level)?;
     if let Some(bytes) = settings.native_memory_bytes {
         memory::set_budget(bytes)?;
-        settings.memory_limit_bytes.into_iter().for_each(memory::set_limit);
+        let set_limit = if settings.fixed_memory_budget { memory::respect_limit } else { memory::set_limit };
+        settings.memory_limit_bytes.into_iter().for_each(set_limit);
         allocator::fit(bytes as usize);
     }
     match settings.engine {

@@ -7,6 +7,7 @@
 //! DATA_DIR/lives                which start of each other member was met last, as text
 //! DATA_DIR/last-backup          when the cluster was last backed up, as text
 //! DATA_DIR/recovery             the node is to found a new cluster from what is here, see `order`
+//! DATA_DIR/recovering           a recovery has begun to mark the groups, see `unfinished`
 //! DATA_DIR/group-N/log/         the log
 //! DATA_DIR/group-N/log-aside-N/ the log of a former identity, which could not be trusted any more; may be deleted
 //! DATA_DIR/group-N/snapshots/   snapshots
@@ -22,6 +23,7 @@ pub(crate) mod fetch_marker;
 mod incarnations;
 mod last_backup;
 mod metadata;
+pub(crate) mod ownership;
 mod recovery_marker;
 mod replica;
 mod size;
@@ -29,6 +31,7 @@ mod size;
 #[allow(clippy::unwrap_used)]
 mod tests;
 mod text;
+pub(crate) mod unfinished;
 mod verdicts;
 
 use std::fmt;
@@ -60,7 +63,7 @@ pub use replica::ReplicaDirs;
 /// ([`crate::node::tasks::cluster_version`]), so that releases that do not know the level refuse to open it.
 const FORMAT: u32 = 2;
 const FORMAT_MAX: u32 = FORMAT + CLUSTER_VERSION as u32;
-const LOCK: &str = "LOCK";
+pub(crate) const LOCK: &str = "LOCK";
 /// Name prefix for the directory of a group: a number, or a name, which begins with a letter.
 const GROUP: &str = "group-";
 const NODE: &str = "node";

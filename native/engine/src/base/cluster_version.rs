@@ -8,4 +8,5 @@
 /// Version 3 adds snapshots of a host's state machine that use the application's own types.
 /// It also adds stamped batches, in which deadlines have no slack, and ticks that bypass the submission window.
 /// Version 4 adds machine versions, and a reducer's snapshots that keep the types of its values.
+/// It also adds ticks that limit how much data schedules may add.
 pub const CLUSTER_VERSION: u16 = 4;

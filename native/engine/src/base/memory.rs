@@ -9,7 +9,7 @@
 //! the process leaves of it.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicIsize, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicUsize};
 
 use super::error::Failure;
 
@@ -35,6 +35,8 @@ static BUDGET: AtomicUsize = AtomicUsize::new(0);
 static ALLOCATED: AtomicIsize = AtomicIsize::new(0);
 /// 0 for none.
 static LIMIT: AtomicUsize = AtomicUsize::new(0);
+/// Whether the budget was derived from that limit.
+static DERIVED: AtomicBool = AtomicBool::new(false);
 /// The bytes in use at which the process would come near that limit.
 static CEILING: AtomicUsize = AtomicUsize::new(0);
 static LEFT: AtomicUsize = AtomicUsize::new(usize::MAX);
@@ -62,13 +64,21 @@ pub fn set_budget(bytes: u64) -> Result<(), Failure> {
 
 /// Says that the budget was derived from a limit of `bytes` for the whole process. See [`record_resident`].
 pub fn set_limit(bytes: u64) {
+    respect_limit(bytes);
+    DERIVED.store(true, Relaxed);
+}
+
+/// [`set_limit`] for a budget that was chosen: compactions and splits stay below the limit, but nothing borrows.
+pub fn respect_limit(bytes: u64) {
     LIMIT.store(usize::try_from(bytes).unwrap_or(usize::MAX), Relaxed);
+    DERIVED.store(false, Relaxed);
 }
 
 /// Lets the program report the `bytes` that count towards its limit, several times a second.
 pub fn record_resident(bytes: usize) {
     if let limit @ 1.. = LIMIT.load(Relaxed) {
-        CEILING.store(allocated().saturating_add(limit).saturating_sub(bytes + HEADROOM_BYTES), Relaxed);
+        let ceiling = allocated().saturating_add(limit).saturating_sub(bytes + HEADROOM_BYTES);
+        CEILING.store(if DERIVED.load(Relaxed) { ceiling } else { 0 }, Relaxed);
         LEFT.store(limit.saturating_sub(bytes + DANGER_BYTES), Relaxed);
     }
 }
@@ -86,7 +96,7 @@ pub(crate) fn can_borrow(bytes: usize) -> bool {
 /// What the pools hold beyond their sizes, thanks to room below the limit.
 pub(crate) fn borrowed() -> usize {
     let beyond = |pool: &Pool| pool.size().map_or(0, |size| pool.held.load(Relaxed).saturating_sub(size));
-    if LIMIT.load(Relaxed) == 0 { 0 } else { beyond(&POOLS[HISTORY]) + beyond(&POOLS[UNDO]) }
+    if DERIVED.load(Relaxed) { beyond(&POOLS[HISTORY]) + beyond(&POOLS[UNDO]) } else { 0 }
 }
 
 /// The budget, if there is one.

@@ -203,6 +203,10 @@ pub enum Defect {
     FullDisksTakeWrites = 103,
     /// A leader refuses writes as soon as any voter has no room.
     SmallestDiskDecides = 104,
+    /// Schedules enqueue their jobs although there is no room.
+    SchedulesIgnoreRoom = 130,
+    /// A split's temporary copy counts towards the quota.
+    SplitCountsTwice = 131,
     /// A job is ready although an earlier one with its ordering key is unfinished.
     KeyRunsTwice = 105,
     /// The end of a job does not unblock the next one with its ordering key.

@@ -45,6 +45,7 @@ pub(crate) use scratch::ScratchStore;
 pub(crate) use snapshot::renumber_snapshot;
 pub(crate) use state::agenda::NextTick;
 pub(crate) use state::shared::Discard;
+pub(crate) use state::shared::SplitUsage;
 pub use state::shared::Usage;
 pub use storage::{Progress, StoreOptions, storage_of};
 pub(crate) use storage::{check_memory, memory_for, remove_store, remove_unused, room_for, set_aside_from};

@@ -136,7 +136,7 @@ pub use {
 };
 
 pub use event::Event;
-pub use keepalive::Upkeep;
+pub use keepalive::{LimitedTick, Upkeep};
 pub use outcome::{Entry, FailedGuard, TxnOutcome, Written};
 pub(in crate::kv) use query::ScanWriter;
 pub use query::{CountAnswer, GetAnswer, Read, ScanAnswer, ScanEntry, WalkAnswer};

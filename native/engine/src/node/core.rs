@@ -1,7 +1,7 @@
 //! What the parts of a running node share.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -152,6 +152,8 @@ pub struct Diagnostics {
     pub history: Mutex<Option<OldestState>>,
     /// From proposing or forwarding a batch to its commit.
     pub commit_latency: Arc<Histogram>,
+    /// The sessions with keys that have expired while this node led.
+    pub expired_sessions: AtomicU64,
 }
 
 /// The progress of closing the node.

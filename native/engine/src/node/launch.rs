@@ -16,7 +16,7 @@ use crate::config::{NodeConfig, TransportKind};
 use crate::consensus::log::shared_wal::SharedWal;
 use crate::consensus::network::Silence;
 use crate::coordination::{Leaderless, OwnSession};
-use crate::datadir::DataDir;
+use crate::datadir::{DataDir, ownership, unfinished};
 use crate::hosted::{self, Host};
 use crate::kv::{KvMachine, KvReader, StoreOptions};
 use crate::node::apply::applier::{self, Applier};
@@ -133,6 +133,16 @@ pub fn open(
     observer: Arc<dyn Observer>,
     within: Within,
 ) -> Result<(Arc<Core>, Applier, SnapshotDir), Failure> {
+    let dir = config.data_dir.clone();
+    open_parts(config, machine, observer, within).map_err(|failure| ownership::explain(&dir, failure))
+}
+
+fn open_parts(
+    config: NodeConfig,
+    machine: Machine,
+    observer: Arc<dyn Observer>,
+    within: Within,
+) -> Result<(Arc<Core>, Applier, SnapshotDir), Failure> {
     if config.group.is_some() && !matches!(within, Within::Node(_)) {
         return Err(Failure::invalid("A group needs a running node. Start the node first."));
     }
@@ -154,6 +164,7 @@ pub fn open(
         SAID.call_once(|| tracing::warn!("{caveat}"));
     }
     let mut data = DataDir::open_on(disk.clone(), &config.data_dir, &config.name)?;
+    unfinished::check_recovery(&config.data_dir)?;
     kind::check(&mut data, &machine, &config)?;
     if config.group.is_none() {
         leftovers::remove_before_start(&config.data_dir);
@@ -162,6 +173,10 @@ pub fn open(
     let snapshots = SnapshotDir::open_on(disk, &data.snapshots_dir(0))?.keeping(config.keep_history);
     // All of it, until `history::retention` has had a look.
     snapshots.retain((config.history_retention_ms > 0).then_some(0));
+    // A partition can be recovered as empty.
+    if !config.is_partition() {
+        unfinished::check_restore(&config.data_dir, || Ok(snapshots.latest()?.is_some()))?;
+    }
     let bounds = surroundings.as_ref().map(|around| around.host_bounds).unwrap_or_default();
     let (machine, sides) = open_machine(machine, &data, &config, bounds, shares)?;
     sides.reader.iter().for_each(|store| store.wait_for_room_in(&config.data_dir));
@@ -356,12 +371,7 @@ fn wire(config: &NodeConfig, problems: &Arc<Problems>) -> Result<Arc<dyn Wire>, 
     let Some(files) = config.tls.clone() else {
         return Ok(if config.insecure { Arc::new(Tcp) } else { Arc::new(LoopbackTcp) });
     };
-    let problems = problems.clone();
-    let report = move |problem: Option<Failure>| match problem {
-        Some(failure) => problems.set(Problem::Tls, failure),
-        None => problems.clear(Problem::Tls),
-    };
-    Ok(Arc::new(Tls::new(files, Box::new(report))?))
+    Ok(Arc::new(Tls::new(files, problems.reporter(Problem::Tls))?))
 }
 
 fn carried(name: &str, observer: Arc<dyn Observer>) -> Carried {

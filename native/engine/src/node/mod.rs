@@ -35,7 +35,7 @@ pub use self::partitions::watching::Watching;
 pub use self::report::inspect::{EntryKind, Inspection, LogEntry};
 pub use self::report::status::types::{
     CertificateStatus, ClientPortStatus, Election, ForeignPeer, LocalReplica, LogStatus, MachineVersionStatus,
-    MemberStatus, PlacedPartition, Placement, Status,
+    MemberStatus, PlacedPartition, Placement, QuotaStatus, Status,
 };
 pub use self::session::start;
 pub use self::start::Node;

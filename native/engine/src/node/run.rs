@@ -34,6 +34,7 @@ use crate::node::tasks::addresses;
 use crate::node::tasks::bootstrap;
 use crate::node::tasks::bottleneck;
 use crate::node::tasks::client_expiry;
+use crate::node::tasks::clocks;
 use crate::node::tasks::cluster_version;
 use crate::node::tasks::congestion;
 use crate::node::tasks::digest_exchange;
@@ -117,6 +118,7 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
             reads::run(core.clone()).boxed(),
             tokens::run(&core).boxed(),
             zones::run(&core).boxed(),
+            clocks::run(&core).boxed(),
             last_backup::run(&core).boxed(),
             retention::run(&core).boxed(),
             reclaiming::run(&core).boxed(),

@@ -76,6 +76,10 @@ pub trait Disk: Send + Sync + 'static {
     fn space(&self, _dir: &Path) -> io::Result<Option<DiskSpace>> {
         Ok(None)
     }
+    /// How many more files that file system can hold, if it has a known limit.
+    fn free_inodes(&self, _dir: &Path) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
 }
 
 fn extend(file: &(impl DiskFile + ?Sized), len: u64) -> io::Result<()> {
@@ -154,6 +158,10 @@ impl Disk for OsDisk {
         let (free, total) = platform::space(dir)?;
         let space = DiskSpace { free_bytes: free.min(i64::MAX as u64), total_bytes: total.min(i64::MAX as u64) };
         Ok(Some(space).filter(|space| space.total_bytes > 0))
+    }
+
+    fn free_inodes(&self, dir: &Path) -> io::Result<Option<u64>> {
+        platform::free_inodes(dir)
     }
 }
 

@@ -427,6 +427,19 @@ fn open_file(path: &Path) -> Result<SnapshotFile, Failure> {
     Ok(SnapshotFile { path: path.to_path_buf(), file: Arc::new(file), len })
 }
 
+/// Whether `dir` has a snapshot, intact or not. Fails with `Io`.
+pub fn exists_in(dir: &Path) -> Result<bool, Failure> {
+    match list(dir, SUFFIX) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        all => Ok(!all.map_err(|error| Failure::io(format!("Listing {}", dir.display()), &error))?.is_empty()),
+    }
+}
+
+/// Opens the snapshot at `path` and checks only its header. Fails as [`open_whole`] does.
+pub fn open_head(path: &Path) -> Result<OpenSnapshot, Failure> {
+    format::open(open_file(path)?)
+}
+
 /// Opens the snapshot at `path` and checks all of it. Fails with `Corrupt`, `Refused` (a newer format) and `Io`.
 pub fn open_whole(path: &Path) -> Result<OpenSnapshot, Failure> {
     open_metered(path, &Meter::default())

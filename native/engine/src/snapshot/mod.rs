@@ -21,7 +21,7 @@ use crate::base::error::Failure;
 use crate::raft_types::SnapshotMeta;
 use crate::runtime::platform::FileExt;
 
-pub use dir::{Checked, Older, SnapshotDir, all_heads, check_all, open_metered, open_whole};
+pub use dir::{Checked, Older, SnapshotDir, all_heads, check_all, exists_in, open_head, open_metered, open_whole};
 pub use format::Payload;
 pub use scratch::Scratch;
 pub use write::{IncomingSnapshot, SnapshotWriter};

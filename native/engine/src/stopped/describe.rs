@@ -6,8 +6,8 @@ use crate::base::command::Command;
 use crate::base::error::Failure;
 use crate::base::machine::VersionChange;
 use crate::kv::op::{
-    Append, Condition, Due, Guard, JobRef, Life, LogOp, QueueOp, Settlement, Shortage, SplitOp, TwoPhase, Txn, Upkeep,
-    Write as Change,
+    Append, Condition, Due, Guard, JobRef, Life, LimitedTick, LogOp, QueueOp, Settlement, Shortage, SplitOp, TwoPhase,
+    Txn, Upkeep, Write as Change,
 };
 use crate::raft_types::{Entry, Membership, Payload};
 
@@ -60,6 +60,9 @@ fn members(membership: &Membership) -> String {
 }
 
 fn body(command: &Command, store: bool) -> String {
+    if store && let Some(LimitedTick { term, elapsed_ms, room_bytes }) = LimitedTick::decode(&command.body) {
+        return format!("{elapsed_ms} ms passed in term {term}; schedules may add {room_bytes} bytes");
+    }
     if store && let Some(upkeep) = Upkeep::decode(&command.body) {
         return match upkeep {
             Upkeep::Tick { term, elapsed_ms } => format!("{elapsed_ms} ms passed in term {term}"),

@@ -7,4 +7,5 @@ mod export;
 pub mod offline;
 mod partitions;
 pub mod recovery;
+mod restore;
 mod splits;

@@ -9,7 +9,7 @@ use crate::base::machine::StateMachine;
 use crate::base::meter::{Counter, Meter};
 use crate::consensus::log::OfflineLog;
 use crate::consensus::log::shared_wal;
-use crate::datadir::{self, NodeIdentity};
+use crate::datadir::{self, NodeIdentity, unfinished};
 use crate::kv::{self, KvMachine};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::tasks::forming;
@@ -53,7 +53,7 @@ impl Offline {
     /// Locks the directory at `dir`. Creates no file. Fails with `Locked` when a node has it, with `Invalid` when it
     /// is not a data directory, and with `Io`.
     pub fn open(dir: &Path) -> Result<Offline, Failure> {
-        if !dir.join("node").exists() && !dir.join("forming").exists() && !dir.join(GROUP).exists() {
+        if !["node", "forming", "recovery", "restoring", GROUP].iter().any(|name| dir.join(name).exists()) {
             return Err(Failure::invalid(format!("{} is not the data directory of a node.", dir.display())));
         }
         let mut locks = Vec::new();
@@ -138,6 +138,11 @@ impl Offline {
     }
 
     fn check_identity(&self, seen: &mut Seen) -> Result<String, Failure> {
+        unfinished::check_recovery(&self.dir)?;
+        // A partition can be recovered as empty.
+        if !self.is_partition_dir() {
+            unfinished::check_restore(&self.dir, || snapshot::exists_in(&self.dir.join(GROUP).join("snapshots")))?;
+        }
         let Some((identity, noted)) = datadir::stored_in(&self.dir)? else {
             return Ok("not in a cluster yet".into());
         };
@@ -148,6 +153,11 @@ impl Offline {
         let found = format!("\"{name}\", id {node:x}, cluster {cluster}, started {incarnation} times{machine}{closed}");
         seen.identity = Some(identity);
         Ok(found)
+    }
+
+    fn is_partition_dir(&self) -> bool {
+        let group = self.dir.file_name().and_then(|name| name.to_str()?.strip_prefix("group-"));
+        group.is_some_and(|name| name.starts_with(crate::partitions::GROUP_PREFIX))
     }
 
     fn check_forming(&self, seen: &mut Seen) -> Result<String, Failure> {

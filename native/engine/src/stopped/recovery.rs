@@ -3,32 +3,26 @@
 //! Both leave a recovery marker that the node acts on at its next start (`node::tasks::recovery`), so they work for any
 //! state machine. Their `revision` overrides the one that the node would derive from its clock.
 
-use std::fs::File;
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::BufMut;
 
 use crate::base::codec::put_bytes;
 use crate::base::error::{Code, Failure};
-use crate::base::limits::PARTITIONS_MAX;
-use crate::base::meter::{Counter, Meter};
 use crate::base::revision;
 use crate::consensus::log::{OfflineLog, shared_wal};
-use crate::datadir::{DataDir, ReplicaDirs, group_dir, groups_in, order_recovery, ordered_in, stored_in};
-use crate::partitions::{GROUP_PREFIX, RECOVERY_WARNING, backup, group_name};
+use crate::datadir::{ReplicaDirs, group_dir, groups_in, order_recovery, ordered_in, stored_in, unfinished};
+use crate::partitions::{GROUP_PREFIX, RECOVERY_WARNING, group_name};
 use crate::raft_types::Payload;
-use crate::runtime::chance::{fill_random, wall_ms};
-use crate::runtime::disk::{Disk, OsDisk};
-use crate::snapshot::{OpenSnapshot, SnapshotDir, open_metered};
+use crate::runtime::chance::wall_ms;
+use crate::runtime::disk::OsDisk;
 use crate::stopped::offline::Offline;
 pub use crate::stopped::partitions::Holdings;
+use crate::stopped::restore::fresh_cluster;
+pub use crate::stopped::restore::{restore, restore_metered};
 use crate::stopped::splits;
 
-const COPY_BYTES: usize = 1 << 20;
-/// A data directory is opened under some name, even before its node has one.
-const NOBODY: &str = "-";
 const UNCHECKED_SPLITS: &str = "The server did not stop cleanly, so a dry run cannot tell whether it missed part of a \
                                 split. The recovery itself checks that.";
 
@@ -188,101 +182,16 @@ fn mark(dir: &Path, offline: &Offline, prospect: &Prospect, revision: Option<u64
     };
     check(offline)?;
     partitions.iter().try_for_each(|partition| check(&Offline::open(&group_dir(dir, partition))?))?;
-    // A replica that the map does not know would get in the way of a later split.
-    for name in groups_in(dir)?.into_iter().filter(|name| name.starts_with(GROUP_PREFIX) && !partitions.contains(name))
-    {
-        let unused = ReplicaDirs { disk: Arc::new(OsDisk), node: dir.to_owned(), name };
-        unused.set_aside(&unused.current())?;
-    }
-    for group in prospect.groups.iter().chain(&partitions) {
-        order_recovery(&group_dir(dir, group), fresh_cluster()?, revision)?;
-    }
-    order_recovery(dir, fresh_cluster()?, revision)
-}
-
-/// Prepares the directory `dir`, which may exist but not have data, for a node that bootstraps a new cluster from the
-/// snapshot file `backup`. Returns the index of its state. Fails with `Invalid`, `Corrupt`, `Refused` (the backup has a
-/// newer format), `Io`; then there is no data in `dir`.
-pub fn restore(backup: &Path, dir: &Path, revision: Option<u64>) -> Result<u64, Failure> {
-    restore_metered(backup, dir, revision, &Meter::default())
-}
-
-/// [`restore`], with its progress on `meter`.
-pub fn restore_metered(backup: &Path, dir: &Path, revision: Option<u64>, meter: &Meter) -> Result<u64, Failure> {
-    let partitions = (1..=PARTITIONS_MAX as u16).map(|number| group_dir(dir, &group_name(number)));
-    let made: Vec<PathBuf> = partitions.chain([dir.join("group-0")]).collect();
-    if ["node", "forming"].iter().any(|name| dir.join(name).exists()) || made.iter().any(|path| path.exists()) {
-        return Err(Failure::invalid(format!("{} has data already; restore into an empty directory.", dir.display())));
-    }
-    let open = open_metered(backup, meter)?;
-    let contents = backup::contents(&open)?;
-    let index = contents.as_ref().map_or(Ok(open.index), |contents| backup::index(&open, contents))?;
-    revision::check_order(index, wall_ms(), revision)?;
-    // A group may be restored before its node, whose directory must be private too.
-    let is_group = dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"group-"));
-    if let Some(node) = dir.parent().filter(|_| is_group) {
-        OsDisk.create_dir(node).map_err(|error| Failure::io(format!("Making {}", node.display()), &error))?;
-    }
-    let mut data = DataDir::open(dir, NOBODY)?;
-    let counter = meter.begin("copy", open.file.len);
-    let restored = match contents {
-        Some(contents) => unpack(&open, contents.routes.partitions(), &data, revision, &counter),
-        None => copy(backup, dir, &data, revision, &counter),
-    };
-    if restored.is_err()
-        && let Err(failure) = clear(&made, &mut data)
-    {
-        tracing::warn!("Cannot remove the unfinished copy in {}: {failure}", dir.display());
-    }
-    restored.map(|()| index)
-}
-
-/// Removes the directories `made`, then the recovery marker in `data`.
-fn clear(made: &[PathBuf], data: &mut DataDir) -> Result<(), Failure> {
-    for path in made.iter().filter(|path| path.exists()) {
-        std::fs::remove_dir_all(path).map_err(|error| Failure::io(format!("Removing {}", path.display()), &error))?;
-    }
-    data.recovered()
-}
-
-/// Gives the node of `data` all `partitions` of `backup`.
-fn unpack(
-    backup: &OpenSnapshot,
-    partitions: u16,
-    data: &DataDir,
-    revision: Option<u64>,
-    counter: &Counter,
-) -> Result<(), Failure> {
-    let (mut payload, own) = (counter.wrap(backup.payload()?), SnapshotDir::open(&data.snapshots_dir(0))?);
-    // Marker first, state last, so that a crash cannot leave a node that starts with only some partitions.
-    order_recovery(data.path(), fresh_cluster()?, revision)?;
-    for number in 1..=partitions {
-        let replica = DataDir::open(&group_dir(data.path(), &group_name(number)), NOBODY)?;
-        backup::unpack_part(&mut payload, &SnapshotDir::open(&replica.snapshots_dir(0))?)?;
-        order_recovery(replica.path(), fresh_cluster()?, revision)?;
-    }
-    backup::unpack_part(&mut payload, &own)
-}
-
-fn copy(backup: &Path, dir: &Path, data: &DataDir, revision: Option<u64>, counter: &Counter) -> Result<(), Failure> {
-    let failed = |error| Failure::io(format!("Reading {}", backup.display()), &error);
-    let snapshots = SnapshotDir::open(&data.snapshots_dir(0))?;
-    let mut incoming = snapshots.receive()?;
-    let (mut file, mut buffer) = (counter.wrap(File::open(backup).map_err(failed)?), vec![0; COPY_BYTES]);
-    loop {
-        match file.read(&mut buffer).map_err(failed)? {
-            0 => break,
-            read => incoming.write_chunk(&buffer[..read])?,
+    unfinished::recovering(dir, || {
+        // A replica that the map does not know would get in the way of a later split.
+        let is_unused = |name: &String| name.starts_with(GROUP_PREFIX) && !partitions.contains(name);
+        for name in groups_in(dir)?.into_iter().filter(is_unused) {
+            let unused = ReplicaDirs { disk: Arc::new(OsDisk), node: dir.to_owned(), name };
+            unused.set_aside(&unused.current())?;
         }
-    }
-    let complete = incoming.finish()?;
-    // Marker first: without it, a node would bring this state into whichever cluster it joins.
-    order_recovery(dir, fresh_cluster()?, revision)?;
-    snapshots.adopt(complete).map(drop)
-}
-
-fn fresh_cluster() -> Result<[u8; 16], Failure> {
-    let mut cluster = [0; 16];
-    fill_random(&mut cluster)?;
-    Ok(cluster)
+        for group in prospect.groups.iter().chain(&partitions) {
+            order_recovery(&group_dir(dir, group), fresh_cluster()?, revision)?;
+        }
+        order_recovery(dir, fresh_cluster()?, revision)
+    })
 }

@@ -40,4 +40,8 @@ impl Wire for Either {
     fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
         self.carried.listen(address)
     }
+
+    fn failed_handshakes(&self) -> Vec<String> {
+        self.tcp.failed_handshakes()
+    }
 }

@@ -66,6 +66,11 @@ pub trait Wire: Send + Sync + 'static {
     fn certificates(&self) -> Vec<Validity> {
         Vec::new()
     }
+
+    /// The servers with which TLS handshakes have failed lately, each with the reason, as sentences.
+    fn failed_handshakes(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// Plain TCP, without Nagle's delay.

@@ -348,8 +348,9 @@ impl Chance for SetClock {
     }
 }
 
+/// After one write under a clock that was ahead, every time until then meant the state before that write.
 #[test]
-fn a_time_means_the_state_before_the_first_later_entry_even_if_clocks_went_back() {
+fn a_time_that_a_wrong_clock_has_made_ambiguous_is_refused_with_its_revisions() {
     let (root, start) = (tempfile::tempdir().unwrap(), wall_ms() - HOUR_MS);
     let clock = Arc::new(SetClock(Dice(AtomicU64::new(7)), AtomicU64::new(start)));
     let chance = enter(clock.clone());
@@ -366,7 +367,10 @@ fn a_time_means_the_state_before_the_first_later_entry_even_if_clocks_went_back(
     drop((runtime, chance));
 
     let server = Server::start(config(root.path()));
-    for (offset, value) in [(40, "10"), (50, "30"), (60, "60")] {
+    for (offset, value) in [(50, "30"), (60, "60")] {
         assert_eq!(server.export(At::Time(start + offset), "").unwrap().1["k"], value);
     }
+    let refusal = server.export(At::Time(start + 40), "").unwrap_err();
+    assert!(refusal.code == Code::Invalid && refusal.message.contains("at revision 1 or 4 then"), "{refusal}");
+    assert_eq!([1, 4].map(|at| server.export(At::Revision(at), "").unwrap().1["k"].clone()), ["10", "30"]);
 }

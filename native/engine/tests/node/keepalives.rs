@@ -9,7 +9,7 @@ use quorate_engine::node::{Node, Reply};
 use quorate_engine::partitions::Layout;
 use quorate_engine::session::Consistency;
 
-use crate::support::fleet::{self, pass};
+use crate::support::fleet::{self, Fleet, logged, pass};
 use crate::support::inline::TIMEOUT;
 
 const FIVE_MINUTES_MS: u64 = 300_000;
@@ -56,5 +56,23 @@ fn a_long_session_survives_if_it_begins_soon_after_a_restart() {
         pass(5).await;
         fleet.node("b").write(ephemeral("after"), TIMEOUT).await.unwrap();
         assert!(outlasts_the_default_ttl(fleet.node("a"), "after").await);
+    });
+}
+
+#[test]
+fn the_leader_counts_and_logs_only_sessions_that_expire_with_keys() {
+    fleet::run(async |fleet| {
+        fleet.start_voters().await;
+        fleet.lead("a").await;
+        let expired =
+            |fleet: &Fleet, count| fleet.a().metrics().contains(&format!("\nquorate_sessions_expired_total {count}\n"));
+        fleet.node("b").write(ephemeral("closed"), TIMEOUT).await.unwrap();
+        fleet.close("b").await;
+        fleet.start_each("b").await;
+        fleet.node("c").write(ephemeral("lost"), TIMEOUT).await.unwrap();
+        assert!(outlasts_the_default_ttl(fleet.a(), "lost").await && expired(fleet, 0));
+        fleet.kill("c").await;
+        let log = logged(pass(2 * SESSION_MS / 1_000)).await;
+        assert!(expired(fleet, 1) && log.contains("Sessions expired: 1."), "{log}");
     });
 }

@@ -4,12 +4,13 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use crate::support::small_volume::SmallVolume;
 use crate::support::status::shows;
 use crate::support::{Cluster, Events, LONG, block_on};
 use quorate_engine::error::{Code, Failure};
 use quorate_engine::node::Node;
 use quorate_engine::session::{Op, Session};
-use quorate_engine::{NodeConfig, archive};
+use quorate_engine::{NodeConfig, archive, recovery};
 
 fn control(session: &dyn Session, op: Op, body: &[u8]) -> Result<Vec<u8>, Failure> {
     session.control(op, body.to_vec().into())
@@ -99,4 +100,17 @@ fn a_backup_founds_a_new_cluster_under_other_names() {
     let refused = control(&*session, Op::Restore, file.to_str().unwrap().as_bytes()).unwrap_err();
     assert_eq!(refused.code, Code::Corrupt);
     assert!(!cluster.data_dir("z").exists());
+}
+
+/// It named only what its next chunk lacked: 1 MiB.
+#[test]
+fn a_restore_onto_a_small_disk_says_how_much_space_it_needs() {
+    let Some(volume) = SmallVolume::new(4) else { return };
+    let mut cluster = Cluster::start_all(&["a"]);
+    ["one", "two"].iter().for_each(|key| drop(cluster.put("a", key, &"x".repeat(5 << 20)).unwrap()));
+    block_on(cluster.node("a").snapshot(LONG)).unwrap();
+    cluster.stop("a");
+    let refusal = recovery::restore(&backup_of(&cluster, "a"), &volume.path.join("new"), None).unwrap_err().message;
+    assert!(refusal.contains("needs 11 MiB") && refusal.contains("then needs about 21 MiB more"), "{refusal}");
+    assert!(!volume.path.join("new").exists());
 }

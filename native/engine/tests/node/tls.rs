@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::support::certificates::Authority;
-use crate::support::status::has_problem;
-use crate::support::{Cluster, Events, LONG, block_on, code, eventually};
+use crate::support::status::{has_problem, shows};
+use crate::support::{Cluster, Events, LONG, block_on, code, eventually, says};
 use quorate_engine::Code;
 use quorate_engine::node::Node;
 use quorate_engine::transport::relay::{Relay, Relayed};
@@ -81,4 +81,31 @@ fn a_member_beyond_loopback_is_not_even_dialled_in_plain_text() {
     let failure = added.clone().unwrap_err();
     assert!(failure.message.contains("not on loopback") && failure.message.contains(":tls"), "{failure}");
     assert_eq!(code(added), Code::Refused);
+}
+
+/// The server adopted it silently, and the cluster stopped at the next restart of another one.
+#[test]
+fn a_renewed_certificate_that_the_ca_file_rejects_is_reported_and_not_used() {
+    let (directory, authority, other) = (tempfile::tempdir().unwrap(), Authority::new(), Authority::new());
+    let mut cluster = Cluster::new(&["a", "b"]);
+    ["a", "b"].iter().for_each(|name| start(&mut cluster, name, &authority, directory.path()));
+    cluster.settle();
+    let foreign = other.issue(&directory.path().join("foreign"), &["127.0.0.1"]);
+    let expired = authority.issue_until(&directory.path().join("expired"), &["127.0.0.1"], 2020);
+    for (files, defect) in [(expired, "has expired"), (foreign, "is not signed by the CA")] {
+        fs::copy(&files.cert, directory.path().join("a/cert.pem")).unwrap();
+        fs::copy(&files.key, directory.path().join("a/key.pem")).unwrap();
+        says(cluster.node("a"), &format!("has a certificate that {defect}"));
+    }
+    cluster.stop("b");
+    start(&mut cluster, "b", &authority, directory.path());
+    cluster.put("b", "k", "1").unwrap();
+
+    // The same files are tried again.
+    fs::write(directory.path().join("a/ca.pem"), authority.pem() + &other.pem()).unwrap();
+    shows(cluster.node("a"), |status| !has_problem(status, "The file"));
+    cluster.stop("b");
+    start(&mut cluster, "b", &authority, directory.path());
+    says(cluster.node("b"), &format!("The TLS handshake with {} fails: the peer's certificate", cluster.servers["a"]));
+    says(cluster.node("a"), "fails: the peer did not accept this node's certificate");
 }

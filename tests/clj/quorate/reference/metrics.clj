@@ -25,9 +25,11 @@
 (def ^:private engine "native/engine/src/node/report/metrics.rs")
 
 (defn- unscraped
-  "A budget would apply to all later tests of this process, and a compaction is over too soon."
+  "A budget would apply to all later tests of this process, a compaction is over too soon, and some file systems have
+  no limit on inodes."
   []
-  (into {} (for [metric ["quorate_native_memory_budget_bytes" "quorate_store_compaction_progress_ratio"]
+  (into {} (for [metric ["quorate_native_memory_budget_bytes" "quorate_store_compaction_progress_ratio"
+                         "quorate_disk_free_inodes"]
                  :let   [[_ help] (re-find (re-pattern (str "gauge\\(out, \"" metric "\", \"(.*?)\"")) (slurp engine))]]
              [metric {:help (or help (throw (ex-info (str engine " lacks " metric) {}))), :type "gauge"}])))
 

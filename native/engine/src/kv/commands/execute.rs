@@ -11,7 +11,8 @@ use crate::kv::commands::queues::{self, entries};
 use crate::kv::commands::step::{Abort, Step};
 use crate::kv::commands::{expiry, number, split, two_phase};
 use crate::kv::op::{
-    Condition, Entry, FailedGuard, Guard, Life, Shortage, SplitOp, TwoPhase, Txn, TxnOutcome, Upkeep, Write, Written,
+    Condition, Entry, FailedGuard, Guard, Life, LimitedTick, Shortage, SplitOp, TwoPhase, Txn, TxnOutcome, Upkeep,
+    Write, Written,
 };
 use crate::kv::record::Record;
 use crate::kv::record::SharedBytes;
@@ -45,8 +46,10 @@ pub fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut Outcom
     if let Some(upkeep) = Upkeep::decode(&command.body) {
         let outcome = expiry::execute(overlay, &upkeep, command)?;
         if matches!(upkeep, Upkeep::Tick { .. }) {
-            let backlog = queues::on_tick(&mut Step::new(overlay, command, 0))?;
-            expiry::plan_next_tick(overlay, command, backlog)?;
+            let room_bytes = LimitedTick::decode(&command.body).map_or(u64::MAX, |tick| tick.room_bytes);
+            let fired = queues::on_tick(&mut Step::new(overlay, command, 0), room_bytes)?;
+            expiry::plan_next_tick(overlay, command, fired.backlog)?;
+            overlay.coordination.agenda.next.added_bytes = fired.added_bytes;
         }
         return Ok(Ok(outcome));
     }

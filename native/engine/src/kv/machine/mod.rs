@@ -129,7 +129,7 @@ impl KvMachine {
             self.publish_ownership();
         }
         drop(visible);
-        self.shared.publish_size(&meta);
+        self.shared.publish_size(&meta, &self.coordination.ownership);
         if meta.revision > before {
             // A reopened machine repeats changes that were already delivered.
             effects.changes.retain(|change| change.revision > before);

@@ -122,7 +122,7 @@ impl KvMachine {
             self.publish_ownership();
             self.publish_transactions();
         }
-        self.shared.publish_size(&self.meta);
+        self.shared.publish_size(&self.meta, &self.coordination.ownership);
         self.reader.lives.send_if_modified(|present| std::mem::replace(present, lives) != *present);
     }
 }

@@ -12,6 +12,7 @@ use crate::kv::storage::Order;
 
 /// Keys that are kept while looking for the median.
 const SAMPLES_MAX: usize = 256;
+use crate::kv::state::shared::SplitUsage;
 
 #[doc(hidden)]
 impl KvReader {
@@ -23,6 +24,10 @@ impl KvReader {
     /// The split that created this partition, if one did.
     pub fn import_state(&self) -> Option<ImportState> {
         self.shared.ownership().child.as_ref().map(|child| child.state.clone())
+    }
+
+    pub(crate) fn split_usage(&self) -> SplitUsage {
+        *self.shared.split_usage.lock()
     }
 
     pub(super) fn split_query(&self, query: &SplitQuery) -> Result<Vec<u8>, Failure> {

@@ -24,6 +24,10 @@ pub struct NextTick {
     pub epoch_ms: u64,
     /// That tick ran out of budget.
     pub backlog: bool,
+    /// The size of the jobs that it enqueued.
+    pub added_bytes: u64,
+    /// The sessions that it found overdue while they still had keys.
+    pub expired_sessions: u64,
 }
 
 /// Lower bounds on the deadlines in the expiry keyspace.

@@ -25,6 +25,8 @@ pub struct Ownership {
     pub moved: Span,
     pub tracking: Tracking,
     pub child: Option<Child>,
+    /// The size of the moved records that were purged since the last seal, or since this state was loaded.
+    pub purged_bytes: u64,
 }
 
 impl Ownership {

@@ -12,6 +12,7 @@ use super::merged::Merged;
 use super::undo::UndoLogs;
 use crate::base::error::{Code, Failure};
 use crate::base::storage::Storage;
+use crate::kv::op::ImportPhase;
 use crate::kv::record::{Meta, SharedBytes};
 use crate::kv::storage::{Order, Progress, Reader, Snapshot, Store};
 
@@ -126,6 +127,19 @@ pub struct Usage {
     pub compaction: Option<Progress>,
 }
 
+/// The part of a replica in splits, whose keys are stored twice for a while.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SplitUsage {
+    /// As in [`Usage`], at the same revision as the other fields.
+    pub data_bytes: u64,
+    /// It is being filled by a split, or was by one that was cancelled.
+    pub importing: bool,
+    /// The split that filled it, and its size when it took over. After a restart, that is its size at the start.
+    pub imported: Option<(u64, u64)>,
+    /// The split whose keys it has yet to purge, and [`Ownership::purged_bytes`].
+    pub purging: Option<(u64, u64)>,
+}
+
 /// A snapshot of the storage that [`Shared::end_walks`] can release.
 pub type Pin = Mutex<Snapshot>;
 
@@ -157,6 +171,7 @@ pub struct Shared {
     pins: Mutex<Vec<Weak<Pin>>>,
     /// Has its own lock, because `visible` may be held while reading the disk.
     pub usage: Mutex<Usage>,
+    pub split_usage: Mutex<SplitUsage>,
     /// See [`crate::kv::StoreOptions::shares`].
     pub shares: AtomicU64,
     /// A directory on the store's disk, if its writer waits for room there.
@@ -177,6 +192,7 @@ impl Shared {
             undo,
             pins,
             usage,
+            split_usage: Mutex::default(),
             shares: shares.into(),
             volume,
             lack_of_room,
@@ -199,7 +215,20 @@ impl Shared {
         }
     }
 
-    pub fn publish_size(&self, meta: &Meta) {
+    pub fn publish_size(&self, meta: &Meta, ownership: &Ownership) {
+        let importing = ownership.phase() < ImportPhase::Active;
+        let filled_by = ownership.child.as_ref().filter(|_| !importing).map(|child| child.state.cursor.attempt);
+        // This replica may be behind the child's, and not know of the seal yet.
+        let tracked = ownership.tracking.span.as_ref().map(|_| (ownership.tracking.attempt, 0));
+        let sealed = ownership.seals.last().filter(|seal| !seal.purged);
+        let mut split = self.split_usage.lock();
+        *split = SplitUsage {
+            data_bytes: meta.bytes,
+            importing,
+            imported: filled_by.map(|attempt| split.imported.unwrap_or((attempt, meta.bytes))),
+            purging: sealed.map(|seal| (seal.attempt, ownership.purged_bytes)).or(tracked),
+        };
+        drop(split);
         let mut usage = self.usage.lock();
         (usage.keys, usage.data_bytes) = (meta.entries.count, meta.bytes);
     }

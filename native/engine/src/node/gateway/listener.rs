@@ -25,6 +25,7 @@ use crate::base::limits::{
 use crate::config::ClientPort;
 use crate::node::core::Core;
 use crate::node::state::client_port::{ClientConnection, ClientPortState};
+use crate::node::state::problems::Problem;
 use crate::protocol::{self, HEARTBEAT, Opening, VERSION_MIN};
 use crate::runtime::chance::wall_ms;
 use crate::runtime::panics::task_failure;
@@ -64,8 +65,8 @@ pub async fn start_inline(core: &Arc<Core>, handle: &Handle) -> Result<(), Failu
 fn wire(core: &Core) -> Result<Arc<dyn Wire>, Failure> {
     Ok(match (&core.surroundings, &core.config.tls) {
         (Some(around), _) => around.wire.clone(),
-        // The Raft port reads the same files, and puts their problems in the status.
-        (None, Some(files)) => Arc::new(Tls::for_clients(files.clone(), Box::new(drop))?),
+        // A single server may have no Raft port to report the files' problems.
+        (None, Some(files)) => Arc::new(Tls::for_clients(files.clone(), core.problems.reporter(Problem::Tls))?),
         (None, None) if core.config.insecure => Arc::new(Tcp),
         (None, None) => Arc::new(LoopbackTcp),
     })

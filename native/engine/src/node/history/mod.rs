@@ -5,3 +5,4 @@ pub mod exports;
 pub mod log;
 mod replay;
 pub mod retention;
+mod times;

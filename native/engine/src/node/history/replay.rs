@@ -10,6 +10,7 @@ use crate::node::apply::history::{Source, commands_of};
 use crate::node::core::{Core, OldestState};
 use crate::node::history::log::{Base, RetainedLog, shown, time_of};
 use crate::node::history::retention::spare_bytes;
+use crate::node::history::times::Search;
 use crate::runtime::chance::wall_ms;
 use crate::snapshot::{OpenSnapshot, Scratch};
 
@@ -18,8 +19,8 @@ use crate::snapshot::{OpenSnapshot, Scratch};
 pub enum At {
     /// The state after the command with this revision.
     Revision(u64),
-    /// The state before the first entry with a later time, in ms since 1970. So it is a state that the store really
-    /// had, even if a clock went backwards.
+    /// The state before the first entry with a later time, in ms since 1970. It is refused if a clock went back, so
+    /// that several states had that time.
     Time(u64),
 }
 
@@ -61,8 +62,8 @@ impl Replay {
         Ok(Replay { at, log, bases })
     }
 
-    /// Builds the state in `scratch`, and returns it with its revision. Fails as `check` does, and with `Compacted`,
-    /// `Corrupt`, `Io`, `Closed`.
+    /// Builds the state in `scratch`, and returns it with its revision. Fails as `check` does, with `Invalid` if its
+    /// time is ambiguous, and with `Compacted`, `Corrupt`, `Io`, `Closed`.
     pub fn run(self, core: &Core, scratch: &Scratch, meter: &Meter, check: Check) -> Result<Rebuilt, Failure> {
         let (end, revision) = match self.at {
             At::Revision(revision) => (self.log.ends(), revision),
@@ -70,7 +71,6 @@ impl Replay {
         };
         let Replay { log, bases, .. } = self;
         let found = bases.into_iter().rfind(|(base, _)| base.next <= end && base.revision <= revision);
-        let lagging = || Failure::new(Code::Unavailable, "This server is installing a snapshot; try again.");
         let (base, snapshot) = found.ok_or_else(lagging)?;
         scratch.needs_log_from(base.next);
         if spare_bytes(core) < base.bytes {
@@ -97,16 +97,55 @@ impl Replay {
     }
 
     /// The index of the first entry with a time after `time_ms`, or the end of the log. Times need not ascend, so it
-    /// reads all entries before that.
+    /// reads all entries.
     fn first_later(&self, time_ms: u64, meter: &Meter, check: Check) -> Result<u64, Failure> {
         let (first, end) = (self.bases[0].0.next, self.log.ends());
         let counter = meter.begin("search", end.saturating_sub(first));
+        let mut search = Search::new(time_ms);
         self.log.read(first, end, &mut |entry| {
             check()?;
             counter.add(1);
-            Ok(time_of(&entry)?.is_none_or(|stamped| stamped <= time_ms))
-        })
+            time_of(&entry)?.into_iter().for_each(|entry_ms| search.note(entry.log_id.index, entry_ms));
+            Ok(true)
+        })?;
+        let places = search.finish(end, wall_ms());
+        if let [only] = places[..] {
+            return Ok(only);
+        }
+        let revisions = places.iter().map(|place| self.revision_before(*place, check));
+        let mut revisions = revisions.collect::<Result<Vec<u64>, Failure>>()?;
+        revisions.dedup();
+        match revisions.len() {
+            // The entries between the places have no commands.
+            1 => Ok(places[0]),
+            _ => Err(ambiguous(time_ms, &revisions)),
+        }
     }
+
+    /// The revision of the state before the log entry `index`.
+    fn revision_before(&self, index: u64, check: Check) -> Result<u64, Failure> {
+        let (base, snapshot) = self.bases.iter().rfind(|(base, _)| base.next <= index).ok_or_else(lagging)?;
+        let mut books =
+            snapshot.as_ref().map_or_else(|| Ok(Books::default()), |head| Books::from_notes(&head.notes))?;
+        self.log.read(base.next, index, &mut |entry| {
+            check()?;
+            commands_of(entry, &mut books).map(|_| true)
+        })?;
+        Ok(books.applied.index)
+    }
+}
+
+fn lagging() -> Failure {
+    Failure::new(Code::Unavailable, "This server is installing a snapshot; try again.")
+}
+
+fn ambiguous(time_ms: u64, revisions: &[u64]) -> Failure {
+    let revisions = Vec::from_iter(revisions.iter().map(u64::to_string)).join(" or ");
+    Failure::invalid(format!(
+        "{} is ambiguous, because a leader's clock was wrong: the store may have been at revision {revisions} then. \
+         Name a revision instead of the time. The audit log has the revision of a delete; take the one before it.",
+        shown(time_ms)
+    ))
 }
 
 /// A former state.

@@ -1,6 +1,7 @@
 //! A node's metrics in Prometheus' text format.
 
 use std::fmt::Write;
+use std::sync::atomic::Ordering;
 
 use openraft::async_runtime::WatchReceiver;
 
@@ -77,6 +78,9 @@ fn own(core: &Core) -> String {
     if core.reader.is_some() {
         let help = "Writes that this node has refused as the leader, for lack of disk space or quota.";
         counter(&mut out, "quorate_no_space_refusals_total", help, core.write_budget.refusals() as f64);
+        let help = "Sessions that expired with locks, jobs or ephemeral keys while this node led their group.";
+        let expired = core.diagnostics.expired_sessions.load(Ordering::Relaxed);
+        counter(&mut out, "quorate_sessions_expired_total", help, expired as f64);
     }
     history(core, &mut out);
     stalls(core, &mut out);
@@ -151,6 +155,11 @@ fn disk(core: &Core, out: &mut String) {
     gauge(out, "quorate_out_of_space", help, f64::from(core.problems.has(Problem::Space)));
     if let Some(quota) = core.config.quota_bytes {
         gauge(out, "quorate_quota_bytes", "The most live data that this server should have.", quota as f64);
+        let used = latest.sample.counted_bytes as f64;
+        gauge(out, "quorate_quota_used_bytes", "The data that counts towards this server's quota.", used);
+    }
+    if let Some(free) = latest.sample.free_inodes {
+        gauge(out, "quorate_disk_free_inodes", "Free inodes on the data directory's file system.", free as f64);
     }
     let Some(space) = latest.sample.disk else { return };
     gauge(out, "quorate_disk_reserve_bytes", "Free space that writes must not use.", latest.reserve_bytes as f64);

@@ -11,7 +11,7 @@ use openraft::metrics::RaftDataMetrics;
 
 use self::types::{
     CertificateStatus, ClientPortStatus, Election, ForeignPeer, LocalReplica, LogStatus, MachineVersionStatus,
-    MemberStatus, PlacedPartition, Placement, Status,
+    MemberStatus, PlacedPartition, Placement, QuotaStatus, Status,
 };
 use crate::base::edn::{Edn, vector};
 use crate::node::apply::adapter::RaftNode;
@@ -47,7 +47,9 @@ pub fn status(core: &Core) -> Status {
     let waiting_for = core.diagnostics.waiting_for.lock().clone();
     let history = *core.diagnostics.history.lock();
     let election = *core.diagnostics.last_election.lock();
-    let disk = core.space.assessment().and_then(|latest| latest.sample.disk).filter(|_| core.config.group.is_none());
+    let space = core.space.assessment().filter(|_| core.config.group.is_none());
+    let used_bytes = space.map(|latest| latest.sample.counted_bytes);
+    let quota = used_bytes.zip(core.config.quota_bytes);
     let fsync = core.applier.log.lock().as_ref().map(|log| log.stats());
     let (in_flight, in_flight_bytes) = in_flight(core);
     let mut status = Status {
@@ -104,7 +106,9 @@ pub fn status(core: &Core) -> Status {
         zone: core.config.zone.clone(),
         zones: zones::status(core),
         storage: usage(core),
-        disk,
+        disk: space.and_then(|latest| latest.sample.disk),
+        quota: quota.map(|(used_bytes, limit_bytes)| QuotaStatus { used_bytes, limit_bytes }),
+        out_of_space: space.is_some_and(|latest| latest.room.bytes == 0),
         certificates: certificates(core),
         last_backup_ms: last_backup::time_ms(core),
         history,

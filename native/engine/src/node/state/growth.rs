@@ -20,7 +20,8 @@ const ESSENTIAL: [&[u8]; 5] = [
 ];
 
 /// Whether the command `body` of a key-value store is refused for lack of room. Ticks, renewals, the end of a prepared
-/// transaction and the steps of a split never are.
+/// transaction and the steps of a split never are. A tick carries a limit instead: see
+/// [`LimitedTick`](crate::kv::op::LimitedTick).
 pub fn adds_data(body: &Bytes) -> bool {
     let grows = |txn: &Txn| txn.writes.iter().chain(&txn.else_writes).any(is_growth);
     match TwoPhase::decode(body) {

@@ -70,6 +70,8 @@ pub const ZONE: u8 = 50;
 pub const CONGESTED: u8 = 51;
 /// When the last backup was taken, a `u64` of ms since 1970 → empty. Releases before 0.5.0 reject it with `Invalid`.
 pub const LAST_BACKUP: u8 = 53;
+/// Empty → this server's wall-clock time, a `u64` of ms since 1970. Releases before 0.6.0 reject it with `Invalid`.
+pub const CLOCK: u8 = 54;
 /// How much data does this member have, and is it out of service to free disk space?
 pub const RECLAIMING: u8 = 58;
 /// Empty → how much more data this server can take, a `space::Room`. Needs level 3.

@@ -1,6 +1,7 @@
 //! A node's current problems, at most one for each of its parts, and its last few past ones, for the status.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -60,6 +61,12 @@ pub enum Problem {
     Room,
     /// This server has reached its disk reserve or its quota.
     Space,
+    /// The file system can hold few more files, or none.
+    Inodes,
+    /// Connections to other servers fail in the TLS handshake.
+    Handshake,
+    /// The clocks of some voters differ from this leader's.
+    Clock,
     /// The history is retained, but an export of it would not fit on the disk.
     Export,
 }
@@ -142,6 +149,15 @@ impl Problems {
     /// The problem of `part` is over.
     pub fn clear(&self, part: Problem) {
         self.known.lock().present.remove(&part);
+    }
+
+    /// A callback that sets the problem of `part`, or clears it.
+    pub fn reporter(self: &Arc<Self>, part: Problem) -> Box<dyn Fn(Option<Failure>) + Send + Sync> {
+        let problems = self.clone();
+        Box::new(move |problem| match problem {
+            Some(failure) => problems.set(part, failure),
+            None => problems.clear(part),
+        })
     }
 
     /// Withdraws the problem of `part` unless it was reported within the last `patience`.

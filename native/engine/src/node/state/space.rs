@@ -5,7 +5,9 @@
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+use crate::base::planted::{self, Defect};
 use crate::config::NodeConfig;
+use crate::kv::SplitUsage;
 use crate::kv::op::Shortage;
 use crate::runtime::disk::DiskSpace;
 use crate::runtime::watch;
@@ -26,18 +28,38 @@ const RESUME_PERCENT: u64 = 5;
 const SHORT_BYTES_MAX: u64 = 1 << 30;
 
 /// The measurements of a server.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Sample {
     /// Its file system; `None` if that has no known size.
     pub disk: Option<DiskSpace>,
     /// The live data of all its stores.
     pub data_bytes: u64,
+    /// What counts towards its quota; see [`counted_once`].
+    pub counted_bytes: u64,
+    /// How many more files its file system can hold, if that has a limit.
+    pub free_inodes: Option<u64>,
     /// Changes that are in their logs, but not yet in their storage.
     pub unwritten_bytes: u64,
     /// The number of those stores.
     pub stores: u64,
     /// Whether one of them is making a copy: a snapshot, a compaction or an export.
     pub compacting: bool,
+}
+
+/// The data of a server's `stores` without the temporary copy of a split. The moved keys count in the parent until the
+/// child takes over, and in the child from then on.
+pub fn counted_once(stores: &[SplitUsage]) -> u64 {
+    let counted = |store: &SplitUsage| match store.purging {
+        _ if planted::is(Defect::SplitCountsTwice) => store.data_bytes,
+        _ if store.importing => 0,
+        None => store.data_bytes,
+        Some((split, purged_bytes)) => {
+            let child = stores.iter().filter_map(|child| child.imported).find(|(filled_by, _)| *filled_by == split);
+            let unpurged = child.map_or(0, |(_, moved_bytes)| moved_bytes.saturating_sub(purged_bytes));
+            store.data_bytes.saturating_sub(unpurged)
+        }
+    };
+    stores.iter().map(counted).sum()
 }
 
 /// What a server tells the leaders of its groups.
@@ -150,15 +172,16 @@ impl Assessment {
             ),
             _ => return None,
         };
-        Some(format!("{cause} Writes that add data are refused unless a majority of the servers has room."))
+        Some(format!("{cause} Writes that add data are refused, and schedules wait, unless a majority has room."))
     }
 }
 
 /// What must be deleted, and what may be added.
 fn quota(config: &NodeConfig, sample: &Sample, was_reached: bool) -> (u64, u64) {
     let Some(quota) = config.quota_bytes else { return (0, u64::MAX) };
-    let excess = sample.data_bytes.saturating_sub(quota - quota / 100 * RESUME_PERCENT);
-    (if was_reached || sample.data_bytes >= quota { excess } else { 0 }, quota.saturating_sub(sample.data_bytes))
+    let used = sample.counted_bytes;
+    let excess = used.saturating_sub(quota - quota / 100 * RESUME_PERCENT);
+    (if was_reached || used >= quota { excess } else { 0 }, quota.saturating_sub(used))
 }
 
 /// Rounded up, so that the text seldom changes, and an amount to free is enough.
@@ -224,7 +247,7 @@ mod tests {
 
     fn sample(free_mib: u64, data_mib: u64) -> Sample {
         let disk = Some(DiskSpace { free_bytes: free_mib * MIB, total_bytes: 10_000 * MIB });
-        Sample { disk, data_bytes: data_mib * MIB, unwritten_bytes: 0, stores: 1, compacting: false }
+        Sample { disk, data_bytes: data_mib * MIB, counted_bytes: data_mib * MIB, stores: 1, ..Sample::default() }
     }
 
     /// Whether the server has room after each of `samples`.
@@ -249,6 +272,17 @@ mod tests {
         let config = NodeConfig { quota_bytes: Some(100 * MIB), ..config() };
         let samples = [99, 100, 96, 94, 99].map(|data| sample(5_000, data));
         assert_eq!(has_room(&config, samples), [true, false, false, true, true]);
+    }
+
+    #[test]
+    fn the_keys_of_a_split_count_once_in_each_phase() {
+        let store = |data_bytes| SplitUsage { data_bytes, ..SplitUsage::default() };
+        let parent = |data_bytes, purged| SplitUsage { purging: Some((7, purged)), ..store(data_bytes) };
+        let child = |data_bytes| SplitUsage { imported: Some((7, 40)), ..store(data_bytes) };
+        let copy = SplitUsage { importing: true, ..store(40) };
+        let phases = [[store(100), copy], [parent(100, 0), copy], [parent(100, 0), child(40)], [store(60), child(40)]];
+        assert_eq!(phases.map(|stores| counted_once(&stores)), [100; 4]);
+        assert_eq!(counted_once(&[parent(100 - 30 + 2, 30), child(40 + 5)]), 107, "writes during the purge count");
     }
 
     #[test]

@@ -13,11 +13,16 @@ use super::growth::adds_data;
 use super::space::Room;
 use crate::base::command::BatchBuilder;
 use crate::base::error::Failure;
+use crate::base::limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX, QUEUE_WORK_BYTES_MAX};
 use crate::base::planted::{self, Defect};
 use crate::kv::op::Shortage;
 
 /// What a command costs besides its body: its header in the log, and a record's in the store.
 const COMMAND_BYTES: u64 = 32;
+/// Enough for any one job.
+const JOB_BYTES_MAX: u64 = (ENTRY_BYTES_MAX + BATCH_BYTES_MAX) as u64;
+/// A tick stops enqueuing when its work is done, so it needs no limit beyond this.
+const TICK_BYTES_MAX: u64 = QUEUE_WORK_BYTES_MAX as u64 + JOB_BYTES_MAX;
 
 /// How far the leader may go.
 #[derive(Clone, Copy, Debug)]
@@ -82,6 +87,23 @@ impl WriteBudget {
     /// The number of commands that were refused.
     pub fn refusals(&self) -> u64 {
         self.refusals.load(Ordering::Relaxed)
+    }
+
+    /// How much the schedules may add in the next tick; `None` for as much as is due. Only a new sample can tell
+    /// whether the quota is reached, so a tick passes the position for that by no more than a batch could.
+    pub fn room_for_tick(&self) -> Option<u64> {
+        let limit = *self.limit.lock();
+        let until = |position: u64| position.saturating_sub(self.proposed.load(Ordering::Relaxed));
+        let room = until(limit.end).min(until(limit.recheck_at).max(JOB_BYTES_MAX));
+        (room < TICK_BYTES_MAX && !planted::is(Defect::SchedulesIgnoreRoom)).then_some(room)
+    }
+
+    /// Charges what an applied tick has added, which its command does not show.
+    pub fn charge_applied(self: &Arc<Self>, bytes: u64) {
+        if bytes > 0 {
+            self.proposed.fetch_add(bytes, Ordering::Relaxed);
+            drop(Charge(self.clone(), bytes));
+        }
     }
 
     /// Charges `batch`. From the first command that does not fit, it replaces those that add data by their refusal.

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::base::cluster_version::CLUSTER_VERSION;
 use crate::base::command::Batch;
 use crate::base::error::{Code, Failure};
-use crate::kv::op::{SplitOp, TwoPhase, Txn, Upkeep};
+use crate::kv::op::{LimitedTick, SplitOp, TwoPhase, Txn, Upkeep};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::ABOUT;
@@ -52,7 +52,7 @@ impl Core {
             return 0;
         }
         if Upkeep::decode(body).is_some() {
-            return 1;
+            return LimitedTick::decode(body).map_or(1, |_| LimitedTick::VERSION);
         }
         if TwoPhase::decode(body).is_some() || SplitOp::decode(body).is_some() {
             return 2;

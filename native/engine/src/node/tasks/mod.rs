@@ -9,6 +9,7 @@ pub mod change_requests;
 pub mod check_quorum;
 pub mod client_commands;
 pub mod client_expiry;
+pub mod clocks;
 pub mod cluster_version;
 pub mod compaction;
 pub mod congestion;

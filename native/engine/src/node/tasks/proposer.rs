@@ -145,7 +145,7 @@ impl Proposer {
     async fn propose(&mut self, term: u64) {
         while self.core.gate.is_open() && self.pace.may_go(self.flights.len()) {
             let (mut batch, stamp) = (BatchBuilder::default(), self.ticker.stamp(&self.core));
-            let tick = stamp.and_then(|stamp_ms| self.ticker.add_to(&mut batch, term, stamp_ms, self.seed));
+            let tick = stamp.and_then(|stamp_ms| self.ticker.add_to(&self.core, &mut batch, term, stamp_ms, self.seed));
             let (batch, own, mut replies) = self.next_batch(batch, true);
             replies.extend(tick);
             if batch.is_empty() {

@@ -10,7 +10,7 @@ use crate::base::limits::LOG_CACHE_BYTES;
 use crate::base::memory::{self, ENTRIES};
 use crate::node::core::Core;
 use crate::node::state::problems::Problem;
-use crate::node::state::space::{Assessment, STORAGE_FACTOR, Sample};
+use crate::node::state::space::{Assessment, STORAGE_FACTOR, Sample, counted_once};
 use crate::runtime::aligned;
 use crate::runtime::chance::wall_ms;
 use crate::runtime::disk::{Disk, OsDisk};
@@ -24,6 +24,8 @@ const SHORT_DISK_INTERVAL: Duration = Duration::from_secs(1);
 const MEMORY_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// A snapshot, a compaction and the log together can need about this many new files.
+const FREE_INODES_MIN: u64 = 100;
 
 /// Runs until dropped. Groups share their node's resources.
 pub async fn watch(core: &Arc<Core>) {
@@ -72,8 +74,18 @@ async fn watch_certificates(core: &Core) {
             logged = Instant::now();
             core.problems.set(Problem::Certificate, problem);
         }
+        report_handshakes(core);
         sleep(CERTIFICATE_INTERVAL).await;
     }
+}
+
+fn report_handshakes(core: &Core) {
+    let failures = core.network.wire.failed_handshakes();
+    if failures.is_empty() {
+        return core.problems.clear(Problem::Handshake);
+    }
+    let message = format!("{} Check the certificates and CA files of both servers.", failures.join(" "));
+    core.problems.update(Problem::Handshake, Failure::new(Code::Refused, message));
 }
 
 /// Samples in the background, so that a hung file system cannot block the status.
@@ -103,11 +115,13 @@ async fn watch_space(core: &Arc<Core>) {
 }
 
 fn sample(core: &Arc<Core>) -> Result<Sample, Failure> {
-    let mut sample = Sample { disk: None, data_bytes: 0, unwritten_bytes: 0, stores: 0, compacting: false };
+    let mut sample = Sample::default();
+    let mut stores = Vec::new();
     // Before the disk, so that changes that reach it meanwhile are not missed.
     for group in core.groups.all().iter().chain([core]) {
         let Some(reader) = &group.reader else { continue };
         let usage = reader.usage();
+        stores.push(reader.split_usage());
         sample.stores += 1;
         sample.data_bytes += usage.data_bytes;
         sample.unwritten_bytes += group.applier.queue.bytes() as u64 + reader.unwritten_bytes();
@@ -116,9 +130,10 @@ fn sample(core: &Arc<Core>) -> Result<Sample, Failure> {
         sample.compacting |= group.snapshots.directory().has_scratch();
     }
     let disk: &dyn Disk = core.surroundings.as_ref().map_or(&OsDisk, |around| around.disk.as_ref());
-    let space =
-        disk.space(&core.config.data_dir).map_err(|error| Failure::io("Reading the free disk space", &error))?;
-    Ok(Sample { disk: space, ..sample })
+    let failed = |error| Failure::io("Reading the free disk space", &error);
+    sample.disk = disk.space(&core.config.data_dir).map_err(failed)?;
+    sample.free_inodes = disk.free_inodes(&core.config.data_dir).map_err(failed)?;
+    Ok(Sample { counted_bytes: counted_once(&stores), ..sample })
 }
 
 fn publish(core: &Core, sample: Sample) {
@@ -126,6 +141,17 @@ fn publish(core: &Core, sample: Sample) {
     match new.problem(&core.config) {
         Some(problem) => core.problems.update(Problem::Space, Failure::new(Code::NoSpace, problem)),
         None => core.problems.clear(Problem::Space),
+    }
+    if sample.free_inodes.is_none_or(|free| free >= FREE_INODES_MIN) {
+        core.problems.clear(Problem::Inodes);
+    } else if !core.problems.has(Problem::Inodes) {
+        let message = format!(
+            "The file system of {} has fewer than {FREE_INODES_MIN} free inodes. Without one, no file can be created, \
+             and writes fail with \"No space left on device\". Delete other files there, or enlarge it; see df -i.",
+            core.config.data_dir.display()
+        );
+        tracing::warn!("{message}");
+        core.problems.set(Problem::Inodes, Failure::new(Code::NoSpace, message));
     }
     core.space.latest.send_modify(|latest| *latest = Some(new));
 }

@@ -18,7 +18,7 @@ use crate::base::machine::Outcome;
 use crate::consensus::network::{APPEND, is_consensus_call};
 use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
-    ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, CLIENT_ADDRESS, CONGESTED, Change, DELAY, DIGESTS,
+    ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, CLIENT_ADDRESS, CLOCK, CONGESTED, Change, DELAY, DIGESTS,
     FITNESS, FORWARD, Facts, GIVE_STATE, INVITE, Invite, JOIN, LAST_BACKUP, LEAVE, MACHINE, MEMBER_REPORT, PARTITIONS,
     PREPARE, READ_INDEX, READ_REPLICA, RECLAIMING, REMEMBERED, RENEW, ROOM, Remembered, Stage, TRIAL, UNRESPONSIVE,
     ZONE, decode, encode,
@@ -29,6 +29,7 @@ use crate::raft_types::MemberKind;
 
 use crate::node::tasks::asking;
 use crate::node::tasks::bootstrap;
+use crate::node::tasks::clocks;
 use crate::node::tasks::congestion;
 use crate::node::tasks::digest_exchange;
 use crate::node::tasks::fitness;
@@ -241,6 +242,7 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
         CONGESTED if core.config.level >= 3 => congestion::receive(&core, from.node, body).await,
         MACHINE if machine::is_understood(&core) => machine::answer(&core, decode(&body)?),
         ROOM => room_check::answer(&core).await,
+        CLOCK => clocks::answer(),
         ZONE => zones::answer(&core, &from.name, &body),
         LAST_BACKUP => last_backup::answer(&core, &body),
         RECLAIMING => reclaiming::members::answer(&core),

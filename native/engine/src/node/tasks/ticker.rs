@@ -5,6 +5,7 @@
 //! is on its way, so the clock stops soon when nothing commits or applies, and sessions cannot be renewed either.
 
 use std::future::pending;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -12,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::base::command::{BatchBuilder, CommandId};
 use crate::base::error::Failure;
-use crate::kv::op::Upkeep;
+use crate::kv::op::{LimitedTick, Upkeep};
 use crate::kv::{Lives, NextTick};
 use crate::node::core::Core;
 use crate::partitions::map::CONTROL_NODE;
@@ -75,6 +76,7 @@ impl Ticker {
     /// the term as their incarnation, and a `random` sequence number.
     pub fn add_to(
         &mut self,
+        core: &Core,
         batch: &mut BatchBuilder,
         term: u64,
         stamp_ms: u64,
@@ -86,7 +88,12 @@ impl Ticker {
         let last = self.last.as_ref().filter(|last| last.term == term);
         let elapsed_ms = last.map_or(0, |last| stamp_ms - last.stamp_ms);
         let id = CommandId { node: CONTROL_NODE, incarnation: term, sequence: random >> 1 };
-        batch.push(&id, 0, &Upkeep::Tick { term, elapsed_ms }.encode());
+        let has_limits = core.applier.progress.borrow().level >= LimitedTick::VERSION;
+        let tick = match core.write_budget.room_for_tick().filter(|_| has_limits) {
+            Some(room_bytes) => LimitedTick { term, elapsed_ms, room_bytes }.encode(),
+            None => Upkeep::Tick { term, elapsed_ms }.encode(),
+        };
+        batch.push(&id, 0, &tick);
         let (report, committed) = oneshot::channel();
         self.last = Some(Last { term, stamp_ms, progress: Progress::Proposed(committed) });
         Some(report)
@@ -101,7 +108,10 @@ impl Ticker {
             drop(progress.wait_for(|progress| progress.level >= STAMPED_VERSION).await);
         }
         loop {
-            drop(lives.wait_for(Lives::need_time).await);
+            // The tick that ended the last deadline must still be accounted for.
+            if self.last.as_ref().is_none_or(|last| last.term != term || matches!(last.progress, Progress::Done(_))) {
+                drop(lives.wait_for(Lives::need_time).await);
+            }
             let Some(last) = self.last.as_mut().filter(|last| last.term == term) else { break };
             let next = *next_tick.borrow_and_update();
             let (now, applied) = (Instant::now(), next.term == term && next.stamp_ms >= last.stamp_ms);
@@ -114,6 +124,9 @@ impl Ticker {
                 }
                 Progress::Committed(at) if !applied && now < *at + APPLY_TIMEOUT => *at + APPLY_TIMEOUT,
                 Progress::Committed(_) => {
+                    if applied {
+                        account_for(core, &next);
+                    }
                     last.progress = Progress::Done(now);
                     continue;
                 }
@@ -127,6 +140,22 @@ impl Ticker {
             tokio::select! { biased; _ = next_tick.changed() => {}, () = sleep_until(wake) => {} }
         }
         self.wanted = true;
+    }
+}
+
+/// Takes note of what this leader's last tick has done, once.
+fn account_for(core: &Core, tick: &NextTick) {
+    core.write_budget.charge_applied(tick.added_bytes);
+    if tick.expired_sessions > 0 {
+        let node = core.parent.upgrade().filter(|_| core.config.is_partition());
+        let diagnostics = node.as_ref().map_or(&core.diagnostics, |node| &node.diagnostics);
+        diagnostics.expired_sessions.fetch_add(tick.expired_sessions, Ordering::Relaxed);
+        tracing::warn!(
+            "{}Sessions expired: {}. Their processes have died, paused or lost their connection, so their locks and \
+             ephemeral keys are removed, and their jobs go to other workers.",
+            core.config.of_group(),
+            tick.expired_sessions
+        );
     }
 }
 

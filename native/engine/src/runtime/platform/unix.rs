@@ -36,6 +36,20 @@ pub fn space(dir: &Path) -> io::Result<(u64, u64)> {
     Ok((stats.f_bavail.saturating_mul(stats.f_frsize), stats.f_blocks.saturating_mul(stats.f_frsize)))
 }
 
+/// How many more files that file system can hold. Those without a limit, such as btrfs, report a total of 0.
+pub fn free_inodes(dir: &Path) -> io::Result<Option<u64>> {
+    let stats = rustix::fs::statvfs(dir)?;
+    Ok((stats.f_files > 0).then_some(stats.f_favail))
+}
+
+/// The owner of `path` and this process's user, if they differ and the process may not read and write it.
+pub fn locked_out_of(path: &Path) -> Option<(u32, u32)> {
+    let owner = path.metadata().ok()?.uid();
+    let user = rustix::process::geteuid().as_raw();
+    let access = rustix::fs::access(path, rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK);
+    (owner != user && access == Err(rustix::io::Errno::ACCESS)).then_some((owner, user))
+}
+
 /// The system's error for a full disk.
 pub fn disk_full() -> io::Error {
     rustix::io::Errno::NOSPC.into()

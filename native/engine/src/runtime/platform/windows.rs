@@ -85,6 +85,15 @@ pub fn space(dir: &Path) -> io::Result<(u64, u64)> {
     Ok((fs2::available_space(dir)?, fs2::total_space(dir)?))
 }
 
+pub fn free_inodes(_dir: &Path) -> io::Result<Option<u64>> {
+    Ok(None)
+}
+
+/// Files inherit their permissions from their directory, whoever creates them.
+pub fn locked_out_of(_path: &Path) -> Option<(u32, u32)> {
+    None
+}
+
 pub fn disk_full() -> io::Error {
     io::Error::from_raw_os_error(ERROR_DISK_FULL)
 }

@@ -168,4 +168,8 @@ impl Wire for Relayed {
     fn certificates(&self) -> Vec<Validity> {
         self.0.direct.certificates()
     }
+
+    fn failed_handshakes(&self) -> Vec<String> {
+        self.0.direct.failed_handshakes()
+    }
 }

@@ -93,7 +93,7 @@ impl Wire for ClientTls {
                 return Err(Failure::new(Code::Refused, message).into());
             }
             // Unlike for a member, an early close does not mean that a certificate was rejected.
-            Ok(duplex(Box::pin(std::future::ready(Ok(tokio_rustls::TlsStream::Client(secured)))), address, false))
+            Ok(duplex(Box::pin(std::future::ready(Ok(tokio_rustls::TlsStream::Client(secured)))), address, None))
         })
     }
 

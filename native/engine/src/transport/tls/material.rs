@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -17,6 +17,7 @@ use crate::base::limits::TLS_FILE_BYTES_MAX;
 use crate::config::TlsFiles;
 use crate::transport::validity::Validity;
 
+use super::trust::{Defects, Trust};
 use super::{pem, x509};
 
 /// The content of the three files.
@@ -60,6 +61,7 @@ pub(super) struct Material {
     pub client_port: Arc<ServerConfig>,
     /// When the certificates expire.
     pub periods: Vec<Validity>,
+    trust: Trust,
 }
 
 impl Material {
@@ -79,9 +81,30 @@ impl Material {
             let config = server(&provider, roots, chain.clone(), key(&texts.key, &files.key)?);
             config.map(Arc::new).map_err(|error| unusable(files, &error))
         };
-        let (server, client_port) = (listener(Some(roots))?, listener(None)?);
+        let (server, client_port) = (listener(Some(roots.clone()))?, listener(None)?);
         let periods = x509::periods(&chain, &certificates(&texts.ca, &files.ca)?, files);
-        Ok(Material { texts, client: Arc::new(client), server, client_port, periods })
+        Ok(Material { texts, client: Arc::new(client), server, client_port, periods, trust: Trust { chain, roots } })
+    }
+
+    /// Fails with `Invalid` if its certificate fails a check that the `current` one passes.
+    pub(super) fn check_replaces(&self, current: &Material, files: &TlsFiles) -> Result<(), Failure> {
+        let Some(defect) = self.defects().beyond(&current.defects()) else { return Ok(()) };
+        Err(wrong(
+            &files.cert,
+            format!("has a certificate that {defect}; replace it, or correct {}", files.ca.display()),
+        ))
+    }
+
+    /// Only warns: the other servers may have another CA file, and a server that does not start is of no use either.
+    pub(super) fn warn_if_distrusted(&self, files: &TlsFiles) {
+        if let Some(defect) = self.defects().distrust() {
+            let (cert, ca) = (files.cert.display(), files.ca.display());
+            tracing::warn!("The certificate in {cert} {defect}. Servers whose CA file equals {ca} will reject it.");
+        }
+    }
+
+    fn defects(&self) -> Defects {
+        self.trust.defects(&self.periods, UnixTime::now())
     }
 }
 

@@ -10,16 +10,19 @@
 //!
 //! While the transport listens, it checks the files every [`LOOK_EVERY`] and uses new ones for later connections.
 //! Unusable files change nothing, and are reported if they are still unusable at the next check: files are replaced
-//! one by one.
+//! one by one. A certificate that has expired, or that the CA file rejects, is unusable unless the one in use has the
+//! same defect.
 //!
 //! On the client port only the server has a certificate: see [`Tls::for_clients`] and [`ClientTls`].
 
 mod client;
+mod handshakes;
 mod material;
 mod pem;
 mod reload;
 mod sentence;
 mod stream;
+mod trust;
 mod x509;
 
 use std::io;
@@ -38,6 +41,7 @@ use crate::base::error::{Code, Failure};
 use crate::config::TlsFiles;
 
 pub use self::client::ClientTls;
+use self::handshakes::{Attempt, Handshakes};
 use self::material::Material;
 use self::stream::{Stream, duplex};
 use super::validity::Validity;
@@ -60,6 +64,7 @@ struct Shared {
     look_every: Duration,
     /// Whether the listener requires certificates.
     mutual: bool,
+    handshakes: Handshakes,
 }
 
 impl Tls {
@@ -72,13 +77,21 @@ impl Tls {
     /// Like [`Tls::new`], but the listener asks for no certificate: clients authenticate with tokens.
     pub fn for_clients(files: TlsFiles, report: Box<Report>) -> Result<Tls, Failure> {
         let current = RwLock::new(Arc::new(Material::read(&files)?));
-        Ok(Tls(Arc::new(Shared { files, current, report, look_every: LOOK_EVERY, mutual: false })))
+        let handshakes = Handshakes::default();
+        Ok(Tls(Arc::new(Shared { files, current, report, look_every: LOOK_EVERY, mutual: false, handshakes })))
     }
 
     /// Like [`Tls::new`], with the interval between checks of the files.
     pub(super) fn looking_every(look_every: Duration, files: TlsFiles, report: Box<Report>) -> Result<Tls, Failure> {
-        let current = RwLock::new(Arc::new(Material::read(&files)?));
-        Ok(Tls(Arc::new(Shared { files, current, report, look_every, mutual: true })))
+        let material = Material::read(&files)?;
+        material.warn_if_distrusted(&files);
+        let current = RwLock::new(Arc::new(material));
+        let handshakes = Handshakes::default();
+        Ok(Tls(Arc::new(Shared { files, current, report, look_every, mutual: true, handshakes })))
+    }
+
+    fn attempt(&self, address: &str) -> Attempt {
+        Attempt { all: self.0.handshakes.clone(), address: address.to_owned() }
     }
 
     fn material(&self) -> Arc<Material> {
@@ -91,11 +104,15 @@ impl Wire for Tls {
         self.material().periods.clone()
     }
 
+    fn failed_handshakes(&self) -> Vec<String> {
+        self.0.handshakes.failures()
+    }
+
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
-        let (material, address) = (self.material(), address.to_owned());
+        let (material, attempt) = (self.material(), self.attempt(address));
         Box::pin(async move {
-            let host = host_of(&address)?;
-            dial(material, host, connect_tcp(&address).await?, address).await
+            let host = host_of(&attempt.address)?;
+            dial(material, host, connect_tcp(&attempt.address).await?, attempt).await
         })
     }
 
@@ -104,10 +121,9 @@ impl Wire for Tls {
     }
 
     fn secure(&self, connection: Duplex, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
-        let (material, address) = (self.material(), address.to_owned());
         let stream = tokio::io::join(connection.reader, connection.writer);
-        match host_of(&address) {
-            Ok(host) => Box::pin(dial(material, host, stream, address)),
+        match host_of(address) {
+            Ok(host) => Box::pin(dial(self.material(), host, stream, self.attempt(address))),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
     }
@@ -122,16 +138,18 @@ impl Wire for Tls {
     }
 }
 
-/// Performs the client's handshake with the server at `address`.
+/// Performs the client's handshake.
 async fn dial<S: Stream>(
     material: Arc<Material>,
     host: ServerName<'static>,
     stream: S,
-    address: String,
+    attempt: Attempt,
 ) -> io::Result<Duplex> {
     let secured = TlsConnector::from(material.client.clone()).connect(host, stream).await;
-    let secured = secured.map_err(|error| sentence::of_dialled(&address, &error))?;
-    Ok(duplex::<S>(Box::pin(std::future::ready(Ok(secured.into()))), address, true))
+    let address = attempt.address.clone();
+    let secured =
+        secured.inspect_err(|error| attempt.failed(error)).map_err(|error| sentence::of_dialled(&address, &error))?;
+    Ok(duplex::<S>(Box::pin(std::future::ready(Ok(secured.into()))), address, Some(attempt)))
 }
 
 /// The name that the certificate of the server at `address` must have.
@@ -168,7 +186,7 @@ impl Listener for TlsListener {
             let material = self.tls.material();
             let config = if self.tls.0.mutual { &material.server } else { &material.client_port };
             let handshake = receive(config.clone(), stream);
-            Ok(duplex(Box::pin(handshake), remote, false))
+            Ok(duplex(Box::pin(handshake), remote, None))
         })
     }
 }

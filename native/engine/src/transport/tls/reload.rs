@@ -47,7 +47,9 @@ fn find(files: &TlsFiles, current: &Material) -> Found {
     if texts == current.texts {
         return Ok(None);
     }
-    Material::build(texts.clone(), files).map(Some).map_err(|failure| (Some(texts), failure))
+    let built = Material::build(texts.clone(), files);
+    let checked = built.and_then(|new| new.check_replaces(current, files).map(|()| Some(new)));
+    checked.map_err(|failure| (Some(texts), failure))
 }
 
 impl Seen {
@@ -55,6 +57,9 @@ impl Seen {
         match found {
             Ok(changed) => {
                 if let Some(material) = changed {
+                    if tls.0.mutual {
+                        material.warn_if_distrusted(&tls.0.files);
+                    }
                     *tls.0.current.write() = Arc::new(material);
                     tracing::info!("The :tls certificates were reloaded; new connections use them.");
                 }

@@ -62,6 +62,19 @@ pub(super) fn unanswered() -> io::Error {
     Failure::new(Code::Refused, message).into()
 }
 
+/// Why TLS failed; `None` for an error of the connection below it.
+pub(super) fn of_protocol(error: &io::Error) -> Option<String> {
+    rustls_error(error).map(why)
+}
+
+/// What is wrong with this server's own certificate, as the end of a sentence about it.
+pub(super) fn of_own(error: &Error) -> String {
+    match error {
+        Error::InvalidCertificate(reason) => of_certificate(reason),
+        other => format!("cannot be verified: {other}"),
+    }
+}
+
 fn rustls_error(error: &io::Error) -> Option<&Error> {
     error.get_ref().and_then(|inner| inner.downcast_ref())
 }

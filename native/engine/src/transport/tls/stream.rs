@@ -8,6 +8,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, split};
 use tokio_rustls::TlsStream;
 
 use super::super::wire::Duplex;
+use super::handshakes::Attempt;
 use super::sentence;
 
 /// What TLS runs over: a socket, or a connection through a relay.
@@ -25,13 +26,13 @@ enum State<S> {
 
 struct Secured<S> {
     state: State<S>,
-    dialled: bool,
-    heard: bool,
+    /// Until the first byte arrives on a connection that this side opened to another member.
+    attempt: Option<Attempt>,
 }
 
-/// The two halves of a connection. `dialled`: this side opened it.
-pub(super) fn duplex<S: Stream>(handshake: Handshake<S>, remote: String, dialled: bool) -> Duplex {
-    let (reader, writer) = split(Secured { state: State::Shaking(handshake), dialled, heard: false });
+/// The two halves of a connection.
+pub(super) fn duplex<S: Stream>(handshake: Handshake<S>, remote: String, attempt: Option<Attempt>) -> Duplex {
+    let (reader, writer) = split(Secured { state: State::Shaking(handshake), attempt });
     Duplex { reader: Box::new(reader), writer: Box::new(Writer(writer)), remote }
 }
 
@@ -58,12 +59,17 @@ impl<S: Stream> AsyncRead for Secured<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = out.filled().len();
         let read = ready!(ready!(self.poll_open(context))?.poll_read(context, out));
-        let unheard = self.dialled && !self.heard;
-        self.heard |= out.filled().len() > before;
+        if out.filled().len() > before {
+            self.attempt.take().into_iter().for_each(Attempt::succeeded);
+        }
+        let unheard = self.attempt.is_some();
         Poll::Ready(match read {
-            Ok(()) if unheard && !self.heard && out.remaining() > 0 => Err(sentence::unanswered()),
+            Ok(()) if unheard && out.remaining() > 0 => Err(sentence::unanswered()),
             Ok(()) => Ok(()),
-            Err(error) => Err(sentence::of_open(error, unheard)),
+            Err(error) => {
+                self.attempt.iter().for_each(|attempt| attempt.failed(&error));
+                Err(sentence::of_open(error, unheard))
+            }
         })
     }
 }

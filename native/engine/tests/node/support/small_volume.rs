@@ -18,15 +18,20 @@ pub struct SmallVolume {
 impl SmallVolume {
     /// `None` where this user can mount nothing, which is reported.
     pub fn new(mib: u64) -> Option<SmallVolume> {
-        let mounted = SmallVolume::mount(mib);
+        SmallVolume::with_options(&format!("size={mib}m"))
+    }
+
+    /// [`SmallVolume::new`] with these options of tmpfs.
+    pub fn with_options(options: &str) -> Option<SmallVolume> {
+        let mounted = SmallVolume::mount(options);
         // Not println!, whose output cargo hides when a test passes.
         let mut stderr = io::stderr();
         mounted.inspect_err(|why| writeln!(stderr, "skipped: no tmpfs can be mounted: {why}").unwrap()).ok()
     }
 
-    fn mount(mib: u64) -> io::Result<SmallVolume> {
+    fn mount(options: &str) -> io::Result<SmallVolume> {
         let point = tempfile::tempdir()?;
-        let script = format!("mount -t tmpfs -o size={mib}m none \"$0\" && echo mounted && exec cat");
+        let script = format!("mount -t tmpfs -o {options} none \"$0\" && echo mounted && exec cat");
         let mut command = Command::new("unshare");
         command.args(["-rm", "sh", "-c", &script]).arg(point.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let holder = command.spawn()?;

@@ -59,7 +59,12 @@ pub fn stamped_tick(
     };
     overlay.set_clock(Clock { ms, term, ticks, stamped: Some(Stamped { stamp_ms, grace_until }), ..before })?;
     let overdue = sessions::overdue(overlay, ms)?;
+    overlay.coordination.agenda.next.expired_sessions = 0;
     if ms >= grace_until || planted::is(Defect::NoGracePeriod) {
+        for session in &overdue {
+            let loses_keys = sessions::is_about_to_lose_keys(overlay, *session)?;
+            overlay.coordination.agenda.next.expired_sessions += u64::from(loses_keys);
+        }
         budget.share(overdue, |budget, session| sessions::end(overlay, session, budget))?;
     }
     backlog::expire(overlay, AT, ms, elapsed_ms, budget)?;
@@ -71,12 +76,14 @@ pub fn stamped_tick(
 pub fn plan_next_tick(overlay: &mut Overlay, command: &Committed, backlog: bool) -> Result<(), Failure> {
     let Some(stamp_ms) = command.stamp_ms else { return Ok(()) };
     let (term, clock_ms) = (command.term, overlay.clock()?.ms);
-    let mut next = NextTick { term, stamp_ms, clock_ms, deadline_ms: u64::MAX, epoch_ms: u64::MAX, backlog: false };
+    let mut next =
+        NextTick { term, stamp_ms, clock_ms, deadline_ms: u64::MAX, epoch_ms: u64::MAX, ..NextTick::default() };
     if overlay.coordination.ownership.phase() == ImportPhase::Active {
         let (agenda, epoch_ms) = (&overlay.coordination.agenda, command.time_ms);
         next.deadline_ms = first_after(overlay, AT, clock_ms)?.min(agenda.session_after(clock_ms));
         next.epoch_ms = first_after(overlay, UNTIL, epoch_ms)?.min(first_after(overlay, SCHEDULE, epoch_ms)?);
         next.backlog = backlog || agenda.next.backlog;
+        next.expired_sessions = agenda.next.expired_sessions;
     }
     overlay.coordination.agenda.next = next;
     Ok(())

@@ -81,6 +81,13 @@ pub fn overdue(overlay: &mut Overlay, now: u64) -> Result<Vec<SessionId>, Failur
     Ok(overdue)
 }
 
+/// Whether the end of the overdue `session` has yet to begin, and takes keys from its owner.
+pub fn is_about_to_lose_keys(overlay: &mut Overlay, session: SessionId) -> Result<bool, Failure> {
+    let from = key_in(EXPIRY, &Mark::with(session).key(b""));
+    let is_live = read(overlay, session)?.is_some_and(|session| session.deadline != OVER);
+    Ok(is_live && !overlay.keys(&from, &end_of_prefix(&from), 1)?.is_empty())
+}
+
 /// Ends `session`, or marks it as over if the budget does not cover its keys.
 pub fn end(overlay: &mut Overlay, session: SessionId, budget: &mut ExpiryBudget) -> Result<(), Failure> {
     let from = key_in(EXPIRY, &Mark::with(session).key(b""));

@@ -31,6 +31,8 @@ const CORRECTION_MS: u64 = 3 * 3_600_000;
 /// An id such as `[:invoice 7]` is not that of a job of the schedule `:invoice`, since its number is not a time within
 /// these twenty years of the present.
 const TICKS_WITHIN_MS: u64 = 20 * 366 * 86_400_000;
+/// About what a job takes besides its value and the names in its keys: two records, each with a header.
+const JOB_OVERHEAD_BYTES: usize = 128;
 
 struct Stored {
     next: u64,
@@ -161,19 +163,34 @@ fn follow_correction(step: &mut Step) -> Result<(), Failure> {
     set_latest(step, now)
 }
 
-/// Returns whether the budget ran out, so that more may be due.
-pub fn fire_due(step: &mut Step) -> Result<bool, Failure> {
+/// What the schedules did in one tick.
+#[derive(Default)]
+pub struct Round {
+    /// The budget ran out, so more may be due.
+    pub backlog: bool,
+    /// The size of the jobs that they enqueued.
+    pub added_bytes: u64,
+}
+
+/// A schedule whose job does not fit into what is left of `room_bytes` stays due.
+pub fn fire_due(step: &mut Step, room_bytes: u64) -> Result<Round, Failure> {
     follow_correction(step)?;
+    let mut round = Round::default();
+    if room_bytes == 0 {
+        return Ok(round);
+    }
     let (mut waiting, mut waiting_bytes) = (0, 0);
+    let mut lacks_room = false;
     // Half of the budget is left for retention.
     let max = step.budget.removals / 2;
     let due = Timer::Schedule.due(step.overlay, step.command.time_ms, max)?;
-    let backlog = due.len() == max;
+    round.backlog = due.len() == max;
     for key in due {
         if step.budget.is_spent() {
-            return Ok(true);
+            round.backlog = true;
+            break;
         }
-        match fire(step, &key)? {
+        match fire(step, &key, room_bytes, &mut round.added_bytes)? {
             Fired::Enqueued(schedule) => schedule.write(step, &key, schedule.next)?,
             Fired::Blocked(schedule) => {
                 waiting += 1;
@@ -183,10 +200,14 @@ pub fn fire_due(step: &mut Step) -> Result<bool, Failure> {
                     schedule.write(step, &key, later)?;
                 }
             }
+            // Postponing it would write its value again.
+            Fired::NoRoom => lacks_room = true,
             Fired::Ended => step.delete(&key).map(drop)?,
         }
     }
-    Ok(backlog)
+    // An immediate tick would only find the same schedules waiting.
+    round.backlog &= !lacks_room;
+    Ok(round)
 }
 
 enum Fired {
@@ -194,23 +215,31 @@ enum Fired {
     Enqueued(Stored),
     /// The queue has no space.
     Blocked(Stored),
+    /// The cluster has none.
+    NoRoom,
     /// The schedule has no further tick, or was overwritten with something else.
     Ended,
 }
 
-/// Enqueues one job for all ticks that are due.
-fn fire(step: &mut Step, key: &[u8]) -> Result<Fired, Failure> {
+/// Enqueues one job for all ticks that are due, unless that would take `added_bytes` beyond `room_bytes`.
+fn fire(step: &mut Step, key: &[u8], room_bytes: u64, added_bytes: &mut u64) -> Result<Fired, Failure> {
     let Some(schedule) = Stored::read(step, key)? else { return Ok(Fired::Ended) };
     let Some((name, id)) = layout::split_schedule(key, schedule.name_bytes as usize) else { return Ok(Fired::Ended) };
     let Some(recurrence) = schedule.ticks() else { return Ok(Fired::Ended) };
     step.budget.spend(schedule.value.len());
+    let job_bytes = (schedule.value.len() + 2 * key.len() + JOB_OVERHEAD_BYTES) as u64;
+    if *added_bytes + job_bytes > room_bytes {
+        return Ok(Fired::NoRoom);
+    }
     step.position = step.extra_position();
     let now = step.command.time_ms;
     match schedule.enqueue(step, Queue(name), id, schedule.next) {
         Ok(_) if planted::is(Defect::TickEnqueuedTwice) => Ok(Fired::Enqueued(schedule)),
-        Ok(_) => Ok(recurrence
-            .after(now)
-            .map_or(Fired::Ended, |next| Fired::Enqueued(Stored { next, last: now, ..schedule }))),
+        Ok(is_added) => {
+            *added_bytes += if is_added { job_bytes } else { 0 };
+            let advance = |next| Fired::Enqueued(Stored { next, last: now, ..schedule });
+            Ok(recurrence.after(now).map_or(Fired::Ended, advance))
+        }
         Err(Abort::Full(_) | Abort::Refused(_)) => Ok(Fired::Blocked(schedule)),
         Err(Abort::Failed(failure)) => Err(failure),
     }

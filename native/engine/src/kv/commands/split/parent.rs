@@ -66,6 +66,7 @@ pub fn seal(overlay: &mut Overlay, attempt: u64, command: &Committed) -> Result<
     waiters::leave(overlay, Waiting::Seal, footprint, command.time_ms)?;
     tracing::debug!("Split {attempt} is sealed at revision {}.", command.index);
     set_tracking(overlay, Tracking { attempt, ..Tracking::default() })?;
+    overlay.coordination.ownership_mut().purged_bytes = 0;
     set_seal(overlay, Seal { attempt, span, revision: command.index, purged: false, next_purged: Vec::new() })?;
     Ok(command.index)
 }
@@ -77,6 +78,10 @@ pub fn purge(overlay: &mut Overlay, sealed: u64, max_keys: usize, revision: u64)
     let ranges = [bounds(DATA, moved), bounds(TOTAL, moved), vec![changes_before(sealed)]].concat();
     let keys = next_batch(overlay, &ranges, &mut seal.next_purged, max_keys)?;
     for key in &keys {
+        if key[0] == DATA {
+            let bytes = overlay.get(&key[1..])?.map_or(0, |stored| key.len() + stored.len());
+            overlay.coordination.ownership_mut().purged_bytes += bytes as u64;
+        }
         if planted::is(Defect::PurgeEmitsEvents) && key[0] == DATA {
             overlay.delete(&key[1..], revision)?;
         }

@@ -137,6 +137,11 @@ fn health(edn: Edn, status: &Status) -> Edn {
         .with(status.zones.as_ref(), |edn, status| edn.raw("zones", zones(status).end()))
         .with(status.storage, |edn, usage| edn.raw("storage", storage(usage).end()))
         .map_or_nil("disk", disk)
+        .with(status.quota, |edn, quota| {
+            let quota = Edn::map().raw("bytes", quota.limit_bytes).raw("used-bytes", quota.used_bytes);
+            edn.raw("quota", quota.end())
+        })
+        .flag("out-of-space", status.out_of_space)
         .when(!status.certificates.is_empty(), |edn| edn.maps("certificates", certificates))
         .with(status.last_backup_ms, |edn, time_ms| edn.raw("last-backup-ms", time_ms))
         .with(status.history, |edn, oldest| {

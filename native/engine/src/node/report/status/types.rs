@@ -120,6 +120,10 @@ pub struct Status {
     pub storage: Option<Usage>,
     /// The space on the disk of its data directory.
     pub disk: Option<DiskSpace>,
+    /// Its use of its quota, if it has one.
+    pub quota: Option<QuotaStatus>,
+    /// It has no room for more data, so writes that add some are refused unless a majority of the others has.
+    pub out_of_space: bool,
     /// Its TLS certificates.
     pub certificates: Vec<CertificateStatus>,
     /// When the cluster's last backup was taken, in ms since 1970.
@@ -128,6 +132,16 @@ pub struct Status {
     pub history: Option<OldestState>,
     /// False if the disk has no room for an export of that history.
     pub history_exportable: bool,
+}
+
+/// A server's data, against its quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QuotaStatus {
+    /// The live data of all its stores, without the temporary copy of a split.
+    pub used_bytes: u64,
+    /// The quota.
+    pub limit_bytes: u64,
 }
 
 /// The versions of an application's state machine.

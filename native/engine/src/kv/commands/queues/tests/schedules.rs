@@ -1,5 +1,6 @@
 use super::*;
 use crate::base::error::Code;
+use crate::kv::op::LimitedTick;
 
 pub fn every(ms: u64) -> Schedule {
     let recurrence = [&[1][..], &ms.to_le_bytes(), &[0; 8]].concat().into();
@@ -53,6 +54,21 @@ fn a_tick_waits_for_space_in_a_full_queue() {
     store.time_ms = 21_000;
     store.tick(0);
     assert_eq!(store.ready(), ["job"]);
+}
+
+#[test]
+fn a_limited_tick_enqueues_the_jobs_that_fit_and_the_others_wait() {
+    let (_dir, mut store) = store();
+    for (id, bytes) in [("\x20large\0", 10_000), ("\x20one\0", 1_000), ("\x20two\0", 1_000)] {
+        let schedule = Schedule { id: id.into(), value: vec![b'.'; bytes].into(), ..every(10_000) };
+        store.write(on_queue(MAIL, QueueOp::Schedule(schedule)));
+    }
+    store.time_ms = 35_000;
+    let jobs = [0, 900, 2_000, 2_000, 2_000, 20_000].map(|room_bytes| {
+        store.run(9, 1, LimitedTick { term: 1, elapsed_ms: 0, room_bytes }.encode()).unwrap();
+        store.ready().len()
+    });
+    assert_eq!(jobs, [0, 0, 1, 2, 2, 3]);
 }
 
 #[test]

@@ -52,6 +52,7 @@ fn every_field_has_its_key() {
         r#":snapshot-transfers [{:server "t" :group nil :sent-bytes 63 :total-bytes 64}] :voters 41"#,
         ":failure-tolerance 42 :storage {:engine :sled :keys 43 :data-bytes 44 :disk-bytes 45 :compactions 46",
         ":compaction {:done 0 :total 0}} :disk {:free-bytes 47 :total-bytes 48}",
+        ":quota {:bytes 51 :used-bytes 50} :out-of-space true",
         r#":certificates [{:kind :leaf :file "c.pem" :expires-ms 49 :expiring true}]}"#,
     ];
     assert_eq!(full().to_string(), expected.join(" ").replace("VERSION", VERSION));
@@ -186,6 +187,8 @@ fn full() -> Status {
             compaction: Some(Default::default()),
         }),
         disk: Some(DiskSpace { free_bytes: 47, total_bytes: 48 }),
+        quota: Some(crate::node::QuotaStatus { used_bytes: 50, limit_bytes: 51 }),
+        out_of_space: true,
         certificates: vec![CertificateStatus { kind: "leaf", file: "c.pem".into(), expires_ms: 49, expiring: true }],
         last_backup_ms: None,
         history: None,
