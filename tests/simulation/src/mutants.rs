@@ -143,6 +143,8 @@ pub const ALL: &[Mutant] = &[
     Mutant { number: 122, name: "submissions precede the first machine version", focus: Focus::Upgrades },
     Mutant { number: 123, name: "the version rises without a dry run", focus: Focus::Upgrades },
     Mutant { number: 124, name: "a newcomer replays the log from its own initial state", focus: Focus::Upgrades },
+    Mutant { number: 130, name: "schedules enqueue jobs without room", focus: Focus::Space },
+    Mutant { number: 131, name: "a split's copy counts towards the quota", focus: Focus::Space },
 ];
 
 /// How a defect was found.

@@ -149,6 +149,8 @@ pub struct Judge {
     stored: u64,
     /// The bank checks the effects of commands itself: keys leave the root group, and bodies repeat.
     pub bank: bool,
+    /// A partition is split, but the root group keeps its keys.
+    pub splits_partition: bool,
     first: Option<Violation>,
 }
 
@@ -157,7 +159,9 @@ impl Judge {
     pub fn new(plan: &Plan) -> Judge {
         let fastest = plan.hosts.iter().map(|host| host.drift).max().unwrap_or(1_000);
         let queues = plan.queues.map(|_| Model::default());
-        Judge { expiry: Expiry::new(fastest, plan.tick_ms), queues, bank: plan.bank.is_some(), ..Judge::default() }
+        let expiry = Expiry::new(fastest, plan.tick_ms);
+        let splits_partition = plan.partitioning.is_some() && plan.filling().is_some_and(|filling| filling.splits());
+        Judge { expiry, queues, bank: plan.bank.is_some(), splits_partition, ..Judge::default() }
     }
 
     /// Records a violation, if it is the first.

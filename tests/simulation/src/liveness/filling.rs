@@ -6,8 +6,10 @@ use std::sync::Arc;
 
 use quorate_engine::NodeConfig;
 
+use super::indirect::TICK_BYTES;
 use super::probe::{Probe, Probes};
-use super::runaway::Runaway;
+use super::quota::QuotaBounds;
+use super::runaway::{self, Runaway};
 use super::waits::{FLOOD_MS, Group, Id, Promise, Service, User};
 use crate::driver::Run;
 use crate::invariants::{Violation, ensure};
@@ -18,6 +20,10 @@ const RESERVE_BYTES: u64 = 64 << 10;
 const LARGE: u64 = 16;
 /// Enough for the probes, which cannot enqueue any.
 const JOBS: usize = 100;
+/// What a record takes besides its value.
+const RECORD_BYTES: usize = 64;
+/// The time between two checks of a quota, in ms.
+const QUOTA_CHECK_MS: u64 = 100;
 
 /// What runs out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +65,11 @@ impl Filling {
         self.disk_bytes * if is_small { 1 } else { LARGE }
     }
 
+    /// Whether a partition is split while there is no room. Full disks have none for the copy.
+    pub(crate) fn splits(&self) -> bool {
+        self.scarce == Scarce::Quota
+    }
+
     pub(crate) fn configure(&self, config: &mut NodeConfig) {
         (config.disk_reserve_bytes, config.compaction_reserve) = (Some(RESERVE_BYTES), true);
         config.quota_bytes = (self.scarce == Scarce::Quota).then_some(self.disk_bytes / 5);
@@ -86,6 +97,12 @@ impl Run<'_> {
             self.start_probes(&probes, &promise);
         } else {
             self.start_probes_without_room(&probes, &promise);
+        }
+        if filling.scarce == Scarce::Quota {
+            let writes =
+                self.writers(&promise.servers).len() * filling.pipelined * self.plan.partitions().count().max(1);
+            let in_flight_bytes = (writes * (filling.value_bytes + RECORD_BYTES)) as u64 + TICK_BYTES;
+            *probes.quota.lock() = Some(QuotaBounds::new(in_flight_bytes));
         }
         if let Some(host) = filling.filled_late {
             self.hosts[host].disk.set_capacity(0);
@@ -172,6 +189,20 @@ impl Run<'_> {
         }
         let holder = users[self.plan.seed as usize % users.len()];
         self.start_probe(probes, Id { service: Service::Session, ..flood(holder) }, Probe::keep_lock);
+        self.start_probe(probes, Id { service: Service::DeadLetter, ..flood(holder) }, Probe::keep_failing);
+        let Some(life) = promise.servers.first().and_then(|host| self.hosts[*host].life.as_ref()) else { return };
+        let splits = self.plan.filling().is_some_and(|filling| filling.splits());
+        let last = self.plan.partitions().last().filter(|_| splits);
+        let split_key = last.map(|number| runaway::key(Group::Partition(number), ""));
+        let id = Id { service: Service::Operation, ..flood(User::Member(promise.servers[0])) };
+        self.start_probe(probes, id, |probe| probe.operate(life.node.clone(), split_key));
+    }
+
+    pub(super) fn check_quota(&self, probes: &Probes) {
+        if let Some(bounds) = probes.quota.lock().as_mut().filter(|_| self.now % QUOTA_CHECK_MS < self.plan.tick_ms) {
+            let holds = bounds.judge(self.now, &Vec::from_iter(self.hosts.iter().map(|host| host.report())));
+            self.shared.lock().judge.note(holds);
+        }
     }
 
     fn free_bytes(&self) -> Vec<u64> {

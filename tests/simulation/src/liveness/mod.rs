@@ -4,14 +4,17 @@
 //! (`faults`). The `cast` then starts a `probe` for each of the `services` on each healthy server and remote client,
 //! and the `floods` that compete with them. The `waits` check their time limits.
 //!
-//! Plans with `filling` use the same probes on a cluster whose space `runaway` writers have used up.
+//! Plans with `filling` use the same probes on a cluster whose space `runaway` writers have used up. They add
+//! the `indirect` writers, and check the bounds of a `quota`.
 
 mod cast;
 mod faults;
 mod filling;
 mod floods;
+mod indirect;
 mod phase;
 mod probe;
+mod quota;
 mod runaway;
 mod services;
 mod waits;

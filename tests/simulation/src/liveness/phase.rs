@@ -212,6 +212,7 @@ impl Run<'_> {
     pub(super) fn step_probes(&mut self, probes: &Probes, promise: &Promise) -> io::Result<()> {
         self.tick(true)?;
         let out_of_service = if self.plan.filling().is_some() { self.check_disks() } else { Vec::new() };
+        self.check_quota(probes);
         let mut waits = probes.waits.lock();
         (waits.now, waits.out_of_service) = (self.now, out_of_service);
         if let Err(Violation { invariant, what }) = waits.judge(promise) {
@@ -228,6 +229,8 @@ impl Run<'_> {
 fn case(id: &Id) -> &'static str {
     match (id.service, id.user, id.group) {
         (Service::Flood, ..) => "flood",
+        (Service::DeadLetter, ..) => "dead letter",
+        (Service::Operation, ..) => "backup",
         (Service::Transaction, ..) => "across partitions",
         (_, User::Member(_), Group::Root) => "member",
         (_, User::Member(_), Group::Partition(_)) => "member, partition",

@@ -13,6 +13,7 @@ use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
 use tokio::time::sleep;
 
+use super::quota::QuotaBounds;
 use super::waits::{BOUND, Group, Id, Service, User, Waits};
 use crate::invariants::Violation;
 use crate::store::api::Store;
@@ -26,6 +27,8 @@ pub const POLL: Duration = Duration::from_millis(25);
 #[derive(Clone)]
 pub struct Probes {
     pub waits: Arc<Mutex<Waits>>,
+    /// Set while a quota is to be checked.
+    pub quota: Arc<Mutex<Option<QuotaBounds>>>,
     pub shared: Shared,
     pub election: Duration,
     stopped: Arc<AtomicBool>,
@@ -33,7 +36,8 @@ pub struct Probes {
 
 impl Probes {
     pub fn new(shared: Shared, election_ms: u64) -> Probes {
-        Probes { waits: Arc::default(), shared, election: Duration::from_millis(election_ms), stopped: Arc::default() }
+        let election = Duration::from_millis(election_ms);
+        Probes { waits: Arc::default(), quota: Arc::default(), shared, election, stopped: Arc::default() }
     }
 
     /// Lets every probe end after its round.

@@ -40,9 +40,10 @@ pub struct Runaway {
     pub outcomes: Arc<Mutex<Outcomes>>,
 }
 
-fn key(group: Group, name: &str) -> Bytes {
+/// A partition has these keys last, so that a split can move them alone.
+pub fn key(group: Group, name: &str) -> Bytes {
     match group {
-        Group::Partition(number) => text(format_args!("{number}/fill{name}")),
+        Group::Partition(number) => text(format_args!("{number}~fill{name}")),
         Group::Root | Group::Named(_) => text(format_args!("fill{name}")),
     }
 }
@@ -109,6 +110,7 @@ impl Runaway {
 
     /// Checks the keys against what the writers were told, and deletes them.
     pub async fn clean_up(self, probe: Probe) -> Result<(), Failure> {
+        probe.delete_schedules().await?;
         let mut missing = self.outcomes.lock().acknowledged.clone();
         for group in self.groups.iter().copied() {
             let (from, to) = (key(group, "/"), key(group, "0"));

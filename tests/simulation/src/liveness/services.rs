@@ -102,7 +102,9 @@ impl Probe {
                 self.write(Txn::put_for(self.key("session"), "", Life::Session)).await?;
                 self.repeat(|| self.check_session()).await
             }
-            Service::Expiry | Service::Delay | Service::Flood => Err(Failure::invalid("It is part of another probe.")),
+            Service::Expiry | Service::Delay | Service::Flood | Service::DeadLetter | Service::Operation => {
+                Err(Failure::invalid("It is part of another probe."))
+            }
         }
     }
 
@@ -225,9 +227,10 @@ impl Probe {
         self.write(guarded(held, Condition::ModRevision(claimed.revision), done)).await.map(|_| true)
     }
 
-    /// Enqueues the jobs for [`Probe::keep_working`].
+    /// Enqueues the jobs for [`Probe::keep_working`], and starts the schedules.
     pub async fn enqueue_jobs(self, count: usize) -> Result<(), Failure> {
         self.write(on_queue(QUEUE.0, (0..count).map(|_| enqueue("", Due::Now)))).await?;
+        self.schedule_jobs().await?;
         self.all.waits.lock().end(self.id);
         Ok(())
     }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use quorate_engine::limits::SESSION_MS;
+
 use crate::invariants::{Holds, Violation};
 
 /// The longest outage, in election timeouts.
@@ -55,6 +57,10 @@ pub enum Service {
     Transaction,
     Session,
     Flood,
+    /// A job that fails until it is a dead letter.
+    DeadLetter,
+    /// A split and a backup.
+    Operation,
 }
 
 /// Identifies a probe.
@@ -96,7 +102,8 @@ impl Promise {
             Service::Write | Service::Read | Service::Watch | Service::SetTimer | Service::Session => outage,
             Service::Lock | Service::Job | Service::Transaction => outage + SEVERAL_COMMITS * self.election_ms,
             Service::Expiry | Service::Delay => outage + GRACE_MS,
-            Service::Flood => return FLOOD_MS,
+            Service::DeadLetter => 2 * outage,
+            Service::Flood | Service::Operation => return FLOOD_MS,
         };
         // A client that changes its gateway may be holding the lock.
         let fails_over = matches!(id.user, User::Client(_)) || id.service == Service::Lock && self.has_clients;
@@ -179,6 +186,10 @@ impl Waits {
             let is_timer = matches!((id.service, id.user), (Service::Expiry | Service::Delay, User::Member(_)));
             let (invariant, limit_ms) = match self.steady.get(&id.group) {
                 Some(steady) if is_timer && since >= steady => ("punctual", TIMER_MS + LATE_MS + promise.election_ms),
+                // A server that has gone out of service stays in the lock's queue until its session expires.
+                _ if id.service == Service::Lock && !self.out_of_service.is_empty() => {
+                    ("available", promise.limit_ms(id) + SESSION_MS + GRACE_MS)
+                }
                 _ => ("available", promise.limit_ms(id)),
             };
             if self.now - since <= limit_ms {

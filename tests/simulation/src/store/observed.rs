@@ -47,17 +47,19 @@ pub struct Place {
 }
 
 /// A watch of all keys.
-#[derive(Default)]
-struct Watch(Mutex<Vec<Vec<u8>>>);
+struct Watch {
+    events: Mutex<Vec<Vec<u8>>>,
+    has_progress: bool,
+}
 
 impl WatchSink for Watch {
     fn event(&self, event: Vec<u8>) -> bool {
-        self.0.lock().push(event);
+        self.events.lock().push(event);
         true
     }
 
     fn wants_progress(&self) -> bool {
-        true
+        self.has_progress
     }
 }
 
@@ -77,10 +79,11 @@ struct Observed {
 /// Observes the store of a node that is about to start.
 pub fn observe(place: Place) -> Around {
     Box::new(move |machine, reader| {
-        let watch = Arc::new(Watch::default());
         // A progress watch of all keys would prevent every split.
-        let splits = place.shared.lock().judge.bank;
-        if !splits && let Err(failure) = reader.watch(0, false, b"", watch.clone()) {
+        let has_progress = !place.shared.lock().judge.splits_partition;
+        let watch = Arc::new(Watch { events: Mutex::default(), has_progress });
+        let bank = place.shared.lock().judge.bank;
+        if !bank && let Err(failure) = reader.watch(0, false, b"", watch.clone()) {
             place.violated(format!("the store takes no watch: {failure}"));
         }
         let mut inner: Box<dyn StateMachine> = Box::new(machine);
@@ -119,7 +122,7 @@ impl Observer {
     /// The changes of each revision that the watch has shown since the last call.
     fn poll(&self, world: &mut World) -> BTreeMap<u64, Vec<Event>> {
         let mut changes: BTreeMap<u64, Vec<Event>> = BTreeMap::new();
-        for event in std::mem::take(&mut *self.watch.0.lock()) {
+        for event in std::mem::take(&mut *self.watch.events.lock()) {
             let event = match Event::decode(event.into()) {
                 Ok(event) => event,
                 Err(failure) => {
@@ -128,8 +131,10 @@ impl Observer {
                     continue;
                 }
             };
-            let holds = world.judge.atomic_watch.saw(self.place.node, &mut self.seen.lock(), &event);
-            world.judge.note(holds);
+            if self.watch.has_progress {
+                let holds = world.judge.atomic_watch.saw(self.place.node, &mut self.seen.lock(), &event);
+                world.judge.note(holds);
+            }
             if let Event::Put { revision, .. } | Event::Delete { revision, .. } = event {
                 changes.entry(revision).or_default().push(event);
             }

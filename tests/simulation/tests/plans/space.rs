@@ -24,7 +24,8 @@ fn hold(is_scarce: impl Fn(Scarce) -> bool, partitioned: bool) -> Report {
 }
 
 fn refuses_and_resumes(scarce: Scarce, partitioned: bool) {
-    assert!(hold(|drawn| drawn == scarce, partitioned).probes["refused write"] > 0);
+    let probes = hold(|drawn| drawn == scarce, partitioned).probes;
+    assert!(["refused write", "dead letter", "backup"].iter().all(|case| probes[case] > 0), "{probes:?}");
 }
 
 #[test]
@@ -40,6 +41,11 @@ fn a_partitioned_cluster_fills_all_disks_and_gets_out_again() {
 #[test]
 fn a_cluster_reaches_its_quota_and_gets_out_again() {
     refuses_and_resumes(Scarce::Quota, false);
+}
+
+#[test]
+fn a_partitioned_cluster_reaches_its_quota_splits_and_gets_out_again() {
+    refuses_and_resumes(Scarce::Quota, true);
 }
 
 #[test]
