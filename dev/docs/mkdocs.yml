@@ -64,9 +64,6 @@ nav:
       - Coordination:
           - locks.md
           - queues.md
-          - workers.md
-          - job-control.md
-          - schedules.md
       - Your own state:
           - state-machines.md
           - changing-a-reducer.md
@@ -101,6 +98,9 @@ nav:
       - reference/clojure.md
       - Java API: javadoc/index.html
       - reference/state-machine-details.md
+      - reference/job-details.md
+      - reference/schedule-details.md
+      - reference/spring-details.md
       - Operations:
           - reference/server-details.md
           - reference/cluster-details.md
@@ -117,7 +117,6 @@ nav:
       - Changelog: repository/CHANGELOG.md
   - Internals:
       - Architecture: repository/ARCHITECTURE.md
-      - queue-internals.md
       - formats.md
       - benchmarks.md
       - benchmark-results.md

@@ -33,9 +33,13 @@ serve() {
 # stop SIGNAL NAME
 stop() {
     kill "-$1" "${pid[$2]}"
-    timeout 120 tail --pid="${pid[$2]}" -s 0.1 -f /dev/null || fail "$2 did not exit after SIG$1."
-    wait "${pid[$2]}" 2>/dev/null || true
-    unset "pid[$2]"
+    await_exit "$2"
+}
+
+await_exit() {
+    timeout 120 tail --pid="${pid[$1]}" -s 0.1 -f /dev/null || fail "$1 did not exit after its signal."
+    wait "${pid[$1]}" 2>/dev/null || true
+    unset "pid[$1]"
 }
 
 eventually() {

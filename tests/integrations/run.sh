@@ -53,12 +53,14 @@ shedlock() {
     tests_pass $(($(own_tests) + 14))
 }
 
-# The manual leaves out imports.
+# The manual's classes as one file. Blocks that begin with "// From" are excerpts of the example.
 java_of_the_manual() {
+    local code
+    code=$(awk '/^```/ { inside = ($0 == "```java"); next } /^\/\/ From / { inside = 0 } inside' \
+        "$root"/docs/{spring-boot,shedlock,reference/spring-details}.md)
     echo 'package manual;'
-    printf 'import %s.*;\n' quorate.{java,spring} net.javacrumbs.shedlock.spring.annotation \
-        org.springframework.{context.annotation,integration.support.locks,scheduling.annotation,stereotype}
-    awk '/^```/ { inside = ($0 == "```java"); next } inside' "$root"/docs/{spring-boot,shedlock}.md
+    grep '^import ' <<<"$code"
+    grep -v '^import ' <<<"$code"
 }
 
 # starter BOOT-VERSION JSON-STARTER
@@ -79,15 +81,27 @@ released_apis() {
     java -cp "$(cat classpath):$root/tests/clj" clojure.main -m quorate.released.integrations "$root/tests/released"
 }
 
-# with_servers PROJECT SCRIPT: builds a fat jar, and passes it to the script with the class path of a server.
+# with_servers PROJECT SCRIPT [ARGUMENT...]: builds a fat jar, and passes it to the script with the class path of a server.
 with_servers() {
     if [ ! -s "$work/server" ]; then
         in_a_copy_of tests/integrations/server
         write_classpath "$work/server"
     fi
     in_a_copy_of "$1"
-    maven package
-    "$root/tests/integrations/$2" target/*.jar "$(cat "$work/server")"
+    maven package -Dmaven.test.skip
+    "$root/tests/integrations/$2" target/*.jar "$(cat "$work/server")" "${@:3}"
+}
+
+example_tests() {
+    in_a_copy_of examples/spring-boot
+    tests_pass "$(own_tests)"
+}
+
+second_version() {
+    in_a_copy_of examples/spring-boot
+    git apply "$root/tests/integrations/version2.patch"
+    maven package -Dmaven.test.skip
+    with_servers examples/spring-boot deploy.sh "$PWD/target/shop.jar"
 }
 
 check "the provider passes ShedLock's suite, and survives lost answers and outages" shedlock
@@ -99,4 +113,6 @@ check "with the starter alone, a locked, scheduled job runs once per tick throug
     with_servers tests/integrations/failover failover.sh
 check "the example waits for its cluster, takes jobs over HTTP and survives an outage" \
     with_servers examples/spring-boot example.sh
+check "the example's recipes keep its database and its jobs consistent" example_tests
+check "deploying a second version of the example under load loses no field, job or tick" second_version
 summary

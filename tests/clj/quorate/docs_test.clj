@@ -7,6 +7,7 @@
     `...` in VALUE, also in a string, matches any rest.
   - Java blocks become one program, with the usual packages imported. A block that begins with `static` or `@` holds
     members of its class; the others run in order in `main`. `// TEXT` after a `println` is the expected line.
+  - A Java block that begins with `// From FILE` is not run, but compared with that file of examples/spring-boot.
   - Paths \"/tmp/quorate...\" and \"data/...\" are replaced by a temporary directory.
   - Ports in addresses \"127.0.0.1:PORT\" are replaced by free ones."
   (:require [clojure.java.io :as io]
@@ -28,7 +29,7 @@
 (def ^:private not-run
   "By language, the pages whose code is a fragment, or is run by another test."
   {"clojure" #{"configuration" "embedding-http" "getting-started" "security"}
-   "java"    #{"README" "embedding-http" "getting-started" "shedlock" "spring-boot" "testing"}})
+   "java"    #{"README" "embedding-http" "getting-started" "shedlock" "spring-boot" "spring-details" "testing"}})
 
 ;; -------------------------------------------------------------------------------------------------- reading a page
 
@@ -204,13 +205,35 @@
         #(run-program (cons "static public java.util.function.LongConsumer other;" (vals steps))
                       (fn [^Class program] (.set (.getField program "other") nil other))))))))
 
-(doseq [^File page     (cons (io/file "README.md") (sort (.listFiles (io/file "docs"))))
+(defn- written-pages
+  "The README and the manual, without the generated pages of its reference."
+  []
+  (concat [(io/file "README.md")]
+          (sort (.listFiles (io/file "docs")))
+          (filter #(str/ends-with? (str %) "-details.md") (sort (.listFiles (io/file "docs/reference"))))))
+
+(doseq [^File page     (written-pages)
         :let           [[_ title] (re-matches #"(.*)\.md" (.getName page))]
         :when          (and title (not= "docs/README.md" (str page)))
         [language run] {"clojure" run-page, "java" run-java}
         :when          (and (seq (blocks language (slurp page))) (not (contains? (not-run language) title)))
         :let           [check #(is (nil? (on-page page (fn [text] (run page text) nil))))]]
   (intern *ns* (with-meta (symbol (str language "-in-" title)) {:test check})))
+
+(defn- code-lines [text]
+  (remove str/blank? (map str/trim (str/split-lines text))))
+
+;; The example's own tests run these. An excerpt may leave out lines only at its blank lines and before its last one.
+(deftest excerpts-match-the-spring-example
+  (let [sources  (into {} (for [^File file (file-seq (io/file "examples/spring-boot/src"))] [(.getName file) file]))
+        excerpts (for [[_ code] (blocks "java" (slurp "docs/spring-boot.md"))
+                       excerpt  (re-seq #"(?s)// From (\S+)\n(.*?)(?=// From |\z)" code)]
+                   excerpt)]
+    (is (seq excerpts))
+    (doseq [[_ file code] excerpts
+            part          (str/split code #"\n\n|\n(?=\}\n*\z)")]
+      (is (str/includes? (str/join "\n" (code-lines (slurp (sources file)))) (str/join "\n" (code-lines part)))
+          (str file " lacks:\n" part)))))
 
 ;; ---------------------------------------------------------------------------------------------- tables and the code
 

@@ -1,6 +1,6 @@
 (ns quorate.spring-cron-test
   "Compares six-field cron expressions with Spring's parser. The program `native/engine/examples/next-ticks.rs` runs the
-  engine's calendar from any starting time. docs/schedules.md lists the intended differences."
+  engine's calendar from any starting time. docs/reference/schedule-details.md lists the intended differences."
   (:require [clojure.java.io :as io]
             [clojure.java.shell :as shell]
             [clojure.string :as str]

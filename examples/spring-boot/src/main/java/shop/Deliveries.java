@@ -6,6 +6,7 @@ import org.springframework.web.bind.annotation.RestController;
 import quorate.java.Job;
 import quorate.java.JobQueue;
 import quorate.java.KvStore;
+import quorate.java.QueueOption;
 import quorate.java.SharedMap;
 import quorate.spring.QuorateCodecs;
 import quorate.spring.QuorateListener;
@@ -13,8 +14,6 @@ import quorate.spring.QuorateListener;
 /** Accepts deliveries at once, and books them in the background. */
 @RestController
 class Deliveries {
-    record Delivery(String productId, int quantity) {}
-
     private final KvStore store;
     private final SharedMap<Product> products;
     private final JobQueue<Delivery> queue;
@@ -22,7 +21,7 @@ class Deliveries {
     Deliveries(KvStore store, QuorateCodecs codecs, SharedMap<Product> products) {
         this.store = store;
         this.products = products;
-        this.queue = store.queue("deliveries", codecs.of(Delivery.class));
+        this.queue = store.queue("deliveries", codecs.of(Delivery.class), QueueOption.limit(100_000));
     }
 
     @PostMapping("/deliveries")
@@ -31,12 +30,12 @@ class Deliveries {
     }
 
     /** Acknowledging in the same transaction keeps a crash from booking a delivery twice. */
-    @QuorateListener(queue = "deliveries")
+    @QuorateListener(queue = "deliveries", timeout = "1m", skipUndecodableFor = "1h",
+            attempts = "${shop.attempts}", maxBackoff = "${shop.max-backoff}", jitter = "0.2")
     void book(Delivery delivery, Job<?> job) {
         String id = delivery.productId();
         store.atomically(() -> {
-            Product product = products.getOrDefault(id, new Product(id, 0));
-            products.put(id, new Product(product.name(), product.stock() + delivery.quantity()));
+            products.put(id, products.getOrDefault(id, Product.named(id)).plus(delivery.pieces()));
             return job.done();
         });
     }

@@ -1,15 +1,11 @@
 package shop;
 
-import org.springframework.http.HttpStatus;
-import org.springframework.http.ProblemDetail;
 import org.springframework.http.ResponseEntity;
-import org.springframework.web.bind.annotation.ExceptionHandler;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.PathVariable;
 import org.springframework.web.bind.annotation.PutMapping;
 import org.springframework.web.bind.annotation.RequestBody;
 import org.springframework.web.bind.annotation.RestController;
-import quorate.java.QuorateException;
 import quorate.java.SharedMap;
 
 /** Reads come from the local cache; writes return once a quorum has them on disk. */
@@ -29,13 +25,5 @@ class ProductController {
     @PutMapping("/products/{id}")
     void put(@PathVariable String id, @RequestBody Product product) {
         products.put(id, product);
-    }
-
-    @ExceptionHandler
-    ProblemDetail failed(QuorateException failure) {
-        return switch (failure.reason()) {
-            case UNAVAILABLE, COMMAND_TIMEOUT, OVERLOADED -> ProblemDetail.forStatus(HttpStatus.SERVICE_UNAVAILABLE);
-            default -> throw failure;
-        };
     }
 }

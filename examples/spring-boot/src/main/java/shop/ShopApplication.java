@@ -7,7 +7,7 @@ import quorate.java.KvStore;
 import quorate.java.SharedMap;
 import quorate.spring.QuorateCodecs;
 
-/** A stateless service whose instances share their data through a Quorate cluster. */
+/** A stateless service whose instances share a Quorate cluster and a database. */
 @SpringBootApplication
 public class ShopApplication {
     public static void main(String[] arguments) {

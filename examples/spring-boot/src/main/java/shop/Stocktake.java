@@ -1,11 +1,12 @@
 package shop;
 
+import java.time.OffsetDateTime;
+import java.time.ZoneOffset;
+import org.springframework.jdbc.core.simple.JdbcClient;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.RestController;
-import quorate.java.KvStore;
+import quorate.java.Job;
 import quorate.java.SharedMap;
-import quorate.java.SharedValue;
-import quorate.spring.QuorateCodecs;
 import quorate.spring.QuorateScheduled;
 
 /** A recurring job that runs on one instance per tick. */
@@ -14,21 +15,27 @@ class Stocktake {
     record Report(long runs, long items) {}
 
     private final SharedMap<Product> products;
-    private final SharedValue<Report> report;
+    private final JdbcClient database;
 
-    Stocktake(KvStore store, QuorateCodecs codecs, SharedMap<Product> products) {
+    Stocktake(SharedMap<Product> products, JdbcClient database) {
         this.products = products;
-        this.report = store.value("report", codecs.of(Report.class), new Report(0, 0));
+        this.database = database;
     }
 
-    @QuorateScheduled(name = "stocktake", every = "${shop.stocktake-period}")
-    void count() {
+    /** The tick is the same in every attempt, so a repeated run overwrites its own row. */
+    @QuorateScheduled(name = "stocktake", every = "${shop.stocktake-period}", timeout = "5m",
+            attempts = "${shop.attempts}", maxBackoff = "${shop.max-backoff}")
+    void count(Job<?> job) {
+        OffsetDateTime tick = job.tick().orElseThrow().atOffset(ZoneOffset.UTC);
         long items = products.values().stream().mapToLong(Product::stock).sum();
-        report.update(last -> new Report(last.runs() + 1, items));
+        database.sql("merge into stocktakes key (tick) values (?, ?)").params(tick, items).update();
     }
 
     @GetMapping("/report")
     Report report() {
-        return report.get();
+        return database.sql("select count(*) over () as runs, items from stocktakes order by tick desc limit 1")
+                .query(Report.class)
+                .optional()
+                .orElse(new Report(0, 0));
     }
 }

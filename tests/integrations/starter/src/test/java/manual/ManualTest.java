@@ -12,7 +12,7 @@ import org.junit.jupiter.api.Test;
 import quorate.java.Codec;
 import quorate.java.KvStore;
 
-/** Runs the classes in docs/spring-boot.md and docs/shedlock.md, which run.sh copies into this package. */
+/** Runs the classes on the manual's pages about Spring and ShedLock, which run.sh copies into this package. */
 @SuppressWarnings("auxiliaryclass") // the manual's classes share one generated file
 class ManualTest {
     @Test

@@ -1,0 +1,4 @@
+package shop;
+
+/** The job that ships an order. */
+record Shipment(String orderId) {}
