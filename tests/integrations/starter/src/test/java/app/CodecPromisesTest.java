@@ -6,11 +6,13 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import app.ShippedCodecs.Subject;
-import java.io.IOException;
+import java.io.File;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.math.BigDecimal;
+import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -18,11 +20,12 @@ import java.util.Random;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.function.Supplier;
+import java.util.jar.JarEntry;
+import java.util.jar.JarFile;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.springframework.core.ParameterizedTypeReference;
-import org.springframework.core.io.Resource;
-import org.springframework.core.io.support.PathMatchingResourcePatternResolver;
+import org.springframework.core.io.InputStreamResource;
 import org.springframework.core.type.ClassMetadata;
 import org.springframework.core.type.classreading.SimpleMetadataReaderFactory;
 import org.springframework.util.ClassUtils;
@@ -33,22 +36,21 @@ import quorate.java.QueueOption;
 import quorate.java.QuorateException;
 import quorate.java.QuorateException.Reason;
 import quorate.java.SharedValue;
+import quorate.shedlock.QuorateLockProvider;
 import quorate.spring.QuorateCodecs;
 
 /** What the manual promises about records, for every codec that ships. The JSON codecs once kept none of it. */
 class CodecPromisesTest {
     @Test
-    void everyShippedCodecIsCovered() throws IOException {
+    void everyShippedCodecIsCovered() throws Exception {
         Set<String> found = new TreeSet<>();
         for (Method method : Codec.class.getMethods()) {
             if (Modifier.isStatic(method.getModifiers())) {
                 found.add("Codec." + method.getName());
             }
         }
-        for (String home : List.of("java", "shedlock", "spring")) {
-            String pattern = "classpath*:quorate/" + home + "/**/*.class";
-            for (Resource file : new PathMatchingResourcePatternResolver().getResources(pattern)) {
-                ClassMetadata type = new SimpleMetadataReaderFactory().getMetadataReader(file).getClassMetadata();
+        for (Class<?> member : List.of(Codec.class, QuorateLockProvider.class, QuorateCodecs.class)) {
+            for (ClassMetadata type : classesBeside(member)) {
                 if (type.isConcrete() && isCodec(type)) {
                     found.add(ClassUtils.getShortName(type.getClassName().replaceAll("\\$\\d+$", "")));
                 }
@@ -61,6 +63,22 @@ class CodecPromisesTest {
         // These know no fields.
         expected.addAll(List.of("Codec.bytes", "Codec.text", "Codec.number", "Codec.parsing", "Codec.edn", "Codec.of"));
         assertThat(found).as("Add a new codec to ShippedCodecs, or list it here.").isEqualTo(expected);
+    }
+
+    /** Reads the jar itself: it has no entries for folders, which Spring's search of the class path needs. */
+    private static List<ClassMetadata> classesBeside(Class<?> member) throws Exception {
+        String folder = member.getPackageName().replace('.', '/') + "/";
+        File location = new File(member.getProtectionDomain().getCodeSource().getLocation().toURI());
+        List<ClassMetadata> types = new ArrayList<>();
+        try (JarFile jar = new JarFile(location)) {
+            for (JarEntry entry : Collections.list(jar.entries())) {
+                if (entry.getName().startsWith(folder) && entry.getName().endsWith(".class")) {
+                    var file = new InputStreamResource(jar.getInputStream(entry));
+                    types.add(new SimpleMetadataReaderFactory().getMetadataReader(file).getClassMetadata());
+                }
+            }
+        }
+        return types;
     }
 
     /** Loads only the supertypes, because some classes of the starter need the other version of Spring Boot. */
