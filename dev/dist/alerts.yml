@@ -86,8 +86,9 @@ groups:
         expr: quorate_disk_free_bytes / quorate_disk_size_bytes < 0.2
         for: 5m
         annotations: {summary: "The data disk of {{ $labels.instance }} is more than 80% full"}
+      # Servers before 0.6.0 only report the size of their store.
       - alert: QuorateQuotaFilling
-        expr: quorate_store_data_bytes{group=""} / quorate_quota_bytes > 0.8
+        expr: (quorate_quota_used_bytes or quorate_store_data_bytes{group=""}) / quorate_quota_bytes > 0.8
         for: 5m
         annotations: {summary: "The data on {{ $labels.instance }} exceeds 80% of its quota"}
       - alert: QuorateOutOfSpace
@@ -148,6 +149,10 @@ groups:
         expr: min by (job, cluster, namespace, lock) (quorate_lock_held_seconds) > 3600
         for: 5m
         annotations: {summary: "A lock has been held for more than an hour: the server's log names it, and quorate locks shows its holder"}
+      # Only a leader counts them. A process that closes its store does not count.
+      - alert: QuorateSessionsExpired
+        expr: sum by (job, cluster, namespace) (increase(quorate_sessions_expired_total[10m])) > 0
+        annotations: {summary: "A process has died or lost its connection, and with it its locks, jobs or ephemeral keys"}
       - alert: QuorateReaderLagging
         expr: min by (job, cluster, namespace, log) (quorate_log_reader_lag) > 10000
         for: 15m

@@ -9,6 +9,7 @@
             [quorate.impl.queues.attention :as attention]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.slow-jobs :as slow-jobs]
+            [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
             [quorate.queues.logged :as logged]
@@ -137,22 +138,44 @@
                 (awaited began)))
     :then!  #(q/work! (q/queue %1 %2) identity)
     :log    "of the queue NAME .* lost contact .* otherwise becomes a dead letter"
-    :metric "quorate_queue_dead_letters", :alert "QuorateDeadLetters"}])
+    :metric "quorate_queue_dead_letters", :alert "QuorateDeadLetters"}
+   {:name   "lock-is-lost"
+    :cause! #(l/acquire!! %1 %2)
+    :log    "The lock NAME .* may have been lost"
+    :metric "quorate_sessions_expired_total", :alert "QuorateSessionsExpired"}
+   {:name   "worker-dies"
+    :cause! #(q/take!! (with-jobs %1 %2 1 nil))
+    :log    "Sessions expired: \\d"
+    :metric "quorate_sessions_expired_total", :alert "QuorateSessionsExpired"}])
+
+(def ^:private way-without-room
+  {:name   "schedule-waits-for-room"
+   :cause! (fn [store queue-name]
+             (scheduled store queue-name nil)
+             (kv/put!! store :junk (.repeat "x" 100000)))
+   :log    "schedules wait"
+   :metric "quorate_out_of_space", :alert "QuorateOutOfSpace"})
 
 ;; ---------------------------------------------------------------------------------------------------- the check
 
+(defn- node-metric? [way metric]
+  (and (= metric (:metric way)) (not (re-find #"^quorate_(queue|lock)_" metric))))
+
 (defn- series-of
-  "The samples for the queue or lock of `way`, by metric."
+  "The samples for the queue or lock of `way`, and its own `:metric` if that is about the whole server. By metric."
   [server way]
-  (into {} (for [[_ metric labels value] (re-seq #"(?m)^(quorate_\w+)(\{.*\}) (\S+)$" (api/text server "GET /metrics"))
-                 :when (str/includes? labels (pr-str (:name way)))]
+  (into {} (for [[_ metric labels value] (re-seq #"(?m)^(quorate_\w+)(\{.*\})? (\S+)$" (api/text server "GET /metrics"))
+                 :when (if labels (str/includes? labels (pr-str (:name way))) (node-metric? way metric))]
              [metric {:series (str metric labels), :value (parse-double value)}])))
 
 (defn- left-alone
-  "Continues a sample for two hours in which nobody intervenes: ages grow, and the rest stays."
+  "Continues a sample for two hours in which nobody intervenes: ages grow, and the rest stays. An expiry is an event,
+  so it happens shortly before the end."
   [[metric {:keys [series value]}]]
   {:series series
-   :values (str (bigdec value) (when (and (pos? (double value)) (str/ends-with? metric "_seconds")) "+60") "x120")})
+   :values (cond (str/ends-with? metric "_expired_total")                       (str "0x115 " value "x4")
+                 (and (pos? (double value)) (str/ends-with? metric "_seconds")) (str (bigdec value) "+60x120")
+                 :else                                                          (str (bigdec value) "x120"))})
 
 (defn- rule-test [{way-name :name, :keys [alert]} samples]
   (let [firing (str "ALERTS{alertstate='firing'" (some->> alert (format ",alertname='%s'")) "}")]
@@ -175,16 +198,16 @@
 
 (defn- observe
   "Checks the log line and the metric of `way`, and returns the test of its alert."
-  [server {way-name :name, :keys [log metric] :as way}]
+  [servers {way-name :name, :keys [log metric] :as way}]
   (testing way-name
     (is (logged/line (re-pattern (str/replace log "NAME" (pr-str way-name)))))
-    (let [samples (eventually #(let [samples (series-of server way)]
-                                 (when (pos? (double (:value (samples metric) 0))) samples)))]
+    (let [shows?  #(pos? (double (:value (% metric) 0)))
+          samples (eventually (fn [] (first (filter shows? (map #(series-of % way) servers)))))]
       (is samples metric)
-      (rule-test way (or samples {})))))
+      (rule-test way samples))))
 
 (defn- with-cluster [n config f]
-  (with-open [^Closeable cluster (clusters/start n (merge api/patient config))]
+  (with-open [^Closeable cluster (clusters/start n (merge api/patient {:log-level :warn} config))]
     (binding [*over* (CompletableFuture.)]
       (try
         (f cluster (qt/node cluster "a") (api/serve (qt/node cluster "a") :admin-token api/admin))
@@ -200,7 +223,7 @@
         (awaited elected))
       (doseq [{way-name :name, :keys [cause!]} ways]
         (cause! store way-name))
-      (check-alerts (conj (mapv #(observe server %) ways)
+      (check-alerts (conj (mapv #(observe [server] %) ways)
                           (rule-test {:name "healthy"} (series-of server {:name "healthy"}))))
       (is (= [] (logged/matching #"healthy")) "neither a scheduled job nor a leader is stuck")
       (is (= 1 (count (logged/matching #"\"paused\" is paused"))) "a finding is logged once")
@@ -217,8 +240,15 @@
       (qt/partition! cluster "c")
       (doseq [{way-name :name, :keys [then!]} ways-when-cut-off :when then!]
         (then! store way-name))
-      (check-alerts (mapv #(observe server %) ways-when-cut-off))
+      (let [servers [server (api/serve (qt/node cluster "b") :admin-token api/admin)]]
+        (check-alerts (mapv #(observe servers %) ways-when-cut-off)))
       (qt/heal! cluster))))
+
+(deftest so-has-a-schedule-without-room
+  (with-cluster 1 {:quota-bytes 100000}
+    (fn [_ store server]
+      ((:cause! way-without-room) store (:name way-without-room))
+      (check-alerts [(observe [server] way-without-room)]))))
 
 (deftest every-alert-about-queues-and-locks-has-a-way
   (is (= (set (for [rule  (rest (str/split (slurp "dev/dist/alerts.yml") #"- alert: "))

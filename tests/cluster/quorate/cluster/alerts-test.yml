@@ -166,7 +166,8 @@ tests:
     interval: 1m
     input_series:
       - {series: 'quorate_store_data_bytes{instance="a"}', values: '100x20'}
-      - {series: 'quorate_store_data_bytes{instance="b"}', values: '70x20'}
+      - {series: 'quorate_store_data_bytes{instance="b"}', values: '140x20'}
+      - {series: 'quorate_quota_used_bytes{instance="b"}', values: '70x20'}
       - {series: 'quorate_quota_bytes{instance="a"}', values: '100x20'}
       - {series: 'quorate_quota_bytes{instance="b"}', values: '100x20'}
       - {series: 'quorate_out_of_space{instance="a"}', values: '1x20'}
@@ -264,6 +265,18 @@ tests:
       - expr: 'count by (lock) (ALERTS{alertname="QuorateLockHeldTooLong", alertstate="firing"})'
         eval_time: 20m
         exp_samples: [{labels: '{lock="a"}', value: 1}, {labels: '{}', value: 1}]
+  - name: SessionsExpired fires for ten minutes, and not for a restart
+    interval: 1m
+    input_series:
+      - {series: 'quorate_sessions_expired_total{job="a"}', values: '0x15 1x20'}
+      - {series: 'quorate_sessions_expired_total{job="b"}', values: '3x15 0x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateSessionsExpired
+        exp_alerts:
+          - exp_labels: {job: a}
+            exp_annotations: {summary: "A process has died or lost its connection, and with it its locks, jobs or ephemeral keys"}
+      - {eval_time: 30m, alertname: QuorateSessionsExpired, exp_alerts: []}
   - name: DeadLetters fires for a, not for b
     interval: 1m
     input_series:

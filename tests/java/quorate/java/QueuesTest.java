@@ -73,6 +73,8 @@ class QueuesTest {
         assertEquals(-1L, letter.job());
         assertEquals(2, letter.attempts());
         assertTrue(letter.reason().contains("negative"), letter.reason());
+        String trace = numbers.deadLetters().jobs(null, 1).jobs().get(0).stackTrace().orElseThrow();
+        assertTrue(trace.contains("at quorate.java.QueuesTest"), trace);
         workers.close();
     }
 
