@@ -51,7 +51,7 @@
         result    (f (fn [^String line]
                        (let [piece (str @held (subs line 0 (- (count line) (count line-end))))
                              size  (alength (.getBytes piece StandardCharsets/UTF_8))]
-                         (when (< atomic-bytes (long (vswap! unflushed + size)))
+                         (when (< atomic-bytes (long (vreset! unflushed (+ (long @unflushed) size))))
                            (.flush out)
                            (vreset! unflushed size))
                          (.write out piece)

@@ -401,7 +401,8 @@
                   :data-dir (absolute (:log-directory config))})
     (= :user transport) (assoc :transport :host)
     (::either? config)  (assoc :transport :either)
-    limit               (assoc :memory-limit-bytes limit)
+    limit               (assoc :memory-limit-bytes limit
+                               :fixed-memory-budget (true? (:quorate/fixed-memory-budget? config)))
     tls                 (assoc :tls (update-vals tls absolute))
     clients             (assoc :clients (client-port/for-engine clients))))
 

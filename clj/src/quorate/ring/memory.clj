@@ -81,12 +81,15 @@
                           (quot heap mib) (quot limit mib))})))
 
 (defn within-limit
-  "Adds a budget to the `:config` and its warning to the `:warnings`, unless there is a budget or no limit. The
-  engine also gets the limit, so that it keeps the documented sizes of watches and scans for as long as they fit."
+  "Adds the process's limit, if it has one, to the `:config`, so that the engine abandons a compaction or split that
+  would exceed it. Unless there is a budget, it also derives one, and adds its warning to the `:warnings`. Only such a
+  budget may be exceeded, to keep the documented sizes of watches and scans for as long as they fit."
   [{:keys [config] :as configuration}]
-  (if-let [limit (when-not (:native-memory-bytes (:tuning config)) (limit "/"))]
-    (let [{:keys [bytes warning]} (budget limit (.maxMemory (Runtime/getRuntime)))]
-      (cond-> (update-in configuration [:config :tuning] assoc
-                         :native-memory-bytes bytes, :quorate/memory-limit-bytes limit)
-        warning (update :warnings conj warning)))
-    configuration))
+  (let [limit (limit "/")
+        tuned #(update-in configuration [:config :tuning] merge {:quorate/memory-limit-bytes limit} %)]
+    (cond (nil? limit)                            configuration
+          (:native-memory-bytes (:tuning config)) (tuned {:quorate/fixed-memory-budget? true})
+
+          :else (let [{:keys [bytes warning]} (budget limit (.maxMemory (Runtime/getRuntime)))]
+                  (cond-> (tuned {:native-memory-bytes bytes})
+                    warning (update :warnings conj warning))))))

@@ -62,13 +62,16 @@
       (are [bytes text] (= bytes (derived {"QUORATE_NATIVE_MEMORY_BYTES" text}))
         (* 128 mib) "134217728", (* 128 mib) "128MiB", (* 2048 mib) "2Gi", (* 100 mib) "102400 kib"))))
 
-(deftest only-a-derived-budget-comes-with-its-limit
+(deftest the-engine-gets-the-limit-with-any-budget
+  ;; Without it, a compaction that does not fit kills the server.
   (with-redefs [memory/limit (constantly (* 512 mib))]
-    (are [limit env] (= limit (-> {:config (config/from-env env)} memory/within-limit :config :tuning
-                                  (assoc :this-server "a", :servers ["a"], :machine :kv)
-                                  node-config/checked node-config/for-engine :memory-limit-bytes))
-      (* 512 mib) {}
-      nil         {"QUORATE_NATIVE_MEMORY_BYTES" "128MiB"})))
+    (are [fixed? env] (= {:memory-limit-bytes (* 512 mib), :fixed-memory-budget fixed?}
+                         (-> {:config (config/from-env env)} memory/within-limit :config :tuning
+                             (assoc :this-server "a", :servers ["a"], :machine :kv)
+                             node-config/checked node-config/for-engine
+                             (select-keys [:memory-limit-bytes :fixed-memory-budget])))
+      false {}
+      true  {"QUORATE_NATIVE_MEMORY_BYTES" "128MiB"})))
 
 (deftest a-budget-that-cannot-work-is-refused
   (doseq [text ["95MiB" "512MB" "1.5GiB" "-1" "MiB" "999999999999TiB"]]
