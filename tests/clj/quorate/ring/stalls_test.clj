@@ -45,7 +45,7 @@
                 (map str/trim))))))
 
 (deftest the-status-fails-if-stalls-leave-no-working-majority
-  (are [expected statuses] (= expected (some->> (#'servers/stalled-majority (apply overview statuses))
+  (are [expected statuses] (= expected (some->> (#'servers/blocked-majority (apply overview statuses))
                                                 (re-find #"voters|: .*")))
     nil      [{:stalled true} {} {}]
     nil      [{:stalled true} {:stalled-partitions [1]} {}]
@@ -54,3 +54,14 @@
     "voters" [{} {:stalled true} nil]
     ": 1."   [{:stalled-partitions [1]} {:stalled-partitions [1]} {}]
     ": 2."   [{} {} {:stalled-partitions [1 2]}]))
+
+(deftest the-status-fails-if-no-majority-has-room
+  (let [full {:out-of-space true}]
+    (are [blocked? statuses] (= blocked? (some? (some->> (dissoc (apply overview statuses) :partitions)
+                                                         (#'servers/blocked-majority)
+                                                         (re-find #"voters are out of space"))))
+      false [full {} {}]
+      true  [{} full full]
+      true  [{} full nil]
+      true  [{} full {:stalled true}])
+    (is (re-find #"partitions are out of space: 2\." (#'servers/blocked-majority (overview {} {} full))))))
