@@ -210,7 +210,12 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
         protected void doUnlock() {
             Release release = new Release(key, owner, lockConfiguration.getLockAtLeastFor(), confirmed);
             try {
-                await(release.send());
+                if (!await(release.send()).succeeded()) {
+                    LOG.warn(
+                            "The lock {} expired or was deleted while its task ran, so another instance may have run"
+                                    + " the task too. Raise lockAtMostFor if it needs longer.",
+                            key);
+                }
             } catch (QuorateException failure) {
                 if (!isTemporary(failure)) {
                     throw failed("release", key, failure);

@@ -12,6 +12,7 @@ import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -19,6 +20,9 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.core.LockProvider;
+import net.javacrumbs.shedlock.core.SimpleLock;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
@@ -271,6 +275,22 @@ class LifecycleTest {
         until(() -> !closer.isAlive());
         until(() -> queue.stats().jobs() == 0);
         assertThat(queue.stats().completed()).isOne();
+    }
+
+    @Test
+    void aTaskThatOutlastsItsShedLockIsReported(CapturedOutput output) {
+        try (var app = client().run()) {
+            LockProvider locks = app.getBean(LockProvider.class);
+            locks.lock(lockFor("in-time", Duration.ofHours(1))).orElseThrow().unlock();
+            SimpleLock late = locks.lock(lockFor("late", Duration.ofMillis(1))).orElseThrow();
+            until(() -> STORE.get("shedlock/late").join().isEmpty());
+            late.unlock();
+            assertThat(output).contains("The lock shedlock/late expired").doesNotContain("shedlock/in-time");
+        }
+    }
+
+    private static LockConfiguration lockFor(String name, Duration atMost) {
+        return new LockConfiguration(Instant.now(), name, atMost, Duration.ZERO);
     }
 
     private static void assertBreaks(ApplicationContext app, String problem) {
