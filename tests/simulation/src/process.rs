@@ -349,8 +349,12 @@ impl Process {
             std::mem::take(&mut self.writing).into_iter().partition(|task: &Task| task.due <= now);
         self.writing = later;
         let installed = self.installing.take_if(|task| task.due <= now);
+        let loading = installed.as_ref().map(|task| task.ticket);
         for task in Vec::into_iter(due).chain(installed) {
             let outcome = self.carry_out(&task);
+            if outcome.is_err() && loading == Some(task.ticket) {
+                self.place.shared.lock().versions.failed_loads.insert(self.place.node);
+            }
             // The engine may have given up waiting.
             drop(node.host_finished(task.ticket, outcome));
         }

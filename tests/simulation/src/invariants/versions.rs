@@ -30,6 +30,8 @@ pub struct Replica {
 pub struct Versions {
     /// The hosts that are certainly members, so that a raise must wait for them.
     pub members: BTreeSet<usize>,
+    /// The hosts that have refused a snapshot that they were to load.
+    pub failed_loads: BTreeSet<usize>,
     /// How often each case occurred.
     pub cases: BTreeMap<&'static str, u64>,
     /// Each host with each version of code that it has run.

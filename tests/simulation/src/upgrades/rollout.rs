@@ -138,11 +138,11 @@ impl Run<'_> {
         if cause.contains("differs") && self.rollout.corrupted == Some(host) && world.versions.effective() > 0 {
             return Ok(());
         }
-        let snapshots_fail = self.plan.hosting.is_some_and(|hosting| hosting.refused + hosting.forgotten > 0);
-        if snapshots_fail && cause.contains("fails while installing a snapshot") {
+        if world.versions.failed_loads.contains(&host) && cause.contains("fails while installing a snapshot") {
             world.versions.count("failed to load a snapshot");
             return Ok(());
         }
+        let snapshots_fail = self.plan.hosting.is_some_and(|hosting| hosting.refused + hosting.forgotten > 0);
         let case = match build.flaw {
             _ if needed_version(cause) > Some(build.version) && cause.contains("entry") => "stopped before an entry",
             _ if needed_version(cause) > Some(build.version) => "stopped before a snapshot",
