@@ -12,21 +12,17 @@ const RECOVERING: &str = "recovering";
 /// The host writes this while it copies a backup from a stream, before the restore itself begins.
 const RESTORING: &str = "restoring";
 
-/// Whether `dir` has a recovery marker, but has never run. Without a snapshot, its restore did not finish: that writes
-/// the marker first and the snapshot last. Finished restores and recoveries have the same marker.
+/// Whether `dir` has a marker, but has never run. Without a snapshot, its restore did not finish: that writes the
+/// marker first and the snapshot last. Finished restores and recoveries have the same marker.
 pub fn awaits_first_start(dir: &Path) -> bool {
-    dir.join(recovery_marker::FILE).exists() && !has_run(dir)
-}
-
-fn has_run(dir: &Path) -> bool {
-    dir.join(NODE).exists() || dir.join(format!("{GROUP}0")).join("log").exists()
+    let has_run = dir.join(NODE).exists() || dir.join(format!("{GROUP}0")).join("log").exists();
+    !has_run && [recovery_marker::FILE, RESTORING].iter().any(|name| dir.join(name).exists())
 }
 
 /// Fails with `Invalid` if a restore into `dir` was interrupted. `has_snapshot` is only called if it matters, and may
 /// fail too.
 pub fn check_restore(dir: &Path, has_snapshot: impl FnOnce() -> Result<bool, Failure>) -> Result<(), Failure> {
-    let has_begun = [recovery_marker::FILE, RESTORING].iter().any(|name| dir.join(name).exists());
-    if !has_begun || has_run(dir) || has_snapshot()? {
+    if !awaits_first_start(dir) || has_snapshot()? {
         return Ok(());
     }
     let dir = dir.display();

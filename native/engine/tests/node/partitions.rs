@@ -321,10 +321,8 @@ fn a_restore_that_was_cut_short_or_is_divided_otherwise_serves_nothing() {
     for late in ["group-0/snapshots", "group-partition-3"] {
         std::fs::remove_dir_all(other.data_dir("x").join(late)).unwrap();
     }
-    other.start("x");
-    eventually("the problem", || mentions(&other.node("x").report(), "no snapshot to recover from"));
-    assert!(other.get_within("x", "z", Consistency::Local, Duration::from_millis(300)).is_err());
-    other.stop("x");
+    let refusal = Node::start(other.config("x"), Arc::new(Events::default())).map(drop).unwrap_err();
+    assert!(refusal.message.contains("was interrupted"), "{refusal}");
 
     // Once it was taken for a partitioned store, the directory opened neither with nor without them.
     let mut whole = Cluster::start_all(&["a"]);

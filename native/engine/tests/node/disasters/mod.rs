@@ -3,8 +3,6 @@
 mod backups;
 mod exports;
 mod intents;
-#[cfg(target_os = "linux")]
-mod interruptions;
 mod offline;
 mod online;
 mod races;

@@ -1,5 +1,14 @@
 //! Kills each command that rewrites a data directory, before each of its changes to the files. The result must be
 //! complete, or be refused with advice, and the command must be repeatable.
+//!
+//! Alone in its file, and one test at a time: a process that is being spawned briefly holds the file locks of all
+//! threads, so that other tests would find their directories in use.
+
+#![cfg(target_os = "linux")]
+#![allow(clippy::unwrap_used)]
+
+#[path = "node/support/mod.rs"]
+mod support;
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
@@ -7,6 +16,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::{env, fs};
 
+use parking_lot::Mutex;
 use quorate_engine::disk::OsDisk;
 use quorate_engine::hosted::Bounds;
 use quorate_engine::kv::{KvMachine, StoreOptions, storage_of};
@@ -14,18 +24,18 @@ use quorate_engine::machine::StateMachine;
 use quorate_engine::node::{Machine, Node};
 use quorate_engine::offline::Offline;
 use quorate_engine::partitions::Layout;
+use quorate_engine::session::Op;
 use quorate_engine::surroundings::Surroundings;
-use quorate_engine::{Storage, recovery};
+use quorate_engine::{Failure, Storage, archive, recovery};
+use support::fleet::{Fleet, pass, simulate};
+use support::inline::{Memory, SlowSync};
+use support::{LONG, copy};
 use tempfile::TempDir;
-
-use super::offline::recover;
-use super::support::{LONG, assert_refused, layout, running, stopped};
-use crate::support::copy;
-use crate::support::fleet::{Fleet, pass, simulate};
-use crate::support::inline::{Memory, SlowSync};
 
 const KEYS: [&str; 2] = ["anna", "zoe"];
 const SIGKILL: i32 = 9;
+
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 /// Runs the calling test again in another process, where it only carries out its command.
 struct Killer(TempDir);
@@ -59,6 +69,24 @@ impl Killer {
     }
 }
 
+fn two_partitions() -> Option<Layout> {
+    Some(Layout { replicas: 1, borders: vec![b"n".into()], everywhere: Vec::new() })
+}
+
+fn stopped(layout: Option<Layout>) -> Fleet {
+    Fleet::new("a", move |config| (config.log_bytes, config.partitions) = (256 << 10, layout.clone()))
+}
+
+fn recover(dir: &Path) {
+    archive::open(dir).control(Op::Recover, vec![1].into()).unwrap();
+}
+
+#[track_caller]
+fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, Failure>, words: &str) {
+    let failure = outcome.unwrap_err();
+    assert!(failure.message.contains(words), "{failure}");
+}
+
 fn complaints(dir: &Path) -> String {
     let parts = Offline::open(dir).unwrap().verify(tempfile::tempdir().unwrap().path());
     parts.into_iter().filter_map(|part| part.found.err()).map(|failure| failure.message).collect()
@@ -84,7 +112,8 @@ async fn assert_whole(fleet: &mut Fleet) -> Vec<u64> {
 }
 
 async fn filled(layout: Option<Layout>) -> Fleet {
-    let fleet = running("a", layout).await;
+    let mut fleet = stopped(layout);
+    fleet.start_each("a").await;
     for key in KEYS {
         fleet.put(key, "kept").await;
     }
@@ -97,14 +126,15 @@ fn restore(dir: &Path) {
 
 /// A restore that was killed while it copied left a directory on which the server bootstrapped an empty cluster.
 fn kill_restores(layout: Option<Layout>) {
+    let _alone = ONE_AT_A_TIME.lock();
     let Some(killer) = Killer::new(restore) else { return };
     simulate(async {
         let mut old = filled(layout.clone()).await;
-        let backup = if layout.is_some() { old.backup().await } else { snapshot(&old).await };
+        let backup = back_up(&old).await;
         old.close("a").await;
         let mut refusals = 0;
         for step in 1.. {
-            let mut fleet = stopped("a", layout.clone());
+            let mut fleet = stopped(layout.clone());
             let dir = fleet.dir("a");
             fs::copy(&backup, dir.with_file_name("backup")).unwrap();
             if !killer.kills(&dir, step) {
@@ -126,10 +156,16 @@ fn kill_restores(layout: Option<Layout>) {
     });
 }
 
-async fn snapshot(fleet: &Fleet) -> PathBuf {
-    fleet.a().snapshot(LONG).await.unwrap();
-    let all = quorate_engine::snapshot::all_heads(&fleet.dir("a").join("group-0/snapshots")).unwrap();
-    fs::copy(&all.last().unwrap().head.file.path, fleet.dir("backup")).unwrap();
+async fn back_up(fleet: &Fleet) -> PathBuf {
+    let file = if fleet.a().partitions().is_empty() {
+        fleet.a().snapshot(LONG).await.unwrap();
+        let mut all = quorate_engine::snapshot::all_heads(&fleet.dir("a").join("group-0/snapshots")).unwrap();
+        all.pop().unwrap().head.file.path
+    } else {
+        let answer = fleet.a().backup(LONG).await.unwrap();
+        str::from_utf8(&answer[size_of::<u64>()..]).unwrap().into()
+    };
+    fs::copy(file, fleet.dir("backup")).unwrap();
     fleet.dir("backup")
 }
 
@@ -140,19 +176,20 @@ fn a_restore_can_be_killed_at_any_step() {
 
 #[test]
 fn a_restore_of_partitions_can_be_killed_at_any_step() {
-    kill_restores(layout(&["n"]));
+    kill_restores(two_partitions());
 }
 
 #[test]
 fn a_restore_that_fails_leaves_an_interrupted_one_refused_and_a_recovery_untouched() {
+    let _alone = ONE_AT_A_TIME.lock();
     simulate(async {
         let mut old = filled(None).await;
-        let backup = snapshot(&old).await;
+        let backup = back_up(&old).await;
         old.close("a").await;
-        recover(&old.dir("a")).unwrap();
+        recover(&old.dir("a"));
         assert_refused(recovery::restore(&backup, &old.dir("a"), None), "has data already");
 
-        let fleet = stopped("a", None);
+        let fleet = stopped(None);
         recovery::restore(&backup, &fleet.dir("a"), None).unwrap();
         fs::remove_dir_all(fleet.dir("a").join("group-0")).unwrap();
         assert_refused(recovery::restore(&backup, &fleet.dir("a"), Some(u64::MAX)), "");
@@ -162,11 +199,12 @@ fn a_restore_that_fails_leaves_an_interrupted_one_refused_and_a_recovery_untouch
 
 #[test]
 fn a_restore_that_was_killed_while_the_host_read_its_stream_is_refused() {
+    let _alone = ONE_AT_A_TIME.lock();
     simulate(async {
         let mut old = filled(None).await;
-        let backup = snapshot(&old).await;
+        let backup = back_up(&old).await;
         old.close("a").await;
-        let mut fleet = stopped("a", None);
+        let mut fleet = stopped(None);
         fs::create_dir(fleet.dir("a")).unwrap();
         fs::write(fleet.dir("a").join("restoring"), "").unwrap();
         assert!(complaints(&fleet.dir("a")).contains("was interrupted"));
@@ -179,13 +217,14 @@ fn a_restore_that_was_killed_while_the_host_read_its_stream_is_refused() {
 /// A recovery that was killed after some partitions left them waiting for a cluster that never came.
 #[test]
 fn a_recovery_can_be_killed_at_any_step() {
-    let Some(killer) = Killer::new(|dir| drop(recover(dir).unwrap())) else { return };
+    let _alone = ONE_AT_A_TIME.lock();
+    let Some(killer) = Killer::new(recover) else { return };
     simulate(async {
-        let mut old = filled(layout(&["n"])).await;
+        let mut old = filled(two_partitions()).await;
         old.close("a").await;
         let mut refusals = 0;
         for step in 1.. {
-            let mut fleet = stopped("a", layout(&["n"]));
+            let mut fleet = stopped(two_partitions());
             let dir = fleet.dir("a");
             copy(&old.dir("a"), &dir);
             if !killer.kills(&dir, step) {
@@ -194,7 +233,7 @@ fn a_recovery_can_be_killed_at_any_step() {
             if complaints(&dir).contains("was interrupted") {
                 refusals += 1;
                 assert_start_refused(&fleet, "quorate recover").await;
-                recover(&dir).unwrap();
+                recover(&dir);
             }
             let has_jumped = Vec::from_iter(assert_whole(&mut fleet).await.iter().map(|revision| *revision > 1 << 40));
             assert_eq!(has_jumped, [refusals > 0; 2], "step {step}: no partition is recovered, or all are");
@@ -209,6 +248,7 @@ fn open_with(dir: &Path, storage: Storage) -> KvMachine {
 }
 
 fn kill_switches(from: Storage, to: Storage) {
+    let _alone = ONE_AT_A_TIME.lock();
     let Some(killer) = Killer::new(|dir| drop(open_with(dir, to))) else { return };
     let old = tempfile::tempdir().unwrap();
     simulate(async {
