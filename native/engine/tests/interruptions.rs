@@ -10,7 +10,9 @@
 #[path = "node/support/mod.rs"]
 mod support;
 
-use std::os::unix::process::ExitStatusExt;
+use std::io::Write;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
@@ -26,10 +28,10 @@ use quorate_engine::offline::Offline;
 use quorate_engine::partitions::Layout;
 use quorate_engine::session::Op;
 use quorate_engine::surroundings::Surroundings;
-use quorate_engine::{Failure, Storage, archive, recovery};
+use quorate_engine::{Failure, NodeConfig, Storage, archive, recovery};
 use support::fleet::{Fleet, pass, simulate};
 use support::inline::{Memory, SlowSync};
-use support::{LONG, copy};
+use support::{Events, LONG, copy};
 use tempfile::TempDir;
 
 const KEYS: [&str; 2] = ["anna", "zoe"];
@@ -212,6 +214,37 @@ fn a_restore_that_was_killed_while_the_host_read_its_stream_is_refused() {
         recovery::restore(&backup, &fleet.dir("a"), None).unwrap();
         assert_whole(&mut fleet).await;
     });
+}
+
+/// The server said only "Permission denied".
+#[test]
+fn a_directory_that_root_has_restored_is_refused_with_its_owner() {
+    const NOBODY: u32 = 65_534;
+    let _alone = ONE_AT_A_TIME.lock();
+    if let Some(dir) = env::var_os("QUORATE_RESTORED") {
+        let config = NodeConfig::new("a", [("a".into(), String::new())].into(), PathBuf::from(dir));
+        let started = Node::start(config, Arc::new(Events::default()));
+        return assert_refused(started.map(drop), "belongs to user 0, but this process runs as user 65534. Run chown");
+    }
+    let home = tempfile::tempdir().unwrap();
+    if home.path().metadata().unwrap().uid() != 0 {
+        // Not println!, whose output cargo hides when a test passes.
+        return writeln!(std::io::stderr(), "skipped: only root can run a server as another user").unwrap();
+    }
+    let (dir, program) = (home.path().join("data"), home.path().join("program"));
+    simulate(async {
+        let mut old = filled(None).await;
+        recovery::restore(&back_up(&old).await, &dir, None).unwrap();
+        old.close("a").await;
+    });
+    // The other user may not be able to reach the build's directory.
+    fs::set_permissions(home.path(), fs::Permissions::from_mode(0o755)).unwrap();
+    fs::copy(env::current_exe().unwrap(), &program).unwrap();
+    let mut server = Command::new(program);
+    server.args(["--exact", std::thread::current().name().unwrap()]).env("QUORATE_RESTORED", dir);
+    let output = server.current_dir(home.path()).uid(NOBODY).gid(NOBODY).output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.contains("1 passed"), "{printed}");
 }
 
 /// A recovery that was killed after some partitions left them waiting for a cluster that never came.
