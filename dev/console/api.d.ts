@@ -10,6 +10,7 @@ interface Status {
   snapshot_transfers?: { server: string; group: string | null; sent_bytes: number; total_bytes: number }[];
   fsync?: { mean_us: number; recent_us?: number; pending_us?: number };
   disk?: { free_bytes: number; total_bytes: number };
+  quota?: { bytes: number; used_bytes: number } | null; out_of_space?: boolean;
   storage?: { keys: number; data_bytes: number; disk_bytes: number };
   certificates?: { expires_ms: number }[];
 }
@@ -50,7 +51,9 @@ interface KeyPage {
 
 interface Catalog<Item> { details: Item[]; next?: string }
 interface Sized { name: string; count: number; bytes: number; capped?: boolean; writable?: boolean }
+type Attention = 'failing' | 'no_worker' | 'held_too_long' | 'stalled' | 'dead_letters' | 'paused';
 interface Queue extends Sized {
+  retrying: number; oldest_held_age_ms?: number; attention: Attention[];
   ready: number; delayed: number; held: number; dead: number; oldest_age_ms?: number;
   blocked?: number; successors?: number; completed?: number; failed?: number; concurrency?: number; paused?: boolean;
   workers: number; processes: { server: string; threads: number }[];
@@ -60,7 +63,7 @@ interface Job extends Payload {
   at?: string; due_in_ms?: number; key?: string; key_edn?: string; successor?: boolean;
   error?: string; failed_at?: string; crashed?: boolean; holder?: string; held_since?: string;
 }
-interface Letter extends Job { queue?: string; reason?: string; job?: Job }
+interface Letter extends Job { queue?: string; reason?: string; stack_trace?: string; job?: Job }
 interface Schedule extends Payload {
   id?: string; ref?: string; next?: string; cron?: string; zone?: string; every_ms?: number;
   skip_if_unfinished?: boolean;

@@ -38,6 +38,11 @@ interface Destination {
   open(signal: AbortSignal, parameters: URLSearchParams): View;
 }
 
+type Tile = [label: string, value: Content, detail?: Content, tone?: Tone];
+
+/** `cause` is a few words for a summary, and `text` the whole line. */
+interface Problem { server: string; cause: string; text: string }
+
 type Column<Item> =
   [title: string, cell: (item: Item) => Content, style?: 'number' | 'narrow' | 'medium' | 'wide' | 'actions'];
 

@@ -45,7 +45,8 @@
         (press! "Replace")
         (sees "The server advises against this")
         (press! "Cancel" "Overview")
-        (sees "2 of 3" "Failure tolerance 0" (str failed ": Unreachable"))
+        (sees "2 of 3" "Failure tolerance 0" (str failed ": Unreachable")
+              (re-pattern (str "Cluster Degraded [^:]*Unreachable \\(" failed "\\)")))
         (press! "Cluster and access" (str "Remove " failed) "Remove")
         ;; The server asks again if the third member was slow to report.
         (until "text('#toast').includes('Removed') || controls('Continue anyway')[0]?.click()")
@@ -90,8 +91,8 @@
       ;; The engine's tests show that a stalled disk gives such a status.
       (with-redefs [spi/status #(merge (status %) @more)]
         (open! server "overview")
-        (sees "Health Disk stalled" "Failure tolerance 0" "partitions are stalled or failing: 2.")
-        (is (value "!text('body').includes('Healthy') && document.title.startsWith('(!)')"))
+        (sees "Cluster Disk stalled" "Failure tolerance 0" "partitions are stalled or failing: 2.")
+        (is (value "!/healthy/i.test(text('body')) && document.title.startsWith('(!)')"))
         (go! "cluster")
         (sees "7,000 ms" "a stalled" "a is sending a snapshot to <b>c: 1 KiB of 4 KiB.")
         (reset! more {:fsync {:last-us 654000, :recent-us 900, :pending-us 0}})
@@ -122,6 +123,9 @@
     (is (not (spi/partitioned? store)))
     (press! "Split anyway")
     (sees "<b>m the end")
+    (go! "overview")
+    (sees "took over from partition 1 at \"<b>m\".")
+    (sees-no "#x")
     (is (= [0.25 true]
            (value "[(await import('./_page/cluster/splits.js')).splitProgress(args[0])]
                      .flatMap(e => [e.querySelector('progress').position, e.textContent.includes('partition 2')])"

@@ -56,7 +56,7 @@
               (str "behind Blocked by an earlier job with its key " hostile) "skips ticks"
               #"11:00:00 GMT\+9 \S+ 03:00:00 Europe/Berlin")
         (shows "dead No mailbox [^a-z]*" clock " \\[:user 7\\]")
-        (shows "failing Delayed due in [^<]+" hostile " \\{:to \"failing\"\\} " hostile " [^a-z]*" clock)
+        (shows "failing Retrying due in [^<]+" hostile " \\{:to \"failing\"\\} " hostile " [^a-z]*" clock)
         (shows "held In progress by " hostile "[^<]* since [^a-z]*" clock " \\([^)]+\\) has a successor")
         (finally (zone! "")))
       (testing "a wrapped payload starts on the first line of its row"

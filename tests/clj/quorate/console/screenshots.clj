@@ -11,6 +11,8 @@
 
 (set! *warn-on-reflection* true)
 
+(def ^:private quota-bytes (* 8 1024 1024))
+
 (def ^:private views (mapv #(vector % %) ["overview" "data" "queues" "locks" "cluster"]))
 
 (def ^:private details
@@ -84,8 +86,25 @@
     (Thread/sleep 700) ; for the plots
     (browser/screenshot! (str directory "/" state "-" view ".png"))))
 
+(defn- capture-overview! [directory state]
+  (browser/screen! 390 1900)
+  (capture! directory (str state "-phone") [["overview" "overview"]])
+  (browser/screen! 1280 1100)
+  (capture! directory state [["overview" "overview"]]))
+
+(defn- capture-filling! [directory store]
+  (let [upload! #(kv/put!! store [:uploads %1] (byte-array (long (* %2 quota-bytes))))]
+    (run! #(upload! % 0.21) (range 4))
+    (user/sees "Quota nearly reached")
+    (capture-overview! directory "filling")
+    (upload! 4 0.21)
+    (user/sees "Out of space.")
+    (capture-overview! directory "full")
+    (run! #(kv/delete!! store [:uploads %]) (range 5))
+    (user/sees "Cluster healthy")))
+
 (defn capture-all! [directory]
-  (with-open [cluster (clusters/start 3 user/patient)]
+  (with-open [cluster (clusters/start 3 (assoc user/patient :quota-bytes quota-bytes))]
     (let [store  (qt/node cluster "a")
           server (api/serve store :admin-token api/admin)
           shoot! (partial capture! directory)]
@@ -107,11 +126,13 @@
       (user/press! "Cancel")
       (browser/screen! 390 1000)
       (shoot! "phone" (concat views details))
+      (user/go! "overview")
+      (capture-filling! directory store)
       (browser/screen! 1280 860)
       (browser/scheme! "dark")
       (qt/kill! cluster "c")
       (user/sees "Degraded")
-      (shoot! "broken" [["degraded" "cluster"]])
+      (shoot! "broken" [["degraded" "cluster"] ["degraded-overview" "overview"]])
       (qt/kill! cluster "b")
       (user/sees "No quorum")
       (shoot! "broken" (cons (first details) (reverse views)))

@@ -40,7 +40,7 @@
         (into [] (take 2) reader))
       (with-open [_ (q/work! (q/queue store "idle" {:attempts 3}) identity {:threads 2})]
         (q/put!! (q/queue store "idle") 1)
-        (sees #":app/mail 1 1 0 0 0 \d[\d mins]+ 0 3" "idle 0 0 0 0 0 – 2 0 1 0"
+        (sees #":app/mail Jobs are failing (No worker )?1 1 0 0 0 0 \d[\d mins]+ 0 3" "idle 0 0 0 0 0 0 – 2 0 1 0"
               (re-pattern (str hostile "\" 30 .* 1 28"))))
       (press! ":app/mail" "{:to \"ada\"}")
       (sees (str "Job ada of :app/mail " hostile) "digest every 1 h")
@@ -147,7 +147,8 @@
       (fill! :key "inbox/1")
       (press! "Save")
       (sees "Saved inbox/1")
-      (doseq [[route text] [["data" "public/"] ["queues" #"mail.*no logs that your token"]
+      (doseq [[route text] [["data" "public/"] ["overview" "1 of 1 queue needs attention"]
+                            ["queues" #"mail.*no logs that your token"]
                             ["locks" #"No lock that your token.*requires an admin"] ["cluster" "Your token, shop"]]]
         (go! route)
         (sees text)
@@ -173,7 +174,7 @@
 (defn- check-every-view []
   (doseq [[route text] [["data" "a/"] ["data?key=a/b" "Revision"] ["queues" ":app/mail"] ["queues?log=events" "wide"]
                         ["queues?queue=:app/mail&keys=edn" "Retry all"] ["locks" "HTTP client"]
-                        ["cluster" "ADMIN_TOKEN (yours)"] ["overview" "1 of 1"]]]
+                        ["cluster" "ADMIN_TOKEN (yours)"] ["overview" #"1 of 1.*needs attention"]]]
     (go! route)
     (sees text)
     (is (until "all('main :not(pre *), nav a').every(e => e.getBoundingClientRect().right <= innerWidth)") route))

@@ -1,8 +1,13 @@
 // Derives the cluster's health from `/_cluster`. Pure.
 
-import { plural, size } from './format.js';
+import { plural, shorten, size } from './format.js';
 
-const freeShareMin = 0.1;
+// Using more than this counts as a problem.
+export const diskShareMax = 0.9;
+export const quotaShareMax = 0.8;
+
+const causesMax = 2;
+const causeLengthMax = 70;
 
 /** @param {Cluster} cluster @param {string | null} server */
 export const statusOf = (cluster, server) => cluster.members.find(({ name }) => name === server)?.status;
@@ -44,29 +49,64 @@ export function failureTolerance(cluster) {
       .map(({ partition, leader, servers }) => leader ? margin(working(partition), servers) : 0)));
 }
 
-/** @param {Member} member */
+/** @param {Member} member @returns {Problem[]} */
 function memberProblems({ name, reachable, status }) {
-  const { free_bytes: free = 0, total_bytes: total = 0 } = status?.disk ?? {};
-  return [
-    !reachable && 'Unreachable; restart or replace it.', status?.problem, status?.waiting_for,
-    free < total * freeShareMin && `Its disk has only ${size(free)} of ${size(total)} left; free some space.`,
-  ].filter(Boolean).map(problem => `${name}: ${problem}`).concat((status?.diverged ?? [])
-    .map(({ server }) => `${server}: Its state differs from the majority's; replace its data.`));
+  const { problem, waiting_for: waiting, out_of_space: full, quota, disk, diverged = [] } = status ?? {};
+  const share = quota ? quota.used_bytes / quota.bytes : 0;
+  const { free_bytes: free = 0, total_bytes: total = 0 } = disk ?? {};
+  /** @param {string} cause @param {string} text @param {string} server */
+  const one = (cause, text, server = name) => ({ server, cause, text: `${server}: ${text}` });
+  const found = [
+    !reachable && one('Unreachable', 'Unreachable; restart or replace it.'),
+    problem && one(full ? 'Out of space' : firstSentence(problem), problem),
+    waiting && one('Waiting to join', waiting),
+    !full && share > quotaShareMax && one('Quota nearly reached',
+      `Its data takes ${Math.floor(100 * share)}% of its quota of ${size(quota?.bytes)}; delete some, or raise that.`),
+    total - free > total * diskShareMax
+      && one('Disk nearly full', `Its disk has only ${size(free)} of ${size(total)} left; free some space.`),
+    ...diverged.map(({ server }) =>
+      one('Diverged', "Its state differs from the majority's; replace its data.", server)),
+  ];
+  return found.flatMap(each => each || []);
 }
 
-/** One line for each problem of a server, however many partitions have it. @param {Partition[]} partitions */
+/** @param {string} text */
+const firstSentence = text => shorten(text.split(/[.;:](?: |$)/)[0], causeLengthMax);
+
+/** Each problem of a server once, however many partitions have it. @param {Partition[]} partitions */
 function partitionProblems(partitions) {
   const all = partitions.flatMap(({ partition, problems }) => problems.map(one => ({ ...one, partition })));
-  return [...Map.groupBy(all, ({ server, problem }) => `${server} ${problem}`).values()]
-    .map(same => `${same[0].server}, partition ${same.map(one => one.partition).join(', ')}: ${same[0].problem}`);
+  return [...Map.groupBy(all, ({ server, problem }) => `${server} ${problem}`).values()].map(same => {
+    const [{ server, problem }] = same;
+    const text = `${server}, partition ${same.map(one => one.partition).join(', ')}: ${problem}`;
+    return { server, cause: firstSentence(problem), text };
+  });
 }
 
-/** @param {Cluster} cluster */
-export const problems = cluster => [...new Set([
-  ...(cluster.foreign ?? []).map(({ name, cluster_id }) => `${name}: It belongs to another cluster, ${cluster_id}.`),
+/** @param {Cluster} cluster @returns {Problem[]} */
+const allProblems = cluster => [
+  ...(cluster.foreign ?? []).map(({ name, cluster_id }) =>
+    ({ server: name, cause: 'In another cluster', text: `${name}: It belongs to another cluster, ${cluster_id}.` })),
   ...cluster.members.flatMap(memberProblems),
   ...partitionProblems(cluster.partitions ?? []),
-])];
+];
+
+/** @param {Cluster} cluster */
+export const problems = cluster => [...new Set(allProblems(cluster).map(({ text }) => text))];
+
+/** The first causes in a few words, each with its servers. @param {Problem[]} found */
+function causes(found) {
+  const all = [...Map.groupBy(found, ({ cause }) => cause)]
+    .map(([cause, same]) => `${cause} (${[...new Set(same.map(({ server }) => server))].sort().join(', ')})`);
+  return [...all.slice(0, causesMax), ...all.length > causesMax ? [`${all.length - causesMax} more`] : []].join('; ');
+}
+
+/** Whether too few servers have room for writes to some keys. @param {Cluster} cluster */
+function lacksRoom(cluster) {
+  const roomy = { ...cluster, members: cluster.members.filter(({ status }) => !status?.out_of_space) };
+  return [voters(cluster), ...(cluster.partitions ?? []).map(({ servers }) => servers)]
+    .some(servers => margin(roomy, servers) < 0 && servers.some(server => statusOf(cluster, server)?.out_of_space));
+}
 
 /** @param {Cluster} cluster @returns {{ tone: Tone, label: string, detail: string }} */
 export function health(cluster) {
@@ -84,9 +124,13 @@ export function health(cluster) {
   }
   const refused = statusOf(cluster, cluster.name)?.writes_refused;
   if (refused) return { tone: 'bad', label: 'Writes refused', detail: refused };
+  if (lacksRoom(cluster)) {
+    const detail = 'Writes that add data are refused. Delete data, raise the quota or enlarge the disks.';
+    return { tone: 'bad', label: 'Out of space', detail };
+  }
   const stalled = cluster.members.filter(({ status }) => isStalled(status)).map(({ name }) => name);
   if (stalled.length) return { tone: 'warn', label: 'Disk stalled', detail: `On ${stalled.join(', ')}` };
-  const found = problems(cluster).length;
-  return found ? { tone: 'warn', label: 'Degraded', detail: plural(found, 'problem') }
+  const found = allProblems(cluster);
+  return found.length ? { tone: 'warn', label: 'Degraded', detail: causes(found) }
     : { tone: 'good', label: 'Healthy', detail: 'No problems' };
 }

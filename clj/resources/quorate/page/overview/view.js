@@ -1,4 +1,4 @@
-// The overview: health at a glance, activity and events.
+// The overview: health at a glance, queues, disk space, activity and events.
 
 import { h } from '../core/dom.js';
 import { count, none, plural, size } from '../core/format.js';
@@ -9,6 +9,8 @@ import { fromCluster } from '../ui/live.js';
 import { card, notice, tiles } from '../ui/widgets.js';
 import { events } from './events.js';
 import { plots } from './plots.js';
+import { queues } from './queues.js';
+import { space } from './space.js';
 
 /** @param {Zones} zones */
 function zoneSummary({ survives, advice, voters }) {
@@ -20,29 +22,35 @@ function zoneSummary({ survives, advice, voters }) {
 
 /** @param {Cluster} cluster */
 function summary(cluster) {
-  const { label, tone } = health(cluster);
+  const { label, tone, detail } = health(cluster);
   const members = cluster.members.filter(({ name }) => isMember(cluster, name));
   const { storage, disk, term, level } = statusOf(cluster, cluster.name) ?? {};
   const spare = failureTolerance(cluster);
   const versions = [...new Set(members.flatMap(({ version }) => version ?? []))].sort();
+  const leadership = cluster.leader ? `Leader ${cluster.leader}, term ${term}` : 'No leader';
   const found = problems(cluster);
   return [
     tiles([
-      state.error ? ['Health', 'Unknown', `Was: ${label}`]
-        : ['Health', label, cluster.leader ? `Leader ${cluster.leader}, term ${term}` : 'No leader', tone],
+      // The banner has the details of an outage.
+      state.error ? ['Cluster', 'Unknown', `Was: ${label}`]
+        : ['Cluster', label, tone === 'warn' ? detail : leadership, tone],
       ['Servers reachable', `${members.filter(({ reachable }) => reachable).length} of ${members.length}`,
         h('a', { href: href('cluster') }, plural(voters(cluster).length, 'voter'))],
       ['Failure tolerance', spare, spare ? `${plural(spare, 'more server')} may fail`
-        : tone === 'bad' ? 'Already unavailable' : 'One failure can stop writes', spare ? undefined : 'warn'],
+        : tone === 'bad' ? 'Writes are already failing' : 'One failure can stop writes', spare ? undefined : 'warn'],
       storage ? ['Data on this server', size(storage.data_bytes), `${count(storage.keys)} keys, incl. internal`]
         : ['Free disk', size(disk?.free_bytes), 'On this server'],
       ['Version', versions.join(', '), `Cluster version ${level ?? none}`, versions.length > 1 ? 'warn' : undefined],
     ]),
     found.length > 0 && card('Problems', h('ul', { class: 'problems' }, found.map(text => h('li', {}, text)))),
-    cluster.zones && zoneSummary(cluster.zones),
   ];
 }
 
 /** @param {AbortSignal} signal @returns {View} */
-export const overviewView = signal =>
-  ({ nodes: [h('h1', {}, 'Overview'), fromCluster(signal, summary), plots(signal), events(signal)] });
+export const overviewView = signal => ({
+  nodes: [
+    h('h1', {}, 'Overview'), fromCluster(signal, summary), ...state.cluster?.operations_only ? [] : [queues(signal)],
+    fromCluster(signal, cluster => [space(cluster), cluster.zones && zoneSummary(cluster.zones)]),
+    plots(signal), events(signal),
+  ],
+});

@@ -14,6 +14,9 @@ import { conflict, idOf, ifMissing, mayChange, needChange, rowId, withRights } f
 /** @param {Letter} letter */
 const label = letter => visible(idOf(letter.job ?? letter));
 
+/** @param {Letter} letter */
+const failureOf = ({ reason, stack_trace }) => [reason, stack_trace].filter(Boolean).join('\n\n');
+
 /** Why the letter cannot be retried, or false. @param {Letter} letter */
 const stuck = ({ job, ref, state }) =>
   (!(job && ref) && 'This is not a failed job.') || (state === 'held' && 'A worker holds this letter.');
@@ -76,7 +79,7 @@ export function deadLetters(signal, target) {
           }, { blocked }))),
       table(letters, rowId, 'No dead letters.', [
         ['Job', letter => mayChange(target) ? selected.box(letter, code(label(letter))) : code(label(letter))],
-        ['Reason', letter => errorCell(label(letter), letter.reason, letter.failed_at), 'wide'],
+        ['Reason', letter => errorCell(label(letter), failureOf(letter), letter.failed_at), 'wide'],
         ['Key', letter => keyCell({ ...letter, ...letter.job }), 'narrow'],
         ['Payload', letter => preview(letter.job ?? letter,
           `Job ${label(letter)} of ${visible(letter.queue ?? target.name)}`, letter.reason), 'wide'],

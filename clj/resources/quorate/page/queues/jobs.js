@@ -62,9 +62,10 @@ async function find(target, text, { limit, cursor: position }, signal) {
 }
 
 /** @param {Job} job */
-function stateCell({ state, at, due_in_ms, holder, held_since, successor }) {
+function stateCell({ state, error, at, due_in_ms, holder, held_since, successor }) {
   return [
-    badge(states[state], state === 'held' ? 'good' : state === 'blocked' ? 'warn' : 'plain'),
+    state === 'delayed' && error !== undefined ? badge('Retrying', 'warn')
+      : badge(states[state], state === 'held' ? 'good' : state === 'blocked' ? 'warn' : 'plain'),
     state === 'blocked' && detail('by an earlier job with its key'),
     holder && detail('by ', h('bdi', {}, visible(holder))),
     held_since && detail('since ', since(held_since)),

@@ -9,12 +9,14 @@ import { badge, muted, row, tiles } from '../ui/widgets.js';
 import { deadLetters } from './dead-letters.js';
 import { jobs } from './jobs.js';
 import { schedules } from './schedules.js';
+import { attentionBadges } from './summary.js';
 import { mayChange, needChange } from './target.js';
 import { throughput } from './throughput.js';
 
 /** @param {Queue} queue */
 const backlog = queue => [
-  `${atLeast(queue.ready, queue)} ready`, `${atLeast(queue.delayed, queue)} delayed`,
+  `${atLeast(queue.ready, queue)} ready`, queue.retrying && `${atLeast(queue.retrying, queue)} retrying`,
+  `${atLeast(queue.delayed - queue.retrying, queue)} delayed`,
   queue.blocked && `${atLeast(queue.blocked, queue)} blocked`,
   queue.successors && plural(queue.successors, 'successor'),
 ].flatMap(part => part ? part.replace(' ', '\u00a0') : []).join(', ');
@@ -30,7 +32,8 @@ function waitingFor({ ready, paused, held, concurrency = Infinity }) {
 const figures = queue => tiles([
   ['Depth', count(queue.count), backlog(queue)],
   ['Oldest job', duration(queue.oldest_age_ms), waitingFor(queue)],
-  ['In progress', atLeast(queue.held, queue), 'Including HTTP workers'],
+  ['In progress', atLeast(queue.held, queue), queue.oldest_held_age_ms === undefined ? 'Including HTTP workers'
+    : `Longest run: ${duration(queue.oldest_held_age_ms)}`],
   ['Workers', count(queue.workers),
     queue.processes.map(({ server, threads }) => `${threads} on ${server}`).join(', ') || 'No JVM workers'],
   ['Completed', count(queue.completed), 'Jobs'],
@@ -50,13 +53,17 @@ function pauseButton(target, paused) {
 }
 
 /** @param {Target} target @param {Queue} queue */
-const status = (target, { paused, concurrency, bytes }) => h('div', { class: 'split title' },
-  row(paused ? badge('Paused', 'warn') : badge('Active', 'good'), muted([
-    paused && 'No job starts until the queue is resumed',
-    concurrency ? `Concurrency limit: ${count(concurrency)}` : 'No concurrency limit',
-    `Size: ${size(bytes)}`,
-  ].filter(Boolean).join(' · '))),
-  mayChange(target) && pauseButton(target, paused));
+function status(target, queue) {
+  const { paused, concurrency, bytes } = queue;
+  const warnings = attentionBadges(queue, ['dead_letters']);
+  return h('div', { class: 'split title' },
+    row(warnings.length ? warnings : badge('Active', 'good'), muted([
+      paused && 'No job starts until the queue is resumed',
+      concurrency ? `Concurrency limit: ${count(concurrency)}` : 'No concurrency limit',
+      `Size: ${size(bytes)}`,
+    ].filter(Boolean).join(' · '))),
+    mayChange(target) && pauseButton(target, paused));
+}
 
 /** @param {AbortSignal} signal @param {Target} target */
 export function queueDetails(signal, target) {

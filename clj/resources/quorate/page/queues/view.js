@@ -3,46 +3,38 @@
 import { get } from '../core/api.js';
 import { h } from '../core/dom.js';
 import { atLeast, count, duration, size } from '../core/format.js';
-import { allNames, listedName } from '../core/names.js';
+import { allNames } from '../core/names.js';
 import { href } from '../core/route.js';
 import { state } from '../core/state.js';
 import { catalog } from '../ui/paging.js';
-import { badge, code, table } from '../ui/widgets.js';
+import { code, row, table } from '../ui/widgets.js';
 import { logDetails } from './log.js';
 import { queueDetails } from './queue.js';
-
-/** @param {'queue' | 'log'} kind @param {string} listed */
-function link(kind, listed) {
-  const { name, keys } = listedName(listed);
-  return h('a', { href: href('queues', { [kind]: name, keys }) }, code(name));
-}
+import { attentionBadges, deadCell, nameLink, withoutLetters } from './summary.js';
 
 /** @param {string} kind @param {string} item */
 const nothing = (kind, item) => state.me?.admin ? `No ${kind}s yet. A ${kind} appears with its first ${item}.`
   : `There are no ${kind}s that your token can read.`;
 
 /** @param {Queue[]} queues @param {string} noMatch */
-function queueTable(queues, noMatch) {
-  // These already show in their queue's row.
-  const deadLetters = new Set(queues.map(({ name }) => `[${name} :dead]`));
-  return table(queues.filter(q => !deadLetters.has(q.name)), q => q.name, noMatch || nothing('queue', 'job'), [
-    ['Queue', q => [link('queue', q.name), q.paused && [' ', badge('Paused', 'warn')]]],
-    ['Depth', q => count(q.count), 'number'],
-    ['Ready', q => atLeast(q.ready, q), 'number'],
-    ['Delayed', q => atLeast(q.delayed, q), 'number'],
-    ['Blocked', q => atLeast(q.blocked ?? 0, q), 'number'],
-    ['In progress', q => atLeast(q.held, q), 'number'],
-    ['Oldest job', q => duration(q.oldest_age_ms), 'number'],
-    ['Workers', q => count(q.workers), 'number'],
-    ['Dead letters', q => q.dead ? badge(count(q.dead), 'bad') : count(q.dead), 'number'],
-    ['Completed', q => count(q.completed), 'number'],
-    ['Failed', q => count(q.failed), 'number'],
-  ]);
-}
+const queueTable = (queues, noMatch) => table(withoutLetters(queues), q => q.name, noMatch || nothing('queue', 'job'), [
+  ['Queue', q => row(nameLink('queue', q.name), attentionBadges(q, ['dead_letters']))],
+  ['Depth', q => count(q.count), 'number'],
+  ['Ready', q => atLeast(q.ready, q), 'number'],
+  ['Retrying', q => atLeast(q.retrying, q), 'number'],
+  ['Delayed', q => atLeast(q.delayed - q.retrying, q), 'number'],
+  ['Blocked', q => atLeast(q.blocked ?? 0, q), 'number'],
+  ['In progress', q => atLeast(q.held, q), 'number'],
+  ['Oldest job', q => duration(q.oldest_age_ms), 'number'],
+  ['Workers', q => count(q.workers), 'number'],
+  ['Dead letters', deadCell, 'number'],
+  ['Completed', q => count(q.completed), 'number'],
+  ['Failed', q => count(q.failed), 'number'],
+]);
 
 /** @param {Log[]} logs @param {string} noMatch */
 const logTable = (logs, noMatch) => table(logs, log => log.name, noMatch || nothing('log', 'entry'), [
-  ['Log', log => link('log', log.name)],
+  ['Log', log => nameLink('log', log.name)],
   ['Entries', log => count(log.count), 'number'],
   ['Size', log => size(log.bytes), 'number'],
   ['Readers', log => count(log.readers), 'number'],

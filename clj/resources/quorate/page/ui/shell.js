@@ -35,7 +35,9 @@ export function drawShell(destinations, current) {
     return h('a', { href: href(id), 'aria-current': id === current && 'page' },
       word, h('span', { class: 'roomy' }, title.slice(word.length)));
   }));
-  patch(byId('session'), now && h('a', { href: href('overview'), title: now.detail }, badge(now.label, now.tone)),
+  // Good health says nothing about the jobs, which only the overview checks.
+  patch(byId('session'), now && h('a', { href: href('overview'), title: now.detail },
+    badge(now.tone === 'good' ? 'Cluster healthy' : now.label, now.tone)),
     me && muted(me.name ?? 'anonymous'),
     me && token() && button('Sign out', () => switchToken('')));
   patch(byId('banner'), now?.tone === 'bad'

@@ -32,7 +32,7 @@ export const since = when =>
 export const card = (title, body, tools) =>
   h('section', { class: 'card', 'aria-label': title }, h('header', {}, h('h2', {}, title), tools), body);
 
-/** @param {[label: string, value: Content, detail?: Content, tone?: Tone][]} figures */
+/** @param {Tile[]} figures */
 export const tiles = figures => h('dl', { class: 'tiles' }, figures.map(([label, value, detail, tone]) =>
   h('div', { 'data-id': label }, h('dt', {}, label), h('dd', { class: `figure ${tone ?? ''}` }, value),
     h('dd', { class: 'muted' }, detail))));

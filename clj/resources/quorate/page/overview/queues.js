@@ -1,0 +1,63 @@
+// The jobs of all queues, and the queues that need attention.
+
+import { get } from '../core/api.js';
+import { h } from '../core/dom.js';
+import { atLeast, count, duration, plural } from '../core/format.js';
+import { allNames } from '../core/names.js';
+import { href } from '../core/route.js';
+import { attentionBadges, byUrgency, deadCell, nameLink, toneOf, withoutLetters } from '../queues/summary.js';
+import { live } from '../ui/live.js';
+import { card, muted, notice, row, table, tiles } from '../ui/widgets.js';
+
+const queuesMax = 500;
+const rowsMax = 10;
+
+/** @param {Queue[]} queues */
+function totals(queues) {
+  const capped = queues.some(queue => queue.capped);
+  /** @param {string} label @param {(queue: Queue) => number} jobs @param {Tone} [tone] if there are any */
+  function tile(label, jobs, tone) {
+    const sum = queues.reduce((total, queue) => total + jobs(queue), 0);
+    return /** @type {Tile} */ ([label, atLeast(sum, { capped }), undefined, sum ? tone : undefined]);
+  }
+  return tiles([
+    tile('Ready', q => q.ready), tile('In progress', q => q.held), tile('Retrying', q => q.retrying, 'warn'),
+    tile('Delayed', q => q.delayed - q.retrying), tile('Dead', q => q.dead, 'bad'),
+  ]);
+}
+
+/** @param {Queue[]} troubled most urgent first @param {number} all */
+const attention = (troubled, all) => [
+  notice(`${count(troubled.length)} of ${plural(all, 'queue')} ${troubled.length === 1 ? 'needs' : 'need'} attention.`,
+    troubled.some(queue => toneOf(queue) === 'bad') ? 'bad' : 'warn'),
+  table(troubled.slice(0, rowsMax), q => q.name, '', [
+    ['Queue', q => nameLink('queue', q.name)],
+    ['Why', q => row(attentionBadges(q)), 'wide'],
+    ['Ready', q => atLeast(q.ready, q), 'number'],
+    ['Retrying', q => atLeast(q.retrying, q), 'number'],
+    ['Dead', deadCell, 'number'],
+    ['Oldest job', q => duration(q.oldest_age_ms), 'number'],
+    ['Longest run', q => duration(q.oldest_held_age_ms), 'number'],
+    ['Workers', q => count(q.workers), 'number'],
+  ]),
+  troubled.length > rowsMax && h('p', {}, muted(`And ${count(troubled.length - rowsMax)} more.`)),
+];
+
+/** @param {Catalog<Queue>} page */
+export function queueSummary({ details, next }) {
+  const queues = withoutLetters(details);
+  const troubled = queues.filter(queue => queue.attention.length).sort(byUrgency);
+  const partial = next && notice(`This covers only the first ${plural(queues.length, 'queue')}.`, 'warn');
+  if (!queues.length) return partial || muted('There are no queues that you can read.');
+  return [
+    totals(queues), partial,
+    troubled.length ? attention(troubled, queues.length)
+      : notice(`${plural(queues.length, 'queue')}; none needs attention.`, partial ? 'plain' : 'good'),
+  ];
+}
+
+/** @param {AbortSignal} signal */
+export const queues = signal => card('Queues',
+  live(signal, attempt => get('_queues', { details: true, limit: queuesMax, keys: allNames() }, attempt), queueSummary)
+    .node,
+  h('a', { href: href('queues') }, 'All queues'));

@@ -1,0 +1,45 @@
+// How listings show a queue, and why it needs attention. The server decides that.
+
+import { h } from '../core/dom.js';
+import { count } from '../core/format.js';
+import { listedName } from '../core/names.js';
+import { href } from '../core/route.js';
+import { badge, code } from '../ui/widgets.js';
+
+/** Most urgent first. @type {Record<Attention, [label: string, tone: Tone]>} */
+const reasons = {
+  failing: ['Jobs are failing', 'bad'],
+  no_worker: ['No worker', 'bad'],
+  held_too_long: ['A job may be hung', 'bad'],
+  stalled: ['Falling behind', 'warn'],
+  dead_letters: ['Dead letters', 'warn'],
+  paused: ['Paused', 'warn'],
+};
+
+/** @param {Queue} queue one that needs attention */
+const rank = ({ attention }) => Object.keys(reasons).indexOf(attention[0]);
+
+/** @param {Queue} a @param {Queue} b */
+export const byUrgency = (a, b) => rank(a) - rank(b);
+
+/** @param {Queue} queue one that needs attention */
+export const toneOf = ({ attention }) => reasons[attention[0]][1];
+
+/** @param {Queue} queue @param {Attention[]} evident the reasons that the caller shows in another way */
+export const attentionBadges = ({ attention }, evident = []) =>
+  attention.filter(reason => !evident.includes(reason)).map(reason => badge(...reasons[reason]));
+
+/** @param {Queue} queue */
+export const deadCell = ({ dead }) => dead ? badge(count(dead), 'bad') : count(dead);
+
+/** Leaves out the default dead-letter queues, whose letters count with their own queue. @param {Queue[]} queues */
+export function withoutLetters(queues) {
+  const letters = new Set(queues.map(({ name }) => `[${name} :dead]`));
+  return queues.filter(({ name }) => !letters.has(name));
+}
+
+/** @param {'queue' | 'log'} kind @param {string} listed */
+export function nameLink(kind, listed) {
+  const { name, keys } = listedName(listed);
+  return h('a', { href: href('queues', { [kind]: name, keys }) }, code(name));
+}
