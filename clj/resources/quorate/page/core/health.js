@@ -87,7 +87,8 @@ function partitionProblems(partitions) {
 const allProblems = cluster => [
   ...(cluster.foreign ?? []).map(({ name, cluster_id }) =>
     ({ server: name, cause: 'In another cluster', text: `${name}: It belongs to another cluster, ${cluster_id}.` })),
-  ...cluster.members.flatMap(memberProblems),
+  // An unreachable server is usually the cause of the others' problems.
+  ...cluster.members.toSorted((a, b) => Number(a.reachable) - Number(b.reachable)).flatMap(memberProblems),
   ...partitionProblems(cluster.partitions ?? []),
 ];
 
