@@ -40,8 +40,8 @@ interface Destination {
 
 type Tile = [label: string, value: Content, detail?: Content, tone?: Tone];
 
-/** `cause` is a few words for a summary, and `text` the whole line. */
-interface Problem { server: string; cause: string; text: string }
+/** `cause` is a few words for a summary, and `where` follows the server's name. */
+interface Problem { server: string; where?: string; cause: string; text: string }
 
 type Column<Item> =
   [title: string, cell: (item: Item) => Content, style?: 'number' | 'narrow' | 'medium' | 'wide' | 'actions'];

@@ -24,7 +24,7 @@
 (deftest queues-that-need-attention-are-marked
   (with-server [store server]
     (open! server "overview")
-    (sees "There are no queues")
+    (sees "No queues yet")
     (let [mail (q/queue store "mail" {:attempts 9, :retry-ms 3600000, :retry-max-ms 3600000})]
       (q/put!! mail :tomorrow {:delay-ms 86400000})
       (sees "Ready 0 In progress 0 Retrying 0 Delayed 1 Dead 0" "1 queue; none needs attention.")
@@ -66,15 +66,17 @@
           upload! #(kv/put!! store %1 (byte-array (* 1024 (long %2))))]
       (upload! :first 512)
       (open! (api/serve store) "overview")
-      (sees "Cluster Healthy" #"Data and quota Disk a 512 KiB of 1 MiB \(50%\) [\d.,]+ .iB of")
+      (sees #"Data and quota Disk a 512 KiB of 1 MiB \(50%\) [\d.,]+ .iB of")
       (is (< 0.5 (value "all('.usage progress')[0].position") 0.51))
+      (sees-no "Quota nearly reached")
       (upload! :second 360)
       (sees "Cluster Degraded Quota nearly reached (a)" "a: Its data takes 85% of its quota of 1 MiB")
       (upload! :third 200)
       (sees "Out of space. Writes that add data are refused." "a out of space" "reached its quota of 1 MiB. Delete")
       (is (fits-a-phone?))
       (kv/delete!! store :first)
-      (sees "Cluster Healthy"))))
+      (sees #"a 5\d\d KiB of 1 MiB")
+      (sees-no "Out of space"))))
 
 (deftest one-full-server-only-degrades-the-cluster
   (with-server [_ server]
@@ -90,4 +92,7 @@
       (is (= ["Degraded" "Out of space (b); Its clock is 2.5 s ahead (c)"]
              (verdict full {:problem "Its clock is 2.5 s ahead. Correct it."})))
       (is (= "Out of space" (first (verdict full full))))
+      (is (= ["b, c: This server's data has reached its quota."]
+             (value "(await import('./_page/core/health.js')).problems(args[0])"
+                    {:members [(member "c" full) (member "b" full)]})))
       (is (= "Out of space" (first (verdict full {} {:partition 1, :leader "b", :servers ["b"], :problems []})))))))

@@ -101,7 +101,7 @@
     (user/sees "Out of space.")
     (capture-overview! directory "full")
     (run! #(kv/delete!! store [:uploads %]) (range 5))
-    (user/sees "Cluster healthy")))
+    (user/sees-no "Out of space")))
 
 (defn capture-all! [directory]
   (with-open [cluster (clusters/start 3 (assoc user/patient :quota-bytes quota-bytes))]

@@ -55,13 +55,13 @@ function memberProblems({ name, reachable, status }) {
   const share = quota ? quota.used_bytes / quota.bytes : 0;
   const { free_bytes: free = 0, total_bytes: total = 0 } = disk ?? {};
   /** @param {string} cause @param {string} text @param {string} server */
-  const one = (cause, text, server = name) => ({ server, cause, text: `${server}: ${text}` });
+  const one = (cause, text, server = name) => ({ server, cause, text });
   const found = [
     !reachable && one('Unreachable', 'Unreachable; restart or replace it.'),
     problem && one(full ? 'Out of space' : firstSentence(problem), problem),
     waiting && one('Waiting to join', waiting),
     !full && share > quotaShareMax && one('Quota nearly reached',
-      `Its data takes ${Math.floor(100 * share)}% of its quota of ${size(quota?.bytes)}; delete some, or raise that.`),
+      `Its data takes ${Math.floor(100 * share)}% of its quota of ${size(quota?.bytes)}; delete data or raise it.`),
     total - free > total * diskShareMax
       && one('Disk nearly full', `Its disk has only ${size(free)} of ${size(total)} left; free some space.`),
     ...diverged.map(({ server }) =>
@@ -78,27 +78,30 @@ function partitionProblems(partitions) {
   const all = partitions.flatMap(({ partition, problems }) => problems.map(one => ({ ...one, partition })));
   return [...Map.groupBy(all, ({ server, problem }) => `${server} ${problem}`).values()].map(same => {
     const [{ server, problem }] = same;
-    const text = `${server}, partition ${same.map(one => one.partition).join(', ')}: ${problem}`;
-    return { server, cause: firstSentence(problem), text };
+    const where = `, partition ${same.map(one => one.partition).join(', ')}`;
+    return { server, where, cause: firstSentence(problem), text: problem };
   });
 }
 
 /** @param {Cluster} cluster @returns {Problem[]} */
 const allProblems = cluster => [
   ...(cluster.foreign ?? []).map(({ name, cluster_id }) =>
-    ({ server: name, cause: 'In another cluster', text: `${name}: It belongs to another cluster, ${cluster_id}.` })),
+    ({ server: name, cause: 'In another cluster', text: `It belongs to another cluster, ${cluster_id}.` })),
   // An unreachable server is usually the cause of the others' problems.
   ...cluster.members.toSorted((a, b) => Number(a.reachable) - Number(b.reachable)).flatMap(memberProblems),
   ...partitionProblems(cluster.partitions ?? []),
 ];
 
-/** @param {Cluster} cluster */
-export const problems = cluster => [...new Set(allProblems(cluster).map(({ text }) => text))];
+/** @param {Problem[]} same */
+const serversOf = same => [...new Set(same.map(({ server }) => server))].sort().join(', ');
+
+/** One line for each problem, however many servers have it. @param {Cluster} cluster */
+export const problems = cluster => [...Map.groupBy(allProblems(cluster), one => `${one.where} ${one.text}`).values()]
+  .map(same => `${serversOf(same)}${same[0].where ?? ''}: ${same[0].text}`);
 
 /** The first causes in a few words, each with its servers. @param {Problem[]} found */
 function causes(found) {
-  const all = [...Map.groupBy(found, ({ cause }) => cause)]
-    .map(([cause, same]) => `${cause} (${[...new Set(same.map(({ server }) => server))].sort().join(', ')})`);
+  const all = [...Map.groupBy(found, ({ cause }) => cause)].map(([cause, same]) => `${cause} (${serversOf(same)})`);
   return [...all.slice(0, causesMax), ...all.length > causesMax ? [`${all.length - causesMax} more`] : []].join('; ');
 }
 

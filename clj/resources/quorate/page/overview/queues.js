@@ -5,7 +5,9 @@ import { h } from '../core/dom.js';
 import { atLeast, count, duration, plural } from '../core/format.js';
 import { allNames } from '../core/names.js';
 import { href } from '../core/route.js';
-import { attentionBadges, byUrgency, deadCell, nameLink, toneOf, withoutLetters } from '../queues/summary.js';
+import {
+  attentionBadges, byUrgency, deadCell, nameLink, noneListed, toneOf, withoutLetters,
+} from '../queues/summary.js';
 import { live } from '../ui/live.js';
 import { card, muted, notice, row, table, tiles } from '../ui/widgets.js';
 
@@ -44,11 +46,11 @@ const attention = (troubled, all) => [
 ];
 
 /** @param {Catalog<Queue>} page */
-export function queueSummary({ details, next }) {
+function queueSummary({ details, next }) {
   const queues = withoutLetters(details);
   const troubled = queues.filter(queue => queue.attention.length).sort(byUrgency);
   const partial = next && notice(`This covers only the first ${plural(queues.length, 'queue')}.`, 'warn');
-  if (!queues.length) return partial || muted('There are no queues that you can read.');
+  if (!queues.length) return partial || muted(noneListed('queue', 'job'));
   return [
     totals(queues), partial,
     troubled.length ? attention(troubled, queues.length)

@@ -16,7 +16,7 @@ import { throughput } from './throughput.js';
 /** @param {Queue} queue */
 const backlog = queue => [
   `${atLeast(queue.ready, queue)} ready`, queue.retrying && `${atLeast(queue.retrying, queue)} retrying`,
-  `${atLeast(queue.delayed - queue.retrying, queue)} delayed`,
+  queue.delayed > queue.retrying && `${atLeast(queue.delayed - queue.retrying, queue)} delayed`,
   queue.blocked && `${atLeast(queue.blocked, queue)} blocked`,
   queue.successors && plural(queue.successors, 'successor'),
 ].flatMap(part => part ? part.replace(' ', '\u00a0') : []).join(', ');
@@ -33,7 +33,7 @@ const figures = queue => tiles([
   ['Depth', count(queue.count), backlog(queue)],
   ['Oldest job', duration(queue.oldest_age_ms), waitingFor(queue)],
   ['In progress', atLeast(queue.held, queue), queue.oldest_held_age_ms === undefined ? 'Including HTTP workers'
-    : `Longest run: ${duration(queue.oldest_held_age_ms)}`],
+    : `Longest run: ${duration(queue.oldest_held_age_ms).replaceAll(' ', '\u00a0')}`],
   ['Workers', count(queue.workers),
     queue.processes.map(({ server, threads }) => `${threads} on ${server}`).join(', ') || 'No JVM workers'],
   ['Completed', count(queue.completed), 'Jobs'],

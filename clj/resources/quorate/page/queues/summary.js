@@ -4,6 +4,7 @@ import { h } from '../core/dom.js';
 import { count } from '../core/format.js';
 import { listedName } from '../core/names.js';
 import { href } from '../core/route.js';
+import { state } from '../core/state.js';
 import { badge, code } from '../ui/widgets.js';
 
 /** Most urgent first. @type {Record<Attention, [label: string, tone: Tone]>} */
@@ -37,6 +38,10 @@ export function withoutLetters(queues) {
   const letters = new Set(queues.map(({ name }) => `[${name} :dead]`));
   return queues.filter(({ name }) => !letters.has(name));
 }
+
+/** @param {string} kind @param {string} item */
+export const noneListed = (kind, item) => state.me?.admin ? `No ${kind}s yet. A ${kind} appears with its first ${item}.`
+  : `There are no ${kind}s that your token can read.`;
 
 /** @param {'queue' | 'log'} kind @param {string} listed */
 export function nameLink(kind, listed) {

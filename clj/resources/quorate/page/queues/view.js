@@ -5,19 +5,14 @@ import { h } from '../core/dom.js';
 import { atLeast, count, duration, size } from '../core/format.js';
 import { allNames } from '../core/names.js';
 import { href } from '../core/route.js';
-import { state } from '../core/state.js';
 import { catalog } from '../ui/paging.js';
 import { code, row, table } from '../ui/widgets.js';
 import { logDetails } from './log.js';
 import { queueDetails } from './queue.js';
-import { attentionBadges, deadCell, nameLink, withoutLetters } from './summary.js';
+import { attentionBadges, deadCell, nameLink, noneListed, withoutLetters } from './summary.js';
 
-/** @param {string} kind @param {string} item */
-const nothing = (kind, item) => state.me?.admin ? `No ${kind}s yet. A ${kind} appears with its first ${item}.`
-  : `There are no ${kind}s that your token can read.`;
-
-/** @param {Queue[]} queues @param {string} noMatch */
-const queueTable = (queues, noMatch) => table(withoutLetters(queues), q => q.name, noMatch || nothing('queue', 'job'), [
+/** @param {Queue[]} all @param {string} noMatch */
+const queueTable = (all, noMatch) => table(withoutLetters(all), q => q.name, noMatch || noneListed('queue', 'job'), [
   ['Queue', q => row(nameLink('queue', q.name), attentionBadges(q, ['dead_letters']))],
   ['Depth', q => count(q.count), 'number'],
   ['Ready', q => atLeast(q.ready, q), 'number'],
@@ -33,7 +28,7 @@ const queueTable = (queues, noMatch) => table(withoutLetters(queues), q => q.nam
 ]);
 
 /** @param {Log[]} logs @param {string} noMatch */
-const logTable = (logs, noMatch) => table(logs, log => log.name, noMatch || nothing('log', 'entry'), [
+const logTable = (logs, noMatch) => table(logs, log => log.name, noMatch || noneListed('log', 'entry'), [
   ['Log', log => nameLink('log', log.name)],
   ['Entries', log => count(log.count), 'number'],
   ['Size', log => size(log.bytes), 'number'],

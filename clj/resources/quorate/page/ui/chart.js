@@ -51,7 +51,12 @@ function options({ unit, series }) {
     padding: [null, 44, null, null], // room for half of the last time
     height, legend: { show: false }, cursor: { y: false, drag: { x: false } },
     scales: {
-      x: { range: (_, from, to) => [Math.min(from, to - spanSecondsMin), to] },
+      x: {
+        range: ({ data: [times] }, from, to) => {
+          const end = times.length === 1 ? from : to; // uPlot stretches a single sample over years
+          return [Math.min(from, end - spanSecondsMin), end];
+        },
+      },
       y: { range: (_, _min, max) => [0, max * 1.1 || 1] },
     },
     axes: [
