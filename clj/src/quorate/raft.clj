@@ -346,6 +346,7 @@
       :waiting-for :problem                 a sentence when something prevents the node from working, else nil
       :out-of-service                       present while this server refuses entries and linearizable reads, because it
                                             has stopped applying or its state is wrong: the cause and the remedy
+      :quota :out-of-space                  with a quota, {:bytes :used-bytes}; present while this server has no room
       :stalled :stalled-partitions          present while its log or store is stalled or failing; the numbers of the
                                             partitions whose replicas here are
       :host-pause-ms                        present once the JVM has not polled the engine for three seconds

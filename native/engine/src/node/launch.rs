@@ -371,7 +371,7 @@ fn wire(config: &NodeConfig, problems: &Arc<Problems>) -> Result<Arc<dyn Wire>, 
     let Some(files) = config.tls.clone() else {
         return Ok(if config.insecure { Arc::new(Tcp) } else { Arc::new(LoopbackTcp) });
     };
-    Ok(Arc::new(Tls::new(files, problems.reporter(Problem::Tls))?))
+    Ok(Arc::new(Tls::new(files, problems.reporter(Problem::Tls))?.advertised_as(config.address())))
 }
 
 fn carried(name: &str, observer: Arc<dyn Observer>) -> Carried {

@@ -10,13 +10,13 @@ use quorate_engine::config::{ClientConfig, ClientPort, TlsFiles};
 use quorate_engine::kv::op::Txn;
 use quorate_engine::node::Node;
 use quorate_engine::session::Consistency::Linearizable;
-use quorate_engine::transport::tls::{ClientTls, Tls};
+use quorate_engine::transport::tls::{ClientTls, LOOK_EVERY, Tls};
 use quorate_engine::transport::wire::{LoopbackTcp, Wire};
 use quorate_engine::transport::{CLUSTER_VERSION, Identity, Life, Peers};
 use quorate_engine::{Code, Failure};
 
 use crate::support::certificates::Authority;
-use crate::support::{Cluster, Events, LONG, block_on, code, eventually};
+use crate::support::{Cluster, Events, LONG, block_on, code, eventually, says};
 
 /// One server, and the address of its client port.
 fn serve(tls: Option<&TlsFiles>) -> (Cluster, String) {
@@ -35,6 +35,18 @@ fn connect(address: &str, ca: Option<&Path>) -> Result<Client, Failure> {
     config.ca = ca.map(Path::to_owned);
     let client = Client::start(config, Arc::new(Events::default()))?;
     block_on(client.barrier(Linearizable, LONG)).map(|_| client)
+}
+
+#[test]
+fn clients_still_connect_after_a_renewal_for_another_host() {
+    let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let files = authority.issue(&directory.path().join("a"), &["127.0.0.1"]);
+    let (cluster, address) = serve(Some(&files));
+    authority.issue(&directory.path().join("a"), &["b.invalid"]);
+    says(cluster.node("a"), "is not valid for this server's host 127.0.0.1");
+    // Each port checks the files by itself, and would have adopted them by now.
+    std::thread::sleep(LOOK_EVERY);
+    connect(&address, Some(&files.ca)).unwrap();
 }
 
 #[test]

@@ -92,7 +92,9 @@ fn a_renewed_certificate_that_the_ca_file_rejects_is_reported_and_not_used() {
     cluster.settle();
     let foreign = other.issue(&directory.path().join("foreign"), &["127.0.0.1"]);
     let expired = authority.issue_until(&directory.path().join("expired"), &["127.0.0.1"], 2020);
-    for (files, defect) in [(expired, "has expired"), (foreign, "is not signed by the CA")] {
+    let misnamed = authority.issue(&directory.path().join("misnamed"), &["b.invalid"]);
+    let wrong_host = "is not valid for this server's host 127.0.0.1";
+    for (files, defect) in [(expired, "has expired"), (misnamed, wrong_host), (foreign, "is not signed by the CA")] {
         fs::copy(&files.cert, directory.path().join("a/cert.pem")).unwrap();
         fs::copy(&files.key, directory.path().join("a/key.pem")).unwrap();
         says(cluster.node("a"), &format!("has a certificate that {defect}"));

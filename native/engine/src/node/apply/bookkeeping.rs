@@ -434,7 +434,7 @@ mod tests {
         };
         let mut empty = Books::default();
         assert_eq!(log(&mut empty, 0, 2, false), 2);
-        assert_eq!(log(&mut empty, 2, 3, false), 2, "the initial state has a version now");
+        assert_eq!(log(&mut empty, 2, 3, false), 3, "it still has no command");
 
         let mut books = Books::default();
         books.enter_membership(log_id(1), members(&[1]));

@@ -62,11 +62,14 @@ pub async fn start_inline(core: &Arc<Core>, handle: &Handle) -> Result<(), Failu
     Ok(())
 }
 
-fn wire(core: &Core) -> Result<Arc<dyn Wire>, Failure> {
+fn wire(core: &Core, port: &ClientPort) -> Result<Arc<dyn Wire>, Failure> {
     Ok(match (&core.surroundings, &core.config.tls) {
         (Some(around), _) => around.wire.clone(),
         // A single server may have no Raft port to report the files' problems.
-        (None, Some(files)) => Arc::new(Tls::for_clients(files.clone(), core.problems.reporter(Problem::Tls))?),
+        (None, Some(files)) => {
+            let tls = Tls::for_clients(files.clone(), core.problems.reporter(Problem::Tls))?;
+            Arc::new(tls.advertised_as(&port.advertised(&port.listen, core.config.address()).unwrap_or_default()))
+        }
         (None, None) if core.config.insecure => Arc::new(Tcp),
         (None, None) => Arc::new(LoopbackTcp),
     })
@@ -92,7 +95,7 @@ async fn bind(core: &Arc<Core>, port: &ClientPort, handle: &Handle) -> Result<Bo
     });
     // Refuses malformed tokens now, not in every round of the lease.
     Tokens::new(0, Vec::new(), &port.tokens)?;
-    let wire = wire(core)?;
+    let wire = wire(core, port)?;
     let wire = core.clients.wire.get_or_init(|| wire);
     let listener = wire.listen(&port.listen).await.map_err(|error| cannot_listen(&port.listen, &error))?;
     let address = core.clients.address.get_or_init(|| listener.address());

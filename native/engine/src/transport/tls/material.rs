@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -93,6 +93,19 @@ impl Material {
             &files.cert,
             format!("has a certificate that {defect}; replace it, or correct {}", files.ca.display()),
         ))
+    }
+
+    /// Fails with `Invalid` if its certificate is not for `host`, but the `current` one is.
+    pub(super) fn check_host(&self, current: &Material, host: &ServerName, files: &TlsFiles) -> Result<(), Failure> {
+        if self.trust.covers(host) || !current.trust.covers(host) {
+            return Ok(());
+        }
+        let why = format!(
+            "has a certificate that is not valid for this server's host {}; replace it, or restart the server if \
+             nobody connects to that host",
+            host.to_str()
+        );
+        Err(wrong(&files.cert, why))
     }
 
     /// Only warns: the other servers may have another CA file, and a server that does not start is of no use either.

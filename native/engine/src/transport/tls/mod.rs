@@ -10,8 +10,8 @@
 //!
 //! While the transport listens, it checks the files every [`LOOK_EVERY`] and uses new ones for later connections.
 //! Unusable files change nothing, and are reported if they are still unusable at the next check: files are replaced
-//! one by one. A certificate that has expired, or that the CA file rejects, is unusable unless the one in use has the
-//! same defect.
+//! one by one. A certificate that has expired, that the CA file rejects, or that is not for this server's host is
+//! unusable, unless the one in use has the same defect.
 //!
 //! On the client port only the server has a certificate: see [`Tls::for_clients`] and [`ClientTls`].
 
@@ -26,7 +26,7 @@ mod trust;
 mod x509;
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
@@ -65,6 +65,8 @@ struct Shared {
     /// Whether the listener requires certificates.
     mutual: bool,
     handshakes: Handshakes,
+    /// The name under which others reach this server, if it is known.
+    host: OnceLock<ServerName<'static>>,
 }
 
 impl Tls {
@@ -78,7 +80,15 @@ impl Tls {
     pub fn for_clients(files: TlsFiles, report: Box<Report>) -> Result<Tls, Failure> {
         let current = RwLock::new(Arc::new(Material::read(&files)?));
         let handshakes = Handshakes::default();
-        Ok(Tls(Arc::new(Shared { files, current, report, look_every: LOOK_EVERY, mutual: false, handshakes })))
+        Ok(Tls(Arc::new(Shared {
+            files,
+            current,
+            report,
+            look_every: LOOK_EVERY,
+            mutual: false,
+            handshakes,
+            host: OnceLock::new(),
+        })))
     }
 
     /// Like [`Tls::new`], with the interval between checks of the files.
@@ -87,7 +97,24 @@ impl Tls {
         material.warn_if_distrusted(&files);
         let current = RwLock::new(Arc::new(material));
         let handshakes = Handshakes::default();
-        Ok(Tls(Arc::new(Shared { files, current, report, look_every, mutual: true, handshakes })))
+        Ok(Tls(Arc::new(Shared {
+            files,
+            current,
+            report,
+            look_every,
+            mutual: true,
+            handshakes,
+            host: OnceLock::new(),
+        })))
+    }
+
+    /// Keeps a certificate that is valid for the host of `address` from being replaced by one that is not.
+    pub fn advertised_as(self, address: &str) -> Tls {
+        // A single server need not have an address.
+        if let Ok(host) = host_of(address) {
+            self.0.host.get_or_init(|| host);
+        }
+        self
     }
 
     fn attempt(&self, address: &str) -> Attempt {

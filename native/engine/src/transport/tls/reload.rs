@@ -5,7 +5,6 @@ use std::sync::Arc;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::base::error::Failure;
-use crate::config::TlsFiles;
 
 use super::Tls;
 use super::material::{Material, Texts};
@@ -29,8 +28,8 @@ pub(super) async fn keep_looking(tls: Tls) {
     let mut seen = Seen::default();
     loop {
         look.tick().await;
-        let (files, current) = (tls.0.files.clone(), tls.material());
-        match tokio::task::spawn_blocking(move || find(&files, &current)).await {
+        let checked = tls.clone();
+        match tokio::task::spawn_blocking(move || find(&checked)).await {
             Ok(found) => seen.digest(&tls, found),
             // Only a panic, or the end of the runtime.
             Err(error) => tracing::error!("Checking the :tls files for changes failed: {}.", task_failure(error)),
@@ -42,13 +41,19 @@ pub(super) async fn keep_looking(tls: Tls) {
 /// the reason.
 type Found = Result<Option<Material>, (Option<Texts>, Failure)>;
 
-fn find(files: &TlsFiles, current: &Material) -> Found {
+fn find(tls: &Tls) -> Found {
+    let files = &tls.0.files;
+    let current = tls.material();
     let texts = Texts::read(files).map_err(|failure| (None, failure))?;
     if texts == current.texts {
         return Ok(None);
     }
     let built = Material::build(texts.clone(), files);
-    let checked = built.and_then(|new| new.check_replaces(current, files).map(|()| Some(new)));
+    let checked = built.and_then(|new| {
+        new.check_replaces(&current, files)?;
+        tls.0.host.get().map_or(Ok(()), |host| new.check_host(&current, host, files))?;
+        Ok(Some(new))
+    });
     checked.map_err(|failure| (Some(texts), failure))
 }
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::ring;
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{Error, RootCertStore};
 
@@ -36,6 +36,12 @@ impl Trust {
         });
         let describe = |checked: Result<(), Error>| checked.err().map(|error| sentence::of_own(&error));
         Defects { period, as_server: describe(self.verify_server(now)), as_client: describe(self.verify_client(now)) }
+    }
+
+    /// Whether peers that dial `host` accept the names in the certificate.
+    pub(super) fn covers(&self, host: &ServerName) -> bool {
+        let leaf = self.chain.first().and_then(|leaf| ParsedCertificate::try_from(leaf).ok());
+        leaf.is_some_and(|leaf| verify_server_name(&leaf, host).is_ok())
     }
 
     fn verify_server(&self, now: UnixTime) -> Result<(), Error> {
