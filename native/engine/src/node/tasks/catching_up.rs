@@ -128,7 +128,7 @@ impl Core {
             return failure;
         }
         let has_leader = self.leadership.borrow().leader.is_some();
-        let message = match self.catching_up() {
+        let message = match self.catching_up().or_else(|| self.waits_to_start().filter(|_| has_leader)) {
             None => return no_quorum(),
             Some(lag) if has_leader => {
                 format!("{lag} The request has no effect; retry it, allow more time, or use another server.")

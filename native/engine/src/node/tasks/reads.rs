@@ -92,8 +92,8 @@ async fn serve(core: &Arc<Core>, waiting: Vec<Waiting>, policy: ReadPolicy) -> V
         () = core.applier.service.until_stopped() => return waiting,
     };
     match passed {
-        // The state may have been found to be wrong meanwhile.
-        Ok(Ok(())) if !core.applier.service.is_out() => {
+        // The state may have been found to be wrong meanwhile, or may not be the cluster's yet.
+        Ok(Ok(())) if !core.applier.service.is_out() && core.waits_to_start().is_none() => {
             waiting.into_iter().for_each(|one| await_intents(core, one));
             Vec::new()
         }

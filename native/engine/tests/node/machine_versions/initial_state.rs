@@ -15,6 +15,8 @@ fn an_empty_cluster_waits_for_every_founder_and_starts_at_their_lowest_version_w
         let refusal = fleet.try_add("a").await.unwrap_err();
         assert_eq!(refusal.code, Code::Unavailable);
         assert!(refusal.message.contains("Waiting for c: It does not answer"), "{refusal}");
+        let refusal = fleet.node("a").barrier(Linearizable, TIMEOUT).await.unwrap_err();
+        assert!(refusal.message.contains("Waiting for c"), "its state is not the cluster's: {refusal}");
         fleet.deploy("c", Release { initial: 5, ..version(2) }).await;
         assert_eq!((fleet.add("a").await, effective(fleet.node("a"))), (6, 2), "the initial state of version 2");
         assert_eq!(fleet.add("b").await, 7);
@@ -65,7 +67,7 @@ fn a_cluster_that_is_upgraded_before_its_first_command_starts_again_at_the_new_v
 }
 
 #[test]
-fn no_command_is_submitted_while_nobody_has_the_initial_state() {
+fn no_command_or_barrier_passes_while_nobody_has_the_initial_state() {
     run(async |fleet| {
         fleet.deploy("abc", Release { initial: 5, ..version(1) }).await;
         fleet.await_version(1).await;
@@ -75,6 +77,8 @@ fn no_command_is_submitted_while_nobody_has_the_initial_state() {
         let refusal = fleet.try_add("a").await.unwrap_err();
         assert!(refusal.message.contains("has not received the cluster's initial state"), "{refusal}");
         assert!(refusal.message.contains("Waiting for c"), "{refusal}");
+        let refusal = fleet.node("a").barrier(Linearizable, TIMEOUT).await.unwrap_err();
+        assert!(refusal.message.contains("has not received the cluster's initial state"), "{refusal}");
         fleet.deploy("c", Release { initial: 5, ..version(1) }).await;
         assert_eq!((fleet.add("c").await, fleet.add("a").await), (6, 7));
     });

@@ -50,25 +50,30 @@ impl Core {
 
     /// Fails with `Unavailable` while submissions wait for an empty cluster's first machine version.
     pub fn check_machine_started(&self) -> Result<(), Failure> {
-        let has_started =
-            self.applier.progress.borrow().has_started() || self.upgrade.starts_unversioned.load(Ordering::Relaxed);
-        if has_started || self.submission_level() == 0 {
-            return Ok(());
+        let refusal = |cause| Failure::new(Code::Unavailable, format!("The command was not sent. {cause}"));
+        self.waits_to_start().map(refusal).map_or(Ok(()), Err)
+    }
+
+    /// Why the machine's state may still be that of its own code rather than the cluster's, if so.
+    pub fn waits_to_start(&self) -> Option<String> {
+        if self.submission_level() == 0 {
+            return None;
+        }
+        let progress = *self.applier.progress.borrow();
+        if progress.has_started() || progress.is_empty() && self.upgrade.starts_unversioned.load(Ordering::Relaxed) {
+            return None;
         }
         if let Some(problem) = self.problems.of(Problem::Machine) {
-            return Err(Failure::new(Code::Unavailable, format!("The command was not sent. {problem}")));
+            return Some(problem.to_string());
         }
-        if self.applier.progress.borrow().initial_state.is_missing() {
-            let blockers = describe(&self.upgrade.blockers.lock());
-            let message = format!("The command was not sent. {}{blockers}", no_initial_state().message);
-            return Err(Failure::new(Code::Unavailable, message));
-        }
-        let message = format!(
-            "The command was not sent: this server does not know the cluster's machine version yet. A new cluster \
-             chooses it once it has heard from all of its servers.{}",
-            describe(&self.upgrade.blockers.lock())
-        );
-        Err(Failure::new(Code::Unavailable, message))
+        let cause = if progress.initial_state.is_missing() {
+            no_initial_state().message
+        } else {
+            "This server does not know the cluster's machine version yet. A new cluster chooses it once it has heard \
+             from all of its servers."
+                .into()
+        };
+        Some(cause + &describe(&self.upgrade.blockers.lock()))
     }
 }
 
