@@ -4,6 +4,7 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [error-of eventually failure]]
+            [quorate.impl.node.migrations :as migrations]
             [quorate.raft :as raft]
             [quorate.replay :as replay]
             [quorate.test :as qt])
@@ -79,7 +80,11 @@
       (is (false? (raft/submit!! (qt/node cluster "a") 5)))
       (is (= 0 (raft/machine-version (qt/node cluster "a"))))
       (is (= 2 (raft/await-machine-version (deploy! "a" v2) 2 patient)))
-      (let [node (deploy! "a" (assoc v2 :migrate (fn [_ _] (throw (Exception. "The snapshot is migrated already.")))))]
+      (let [migrate (fn [_ _] (throw (Exception. "The snapshot is migrated already.")))
+            change! migrations/change!
+            ;; start used to return between the snapshot and its version.
+            node    (with-redefs [migrations/change! (fn [rt change] (Thread/sleep 500) (change! rt change))]
+                      (deploy! "a" (assoc v2 :migrate migrate)))]
         (is (= [2 {:balance 500, :steps [1 2]}] [(raft/machine-version node) @node]))))))
 
 (deftest a-migration-that-fails-its-dry-run-leaves-the-version-and-the-state

@@ -5,6 +5,7 @@
   9 µs, plain sockets 6 µs."
   (:require [clojure.string :as str]
             [quorate.common.connection :as connection]
+            [quorate.load.operation]
             [quorate.tools.wire :as wire])
   (:import (java.io Closeable IOException)
            (java.net Socket SocketTimeoutException)

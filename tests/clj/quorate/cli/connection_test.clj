@@ -61,7 +61,9 @@
 (deftest only-a-read-is-repeated-when-its-outcome-is-unknown
   (doseq [fault [{:break? true} {:status 503, :text "A write may still take effect."} {:status 504}]
           :let  [received (atom 0)
-                 answer   #(if (or (= "/_health" (:path %)) (< 1 (swap! received inc))) {:status 200} fault)]]
+                 ;; Some commands list the queues first, to warn of a misspelled name.
+                 aside?   #(re-matches #"/_health|/_queues(\?.*)?" (:path %))
+                 answer   #(if (or (aside? %) (< 1 (swap! received inc))) {:status 200} fault)]]
     (stub/with-server answer
       (fn [a]
         (stub/with-server answer

@@ -50,7 +50,8 @@
   "The engine sends a snapshot's machine version after the snapshot, and only then counts it as applied."
   [{:keys [config] :as rt}]
   (let [{:keys [snapshot-term applied-log-index]} (when (:machine-version config) (node/status rt))]
-    (or (nil? snapshot-term) (some? applied-log-index))))
+    ;; The applied index is 0 while nothing is applied, and the entry with that index is the only one of term 0.
+    (or (zero? (long (or snapshot-term 0))) (pos? (long (or applied-log-index 0))))))
 
 (defn- settled?
   "True if a load was attempted, or never will be."
