@@ -21,7 +21,6 @@ import org.springframework.context.ApplicationListener;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.SmartLifecycle;
 import org.springframework.context.event.ContextClosedEvent;
-import org.springframework.core.Ordered;
 import org.springframework.core.task.VirtualThreadTaskExecutor;
 import org.springframework.scheduling.concurrent.CustomizableThreadFactory;
 import org.springframework.util.ClassUtils;
@@ -75,7 +74,9 @@ final class JobWorkers
         Duration limit = Binder.get(context.getEnvironment())
                 .bind(PHASE_TIMEOUT, Duration.class)
                 .orElse(ChronoUnit.FOREVER.getDuration());
-        context.addApplicationListener(new DrainOnClose(limit));
+        if (!handlers.isEmpty()) {
+            ClosingOrder.insert(context.getBeanFactory(), "quorateDrainOnClose", new DrainOnClose(limit));
+        }
     }
 
     @Override
@@ -217,11 +218,8 @@ final class JobWorkers
         return drained;
     }
 
-    /**
-     * No phase stops before the default one, which the beans that jobs use may have. Executors even reject tasks from
-     * this event on, so this listener comes first.
-     */
-    private final class DrainOnClose implements ApplicationListener<ContextClosedEvent>, Ordered {
+    /** A lifecycle phase would be too late: none stops before the default one, which the jobs' beans may have. */
+    private final class DrainOnClose implements ApplicationListener<ContextClosedEvent> {
         private final Duration limit;
 
         DrainOnClose(Duration limit) {
@@ -246,11 +244,6 @@ final class JobWorkers
         @Override
         public boolean supportsAsyncExecution() {
             return false;
-        }
-
-        @Override
-        public int getOrder() {
-            return Ordered.HIGHEST_PRECEDENCE;
         }
     }
 

@@ -18,6 +18,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import net.javacrumbs.shedlock.core.LockConfiguration;
@@ -36,9 +37,11 @@ import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.ApplicationContext;
+import org.springframework.context.ApplicationListener;
 import org.springframework.context.SmartLifecycle;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.event.ContextClosedEvent;
 import org.springframework.context.event.EventListener;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.core.env.PropertySource;
@@ -275,6 +278,64 @@ class LifecycleTest {
         until(() -> !closer.isAlive());
         until(() -> queue.stats().jobs() == 0);
         assertThat(queue.stats().completed()).isOne();
+    }
+
+    static class Importer {
+        final CountDownLatch began = new CountDownLatch(1);
+        final CountDownLatch told = new CountDownLatch(3);
+
+        @Autowired
+        ApplicationContext context;
+
+        @EventListener(ContextClosedEvent.class)
+        void closing() {
+            told.countDown();
+        }
+
+        @Bean
+        ApplicationListener<ContextClosedEvent> lazyListener() {
+            return event -> told.countDown();
+        }
+
+        @Bean
+        ThreadPoolTaskExecutor unusedExecutor() {
+            return new ThreadPoolTaskExecutor();
+        }
+
+        @Bean
+        Executor vaguelyTypedExecutor() {
+            return new ThreadPoolTaskExecutor() {};
+        }
+
+        @QuorateListener(queue = "stops-itself", attempts = "1")
+        void run(String job) throws Exception {
+            context.getBean("vaguelyTypedExecutor");
+            began.countDown();
+            told.await();
+            for (String name : List.of("unusedExecutor", "vaguelyTypedExecutor")) {
+                CompletableFuture.runAsync(() -> {}, context.getBean(name, Executor.class)).get();
+            }
+        }
+    }
+
+    @Test
+    void theApplicationsListenersCanTellAJobToStop() {
+        for (boolean lazy : List.of(false, true)) {
+            JobQueue<String> queue = queue("stops-itself", "job");
+            long before = queue.stats().completed();
+            var app = client(Importer.class)
+                    .run("--quorate.jobs.grace-period=30s", "--spring.main.lazy-initialization=" + lazy);
+            Importer importer = app.getBean(Importer.class);
+            app.addApplicationListener(event -> {
+                if (event instanceof ContextClosedEvent) {
+                    importer.told.countDown();
+                }
+            });
+            until(() -> importer.began.getCount() == 0);
+            app.close();
+            until(() -> queue.stats().held() == 0);
+            assertThat(queue.stats().completed()).as("lazy: " + lazy).isEqualTo(before + 1);
+        }
     }
 
     @Test
