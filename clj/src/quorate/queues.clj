@@ -289,6 +289,9 @@
       :on-drained f       implies :detach-on-close?; `(f)` is called once the handlers have ended after closing, or
                           two seconds after the grace period
 
+  `f` must wait for its work. A future that it returns is not awaited: if a `CompletionStage` then fails, that is
+  reported, but the job is not retried. For any other unfinished future or a channel, the workers warn once.
+
   A warning is logged for a job that has run for five minutes without :within-ms, and for a run of more than ten seconds
   that makes its schedule skip a tick.
 
@@ -364,7 +367,7 @@
       :due-in-ms or :at     when a delayed job is due; :at for a blocked job that is not due yet
       :key                  its ordering key; a dead letter has its job's as :former-key
       :error :failed-at     why and when its last attempt failed; a dead letter has :failed-at
-      :stack-trace          of the exception that made it a dead letter, with its causes; at most 8192 characters
+      :stack-trace          of the handler's exception, with its causes, if it was one of the first 100 dead letters
       :crashed?             true if that attempt ended in a crash, whose time is unknown
       :holder :held-since   the server or client that holds it: its name or, if that is unknown here, its id
       :successor?           true if a successor waits for it

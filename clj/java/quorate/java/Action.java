@@ -1,7 +1,8 @@
 package quorate.java;
 
 /**
- * A callback that may throw any exception and may be interrupted.
+ * A callback that may throw any exception and may be interrupted. It has no result: if a lambda's expression is a
+ * future, nothing waits for it or sees it fail, unless the lambda calls {@code get}.
  *
  * @param <A> the argument type
  */

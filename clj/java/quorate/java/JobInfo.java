@@ -183,7 +183,8 @@ public final class JobInfo<T> {
     /**
      * Returns the stack trace of the exception that made this a dead letter, with its causes.
      *
-     * @return at most 8,192 characters; empty if none was stored, as after a timeout or a crash
+     * @return at most 8,192 characters; empty if none was stored, as after a timeout or a crash, or because the
+     *     dead-letter queue already had 100 letters
      */
     public Optional<String> stackTrace() {
         return Optional.ofNullable(Clj.text(inner, "stack-trace"));

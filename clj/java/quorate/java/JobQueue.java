@@ -191,6 +191,10 @@ public final class JobQueue<T> {
      * retried and eventually dead-lettered. A worker that loses its job is interrupted. For several queues, see
      * {@link WorkerPool}.
      *
+     * <p><b>The worker must wait for its work.</b> {@code job -> client.sendAsync(job.value())} compiles, but Java
+     * discards the future: the job is acknowledged at once, and a failure is neither retried nor logged. Write
+     * {@code job -> client.sendAsync(job.value()).get()}. To finish jobs asynchronously, use {@link #take}.
+     *
      * @param threads the number of concurrent jobs
      * @param worker processes a job; it may acknowledge the job itself inside {@link KvStore#atomically}
      * @return a handle whose {@code close} stops taking jobs and waits for running ones; after ten seconds they are

@@ -1,6 +1,7 @@
 (ns quorate.queues.tracing-test
   "The log and the dead letters tell what has happened to a job."
-  (:require [clojure.edn :as edn]
+  (:require [clojure.core.async :as async]
+            [clojure.edn :as edn]
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.clusters :refer [eventually]]
@@ -12,7 +13,7 @@
             [quorate.queues.support :as support :refer [awaited fresh listed]]
             [quorate.ring.api :as api])
   (:import (java.io IOException)
-           (java.util.concurrent CompletableFuture)))
+           (java.util.concurrent CompletableFuture FutureTask)))
 
 (set! *warn-on-reflection* true)
 
@@ -44,7 +45,7 @@
 (deftest a-stack-trace-is-bounded-and-hidden-from-earlier-releases
   (let [huge    (str/join (repeat 20000 "\"\\é\ud83d"))
         failure (reduce (fn [^Throwable cause _] (Exception. huge cause)) (IOException. "The root.") (range 20))
-        encoded (reasons/encode (:types (:inside (fresh))) failure)]
+        encoded (reasons/encode-with-trace failure)]
     (is (<= (count (reasons/stack-trace encoded)) 8192))
     (is (str/includes? (reasons/stack-trace encoded) "Caused by: java.io.IOException: The root.\n\tat "))
     (is (= (reasons/summary failure)
@@ -52,6 +53,66 @@
            (edn/read-string (subs (String. ^bytes encoded "UTF-8") 1)))))
   (testing "other reasons have none"
     (is (every? nil? (map reasons/stack-trace [nil (codec/encode "#_\"a\"") (.getBytes "\u0001#_\"cut")])))))
+
+(defn- traces [queue]
+  (let [{:keys [jobs], more :next} (q/jobs queue {:limit 1000})]
+    (assert (nil? more))
+    (count (filter :stack-trace jobs))))
+
+(deftest stack-traces-add-a-bounded-amount-however-many-jobs-fail
+  ;; Settling is exempt from the quota.
+  (let [queue    (fresh {:attempts 1})
+        fail-all (fn [n]
+                   (run! deref (mapv #(q/put! queue % {:key "same"}) (range n)))
+                   (with-open [_ (q/work! queue (fn [_] (throw (IOException. "Refused."))))]
+                     (is (eventually #(= n (:dead (q/stats queue)))))))]
+    (fail-all 120)
+    (is (= 100 (traces (q/dead-letters queue))))
+    (is (= #{"java.io.IOException: Refused."} (set (listed (q/dead-letters queue) (comp :reason :value)))))
+    (testing "removing letters makes room"
+      @(q/purge-dead! queue)
+      (fail-all 1)
+      (is (= 1 (traces (q/dead-letters queue))))))
+  (testing "an exception that a consumer gives as the reason is stored without one"
+    (let [retried (with-job nil), dead (with-job nil)]
+      (q/retry!! (support/next-job retried) {:reason (IOException. "Refused."), :delay-ms 3600000})
+      (q/dead!! (support/next-job dead) (IOException. "Refused."))
+      (is (= [0 0] (map traces [retried (q/dead-letters dead)]))))))
+
+(deftest a-failure-s-message-is-shown-only-to-readers-of-its-job
+  ;; The message of a parser, such as Jackson, quotes the job.
+  (let [[waiting dead :as queues] [(with-job {:retry-ms 3600000}) (with-job {:attempts 1})]
+        names  (mapv :name queues)
+        admin  (api/serve (support/store) :admin-token api/admin)
+        paths  (into ["/metrics" "/_cluster" "/_explain" "/_health" "/_queues?details=true"]
+                     (for [queue names, path ["" "/stats" "/jobs" "/dead"]] (str "/_queues/" queue path)))
+        leaks  (fn [server] (filter #(str/includes? (api/text server (str "GET " %)) "card-4242") paths))]
+    (with-open [_ (q/work! queues (fn [_] (throw (IOException. "Cannot parse card-4242."))))]
+      (is (eventually #(and (:error (q/job waiting :k)) (= 1 (:dead (q/stats dead)))))))
+    (is (= [(str "/_queues/" (:name waiting) "/jobs") (str "/_queues/" (:name dead) "/dead")] (leaks admin)))
+    (doseq [grants [{:metrics true} {:produce_queues names} {:consume_queues ["another"]}]]
+      (is (empty? (leaks (api/with-token admin grants))) grants))))
+
+(deftest a-handler-that-returns-a-future-does-not-lose-its-job-silently
+  (let [returning (fn [result]
+                    (let [queue (with-job nil)]
+                      (with-open [_ (q/work! queue (constantly result))]
+                        (is (eventually #(= 1 (:completed (q/stats queue)))) "as in earlier releases"))
+                      queue))
+        failed    #(logged/line (about % "\\(attempt 1\\), which was acknowledged .* future.*: .*Refused"))]
+    (testing "one that fails later"
+      (let [result (CompletableFuture.), queue (returning result)]
+        (.completeExceptionally result (IOException. "Refused."))
+        (is (failed queue))
+        (is (eventually #(= ["Refused."] (map ex-message (support/errors-of queue)))))))
+    (testing "a plain future that has failed"
+      (is (failed (returning (doto (FutureTask. #(throw (IOException. "Refused."))) .run)))))
+    (testing "a result that cannot be followed"
+      (doseq [result [(FutureTask. (constantly nil)) (async/chan)]]
+        (is (logged/line (about (returning result) "\\(attempt 1\\) returned an unfinished")))))
+    (testing "success is not reported"
+      (doseq [result [(CompletableFuture/completedFuture 1) (doto (FutureTask. (constantly 1)) .run) (promise)]]
+        (is (empty? (logged/matching (about (returning result) ""))))))))
 
 (deftest a-handler-s-own-interrupt-is-an-ordinary-failure
   ;; It used to spend all attempts at once, without backoff or a report.

@@ -91,6 +91,11 @@
   [job ms reason]
   {:kind :retry, :ms ms, :reason (encode-reason job reason)})
 
+(defn last-retry
+  "Like [[retry]] after the last attempt, but the dead letter keeps the stack trace of `failure`."
+  [failure]
+  {:kind :retry, :ms nil, :reason (reasons/encode-with-trace failure)})
+
 (defn skip
   "The action that leaves `job` to others for `ms`. From `limit-ms` after its first skip, that is a [[retry]]."
   [job ms limit-ms reason]

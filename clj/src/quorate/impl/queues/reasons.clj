@@ -1,7 +1,7 @@
 (ns quorate.impl.queues.reasons
   "Why a job failed, as it is stored with the job or its dead letter.
 
-  The reason for an exception is its class and message. Its stack trace precedes that as a discarded EDN form,
+  The reason for an exception is its class and message. A stack trace precedes that as a discarded EDN form,
   `#_\"trace\" \"reason\"`, so that clients of every release read the same reason."
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
@@ -10,6 +10,7 @@
             [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.futures :as futures]
             [quorate.impl.queues.layout :as layout])
   (:import (java.nio.charset StandardCharsets)
            (java.util Arrays)))
@@ -19,6 +20,7 @@
 
 (def ^:private ^:const summary-chars-max 8192)
 (def ^:private ^:const trace-chars-max 8192)
+(def ^:private ^:const traced-letters-max "Of one dead-letter queue." 100)
 (def ^:private ^:const causes-max "Of a longer chain, a trace has the first ones and the root cause." 4)
 (def ^:private ^:const chain-max "Ends a chain of causes that is a cycle." 100)
 
@@ -58,15 +60,25 @@
 (defn encode
   "Encodes `reason`, which is an exception or any value that `types` can write."
   [types reason]
-  (if (instance? Throwable reason)
-    (-> (wire/sink)
-        (wire/u8! codec/format-edn)
-        (wire/raw! (.getBytes "#_" StandardCharsets/UTF_8))
-        (wire/raw! (edn-text (trace reason)))
-        (wire/u8! (int \space))
-        (wire/raw! (edn-text (summary reason)))
-        wire/built)
-    (codec/encode types reason)))
+  (codec/encode types (cond-> reason (instance? Throwable reason) summary)))
+
+(defn encode-with-trace
+  "Like [[encode]], with the stack trace of `failure`. Only for a letter for which there is [[room-for-trace!]]."
+  [failure]
+  (-> (wire/sink)
+      (wire/u8! codec/format-edn)
+      (wire/raw! (.getBytes "#_" StandardCharsets/UTF_8))
+      (wire/raw! (edn-text (trace failure)))
+      (wire/u8! (int \space))
+      (wire/raw! (edn-text (summary failure)))
+      wire/built))
+
+(defn room-for-trace!
+  "A future of whether the next letter in the queue `dead` may have a stack trace. Dead letters are exempt from the
+  quota and the disk reserve, so a trace in each could fill the disk in an outage."
+  [dead]
+  (futures/then (layout/page! dead :local (:all dead) {:limit traced-letters-max, :keys-only? true})
+                #(and (not (:more? %)) (< (count (:entries %)) traced-letters-max))))
 
 (defn stack-trace
   "The stack trace in the encoded `reason`, or nil. A consumer can store any bytes there."

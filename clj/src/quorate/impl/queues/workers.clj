@@ -7,6 +7,7 @@
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.acks :as acks]
+            [quorate.impl.queues.async-results :as async-results]
             [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.drain :as drain]
             [quorate.impl.queues.job :as job]
@@ -30,7 +31,7 @@
 
 (def ^:private ^:const default-grace-ms "How long close waits for running jobs before interrupting them." 10000)
 (def ^:private ^:const default-undecodable-ms 3600000)
-(def ^:private ^:const options-ms "How long the report of a failure waits for the queue's options." 1000)
+(def ^:private ^:const ask-ms "How long the handling of a failure waits for a read." 1000)
 (def ^:private ^:const pause-ms "Delay after the store failed a worker." 500)
 (def ^:private no-space-pause-ms "Delay before a job is released because the store had no room." 5000)
 
@@ -109,31 +110,40 @@
   (let [ms (skipping/skip! (skips (:id (queue-of job))) (:place (:inside job)))]
     (job/skip job (min (long ms) (long undecodable-ms)) undecodable-ms (reasons/summary failure))))
 
-(defn- attempts-left
-  "How often `job` may still be tried, or nil if that cannot be found out now."
-  [job]
+(defn- ask
+  "The result of the future `(read! queue)` for the queue of `job`, or nil if it cannot be had now."
+  [job read!]
   (try
-    (let [options (layout/options! (assoc (queue-of job) :timeout-ms options-ms) :local)]
-      (max 0 (- (long (:attempts (interrupts/uninterrupted #(deref options)))) (long (:attempt job)))))
+    (let [answer (read! (assoc (queue-of job) :timeout-ms ask-ms))]
+      (interrupts/uninterrupted #(deref answer)))
     (catch Exception e
-      (log/debug e "Failed to read the options of a queue."))))
+      (log/debug e "Failed to read from the queue of the" (job/label job)))))
 
 (defn- fail!
   "Only a dead letter keeps the stack trace: in an outage, one for each waiting job could fill the store."
   [worker job failure]
-  (let [left   (attempts-left job)
-        retry? (and left (pos? (long left)))]
+  (let [{:keys [attempts dead]} (ask job #(layout/options! % :local))
+        left                    (when attempts (max 0 (- (long attempts) (long (:attempt job)))))]
     (report! worker job failure
              (when (job/undecided? job)
-               (cond retry? (str "will be retried (attempts left: " left ")")
-                     left   "becomes a dead letter"
-                     :else  "is retried if it has attempts left, and otherwise becomes a dead letter")))
-    (job/retry job nil (if retry? (reasons/summary failure) failure))))
+               (cond (nil? left) "is retried if it has attempts left, and otherwise becomes a dead letter"
+                     (= 0 left)  "becomes a dead letter"
+                     :else       (str "will be retried (attempts left: " left ")"))))
+    (if (and (= 0 left) (ask job #(reasons/room-for-trace! (layout/sibling % dead))))
+      (job/last-retry failure)
+      (job/retry job nil failure))))
+
+(defn- call! [{:keys [f warned?] :as worker} job]
+  (when-some [result (f job)]
+    (when (job/undecided? job)
+      (async-results/watch! result job warned?
+                            #(report! worker job % (str "was acknowledged when its handler returned a future, and is"
+                                                        " not retried. Wait for the future in the handler"))))))
 
 (defn- handle!
   "Calls the handler. Returns the action for `job`, in case it is still held."
-  [{:keys [f state] :as worker} job]
-  (let [failure (try (check-not-hogging worker job) (f job) nil (catch Throwable t t))
+  [{:keys [state] :as worker} job]
+  (let [failure (try (check-not-hogging worker job) (call! worker job) nil (catch Throwable t t))
         {:keys [lost aborted?]} @state]
     (cond
       (or lost aborted?)  (do (log/debug failure "Interrupted the job" (:id job))
@@ -269,6 +279,7 @@
    :skip-alone?        (some? undecodable-ms)
    :skip-unknown-tags? (:skip-unknown-tags? opts)
    :report-often!      (report/often rt)
+   :warned?            (atom false)
    :skips              (into {} (map (fn [queue] [(:id queue) (atom nil)])) queues)
    :selector           (atom nil)
    :states             (vec (repeatedly (or threads 1) #(atom {})))})
