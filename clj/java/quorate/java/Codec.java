@@ -186,7 +186,7 @@ public interface Codec<T> {
     default Codec<T> orData(Conversion<Object, T> read) {
         Args.given(read, "read");
         return new MixedCodec<>(
-                this, unchecked(read, "decode", QuorateException::undecodable).compose(MixedCodec::plain));
+                this, unchecked(read, "decode", QuorateException::undecodable).compose(MixedCodec::convert));
     }
 
     /**

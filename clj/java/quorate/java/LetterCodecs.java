@@ -16,7 +16,7 @@ final class LetterCodecs {
     static <T> Codec<DeadLetter<T>> of(Codec<T> jobs) {
         return new EdnCodec<>(
                 data -> {
-                    if (!isLetter(data)) {
+                    if (!hasLetterFields(data)) {
                         throw QuorateException.undecodable("This value is not a dead letter. Open the queue that"
                                 + " deadLettersTo names, or read the value with the codec of the jobs.");
                     }
@@ -29,7 +29,7 @@ final class LetterCodecs {
 
     /** Throws if {@code data} is a letter, and the record with these {@code keys} is the type of a job. */
     static void refuseAsJob(Object data, Class<?> record, Collection<?> keys) {
-        if (data instanceof Map<?, ?> letter && isLetter(letter)) {
+        if (data instanceof Map<?, ?> letter && Letters.isLetter(letter)) {
             Set<?> job = RecordMapper.untagged(letter.get(JOB)) instanceof Map<?, ?> map ? map.keySet() : Set.of();
             if (Letters.isJobType(names(keys), names(letter.keySet()), names(job))) {
                 throw QuorateException.undecodable("This value is a dead letter, not a " + record.getSimpleName()
@@ -39,10 +39,10 @@ final class LetterCodecs {
         }
     }
 
-    private static boolean isLetter(Object data) {
+    /** Also true of a letter that a program has stored again. */
+    private static boolean hasLetterFields(Object data) {
         return data instanceof Map<?, ?> map
-                && map.containsKey(JOB)
-                && Letters.isLetter(field -> map.containsKey(Keyword.intern(field)));
+                && Letters.FIELDS.stream().allMatch(field -> map.containsKey(Keyword.intern(field)));
     }
 
     private static Set<String> names(Collection<?> keys) {

@@ -10,6 +10,7 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.function.Function;
 import quorate.impl.UnknownRecord;
+import quorate.impl.fields.Letters;
 
 /** A codec of bytes that can also read Clojure data. See {@link Codec#orData}. */
 record MixedCodec<T>(Codec<T> inner, Function<Object, T> fromData) implements Codec<T> {
@@ -42,6 +43,12 @@ record MixedCodec<T>(Codec<T> inner, Function<Object, T> fromData) implements Co
     @Override
     public <U> Codec<U> as(Function<T, U> read, Function<U, T> write) {
         return new MixedCodec<>(inner.as(read, write), fromData.andThen(read));
+    }
+
+    /** The argument of a conversion. A dead letter remains recognizable. */
+    static Object convert(Object data) {
+        Object plain = plain(data);
+        return Letters.isLetter(data) ? new Letters.Plain((Map<?, ?>) plain) : plain;
     }
 
     /** Follows the JSON mapping of the HTTP API, which is in another artifact. */

@@ -14,9 +14,11 @@ import quorate.impl.fields.Letters;
 /** Reads a value that was stored as data instead of JSON, but never a dead letter as if it were its job. */
 record JsonDataReader(JacksonCodecs jackson, Type type) {
     Object read(Object data) throws IOException {
-        if (!(data instanceof Map<?, ?> letter) || !Letters.isLetter(letter::containsKey)) {
+        if (!(data instanceof Letters.Plain marked)) {
             return jackson.readData(data, type);
         }
+        // A mapper with default typing writes the map's class.
+        Map<?, ?> letter = new LinkedHashMap<>(marked);
         Object value;
         try {
             value = jackson.readData(letter, type);
@@ -44,9 +46,9 @@ record JsonDataReader(JacksonCodecs jackson, Type type) {
             declared.put(name, name);
             property.aliases().forEach(alias -> declared.putIfAbsent(JsonClass.letters(alias), name));
         }
-        Set<String> job = names(jobFields(letter.get("job")), declared);
-        return Letters.isJobType(Set.copyOf(declared.values()), names(letter.keySet(), declared), job)
-                && !readsUndeclared(letter, declared.keySet());
+        Set<?> job = jobFields(letter.get("job"));
+        return Letters.isJobType(Set.copyOf(declared.values()), names(letter.keySet(), declared), names(job, declared))
+                && (missesJobField(letter, job, declared.keySet()) || !readsUndeclared(letter, declared.keySet()));
     }
 
     private static Set<String> names(Set<?> fields, Map<String, String> declared) {
@@ -64,6 +66,16 @@ record JsonDataReader(JacksonCodecs jackson, Type type) {
         } catch (IOException | IllegalArgumentException notJson) {
             return Set.of();
         }
+    }
+
+    /** Whether the type would read a declared property that only the job has, whatever else it accepts. */
+    private boolean missesJobField(Map<?, ?> letter, Set<?> job, Set<String> declared) {
+        Map<Object, Object> extended = new LinkedHashMap<>(letter);
+        // The value does not matter: one of the wrong type makes a difference too.
+        job.stream()
+                .filter(field -> declared.contains(JsonClass.letters(field.toString())))
+                .forEach(field -> extended.putIfAbsent(field, "1"));
+        return !Arrays.equals(seen(extended), seen(letter));
     }
 
     /** Whether the type takes more from the letter than its properties say, as a custom deserializer may. */

@@ -49,10 +49,12 @@
     {:attempts attempts, :queue queue, :position position, :reason reason, :job (wire/take-bytes in (.remaining in))}))
 
 (defn decode
-  "The letter whose format byte is at `from`, as a map. `(decode-value bytes)` decodes its job and reason."
+  "The letter whose format byte is at `from`, as a map. `(decode-value bytes)` decodes its job and reason.
+  By its metadata, `quorate.impl.fields.Letters` tells it from a program's own map with the same keys."
   [decode-value bytes from to]
   (let [{:keys [attempts queue position reason job]} (parse bytes from to)]
-    (merge {:attempts attempts
+    (merge ^::letter
+           {:attempts attempts
             :queue    queue
             :id       (job-id position)
             :reason   (try

@@ -268,8 +268,16 @@ class CodecPromisesTest {
 
     record Failure(String reason, int attempts, String noteOfOurOwn) {}
 
+    record Cancel(String id, String reason) {}
+
+    record Incident(long id, String reason, int attempts) {}
+
+    record Report(Mail job, String reason, int attempts, String to) {}
+
+    record Archived(Mail job, String reason, int attempts, String queue, String id) {}
+
     /** Makes a dead letter of the job, and reads it. */
-    private static <J, T> T letter(Subject subject, Codec<J> jobs, J job, Codec<T> codec) {
+    static <J, T> T letter(Subject subject, Codec<J> jobs, J job, Codec<T> codec) {
         var queue = STORE.queue(subject.place(), jobs, QueueOption.deadLettersTo(subject.place() + "-letters"));
         queue.put(job).join();
         queue.take().join().dead("The server is down.").join();
@@ -299,6 +307,37 @@ class CodecPromisesTest {
             assertThatThrownBy(() -> letter(subject, Codec.text(), "another queue's", subject.codecs().of(User.class)))
                     .hasMessageContaining("is a dead letter");
         });
+    }
+
+    /** The job of one field stands for a job whose other fields were null, and omitted. */
+    @Test
+    void aDeadLetterIsNotReadAsAJobThatOmittedItsNulls() {
+        Reminder job = new Reminder("7");
+        forAll(subject -> {
+            assertThatThrownBy(() -> letter(subject, codecOf(subject, job), job, subject.codecs().of(Cancel.class)))
+                    .hasMessageContaining("is a dead letter");
+            assertThat(letter(subject, codecOf(subject, job), job, subject.codecs().of(Incident.class)).reason())
+                    .isEqualTo("The server is down.");
+        });
+    }
+
+    @Test
+    void aValueThatOnlyLooksLikeADeadLetterIsNeverRefused() {
+        Mail mail = new Mail("ada", "Hi");
+        forAll(subject -> {
+            Report report = new Report(mail, "bounced", 2, null);
+            subject.map(Codec.record(Report.class)).put("report", report);
+            assertThat(subject.map(Report.class).get("report")).isEqualTo(report);
+            subject.map(Codec.record(Archived.class)).put("archived", new Archived(mail, "bounced", 2, "mail", "7"));
+            assertThat(subject.map(User.class).get("archived")).isEqualTo(new User("7", null));
+        });
+    }
+
+    @Test
+    void aRecordOfALettersFieldsMayShareAnotherWithTheJob() {
+        Mail mail = new Mail("ada", "Hi");
+        forAll(subject -> assertThat(letter(subject, Codec.record(Mail.class), mail, subject.codecs().of(Report.class)))
+                .isEqualTo(new Report(mail, "The server is down.", 1, null)));
     }
 
     @Test

@@ -2,9 +2,11 @@ package app;
 
 import static app.Apps.STORE;
 import static app.Apps.until;
+import static app.CodecPromisesTest.letter;
 import static app.ShippedCodecs.forJson;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import app.CodecPromisesTest.Mail;
 import app.CodecPromisesTest.User;
@@ -249,6 +251,28 @@ class JsonPromisesTest {
         Alarm(Map<String, Object> letter) {
             text = (String) letter.get("reason");
         }
+    }
+
+    static class OpenMail extends Open {
+        public String to;
+    }
+
+    record Note(String text) {}
+
+    @Test
+    void aClassThatAcceptsAnyPropertyReadsADeadLetterOnlyIfItDeclaresNoneOfTheJobs() {
+        Mail mail = new Mail("ada", "Hi");
+        forJson(subject -> {
+            QuorateCodecs codecs = subject.codecs();
+            for (Codec<Mail> jobs : List.of(codecs.of(Mail.class), Codec.record(Mail.class))) {
+                assertThatThrownBy(() -> letter(subject, jobs, mail, codecs.of(OpenMail.class)))
+                        .hasMessageContaining("is a dead letter");
+                assertThat(letter(subject, jobs, mail, codecs.of(Open.class)).rest()).containsKeys("job", "reason");
+            }
+            // Alarm has a field of that name, but fills it from the letter.
+            assertThat(letter(subject, codecs.of(Note.class), new Note("Hi"), codecs.of(Alarm.class)).text)
+                    .isEqualTo("The server is down.");
+        });
     }
 
     static class Undertaker {
