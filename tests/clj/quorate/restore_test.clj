@@ -1,6 +1,7 @@
 (ns quorate.restore-test
   "Revisions and positions from before a restore or recovery never match later writes."
-  (:require [clojure.java.shell :as shell]
+  (:require [clojure.java.io :as io]
+            [clojure.java.shell :as shell]
             [clojure.test :refer [deftest is testing]]
             [quorate.backup :as backup]
             [quorate.cli :as cli]
@@ -146,6 +147,34 @@
         (is (= 700 (revision)))
         (is (= 0 (first (quorate "recover" dir "--force" "--revision" "900"))))
         (is (= 900 (revision)))))))
+
+(deftest the-copy-of-a-killed-restore-is-deleted-by-the-next-restore-or-start
+  (clusters/with-directory
+    (fn [root]
+      (let [file   (str root "/backup")
+            killed (fn [dir]
+                     (doseq [name ["restoring" "quorate42.part" "notes.part"]]
+                       (spit (doto (io/file dir name) io/make-parents) ""))
+                     dir)
+            parts  (fn [dir] (filterv #(re-find #"\.part$" %) (sort (.list (io/file dir)))))]
+        (with-open [store (open (str root "/old"))]
+          (backup/save! store file))
+        (testing "from a stream"
+          (with-open [in (io/input-stream file)]
+            (backup/restore! in (killed (str root "/stream"))))
+          (is (= ["notes.part"] (parts (str root "/stream")))))
+        (testing "from a file, which may be such a copy"
+          (let [dir  (killed (str root "/file"))
+                copy (io/file dir "quorate7.part")]
+            (io/copy (io/file file) copy)
+            (is (thrown? Exception (.close (open dir))))
+            (is (= 3 (count (parts dir))) "the restore might still be running")
+            (backup/restore! copy dir)
+            (is (= ["notes.part" "quorate7.part"] (parts dir)))))
+        (testing "killed after the engine had finished"
+          (.close (open (killed (str root "/stream"))))
+          (is (= ["notes.part"] (parts (str root "/stream"))))
+          (is (not (.exists (io/file root "stream" "restoring")))))))))
 
 (deftest a-copy-is-confirmed-only-with-force
   (clusters/with-directory

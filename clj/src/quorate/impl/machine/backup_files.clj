@@ -94,7 +94,8 @@
           (if (gzip/packed? backup)
             (with-open [in (io/input-stream (io/file backup))]
               (with-plain-file in options f))
-            (f backup))
+            (do (some-> restore-into (restoring/delete-copies! backup))
+                (f backup)))
 
           restore-into (restoring/marked restore-into #(with-copy (assoc options :folder restore-into)))
           :else        (with-copy options))))

@@ -3,6 +3,7 @@
   the directory empty, and a server would bootstrap a new cluster there. The engine refuses to start on the marker; see
   its `datadir/unfinished.rs`."
   (:require [clojure.java.io :as io]
+            [clojure.tools.logging :as log]
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.platform :as platform])
   (:import (clojure.lang ExceptionInfo)
@@ -38,6 +39,26 @@
       (if (.startsWith (.getName dir) "group-") (create! parent) (.mkdirs parent))
       (Files/createDirectory (.toPath dir) attributes))))
 
+(defn- marker-of ^File [dir]
+  (io/file dir "restoring"))
+
+(defn delete-copies!
+  "Deletes the copies of backups that killed restores have left in `dir`, except for the file `spared`, if any."
+  [dir spared]
+  (when (.exists (marker-of dir))
+    (doseq [^File file (.listFiles (io/file dir))
+            :when (re-matches #"quorate\d+\.part" (.getName file))
+            :when (not= (.getCanonicalFile file) (some-> spared io/file .getCanonicalFile))]
+      (when (and (not (.delete file)) (.exists file))
+        (log/warn (str "Cannot delete " file ", which an interrupted restore left. It holds all data; delete it."))))))
+
+(defn clean-up!
+  "Deletes what killed restores have left in `dir`. Only for a directory that the engine has accepted: in any other, a
+  restore may still be running."
+  [dir]
+  (delete-copies! dir nil)
+  (.delete (marker-of dir)))
+
 (defn marked
   "Returns `(restore)`, during which `dir` exists and is marked. If that fails, `dir` is left as it was. Throws ex-info
   `:raft/invalid` if it has data, and IOException."
@@ -45,10 +66,11 @@
   (check-empty dir)
   (let [dir     (.getCanonicalFile (io/file dir))
         missing (missing-directories dir)
-        marker  (io/file dir "restoring")
+        marker  (marker-of dir)
         new?    (not (.exists marker))]
     (try
       (create! dir)
+      (delete-copies! dir nil)
       (spit marker "")
       (let [result (restore)]
         (.delete marker)

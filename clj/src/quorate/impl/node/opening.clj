@@ -17,6 +17,7 @@
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.digests :as digests]
             [quorate.impl.machine.missing-readers :as missing-readers]
+            [quorate.impl.machine.restoring :as restoring]
             [quorate.impl.machine.session :as session]
             [quorate.impl.machine.transfer :as transfer]
             [quorate.impl.machine.user-snapshots :as user-snapshots]
@@ -368,6 +369,7 @@
   (restarts/await-previous! config)
   (let [handle (polling/logging-meanwhile #(session/open (config/for-engine config)))
         rt     (try
+                 (restoring/clean-up! (:log-directory config))
                  (with-hooks (assembled (client-port/redacted config) handle))
                  (catch Throwable t
                    (session/close! handle)
