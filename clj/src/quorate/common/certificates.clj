@@ -5,7 +5,7 @@
             [quorate.common.address :as address]
             [quorate.common.pem :as pem]
             [quorate.common.text :refer [lower]])
-  (:import (java.net Socket)
+  (:import (java.net InetAddress Socket UnknownHostException)
            (java.security GeneralSecurityException KeyStore KeyStoreException PrivateKey Signature)
            (java.security.cert Certificate X509Certificate)
            (java.security.spec InvalidKeySpecException)
@@ -89,6 +89,41 @@
         :when (= dns-name tag)]
     (lower value)))
 
+(def ^:private ip-address "The tag of an IP address among them." 7)
+
+(defn- canonical
+  "One spelling for each host. Looks nothing up."
+  [host]
+  (let [host (lower (address/without-brackets host))]
+    (if (str/includes? host ":")
+      (try (.getHostAddress (InetAddress/getByName (str "[" host "]")))
+           (catch UnknownHostException _ host))
+      host)))
+
+(defn- wildcard [host]
+  (str/replace-first host #"^[^.]+(?=\.[^.]+\.[^.])" "*"))
+
+(defn- common-names [^X509Certificate certificate]
+  (for [[_ common] (re-seq #"(?:^|[,+])CN=([^,+]+)" (.getName (.getSubjectX500Principal certificate)))]
+    (lower common)))
+
+(defn- addresses [^X509Certificate certificate]
+  (for [[tag value] (.getSubjectAlternativeNames certificate)
+        :when (= ip-address tag)]
+    (canonical value)))
+
+(defn subjects
+  "The DNS names and IP addresses that `certificate` was issued for; without any, its common name."
+  [certificate]
+  (or (seq (concat (host-names certificate) (addresses certificate))) (common-names certificate)))
+
+(defn valid-for?
+  "Whether `certificate` names `host`. Without DNS names, the JDK accepts its common name."
+  [certificate host]
+  (let [host  (canonical host)
+        names (concat (or (seq (host-names certificate)) (common-names certificate)) (addresses certificate))]
+    (boolean (some (set names) [host (wildcard host)]))))
+
 (def ^HostnameVerifier host-verifier
   "Verifies host names with underscores, which the JDK rejects whatever the certificate says. HttpsURLConnection
   consults it only after the JDK's own check has failed."
@@ -96,7 +131,7 @@
     (verify [_ host session]
       (let [^X509Certificate leaf (first (.getPeerCertificates session))
             host                  (lower host)
-            accepted              (hash-set host (str/replace-first host #"^[^.]+(?=\.[^.]+\.[^.])" "*"))]
+            accepted              (hash-set host (wildcard host))]
         (boolean (and (str/includes? host "_")
                       (some accepted (host-names leaf))))))))
 

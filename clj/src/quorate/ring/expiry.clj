@@ -1,6 +1,7 @@
 (ns quorate.ring.expiry
   "Reports the expiry of the HTTPS certificate. The engine does the same for Raft, whose files may be different ones.
-  `served` is the `:file` and the `:chain` in use, with the `:reload-error` of a replacement that was rejected."
+  `served` is the `:file` and the `:chain` in use, with the `:reload-error` of a replacement that was rejected,
+  and the `:host-warning` of one that was adopted."
   (:require [clojure.string :as str])
   (:import (java.security.cert X509Certificate)
            (java.time Instant)))
@@ -32,7 +33,8 @@
   [status served]
   (let [reported (into #{} (comp (filter :expiring) (map :expires-ms)) (:certificates status))
         others   (update served :chain #(remove (comp reported expires-ms) %))
-        problems (remove nil? [(:problem status) (warning others (System/currentTimeMillis)) (:reload-error served)])]
+        problems (remove nil? [(:problem status) (warning others (System/currentTimeMillis))
+                               (:host-warning served) (:reload-error served)])]
     (cond-> status
       (seq problems) (assoc :problem (str/join " " problems)))))
 

@@ -2,6 +2,7 @@
   "Runs a non-blocking handler on Jetty, with limits on clients and certificate reloading."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
+            [quorate.common.address :as address]
             [quorate.common.certificates :as certificates]
             [quorate.impl.futures :refer [daemon-threads]]
             [quorate.ring.expiry :as expiry]
@@ -77,9 +78,9 @@
     :gone?       `(gone?)` tells whether the client has disconnected
     :long-poll!  `(long-poll!)` counts the connection as a long poll, or returns false if there are too many
     :when-gone   `(when-gone f)` calls `f`, possibly repeatedly, soon after it does"
-  [handler {:keys [host port scheme tls http] address :listen}]
+  [handler {:keys [host url port scheme tls http] address :listen}]
   (let [{:keys [connections-max header-bytes-max idle-ms header-ms send-ms]} http
-        served    (when (= "https" scheme) (atom (reloading/load! tls)))
+        served    (when (= "https" scheme) (atom (reloading/load! tls (:host (address/parse-url url) host))))
         jetty     (JettyServer. handler (Limits. connections-max header-bytes-max idle-ms header-ms send-ms)
                                 (long response-budget-bytes) (some-> served deref :context))
         port      (listen jetty address port)

@@ -171,7 +171,7 @@
 (deftest a-renewal-that-fails-a-check-is-reported-and-tried-again
   (let [tls       (assoc (issue! "a") :ca (path "ca.pem"))
         trust!    #(spit (:ca tls) (slurp (:cert tls)) :append true)
-        served    (do (trust!) (atom (reloading/load! tls)))
+        served    (do (trust!) (atom (reloading/load! tls "127.0.0.1")))
         first-one (:chain @served)
         installed (atom 0)
         check!    #(do (reloading/check! tls served (fn [_] (swap! installed inc)))
@@ -188,8 +188,46 @@
 
 (deftest a-certificate-that-the-ca-file-never-verified-is-still-renewed
   (let [tls    (assoc (issue! "a") :ca (:ca (issue! "other")))
-        served (atom (reloading/load! tls))
+        served (atom (reloading/load! tls "127.0.0.1"))
         before (:chain @served)]
     (issue! "a")
     (reloading/check! tls served identity)
     (is (not= before (:chain @served)))))
+
+(defn- renewals
+  "What a server at `host` does with certificates for each of `names` after the first: `[adopted? problem]`."
+  [host & names]
+  (let [tls    (dissoc (issue! "a" :names (first names)) :ca)
+        served (atom (reloading/load! tls host))]
+    (mapv (fn [names]
+            (let [before (:chain @served)]
+              (issue! "a" :names names)
+              (dotimes [_ 2] (reloading/check! tls served identity))
+              [(not= before (:chain @served))
+               (some->> (:problem (expiry/with-problem {} @served)) (re-find #"is not valid for [^ ,;]+"))]))
+          (rest names))))
+
+(deftest a-renewal-for-another-host-is-refused-unless-some-clients-can-use-it
+  (is (= [[false "is not valid for 127.0.0.2"] [true nil]]
+         (renewals "127.0.0.2" "IP:127.0.0.2" "IP:127.0.0.3" "IP:127.0.0.2,DNS:kv.test")))
+  (is (= [[true "is not valid for a.test"] [true "is not valid for a.test"] [true nil]]
+         (renewals "a.test" "DNS:a.test,DNS:*.kv.test" "DNS:api.kv.test" "DNS:*.kv.test" "DNS:a.test")))
+  (is (= [[true nil]] (renewals "127.0.0.1" "DNS:old.test" "DNS:new.test")) "it never was valid for the host"))
+
+(deftest a-certificate-is-valid-for-its-names-in-any-spelling
+  (let [leaf   #(first (:chain (certificates/own (issue! "common" :names %))))
+        valid? (fn [certificate hosts] (mapv #(certificates/valid-for? certificate %) hosts))]
+    (is (= [true true false true false false false]
+           (valid? (leaf "IP:::1,DNS:*.KV.test")
+                   ["::1" "[0::1]" "::2" "A_1.kv.test" "kv.test" "a.b.kv.test" "common"])))
+    (is (= [true true false] (valid? (leaf "IP:127.0.0.1") ["127.0.0.1" "common" "localhost"])))))
+
+(deftest a-server-checks-a-renewal-against-the-host-of-its-url
+  (let [running (server/start (fn [_ _ _])
+                              {:listen "127.0.0.1", :host "127.0.0.1", :url "https://a.test/kv", :port 0
+                               :http server/defaults, :scheme "https"
+                               :tls (dissoc (issue! "a" :names "DNS:a.test") :ca)})]
+    (try
+      (issue! "a" :names "DNS:b.test")
+      (is (clusters/eventually #(re-find #"is not valid for a.test" (str (:reload-error @(:certificate running))))))
+      (finally (server/stop running 0)))))
