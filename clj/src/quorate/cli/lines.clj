@@ -22,7 +22,9 @@
 
 (defn omissions
   "A sentence for each of those counts that is not zero."
-  [{:keys [skipped expired]}]
-  (cond-> []
-    (some-> skipped long pos?) (conj (str "Skipped " (tables/amount skipped "ephemeral key") "."))
-    (some-> expired long pos?) (conj (str "Skipped " (tables/amount expired "key") " whose expiry time has passed."))))
+  [counts]
+  (let [skipped (long (or (:skipped counts) 0))
+        expired (long (or (:expired counts) 0))]
+    (cond-> []
+      (pos? skipped) (conj (str "Skipped " (tables/amount skipped "ephemeral key") "."))
+      (pos? expired) (conj (str "Skipped " (tables/amount expired "key") " whose expiry time has passed.")))))

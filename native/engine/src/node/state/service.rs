@@ -1,4 +1,4 @@
-//! Whether a replica is out of service: it has stopped applying, cannot load a snapshot, or its state is known to be wrong.
+//! Whether a replica is out of service: it has stopped applying, cannot load a snapshot, or has a wrong state.
 //!
 //! Such a replica refuses barriers, submissions and clients, and leads only if no other can. It still votes, stores the
 //! log and answers local reads.

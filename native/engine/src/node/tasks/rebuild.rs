@@ -108,9 +108,9 @@ fn check_choice(core: &Core, from: Option<&str>, is_donor: bool) -> Result<(), F
     let is_disputed = core.applier.divergence.diverged().iter().any(|one| one.node == me && !one.certain)
         && core.applier.divergence.wrong_at.lock().is_none();
     let message = match from {
-        Some(name) if !is_donor => format!(
-            "Cannot rebuild from {name:?}: it must be another member, and its state must not differ from the majority's."
-        ),
+        Some(name) if !is_donor => {
+            format!("Cannot rebuild from {name:?}: it is not another member, or its state differs from the majority's.")
+        }
         // Without a version, any member is copied, as in earlier releases.
         None if is_disputed && core.applier.divergence.machine_version() > 0 => {
             "No majority shows which state is right, and it may be this server's. Compare the states, then name the \

@@ -39,8 +39,8 @@ enum Verdict {
     Open,
 }
 
-/// Members have differed without a majority, and no majority has agreed since. A state that was copied meanwhile may only
-/// repeat one side, so it has no vote until all parties agree.
+/// Members have differed without a majority, and no majority has agreed since. A state that was copied meanwhile may
+/// only repeat one side, so it has no vote until all parties agree.
 struct Dispute {
     /// The first index at which they differed.
     since: u64,

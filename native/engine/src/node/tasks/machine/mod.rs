@@ -34,7 +34,7 @@ pub enum Question {
     Newcomer,
     /// → the tags that it can read, a `Vec<String>`.
     Readers,
-    /// → the first log index that it has not applied, a `u64`; as an `Option`, which is `None` while it is out of service.
+    /// → the first log index that it has not applied, an `Option<u64>`; `None` while it is out of service.
     Applied,
 }
 
