@@ -60,6 +60,24 @@
         (make-room! client)
         (is (= {:milk 2, :jam 3} (swap! prices assoc :jam 3)))))))
 
+(deftest setting-a-stored-schedule-needs-no-room
+  (with-open [cluster (qt/cluster 1 (merge api/patient quota))]
+    (let [store   (qt/client cluster)
+          reports (q/queue store :reports)
+          stored  {:rate {:every-ms 3600000, :start-at #inst "2100"}
+                   :cron {:cron "0 0 3 29 2 *", :zone "Europe/Berlin", :skip-if-unfinished? true}}
+          set-all #(mapv (fn [[id opts]] (q/schedule!! reports id :report (merge opts %))) stored)
+          ticks   (set-all nil)]
+      (fill! store)
+      (is (= ticks (set-all nil)))
+      (doseq [[id x changes] [[:new :report {:every-ms 1000}] [:rate :other] [:rate :report {:every-ms 1000}]
+                              [:cron :report {:zone "UTC"}] [:cron :report {:skip-if-unfinished? false}]]]
+        (is (= :raft/no-space (error-of (q/schedule!! reports id x (merge (stored id) changes))))))
+      (with-open [^Closeable grant (locks/acquire!! store :deploy)]
+        (is (= ticks (set-all {:while grant})))
+        @(locks/release! grant)
+        (is (= :locks/lost (error-of (set-all {:while grant}))))))))
+
 (deftest a-job-whose-result-finds-no-room-uses-no-attempts
   (with-open [cluster (qt/cluster 1 (merge api/patient quota {:error-fn (fn [_])}))]
     (with-redefs [workers/no-space-pause-ms 10]

@@ -178,10 +178,12 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
         }
     }
 
+    /** A release needs space only to shorten the TTL. Once {@code lockAtLeastFor} has passed, it is a delete. */
     private static boolean isTemporary(Throwable failure) {
         return failure instanceof QuorateException known
                 && switch (known.reason()) {
                     case UNAVAILABLE, COMMAND_TIMEOUT, OVERLOADED -> true;
+                    case IO -> ":raft/no-space".equals(known.code());
                     default -> false;
                 };
     }
@@ -211,16 +213,13 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
             Release release = new Release(key, owner, lockConfiguration.getLockAtLeastFor(), confirmed);
             try {
                 if (!await(release.send()).succeeded()) {
-                    LOG.warn(
-                            "The lock {} expired or was deleted while its task ran, so another instance may have run"
-                                    + " the task too. Raise lockAtMostFor if it needs longer.",
-                            key);
+                    warnOfLoss();
                 }
             } catch (QuorateException failure) {
                 if (!isTemporary(failure)) {
                     throw failed("release", key, failure);
                 }
-                LOG.warn("The lock {} will be released when the cluster is available again.", key);
+                LOG.warn("The lock {} will be released in the background. {}", key, failure.getMessage());
                 release.retryInBackground();
             } finally {
                 holds.remove(owner);
@@ -230,6 +229,8 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
         @Override
         protected Optional<SimpleLock> doExtend(LockConfiguration extended) {
             if (left(lockConfiguration.getLockAtMostFor(), sent).isNegative()) {
+                LOG.warn("The lock {} was not extended, because lockAtMostFor has passed. Another instance may start"
+                        + " its task.", key);
                 // The key may outlive its time, and ShedLock does not unlock after a failed extension.
                 doUnlock();
                 return Optional.empty();
@@ -237,13 +238,30 @@ public final class QuorateLockProvider implements ExtensibleLockProvider, AutoCl
             long now = System.nanoTime();
             Txn renewal = new Txn().ifValue(key, owner).put(key, owner, ttl(extended.getLockAtMostFor()));
             try {
-                return await(store.transact(renewal)).succeeded()
-                        ? Optional.of(new HeldLock(extended, key, owner, now))
-                        : Optional.empty();
+                if (await(store.transact(renewal)).succeeded()) {
+                    return Optional.of(new HeldLock(extended, key, owner, now));
+                }
+                warnOfLoss();
+                holds.remove(owner);
+                return Optional.empty();
             } catch (QuorateException failure) {
+                // KeepAliveLockProvider's executor swallows the exception.
+                LOG.error(
+                        "Failed to extend the lock {}. It may expire in {} s, and another instance can then start its"
+                                + " task while this one still runs. KeepAliveLockProvider does not try again. {}",
+                        key,
+                        Math.max(0, left(lockConfiguration.getLockAtMostFor(), sent).toSeconds()),
+                        failure.getMessage());
                 // The owner is unchanged, so this lock can be unlocked whether or not the extension takes effect.
                 throw failed("extend", key, failure);
             }
+        }
+
+        private void warnOfLoss() {
+            LOG.warn(
+                    "The lock {} expired or was deleted while its task ran, so another instance may have run the task"
+                            + " too. Raise lockAtMostFor if it needs longer.",
+                    key);
         }
     }
 

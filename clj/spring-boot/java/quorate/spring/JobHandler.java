@@ -3,11 +3,8 @@ package quorate.spring;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Type;
-import java.time.Instant;
 import java.util.Arrays;
 import java.util.List;
-import org.apache.commons.logging.Log;
-import org.apache.commons.logging.LogFactory;
 import org.springframework.util.ClassUtils;
 import quorate.java.Codec;
 import quorate.java.Job;
@@ -15,8 +12,6 @@ import quorate.java.JobQueue;
 import quorate.java.KvStore;
 import quorate.java.QueueOption;
 import quorate.java.Recurrence;
-import quorate.java.Schedule;
-import quorate.java.ScheduleOption;
 import quorate.java.WorkOption;
 
 /**
@@ -34,8 +29,6 @@ record JobHandler(
         List<QueueOption> queueOptions,
         List<WorkOption> workOptions,
         Recurrence recurrence) {
-    private static final Log LOG = LogFactory.getLog(JobHandler.class);
-
     String methodName() {
         return ClassUtils.getQualifiedMethodName(method);
     }
@@ -49,21 +42,6 @@ record JobHandler(
         }
         opened.schedules();
         return opened;
-    }
-
-    /** Stores the schedule, and returns its next tick. */
-    Instant schedule(KvStore store) {
-        JobQueue<String> ticks = store.queue(queue, Codec.text());
-        List<Schedule<String>> before = ticks.schedules();
-        Instant next = ticks.schedule(queue, "", recurrence, ScheduleOption.skipIfUnfinished()).join();
-        for (Schedule<String> stored : before) {
-            if (stored.id().equals(queue) && !stored.recurrence().equals(recurrence)) {
-                LOG.warn(methodName() + " changed the schedule " + queue + " from " + stored.recurrence() + " to "
-                        + recurrence + ". If another service uses this name too, the two take each other's ticks;"
-                        + " give each its own quorate.jobs.schedule-prefix.");
-            }
-        }
-        return next;
     }
 
     void handle(Job<?> job) throws Exception {

@@ -124,10 +124,12 @@ final class JobWorkers
         List<JobQueue<?>> queues = handlers.stream()
                 .<JobQueue<?>>map(handler -> setUp(handler, () -> handler.open(store)))
                 .toList();
-        handlers.stream()
+        List<KeptSchedule> schedules = handlers.stream()
                 .filter(handler -> handler.recurrence() != null)
-                .forEach(handler -> setUp(handler, () -> handler.schedule(store)));
+                .map(handler -> setUp(handler, () -> KeptSchedule.register(store, handler)))
+                .toList();
         stopped = new CompletableFuture<>();
+        KeptSchedule.watch(schedules, stopped);
         try {
             for (int i = 0; i < handlers.size(); i++) {
                 HandlerPool pool = new HandlerPool(handlers.get(i), observations, watchdog);

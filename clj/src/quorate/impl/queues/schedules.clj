@@ -16,6 +16,7 @@
             [quorate.impl.queues.entries :as entries])
   (:import (java.nio ByteBuffer)
            (java.time DateTimeException Instant Year ZoneId ZoneOffset)
+           (java.util Arrays)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
@@ -97,6 +98,42 @@
 (defn- schedule-key [queue id]
   (entries/key-bytes (queue-keys/schedule (:name queue) id)))
 
+(defn- schedule-options [ticks skip?]
+  (cond-> (recurrence-options (wire/buffer ticks)) skip? (assoc :skip-if-unfinished? true)))
+
+(defn- fields
+  "The parts of a stored schedule. Its `:value` remains encoded."
+  [stored]
+  (let [in        (wire/buffer (codec/decode stored))
+        next-tick (take-instant in)
+        last-tick (take-instant in)
+        _         (.getInt in)
+        ticks     (wire/take-blob in)
+        value     (wire/take-blob in)
+        skip?     (and (.hasRemaining in) (== 1 (long (.get in))))]
+    {:next-tick next-tick, :last-tick last-tick, :options (schedule-options ticks skip?), :value value}))
+
+(defn- next-tick-if-stored!
+  "A future of the next tick if the schedule `id` is stored with these `options` and this `value`, or else of nil."
+  ^Answer [{:keys [rt timeout-ms] :as queue} id options ^bytes value opts]
+  (let [timeout-ms (:timeout-ms opts timeout-ms)]
+    (-> (if-let [grant (:while opts)]
+          (entries/submit! rt :schedule [] [] timeout-ms grant)
+          (futures/done nil))
+        (futures/then (fn [_] (entries/get! rt :linearizable (schedule-key queue id) timeout-ms)))
+        (futures/then #(when-let [stored (some-> % :value fields)]
+                         (when (and (= options (:options stored)) (Arrays/equals value ^bytes (:value stored)))
+                           (:next-tick stored)))))))
+
+(defn- unless-no-space
+  "`written`, or if that is refused for space, the result of the future `(instead!)` unless it is nil."
+  ^Answer [written instead!]
+  (futures/handle written
+                  (fn [result failure]
+                    (if (= :raft/no-space (:error (ex-data failure)))
+                      (futures/then (instead!) #(or % (throw failure)))
+                      (if failure (throw failure) result)))))
+
 (defn schedule!
   "See [[quorate.queues/schedule!]]."
   ^Answer [{{:keys [rt options-bytes types] :as queue} :inside} id x opts]
@@ -106,15 +143,18 @@
         skip?     (:skip-if-unfinished? opts)
         extension (cond skip?                                 "A schedule with :skip-if-unfinished?"
                         (== six-fields (long (aget ticks 0))) "A cron expression of six fields")
+        value     (codec/encode types x)
         write     (-> (command queue (if extension 10 8))
                       (wire/blob! options-bytes)
                       (wire/blob! (entries/element-bytes id))
                       (wire/blob! ticks)
-                      (wire/blob! (codec/encode types x))
+                      (wire/blob! value)
                       (cond-> extension (wire/u8! (if skip? 1 0)))
                       wire/built)]
     (cluster-version/require! rt (if extension 3 2) (or extension "Scheduling a recurring job"))
-    (write! queue :schedule id [:raw write] opts #(Instant/ofEpochMilli (:value %)))))
+    ;; Reading first would save the write, but that also renews the stored offsets of a cron expression's time zone.
+    (some-> (write! queue :schedule id [:raw write] opts #(Instant/ofEpochMilli (:value %)))
+            (unless-no-space #(next-tick-if-stored! queue id (schedule-options ticks skip?) value opts)))))
 
 (defn run!
   "See [[quorate.queues/run-schedule!]], which checks `opts`."
@@ -149,16 +189,9 @@
 (defn describe
   "Decodes the stored value of the schedule `id` for a listing."
   [types [id stored]]
-  (let [in        (wire/buffer (codec/decode stored))
-        next-tick (take-instant in)
-        last-tick (take-instant in)
-        _         (.getInt in)
-        options   (recurrence-options (wire/buffer (wire/take-blob in)))
-        value     (wire/take-blob in)]
+  (let [{:keys [next-tick last-tick options value]} (fields stored)]
     (merge {:id id, :next next-tick, :last last-tick}
            options
-           (when (and (.hasRemaining in) (== 1 (long (.get in))))
-             {:skip-if-unfinished? true})
            (try
              {:value (codec/decode types value)}
              (catch clojure.lang.ExceptionInfo e
