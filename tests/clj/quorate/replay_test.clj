@@ -129,7 +129,10 @@
          (let [file     (io/file directory "recording")
                first-of #(long (:index (first (into [] (take 1) (raft/history node)))))]
            (doseq [i (range 1 851)]
-             (raft/submit!! node {:k (mod i 7), :n i}))
+             (raft/submit!! node {:k (mod i 7), :n i})
+             ;; A history begins at a snapshot, and automatic ones are far apart on a slow disk.
+             (when (zero? (long (mod i 100)))
+               @(raft/snapshot! node {:timeout-ms 30000})))
            (is (eventually #(< 1 (first-of) (- (long (:snapshot-index (raft/status node))) 100))))
            (is (thrown-with-msg? ExceptionInfo #"no longer has the snapshot" (raft/state-at node (first-of))))
            (is (= 850 @(raft/snapshot! node {:timeout-ms 30000})))
