@@ -45,12 +45,8 @@ pub enum Defect {
     ApplyOutOfOrder = 19,
     /// A command is completed twice.
     CompletedTwice = 20,
-    /// An answer given before a read arrived confirms the leader for that read.
-    LateAnswerConfirms = 21,
     /// A lease continues while the machine is suspended.
     LeaseForgetsSuspension = 22,
-    /// A restarted node votes at once, although it may owe its vote to its leader.
-    PromiseForgotten = 23,
     /// The state of one node diverges, which only digests reveal.
     StateAstray = 24,
     /// A tick counts although its leader was deposed before it took effect.

@@ -21,9 +21,9 @@ use crate::consensus::log::LogStore;
 use crate::consensus::network::{Network, RaftInbound};
 use crate::datadir::WAY_OUT;
 use crate::node::apply::adapter::MachineAdapter;
-use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::applier;
 use crate::node::apply::conflict;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::{Core, Running};
 use crate::node::history::retention;
 use crate::node::state::messages::{Change, JOIN, encode};
@@ -290,12 +290,13 @@ async fn start_raft(core: &Arc<Core>, parts: &Parts) -> Result<RaftNode, Failure
         network.telling(Arc::new(move |who| told.upgrade().iter().for_each(|core| event_recorder::forgot(core, who))));
     let config = Arc::new(raft_config(&core.config)?);
     let node = core.identity.read().node;
-    let raft = RaftNode::new(node, config, network, log.clone(), adapter).await;
+    let raft = openraft::Raft::new(node, config, network, log.clone(), adapter).await;
     let raft = raft.map_err(|fatal| Failure::internal(format!("The consensus core did not start: {fatal}.")))?;
+    let raft = RaftNode::new(raft);
     // Until the core has answered once, its metrics show an empty log (`RaftCore::do_main`), and so would the node's status.
     // A core that stopped is reported by its own watch.
     raft.with_raft_state(|_| ()).await.ok();
-    let inbound = Arc::new(RaftInbound::new(raft.clone(), Arc::new(parts.snapshots.clone())));
+    let inbound = Arc::new(RaftInbound::new(openraft::Raft::clone(&raft), Arc::new(parts.snapshots.clone())));
     *core.running.write() = Some(Running { raft: raft.clone(), inbound });
     core.problems.clear(Problem::Consensus);
     Ok(raft)

@@ -30,6 +30,7 @@ const SPLITS_KEY: &[u8] = b"splits";
 /// A snapshot's metadata.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Head {
+    #[serde(with = "crate::raft_types::encoding")]
     pub meta: SnapshotMeta,
     pub index: u64,
     pub notes: Notes,

@@ -1,5 +1,6 @@
 //! openraft's type configuration, and short names for its types.
 
+pub mod encoding;
 mod member;
 pub mod runtime;
 

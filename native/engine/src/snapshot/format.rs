@@ -31,6 +31,7 @@ const CHECKSUM: usize = 4;
 
 #[derive(Serialize, Deserialize)]
 struct Header {
+    #[serde(with = "crate::raft_types::encoding")]
     meta: SnapshotMeta,
     index: u64,
     notes: Vec<(Vec<u8>, Vec<u8>)>,

@@ -54,7 +54,7 @@ fn members(membership: &Membership) -> String {
     let list = |ids: Vec<u64>| ids.iter().map(name).collect::<Vec<_>>().join(", ");
     let voters: Vec<String> =
         membership.get_joint_config().iter().map(|ids| format!("[{}]", list(ids.iter().copied().collect()))).collect();
-    let learners: Vec<u64> = membership.learner_ids().collect();
+    let learners: Vec<u64> = membership.non_write_voter_ids().collect();
     let learners = if learners.is_empty() { String::new() } else { format!(", learners [{}]", list(learners)) };
     format!("membership: voters {}{learners}", voters.join(" and "))
 }

@@ -31,7 +31,7 @@ fn a_follower_knows_that_it_lacks_entries_that_it_has_not_received() {
         assert_eq!(fleet.node("a").report().latest_index, last);
 
         let follower = fleet.start(fleet.config("c")).await;
-        await_node(follower, |node| node.leader().is_some()).await;
+        await_node(follower, |node| node.report().apply_lag > 0).await;
         let error = read_error(follower).await;
         assert!(error.starts_with("This server is still applying committed entries"), "{error}");
         await_node(follower, |node| {

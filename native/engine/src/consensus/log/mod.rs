@@ -25,7 +25,7 @@ mod on_disk;
 mod options;
 mod plants;
 mod reader;
-mod record;
+pub(super) mod record;
 mod release;
 mod scan;
 pub(crate) mod shared_wal;

@@ -9,6 +9,7 @@ use raft_proto::eraftpb;
 use crate::base::codec::Reader;
 use crate::base::command::Batch;
 use crate::base::error::{Code, Failure};
+use crate::raft_types::encoding::{Encoded, Encoding};
 use crate::raft_types::{Entry, LeaderId, LogId, Payload};
 
 const BATCH: u8 = 1;
@@ -27,12 +28,12 @@ impl raft_engine::MessageExt for Record {
 }
 
 /// `entry` in raft-engine's form; a batch's bytes are shared. Fails with `Internal` when a membership cannot be encoded.
-pub(super) fn encode(entry: &Entry) -> Result<eraftpb::Entry, Failure> {
+pub fn encode(entry: &Entry) -> Result<eraftpb::Entry, Failure> {
     let (kind, data) = match &entry.payload {
         Payload::Normal(batch) => (BATCH, batch.0.clone()),
         Payload::Blank => (BLANK, Bytes::new()),
         Payload::Membership(membership) => {
-            let data = postcard::to_stdvec(membership)
+            let data = postcard::to_stdvec(&membership.to_fields())
                 .map_err(|error| Failure::internal(format!("A membership cannot be encoded: {error}")))?;
             (MEMBERSHIP, Bytes::from(data))
         }
@@ -50,15 +51,18 @@ pub(super) fn encode(entry: &Entry) -> Result<eraftpb::Entry, Failure> {
 }
 
 /// The entry that `record` holds. Fails with `Corrupt`.
-pub(super) fn decode(record: eraftpb::Entry) -> Result<Entry, Failure> {
+pub fn decode(record: eraftpb::Entry) -> Result<Entry, Failure> {
     let mut context = Reader::new(record.context.clone());
     let (kind, node_id) = (context.u8()?, context.u64()?);
     let payload = match kind {
         BATCH => Payload::Normal(Batch(record.data.clone())),
         BLANK => Payload::Blank,
-        MEMBERSHIP => Payload::Membership(postcard::from_bytes(&record.data).map_err(|error| {
-            Failure::new(Code::Corrupt, format!("The membership in entry {} is malformed: {error}", record.index))
-        })?),
+        MEMBERSHIP => {
+            let Encoded(membership) = postcard::from_bytes(&record.data).map_err(|error| {
+                Failure::new(Code::Corrupt, format!("The membership in entry {} is malformed: {error}", record.index))
+            })?;
+            Payload::Membership(membership)
+        }
         other => {
             let what = format!("Entry {} has the unknown kind {other}.", record.index);
             return Err(Failure::new(Code::Corrupt, what));

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use openraft::raft::StreamAppendError;
+use openraft::raft::AppendError;
 
 use super::codec::Answer;
 
@@ -31,7 +31,7 @@ impl Acknowledged {
     pub(super) fn note(&mut self, answer: &Answer) {
         match answer {
             Ok(matched) => self.upto = self.upto.max(matched.map(|log_id| log_id.index)),
-            Err(StreamAppendError::Conflict(lacking)) if self.heartbeats || Some(lacking.index) <= self.upto => {
+            Err(AppendError::Conflict { log_id, .. }) if self.heartbeats || Some(log_id.index) <= self.upto => {
                 self.upto = None;
                 (self.forgot)(&self.name);
             }

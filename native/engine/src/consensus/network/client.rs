@@ -1,14 +1,11 @@
 //! The client through which openraft talks to one node.
 
-use bytes::BytesMut;
 use futures_util::Stream as Requests;
 use futures_util::stream::{self, TryStreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout};
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkV2};
-use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
-};
+use openraft::raft::{SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Duration, Instant, timeout};
@@ -21,10 +18,10 @@ use crate::transport::Peers;
 
 use super::acknowledged::Acknowledged;
 use super::appends::{Appends, BACKOFF};
-use super::codec::{Answer, Request, decode, encode, encode_request};
+use super::codec::{Answer, Request, decode, encode};
 use super::errors::unreachable;
 use super::pipeline::Pipeline;
-use super::{APPEND, PRE_VOTE, TRANSFER, VOTE};
+use super::{PRE_VOTE, TRANSFER, VOTE, messages};
 
 /// A follower that does not answer on an append stream for this many heartbeat timeouts is considered dead.
 const PATIENCE_HEARTBEATS: u32 = 4;
@@ -43,6 +40,8 @@ pub struct Client {
     address: String,
     appends: Appends,
     acknowledged: Acknowledged,
+    /// Whether it sends only heartbeats.
+    heartbeats: bool,
 }
 
 /// openraft passes the heartbeat timeout with append streams.
@@ -58,8 +57,9 @@ impl Client {
         address: String,
         acknowledged: Acknowledged,
         appends: Appends,
+        heartbeats: bool,
     ) -> Client {
-        Client { peers, me, target, address, appends, acknowledged }
+        Client { peers, me, target, address, appends, acknowledged, heartbeats }
     }
 
     fn error(&self, failure: &Failure, action: RPCTypes, within: Duration) -> RPCError<TypeConfig> {
@@ -83,6 +83,34 @@ impl Client {
         answer.map_err(|failure| self.error(&failure, action, within))
     }
 
+    /// Sends `input` on the append stream, and returns the answers.
+    async fn append<S>(&mut self, input: S, option: &RPCOption) -> RpcResult<BoxStream<'_, RpcResult<Answer>>>
+    where
+        S: Requests<Item = Request> + Send + Unpin + 'static,
+    {
+        let patience = patience(option);
+        let opened = self.appends.open(&self.peers, &self.address, self.target, patience).await;
+        opened.map_err(|failure| unreachable(&failure))?;
+        let pipeline = Pipeline::new(&mut self.appends, &self.address, input, patience);
+        let answers = stream::unfold(pipeline, |mut pipeline| async move { Some((pipeline.next().await?, pipeline)) });
+        Ok(Box::pin(answers.inspect_ok(|answer| self.acknowledged.note(answer))))
+    }
+
+    /// Sends the one request of `input`, and waits for its answer for the time that `option` allows. The stream stays
+    /// open after a timeout.
+    async fn append_one<S>(&mut self, input: S, option: &RPCOption) -> RpcResult<Answer>
+    where
+        S: Requests<Item = Request> + Send + Unpin + 'static,
+    {
+        let within = option.hard_ttl();
+        let late = Timeout { action: RPCTypes::AppendEntries, id: self.me, target: self.target, timeout: within };
+        let answer = async {
+            let answer = self.append(input, option).await?.try_next().await?;
+            answer.ok_or_else(|| unreachable(&Failure::closed()))
+        };
+        timeout(within, answer).await.unwrap_or(Err(RPCError::Timeout(late)))
+    }
+
     async fn send_snapshot(
         &self,
         vote: Vote,
@@ -103,7 +131,7 @@ pub async fn send_snapshot(
     snapshot: Snapshot,
     patience: Duration,
 ) -> Result<SnapshotResponse<TypeConfig>, Failure> {
-    let head = encode(&(vote, snapshot.meta))?;
+    let head = encode(&messages::SnapshotHead { leader: vote, meta: snapshot.meta })?;
     let sending = peers.send_snapshot(address, target, head, snapshot.snapshot, SNAPSHOT_STALL.min(patience));
     // That limit is not enough: a receiver whose disk hangs after the last chunk still sends signs of life.
     let sent = || peers.stats_of(address, target)?.snapshot;
@@ -111,7 +139,7 @@ pub async fn send_snapshot(
         let message = format!("Sending a snapshot made no progress for {} ms.", patience.as_millis());
         Failure::new(Code::Timeout, message)
     })?;
-    decode(&answer?)
+    decode(&answer?).map(|response: messages::SnapshotResponse| SnapshotResponse::new(response.vote))
 }
 
 /// Waits for `work`; `None` once `progress` has not changed for about `limit`.
@@ -137,19 +165,8 @@ async fn while_progressing<T, P: PartialEq>(
 impl RaftNetworkV2<TypeConfig> for Client {
     type SnapshotData = SnapshotFile;
 
-    async fn append_entries(
-        &mut self,
-        request: Request,
-        option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<TypeConfig>> {
-        let within = option.soft_ttl();
-        let call = async {
-            self.appends.silence.pass().await?;
-            let body = encode_request(&request, &mut BytesMut::new())?.concat();
-            decode(&self.peers.call(&self.address, Some(self.target), APPEND, body.into(), within).await?)
-        };
-        let answer: Result<_, Failure> = call.await;
-        answer.map_err(|failure| self.error(&failure, RPCTypes::AppendEntries, within))
+    async fn append_entries(&mut self, request: Request, option: RPCOption) -> RpcResult<Answer> {
+        self.append_one(stream::iter([request]), &option).await
     }
 
     fn stream_append<'s, S>(
@@ -161,14 +178,13 @@ impl RaftNetworkV2<TypeConfig> for Client {
         S: Requests<Item = Request> + Send + Unpin + 'static,
     {
         Box::pin(async move {
-            let patience = patience(&option);
-            let opened = self.appends.open(&self.peers, &self.address, self.target, patience).await;
-            opened.map_err(|failure| unreachable(&failure))?;
-            let pipeline = Pipeline::new(&mut self.appends, &self.address, input, patience);
-            let answers =
-                stream::unfold(pipeline, |mut pipeline| async move { Some((pipeline.next().await?, pipeline)) });
-            let answers = answers.inspect_ok(|answer| self.acknowledged.note(answer));
-            let answers: BoxStream<'s, RpcResult<Answer>> = Box::pin(answers);
+            if !self.heartbeats {
+                return self.append(input, &option).await;
+            }
+            // openraft sends no further heartbeat until this one has ended. A follower whose answers are late, as those
+            // of 0.5.0 are on a slow disk, would meanwhile stand for election.
+            let answer = self.append_one(input, &option).await?;
+            let answers: BoxStream<'s, RpcResult<Answer>> = Box::pin(stream::iter([Ok(answer)]));
             Ok(answers)
         })
     }
@@ -178,7 +194,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.ask(VOTE, RPCTypes::Vote, &request, &option).await
+        let request = messages::VoteRequest::from(request);
+        self.ask::<_, messages::VoteResponse>(VOTE, RPCTypes::Vote, &request, &option).await.map(Into::into)
     }
 
     async fn pre_vote(
@@ -186,7 +203,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        self.ask(PRE_VOTE, RPCTypes::Vote, &request, &option).await
+        let request = messages::VoteRequest::from(request);
+        self.ask::<_, messages::VoteResponse>(PRE_VOTE, RPCTypes::PreVote, &request, &option).await.map(Into::into)
     }
 
     async fn full_snapshot(
@@ -209,7 +227,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
-        self.ask(TRANSFER, RPCTypes::TransferLeader, &request, &option).await
+        let request = messages::TransferRequest::from(request);
+        let response = self.ask::<_, messages::TransferResponse>(TRANSFER, RPCTypes::TransferLeader, &request, &option);
+        response.await.map(Into::into)
     }
 
     fn backoff(&self) -> Option<Backoff> {

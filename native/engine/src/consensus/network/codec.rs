@@ -12,19 +12,20 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::base::codec::Reader;
 use crate::base::command::Batch;
 use crate::base::error::{Code, Failure};
+use crate::raft_types::encoding::{Encoded, Encoding};
 use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
 
 /// An append request.
 pub(super) type Request = AppendEntriesRequest<TypeConfig>;
 /// The answer to one.
-pub(super) type Answer = StreamAppendResult<TypeConfig>;
+pub(super) type Answer = AppendResult<TypeConfig>;
 
 const BLANK: u8 = 0;
 const BATCH: u8 = 1;
@@ -54,7 +55,7 @@ pub(super) fn encode_request(request: &Request, scratch: &mut BytesMut) -> Resul
         let (kind, body) = match &entry.payload {
             EntryPayload::Blank => (BLANK, Bytes::new()),
             EntryPayload::Normal(batch) => (BATCH, batch.0.clone()),
-            EntryPayload::Membership(membership) => (MEMBERSHIP, encode(membership)?),
+            EntryPayload::Membership(membership) => (MEMBERSHIP, encode(&membership.to_fields())?),
         };
         scratch.put_u8(kind);
         scratch.put_u32_le(body.len() as u32);
@@ -115,7 +116,7 @@ fn get_entry(reader: &mut Reader) -> Result<Entry, Failure> {
     let payload: Payload = match kind {
         BLANK if body.is_empty() => EntryPayload::Blank,
         BATCH => EntryPayload::Normal(Batch(body)),
-        MEMBERSHIP => EntryPayload::Membership(decode(&body)?),
+        MEMBERSHIP => EntryPayload::Membership(decode::<Encoded<_>>(&body)?.0),
         other => return Err(corrupt(format!("Invalid entry: kind {other}, {} bytes.", body.len()))),
     };
     Ok(Entry { log_id, payload })
@@ -129,11 +130,11 @@ pub(super) fn encode_answer(answer: &Answer) -> Bytes {
             out.put_u8(0);
             put_optional(&mut out, matching.as_ref());
         }
-        Err(StreamAppendError::Conflict(log_id)) => {
+        Err(AppendError::Conflict { log_id, hint: _ }) => {
             out.put_u8(1);
             put_log_id(&mut out, log_id);
         }
-        Err(StreamAppendError::HigherVote(vote)) => {
+        Err(AppendError::HigherVote(vote)) => {
             out.put_u8(2);
             put_vote(&mut out, vote);
         }
@@ -146,8 +147,8 @@ pub(super) fn decode_answer(data: Bytes) -> Result<Answer, Failure> {
     let mut reader = Reader::new(data);
     let answer = match reader.u8()? {
         0 => Ok(get_optional(&mut reader)?),
-        1 => Err(StreamAppendError::Conflict(get_log_id(&mut reader)?)),
-        2 => Err(StreamAppendError::HigherVote(get_vote(&mut reader)?)),
+        1 => Err(AppendError::Conflict { log_id: get_log_id(&mut reader)?, hint: None }),
+        2 => Err(AppendError::HigherVote(get_vote(&mut reader)?)),
         other => return Err(corrupt(format!("Unknown kind of append answer: {other}."))),
     };
     reader.end()?;
@@ -312,8 +313,8 @@ mod tests {
         let answers = [
             Ok(None),
             Ok(Some(log_id(1, 2))),
-            Err(StreamAppendError::Conflict(log_id(3, 4))),
-            Err(StreamAppendError::HigherVote(vote(5))),
+            Err(AppendError::Conflict { log_id: log_id(3, 4), hint: None }),
+            Err(AppendError::HigherVote(vote(5))),
         ];
         for answer in answers {
             let data = encode_answer(&answer);

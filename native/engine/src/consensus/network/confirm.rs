@@ -1,9 +1,7 @@
 //! How a leader confirms that it is still the leader: it asks the voters, and each answers for itself.
 //!
-//! openraft's own confirmation is not sufficient. It treats the answer to one append request as the answer to all
-//! requests whose entries it covers (`drain_acked` in its `replication/inflight_append_queue.rs`), including later
-//! ones and those that [`super::pipeline`] still holds back. So an answer given before a read arrived could confirm
-//! the leader for that read, even if another one was elected in between.
+//! openraft's own confirmation is a round of heartbeats. That would ask every member, not only a majority, and would
+//! give each only half an election timeout to answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +9,6 @@ use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::errors::{ForwardReason, LinearizableReadError, RaftError};
-use openraft::raft::AppendEntriesResponse;
 use openraft::storage::RaftStateMachine;
 use openraft::{Raft, ReadPolicy};
 use tokio::time::Duration;
@@ -22,6 +19,7 @@ use crate::transport::Peers;
 
 use super::APPEND;
 use super::codec::{Request, decode, encode_request};
+use super::messages::AppendResponse;
 
 /// How long the voters that answered first in the last round have, before the others are asked too.
 pub const HEAD_START: Duration = Duration::from_millis(2);
@@ -102,9 +100,9 @@ where
 
 async fn agrees(peers: &Peers, id: u64, address: &str, body: Bytes, within: Duration) -> Result<(), Failure> {
     let answer = peers.call(address, Some(id), APPEND, body, within).await?;
-    match decode::<AppendEntriesResponse<TypeConfig>>(&answer)? {
-        AppendEntriesResponse::Success => Ok(()),
-        other => Err(Failure::new(Code::Unavailable, format!("{address} answered: {other}."))),
+    match decode::<AppendResponse>(&answer)? {
+        AppendResponse::Success => Ok(()),
+        other => Err(Failure::new(Code::Unavailable, format!("{address} answered: {other:?}."))),
     }
 }
 

@@ -7,13 +7,10 @@ use futures_util::StreamExt;
 use futures_util::future::{AbortHandle, BoxFuture, abortable, ready};
 use futures_util::stream::BoxStream;
 use openraft::Raft;
-use openraft::raft::{
-    AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
-};
+use openraft::raft::{SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
 use openraft::storage::RaftStateMachine;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::Duration;
 
 use crate::base::error::{Code, Failure};
 use crate::base::limits::SEND_QUEUE_BYTES;
@@ -24,7 +21,7 @@ use crate::snapshot::SnapshotFile;
 use crate::transport::Peer;
 
 use super::codec::{Answer, Request, check_leadership, decode, decode_request, encode, encode_answer};
-use super::promise::{Promise, allows};
+use super::messages::{self, AppendResponse, SnapshotHead, TransferRequest, TransferResponse};
 use super::receive::{SnapshotSink, receive};
 use super::{APPEND, PRE_VOTE, TRANSFER, VOTE};
 
@@ -33,7 +30,6 @@ pub struct RaftInbound {
     core: Arc<dyn Core>,
     sink: Arc<dyn SnapshotSink>,
     receiving: Mutex<Option<AbortHandle>>,
-    promise: Arc<Promise>,
 }
 
 impl RaftInbound {
@@ -42,31 +38,22 @@ impl RaftInbound {
     where
         M: RaftStateMachine<TypeConfig, SnapshotData = SnapshotFile>,
     {
-        // openraft's lease has the same length.
-        let promise = Arc::new(Promise::new(Duration::from_millis(raft.config().election_timeout_max)));
-        RaftInbound { core: Arc::new(raft), sink, receiving: Mutex::new(None), promise }
-    }
-
-    /// Whether this node may still owe its vote to the leader it had before its restart. Then it must not stand for
-    /// election either.
-    pub fn owes_its_vote(&self) -> bool {
-        self.promise.binds()
-    }
-
-    /// The leader that this node had before its restart is no longer the leader.
-    pub fn is_released(&self) {
-        self.promise.release();
+        RaftInbound { core: Arc::new(raft), sink, receiving: Mutex::new(None) }
     }
 
     /// Answers a call of a kind that [`super::is_consensus_call`] accepts. Fails with `Corrupt` on a malformed body, with
     /// `Invalid` on an unknown kind, with `Unavailable` when the core has stopped.
     pub fn call(&self, _from: Peer, kind: u8, body: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>> {
-        let (core, promise) = (self.core.clone(), self.promise.clone());
+        let core = self.core.clone();
         Box::pin(async move {
             match kind {
-                VOTE | PRE_VOTE => encode(&vote(&*core, &promise, decode(&body)?, kind == VOTE).await?),
-                TRANSFER => encode(&core.transfer_leader(decode(&body)?).await?),
-                APPEND => encode(&core.append(decode_request(body)?).await?),
+                VOTE => encode(&vote(&*core, &decode(&body)?).await?),
+                PRE_VOTE => encode(&pre_vote(&*core, &decode(&body)?).await?),
+                TRANSFER => {
+                    let request: TransferRequest = decode(&body)?;
+                    encode(&TransferResponse::from(core.transfer_leader(request.into()).await?))
+                }
+                APPEND => encode(&AppendResponse::from(core.append(decode_request(body)?).await?)),
                 _ => Err(Failure::invalid(format!("Unknown kind of consensus call: {kind}."))),
             }
         })
@@ -126,21 +113,22 @@ impl RaftInbound {
     }
 }
 
-/// Answers a candidate. One that must not get this node's vote only gets the current state.
-async fn vote(
-    core: &dyn Core,
-    promise: &Promise,
-    request: VoteRequest<TypeConfig>,
-    really: bool,
-) -> Result<VoteResponse<TypeConfig>, Failure> {
-    let owed = if promise.binds() { core.leader().await? } else { None };
-    let may = owed.is_none_or(|owed| allows(&owed, &request));
-    if may && really {
-        return core.vote(request).await;
-    }
-    let mut answer = core.pre_vote(request).await?;
-    answer.vote_granted &= may;
-    Ok(answer)
+async fn vote(core: &dyn Core, request: &messages::VoteRequest) -> Result<messages::VoteResponse, Failure> {
+    // If the own vote changes in between, openraft no longer takes the request for a transfer.
+    let request = request.for_voter(core.own_vote().await?);
+    Ok(core.vote(request).await?.into())
+}
+
+/// openraft lets the leader that a node follows have its vote despite the lease, but not its pre-vote. Granting that too
+/// lets a restarted leader be elected again at once.
+async fn pre_vote(core: &dyn Core, request: &messages::VoteRequest) -> Result<messages::VoteResponse, Failure> {
+    let response = core.pre_vote(VoteRequest::new(request.vote, request.last_log_id)).await?;
+    let mut response = messages::VoteResponse::from(response);
+    let leader = response.vote.leader_id;
+    let candidate = request.vote.leader_id;
+    let is_own_leader = response.vote.committed && candidate.node_id == leader.node_id && candidate.term > leader.term;
+    response.granted |= is_own_leader && request.last_log_id >= response.last_log_id;
+    Ok(response)
 }
 
 async fn take_in(
@@ -149,14 +137,15 @@ async fn take_in(
     head: Bytes,
     chunks: BoxStream<'static, Result<Bytes, Failure>>,
 ) -> Result<Bytes, Failure> {
-    let (vote, announced): (Vote, SnapshotMeta) = decode(&head)?;
+    let SnapshotHead { leader: vote, meta: announced } = decode(&head)?;
     check_snapshot(&vote, &announced, core.committed().await?)?;
     let (meta, snapshot) = receive(sink, chunks).await?;
     if meta != announced {
         return Err(Failure::new(Code::Corrupt, "The snapshot file does not match its announcement."));
     }
     check_snapshot(&vote, &meta, core.committed().await?)?;
-    encode(&core.install(vote, Snapshot { meta, snapshot }).await?)
+    let installed = core.install(vote, Snapshot { meta, snapshot }).await?;
+    encode(&messages::SnapshotResponse { vote: installed.vote })
 }
 
 /// openraft panics on snapshots that no node of a working cluster can send; they are rejected here.
@@ -177,15 +166,14 @@ fn check_snapshot(vote: &Vote, meta: &SnapshotMeta, committed: Option<LogId>) ->
 /// The functions of a core, without the type of its state machine.
 trait Core: Send + Sync {
     fn stream_append(&self, requests: BoxStream<'static, Request>) -> BoxStream<'static, Answer>;
-    fn append(&self, request: Request) -> Asked<'_, AppendEntriesResponse<TypeConfig>>;
+    fn append(&self, request: Request) -> Asked<'_, Answer>;
     fn vote(&self, request: VoteRequest<TypeConfig>) -> Asked<'_, VoteResponse<TypeConfig>>;
     fn pre_vote(&self, request: VoteRequest<TypeConfig>) -> Asked<'_, VoteResponse<TypeConfig>>;
     fn transfer_leader(
         &self,
         request: TransferLeaderRequest<TypeConfig>,
     ) -> Asked<'_, TransferLeaderResponse<TypeConfig>>;
-    /// This node's last vote, if it is for another node that was elected.
-    fn leader(&self) -> Asked<'_, Option<Vote>>;
+    fn own_vote(&self) -> Asked<'_, Vote>;
     fn committed(&self) -> Asked<'_, Option<LogId>>;
     fn install(&self, vote: Vote, snapshot: Snapshot) -> Asked<'_, SnapshotResponse<TypeConfig>>;
 }
@@ -204,7 +192,7 @@ where
         Raft::stream_append(self, requests).scan((), |(), answer| ready(answer.ok())).boxed()
     }
 
-    fn append(&self, request: Request) -> Asked<'_, AppendEntriesResponse<TypeConfig>> {
+    fn append(&self, request: Request) -> Asked<'_, Answer> {
         Box::pin(async move { Raft::append_entries(self, request).await.map_err(stopped) })
     }
 
@@ -223,12 +211,8 @@ where
         Box::pin(async move { self.handle_transfer_leader(request).await.map_err(stopped) })
     }
 
-    fn leader(&self) -> Asked<'_, Option<Vote>> {
-        let me = *self.node_id();
-        let other = move |vote: &Vote| vote.committed && vote.leader_id.node_id != me;
-        Box::pin(async move {
-            self.with_raft_state(move |state| Some(*state.vote_ref()).filter(other)).await.map_err(stopped)
-        })
+    fn own_vote(&self) -> Asked<'_, Vote> {
+        Box::pin(async move { self.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped) })
     }
 
     fn committed(&self) -> Asked<'_, Option<LogId>> {

@@ -13,8 +13,8 @@ mod confirm;
 mod errors;
 mod hold;
 mod inbound;
+mod messages;
 mod pipeline;
-mod promise;
 mod receive;
 mod silence;
 mod split;
@@ -32,7 +32,6 @@ pub use acknowledged::Forgot;
 pub use client::{Client, send_snapshot};
 pub use confirm::{HEAD_START, LeaderState, confirm, hands_over};
 pub use inbound::RaftInbound;
-pub use promise::still_leads;
 pub use receive::{SnapshotReceiver, SnapshotSink};
 pub use silence::Silence;
 
@@ -97,7 +96,7 @@ impl Network {
         let address = if self.by_name { &node.name } else { &node.address };
         let acknowledged = Acknowledged::new(node.name.clone(), self.forgot.clone(), heartbeats);
         let appends = Appends::new(self.hold, self.silence.clone());
-        Client::new(self.peers.clone(), self.me, target, address.clone(), acknowledged, appends)
+        Client::new(self.peers.clone(), self.me, target, address.clone(), acknowledged, appends, heartbeats)
     }
 }
 

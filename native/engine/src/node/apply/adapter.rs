@@ -142,8 +142,5 @@ impl SnapshotReceiver for IncomingSnapshot {
     }
 }
 
-/// A running openraft node.
-pub type RaftNode = openraft::Raft<TypeConfig, MachineAdapter>;
-
 #[cfg(test)]
 mod tests;

@@ -18,6 +18,7 @@ use crate::kv::op::Upkeep;
 use crate::node::apply::placed::Placed;
 use crate::partitions::map::{CONTROL_NODE, Control, Map, Users};
 use crate::partitions::splits::Splits;
+use crate::raft_types::encoding::{Encoded, Encoding};
 use crate::raft_types::{LogId, Membership, StoredMembership};
 
 const APPLIED_KEY: &[u8] = b"applied";
@@ -40,6 +41,7 @@ const LINEAGE_MAX: usize = 16;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
     /// The last Raft entry applied.
+    #[serde(with = "crate::raft_types::encoding")]
     pub log_id: Option<LogId>,
     /// The user-visible index: commands that took effect.
     pub index: u64,
@@ -81,7 +83,7 @@ impl Books {
         for (key, value) in notes {
             match key.as_slice() {
                 APPLIED_KEY => books.applied = decode(value)?,
-                MEMBERSHIP_KEY => books.membership = decode(value)?,
+                MEMBERSHIP_KEY => books.membership = decode::<Encoded<_>>(value)?.0,
                 PLACED_KEY => (map, users) = decode(value)?,
                 SPLITS_KEY => splits = decode(value)?,
                 LEVEL_KEY => books.level = known(decode(value)?)?,
@@ -100,8 +102,10 @@ impl Books {
 
     /// The whole books as notes, for a snapshot.
     pub fn to_notes(&self) -> Result<Notes, Failure> {
-        let mut notes =
-            vec![(APPLIED_KEY.to_vec(), encode(&self.applied)?), (MEMBERSHIP_KEY.to_vec(), encode(&self.membership)?)];
+        let mut notes = vec![
+            (APPLIED_KEY.to_vec(), encode(&self.applied)?),
+            (MEMBERSHIP_KEY.to_vec(), encode(&self.membership.to_fields())?),
+        ];
         if self.placed.version() > 0 {
             notes.push((PLACED_KEY.to_vec(), encode(&self.placed.stored())?));
         }
@@ -133,7 +137,7 @@ impl Books {
     pub fn changes(&mut self) -> Result<Vec<Note>, Failure> {
         let mut notes = vec![(APPLIED_KEY.to_vec(), Some(encode(&self.applied)?))];
         if std::mem::take(&mut self.membership_changed) {
-            notes.push((MEMBERSHIP_KEY.to_vec(), Some(encode(&self.membership)?)));
+            notes.push((MEMBERSHIP_KEY.to_vec(), Some(encode(&self.membership.to_fields())?)));
         }
         if std::mem::take(&mut self.placed_changed) {
             notes.push((PLACED_KEY.to_vec(), Some(encode(&self.placed.stored())?)));

@@ -10,6 +10,7 @@ pub mod history;
 pub mod jump;
 pub mod machine_code;
 pub mod placed;
+pub mod raft_node;
 pub mod shared;
 mod snapshot_policy;
 pub mod snapshots;

@@ -10,6 +10,7 @@ use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::state::messages::{ClusterId, encode};
 use crate::node::state::observer::Role;
+use crate::raft_types::encoding::Encoding;
 use crate::raft_types::{Entry, LogId, Member};
 
 /// A node's consensus state at one moment.
@@ -121,7 +122,7 @@ fn entry(entry: Entry) -> Result<LogEntry, Failure> {
     let (kind, content) = match entry.payload {
         EntryPayload::Blank => (EntryKind::Blank, Bytes::new()),
         EntryPayload::Normal(batch) => (EntryKind::Commands, batch.0),
-        EntryPayload::Membership(membership) => (EntryKind::Membership, encode(&membership)?),
+        EntryPayload::Membership(membership) => (EntryKind::Membership, encode(&membership.to_fields())?),
     };
     Ok(LogEntry { log_id: entry.log_id, kind, content })
 }

@@ -14,7 +14,7 @@ use self::types::{
     MemberStatus, PlacedPartition, Placement, QuotaStatus, Status,
 };
 use crate::base::edn::{Edn, vector};
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::report::usage::usage;
 use crate::node::report::{partitions, splits};

@@ -160,6 +160,7 @@ pub struct Facts {
     /// The newest start that it has seen of each other member.
     pub seen: BTreeMap<u64, u64>,
     /// Its last membership, committed or not.
+    #[serde(with = "crate::raft_types::encoding")]
     pub membership: StoredMembership,
 }
 
@@ -266,6 +267,7 @@ pub enum Change {
         /// Fail unless it is still a member.
         if_member: bool,
         /// The last entry that it has applied.
+        #[serde(with = "crate::raft_types::encoding")]
         applied: Option<LogId>,
     },
     /// Remove the member if it is a read replica that no longer runs.

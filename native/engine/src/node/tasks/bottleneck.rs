@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::TRIAL_BYTES_MAX;
 use crate::base::planted::{self, Defect};
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{TRIAL, Trial, decode, encode};
 use crate::node::state::problems::Problem;

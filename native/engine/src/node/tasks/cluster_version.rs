@@ -24,7 +24,7 @@ use crate::base::cluster_version::CLUSTER_VERSION;
 use crate::base::command::Batch;
 use crate::base::error::{Code, Failure};
 use crate::kv::op::{LimitedTick, SplitOp, TwoPhase, Txn, Upkeep};
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::ABOUT;
 use crate::node::state::pending::{FLAGS, MACHINE_STARTED, MAPPED};

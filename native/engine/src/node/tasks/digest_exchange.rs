@@ -11,9 +11,9 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
-use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::applier;
 use crate::node::apply::apply_queue::Work;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::apply::shared::Progress;
 use crate::node::core::Core;
 use crate::node::state::divergence::{Diverged, Range, Report};

@@ -1,15 +1,15 @@
 //! When this node stands for election. openraft's own timer waits for votes no longer than its shortest pause between two
 //! elections, and does not extend that pause after failures: on a slow network nobody would ever be elected.
 //!
-//! A follower asks for votes 1.2 to 1.8 election timeouts after it last heard from its leader. The first of these is the lease,
+//! A follower asks for votes 1.05 to 1.45 election timeouts after it last heard from its leader. The first of these is the lease,
 //! in which it votes for nobody else. If no leader is known, or after a lost round, it asks again 1 to 2 election timeouts
 //! later: that leaves time for the answers and for the news of a winner, and a random part that separates the candidates.
 //!
 //! A node that is unfit or out of service waits two election timeouts longer, so that a fit one wins if it can. It
 //! still votes. A node whose links have proved slow waits one longer.
 //!
-//! A restarted node may still be bound to its former leader by a promise. So it asks that leader: if it no longer leads, as
-//! after a restart of all nodes, this node stands at once; else after one election timeout at the earliest.
+//! A restarted follower counts from its start, because its leader may still hold a lease. Any other restarted node, such
+//! as the former leader, stands at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,19 +22,22 @@ use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
-use crate::base::planted::{self, Defect};
-use crate::consensus::network::still_leads;
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::event_log::Kind;
 use crate::node::state::problems::Problem;
-use crate::raft_types::{Member, TypeConfig, Vote};
+use crate::raft_types::TypeConfig;
 use crate::runtime::aligned;
 use crate::runtime::chance::random_u64;
 use crate::transport::PeerStats;
 
 /// Checks in one election timeout, while there is no leader.
 const LOOKS: u32 = 8;
+/// A follower stands this many election timeouts after the last heartbeat at the earliest: just after the other voters'
+/// leases have expired.
+const FIRST_WAIT: f64 = 1.05;
+/// The random part of that wait. Two candidates split the votes only if they stand within a round trip and a sync.
+const FIRST_WAIT_SPREAD: f64 = 0.4;
 /// An unfit node stands this many election timeouts later. Not never: it may have the only complete log.
 const UNFIT_DELAY: f64 = 2.0;
 /// A node with slow links stands just after the others. Their trials may have failed too, under a load that is over.
@@ -109,7 +112,8 @@ impl Timer {
             // The leader from before the others left may have a lease that relies on the promise of this node.
             return again.max(seen.heard.filter(|_| seen.led).map(|heard| heard + self.timeout));
         }
-        let first = seen.heard.map(|heard| heard + if seen.led { wait(1.2, 0.6) } else { wait(1.0, 1.0) });
+        let first =
+            seen.heard.map(|heard| heard + if seen.led { wait(FIRST_WAIT, FIRST_WAIT_SPREAD) } else { wait(1.0, 1.0) });
         again.max(first)
     }
 }
@@ -123,8 +127,7 @@ fn chance() -> f64 {
 pub async fn run(core: Arc<Core>, raft: RaftNode) {
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
     let mut timer = Timer::new(timeout);
-    // openraft treats its start as if it had heard from its leader.
-    let started = if is_released(&core, &raft).await { last_heard(&raft).await } else { None };
+    let started = start_without_leader(&raft).await;
     // Nodes that were started at the same time do not stand at the same time.
     let jitter = || tokio::time::sleep((timeout / LOOKS).mul_f64(chance()));
     jitter().await;
@@ -177,43 +180,10 @@ async fn look(raft: &RaftNode, started: Option<InstantOf<TypeConfig>>) -> Option
     seen.await.ok()
 }
 
-async fn last_heard(raft: &RaftNode) -> Option<InstantOf<TypeConfig>> {
-    raft.with_raft_state(|state| state.vote_last_modified()).await.ok()?
-}
-
-/// Waits until no promise from before its start binds this node. True if that was certain before the promise expired.
-async fn is_released(core: &Core, raft: &RaftNode) -> bool {
-    let Some(inbound) = core.running.read().as_ref().map(|running| running.inbound.clone()) else { return false };
-    let pause = Duration::from_millis(core.config.election_timeout_ms) / LOOKS;
-    while inbound.owes_its_vote() {
-        let leads = match former_leader(raft).await {
-            Some((vote, Some(member))) => {
-                let address = core.config.reach(&member.name, &member.address);
-                // A node that does not answer may still lead.
-                still_leads(&core.network.peers, *raft.node_id(), vote, address, pause).await.unwrap_or(true)
-            }
-            Some((_, None)) => true,
-            None => false,
-        };
-        if !leads {
-            inbound.is_released();
-            return true;
-        }
-        tokio::time::sleep(pause).await;
-    }
-    planted::is(Defect::PromiseForgotten)
-}
-
-/// This node's vote, if it was for another node that was elected, and that node. `None` if its last vote was for itself or for
-/// a node that was not elected: then it owes nothing to a former leader.
-async fn former_leader(raft: &RaftNode) -> Option<(Vote, Option<Member>)> {
-    let me = *raft.node_id();
-    let held = raft.with_raft_state(move |state| {
-        let vote = *state.vote_ref();
-        let leader = vote.leader_id.node_id;
-        (vote.committed && leader != me).then(|| (vote, state.membership_state.effective().get_node(&leader).cloned()))
-    });
-    held.await.ok()?
+/// The time with which openraft has stamped the stored vote, unless that vote is for a leader.
+async fn start_without_leader(raft: &RaftNode) -> Option<InstantOf<TypeConfig>> {
+    let stamp = raft.with_raft_state(|state| state.vote_last_modified().filter(|_| !state.vote_ref().is_committed()));
+    stamp.await.ok()?
 }
 
 /// Reports in log and status when round trips are too slow for the election timeout, until dropped.
@@ -295,7 +265,7 @@ mod tests {
     fn a_lease_comes_first_and_each_round_that_was_lost_is_given_more_time() {
         let begun = Instant::now();
         let led = Seen { may_stand: true, alone: false, led: true, heard: Some(begun) };
-        for (chance, first) in [(0.0, 120), (1.0, 180)] {
+        for (chance, first) in [(0.0, 105), (1.0, 145)] {
             let mut timer = timer(chance);
             assert!(!timer.is_due(led, begun + ms(first - 1)));
             assert_eq!(timer.pause(led, begun), ms(first), "a follower sleeps until its deadline");
@@ -312,8 +282,8 @@ mod tests {
         let begun = Instant::now();
         let led = Seen { may_stand: true, alone: false, led: true, heard: Some(begun) };
         let unfit = || Timer { delay: UNFIT_DELAY, ..timer(0.0) };
-        assert!(!unfit().is_due(led, begun + ms(319)));
-        assert!(unfit().is_due(led, begun + ms(321)));
+        assert!(!unfit().is_due(led, begun + ms(304)));
+        assert!(unfit().is_due(led, begun + ms(306)));
         assert!(unfit().is_due(Seen { alone: true, ..led }, begun + ms(100)));
     }
 
@@ -326,8 +296,8 @@ mod tests {
         assert!(timer.is_due(voted, begun + ms(100)));
         timer.chance = 0.0;
         let led = Seen { led: true, heard: Some(begun + ms(110)), ..voted };
-        assert!(!timer.is_due(led, begun + ms(229)));
-        assert!(timer.is_due(led, begun + ms(230)));
+        assert!(!timer.is_due(led, begun + ms(214)));
+        assert!(timer.is_due(led, begun + ms(216)));
     }
 
     #[test]

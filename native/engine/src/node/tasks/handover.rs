@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::event_log::Kind;
 use crate::node::state::messages::{CAN_LEAD, decode, encode};

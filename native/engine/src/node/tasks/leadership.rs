@@ -11,8 +11,8 @@ use openraft::metrics::RaftServerMetrics;
 use openraft::type_config::alias::InstantOf;
 use tokio::time::Instant;
 
-use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::applier;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::observer::{LeaderEvent, Role};
 use crate::node::state::problems::Problem;

@@ -1,4 +1,4 @@
-//! Changes of the membership: asked for anywhere ([`change`]), carried out by the leader, one at a time, through joint consensus.
+//! Changes of the membership: asked for anywhere ([`change`]), carried out by the leader, one at a time.
 //!
 //! A newcomer is a learner until it has caught up, then it gets its vote. A node that lost its disk comes back under a new
 //! raft id and takes the place of its former self in one change, so a vote is never cast twice under one id.
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use self::waits::{add_learner, bounded, catch_up, commit};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::MEMBERS_MAX;
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, AS_LEARNER, About, Change, INVITE, Invite, LEAVE, Stage, decode, encode};
 use crate::node::tasks::change_requests::{late, majority_lost, unfinished};
@@ -326,7 +326,7 @@ async fn take_vote(raft: &RaftNode, id: u64, mut changes: Changes) -> Result<(),
 /// openraft lets a leader without a vote lead on (`step_down_watcher.rs`).
 async fn step_down_if_demoted(raft: &RaftNode) -> Result<(), Failure> {
     let id = *raft.node_id();
-    let demoted = membership(raft).learner_ids().any(|learner| learner == id);
+    let demoted = membership(raft).non_write_voter_ids().any(|learner| learner == id);
     match most_caught_up(raft, id) {
         Some(heir) if demoted => raft.trigger().transfer_leader(heir).await.map_err(stopped),
         _ => Ok(()),
@@ -473,6 +473,9 @@ fn refused(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Failur
         RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(other))) => {
             Failure::new(Code::Unavailable, format!("Another membership change is in progress: {other}."))
         }
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::UncommittedLeaderLog(
+            _,
+        ))) => Failure::new(Code::Unavailable, "The new leader has not committed an entry yet. Try again."),
         RaftError::APIError(other) => {
             Failure::new(Code::Membership, format!("The membership change was refused: {other}."))
         }

@@ -61,6 +61,7 @@ pub async fn run(core: Arc<Core>) {
 
 async fn pass_barriers(core: &Arc<Core>) {
     let mut held: Vec<Waiting> = Vec::new();
+    let mut leadership = core.leadership.subscribe();
     loop {
         if held.is_empty() {
             core.reads.pushed().await;
@@ -75,7 +76,7 @@ async fn pass_barriers(core: &Arc<Core>) {
             tokio::join!(serve(core, lease, ReadPolicy::LeaseRead), serve(core, strict, ReadPolicy::ReadIndex));
         held.extend(lease.into_iter().chain(strict));
         if !held.is_empty() {
-            tokio::time::sleep(RETRY).await;
+            drop(timeout(RETRY, leadership.changed()).await);
         }
     }
 }
@@ -142,7 +143,18 @@ async fn applied(core: &Core, log_index: u64) -> Result<(), Failure> {
 
 /// The log index that a read must have applied, confirmed by the leader under `policy`.
 pub async fn read_index(core: &Arc<Core>, policy: ReadPolicy) -> Result<u64, Failure> {
-    let leader = core.leadership.borrow().leader.clone();
+    let mut leadership = core.leadership.subscribe();
+    let asked = leadership.borrow().clone();
+    // A leader that is paused or cut off never answers, and later reads queue behind this one.
+    let replaced = leadership.wait_for(|view| view.term != asked.term).map(drop);
+    tokio::select! {
+        biased;
+        index = ask_leader(core, asked.leader, policy) => index,
+        () = replaced => Err(Failure::new(Code::Unavailable, "The leader has changed.")),
+    }
+}
+
+async fn ask_leader(core: &Arc<Core>, leader: Option<Leader>, policy: ReadPolicy) -> Result<u64, Failure> {
     match leader {
         Some(Leader::Me) => confirm(core, policy).await,
         Some(Leader::Other { id, address, .. }) => {

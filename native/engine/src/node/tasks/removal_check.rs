@@ -11,7 +11,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, About, Stage, decode};
 use crate::node::state::problems::Problem;

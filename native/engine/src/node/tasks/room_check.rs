@@ -18,7 +18,7 @@ use crate::base::limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX};
 use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::kv::op::Shortage;
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{ROOM, decode, encode};
 use crate::node::state::space::{Assessment, Room};

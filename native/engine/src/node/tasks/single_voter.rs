@@ -7,7 +7,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogReader;
 
 use crate::base::error::{Code, Failure};
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::problems::Problem;
 use crate::raft_types::{MemberKind, StoredMembership};

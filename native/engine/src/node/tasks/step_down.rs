@@ -14,7 +14,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::planted::{self, Defect};
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::event_log::Kind;
 use crate::node::state::health::Fitness;
@@ -25,36 +25,73 @@ use crate::runtime::aligned;
 /// The longest silence, in election timeouts: enough for the promises to expire and for two rounds of voting.
 const SILENCE_TIMEOUTS: u32 = 4;
 
+/// Since when a value has been the same.
+struct Unchanged<T> {
+    value: Option<T>,
+    since: Instant,
+}
+
+impl<T: PartialEq> Unchanged<T> {
+    fn new(now: Instant) -> Unchanged<T> {
+        Unchanged { value: None, since: now }
+    }
+
+    /// For how long it has been `value`. `None` counts as a change.
+    fn observe(&mut self, value: Option<T>, now: Instant) -> Duration {
+        if value.is_none() || value != self.value {
+            self.value = value;
+            self.since = now;
+        }
+        now - self.since
+    }
+}
+
 /// Runs until dropped.
 pub async fn without_quorum(core: &Core, raft: &RaftNode) {
-    let acknowledged = || raft.data_metrics().borrow_watched().last_quorum_acked.as_deref().copied();
-    let (mut seen, mut since) = ((None, None), Instant::now());
     loop {
         check_quorum::until(raft, || check_quorum::leads_others(raft)).await;
-        aligned::tick(election_timeout(core) / 4).await;
-        let now = (led_term(raft), acknowledged());
-        if std::mem::replace(&mut seen, now) != now {
-            since = Instant::now();
-        }
-        if let Some(term) = now.0
-            && since.elapsed() >= election_timeout(core)
-            && !planted::is(Defect::LeaderWithoutQuorumPersists)
-            && is_in_the_way(core, raft).await
-            && acknowledged() == now.1
-        {
+        let Some(term) = led_term(raft) else { continue };
+        if is_stuck_in_the_way(core, raft, term).await {
             let quorum_returns = async {
                 while is_in_the_way(core, raft).await {
                     sleep(election_timeout(core) / 4).await;
                 }
             };
             fall_silent(core, raft, term, quorum_returns).await;
-            since = Instant::now();
         }
     }
 }
 
-/// Whether this leader reaches no working quorum, while the others might form one. Missing acknowledgements do not
-/// prove that: they also wait for the followers' disks.
+/// Waits until this leader makes no progress and [`is_in_the_way`]. False once it no longer leads in `term`.
+async fn is_stuck_in_the_way(core: &Core, raft: &RaftNode, term: u64) -> bool {
+    let mut acknowledged = Unchanged::new(Instant::now());
+    let mut committed = Unchanged::new(Instant::now());
+    // Followers acknowledge heartbeats even if their disks are stalled, so commits count too.
+    let mut is_stuck = || {
+        let metrics = raft.data_metrics();
+        let metrics = metrics.borrow_watched();
+        let last_ack = metrics.last_quorum_acked.as_deref().copied();
+        let commit = (metrics.cluster_committed < metrics.last_log).then_some(metrics.cluster_committed);
+        let now = Instant::now();
+        acknowledged.observe(Some(last_ack), now).max(committed.observe(commit, now)) >= election_timeout(core)
+    };
+    loop {
+        aligned::tick(election_timeout(core) / 4).await;
+        if led_term(raft) != Some(term) || !check_quorum::leads_others(raft) {
+            return false;
+        }
+        if is_stuck()
+            && !planted::is(Defect::LeaderWithoutQuorumPersists)
+            && is_in_the_way(core, raft).await
+            && is_stuck()
+        {
+            return true;
+        }
+    }
+}
+
+/// Whether this leader reaches no working quorum, while the others might form one. A lack of progress does not prove
+/// that: the followers' disks may be merely slow.
 async fn is_in_the_way(core: &Core, raft: &RaftNode) -> bool {
     let (voters, me) = (Voters::of(core, raft), *raft.node_id());
     let survey = fitness::survey(core, &voters).await;

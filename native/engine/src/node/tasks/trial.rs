@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::TRIAL_BYTES_MAX;
 use crate::base::machine::Outcome;
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::health::Fitness;
 use crate::node::state::messages::{DELAY, Trial, decode, encode};

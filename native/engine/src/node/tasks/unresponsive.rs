@@ -12,7 +12,7 @@ use tokio::time::{Duration, timeout};
 
 use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, UNRESPONSIVE, decode, encode};
 use crate::node::tasks::quorum::Voters;

@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use openraft::EntryPayload;
-use openraft::raft::{StreamAppendError, VoteRequest, VoteResponse};
+use openraft::raft::AppendError;
 use quorate_fuzz::{Allowance, fuzz};
 
 use crate::base::command::{Batch, Command, CommandId};
 use crate::consensus::network::codec::{
     Answer, Request, decode, decode_answer, decode_request, encode, encode_answer, encode_request,
 };
+use crate::consensus::network::messages::{SnapshotHead, TransferRequest, TransferResponse, VoteRequest, VoteResponse};
 use crate::consensus::network::split::split;
-use crate::raft_types::{
-    Candidate, Entry, LeaderId, LogId, Member, Membership, SnapshotMeta, StoredMembership, TypeConfig, Vote,
-};
+use crate::raft_types::encoding::Encoded;
+use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Member, Membership, SnapshotMeta, StoredMembership, Vote};
 
 /// Parsed entries are larger than their bytes. What serde sets aside for a claimed count ends at a mebibyte a level.
 const ALLOWED: Allowance = Allowance { fixed: 4 << 20, per_byte: 64 };
@@ -63,8 +63,8 @@ fn fuzz_append_answers() {
     let answers: [Answer; 4] = [
         Ok(None),
         Ok(Some(log_id(2))),
-        Err(StreamAppendError::Conflict(log_id(4))),
-        Err(StreamAppendError::HigherVote(vote())),
+        Err(AppendError::Conflict { log_id: log_id(4), hint: None }),
+        Err(AppendError::HigherVote(vote())),
     ];
     fuzz("append answers", &answers.map(|answer| encode_answer(&answer).to_vec()), &[], ALLOWED, |input| {
         drop(decode_answer(input.into()));
@@ -75,18 +75,20 @@ fn fuzz_append_answers() {
 fn fuzz_rare_messages() {
     let stored = StoredMembership::new(Some(log_id(3)), membership());
     let meta = SnapshotMeta { last_log_id: Some(log_id(9)), last_membership: stored };
-    let request = VoteRequest::<TypeConfig>::new(vote(), Some(log_id(9)));
-    let answer = VoteResponse::<TypeConfig>::new(vote(), Some(log_id(9)), true);
+    let request = VoteRequest { vote: vote(), last_log_id: Some(log_id(9)), transfer: true };
+    let answer = VoteResponse { vote: vote(), last_log_id: Some(log_id(9)), granted: true };
     let samples = [
-        encode(&membership()).unwrap().to_vec(),
-        encode(&(vote(), meta)).unwrap().to_vec(),
+        encode(&Encoded(membership())).unwrap().to_vec(),
+        encode(&SnapshotHead { leader: vote(), meta }).unwrap().to_vec(),
         encode(&request).unwrap().to_vec(),
         encode(&answer).unwrap().to_vec(),
     ];
     fuzz("rare messages", &samples, &[], ALLOWED, |input| {
-        drop(decode::<Membership>(&input));
-        drop(decode::<(Vote, SnapshotMeta)>(&input));
-        drop(decode::<VoteRequest<TypeConfig>>(&input));
-        drop(decode::<VoteResponse<TypeConfig>>(&input));
+        drop(decode::<Encoded<Membership>>(&input));
+        drop(decode::<SnapshotHead>(&input));
+        drop(decode::<VoteRequest>(&input));
+        drop(decode::<VoteResponse>(&input));
+        drop(decode::<TransferRequest>(&input));
+        drop(decode::<TransferResponse>(&input));
     });
 }

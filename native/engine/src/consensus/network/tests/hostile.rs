@@ -17,6 +17,7 @@ use super::{SOON, identity};
 use crate::base::error::{Code, Failure};
 use crate::consensus::Snapshot;
 use crate::consensus::network::codec::encode;
+use crate::consensus::network::messages::SnapshotHead;
 use crate::consensus::network::{APPEND, PRE_VOTE, RaftInbound, TRANSFER, VOTE};
 use crate::raft_types::{Candidate, SnapshotMeta, StoredMembership, Vote};
 use crate::snapshot::SnapshotFile;
@@ -83,12 +84,12 @@ async fn a_snapshot_that_no_leader_sends_is_refused_before_or_after_it_is_receiv
     let (noise, _dir) = some_file(3);
     let cases: [(Bytes, SnapshotFile); 6] = [
         (Bytes::from_static(b"junk"), other.clone()),
-        (encode(&(vote(9, false), meta(900))).unwrap(), other.clone()),
-        (encode(&(vote(0, true), meta(900))).unwrap(), other.clone()),
+        (encode(&SnapshotHead { leader: vote(9, false), meta: meta(900) }).unwrap(), other.clone()),
+        (encode(&SnapshotHead { leader: vote(0, true), meta: meta(900) }).unwrap(), other.clone()),
         // It says that another entry was committed at the first index.
-        (encode(&(vote(9, true), meta(1))).unwrap(), other.clone()),
-        (encode(&(vote(9, true), meta(800))).unwrap(), other.clone()),
-        (encode(&(vote(9, true), meta(900))).unwrap(), noise),
+        (encode(&SnapshotHead { leader: vote(9, true), meta: meta(1) }).unwrap(), other.clone()),
+        (encode(&SnapshotHead { leader: vote(9, true), meta: meta(800) }).unwrap(), other.clone()),
+        (encode(&SnapshotHead { leader: vote(9, true), meta: meta(900) }).unwrap(), noise),
     ];
     for (number, (head, file)) in cases.into_iter().enumerate() {
         let sent = peers.send_snapshot(node.transport.address(), 1, head, file, SOON).await;
@@ -112,7 +113,7 @@ async fn a_newer_snapshot_takes_the_place_of_one_that_is_stuck() {
         life: Default::default(),
         machine: None,
     };
-    let head = encode(&(vote(9, true), meta(900))).unwrap();
+    let head = encode(&SnapshotHead { leader: vote(9, true), meta: meta(900) }).unwrap();
     let first_chunk = stream::iter([Ok(Bytes::from_static(b"first"))]);
     let stuck = futures_util::StreamExt::chain(first_chunk, stream::pending::<Result<Bytes, Failure>>());
     let stuck = tokio::spawn(inbound.snapshot(from.clone(), head.clone(), Box::pin(stuck)));

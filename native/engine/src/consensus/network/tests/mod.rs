@@ -7,6 +7,7 @@ mod memory;
 mod node;
 mod pipelining;
 mod promised;
+mod released;
 mod scripted;
 mod withheld;
 

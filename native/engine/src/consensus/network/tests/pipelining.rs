@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use openraft::errors::RPCError;
 use openraft::network::{RPCOption, RaftNetworkV2};
-use openraft::raft::StreamAppendError;
+use openraft::raft::AppendError;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -111,14 +111,14 @@ async fn an_idle_stream_is_not_given_up() {
 #[tokio::test]
 async fn after_a_conflict_the_stream_ends_and_the_next_one_goes_over_a_new_connection() {
     let follower = Follower::start(|number, requests| match number {
-        0 => requests.take(1).map(|_| Err(StreamAppendError::Conflict(log_id(4)))).boxed(),
+        0 => requests.take(1).map(|_| Err(AppendError::Conflict { log_id: log_id(4), hint: None })).boxed(),
         _ => requests.map(|request| matching(&request)).boxed(),
     })
     .await;
     let mut client = follower.client().await;
     let both = || stream::iter([request(5, 6, 0), request(6, 7, 0)]);
     let answers: Vec<_> = client.stream_append(both(), option()).await.unwrap().collect().await;
-    assert_eq!(answers, [Ok(Err(StreamAppendError::Conflict(log_id(4))))]);
+    assert_eq!(answers, [Ok(Err(AppendError::Conflict { log_id: log_id(4), hint: None }))]);
     let answers: Vec<_> = client.stream_append(both(), option()).await.unwrap().collect().await;
     assert_eq!(answers, [Ok(Ok(Some(log_id(5)))), Ok(Ok(Some(log_id(6))))]);
     assert_eq!(follower.streams.load(Ordering::SeqCst), 2);

@@ -11,7 +11,6 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -21,8 +20,9 @@ use super::{SOON, identity};
 use crate::base::command::Batch;
 use crate::base::error::Failure;
 use crate::consensus::network::codec::{Request, decode, decode_request, encode, encode_answer};
+use crate::consensus::network::messages::{AppendResponse, VoteRequest, VoteResponse};
 use crate::consensus::network::{APPEND, LeaderState, PRE_VOTE, VOTE, confirm, hands_over};
-use crate::raft_types::{LogId, Member, TypeConfig};
+use crate::raft_types::{LogId, Member};
 use crate::transport::{Identity, Peer, Service, Transport};
 
 /// What a [`Reserved`] follower answers.
@@ -71,12 +71,12 @@ impl Service for Reservations {
             let taken = self.0.take(decode_request(body).unwrap());
             return Box::pin(async move {
                 taken.await;
-                encode(&AppendEntriesResponse::<TypeConfig>::Success)
+                encode(&AppendResponse::Success)
             });
         }
         assert!(matches!(kind, VOTE | PRE_VOTE), "call {kind}");
-        let request: VoteRequest<TypeConfig> = decode(&body).unwrap();
-        Box::pin(async move { encode(&VoteResponse::<TypeConfig>::new(request.vote, None, true)) })
+        let request: VoteRequest = decode(&body).unwrap();
+        Box::pin(async move { encode(&VoteResponse { vote: request.vote, last_log_id: None, granted: true }) })
     }
 
     fn append_stream(&self, _: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
@@ -157,9 +157,7 @@ impl Scene {
     }
 }
 
-/// openraft takes an answer to one append request for one to every request whose entries it covers. So a request that
-/// only carries the commit index, and is sent after a read came in, or never, "confirms" the leader by an answer that
-/// was given before. Should openraft ever wait here, its own rounds would do.
+/// An answer about entries may have been given before a read came in, so it confirms nothing for that read.
 #[tokio::test]
 async fn an_answer_confirms_the_request_that_it_answers_and_no_later_one() {
     let scene = Scene::start().await;
@@ -174,8 +172,6 @@ async fn an_answer_confirms_the_request_that_it_answers_and_no_later_one() {
     };
     timeout(SOON, sent).await.unwrap();
     // Whatever the followers say about the second entry, they may have said before the read came in.
-    let raft = scene.leader.raft.clone();
-    let believed = tokio::spawn(async move { raft.get_read_linearizer(ReadPolicy::ReadIndex).await });
     let (peers, leader_state) = (scene.leader.peers.clone(), scene.leader_state());
     let mut confirmed =
         tokio::spawn(async move { confirm(&peers, &leader_state, &Default::default(), SOON).await.map(drop) });
@@ -184,8 +180,6 @@ async fn an_answer_confirms_the_request_that_it_answers_and_no_later_one() {
     timeout(SOON, write).await.unwrap().unwrap().unwrap();
     sleep(Duration::from_millis(50)).await;
     scene.say(Says::Entries, Says::Entries);
-    let believed = timeout(SOON, believed).await.unwrap().unwrap().unwrap();
-    assert_eq!(*believed.node_id(), 2);
     sleep(Duration::from_millis(50)).await;
     assert!(!confirmed.is_finished(), "nobody answered anything that was sent after the read came in");
     scene.say(Says::All, Says::Nothing);

@@ -15,7 +15,7 @@ use super::{Question, ask};
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
 use crate::consensus::{Snapshot, network};
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::problems::Problem;
 use crate::raft_types::Member;

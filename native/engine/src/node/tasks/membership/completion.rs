@@ -10,7 +10,7 @@ use super::{
     about, as_learner, check_settled, continue_change, is_half_way, join, kind_for, membership, set_kind,
     step_down_if_demoted,
 };
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::view::Leader;
 use crate::raft_types::{Member, MemberKind, Membership};
@@ -97,7 +97,7 @@ fn namesakes(present: &Membership) -> Option<(u64, u64, Member)> {
 /// Records the kind of learners that were added before the cluster version allowed it.
 async fn record_learners(core: &Core, raft: &RaftNode) {
     let (present, kind) = (membership(raft), kind_for(core, false));
-    for id in present.learner_ids().filter(|_| kind == MemberKind::Learner) {
+    for id in present.non_write_voter_ids().filter(|_| kind == MemberKind::Learner) {
         let Some(member) = present.get_node(&id).filter(|member| member.kind == MemberKind::Regular) else { continue };
         if as_learner(core, member, false).await == Ok(true)
             && let Ok(_one_at_a_time) = core.changing.try_lock()

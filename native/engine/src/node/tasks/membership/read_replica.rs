@@ -6,8 +6,8 @@ use tokio::time::sleep;
 
 use super::{membership, no_such_member, probe_timeout};
 use crate::base::error::{Code, Failure};
-use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::applier;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{Change, JOIN, encode};
 use crate::node::state::pending::Pending;

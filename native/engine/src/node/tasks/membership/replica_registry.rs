@@ -15,7 +15,7 @@ use super::{
 };
 use crate::base::error::{Code, Failure};
 use crate::base::limits::MEMBERS_MAX;
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{Change, READ_REPLICA, decode};
 use crate::node::tasks::machine::newcomers;

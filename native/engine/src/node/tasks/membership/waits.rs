@@ -8,7 +8,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::error::{Code, Failure};
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::tasks::change_requests::late;
 use crate::raft_types::{Member, TypeConfig};

@@ -9,9 +9,8 @@ use openraft::{ReadPolicy, ServerState};
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
-use crate::base::planted::{self, Defect};
 use crate::consensus::network::{HEAD_START, LeaderState, confirm, hands_over};
-use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::lease::LeaderLease;
 use crate::raft_types::{LeaderId, LogId};
@@ -43,10 +42,6 @@ pub(super) async fn run(core: &Core) {
 async fn round(core: &Core, fastest: &mut BTreeSet<u64>) -> Result<u64, Failure> {
     let (raft, begun) = (core.raft()?, Moment::now());
     let within = Duration::from_millis(core.config.election_timeout_ms);
-    if planted::is(Defect::LateAnswerConfirms) {
-        let read = raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
-        return read.map(|read| read.read_log_id().index()).map_err(|error| Failure::internal(error.to_string()));
-    }
     let leader_state = leader_state(core, &raft).await?;
     if hands_over(&raft).await {
         return Err(Failure::new(Code::Unavailable, "The leader is transferring its leadership."));

@@ -24,6 +24,7 @@ use crate::node::core::Core;
 use crate::node::state::messages::{decode, encode};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::rebuild;
+use crate::raft_types::encoding::{Encoded, Encoding};
 use crate::raft_types::{LogId, Member, StoredMembership, Vote};
 use crate::runtime::chance::is_inline;
 use crate::runtime::durable::blocking;
@@ -94,7 +95,7 @@ pub(super) async fn carry_out(core: &Core, store: &KvReader) -> Result<(), Failu
     }
     // On a full disk the marker needs the store's space, but it must precede the loss of the only copy.
     let closed = if complete { Some(discard(core, store).await?) } else { None };
-    let (replica, content) = (directory(core), encode(&membership)?);
+    let (replica, content) = (directory(core), encode(&membership.to_fields())?);
     blocking(move || fetch_marker::write(&replica, &content)).await?;
     let _closed = match closed {
         Some(closed) => closed,
@@ -124,7 +125,7 @@ pub async fn resume(core: &Arc<Core>) -> Result<(), Failure> {
     });
     let (Some(marker), Some(store)) = (marker.await?, &core.reader) else { return Ok(()) };
     let (_busy, next) = (Busy::begin(core), after(core.applier.handed.lock().0));
-    let offer = Offer::best(core, &decode(&marker)?, next).await.ok_or_else(no_offer)?;
+    let offer = Offer::best(core, &decode::<Encoded<_>>(&marker)?.0, next).await.ok_or_else(no_offer)?;
     Footprint::of(core).await?.check_replacement(offer.report.live_bytes)?;
     let _closed = discard(core, store).await?;
     replace_all(core, offer).await

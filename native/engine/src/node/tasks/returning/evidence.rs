@@ -195,6 +195,9 @@ fn of_older_release(former: &Former, about: About, remembered: Remembered) -> Op
         let copy = Some(CopyState { incarnation: u64::MAX, clean: claim.whole });
         return Some(Facts { node: claim.node, copy, seen, membership: StoredMembership::default() });
     }
+    if remembered.voters.is_empty() {
+        return None;
+    }
     let members: BTreeMap<_, _> = about.members.into_iter().collect();
     let membership = Membership::new(vec![remembered.voters.into_iter().collect()], members).ok()?;
     let membership = StoredMembership::new(*former.membership.log_id(), membership);
