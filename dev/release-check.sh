@@ -34,6 +34,7 @@ http openapi
 http test-console
 $(releases | awk '{ print "upgrades upgrade FROM=" $1 }')
 upgrades test-released
+dependencies dependencies
 versions oldest-rust
 versions test-versions
 versions test-integrations
@@ -64,6 +65,7 @@ for part; do
         if make "${arguments[@]}" >"$log" 2>&1 </dev/null; then
             echo "passed in $((SECONDS - began)) s"
             passed=$((passed + 1))
+            [ "$part" != dependencies ] || cat "$log"
         else
             echo "FAILED; see $log"
             tail -n 20 "$log"

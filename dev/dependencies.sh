@@ -1,0 +1,52 @@
+#!/usr/bin/env bash
+# Reports newer versions of the dependencies, and security advisories for the Rust crates. Changes no file.
+# A source that is out of reach is reported as "not checked". Exits with 1 only if an advisory reports a vulnerability.
+# QUORATE_ADVISORIES may name a copy of the RustSec database, which is then not downloaded.
+set -uo pipefail
+cd "$(dirname "$0")/.." || exit
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+not_checked() {
+    echo "not checked: $1"
+    [ ! -s "$work/log" ] || tail -n 3 "$work/log"
+}
+
+crates() {
+    cargo update --dry-run --verbose >"$work/log" 2>&1 || { not_checked "newer crates"; return; }
+    grep -E '^ *(Updating|Unchanged) [^ ]+ v' "$work/log" || echo "All crates are up to date."
+}
+
+jars() {
+    {
+        echo '<project><modelVersion>4.0.0</modelVersion><groupId>quorate</groupId><artifactId>report</artifactId>'
+        echo '<version>0</version><dependencies>'
+        grep -oE '\[[a-zA-Z][a-zA-Z0-9./-]* "[0-9][^"]*"' project.clj | tr -d '["' | sort -u | while read -r name version; do
+            echo "<dependency><groupId>${name%/*}</groupId><artifactId>${name#*/}</artifactId>"
+            echo "<version>$version</version></dependency>"
+        done
+        echo '</dependencies></project>'
+    } >"$work/pom.xml"
+    mvn -B -f "$work/pom.xml" org.codehaus.mojo:versions-maven-plugin:2.18.0:display-dependency-updates \
+        '-Dmaven.version.ignore=(?i).*(alpha|beta|rc|-M)[.-]?[0-9]*,[0-9]{8}.*' \
+        -Dversions.outputLineWidth=120 >"$work/log" 2>&1 ||
+        { not_checked "newer jars"; return; }
+    sed -n 's/^\[INFO\] *\(.* -> .*\)/\1/p' "$work/log" | grep . || echo "All jars on Maven Central are up to date."
+}
+
+advisories() {
+    : >"$work/log"
+    cargo audit --version >/dev/null 2>&1 || { not_checked "advisories; install cargo-audit"; return; }
+    local database=()
+    [ -z "${QUORATE_ADVISORIES:-}" ] || database=(--db "$QUORATE_ADVISORIES" --no-fetch --stale)
+    # ARCHITECTURE.md says why this one does not affect us.
+    timeout 300 cargo audit --color never --ignore RUSTSEC-2024-0437 "${database[@]}" >"$work/log" 2>&1
+    local status=$?
+    grep -q 'Loaded [1-9][0-9]* security advisories' "$work/log" || { not_checked "advisories"; return; }
+    cat "$work/log"
+    [ $status -eq 0 ]
+}
+
+crates
+jars
+advisories
