@@ -97,7 +97,7 @@ pub struct NodeConfig {
     pub machine_readers: Vec<String>,
     /// Interval of the leader's heartbeats.
     pub heartbeat_ms: u64,
-    /// A follower that hears nothing for 1.2 to 1.8 times this long starts an election. Should be at least twice the
+    /// A follower that hears nothing for a little longer than this starts an election. Should be at least twice the
     /// round-trip time to the other servers; the status reports when it is not.
     pub election_timeout_ms: u64,
     /// Take a snapshot after this many commands since the last one. At the default, the node also waits until the log

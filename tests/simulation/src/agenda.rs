@@ -160,6 +160,11 @@ impl Agenda {
         self.parts.clear();
     }
 
+    /// The hosts that have begun to close. That cannot be called off.
+    pub fn closing(&self) -> Vec<usize> {
+        self.acts.values().filter_map(|act| if let Act::Close(host, _) = act { Some(*host) } else { None }).collect()
+    }
+
     /// The leader with the highest term.
     pub fn leader(&self) -> Option<usize> {
         let leading = self.roles.iter().filter(|(_, (role, _))| *role == Role::Leader);

@@ -143,6 +143,7 @@ pub const ALL: &[Mutant] = &[
     Mutant { number: 124, name: "a newcomer replays the log from its own initial state", focus: Focus::Upgrades },
     Mutant { number: 130, name: "schedules enqueue jobs without room", focus: Focus::Space },
     Mutant { number: 131, name: "a split's copy counts towards the quota", focus: Focus::Space },
+    Mutant { number: 132, name: "a partition returns to a slow server", focus: Focus::Liveness },
 ];
 
 /// How a defect was found.
@@ -198,6 +199,7 @@ fn can_show(number: u8, plan: &Plan) -> bool {
         100 => matches!(on_leader, [LastingFault::Bridged | LastingFault::OneWay]),
         101 => on_leader == [LastingFault::SlowLinks],
         102 => on_leader.contains(&LastingFault::SlowLinks) && liveness.flood == Some(Flood::Backlog),
+        132 => plan.partitioning.is_some() && liveness.faults.contains(&LastingFault::SlowDisk),
         _ => true,
     }
 }

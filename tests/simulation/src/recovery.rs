@@ -62,6 +62,7 @@ impl Run<'_> {
 
     pub(crate) fn mend(&mut self) -> std::io::Result<()> {
         self.shared.lock().note("all", "faults stop");
+        let closing = self.agenda.closing();
         self.agenda.stop();
         self.mend_applications();
         self.block();
@@ -70,6 +71,7 @@ impl Run<'_> {
         for host in 0..self.hosts.len() {
             self.mend_host(host);
         }
+        closing.into_iter().for_each(|host| self.close(host));
         self.deploy_newest()?;
         for host in self.agenda.present.clone() {
             self.start(host)?;

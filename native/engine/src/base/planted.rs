@@ -203,6 +203,8 @@ pub enum Defect {
     SchedulesIgnoreRoom = 130,
     /// A split's temporary copy counts towards the quota.
     SplitCountsTwice = 131,
+    /// A partition returns to its preferred leader after a time, whether or not that server has recovered.
+    FailbackWithoutEvidence = 132,
     /// A job is ready although an earlier one with its ordering key is unfinished.
     KeyRunsTwice = 105,
     /// The end of a job does not unblock the next one with its ordering key.

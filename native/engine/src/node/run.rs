@@ -89,8 +89,6 @@ const SNAPSHOT_TIMEOUT_MS: u64 = 600_000;
 const APPEND_ENTRIES_MAX: u64 = 4_096;
 /// Size of the queue between openraft's core and its state-machine worker, which never waits.
 const MACHINE_CHANNEL: u64 = 65_536;
-/// A leader whose host makes no progress for this long hands over: far longer than any garbage collection.
-const STUCK_HOST: Duration = Duration::from_secs(60);
 
 /// What the thread needs beside the core.
 pub struct Parts {
@@ -272,7 +270,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(replication_lag::run(core, raft).boxed(), "The replication check ended."),
         ends(step_down::without_quorum(core, raft).boxed(), "The quorum check ended."),
         ends(room_check::run(core, raft).boxed(), "The check for disk space ended."),
-        ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The host monitor ended."),
+        ends(step_down::without_vote(core, raft).boxed(), "The check of the leader's vote ended."),
     ])
 }
 
@@ -366,6 +364,8 @@ fn raft_config(config: &NodeConfig) -> Result<openraft::Config, Failure> {
         // A follower whose disk lost the end of its log gets it again. Otherwise it would get nothing more from this leader
         // (`Updater::update_conflicting`), and still vote.
         allow_log_reversion: Some(true),
+        // `step_down` does that, with the same choice of a successor as for any other reason.
+        removed_leader_step_down: openraft::StepDownPolicy::Never,
         install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
         max_payload_entries: APPEND_ENTRIES_MAX,
         // Snapshots go to a node only when the log does not reach back far enough for it.
@@ -534,25 +534,6 @@ async fn watch_deadlines(core: Arc<Core>) {
         due.extend(core.due_in_partitions(|pending| pending.expire(now, missing)));
         core.diagnostics.events.ran_out_of_time(due.len());
         applier::deliver(due, core.observer.as_ref());
-    }
-}
-
-/// A leader whose host is stuck for very long hands its office to a follower, once.
-async fn hand_over_when_stuck(core: &Arc<Core>, raft: RaftNode) {
-    let Some(host) = core.host.clone() else { return std::future::pending().await };
-    loop {
-        tokio::time::sleep(STUCK_HOST / 10).await;
-        let (_, waiting, still) = host.lag();
-        // One that is out of service has handed over already, if any other server can lead.
-        let is_stuck = waiting > 0 && still >= STUCK_HOST && !core.applier.service.is_out();
-        if !is_stuck || core.leadership.borrow().role != Role::Leader {
-            continue;
-        }
-        let Some(target) = membership::most_caught_up(&raft, *raft.node_id()) else { continue };
-        tracing::warn!("The state machine has been stuck for {} s; transferring leadership.", still.as_secs());
-        if let Err(error) = raft.trigger().transfer_leader(target).await {
-            tracing::warn!("Cannot transfer the leadership: {error}");
-        }
     }
 }
 

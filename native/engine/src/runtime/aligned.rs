@@ -22,6 +22,14 @@ pub fn tick(period: Duration) -> Sleep {
     sleep_until(next(period))
 }
 
+/// Like [`tick`], but returns how late the caller was woken. That is long if the process was paused or is short of
+/// processor time, and then delays say nothing about disks, links or other servers.
+pub async fn tick_lateness(period: Duration) -> Duration {
+    let due = next(period);
+    sleep_until(due).await;
+    due.elapsed()
+}
+
 fn remainder(elapsed: Duration, period: Duration) -> Duration {
     period - Duration::from_nanos(elapsed.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0) as u64)
 }

@@ -3,6 +3,7 @@
 pub mod aligned;
 pub mod chance;
 pub mod coarse;
+pub mod cooldown;
 pub mod delays;
 pub mod disk;
 pub mod durable;
@@ -12,6 +13,7 @@ pub mod pipe;
 pub mod platform;
 pub mod repetitions;
 pub mod room;
+pub mod samples;
 pub mod stopwatch;
 pub mod watch;
 pub mod worker;

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_engine::NodeConfig;
-use quorate_engine::kv::op::{Life, Txn};
+use quorate_engine::kv::op::{Life, Read, Txn};
 use quorate_engine::node::Node;
 use quorate_engine::partitions::Layout;
+use quorate_engine::session::Consistency;
 use quorate_engine::surroundings::Stage;
 use tokio::time::Instant;
 
@@ -271,15 +272,23 @@ fn a_hiccup_causes_no_election_however_short_the_election_timeout_is() {
 
 #[test]
 fn a_leader_that_lacks_one_of_the_two_quorums_of_a_change_makes_way() {
-    led_by_a("abcd", async |scene| {
-        // With b alone, a has a quorum of the new voters, but not of the old.
+    led_by_a("abcde", async |scene| {
+        // Replacing a server takes a joint configuration. Its own disk holds that back until c's and d's stall too.
+        scene.fleet.kill("e").await;
+        scene.fleet.wipe("e");
+        let newcomer = Disk::default();
+        newcomer.set(Some((Stage::LogWrite, FOREVER)));
+        scene.fleet.start_delayed(scene.fleet.config("e"), Arc::new(newcomer.clone())).await;
+        await_node(scene.fleet.a(), |node| members(node).contains("(e)")).await;
+        pause(50).await;
         scene.slow("cd", Some((Stage::LogWrite, FOREVER)));
-        drop(scene.fleet.a().remove_member("d", T * 40));
-        pause(1_200).await;
+        newcomer.set(None);
+        await_node(scene.fleet.a(), |node| !members(node).contains("(e)")).await;
+        // With b and the new e, a has a quorum of the new voters, but not of the old.
         scene.fleet.network.separate("a", &["c", "d"]);
         scene.slow("cd", None);
         scene.await_successor("c", 8).await;
-        await_node(scene.fleet.node("c"), |node| members(node) == "a b c").await;
+        await_node(scene.fleet.node("c"), |node| members(node) == "a b c d e").await;
     });
 }
 
@@ -405,5 +414,128 @@ fn a_leader_whose_link_carries_heartbeats_but_not_the_load_hands_over() {
         assert_eq!(scene.term("b"), term + 1);
         let problem = scene.fleet.a().report().problem.unwrap();
         assert!(problem.contains("a was slow as the leader. Check its network."), "{problem}");
+    });
+}
+
+/// Runs `test` on a cluster with one partition, whose preferred leader b leads it.
+fn preferring_b(test: impl AsyncFnOnce(&mut Scene)) {
+    let tune = |config: &mut NodeConfig| {
+        config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
+    };
+    tuned("abc", tune, async |scene| {
+        scene.fleet.a().move_partition(1, ["b", "a", "c"].map(String::from).into(), T * 40).await.unwrap();
+        await_node(scene.fleet.a(), |node| partition_leader(node).as_deref() == Some("b")).await;
+        test(scene).await;
+    });
+}
+
+fn partition_leader(node: &Node) -> Option<String> {
+    node.partitions()[0].leader.clone()
+}
+
+#[test]
+fn a_partition_returns_to_a_slow_server_only_when_that_has_recovered() {
+    for is_idle in [false, true] {
+        preferring_b(async |scene| {
+            let log = logged(async {
+                scene.slow("b", Some((Stage::LogSynced, Duration::from_millis(600))));
+                scene.load("a", 10).await;
+                if is_idle { pass(90).await } else { scene.load("a", 90).await }
+            })
+            .await;
+            assert_eq!(log.matches("transfers its leadership").count(), 1, "{log}");
+            assert!(log.contains("\"partition-1\": b transfers its leadership to "), "{log}");
+            let problem = format!("{:?}", scene.fleet.a().partitions()[0].problems);
+            let is_named = problem.contains("Check its disk") || log.contains("\"b\" stores entries much more slowly");
+            assert!(is_named, "{log}");
+            scene.slow("b", None);
+            pass(12).await;
+            assert_eq!(partition_leader(scene.fleet.a()).as_deref(), Some("b"), "idle: {is_idle}");
+        });
+    }
+}
+
+#[test]
+fn a_fault_that_recurs_moves_a_partition_less_and_less_often() {
+    preferring_b(async |scene| {
+        let mut absences = Vec::new();
+        for _ in 0..5 {
+            scene.fleet.network.separate("b", &["a", "c"]);
+            await_node(scene.fleet.a(), |node| partition_leader(node).is_some_and(|leader| leader != "b")).await;
+            pass(2).await;
+            scene.fleet.network.heal();
+            let healed = Instant::now();
+            await_node(scene.fleet.a(), |node| partition_leader(node).as_deref() == Some("b")).await;
+            absences.push(healed.elapsed());
+            pass(2).await;
+        }
+        assert!(absences.is_sorted() && absences[0] < T * 6 && absences[4] >= T * 32, "{absences:?}");
+    });
+}
+
+#[test]
+fn an_operator_and_a_closing_leader_may_transfer_to_a_server_that_was_slow() {
+    led_by_a("abc", async |scene| {
+        scene.slow("a", Some((Stage::LogSynced, Duration::from_millis(400))));
+        scene.load("b", 8).await;
+        scene.slow("a", None);
+        assert!(scene.fleet.a().report().problem.unwrap().contains("a was slow as the leader"));
+        let log = logged(async { drop(scene.fleet.node("b").transfer_leader("a", T * 4).await.unwrap()) }).await;
+        assert!(log.contains("transfers its leadership to a, because an operator asked for that."), "{log}");
+        // Every voter is now doubtful.
+        scene.slow("bc", Some((Stage::LogSynced, Duration::from_millis(1_400))));
+        scene.load("a", 2).await;
+        scene.slow("bc", None);
+        pause(1_400).await;
+        let log = logged(async { drop(scene.fleet.a().hand_over().await.unwrap()) }).await;
+        assert!(log.contains("a transferred leadership to "), "{log}");
+    });
+}
+
+#[test]
+fn a_leader_that_reaches_a_quorum_only_with_a_stalled_follower_makes_way() {
+    // With relays, the leader would reach everybody.
+    let tune = |config: &mut NodeConfig| config.relay = false;
+    tuned("abcde", tune, async |scene| {
+        scene.slow("c", Some((Stage::LogWrite, FOREVER)));
+        scene.fleet.network.separate("a", &["d", "e"]);
+        assert!(!scene.writes("a").await);
+        scene.await_successor("d", 11).await;
+    });
+}
+
+#[test]
+fn reads_resume_with_writes_when_the_leader_is_cut_off() {
+    led_by_a("abc", async |scene| {
+        scene.fleet.network.separate("a", &["b", "c"]);
+        let node = scene.fleet.node("b");
+        // It asks the old leader shortly before the election.
+        pause(400).await;
+        let read = async {
+            node.read(Consistency::Linearizable, Read::Get { key: "k".into() }.encode().into(), T * 12).await.unwrap();
+            Instant::now()
+        };
+        let write = async {
+            put(node).await;
+            Instant::now()
+        };
+        let (read, written) = tokio::join!(read, write);
+        assert!(read <= written + T / 10, "{:?} later", read - written);
+    });
+}
+
+#[test]
+fn a_read_does_not_wait_for_the_syncs_of_followers() {
+    led_by_a("abc", async |scene| {
+        scene.slow("abc", Some((Stage::LogSynced, Duration::from_millis(400))));
+        let node = scene.fleet.a();
+        let read = async {
+            pause(50).await;
+            let began = Instant::now();
+            node.read(Consistency::Linearizable, Read::Get { key: "k".into() }.encode().into(), T * 4).await.unwrap();
+            began.elapsed()
+        };
+        let (took, _) = tokio::join!(read, put(node));
+        assert!(took < Duration::from_millis(50), "{took:?}");
     });
 }

@@ -46,6 +46,11 @@ pub enum LastingFault {
 }
 
 impl LastingFault {
+    /// Whether relays can make up for it, so that the server is as good a leader as any.
+    pub(super) fn is_bypassed(self) -> bool {
+        matches!(self, LastingFault::Bridged | LastingFault::OneWay | LastingFault::ReachesOne)
+    }
+
     /// All of them, with their names in the summary.
     pub const ALL: [(LastingFault, &'static str); 15] = [
         (LastingFault::Crashed, "lasting: crashed"),

@@ -2,7 +2,8 @@
 //!
 //! After a plan's ordinary faults, the `phase` heals a majority and gives every other server a permanent fault
 //! (`faults`). The `cast` then starts a `probe` for each of the `services` on each healthy server and remote client,
-//! and the `floods` that compete with them. The `waits` check their time limits.
+//! and the `floods` that compete with them. The `waits` check their time limits, and `stability` that the
+//! cluster then comes to rest.
 //!
 //! Plans with `filling` use the same probes on a cluster whose space `runaway` writers have used up. They add
 //! the `indirect` writers, and check the bounds of a `quota`.
@@ -17,6 +18,7 @@ mod probe;
 mod quota;
 mod runaway;
 mod services;
+mod stability;
 mod waits;
 
 pub use faults::LastingFault;
@@ -37,4 +39,6 @@ pub struct Liveness {
     pub flood: Option<Flood>,
     /// A lack of space, which takes the place of all the above.
     pub filling: Option<Filling>,
+    /// Whether the faults then last much longer, to check that leaders and clients stay where they are.
+    pub stability: bool,
 }

@@ -68,8 +68,10 @@ impl Run<'_> {
         let promise = self.promise(faulty.split_off(liveness.faults.len()));
         self.count_cases(&promise, &faulty);
         self.heal_only(&promise.servers)?;
+        let mut able = promise.servers.clone();
         for (host, fault) in faulty.into_iter().zip(&liveness.faults) {
             self.afflict(host, *fault, promise.servers[0])?;
+            able.extend(fault.is_bypassed().then_some(host));
         }
         if !calm {
             self.start_sessions(&probes, &promise.servers);
@@ -79,6 +81,9 @@ impl Run<'_> {
             self.start_flood(&probes, flood, promise.servers[0]);
         }
         self.serve(&probes, &promise)?;
+        if liveness.stability && self.holds() {
+            self.check_stability(&probes, &promise, &able)?;
+        }
         probes.stop();
         self.restore_bandwidth();
         Ok(())
@@ -115,8 +120,12 @@ impl Run<'_> {
     }
 
     fn gateways(&self) -> Vec<usize> {
-        let names = self.applications.iter().filter_map(|application| application.client()?.gateway());
-        names.filter_map(|name| self.hosts.iter().position(|host| host.name == name)).collect()
+        (0..self.applications.len()).filter_map(|application| self.gateway_of(application)).collect()
+    }
+
+    pub(super) fn gateway_of(&self, application: usize) -> Option<usize> {
+        let name = self.applications[application].client()?.gateway()?;
+        self.hosts.iter().position(|host| host.name == name)
     }
 
     fn count_cases(&mut self, promise: &Promise, faulty: &[usize]) {
@@ -183,7 +192,7 @@ impl Run<'_> {
     }
 
     /// The number of terms in which `group` has had a leader.
-    fn elections(&self, group: Group) -> u64 {
+    pub(super) fn elections(&self, group: Group) -> u64 {
         match group {
             Group::Root => self.shared.lock().judge.leaders.count(),
             Group::Partition(partition) => self.replicas.elections(partition),
@@ -192,7 +201,7 @@ impl Run<'_> {
     }
 
     /// The leader of a group of the store.
-    fn leader_in(&self, group: Group) -> Option<usize> {
+    pub(super) fn leader_in(&self, group: Group) -> Option<usize> {
         match group {
             Group::Root => self.agenda.leader(),
             Group::Partition(partition) => self.leader_of(partition),

@@ -98,7 +98,9 @@ pub(super) fn plan(seed: u64) -> Plan {
     let most = (servers - 1) / 2;
     let faulty = if rng.chance(70) || partition.is_some() { most } else { rng.range(1, most + 1) };
     let faults = (0..faulty).map(|place| fault(if place == 0 { seed } else { rng.below(1 << 16) })).collect();
-    let liveness = Liveness { faults, hits_leader: rng.chance(80), partition, flood, filling: None };
+    // It takes five times as long. 7 has no factor in common with the numbers of faults and settings.
+    let stability = flood.is_none() && (matches!(setting, 11..=13) || seed.is_multiple_of(7));
+    let liveness = Liveness { faults, hits_leader: rng.chance(80), partition, flood, filling: None, stability };
     let mut plan = Plan::lasting(seed, servers as usize, liveness);
     for host in &mut plan.hosts {
         *host = HostShape { start_ms: rng.below(300), drift: rng.range(900, 1_101), slow: draw::slow(rng) };

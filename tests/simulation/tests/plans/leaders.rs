@@ -59,3 +59,20 @@ fn pauses_of_the_hosts_cause_no_election() {
     let report = hold(&Plan { hosting: Some(hosting), think_ms: 200, duration_ms: 12_000, ..Plan::calm(7) });
     assert!(report.elections == 1 && report.counts.acknowledged > 0, "{report:?}");
 }
+
+fn stays_stable(seed: u64, fault: LastingFault) {
+    let liveness = Liveness { faults: vec![fault], hits_leader: true, stability: true, ..Liveness::default() };
+    let report = hold(&Plan::lasting(seed, 3, liveness).with_partitions().with_clients());
+    assert!(report.faults.contains_key("stability checked"), "{report:?}");
+}
+
+/// The partition was transferred back whenever the slow server's cool-down had ended.
+#[test]
+fn a_slow_disk_causes_no_election_storm_in_its_partition() {
+    stays_stable(8, LastingFault::SlowDisk);
+}
+
+#[test]
+fn leaders_and_clients_stay_away_from_a_server_with_slow_links() {
+    stays_stable(9, LastingFault::SlowLinks);
+}

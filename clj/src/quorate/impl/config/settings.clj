@@ -216,8 +216,8 @@
    {:key :timeout-ms, :in #{:node :server}, :inherited? true, :type :ms, :range [10 600000], :engine-checks-range? true
     :default 500, :engine :election-timeout-ms
     :variable "ELECTION_TIMEOUT_MS", :plain-name :refused, :same-on-all? true
-    :doc "Election timeout, the same on all servers. A follower starts an election after 1.2 to 1.8 timeouts without a
-          heartbeat. Raise it if slow round trips are reported. At least two heartbeat intervals, and twice the
+    :doc "Election timeout, the same on all servers. A follower starts an election after 1.05 to 1.45 timeouts without
+          a heartbeat. Raise it if slow round trips are reported. At least two heartbeat intervals, and twice the
           round-trip time plus one interval"}
    {:key :heartbeat-ms, :in #{:node :server}, :inherited? true, :type :ms, :range [5], :engine-checks-range? true
     :default 100, :engine true

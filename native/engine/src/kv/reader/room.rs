@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::KvReader;
 use crate::base::error::{Code, Failure};
@@ -20,6 +21,12 @@ impl KvReader {
     /// What the store could not write for lack of disk space, until it can.
     pub(crate) fn lack_of_room(&self) -> Option<Failure> {
         self.shared.lack_of_room.lock().clone()
+    }
+
+    /// Counts the parts of layers that have been written. While it grows, a store that makes applying wait is busy, not
+    /// stalled.
+    pub(crate) fn parts_written(&self) -> u64 {
+        self.shared.parts_written.load(Ordering::Relaxed)
     }
 
     /// The disk space that the storage engine may take without further writes; 0 in a simulation, because that depends

@@ -5,6 +5,7 @@
 //! the storage atomically ([`Store::write`]), with the machine's metadata as of the layer's last call. So after a crash the
 //! store has the state between two calls, and the log brings it up to date.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -483,6 +484,7 @@ impl Behind {
         self.size_layers(room);
         store.write(&layer.changes(), &layer.meta, &mut |took, changes| {
             layer.note_written(changes);
+            self.shared.parts_written.fetch_add(1, Ordering::Relaxed);
             self.pause(took * PAUSE_SHARE);
         })?;
         self.settle(&layer);

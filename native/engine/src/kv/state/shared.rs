@@ -178,6 +178,8 @@ pub struct Shared {
     pub volume: OnceLock<PathBuf>,
     /// See [`crate::kv::KvReader::lack_of_room`].
     pub lack_of_room: Mutex<Option<Failure>>,
+    /// See [`crate::kv::KvReader::parts_written`].
+    pub parts_written: AtomicU64,
     pub discard: Mutex<Weak<Discard>>,
 }
 
@@ -196,6 +198,7 @@ impl Shared {
             shares: shares.into(),
             volume,
             lack_of_room,
+            parts_written: AtomicU64::new(0),
             discard,
         }
     }

@@ -8,6 +8,7 @@
 pub mod admin;
 pub mod backups;
 pub mod calls;
+mod failback;
 pub mod reading;
 mod rebalancer;
 mod reconciler;

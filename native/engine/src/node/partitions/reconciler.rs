@@ -1,5 +1,5 @@
-//! Runs on a partition's leader and reconciles its membership with the map. It is stateless, so a new leader can take
-//! over at any point.
+//! Runs on a partition's leader and reconciles its membership with the map. A new leader can take over at any
+//! point.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,13 +9,15 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, timeout};
 
 use super::calls;
+use super::failback::Failback;
 use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::report::partitions::reports;
 use crate::node::state::links::{Links, Report};
 use crate::node::state::messages::Change;
 use crate::node::tasks::partition_service::{self, READY_ENTRIES};
-use crate::node::tasks::{membership, zones};
+use crate::node::tasks::succession::{self, Reason};
+use crate::node::tasks::{membership, watchdog, zones};
 use crate::partitions::group_name;
 use crate::partitions::map::{Control, Partition, Users, user};
 use crate::raft_types::{Member, StoredMembership};
@@ -27,6 +29,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 enum Step {
     Tell(Control),
     Change(Change),
+    /// Transfer the leadership to one of these replicas, the most wanted first.
+    HandOver(Reason, Vec<u64>),
 }
 
 /// Where the leader's log ended during the last election timeout. Under load, a distant follower is always a round
@@ -48,19 +52,36 @@ impl RecentEnds {
 /// Reconciles partition `number` whenever this server leads it, until dropped.
 pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
     let (name, mut ends) = (group_name(number), RecentEnds::default());
+    let mut failback = Failback::new(watchdog::period(core));
     loop {
         aligned::tick(core.partition_poll_interval()).await;
-        let Some(replica) = core.groups.get(&name).filter(|replica| replica.leads()) else { continue };
-        let Some(end) = ends.sample(&replica) else { continue };
-        if let Err(failure) = reconcile(core, links, number, &replica, end).await {
+        let Some(replica) = core.groups.get(&name) else { continue };
+        observe_leader(core, number, &replica, &mut failback);
+        let Some(end) = replica.leads().then(|| ends.sample(&replica)).flatten() else { continue };
+        if let Err(failure) = reconcile(core, links, number, &replica, end, &mut failback).await {
             tracing::debug!("Partition {number} does not match the partition map yet: {failure}");
         }
     }
 }
 
-async fn reconcile(core: &Arc<Core>, links: &Links, number: u16, replica: &Arc<Core>, end: u64) -> Result<(), Failure> {
+fn observe_leader(core: &Core, number: u16, replica: &Core, failback: &mut Failback) {
+    let map = core.map();
+    let preferred = map.as_ref().and_then(|map| map.partition(number)?.servers.first());
+    if let (Some(preferred), Some(leader)) = (preferred, replica.leadership.borrow().leader_name()) {
+        failback.observe(preferred, leader, Instant::now());
+    }
+}
+
+async fn reconcile(
+    core: &Arc<Core>,
+    links: &Links,
+    number: u16,
+    replica: &Arc<Core>,
+    end: u64,
+    failback: &mut Failback,
+) -> Result<(), Failure> {
     admit_users(core, replica).await?;
-    let due = || Group::of(core, links, number, replica, end)?.next(number);
+    let mut due = || Group::of(core, links, number, replica, end)?.next(number, failback);
     if due().is_none() {
         return Ok(());
     }
@@ -70,8 +91,28 @@ async fn reconcile(core: &Arc<Core>, links: &Links, number: u16, replica: &Arc<C
     match due().filter(|_| replica.changing.try_lock().is_ok()) {
         Some(Step::Tell(control)) => calls::control(core, control).await.map(drop),
         Some(Step::Change(change)) => membership::change_here(replica, change, Instant::now() + CHANGE_TIMEOUT).await,
+        Some(Step::HandOver(reason, among)) => hand_over(replica, reason, &among, failback).await,
         None => Ok(()),
     }
+}
+
+async fn hand_over(replica: &Core, reason: Reason, among: &[u64], failback: &mut Failback) -> Result<(), Failure> {
+    let raft = replica.raft()?;
+    let successor = succession::choose(replica, &raft, reason, among).await;
+    if reason == Reason::Rebalancing {
+        match &successor {
+            Ok(_) => failback.transferred(Instant::now()),
+            Err(failure) if failback.refused(Instant::now()) => {
+                let line = format!("The partition does not return to its preferred leader. {failure}");
+                if let Some(line) = replica.problems.said.line("failback", line) {
+                    tracing::warn!("{}{line}", replica.config.of_group());
+                }
+            }
+            Err(_) => {}
+        }
+    }
+    let transfer = succession::transfer(replica, &raft, reason, successor?);
+    timeout(replica.call_timeout() * 2, transfer).await.map_err(|_| Failure::not_leader())?.map(drop)
 }
 
 /// Lets the members of the cluster submit to the partition, and no others.
@@ -116,24 +157,28 @@ impl<'a> Group<'a> {
         Some(Group { core, cluster, wanted, members, reports: reports(core, links, number), caught_up })
     }
 
-    fn next(&self, partition: u16) -> Option<Step> {
+    fn next(&self, partition: u16, failback: &mut Failback) -> Option<Step> {
+        let me = &self.core.config.name;
+        let preferred = self.wanted.servers.first()?;
+        let fails_back = failback.is_due(preferred != me && self.is_ready(preferred), Instant::now());
         match self.wanted.cluster {
             None => return Some(Step::Tell(Control::Bootstrapped { partition, cluster: self.cluster })),
             Some(cluster) if cluster != self.cluster => return None,
             Some(_) => {}
         }
-        if let Some(change) = self.wanted.servers.iter().find_map(|server| self.bring_in(server)) {
-            return Some(Step::Change(change));
+        if let Some(step) = self.wanted.servers.iter().find_map(|server| self.bring_in(server)) {
+            return Some(step);
         }
         let ready: Vec<&String> = self.wanted.servers.iter().filter(|server| self.is_ready(server)).collect();
         let arrived = self.wanted.joining.iter().all(|server| ready.contains(&server));
         if !arrived || ready.len() * 2 <= self.wanted.servers.len() {
             return None;
         }
-        let me = &self.core.config.name;
-        let heir = *ready.first()?;
-        if !self.wanted.is_on(me) || heir != me && Some(heir) == self.wanted.servers.first() {
-            return Some(Step::Change(Change::Transfer { name: heir.clone() }));
+        if !self.wanted.is_on(me) {
+            return self.leave();
+        }
+        if fails_back {
+            return Some(Step::HandOver(Reason::Rebalancing, vec![self.reports.get(preferred)?.id]));
         }
         // Remove unhealthy members first: until then, the quorum may need the healthy ones.
         let leavers = self.members.nodes().filter(|(_, member)| !self.wanted.is_on(&member.name));
@@ -143,29 +188,39 @@ impl<'a> Group<'a> {
         (!self.wanted.is_settled()).then_some(Step::Tell(Control::Settled { partition, changed: self.wanted.changed }))
     }
 
-    /// The change that the replica on `server` needs: it is new, replaces a lost one, or has another address.
-    fn bring_in(&self, server: &str) -> Option<Change> {
+    /// The step that the replica on `server` needs: it is new, replaces a lost one, or has another address.
+    fn bring_in(&self, server: &str) -> Option<Step> {
         let id = self.reports.get(server).map(|report| report.id).filter(|id| *id != 0)?;
         let (name, address) = (server.to_owned(), calls::address(self.core, server).ok()?);
         match self.members.get_node(&id).filter(|_| self.votes(id)) {
-            None => Some(self.replacement(server, &address).unwrap_or(Change::Add { name, address, voter: true })),
+            None => {
+                self.replacement(server, &address).or(Some(Step::Change(Change::Add { name, address, voter: true })))
+            }
             Some(known) if self.core.config.reach(server, &known.address) == address => None,
-            Some(_) => Some(Change::Readdress { id, member: Member::new(name, address) }),
+            Some(_) => Some(Step::Change(Change::Readdress { id, member: Member::new(name, address) })),
         }
     }
 
     /// The next step towards giving `server` the vote of a server that leaves its zone, if there is one. With both
     /// voting, even for a moment, that zone could hold half of the votes.
-    fn replacement(&self, server: &str, address: &str) -> Option<Change> {
+    fn replacement(&self, server: &str, address: &str) -> Option<Step> {
         let zones = zones::known(self.core);
         let zone = zones.get(server).filter(|_| self.wanted.joining.contains(server))?;
         let (former, leaver) = self.members.nodes().find(|(id, member)| {
             self.votes(**id) && !self.wanted.is_on(&member.name) && zones.get(&member.name) == Some(zone)
         })?;
         if leaver.name != self.core.config.name {
-            return Some(Change::Replace { member: Member::new(server.into(), address.into()), former: *former });
+            let member = Member::new(server.into(), address.into());
+            return Some(Step::Change(Change::Replace { member, former: *former }));
         }
-        self.wanted.servers.iter().find(|heir| self.is_ready(heir)).map(|heir| Change::Transfer { name: heir.clone() })
+        self.leave()
+    }
+
+    /// Hands over to one of the servers that stay, if any is ready.
+    fn leave(&self) -> Option<Step> {
+        let ready = self.wanted.servers.iter().filter(|server| self.is_ready(server));
+        let among: Vec<u64> = ready.filter_map(|server| Some(self.reports.get(server)?.id)).collect();
+        (!among.is_empty()).then_some(Step::HandOver(Reason::Moving, among))
     }
 
     fn votes(&self, id: u64) -> bool {

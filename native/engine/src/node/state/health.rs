@@ -23,6 +23,59 @@ pub enum Fitness {
     Unfit,
 }
 
+/// How good a leader a replica would be, from worst to best. Sent to other servers, so the order is fixed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Grade {
+    /// See [`Fitness::Unfit`].
+    Unfit,
+    /// It can store the log, but its state machine has failed, is stuck, has diverged or is out of service.
+    Impaired,
+    /// See [`Fitness::Doubtful`].
+    Doubtful,
+    /// It works, but was slow as the leader and has not been shown to be fast since.
+    OnProbation,
+    /// Nothing is known against it.
+    Fit,
+}
+
+impl From<Grade> for Fitness {
+    fn from(grade: Grade) -> Fitness {
+        match grade {
+            Grade::Unfit => Fitness::Unfit,
+            Grade::Impaired | Grade::Doubtful => Fitness::Doubtful,
+            Grade::OnProbation | Grade::Fit => Fitness::Fit,
+        }
+    }
+}
+
+impl From<Fitness> for Grade {
+    fn from(fitness: Fitness) -> Grade {
+        match fitness {
+            Fitness::Unfit => Grade::Unfit,
+            Fitness::Doubtful => Grade::Doubtful,
+            Fitness::Fit => Grade::Fit,
+        }
+    }
+}
+
+/// What slows a leader down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bottleneck {
+    /// Its log or its store.
+    Disk,
+    /// Its links to a quorum.
+    Network,
+    /// Its link to the member with this id.
+    Link(u64),
+}
+
+/// When and why a replica gave up its leadership for being slow.
+#[derive(Clone, Copy, Debug)]
+pub struct Probation {
+    pub since: Instant,
+    pub cause: Bottleneck,
+}
+
 /// See the module.
 #[derive(Default)]
 pub struct Health {
@@ -41,6 +94,9 @@ pub struct Health {
     /// Until when a failed trial of this server's links counts.
     slow_links: Mutex<Option<Instant>>,
     overdue_index: Mutex<Option<u64>>,
+    probation: Mutex<Option<Probation>>,
+    /// The last term whose leadership this replica has begun to transfer.
+    transferred: Mutex<Option<u64>>,
 }
 
 impl Health {
@@ -109,6 +165,21 @@ impl Health {
     /// Whether this server's links have failed their last trial, lately.
     pub fn has_slow_links(&self) -> bool {
         self.slow_links.lock().is_some_and(|until| Instant::now() < until)
+    }
+
+    /// This replica's probation, while it lasts.
+    pub fn probation(&self) -> Option<Probation> {
+        *self.probation.lock()
+    }
+
+    /// Begins or ends it.
+    pub fn set_probation(&self, probation: Option<Probation>) {
+        *self.probation.lock() = probation;
+    }
+
+    /// Notes that the leadership of `term` is being transferred. False if it already was.
+    pub fn begin_transfer(&self, term: u64) -> bool {
+        self.transferred.lock().replace(term) != Some(term)
     }
 
     /// On a leader: a log index that every working voter has had ample time to receive.

@@ -5,16 +5,14 @@
 //!
 //! A slow leader alone proves nothing, because its successor might be just as slow. So it asks the other voters for a
 //! trial: can one of them reach a quorum whose disks are much faster, over links that carry several times the leader's
-//! traffic? That fails if all disks or links are slow, or the cluster is overloaded. A leader that has handed over
-//! fails the trials of others for a while, so leadership does not go round.
+//! traffic? That fails if all disks or links are slow, or the cluster is overloaded. A leader that has handed over is on
+//! probation until it is fast again. It fails the trials of others meanwhile, so leadership does not go round.
 //!
 //! Times are in periods, see [`watchdog::period`].
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
@@ -24,18 +22,31 @@ use crate::base::limits::TRIAL_BYTES_MAX;
 use crate::base::planted::{self, Defect};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::messages::{TRIAL, Trial, decode, encode};
+use crate::node::state::health::{Bottleneck, Probation};
+use crate::node::state::messages::Trial;
 use crate::node::state::problems::Problem;
 use crate::node::tasks::quorum::Voters;
-use crate::node::tasks::{check_quorum, step_down, trial, watchdog};
+use crate::node::tasks::succession::{self, Reason};
+use crate::node::tasks::{check_quorum, trial, watchdog};
 use crate::runtime::aligned;
+use crate::runtime::cooldown::Cooldown;
+use crate::runtime::samples::Samples;
 use crate::transport::relay::Traffic;
 
 /// The leader takes two samples per period and keeps this many. It is slow if half of them are.
 const SAMPLES: usize = 20;
+/// A sample is slow if its delay is at least this share of a period.
+const SLOW_SHARE: f64 = 0.4;
+/// A sample that is taken this share of a period late does not count.
+const LATE_SHARE: f64 = 0.125;
 /// The pause after a failed trial doubles up to this many periods.
 const PAUSE_MAX: u32 = 64;
+/// The shortest probation, in periods. A slowness that is due to the load follows the leadership.
+const PROBATION_PERIODS: u32 = 60;
+/// After that, how often a replica checks whether it has recovered, in periods.
+const RECOVERY_CHECK_PERIODS: u32 = 4;
 
+#[derive(Clone)]
 struct Sample {
     at: Instant,
     /// The index of the last entry in the log.
@@ -48,79 +59,102 @@ struct Sample {
     delay: Duration,
 }
 
+/// Decides from a leader's samples whether it is slow.
+struct Detector {
+    period: Duration,
+    samples: Samples<Sample, SAMPLES>,
+    /// Buffers hide how fast a link drains, but not how much it was given since they were last empty.
+    baseline: Option<Sample>,
+    cooldown: Cooldown,
+}
+
+impl Detector {
+    fn new(period: Duration) -> Detector {
+        let cooldown = Cooldown::new(period, period * PAUSE_MAX);
+        Detector { period, samples: Samples::default(), baseline: None, cooldown }
+    }
+
+    fn is_slow(&self, delay: Duration) -> bool {
+        delay >= self.period.mul_f64(SLOW_SHARE)
+    }
+
+    fn slow_delays(&self) -> Vec<Duration> {
+        self.samples.iter().map(|sample| sample.delay).filter(|delay| self.is_slow(*delay)).collect()
+    }
+
+    fn add(&mut self, sample: Sample) {
+        if self.baseline.is_none() || !self.is_slow(sample.delay) {
+            self.baseline = Some(self.samples.back().unwrap_or(&sample).clone());
+        }
+        self.samples.push(sample);
+        if self.slow_delays().is_empty() {
+            self.cooldown.reset();
+        }
+    }
+
+    /// The most bytes per period that have been sent to one voter since the baseline.
+    fn load(&self) -> usize {
+        let (Some(baseline), Some(last)) = (&self.baseline, self.samples.back()) else { return 0 };
+        let before = |id| baseline.traffic.get(id).copied().unwrap_or_default();
+        let sent = last.traffic.iter().map(|(id, traffic)| traffic.since(before(id)).sent).max().unwrap_or(0);
+        (sent as f64 * self.period.div_duration_f64(last.at - baseline.at)) as usize
+    }
+
+    /// What is slow and the trial that a successor must pass, if one is due.
+    fn verdict(&self) -> Option<(Bottleneck, Trial)> {
+        let last = self.samples.back()?;
+        let mut slow = self.slow_delays();
+        if !self.is_slow(last.delay) || slow.len() < SAMPLES / 2 || !self.cooldown.is_over(last.at) {
+            return None;
+        }
+        slow.sort();
+        let delay = slow[slow.len() / 2].min(self.period) / trial::MARGIN;
+        if self.is_slow(last.disk) {
+            return Some((Bottleneck::Disk, Trial { delay, bytes: 0 }));
+        }
+        Some((Bottleneck::Network, Trial { delay, bytes: self.load().max(trial::BYTES_MIN) }))
+    }
+}
+
 /// Runs until dropped.
 pub async fn run(core: &Core, raft: &RaftNode) {
-    loop {
-        check_quorum::until(raft, || check_quorum::leads_others(raft)).await;
-        let Some(term) = step_down::led_term(raft) else { continue };
-        let hand_over = async {
-            let (successor, cause) = await_successor(core, raft).await;
-            let message = format!("{} was slow as the leader. Check its {cause}.", core.config.name);
-            core.problems.set(Problem::Slow, Failure::new(Code::Unavailable, message));
-            step_down::transfer(core, raft, successor, term, &format!("it is slowed down by its {cause}")).await;
-            std::future::pending::<()>().await;
-        };
-        let leads = || step_down::led_term(raft) == Some(term) && check_quorum::leads_others(raft);
-        tokio::select! {
-            biased;
-            () = check_quorum::until(raft, || !leads()) => {}
-            () = hand_over => {}
-        }
-    }
+    tokio::join!(biased; check_quorum::while_leading(raft, || watch(core, raft)), end_probations(core, raft));
 }
 
-/// Waits until this leader is slow and another voter has passed a trial. Returns that voter, and what is slow here.
-async fn await_successor(core: &Core, raft: &RaftNode) -> (u64, &'static str) {
+/// Waits until this leader is slow and another voter has passed a trial, and hands over to it.
+async fn watch(core: &Core, raft: &RaftNode) {
     let period = watchdog::period(core);
-    let is_slow = |sample: &Sample| sample.delay >= period * 2 / 5;
-    let first = sample(core, raft, &VecDeque::new(), false);
-    // Buffers hide how fast a link drains, but not how much it was given since they were last empty.
-    let mut baseline = (first.at, first.traffic.clone());
-    let (mut samples, mut pause, mut next_trial) = (VecDeque::from([first]), period, Instant::now());
+    let mut detector = Detector::new(period);
+    detector.add(sample(core, raft, &detector.samples, false));
     loop {
-        let due = aligned::next(period / 2);
-        tokio::time::sleep_until(due).await;
-        let now = sample(core, raft, &samples, due.elapsed() > period / 8);
-        if let Some(previous) = samples.back().filter(|_| !is_slow(&now)) {
-            baseline = (previous.at, previous.traffic.clone());
-        }
-        samples.drain(..samples.len().saturating_sub(SAMPLES - 1));
-        samples.push_back(now);
-        let mut slow: Vec<_> = samples.iter().filter(|sample| is_slow(sample)).map(|sample| sample.delay).collect();
-        if slow.is_empty() {
-            (pause, next_trial) = (period, Instant::now());
-        }
+        let late = aligned::tick_lateness(period / 2).await > period.mul_f64(LATE_SHARE);
+        detector.add(sample(core, raft, &detector.samples, late));
         // A stalled leader has its own rule.
-        let Some(now) = samples.back().filter(|_| !core.health.is_unfit()) else { continue };
-        if planted::is(Defect::SlowLeaderPersists) {
+        if core.health.is_unfit() || planted::is(Defect::SlowLeaderPersists) {
             continue;
         }
-        let sent = now.traffic.iter().map(|(id, now)| now.since(baseline.1.get(id).copied().unwrap_or_default()).sent);
-        let per_period = (sent.max().unwrap_or(0) as f64 * period.div_duration_f64(baseline.0.elapsed())) as usize;
-        if let Some(report) = core.health.take_congestion() {
-            let trial = Trial { bytes: report.trial.bytes.max(per_period), ..report.trial };
-            if let Some(successor) = ask_for_trials(core, raft, trial, Some(report.reporter)).await {
-                return (successor, "network");
-            }
-        } else if is_slow(now) && now.at >= next_trial && slow.len() >= SAMPLES / 2 {
-            slow.sort();
-            let by_disk = now.disk >= period * 2 / 5;
-            let bytes = if by_disk { 0 } else { per_period.max(trial::BYTES_MIN) };
-            let trial = Trial { delay: slow[slow.len() / 2].min(period) / trial::MARGIN, bytes };
-            if let Some(successor) = ask_for_trials(core, raft, trial, None).await {
-                return (successor, if by_disk { "disk" } else { "network" });
-            }
-            (pause, next_trial) = ((pause * 2).min(period * PAUSE_MAX), Instant::now() + pause);
+        let reported = core.health.take_congestion().map(|report| {
+            let trial = Trial { bytes: report.trial.bytes.max(detector.load()), ..report.trial };
+            (Bottleneck::Link(report.reporter), trial)
+        });
+        let Some((cause, trial)) = reported.or_else(|| detector.verdict()) else { continue };
+        let reason = Reason::Slow(cause, trial);
+        if trial.bytes <= TRIAL_BYTES_MAX
+            && let Ok(successor) = succession::choose(core, raft, reason, &[]).await
+        {
+            begin_probation(core, cause);
+            // It fails only if this node no longer leads.
+            return drop(succession::transfer(core, raft, reason, successor).await);
+        }
+        if reported.is_none() {
+            detector.cooldown.start(Instant::now());
         }
     }
 }
 
-/// `late`: this process was paused or is short of processor time, so delays say nothing about its disk or links.
-fn sample(core: &Core, raft: &RaftNode, earlier: &VecDeque<Sample>, late: bool) -> Sample {
+fn sample(core: &Core, raft: &RaftNode, earlier: &Samples<Sample, SAMPLES>, late: bool) -> Sample {
     let voters = Voters::of(core, raft);
-    let traffic_of =
-        |id, stored: &str| core.network.wire.traffic(core.network.peers.route(id).as_deref().unwrap_or(stored));
-    let traffic: BTreeMap<_, _> = voters.addresses().map(|(id, address)| (id, traffic_of(id, address))).collect();
+    let traffic = trial::traffic(core, &voters);
     let metrics = raft.data_metrics();
     let metrics = metrics.borrow_watched();
     let committed = metrics.local_committed.map(|log_id| log_id.index);
@@ -139,32 +173,80 @@ fn sample(core: &Core, raft: &RaftNode, earlier: &VecDeque<Sample>, late: bool) 
     Sample { at: Instant::now(), last_index: metrics.last_log.map(|log_id| log_id.index), traffic, disk, delay }
 }
 
-/// The first voter to pass the `trial`, of those that have all committed entries. The `reporter` of a congested link
-/// is the last resort, because this server would then depend on that link.
-async fn ask_for_trials(core: &Core, raft: &RaftNode, trial: Trial, reporter: Option<u64>) -> Option<u64> {
-    if trial.bytes > TRIAL_BYTES_MAX {
-        return None;
-    }
-    tracing::debug!("{}{} looks for a successor with {trial:?}.", core.config.of_group(), core.config.name);
-    let (voters, body) = (Voters::of(core, raft), encode(&trial).ok()?);
-    let metrics = raft.data_metrics().borrow_watched().clone();
-    let matched = metrics.replication?;
-    let mut trials = FuturesUnordered::new();
-    for (id, address) in voters.addresses() {
-        if matched.get(&id).copied().flatten() >= metrics.local_committed {
-            let within = watchdog::period(core) * if reporter == Some(id) { 1 } else { 4 };
-            let call = core.network.peers.call(address, Some(id), TRIAL, body.clone(), within);
-            trials.push(async move { (id, call.await.and_then(|passed| decode(&passed))) });
+fn begin_probation(core: &Core, cause: Bottleneck) {
+    let part = if cause == Bottleneck::Disk { "disk" } else { "network" };
+    let message = format!("{} was slow as the leader. Check its {part}.", core.config.name);
+    core.problems.set(Problem::Slow, Failure::new(Code::Unavailable, message));
+    core.health.set_probation(Some(Probation { since: Instant::now(), cause }));
+}
+
+/// Ends each probation once it has lasted long enough and its cause has gone. Runs until dropped.
+async fn end_probations(core: &Core, raft: &RaftNode) {
+    let period = watchdog::period(core);
+    loop {
+        aligned::tick(period * RECOVERY_CHECK_PERIODS).await;
+        let Some(probation) = core.health.probation() else { continue };
+        if probation.since.elapsed() >= period * PROBATION_PERIODS && has_recovered(core, raft, probation.cause).await {
+            core.health.set_probation(None);
+            core.problems.clear(Problem::Slow);
+            tracing::info!("{}{} is no longer slow, and may lead again.", core.config.of_group(), core.config.name);
         }
     }
-    let mut last_resort = None;
-    while let Some((id, passed)) = trials.next().await {
-        // Older releases reject the call.
-        match passed {
-            Ok(true) if reporter == Some(id) => last_resort = reporter,
-            Ok(true) => return Some(id),
-            Ok(false) | Err(_) => {}
-        }
+}
+
+async fn has_recovered(core: &Core, raft: &RaftNode, cause: Bottleneck) -> bool {
+    if planted::is(Defect::FailbackWithoutEvidence) {
+        return true;
     }
-    last_resort
+    let period = watchdog::period(core);
+    // The load that it could not carry may be over, so it gets the least trial that its successor has passed.
+    let trial = Trial { delay: period, bytes: trial::BYTES_MIN };
+    match cause {
+        Bottleneck::Disk => core.health.recent_delay() < period.mul_f64(SLOW_SHARE),
+        Bottleneck::Network | Bottleneck::Link(_) => trial::fast_quorum(core, raft, trial, |_| true).await.is_some(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PERIOD: Duration = Duration::from_millis(500);
+
+    /// The verdicts on samples with these delays, if every trial fails. 50 kB are sent from one sample to the next.
+    fn verdicts(delays_ms: &[u64], by_disk: bool) -> Vec<(u32, (Bottleneck, Trial))> {
+        let begun = Instant::now();
+        let mut detector = Detector::new(PERIOD);
+        let mut verdicts = Vec::new();
+        for (number, delay) in (0..).zip(delays_ms) {
+            let at = begun + PERIOD / 2 * number;
+            let delay = Duration::from_millis(*delay);
+            let traffic = BTreeMap::from([(2, Traffic { sent: 50_000 * u64::from(number), received: 0 })]);
+            let disk = if by_disk { delay } else { Duration::ZERO };
+            detector.add(Sample { at, last_index: None, traffic, disk, delay });
+            if let Some(verdict) = detector.verdict() {
+                detector.cooldown.start(at);
+                verdicts.push((number, verdict));
+            }
+        }
+        verdicts
+    }
+
+    #[test]
+    fn a_slow_disk_leads_to_trials_at_growing_intervals() {
+        let verdict = (Bottleneck::Disk, Trial { delay: Duration::from_millis(100), bytes: 0 });
+        assert_eq!(verdicts(&[400; 30], true), [9, 11, 15, 23].map(|number| (number, verdict)));
+    }
+
+    #[test]
+    fn a_trial_of_the_network_carries_the_load_of_the_leader() {
+        let trial = Trial { delay: PERIOD / trial::MARGIN, bytes: 100_000 };
+        assert_eq!(verdicts(&[900; 10], false), [(9, (Bottleneck::Network, trial))]);
+    }
+
+    #[test]
+    fn short_or_occasional_delays_lead_to_no_trial() {
+        assert_eq!(verdicts(&[199; 40], true), []);
+        assert_eq!(verdicts(&[900, 0, 0].repeat(20), true), []);
+    }
 }

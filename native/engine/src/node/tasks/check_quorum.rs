@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
@@ -81,6 +82,26 @@ pub async fn until(raft: &RaftNode, holds: impl Fn() -> bool) {
             return std::future::pending().await;
         }
     }
+}
+
+/// Runs `work` in every term in which this node leads other voters, for as long as it does. Runs until dropped.
+pub async fn while_leading<F: Future<Output = ()>>(raft: &RaftNode, work: impl Fn() -> F) {
+    loop {
+        until(raft, || leads_others(raft)).await;
+        let term = led_term(raft);
+        tokio::select! {
+            biased;
+            () = until(raft, || led_term(raft) != term || !leads_others(raft)) => {}
+            () = work().then(|()| std::future::pending()) => {}
+        }
+    }
+}
+
+/// The term in which this node leads, with or without a quorum.
+pub fn led_term(raft: &RaftNode) -> Option<u64> {
+    let metrics = raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)
 }
 
 /// Whether this node leads and is not the only voter.

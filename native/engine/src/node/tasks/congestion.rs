@@ -6,7 +6,7 @@
 //!
 //! Times are in periods, see [`watchdog::period`].
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,12 +20,18 @@ use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, CONGESTED, Congestion, Trial, decode, encode};
 use crate::node::tasks::{relays, trial, watchdog};
 use crate::runtime::aligned;
+use crate::runtime::cooldown::Cooldown;
+use crate::runtime::samples::Samples;
 use crate::transport::Peers;
 use crate::transport::relay::Traffic;
 
 /// Each link is sampled twice per period, and this many samples are kept.
 const SAMPLES: usize = 6;
-/// It is congested if this many of them are slow.
+/// A sample is slow if its delay is at least this share of a period.
+const SLOW_SHARE: f64 = 0.5;
+/// Samples that are taken this share of a period late make the earlier ones worthless.
+const LATE_SHARE: f64 = 0.25;
+/// A link is congested if this many of them are slow.
 const SLOW_SAMPLES: usize = 4;
 /// A link that delivers nothing may be broken instead. The search for a relay gets a head start of this many periods.
 const SILENT_PERIODS: u32 = 4;
@@ -41,45 +47,57 @@ struct Sample {
     accepted: Traffic,
 }
 
-#[derive(Default)]
+/// When a link became slow.
+#[derive(Clone, Copy)]
+struct Onset {
+    at: Instant,
+    /// What it had delivered by then.
+    received: u64,
+}
+
+/// Decides from the samples of a link whether it is congested.
 struct Link {
-    samples: VecDeque<Sample>,
-    /// When it became slow, and what it had delivered by then.
-    onset: Option<(Instant, u64)>,
-    /// The last pause, and its end.
-    pause: Option<(Duration, Instant)>,
+    period: Duration,
+    samples: Samples<Sample, SAMPLES>,
+    onset: Option<Onset>,
+    cooldown: Cooldown,
 }
 
 impl Link {
+    fn new(period: Duration) -> Link {
+        Link { period, samples: Samples::default(), onset: None, cooldown: Cooldown::new(period, period * PAUSE_MAX) }
+    }
+
     /// Adds `sample`. Returns the trial that would prove this link the bottleneck, if one is due.
-    fn add(&mut self, sample: Sample, period: Duration) -> Option<Trial> {
-        self.samples.drain(..self.samples.len().saturating_sub(SAMPLES - 1));
-        self.samples.push_back(sample);
-        let slow = self.samples.iter().filter(|sample| sample.delay >= period / 2).count();
+    fn add(&mut self, sample: Sample) -> Option<Trial> {
+        self.samples.push(sample);
+        let slow = self.samples.iter().filter(|sample| self.is_slow(sample)).count();
         if slow == 0 {
-            (self.onset, self.pause) = (None, None);
+            self.onset = None;
+            self.cooldown.reset();
         }
-        let (first, last) = (self.samples.front()?, self.samples.back().filter(|last| last.delay >= period / 2)?);
-        let (since, received) = *self.onset.get_or_insert((last.at, last.opened.received));
-        let may_be_broken = last.opened.received <= received && last.at < since + period * SILENT_PERIODS;
-        if slow < SLOW_SAMPLES || may_be_broken || self.pause.is_some_and(|(_, end)| last.at < end) {
+        let first = self.samples.front()?;
+        let last = self.samples.back().filter(|last| self.is_slow(last))?;
+        let onset = *self.onset.get_or_insert(Onset { at: last.at, received: last.opened.received });
+        let may_be_broken = last.opened.received <= onset.received && last.at < onset.at + self.period * SILENT_PERIODS;
+        if slow < SLOW_SAMPLES || may_be_broken || !self.cooldown.is_over(last.at) {
             return None;
         }
-        let per_period = |bytes: u64| (bytes as f64 * period.div_duration_f64(last.at - first.at)) as usize;
-        let (opened, accepted) = (last.opened.since(first.opened), last.accepted.since(first.accepted));
+        let per_period = |bytes: u64| (bytes as f64 * self.period.div_duration_f64(last.at - first.at)) as usize;
+        let opened = last.opened.since(first.opened);
+        let accepted = last.accepted.since(first.accepted);
         let all = per_period((opened.sent + accepted.sent).max(opened.received + accepted.received));
-        let delay = self.samples.iter().map(|sample| sample.delay).max()?.min(period) / trial::MARGIN;
+        let delay = self.samples.iter().map(|sample| sample.delay).max()?.min(self.period) / trial::MARGIN;
         let is_overload = per_period(opened.sent.max(opened.received)) > TRIAL_BYTES_MAX;
         (!is_overload).then(|| Trial { delay, bytes: all.clamp(trial::BYTES_MIN, TRIAL_BYTES_MAX) })
     }
 
-    fn back_off(&mut self, period: Duration) {
-        let pause = self.pause.map_or(period, |(pause, _)| (pause * 2).min(period * PAUSE_MAX));
-        self.pause = Some((pause, Instant::now() + pause));
+    fn is_slow(&self, sample: &Sample) -> bool {
+        sample.delay >= self.period.mul_f64(SLOW_SHARE)
     }
 
-    fn is_fast(&self, period: Duration) -> bool {
-        self.samples.back().is_none_or(|sample| sample.delay < period / 2)
+    fn is_fast(&self) -> bool {
+        self.samples.back().is_none_or(|sample| !self.is_slow(sample))
     }
 }
 
@@ -91,11 +109,8 @@ pub async fn run(core: &Core) {
     }
     let (period, wire, mut links) = (watchdog::period(core), &core.network.wire, BTreeMap::<u64, Link>::new());
     loop {
-        let due = aligned::next(period / 2);
-        tokio::time::sleep_until(due).await;
+        let late = aligned::tick_lateness(period / 2).await > period.mul_f64(LATE_SHARE);
         let (others, pools) = (others(core), pools(core));
-        // After a pause of this process, delays say nothing about its links.
-        let late = due.elapsed() > period / 4;
         links.retain(|id, _| others.contains_key(id) && !late);
         let mut suspects = Vec::new();
         for (id, address) in others.iter().filter(|_| !late) {
@@ -103,16 +118,17 @@ pub async fn run(core: &Core) {
             let delays = delays.map(|(pool, _)| (pool.delay(address), pool));
             let Some((delay, pool)) = delays.max_by_key(|(delay, _)| *delay) else { continue };
             let sample = Sample { at: Instant::now(), delay, opened: wire.traffic(address), accepted: wire.accepted() };
-            suspects.extend(links.entry(*id).or_default().add(sample, period).map(|trial| (*id, pool, trial)));
+            let link = links.entry(*id).or_insert_with(|| Link::new(period));
+            suspects.extend(link.add(sample).map(|trial| (*id, pool, trial)));
         }
-        let is_fast = |id| links.get(&id).is_none_or(|link| link.is_fast(period));
+        let is_fast = |id| links.get(&id).is_none_or(|link| link.is_fast());
         let mut reports = Vec::new();
         for (id, pool, trial) in &suspects {
             reports.push(report(core, &others, (*id, pool), *trial, &is_fast));
         }
         join_all(reports).await;
         for (id, ..) in suspects {
-            links.entry(id).or_default().back_off(period);
+            links.entry(id).and_modify(|link| link.cooldown.start(Instant::now()));
         }
     }
 }
@@ -181,34 +197,36 @@ mod tests {
     const PERIOD: Duration = Duration::from_millis(500);
 
     /// The trials that samples with these delays lead to, while `bytes` are sent and received per period.
-    async fn trials(delays_ms: &[u64], bytes: u64) -> Vec<(usize, Trial)> {
-        let (mut link, mut trials) = (Link::default(), Vec::new());
+    fn trials(delays_ms: &[u64], bytes: u64) -> Vec<(usize, Trial)> {
+        let begun = Instant::now();
+        let mut link = Link::new(PERIOD);
+        let mut trials = Vec::new();
         for (number, delay) in delays_ms.iter().enumerate() {
-            tokio::time::advance(PERIOD / 2).await;
+            let at = begun + PERIOD / 2 * number as u32;
             let opened = Traffic { sent: bytes / 2 * number as u64, received: bytes / 2 * number as u64 };
             let delay = Duration::from_millis(*delay);
-            if let Some(trial) = link.add(Sample { at: Instant::now(), delay, opened, accepted: opened }, PERIOD) {
-                link.back_off(PERIOD);
+            if let Some(trial) = link.add(Sample { at, delay, opened, accepted: opened }) {
+                link.cooldown.start(at);
                 trials.push((number, trial));
             }
         }
         trials
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_lasting_delay_is_tried_less_and_less_often_with_the_load_of_the_link() {
+    #[test]
+    fn a_lasting_delay_is_tried_less_and_less_often_with_the_load_of_the_link() {
         let trial = Trial { delay: PERIOD / 4, bytes: 200_000 };
-        assert_eq!(trials(&[900; 20], 100_000).await, [3, 5, 9, 17].map(|number| (number, trial)));
+        assert_eq!(trials(&[900; 20], 100_000), [3, 5, 9, 17].map(|number| (number, trial)));
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_silent_link_is_left_to_a_relay_at_first() {
-        assert_eq!(trials(&[900; 9], 0).await, [(8, Trial { delay: PERIOD / 4, bytes: trial::BYTES_MIN })]);
+    #[test]
+    fn a_silent_link_is_left_to_a_relay_at_first() {
+        assert_eq!(trials(&[900; 9], 0), [(8, Trial { delay: PERIOD / 4, bytes: trial::BYTES_MIN })]);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn hiccups_and_overload_lead_to_no_trial() {
-        assert_eq!(trials(&[900, 900, 900, 0, 0, 0].repeat(4), 100_000).await, []);
-        assert_eq!(trials(&[900; 20], 2 * TRIAL_BYTES_MAX as u64).await, []);
+    #[test]
+    fn hiccups_and_overload_lead_to_no_trial() {
+        assert_eq!(trials(&[900, 900, 900, 0, 0, 0].repeat(4), 100_000), []);
+        assert_eq!(trials(&[900; 20], 2 * TRIAL_BYTES_MAX as u64), []);
     }
 }

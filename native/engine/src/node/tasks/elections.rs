@@ -1,9 +1,9 @@
 //! When this node stands for election. openraft's own timer waits for votes no longer than its shortest pause between two
 //! elections, and does not extend that pause after failures: on a slow network nobody would ever be elected.
 //!
-//! A follower asks for votes 1.05 to 1.45 election timeouts after it last heard from its leader. The first of these is the lease,
-//! in which it votes for nobody else. If no leader is known, or after a lost round, it asks again 1 to 2 election timeouts
-//! later: that leaves time for the answers and for the news of a winner, and a random part that separates the candidates.
+//! A follower asks for votes in a [`Window`] after its lease, the election timeout in which it votes for nobody but its
+//! leader. If no leader is known, or after a lost round, it asks again 1 to 2 election timeouts later: that leaves time
+//! for the answers and for the news of a winner, and a random part that separates the candidates.
 //!
 //! A node that is unfit or out of service waits two election timeouts longer, so that a fit one wins if it can. It
 //! still votes. A node whose links have proved slow waits one longer.
@@ -22,6 +22,7 @@ use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
+use crate::config::TransportKind;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::event_log::Kind;
@@ -33,11 +34,10 @@ use crate::transport::PeerStats;
 
 /// Checks in one election timeout, while there is no leader.
 const LOOKS: u32 = 8;
-/// A follower stands this many election timeouts after the last heartbeat at the earliest: just after the other voters'
-/// leases have expired.
-const FIRST_WAIT: f64 = 1.05;
-/// The random part of that wait. Two candidates split the votes only if they stand within a round trip and a sync.
-const FIRST_WAIT_SPREAD: f64 = 0.4;
+/// Just after the other voters' leases have expired.
+const WINDOW: Window = Window { earliest: 1.05, spread: 0.4 };
+/// Through the host, heartbeats also wait for garbage collections and for the retransmission of lost datagrams.
+const HOST_WINDOW: Window = Window { earliest: 1.2, spread: 0.6 };
 /// An unfit node stands this many election timeouts later. Not never: it may have the only complete log.
 const UNFIT_DELAY: f64 = 2.0;
 /// A node with slow links stands just after the others. Their trials may have failed too, under a load that is over.
@@ -46,6 +46,14 @@ const SLOW_LINKS_DELAY: f64 = 1.0;
 const ROUND_TRIPS_LOOK: Duration = Duration::from_secs(1);
 /// The same advice on the election timeout is repeated only after round trips were fast for this long.
 const ADVICE_TTL: Duration = Duration::from_secs(3600);
+
+/// When a follower stands, in election timeouts after the last heartbeat.
+#[derive(Clone, Copy)]
+struct Window {
+    earliest: f64,
+    /// The random part. Two candidates split the votes only if they stand within a round trip and a sync.
+    spread: f64,
+}
 
 /// What the consensus core knows that decides whether to stand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +72,7 @@ struct Seen {
 /// Waits between elections, in units of one election timeout.
 struct Timer {
     timeout: Duration,
+    window: Window,
     /// The random part of this wait, from 0 to 1.
     chance: f64,
     /// When it last asked for votes, unless a leader was heard of since.
@@ -73,8 +82,8 @@ struct Timer {
 }
 
 impl Timer {
-    fn new(timeout: Duration) -> Timer {
-        Timer { timeout, chance: chance(), asked: None, delay: 0.0 }
+    fn new(timeout: Duration, window: Window) -> Timer {
+        Timer { timeout, window, chance: chance(), asked: None, delay: 0.0 }
     }
 
     /// Whether to ask for votes, now that it is `now`.
@@ -112,8 +121,9 @@ impl Timer {
             // The leader from before the others left may have a lease that relies on the promise of this node.
             return again.max(seen.heard.filter(|_| seen.led).map(|heard| heard + self.timeout));
         }
-        let first =
-            seen.heard.map(|heard| heard + if seen.led { wait(FIRST_WAIT, FIRST_WAIT_SPREAD) } else { wait(1.0, 1.0) });
+        let first = seen.heard.map(|heard| {
+            heard + if seen.led { wait(self.window.earliest, self.window.spread) } else { wait(1.0, 1.0) }
+        });
         again.max(first)
     }
 }
@@ -126,7 +136,8 @@ fn chance() -> f64 {
 /// Asks for votes whenever it is time, until dropped.
 pub async fn run(core: Arc<Core>, raft: RaftNode) {
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
-    let mut timer = Timer::new(timeout);
+    let window = if core.config.transport == TransportKind::Host { HOST_WINDOW } else { WINDOW };
+    let mut timer = Timer::new(timeout, window);
     let started = start_without_leader(&raft).await;
     // Nodes that were started at the same time do not stand at the same time.
     let jitter = || tokio::time::sleep((timeout / LOOKS).mul_f64(chance()));
@@ -258,7 +269,7 @@ mod tests {
     }
 
     fn timer(chance: f64) -> Timer {
-        Timer { timeout: TIMEOUT, chance, asked: None, delay: 0.0 }
+        Timer { timeout: TIMEOUT, window: WINDOW, chance, asked: None, delay: 0.0 }
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! Asks the other voters how fit they are. The call touches neither their disks nor their consensus cores, and renews
-//! no promise to a leader.
+//! How good a leader each voter would be: this replica's own grade, and the calls that ask for another's. They touch
+//! neither its disk nor its consensus core, and renew no promise to a leader.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,18 +12,20 @@ use serde::{Deserialize, Serialize};
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::node::core::Core;
-use crate::node::state::health::Fitness;
+use crate::node::state::health::{Fitness, Grade};
 use crate::node::state::messages::{CAN_LEAD, FITNESS, decode, encode};
-use crate::node::tasks::handover;
+use crate::node::state::problems::Problem;
 use crate::node::tasks::quorum::Voters;
 
 /// An unfit member's report counts for this many election timeouts. It repeats it at least every three.
 const REPORT_TIMEOUTS: u32 = 4;
+/// A host that makes no progress for this long is stuck: far longer than any garbage collection.
+const STUCK_HOST: Duration = Duration::from_secs(60);
 
-/// The fitness of the voters that answered, by their ids.
-pub type Survey = BTreeMap<u64, Fitness>;
+/// The grades of the voters that answered, by their ids.
+pub type Survey = BTreeMap<u64, Grade>;
 
-/// The body of [`FITNESS`]. The response is a [`Survey`] that includes the responder.
+/// The body of [`FITNESS`].
 #[derive(Serialize, Deserialize)]
 struct Question {
     /// The caller's own fitness.
@@ -31,35 +34,75 @@ struct Question {
     relay_to: Vec<u64>,
 }
 
+/// The response to [`FITNESS`]. 0.5.0 sends and reads only the first field.
+#[derive(Serialize, Deserialize)]
+struct Response {
+    /// Of the responder, and of the voters that it has asked.
+    fitness: BTreeMap<u64, Fitness>,
+    grades: Survey,
+}
+
+/// This replica's grade. Fails if it is closing or not running.
+pub fn grade(core: &Core) -> Result<Grade, Failure> {
+    if core.shutdown.leaving.load(Ordering::Acquire) || core.is_closing() {
+        return Err(Failure::new(Code::Unavailable, format!("{} is closing.", core.config.name)));
+    }
+    core.raft()?;
+    let has_problem = core.problems.has(Problem::Machine) || core.problems.has(Problem::Diverged);
+    let ceiling = if has_problem || core.applier.service.is_out() || is_host_stuck(core) {
+        Grade::Impaired
+    } else if core.health.probation().is_some() {
+        Grade::OnProbation
+    } else {
+        Grade::Fit
+    };
+    Ok(Grade::from(core.health.fitness()).min(ceiling))
+}
+
+/// Whether the state machine in the host has entries waiting, and has applied none for a long time.
+pub fn is_host_stuck(core: &Core) -> bool {
+    core.host.as_ref().map(|host| host.lag()).is_some_and(|(_, waiting, still)| waiting > 0 && still >= STUCK_HOST)
+}
+
 /// Answers [`FITNESS`] from the member `from`.
 pub async fn answer(core: &Core, from: u64, body: &[u8]) -> Outcome {
-    let (question, raft): (Question, _) = (decode(body)?, core.raft()?);
-    let (voters, timeout) = (Voters::of(core, &raft), Duration::from_millis(core.config.election_timeout_ms));
+    let question: Question = decode(body)?;
+    let raft = core.raft()?;
+    let voters = Voters::of(core, &raft);
     if question.caller == Fitness::Unfit && voters.addresses().any(|(id, _)| id == from) {
-        core.health.note_unfit(from, timeout * REPORT_TIMEOUTS);
+        core.health.note_unfit(from, election_timeout(core) * REPORT_TIMEOUTS);
     }
-    let own = match (handover::is_eligible(core)?, core.health.fitness()) {
-        (false, Fitness::Fit) => Fitness::Doubtful,
-        (_, fitness) => fitness,
-    };
-    let mut survey = ask(core, &voters, |id| question.relay_to.contains(&id), &[], timeout / 2).await;
-    survey.insert(*raft.node_id(), own);
-    encode(&survey)
+    let own = grade(core)?;
+    let mut grades = ask(core, &voters, |id| question.relay_to.contains(&id), &[], election_timeout(core) / 2).await;
+    grades.insert(*raft.node_id(), own);
+    let fitness = grades.iter().map(|(id, grade)| (*id, Fitness::from(*grade))).collect();
+    encode(&Response { fitness, grades })
+}
+
+/// Answers [`CAN_LEAD`], which only earlier releases ask.
+pub fn answer_can_lead(core: &Core) -> Outcome {
+    encode(&(grade(core)? >= Grade::Doubtful))
+}
+
+/// The grade of the voter `id`. Fails if it is unreachable or closing.
+pub async fn grade_of(core: &Core, id: u64, address: &str, within: Duration) -> Result<Grade, Failure> {
+    let grade = ask_one(core, id, address, &[], within).await?.remove(&id);
+    grade.ok_or_else(|| Failure::new(Code::Corrupt, format!("{address} did not say how fit it is.")))
 }
 
 /// Asks all other voters. Takes up to an election timeout.
 pub async fn survey(core: &Core, voters: &Voters) -> Survey {
-    ask(core, voters, |_| true, &[], Duration::from_millis(core.config.election_timeout_ms)).await
+    ask(core, voters, |_| true, &[], election_timeout(core)).await
 }
 
-/// Asks the fit voters in `direct` about those that are missing from it. Takes up to an election timeout.
+/// Asks the working voters in `direct` about those that are missing from it. Takes up to an election timeout.
 pub async fn survey_indirectly(core: &Core, voters: &Voters, direct: &Survey) -> Survey {
     let missing: Vec<u64> = voters.addresses().map(|(id, _)| id).filter(|id| !direct.contains_key(id)).collect();
     if missing.is_empty() {
         return Survey::new();
     }
-    let within = Duration::from_millis(core.config.election_timeout_ms);
-    let mut survey = ask(core, voters, |id| direct.get(&id) == Some(&Fitness::Fit), &missing, within).await;
+    let works = |id| direct.get(&id).is_some_and(|grade| *grade >= Grade::OnProbation);
+    let mut survey = ask(core, voters, works, &missing, election_timeout(core)).await;
     survey.retain(|id, _| missing.contains(id));
     survey
 }
@@ -80,8 +123,51 @@ async fn ask_one(core: &Core, id: u64, address: &str, relay_to: &[u64], within: 
         // An older release knows only whether its state machine has failed.
         Err(failure) if failure.code == Code::Invalid => {
             let response = core.network.peers.call(address, Some(id), CAN_LEAD, Bytes::new(), within).await;
-            Ok(Survey::from([(id, if handover::fitness(response)? { Fitness::Fit } else { Fitness::Doubtful })]))
+            Ok(Survey::from([(id, read_can_lead(response)?)]))
         }
-        response => decode(&response?),
+        response => read_response(&response?),
+    }
+}
+
+fn read_response(body: &[u8]) -> Result<Survey, Failure> {
+    if let Ok(Response { grades, .. }) = decode(body) {
+        return Ok(grades);
+    }
+    let fitness: BTreeMap<u64, Fitness> = decode(body)?;
+    Ok(fitness.into_iter().map(|(id, fitness)| (id, fitness.into())).collect())
+}
+
+fn read_can_lead(response: Outcome) -> Result<Grade, Failure> {
+    match response {
+        // Releases before 0.4.0 reject the call as unknown, but accept a transfer.
+        Err(failure) if failure.code == Code::Invalid => Ok(Grade::Fit),
+        response => Ok(if decode(&response?)? { Grade::Fit } else { Grade::Impaired }),
+    }
+}
+
+fn election_timeout(core: &Core) -> Duration {
+    Duration::from_millis(core.config.election_timeout_ms)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_of_an_older_release_is_a_candidate() {
+        assert_eq!(read_can_lead(Err(Failure::invalid("There is no call of kind 45."))), Ok(Grade::Fit));
+        assert_eq!(read_can_lead(encode(&false)), Ok(Grade::Impaired));
+        assert!(read_can_lead(Err(Failure::closed())).is_err());
+    }
+
+    #[test]
+    fn this_release_and_0_5_0_read_the_responses_of_each_other() {
+        let fitness = BTreeMap::from([(7, Fitness::Fit)]);
+        assert_eq!(read_response(&encode(&fitness).unwrap()), Ok(Survey::from([(7, Grade::Fit)])));
+        let grades = Survey::from([(7, Grade::OnProbation)]);
+        let response = encode(&Response { fitness: fitness.clone(), grades: grades.clone() }).unwrap();
+        assert_eq!(read_response(&response), Ok(grades));
+        assert_eq!(decode(&response), Ok(fitness));
     }
 }

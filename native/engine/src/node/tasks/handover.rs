@@ -1,26 +1,19 @@
 //! Prepares a node for closing: it transfers its leadership and finishes the requests in flight, so that a planned stop
 //! costs no election timeout. Every step is bounded and optional, since the cluster also survives a crash.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::future::join_all;
-use futures_util::stream::FuturesUnordered;
-use openraft::async_runtime::WatchReceiver;
 use tokio::time::{sleep, timeout};
 
 use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::event_log::Kind;
-use crate::node::state::messages::{CAN_LEAD, decode, encode};
-use crate::node::state::problems::Problem;
-use crate::node::tasks::quorum::{self, Voters};
+use crate::node::tasks::fitness;
+use crate::node::tasks::quorum::Voters;
+use crate::node::tasks::succession::{self, Reason};
 
 const TRANSFER_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// The HTTP server gives its node 8 s to close.
@@ -53,23 +46,6 @@ pub async fn run(core: Arc<Core>) {
     drop(timeout(DRAIN_TIMEOUT, join_all(groups.iter().map(|group| drain(group)))).await);
 }
 
-/// Answers [`CAN_LEAD`].
-pub fn can_lead(core: &Core) -> Outcome {
-    let eligible = is_eligible(core)?;
-    core.network.reset_backoff();
-    encode(&eligible)
-}
-
-/// Whether this replica may succeed a leader. Fails if it is closing or not running.
-pub fn is_eligible(core: &Core) -> Result<bool, Failure> {
-    if core.shutdown.leaving.load(Ordering::Acquire) || core.is_closing() {
-        return Err(Failure::new(Code::Unavailable, format!("{} is closing too.", core.config.name)));
-    }
-    core.raft()?;
-    let has_problem = core.problems.has(Problem::Machine) || core.problems.has(Problem::Diverged);
-    Ok(!core.health.is_unfit() && !has_problem && !core.applier.service.is_out())
-}
-
 async fn step_down(core: &Core, within: Duration) {
     let Some(raft) = core.raft().ok().filter(|_| core.leads()) else { return };
     let term = core.leadership.borrow().term;
@@ -87,80 +63,21 @@ async fn step_down(core: &Core, within: Duration) {
 
 /// Returns the new leader, or `None` if there is no candidate.
 async fn transfer(core: &Core, raft: &RaftNode) -> Result<Option<String>, Failure> {
-    let (voters, mut leadership) = (Voters::of(core, raft), core.leadership.subscribe());
-    let term = leadership.borrow().term;
-    let Some((id, address)) = successor(core, raft, &voters).await else { return Ok(None) };
-    let text = format!("{} is closing and transfers its leadership.", core.config.name);
-    core.diagnostics.events.note(Kind::Election, term, text);
-    raft.trigger().transfer_leader(id).await.map_err(|_| Failure::closed())?;
-    let elected = async {
-        let view = leadership.wait_for(|view| view.term > term && view.leader.is_some()).await;
-        Ok(view.map_err(|_| Failure::closed())?.leader_name().map(str::to_owned))
-    };
+    core.network.reset_backoff();
+    // That is usual when a whole cluster is stopped.
+    let Ok(successor) = succession::choose(core, raft, Reason::Closing, &[]).await else { return Ok(None) };
+    let voters = Voters::of(core, raft);
+    let Some((_, address)) = voters.addresses().find(|(id, _)| *id == successor) else { return Ok(None) };
     let gone = async {
         loop {
             sleep(PROBE_INTERVAL).await;
-            probe(core, id, address).await?;
+            fitness::grade_of(core, successor, address, Duration::from_millis(core.config.election_timeout_ms)).await?;
         }
     };
     tokio::select! {
         biased;
-        outcome = elected => outcome,
+        view = succession::transfer(core, raft, Reason::Closing, successor) => Ok(view?.leader_name().map(str::to_owned)),
         outcome = gone => outcome,
-    }
-}
-
-/// The most up-to-date candidate in the first quorum to answer. This node does not count towards that quorum: without
-/// one, the successor could commit nothing.
-async fn successor<'a>(core: &Core, raft: &RaftNode, voters: &'a Voters) -> Option<(u64, &'a str)> {
-    core.network.reset_backoff();
-    let mut silent = quorum::silent(core, raft);
-    // A server that has just restarted can serve requests before its first acknowledgement arrives here.
-    let restarted = *core.diagnostics.last_restart.lock();
-    if let Some((id, _)) = restarted.filter(|(_, at)| at.elapsed() < core.call_timeout() / 2) {
-        silent.remove(&id);
-    }
-    let others = || voters.addresses().filter(|(id, _)| !silent.contains(id));
-    let (mut possible, mut probes) = (BTreeSet::new(), FuturesUnordered::new());
-    for (id, address) in others() {
-        possible.insert(id);
-        probes.push(async move { (id, address, probe(core, id, address).await) });
-    }
-    let (mut staying, mut candidates) = (BTreeSet::new(), Vec::new());
-    while candidates.is_empty() || voters.surplus(|id| staying.contains(&id)).is_none() {
-        voters.surplus(|id| possible.contains(&id))?;
-        match probes.next().await? {
-            (id, address, Ok(can_lead)) => {
-                staying.insert(id);
-                candidates.extend(can_lead.then_some((id, address)));
-            }
-            (id, _, Err(_)) => drop(possible.remove(&id)),
-        }
-    }
-    // It may have been deposed meanwhile.
-    raft.data_metrics().borrow_watched().replication.as_ref()?;
-    let best = most_up_to_date(raft, candidates.iter().map(|(id, _)| *id))?;
-    candidates.into_iter().find(|(id, _)| *id == best)
-}
-
-/// The one of `candidates` with the longest log, as far as this node knows.
-pub fn most_up_to_date(raft: &RaftNode, candidates: impl Iterator<Item = u64>) -> Option<u64> {
-    let matched = raft.data_metrics().borrow_watched().replication.clone().unwrap_or_default();
-    candidates.max_by_key(|id| matched.get(id).copied().flatten().map(|log_id| log_id.index))
-}
-
-/// Whether a voter is fit to lead. Fails if it is unreachable or closing.
-async fn probe(core: &Core, id: u64, address: &str) -> Result<bool, Failure> {
-    let within = Duration::from_millis(core.config.election_timeout_ms);
-    fitness(core.network.peers.call(address, Some(id), CAN_LEAD, Bytes::new(), within).await)
-}
-
-/// Reads the response to [`CAN_LEAD`].
-pub fn fitness(response: Outcome) -> Result<bool, Failure> {
-    match response {
-        // Releases before 0.4.0 reject the call as unknown, but accept a transfer.
-        Err(failure) if failure.code == Code::Invalid => Ok(true),
-        response => decode(&response?),
     }
 }
 
@@ -174,17 +91,5 @@ async fn drain(core: &Core) {
             || windows.iter().any(|(window, end)| window.has_before(*end)))
     {
         sleep(DRAIN_POLL_INTERVAL).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_voter_of_an_older_release_is_a_candidate() {
-        assert_eq!(fitness(Err(Failure::invalid("There is no call of kind 45."))), Ok(true));
-        assert_eq!(fitness(encode(&false)), Ok(false));
-        assert!(fitness(Err(Failure::closed())).is_err());
     }
 }

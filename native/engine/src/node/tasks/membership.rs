@@ -29,6 +29,7 @@ use crate::node::tasks::change_requests::{late, majority_lost, unfinished};
 use crate::node::tasks::keepalive;
 use crate::node::tasks::machine::newcomers;
 use crate::node::tasks::partition_service;
+use crate::node::tasks::succession::{self, Reason};
 use crate::raft_types::{Member, MemberKind, Membership, TypeConfig};
 
 pub use crate::node::tasks::change_requests::change;
@@ -319,18 +320,7 @@ async fn take_vote(raft: &RaftNode, id: u64, mut changes: Changes) -> Result<(),
         return Err(Failure::new(Code::Membership, "The only voter of a cluster cannot become a learner."));
     }
     changes.push(ChangeMembers::RemoveVoters([id].into()));
-    continue_change(raft, ChangeMembers::Batch(changes), true).await?;
-    step_down_if_demoted(raft).await
-}
-
-/// openraft lets a leader without a vote lead on (`step_down_watcher.rs`).
-async fn step_down_if_demoted(raft: &RaftNode) -> Result<(), Failure> {
-    let id = *raft.node_id();
-    let demoted = membership(raft).non_write_voter_ids().any(|learner| learner == id);
-    match most_caught_up(raft, id) {
-        Some(heir) if demoted => raft.trigger().transfer_leader(heir).await.map_err(stopped),
-        _ => Ok(()),
-    }
+    continue_change(raft, ChangeMembers::Batch(changes), true).await
 }
 
 /// Gives the learner `id` its vote (or leaves it one) and takes `former` out, in one change.
@@ -373,16 +363,6 @@ async fn readdress(raft: &RaftNode, id: u64, member: Member) -> Result<(), Failu
         }
         _ => Err(Failure::new(Code::Membership, format!("There is no member {:?} with the id {id:x}.", member.name))),
     }
-}
-
-/// The voter that lacks the fewest entries, other than this node and `except`.
-pub fn most_caught_up(raft: &RaftNode, except: u64) -> Option<u64> {
-    let me = *raft.node_id();
-    let voters: Vec<u64> = raft.voter_ids().filter(|voter| *voter != me && *voter != except).collect();
-    let metrics = raft.data_metrics();
-    let metrics = metrics.borrow_watched();
-    let replication = metrics.replication.as_ref()?;
-    voters.into_iter().max_by_key(|voter| replication.get(voter).copied().flatten().map(|log_id| log_id.index))
 }
 
 fn stopped(fatal: Fatal<TypeConfig>) -> Failure {
@@ -434,30 +414,11 @@ async fn transfer(core: &Arc<Core>, raft: &RaftNode, name: &str) -> Result<(), F
     let Some((id, _)) = target else {
         return Err(Failure::new(Code::Membership, format!("There is no voter {name:?}.")));
     };
-    // openraft would give up its lease and its heartbeats for a transfer to itself, and another would be elected.
     if id == *raft.node_id() {
         return Ok(());
     }
-    // It would only hand the leadership back.
-    if core.health.unfit_members().contains(&id) {
-        let message = format!("Leadership was not transferred: the disk of the server {name:?} is stalled or failing.");
-        return Err(Failure::new(Code::Membership, message));
-    }
-    // A leader that hands over takes no writes until somebody else is elected.
-    let heir = present.get_node(&id).map_or("", |member| core.config.reach(&member.name, &member.address));
-    about_within(core, heir, probe_timeout(core)).await.map_err(|failure| {
-        Failure::new(
-            Code::Membership,
-            format!("Leadership was not transferred: the server {name:?} does not answer. {failure}"),
-        )
-    })?;
-    let mut leadership = core.leadership.subscribe();
-    let term = leadership.borrow().term;
-    raft.trigger().transfer_leader(id).await.map_err(|error| Failure::new(Code::Unavailable, error.to_string()))?;
-    // The heir may be out of reach and another be elected: a wait for the heir alone would never end, and no other change begin.
-    let settled = leadership.wait_for(|view| view.leader_id() == Some(id) || view.leader.is_some() && view.term > term);
-    let heir = bounded("A leadership transfer", settled).await?.map_err(|_| Failure::closed())?.leader_id();
-    if heir == Some(id) {
+    let next = bounded("A leadership transfer", succession::hand_over(core, raft, Reason::Requested, &[id])).await??;
+    if next.leader_id() == Some(id) {
         return Ok(());
     }
     Err(Failure::new(Code::Membership, format!("The transfer to {name:?} failed: another server was elected leader.")))

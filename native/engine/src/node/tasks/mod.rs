@@ -52,6 +52,7 @@ pub mod snapshot_export;
 pub mod split_service;
 pub mod staging;
 pub mod step_down;
+pub mod succession;
 pub mod survivor;
 pub mod ticker;
 pub mod tokens;

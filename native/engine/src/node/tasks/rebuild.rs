@@ -20,16 +20,15 @@ use crate::node::apply::apply_queue::{Hold, Replacement, Work};
 use crate::node::apply::machine_code::no_initial_state;
 use crate::node::core::Core;
 use crate::node::state::divergence::Expected;
-use crate::node::state::messages::{Change, GIVE_STATE, decode, encode};
-use crate::node::state::view::Leader;
+use crate::node::state::messages::{GIVE_STATE, decode, encode};
 use crate::node::tasks::digest_exchange::{peer_version, state_replaced};
-use crate::node::tasks::membership;
+use crate::node::tasks::succession::{self, Reason};
 use crate::raft_types::Member;
 use crate::runtime::chance::random_u64;
 use crate::runtime::durable::blocking;
 use crate::snapshot::OpenSnapshot;
 
-/// How long one member may take to become the leader instead.
+/// How long a leadership transfer may take.
 const HAND_OVER: Duration = Duration::from_secs(10);
 /// Sending is given up when the receiver takes nothing for this long.
 const STALL: Duration = Duration::from_secs(10);
@@ -75,7 +74,7 @@ async fn rebuild(core: &Arc<Core>, from: Option<&str>, deadline: Instant) -> Res
     let mut donors = donors(core)?;
     let is_chosen = |donor: &Donor| from.is_none_or(|name| donor.member.name == name);
     check_choice(core, from, donors.iter().any(is_chosen))?;
-    hand_over_leadership(core, &donors, deadline).await?;
+    hand_over_leadership(core, Reason::Rebuilding, &donors, deadline).await?;
     donors.retain(is_chosen);
     // A snapshot taken now would have the wrong state.
     let _no_snapshots = core.snapshots.suspend().await;
@@ -151,7 +150,8 @@ pub async fn step_down_if_diverged(core: &Arc<Core>) {
     if !core.leads() || !is_wrong || core.applier.service.is_out() {
         return;
     }
-    let transfer = async { hand_over_leadership(core, &donors(core)?, Instant::now() + HAND_OVER).await };
+    let transfer =
+        async { hand_over_leadership(core, Reason::Diverged, &donors(core)?, Instant::now() + HAND_OVER).await };
     if let Err(failure) = transfer.await
         && let Some(line) = core.problems.said.line("diverged", format!("This diverged server still leads. {failure}"))
     {
@@ -162,7 +162,7 @@ pub async fn step_down_if_diverged(core: &Arc<Core>) {
 /// Transfers the leadership, if possible, before this node stops its consensus core.
 pub async fn make_way(core: &Arc<Core>) {
     if let Ok(donors) = donors(core)
-        && let Err(failure) = hand_over_leadership(core, &donors, Instant::now() + HAND_OVER).await
+        && let Err(failure) = hand_over_leadership(core, Reason::Reclaiming, &donors, Instant::now() + HAND_OVER).await
     {
         tracing::debug!("The leadership was not transferred: {failure}");
     }
@@ -198,17 +198,16 @@ pub async fn take_if_available(core: &Core, next: u64, deadline: Instant) -> Res
 }
 
 /// If this node leads, transfers the leadership: a leader that applies nothing answers nobody.
-async fn hand_over_leadership(core: &Arc<Core>, donors: &[Donor], deadline: Instant) -> Result<(), Failure> {
-    let leads = || core.leadership.borrow().leader == Some(Leader::Me);
-    let mut outcome = Ok(());
-    for heir in donors.iter().filter(|donor| donor.voter) {
-        if !leads() {
-            return Ok(());
-        }
-        let change = Change::Transfer { name: heir.member.name.clone() };
-        outcome = membership::change(core, change, deadline.min(Instant::now() + HAND_OVER)).await;
+async fn hand_over_leadership(core: &Core, reason: Reason, donors: &[Donor], deadline: Instant) -> Result<(), Failure> {
+    let voters: Vec<u64> = donors.iter().filter(|donor| donor.voter).map(|donor| donor.id).collect();
+    if !core.leads() || voters.is_empty() {
+        return Ok(());
     }
-    if leads() { outcome } else { Ok(()) }
+    let raft = core.raft()?;
+    let deadline = deadline.min(Instant::now() + HAND_OVER);
+    let late = |_| Err(Failure::new(Code::Timeout, "No successor was elected in time."));
+    let outcome = timeout_at(deadline, succession::hand_over(core, &raft, reason, &voters)).await.unwrap_or_else(late);
+    if core.leads() { outcome.map(drop) } else { Ok(()) }
 }
 
 async fn take_from_any(core: &Core, donors: &[Donor], next: u64, deadline: Instant) -> Result<OpenSnapshot, Failure> {

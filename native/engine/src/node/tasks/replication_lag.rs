@@ -5,7 +5,7 @@
 //!
 //! Times are in periods, see [`watchdog::period`].
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,15 +19,20 @@ use crate::node::core::Core;
 use crate::node::state::messages::{Congestion, TRIAL, Trial, decode, encode};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::quorum::{self, Voters};
-use crate::node::tasks::{check_quorum, step_down, trial, watchdog};
+use crate::node::tasks::{check_quorum, trial, watchdog};
 use crate::runtime::aligned;
+use crate::runtime::cooldown::Cooldown;
+use crate::runtime::samples::Samples;
 use crate::transport::relay::Traffic;
 
 /// The link to a voter that is this far behind is tested.
 const SUSPECT_PERIODS: u32 = 3;
 /// Commits that take this long are a problem, and a voter that is this far behind counts as failed.
 const STUCK_PERIODS: u32 = 8;
-/// The pause between two tests of a link doubles up to this many periods.
+/// One sample per period, back to beyond that.
+const SAMPLES: usize = STUCK_PERIODS as usize + 3;
+/// The pause between two tests of a link doubles from the first of these numbers of periods to the second.
+const PAUSE_MIN: u32 = 2;
 const PAUSE_MAX: u32 = 64;
 
 struct Sample {
@@ -36,6 +41,48 @@ struct Sample {
     last_index: Option<u64>,
     /// With each other voter.
     traffic: BTreeMap<u64, Traffic>,
+}
+
+/// Decides from a leader's samples how far behind its voters are.
+struct Detector {
+    period: Duration,
+    samples: Samples<Sample, SAMPLES>,
+    /// Of the voters that lag.
+    cooldowns: BTreeMap<u64, Cooldown>,
+}
+
+impl Detector {
+    fn new(period: Duration) -> Detector {
+        Detector { period, samples: Samples::default(), cooldowns: BTreeMap::new() }
+    }
+
+    /// The newest sample that is so many `periods` older than the last.
+    fn before(&self, periods: u32) -> Option<&Sample> {
+        let last = self.samples.back()?;
+        self.samples.iter().rev().find(|sample| last.at - sample.at >= self.period * periods)
+    }
+
+    /// A log index that every working voter has had ample time to receive.
+    fn overdue(&self) -> Option<u64> {
+        self.before(STUCK_PERIODS)?.last_index
+    }
+
+    /// If the link to the voter `id`, whose log ends at `matched`, is due for a test: the bytes that it gets per period.
+    fn suspect(&mut self, id: u64, matched: Option<u64>) -> Option<usize> {
+        let Some(earlier) = self.before(SUSPECT_PERIODS).filter(|earlier| matched < earlier.last_index) else {
+            self.cooldowns.remove(&id);
+            return None;
+        };
+        let last = self.samples.back()?;
+        let traffic = |sample: &Sample| sample.traffic.get(&id).copied().unwrap_or_default();
+        let sent = traffic(last).since(traffic(earlier)).sent as f64;
+        let is_due = self.cooldowns.get(&id).is_none_or(|cooldown| cooldown.is_over(last.at));
+        is_due.then(|| (sent * self.period.div_duration_f64(last.at - earlier.at)) as usize)
+    }
+
+    fn tested(&mut self, id: u64, now: Instant) {
+        self.cooldowns.entry(id).or_insert(Cooldown::new(self.period * PAUSE_MIN, self.period * PAUSE_MAX)).start(now);
+    }
 }
 
 /// Withdraws the reports when this node no longer leads.
@@ -50,55 +97,31 @@ impl Drop for Reported<'_> {
 
 /// Runs until dropped.
 pub async fn run(core: &Core, raft: &RaftNode) {
-    loop {
-        check_quorum::until(raft, || check_quorum::leads_others(raft)).await;
-        let (term, _reported) = (step_down::led_term(raft), Reported(core));
-        let leads = || step_down::led_term(raft) == term && check_quorum::leads_others(raft);
-        tokio::select! {
-            biased;
-            () = check_quorum::until(raft, || !leads()) => {}
-            () = watch(core, raft) => {}
-        }
-    }
+    check_quorum::while_leading(raft, || watch(core, raft)).await;
 }
 
 async fn watch(core: &Core, raft: &RaftNode) {
+    let _reported = Reported(core);
     let period = watchdog::period(core);
-    let (mut samples, mut pauses) = (VecDeque::<Sample>::new(), BTreeMap::<u64, (Duration, Instant)>::new());
+    let mut detector = Detector::new(period);
     loop {
-        let due = aligned::next(period);
-        tokio::time::sleep_until(due).await;
-        // After a pause of this process, old samples say nothing about the others.
-        if due.elapsed() > period {
-            samples.clear();
+        if aligned::tick_lateness(period).await > period {
+            detector = Detector::new(period);
         }
-        while samples.get(1).is_some_and(|second| second.at.elapsed() >= period * STUCK_PERIODS) {
-            samples.pop_front();
-        }
-        let (voters, metrics) = (Voters::of(core, raft), raft.data_metrics().borrow_watched().clone());
-        let traffic_with =
-            |id, stored: &str| core.network.wire.traffic(core.network.peers.route(id).as_deref().unwrap_or(stored));
-        let traffic = voters.addresses().map(|(id, address)| (id, traffic_with(id, address))).collect();
-        let now = Sample { at: Instant::now(), last_index: metrics.last_log.map(|log_id| log_id.index), traffic };
-        let before = |periods| samples.iter().rev().find(|sample| now.at - sample.at >= period * periods);
-        let overdue = before(STUCK_PERIODS).and_then(|sample| sample.last_index);
-        core.health.set_overdue_index(overdue);
-        report(core, metrics.local_committed.map(|log_id| log_id.index) < overdue);
-        let (silent, matched) = (quorum::silent(core, raft), quorum::matched(raft));
-        let earlier = before(SUSPECT_PERIODS);
-        let lags = |id: &u64| earlier.is_some_and(|earlier| matched.get(id).copied() < earlier.last_index);
-        pauses.retain(|id, _| lags(id));
-        for (id, address) in voters.addresses().filter(|(id, _)| lags(id) && !silent.contains(id)) {
-            let pause = pauses.get(&id).copied();
-            if let Some(earlier) = earlier.filter(|_| pause.is_none_or(|(_, end)| end <= now.at)) {
-                let traffic = |sample: &Sample| sample.traffic.get(&id).copied().unwrap_or_default();
-                let sent = traffic(&now).since(traffic(earlier)).sent as f64;
-                test_link(core, id, address, (sent * period.div_duration_f64(now.at - earlier.at)) as usize).await;
-                let pause = pause.map_or(period * 2, |(pause, _)| (pause * 2).min(period * PAUSE_MAX));
-                pauses.insert(id, (pause, Instant::now() + pause));
+        let voters = Voters::of(core, raft);
+        let metrics = raft.data_metrics().borrow_watched().clone();
+        let last_index = metrics.last_log.map(|log_id| log_id.index);
+        detector.samples.push(Sample { at: Instant::now(), last_index, traffic: trial::traffic(core, &voters) });
+        core.health.set_overdue_index(detector.overdue());
+        report(core, metrics.local_committed.map(|log_id| log_id.index) < detector.overdue());
+        let silent = quorum::silent(core, raft);
+        let matched = quorum::matched(raft);
+        for (id, address) in voters.addresses() {
+            if let Some(bytes) = detector.suspect(id, matched.get(&id).copied()).filter(|_| !silent.contains(&id)) {
+                test_link(core, id, address, bytes).await;
+                detector.tested(id, Instant::now());
             }
         }
-        samples.push_back(now);
     }
 }
 
@@ -134,4 +157,30 @@ async fn test_link(core: &Core, id: u64, address: &str, bytes: usize) -> Option<
     let passed = core.network.peers.call(address, Some(id), TRIAL, encode(&trial).ok()?, period * 4).await.ok()?;
     let report = Congestion { target: core.identity.read().node, reporter: id, trial };
     decode::<bool>(&passed).ok()?.then(|| core.health.note_congestion(report, period * 2))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PERIOD: Duration = Duration::from_millis(500);
+
+    #[test]
+    fn the_link_to_a_voter_that_stays_behind_is_tested_at_growing_intervals() {
+        let begun = Instant::now();
+        let mut detector = Detector::new(PERIOD);
+        let mut tests = Vec::new();
+        for number in 0..20 {
+            let at = begun + PERIOD * number as u32;
+            let traffic = BTreeMap::from([(2, Traffic { sent: 1_000 * number, received: 0 })]);
+            detector.samples.push(Sample { at, last_index: Some(10 + number), traffic });
+            assert_eq!(detector.overdue(), number.checked_sub(8).map(|earlier| 10 + earlier));
+            assert_eq!(detector.suspect(3, Some(7 + number)), None, "three periods behind");
+            if let Some(bytes) = detector.suspect(2, Some(0)) {
+                detector.tested(2, at);
+                tests.push((number, bytes));
+            }
+        }
+        assert_eq!(tests, [3, 5, 9, 17].map(|number| (number, 1_000)));
+    }
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::base::command::Batch;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
-use crate::consensus::network::{APPEND, is_consensus_call};
+use crate::consensus::network::{APPEND, TRANSFER, is_consensus_call};
 use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
     ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, CLIENT_ADDRESS, CLOCK, CONGESTED, Change, DELAY, DIGESTS,
@@ -34,7 +34,6 @@ use crate::node::tasks::congestion;
 use crate::node::tasks::digest_exchange;
 use crate::node::tasks::fitness;
 use crate::node::tasks::forming;
-use crate::node::tasks::handover;
 use crate::node::tasks::keepalive;
 use crate::node::tasks::last_backup;
 use crate::node::tasks::machine;
@@ -117,6 +116,10 @@ impl Service for NodeService {
         Box::pin(async move {
             if kind == APPEND && core.as_ref().is_ok_and(|core| core.health.ignores(from.node)) {
                 return Err(Failure::new(Code::Unavailable, "A quorum gets no answers from this leader in time."));
+            }
+            if let (TRANSFER, Ok(core)) = (kind, &core) {
+                // A successor needs the vote of a server that has just come back.
+                core.network.reset_backoff();
             }
             if is_consensus_call(kind) {
                 return running?.inbound.call(from, kind, body).await;
@@ -233,7 +236,7 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
         }
         READ_INDEX => Err(Failure::not_leader()),
         CLIENT_ADDRESS => encode(&core.clients.advertised(&core.config)?),
-        CAN_LEAD => handover::can_lead(&core),
+        CAN_LEAD => fitness::answer_can_lead(&core),
         // A node that claims the version of an earlier release rejects these as that release does.
         FITNESS if core.config.level >= 3 => fitness::answer(&core, from.node, &body).await,
         TRIAL if core.config.level >= 3 => trial::answer(&core, from.node, &body).await,

@@ -1,8 +1,6 @@
 //! Makes way for another leader when this one cannot do its job.
 //!
-//! An unfit leader transfers its leadership. A transfer cannot be cancelled, so it begins only if a quorum of the other
-//! voters is fit. That never holds for a sole voter, or when all disks are slow. A leader that is out of service does
-//! the same, but counts towards that quorum, since it still votes and stores the log.
+//! A leader that is unfit, out of service, stuck or no longer a voter transfers its leadership (`succession`).
 //!
 //! A leader that is cut off from its quorum falls silent, as TigerBeetle's primary does, so that the followers it still
 //! reaches are free to vote. It resumes in the same term if its quorum returns first.
@@ -16,14 +14,15 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::base::planted::{self, Defect};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::event_log::Kind;
-use crate::node::state::health::Fitness;
-use crate::node::tasks::quorum::{self, Voters};
-use crate::node::tasks::{check_quorum, fitness, handover};
+use crate::node::state::health::Grade;
+use crate::node::tasks::check_quorum::{self, led_term};
+use crate::node::tasks::fitness;
+use crate::node::tasks::quorum::Voters;
+use crate::node::tasks::succession::{self, Reason, SILENCE_TIMEOUTS};
 use crate::runtime::aligned;
 
-/// The longest silence, in election timeouts: enough for the promises to expire and for two rounds of voting.
-const SILENCE_TIMEOUTS: u32 = 4;
+/// A leader that has removed itself stays this long, so that the others learn that the change is committed.
+const REMOVAL_GRACE: Duration = Duration::from_millis(150);
 
 /// Since when a value has been the same.
 struct Unchanged<T> {
@@ -48,22 +47,22 @@ impl<T: PartialEq> Unchanged<T> {
 
 /// Runs until dropped.
 pub async fn without_quorum(core: &Core, raft: &RaftNode) {
-    loop {
-        check_quorum::until(raft, || check_quorum::leads_others(raft)).await;
-        let Some(term) = led_term(raft) else { continue };
-        if is_stuck_in_the_way(core, raft, term).await {
+    check_quorum::while_leading(raft, || async {
+        while let Some(term) = led_term(raft) {
+            await_being_in_the_way(core, raft).await;
             let quorum_returns = async {
                 while is_in_the_way(core, raft).await {
                     sleep(election_timeout(core) / 4).await;
                 }
             };
-            fall_silent(core, raft, term, quorum_returns).await;
+            succession::fall_silent(core, raft, term, quorum_returns).await;
         }
-    }
+    })
+    .await;
 }
 
-/// Waits until this leader makes no progress and [`is_in_the_way`]. False once it no longer leads in `term`.
-async fn is_stuck_in_the_way(core: &Core, raft: &RaftNode, term: u64) -> bool {
+/// Waits until this leader makes no progress and [`is_in_the_way`].
+async fn await_being_in_the_way(core: &Core, raft: &RaftNode) {
     let mut acknowledged = Unchanged::new(Instant::now());
     let mut committed = Unchanged::new(Instant::now());
     // Followers acknowledge heartbeats even if their disks are stalled, so commits count too.
@@ -75,17 +74,12 @@ async fn is_stuck_in_the_way(core: &Core, raft: &RaftNode, term: u64) -> bool {
         let now = Instant::now();
         acknowledged.observe(Some(last_ack), now).max(committed.observe(commit, now)) >= election_timeout(core)
     };
+    is_stuck();
     loop {
         aligned::tick(election_timeout(core) / 4).await;
-        if led_term(raft) != Some(term) || !check_quorum::leads_others(raft) {
-            return false;
-        }
-        if is_stuck()
-            && !planted::is(Defect::LeaderWithoutQuorumPersists)
-            && is_in_the_way(core, raft).await
-            && is_stuck()
-        {
-            return true;
+        let is_suspect = is_stuck() && !planted::is(Defect::LeaderWithoutQuorumPersists);
+        if is_suspect && is_in_the_way(core, raft).await && is_stuck() {
+            return;
         }
     }
 }
@@ -93,90 +87,85 @@ async fn is_stuck_in_the_way(core: &Core, raft: &RaftNode, term: u64) -> bool {
 /// Whether this leader reaches no working quorum, while the others might form one. A lack of progress does not prove
 /// that: the followers' disks may be merely slow.
 async fn is_in_the_way(core: &Core, raft: &RaftNode) -> bool {
-    let (voters, me) = (Voters::of(core, raft), *raft.node_id());
+    let voters = Voters::of(core, raft);
     let survey = fitness::survey(core, &voters).await;
-    let follows = |id: u64| survey.get(&id).is_some_and(|fitness| *fitness != Fitness::Unfit);
-    let may_elect = |id: u64| id != me && survey.get(&id).is_none_or(|fitness| *fitness == Fitness::Fit);
+    let follows = |id: u64| survey.get(&id).is_some_and(|grade| *grade > Grade::Unfit);
+    let may_elect = |id: u64| id != *raft.node_id() && survey.get(&id).is_none_or(|grade| *grade >= Grade::OnProbation);
     voters.lacking(follows) > 0 && voters.surplus(may_elect).is_some()
 }
 
-/// Sends no appends until this node no longer leads in `term`, `over` completes, or the longest silence has passed.
-async fn fall_silent(core: &Core, raft: &RaftNode, term: u64, over: impl Future<Output = ()>) {
-    let _silent = core.silence.begin();
-    tokio::select! {
-        biased;
-        () = check_quorum::until(raft, || led_term(raft) != Some(term)) => {}
-        () = sleep(election_timeout(core) * SILENCE_TIMEOUTS) => {}
-        () = over => {}
-    }
-}
-
-/// Runs until dropped. Unfit followers ask too: that tells the leader about them, and them whether to keep their
-/// clients.
+/// Runs until dropped. Unfit followers look for a successor too: that tells the leader about them, and them whether to
+/// keep their clients.
 pub async fn when_unfit(core: &Core, raft: &RaftNode) {
-    let mut transferred = None;
     loop {
         aligned::tick(election_timeout(core) / 2).await;
-        let successor = if reason_to_leave(core, raft).is_some() { successor(core, raft).await } else { None };
+        let successor = match reason_to_leave(core, raft) {
+            Some(reason) => succession::choose(core, raft, reason, &[]).await.ok(),
+            None => None,
+        };
         core.health.set_replaceable(successor.is_some());
-        if let (Some(successor), Some(term)) = (successor, led_term(raft))
-            && let Some(reason) = reason_to_leave(core, raft)
+        if let (Some(successor), Some(reason)) = (successor, reason_to_leave(core, raft))
             && !planted::is(Defect::UnfitLeaderPersists)
-            && transferred.replace(term) != Some(term)
         {
-            transfer(core, raft, successor, term, reason).await;
+            // It fails on a follower. And a leader whose core is blocked never learns of its successor.
+            drop(timeout(transfer_timeout(core), succession::transfer(core, raft, reason, successor)).await);
         }
     }
 }
 
-fn reason_to_leave(core: &Core, raft: &RaftNode) -> Option<&'static str> {
+fn reason_to_leave(core: &Core, raft: &RaftNode) -> Option<Reason> {
     if core.health.is_unfit() {
-        return Some("its disk is stalled or failing");
+        return Some(Reason::Unfit);
     }
-    (core.applier.service.is_out() && led_term(raft).is_some()).then_some("it is out of service")
+    led_term(raft)?;
+    if core.applier.service.is_out() {
+        return Some(Reason::OutOfService);
+    }
+    fitness::is_host_stuck(core).then_some(Reason::StuckHost)
 }
 
-/// The most up-to-date fit voter, if it would have a quorum. An unfit replica is no part of that.
-async fn successor(core: &Core, raft: &RaftNode) -> Option<u64> {
-    let voters = Voters::of(core, raft);
-    let mut survey = fitness::survey(core, &voters).await;
-    // An older release calls itself fit on a stalled disk, but then it acknowledges no heartbeats.
-    let lagging = if led_term(raft).is_some() { quorum::silent(core, raft) } else { Default::default() };
-    for (_, fitness) in survey.iter_mut().filter(|(id, _)| lagging.contains(id)) {
-        *fitness = Fitness::Doubtful;
+/// Runs until dropped. openraft lets a leader lead on after it has lost its vote.
+pub async fn without_vote(core: &Core, raft: &RaftNode) {
+    let leads_without_vote = || {
+        let metrics = raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics.state == ServerState::Leader
+            && metrics.membership_config == metrics.committed_membership_config
+            && metrics.membership_config.voter_ids().all(|id| id != metrics.id)
+    };
+    loop {
+        check_quorum::until(raft, leads_without_vote).await;
+        let metrics = raft.server_metrics().borrow_watched().clone();
+        let is_removed = metrics.membership_config.get_node(&metrics.id).is_none();
+        if is_removed {
+            sleep(REMOVAL_GRACE).await;
+        }
+        match succession::choose(core, raft, Reason::NoVote, &[]).await {
+            Ok(successor) if leads_without_vote() => {
+                // Nobody tells a removed server who leads next.
+                let within = if is_removed { election_timeout(core) / 2 } else { transfer_timeout(core) };
+                drop(timeout(within, succession::transfer(core, raft, Reason::NoVote, successor)).await);
+            }
+            Ok(_) => {}
+            Err(failure) => {
+                if let Some(line) = core.problems.said.line("no vote", failure.message) {
+                    tracing::warn!("{}{} is no longer a voter. {line}", core.config.of_group(), core.config.name);
+                }
+            }
+        }
+        if is_removed {
+            // A core that stopped is reported by its own watch.
+            drop(raft.trigger().refresh_server_state(Some(metrics.vote), *metrics.membership_config.log_id()).await);
+        }
+        sleep(election_timeout(core)).await;
     }
-    let mut fit: Vec<u64> = survey.iter().filter(|(_, is)| **is == Fitness::Fit).map(|(id, _)| *id).collect();
-    let successor = handover::most_up_to_date(raft, fit.iter().copied())?;
-    if !core.health.is_unfit() {
-        // This leader's quorum works, and will work for its successor.
-        return Some(successor);
-    }
-    if voters.surplus(|id| fit.contains(&id)).is_none() {
-        let beyond = fitness::survey_indirectly(core, &voters, &survey).await;
-        fit.extend(beyond.into_iter().filter(|(_, is)| *is == Fitness::Fit).map(|(id, _)| id));
-    }
-    voters.surplus(|id| fit.contains(&id)).map(|_| successor)
 }
 
-/// Transfers the leadership of `term` to `successor`, and logs the `reason`.
-pub async fn transfer(core: &Core, raft: &RaftNode, successor: u64, term: u64, reason: &str) {
-    let line = format!("{} transfers its leadership, because {reason}.", core.config.name);
-    tracing::warn!("{}{line}", core.config.of_group());
-    core.diagnostics.events.note(Kind::Election, term, line);
-    // A core that is blocked or has stopped sends no heartbeats either, so an election follows anyway.
-    drop(timeout(election_timeout(core), raft.trigger().transfer_leader(successor)).await);
-    // The successor has this long to catch up. If it fails, replication must not keep the others from voting.
-    sleep(election_timeout(core)).await;
-    fall_silent(core, raft, term, std::future::pending()).await;
+/// Enough for a successor to catch up and, if it fails, for the silence that follows.
+fn transfer_timeout(core: &Core) -> Duration {
+    election_timeout(core) * (SILENCE_TIMEOUTS + 2)
 }
 
 fn election_timeout(core: &Core) -> Duration {
     Duration::from_millis(core.config.election_timeout_ms)
-}
-
-/// The term in which this node leads, with or without a quorum.
-pub fn led_term(raft: &RaftNode) -> Option<u64> {
-    let metrics = raft.server_metrics();
-    let metrics = metrics.borrow_watched();
-    (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)
 }

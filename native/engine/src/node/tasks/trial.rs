@@ -2,7 +2,7 @@
 //!
 //! Times are in periods, see [`watchdog::period`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,16 +15,22 @@ use crate::base::limits::TRIAL_BYTES_MAX;
 use crate::base::machine::Outcome;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::health::Fitness;
+use crate::node::state::health::Grade;
 use crate::node::state::messages::{DELAY, Trial, decode, encode};
-use crate::node::state::problems::Problem;
 use crate::node::tasks::quorum::Voters;
-use crate::node::tasks::{handover, watchdog};
+use crate::node::tasks::{fitness, watchdog};
+use crate::transport::relay::Traffic;
 
 /// The others must be this many times as fast.
 pub const MARGIN: u32 = 4;
 /// The least load of a trial of links. Byte counts leave out the packets' headers and retransmissions.
 pub const BYTES_MIN: usize = 8 << 10;
+
+/// The bytes that have passed between this server and each other voter.
+pub fn traffic(core: &Core, voters: &Voters) -> BTreeMap<u64, Traffic> {
+    let with = |id, stored: &str| core.network.wire.traffic(core.network.peers.route(id).as_deref().unwrap_or(stored));
+    voters.addresses().map(|(id, address)| (id, with(id, address))).collect()
+}
 
 /// Answers [`TRIAL`](crate::node::state::messages::TRIAL): whether this replica would do clearly better than `leader`.
 pub async fn answer(core: &Core, leader: u64, body: &[u8]) -> Outcome {
@@ -75,7 +81,7 @@ pub fn answer_delay(core: &Core) -> Outcome {
 
 /// The longest that this replica has lately waited for its disk or its processor. Fails unless it is fit to lead.
 fn recent_delay(core: &Core) -> Result<Duration, Failure> {
-    if !handover::is_eligible(core)? || core.health.fitness() != Fitness::Fit || core.problems.has(Problem::Slow) {
+    if fitness::grade(core)? != Grade::Fit {
         return Err(Failure::new(Code::Unavailable, format!("{} has been slow lately.", core.config.name)));
     }
     Ok(core.health.recent_delay())

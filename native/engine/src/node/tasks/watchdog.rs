@@ -21,8 +21,6 @@ const STALL_MIN: Duration = Duration::from_secs(2);
 const PERIOD_MIN: Duration = Duration::from_millis(500);
 /// A delay counts against a replica for this many periods.
 const DELAY_PERIODS: u32 = 4;
-/// The cool-down of a replica that was slow as the leader, in periods.
-const SLOW_PERIODS: u32 = 60;
 
 /// The unit in which disks and links are judged: the election timeout, but at least 500 ms.
 pub fn period(core: &Core) -> Duration {
@@ -39,6 +37,12 @@ pub fn pending_apply(core: &Core) -> Duration {
     if core.host.is_some() { Duration::ZERO } else { core.applier.queue.busy.elapsed() }
 }
 
+/// Changes whenever the state machine or its store gets something done.
+fn apply_progress(core: &Core) -> u64 {
+    let stored = core.reader.as_ref().map_or(0, |store| store.parts_written());
+    core.applier.progress.borrow().next_log_index + stored
+}
+
 fn is_failing(core: &Core) -> bool {
     core.problems.has(Problem::Consensus) || core.host.is_none() && core.problems.has(Problem::Machine)
 }
@@ -48,17 +52,19 @@ pub async fn run(core: &Core) {
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
     let mut judge = Judge::new((timeout * STALL_TIMEOUTS).max(STALL_MIN));
     let mut paused = false;
+    let mut applying = Applying { progress: apply_progress(core), moved_after: Instant::now() };
     loop {
         let (slept, due) = (Instant::now(), aligned::next(timeout / 2));
         tokio::time::sleep_until(due).await;
         let pending = pending_sync(core).max(pending_apply(core));
         core.health.note_delay(pending.max(due.elapsed()), period(core) * DELAY_PERIODS);
-        core.problems.settle(Problem::Slow, period(core) * SLOW_PERIODS);
         // After a pause of the whole process, the workers get a moment to finish what they had begun.
         paused = !paused && slept.elapsed() > timeout;
         if paused {
             continue;
         }
+        let stalled_apply = applying.stalled_for(pending_apply(core), apply_progress(core), slept, Instant::now());
+        let pending = pending_sync(core).max(stalled_apply);
         core.health.set(judge.fitness(pending, is_failing(core), Instant::now()));
         // A failure has its own, more precise report.
         report(core, pending >= judge.limit && !is_failing(core));
@@ -109,6 +115,23 @@ pub fn describe(core: &Core) -> Option<String> {
     })
 }
 
+/// Tells a stalled state machine from one that works through a backlog, or waits for a store that is still writing.
+struct Applying {
+    progress: u64,
+    /// The last progress was made after this.
+    moved_after: Instant,
+}
+
+impl Applying {
+    /// The part of a `pending` operation without progress. `progress` was last looked at no earlier than `looked`.
+    fn stalled_for(&mut self, pending: Duration, progress: u64, looked: Instant, now: Instant) -> Duration {
+        if std::mem::replace(&mut self.progress, progress) != progress {
+            self.moved_after = looked;
+        }
+        pending.min(now - self.moved_after)
+    }
+}
+
 struct Judge {
     /// How long a stall or a series of failures must last.
     limit: Duration,
@@ -138,5 +161,26 @@ impl Judge {
         } else {
             Fitness::Fit
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn back_pressure_is_no_stall_for_as_long_as_there_is_progress() {
+        let begun = Instant::now();
+        let second = Duration::from_secs(1);
+        let mut applying = Applying { progress: 0, moved_after: begun };
+        let mut judge = Judge::new(second * 4);
+        let mut fitness = Vec::new();
+        for elapsed in 1..=24 {
+            let now = begun + second * elapsed;
+            let stalled = applying.stalled_for(second * elapsed, elapsed.min(20).into(), now - second, now);
+            fitness.push(judge.fitness(stalled, false, now));
+        }
+        assert_eq!(fitness[..20], [Fitness::Fit; 20]);
+        assert_eq!(fitness[20..], [Fitness::Doubtful, Fitness::Doubtful, Fitness::Unfit, Fitness::Unfit]);
     }
 }

@@ -6,10 +6,7 @@ use std::time::Duration;
 
 use openraft::ChangeMembers;
 
-use super::{
-    about, as_learner, check_settled, continue_change, is_half_way, join, kind_for, membership, set_kind,
-    step_down_if_demoted,
-};
+use super::{about, as_learner, continue_change, is_half_way, join, kind_for, membership, set_kind};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::view::Leader;
@@ -30,11 +27,6 @@ pub async fn finish_changes(core: Arc<Core>, raft: RaftNode) {
         }
         if !is_half_way(&raft) {
             told = false;
-            if check_settled(&raft).is_ok()
-                && let Err(failure) = step_down_if_demoted(&raft).await
-            {
-                tracing::warn!("Cannot transfer the leadership: {failure}");
-            }
             finish_replacement(&core, &raft).await;
             record_learners(&core, &raft).await;
             continue;
