@@ -11,7 +11,7 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::dial::Dialer;
-use super::search::better_gateway;
+use super::search::{Moves, better_gateway};
 use super::state::{State, Window};
 use super::{connection, rejoin};
 use crate::base::command::UNNUMBERED_VERSION;
@@ -66,6 +66,7 @@ pub async fn run(state: Arc<State>, wire: Arc<dyn Wire>) {
 
 async fn stay_connected(state: &State, wire: Arc<dyn Wire>) -> Result<(), Failure> {
     let (mut dialer, mut failures, name) = (Dialer::new(state, wire), 0u32, &state.config.name);
+    let mut moves = Moves::default();
     loop {
         let (inbound, outbound, welcome) = dialer.connect().await?;
         let (server, idle_max) = (welcome.server.clone(), Duration::from_millis(welcome.registration_ttl_ms / 10));
@@ -81,7 +82,7 @@ async fn stay_connected(state: &State, wire: Arc<dyn Wire>) -> Result<(), Failur
                 Err(failure) => (failure, None),
             },
             () = state.token.replaced() => (Failure::new(Code::Denied, "It has a new token."), None),
-            (address, problem) = better_gateway(state, &dialer) => {
+            (address, problem) = better_gateway(state, &dialer, &mut moves) => {
                 (Failure::new(Code::Unavailable, problem), Some(address))
             }
         };

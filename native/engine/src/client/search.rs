@@ -7,19 +7,46 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::dial::{Dialer, Dialled};
 use super::probes::{PROBE_TIMEOUT, numbers, probe};
 use super::state::State;
 use crate::base::error::Failure;
+use crate::partitions::ROOT_GROUP;
 use crate::protocol::{Request, Response};
+use crate::runtime::cooldown::Cooldown;
 
 /// The pause after a search without a result doubles from the first of these to the second.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A candidate must be this many times as fast as a slow gateway.
 const MARGIN: u32 = 3;
+/// It must be so this many times in a row. One probe may be lucky, and find a busy server between two batches.
+const FAST_ROUNDS: u32 = 3;
+
+/// After leaving a slow gateway, a client stays with the next one for the first of these. That doubles up to the second
+/// while it keeps moving: on a saturated cluster, every gateway looks slower than the one that was idle a moment ago.
+const STAY_MIN: Duration = Duration::from_secs(30);
+const STAY_MAX: Duration = Duration::from_secs(600);
+
+/// How soon a client may next leave a gateway that is merely slow. It outlives the connections.
+pub struct Moves(Cooldown);
+
+impl Default for Moves {
+    fn default() -> Moves {
+        Moves(Cooldown::new(STAY_MIN, STAY_MAX))
+    }
+}
+
+impl Moves {
+    fn moved(&mut self, now: Instant) {
+        if self.0.end().is_some_and(|end| now >= end + STAY_MAX) {
+            self.0.reset();
+        }
+        self.0.start(now);
+    }
+}
 
 /// What is wrong with some partitions at the current gateway.
 #[derive(Clone, Copy)]
@@ -41,14 +68,25 @@ impl Symptom {
 }
 
 /// Returns the address of a better gateway and the reason to move, once the client needs one and there is one.
-pub async fn better_gateway(state: &State, dialer: &Dialer<'_>) -> (String, String) {
+pub async fn better_gateway(state: &State, dialer: &Dialer<'_>, moves: &mut Moves) -> (String, String) {
+    let stay_until = moves.0.end().unwrap_or_else(Instant::now);
     tokio::select! {
         biased;
         address = search(state, dialer, Symptom::Unreachable) => {
             (address, state.probes.lock().problem().unwrap_or_default())
         }
-        address = search(state, dialer, Symptom::Slow) => (address, "Another server answers much faster.".into()),
+        address = sleep_until(stay_until).then(|()| search(state, dialer, Symptom::Slow)) => {
+            moves.moved(Instant::now());
+            let reason = format!("It is slow for {}, and {address} answers much faster.", names(state.probes.lock().slow()));
+            (address, reason)
+        }
     }
+}
+
+/// The groups in `partitions`, for a message.
+fn names(partitions: u128) -> String {
+    let name = |number| if number == ROOT_GROUP { "the root group".into() } else { format!("partition {number}") };
+    numbers(partitions).map(name).collect::<Vec<String>>().join(", ")
 }
 
 async fn search(state: &State, dialer: &Dialer<'_>, symptom: Symptom) -> String {
@@ -94,7 +132,7 @@ fn in_use(state: &State) -> u128 {
 async fn is_better(state: &State, dialer: &Dialer<'_>, address: &str, symptom: Symptom) -> bool {
     let current = state.view.borrow().gateway().map(|welcome| welcome.server.clone());
     let trial = async {
-        let candidate = dialer.dial(address).await?;
+        let mut candidate = dialer.dial(address).await?;
         if current.as_ref() == Some(&candidate.2.server) {
             return Ok(false);
         }
@@ -102,7 +140,15 @@ async fn is_better(state: &State, dialer: &Dialer<'_>, address: &str, symptom: S
             Symptom::Unreachable => ((symptom.partitions(state) | in_use(state)) & !1, PROBE_TIMEOUT * 2),
             Symptom::Slow => (symptom.partitions(state) | in_use(state), state.probes.lock().latency() / MARGIN),
         };
-        let reached = reached(state, candidate, asked, Instant::now() + limit).await?;
+        let rounds = if matches!(symptom, Symptom::Slow) { FAST_ROUNDS } else { 1 };
+        let mut reached = asked;
+        for _ in 0..rounds {
+            reached = answered(state, &mut candidate, reached, Instant::now() + limit).await?;
+            // A late answer could be taken for one of the next round.
+            if reached != asked {
+                break;
+            }
+        }
         // Looked up again, because a partition that has just elected a leader is no reason to move.
         sleep(if reached & symptom.partitions(state) == 0 { Duration::ZERO } else { PAUSE_MIN }).await;
         let affected = symptom.partitions(state);
@@ -118,8 +164,8 @@ async fn is_better(state: &State, dialer: &Dialer<'_>, address: &str, symptom: S
 }
 
 /// Those of the partitions `asked` that answer through `candidate` before `deadline`.
-async fn reached(state: &State, candidate: Dialled, asked: u128, deadline: Instant) -> Result<u128, Failure> {
-    let (mut inbound, mut outbound, welcome) = candidate;
+async fn answered(state: &State, candidate: &mut Dialled, asked: u128, deadline: Instant) -> Result<u128, Failure> {
+    let (inbound, outbound, welcome) = candidate;
     let (mut open, mut reached) = (0, 0);
     for query in numbers(asked).filter_map(|number| probe(&welcome.routes, state.config.machine, state.id, number)) {
         outbound.push(&Request::Read(query))?;
@@ -136,4 +182,22 @@ async fn reached(state: &State, candidate: Dialled, asked: u128, deadline: Insta
         }
     }
     Ok(reached)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_that_keeps_moving_stays_ever_longer_until_it_has_settled() {
+        let mut moves = Moves::default();
+        let mut now = Instant::now();
+        for (idle, stay) in [(0, 30), (5, 60), (0, 120), (0, 240), (599, 480), (0, 600), (0, 600), (600, 30)] {
+            now += Duration::from_secs(idle);
+            moves.moved(now);
+            assert_eq!(moves.0.end().unwrap() - now, Duration::from_secs(stay));
+            now += Duration::from_secs(stay);
+        }
+    }
 }

@@ -18,6 +18,7 @@ use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::base::machine::Outcome;
 use crate::base::pipelined::{PIPELINED_VERSION, Pipelined};
 use crate::base::planted::{self, Defect};
+use crate::partitions::ROOT_GROUP;
 use crate::protocol::{Commands, Description, Executed, VERSION_MIN, Write, Written};
 use crate::runtime::chance::Moment;
 
@@ -64,7 +65,10 @@ impl Writer<'_> {
                 continue;
             };
             pipeline.is_healthy = false;
-            if failing_since.get_or_insert(began).elapsed() > self.failing_max() {
+            if self.may_be_the_partition(&failure) {
+                // The client then moves only if another gateway reaches the partition.
+                self.state.probes.lock().suspect(1 << self.window.partition);
+            } else if failing_since.get_or_insert(began).elapsed() > self.failing_max() {
                 self.window.failovers.fetch_add(1, Ordering::Relaxed);
                 return Err(failure);
             }
@@ -109,7 +113,13 @@ impl Writer<'_> {
         }
     }
 
-    /// Once every gateway has failed, the partition itself is down, and reconnecting only disturbs the others.
+    /// Whether `failure` may mean that the partition is down, so that reconnecting would only disturb the others.
+    fn may_be_the_partition(&self, failure: &Failure) -> bool {
+        self.window.partition != ROOT_GROUP
+            && matches!(failure.code, Code::Unavailable | Code::Timeout | Code::NotLeader)
+    }
+
+    /// Once every gateway has failed, the cause is in the cluster, and reconnecting does not help.
     fn failing_max(&self) -> Duration {
         // One address may stand for all members.
         let members = self.state.view.borrow().gateway().map_or(0, |welcome| welcome.description.members.len());

@@ -82,13 +82,31 @@ pub async fn serve(
         // Takes what has already arrived, so that the reads share a barrier. This also keeps a stream of watch events
         // from starving the requests.
         inbound.drain(&mut requests)?;
-        credentials.confirm(&gateway.core, caller).await?;
+        tokio::select! {
+            biased;
+            confirmed = credentials.confirm(&gateway.core, caller) => confirmed?,
+            Err(failure) = send_heartbeats(gateway, caller, outbound) => return Err(failure),
+        }
         requests.into_iter().try_for_each(|request| connection.handle(request))?;
         while let Some(Some(())) = connection.work.next().now_or_never() {}
         if !outbound.unflushed() {
             connection.respond(outbound)?;
         }
         tokio::task::consume_budget().await;
+    }
+}
+
+/// Keeps the client while this server is behind with applying, and so with confirming the tokens. Under a heavy load,
+/// every other server is too. The confirmation has its own time limit.
+async fn send_heartbeats(gateway: &Gateway, caller: &Caller, outbound: &mut Outbound) -> Result<Infallible, Failure> {
+    let mut heartbeat = gateway.heartbeat.subscribe();
+    loop {
+        heartbeat.changed().await.map_err(|_| Failure::closed())?;
+        caller.target.check_serving()?;
+        if caller.target.leadership.borrow().leader.is_some() {
+            outbound.push(&Response::Heartbeat(None))?;
+            outbound.flush().await?;
+        }
     }
 }
 

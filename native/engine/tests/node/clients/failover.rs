@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use quorate_engine::Code;
 use quorate_engine::session::Consistency;
 
 use super::support::{LAYOUTS, LONG, increment, lock, run};
-use crate::support::fleet::pause;
+use crate::support::fleet::{logged, pause};
 use crate::support::inline::NAMES;
 use crate::support::network::APP;
 use crate::support::store::{command, number};
@@ -146,10 +147,10 @@ fn a_slow_cluster_keeps_its_clients_and_their_locks() {
                 increment(client).await.unwrap();
             }
         };
-        join_all(clients.iter().map(work)).await;
+        let log = logged(join_all(clients.iter().map(work)).map(drop)).await;
         fleet.network.delay_servers(Duration::ZERO);
         assert_eq!(fleet.count_at("a", "lock").await, 12);
-        assert!(clients.iter().all(|client| client.report().reconnects == 0));
+        assert!(clients.iter().all(|client| client.report().reconnects == 0), "{log}");
     });
 }
 

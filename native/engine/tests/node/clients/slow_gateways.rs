@@ -60,7 +60,7 @@ fn a_client_moves_once_from_a_gateway_that_stays_behind() {
         increment(&client).await.unwrap();
         disk.set(SLOW);
         let log = logged(work(fleet, &client, 8).map(drop)).await;
-        assert!(log.contains("Another server answers much faster."), "{log}");
+        assert!(log.contains("It is slow for the root group, and "), "{log}");
         assert!(work(fleet, &client, 10).await < Duration::from_millis(100), "{}", client.status());
         assert_eq!(client.report().reconnects, 1);
         assert!(!fleet.node("c").report().stalled);
@@ -80,4 +80,21 @@ fn a_client_stays_when_it_knows_no_faster_gateway() {
             disk.set(None);
         });
     }
+}
+
+#[test]
+fn a_client_keeps_its_gateway_while_every_server_is_behind_with_applying() {
+    run(LAYOUTS[0], async |fleet| {
+        // The gateway then waits for its lease on the tokens for longer than a client bears silence.
+        fleet.tune = |config| config.election_timeout_ms = 2_000;
+        let disk = share_disk(fleet, &NAMES).await;
+        let client = fleet.connect_at("c", &NAMES).await;
+        increment(&client).await.unwrap();
+        disk.set(Some((Stage::Apply, Duration::from_secs(5))));
+        put(fleet.node("a")).await;
+        disk.set(None);
+        pass(7).await;
+        increment(&client).await.unwrap();
+        assert_eq!(client.report().reconnects, 0, "{}", client.status());
+    });
 }
