@@ -114,6 +114,11 @@ impl Probes {
         self.0.entry(number).or_default().alive = Some(Instant::now());
     }
 
+    /// Whether a partition has answered after `time`, and has not failed since.
+    pub fn has_answered(&self, number: u16, time: Instant) -> bool {
+        self.0.get(&number).is_some_and(|partition| partition.failure.is_none() && partition.alive > Some(time))
+    }
+
     /// Whether a partition has answered recently. If not, a probe is due.
     pub fn confirm(&mut self, number: u16) -> bool {
         let partition = self.0.entry(number).or_default();

@@ -65,10 +65,8 @@ impl Writer<'_> {
                 continue;
             };
             pipeline.is_healthy = false;
-            if self.may_be_the_partition(&failure) {
-                // The client then moves only if another gateway reaches the partition.
-                self.state.probes.lock().suspect(1 << self.window.partition);
-            } else if failing_since.get_or_insert(began).elapsed() > self.failing_max() {
+            let since = *failing_since.get_or_insert(began);
+            if self.blames_gateway(&failure, since) && since.elapsed() > self.failing_max() {
                 self.window.failovers.fetch_add(1, Ordering::Relaxed);
                 return Err(failure);
             }
@@ -113,10 +111,16 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether `failure` may mean that the partition is down, so that reconnecting would only disturb the others.
-    fn may_be_the_partition(&self, failure: &Failure) -> bool {
-        self.window.partition != ROOT_GROUP
-            && matches!(failure.code, Code::Unavailable | Code::Timeout | Code::NotLeader)
+    /// Whether another gateway might do better, now that writes have been failing `since` that time. If a partition does
+    /// not answer probes either, it may be down, and the client moves only to a gateway that reaches it (`search`).
+    fn blames_gateway(&self, failure: &Failure, since: Instant) -> bool {
+        let partition = self.window.partition;
+        if partition == ROOT_GROUP || !matches!(failure.code, Code::Unavailable | Code::Timeout | Code::NotLeader) {
+            return true;
+        }
+        let mut probes = self.state.probes.lock();
+        probes.suspect(1 << partition);
+        probes.has_answered(partition, since + FAILING_MAX)
     }
 
     /// Once every gateway has failed, the cause is in the cluster, and reconnecting does not help.

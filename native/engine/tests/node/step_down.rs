@@ -539,3 +539,42 @@ fn a_read_does_not_wait_for_the_syncs_of_followers() {
         assert!(took < Duration::from_millis(50), "{took:?}");
     });
 }
+
+#[test]
+fn a_leader_whose_followers_are_all_stalled_reports_that_it_has_no_majority() {
+    led_by_a("abc", async |scene| {
+        let term = scene.term("a");
+        scene.slow("bc", Some((Stage::LogWrite, FOREVER)));
+        assert!(!scene.writes("a").await);
+        pass(6).await;
+        let status = scene.fleet.a().report();
+        assert!(scene.fleet.a().leader().is_none() && status.problem.unwrap().contains("b at b.invalid:1"));
+        scene.slow("bc", None);
+        pause(200).await;
+        assert!(scene.writes("a").await && scene.term("a") == term);
+    });
+}
+
+#[test]
+fn a_server_is_not_told_of_its_removal_before_that_is_committed() {
+    led_by_a("abc", async |scene| {
+        scene.slow("b", Some((Stage::LogWrite, FOREVER)));
+        scene.fleet.a().remove_member("c", T * 12).await.unwrap_err();
+        pass(6).await;
+        let is_removed = |node: &Node| node.report().problem.is_some_and(|problem| problem.contains("was removed"));
+        assert!(!is_removed(scene.fleet.node("c")));
+        scene.slow("b", None);
+        await_node(scene.fleet.node("c"), is_removed).await;
+    });
+}
+
+#[test]
+fn an_operator_cannot_transfer_to_a_server_whose_idle_disk_hangs() {
+    led_by_a("abc", async |scene| {
+        let term = scene.term("a");
+        scene.slow("c", Some((Stage::LogWrite, FOREVER)));
+        let refusal = scene.fleet.a().transfer_leader("c", T * 12).await.unwrap_err();
+        assert!(refusal.message.contains("The server \"c\" does not store new entries"), "{refusal}");
+        assert!(scene.writes("a").await && scene.term("a") == term);
+    });
+}

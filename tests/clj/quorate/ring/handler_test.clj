@@ -336,6 +336,17 @@
       (is (str/includes? page "quorate_http_request_seconds_count{method=\"PUT\"} 1\n"))
       (is (str/includes? page "quorate_test 1\n") "the node's own metrics are on the same page"))))
 
+(deftest a-stalled-voter-does-not-count-towards-the-quorum-after-a-removal
+  (doseq [status [{:stalled true} {:stalled false, :stalled-partitions [1]}]]
+    (let [seen   [{:name "a", :reachable true} {:name "b", :reachable true, :status status}
+                  {:name "c", :reachable true}]
+          server (server :members #(CompletableFuture/completedFuture {:members seen}))
+          out    #(ask server :delete (str "/_members/" %))]
+      (is (= [409 (str "Without c only 1 of 2 servers would be working (a stalled disk on b). That is not a quorum, "
+                       "so writes would stop; add ?force=true to remove it anyway.\n")]
+             ((juxt :status body-text) (out "c"))))
+      (is (= 204 (:status (out "b")))))))
+
 (deftest a-member-is-taken-out-unless-too-few-are-left
   (let [seen   (atom #{"a" "b" "c"})
         server (server :members #(CompletableFuture/completedFuture {:members (for [m ["a" "b" "c" "d"]]

@@ -14,18 +14,25 @@
     (not (contains? (named members) server))
     (str "There is no member \"" server "\"; the members are " (str/join ", " (sort (named members))) ".")))
 
+(defn- stalled? [{:keys [status]}]
+  (or (:stalled status) (seq (:stalled-partitions status))))
+
 (defn objection
-  "An error message if the voters that remain without `server` and are reachable according to `seen`, `[{:name
-  :reachable} ...]`, are no majority; nil if `server` can be removed."
+  "An error message if the voters that remain without `server`, and that are reachable and not stalled according to
+  `seen`, `[{:name :reachable :status} ...]`, are no majority; nil if `server` can be removed."
   [members seen server]
   (let [left     (disj (named (filter :voter members)) server)
         here     (named (filter :reachable seen))
         silent   (sort (remove here left))
-        answer   (- (count left) (count silent))
-        votes?   (contains? (named (filter :voter members)) server)]
+        stalled  (sort (filter left (named (filter stalled? seen))))
+        answer   (- (count left) (count silent) (count stalled))
+        votes?   (contains? (named (filter :voter members)) server)
+        causes   (cond-> []
+                   (seq silent)  (conj (str "no answer from " (str/join ", " silent)))
+                   (seq stalled) (conj (str "a stalled disk on " (str/join ", " stalled))))]
     (when (and votes? (seq left) (<= (* 2 answer) (count left)))
-      (str "Without " server " only " answer " of " (count left) " servers would be reachable (no answer from "
-           (str/join ", " silent)
+      (str "Without " server " only " answer " of " (count left) " servers would be "
+           (if (seq stalled) "working" "reachable") " (" (str/join "; " causes)
            "). That is not a quorum, so writes would stop; add ?force=true to remove it anyway."))))
 
 (defn shrinking

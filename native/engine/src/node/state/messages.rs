@@ -123,7 +123,7 @@ pub struct About {
     pub stage: Stage,
     /// The servers in its configuration: names and addresses.
     pub servers: Vec<(String, String)>,
-    /// The members that it knows of.
+    /// The members that it knows of, with those whose removal is not committed yet.
     pub members: Vec<(u64, Member)>,
 }
 

@@ -69,6 +69,7 @@ async fn follow(
         let doubtful = until <= now || *doubted.borrow_and_update() == Some(view.term);
         // On slow connections such signs come too late. Then only an election decides, until the connections break.
         let over = doubtful && slowest_round_trip(core, raft) * ROUND_TRIPS_FOR_SIGNS <= office.timeout;
+        let over = over || leads && quorum::is_stalled(core, raft);
         publish(core, if over { without_majority(view) } else { view });
         let next = if doubtful || leads { aligned::next(office.timeout / POLLS_PER_TIMEOUT) } else { until };
         tokio::select! {

@@ -95,6 +95,16 @@ pub fn matched(raft: &RaftNode) -> BTreeMap<u64, u64> {
     metrics.replication.iter().flatten().filter_map(|(id, log_id)| Some((*id, log_id.as_ref()?.index))).collect()
 }
 
+/// Whether this leader's commits are stuck because too many voters have stalled disks. They still acknowledge its
+/// heartbeats.
+pub fn is_stalled(core: &Core, raft: &RaftNode) -> bool {
+    let committed = raft.data_metrics().borrow_watched().cluster_committed.map(|log_id| log_id.index);
+    committed < core.health.overdue_index() && {
+        let unfit = core.health.unfit_members();
+        Voters::of(core, raft).lacking(|id| !unfit.contains(&id)) > 0
+    }
+}
+
 /// How many more voters may fail; those that are unfit or far behind count as failed. `None` on a follower, which does
 /// not hear from the others.
 pub fn failure_tolerance(core: &Core) -> Option<u64> {
@@ -227,8 +237,9 @@ impl Watch<'_> {
     fn read(&mut self, voters: &Voters, acknowledged: &BTreeMap<u64, Option<Instant>>) {
         let now = Instant::now();
         self.led = true;
+        let unfit = self.core.health.unfit_members();
         for id in voters.others.keys() {
-            let last = acknowledged.get(id).copied().flatten();
+            let last = acknowledged.get(id).copied().flatten().filter(|_| !unfit.contains(id));
             last.into_iter().for_each(|at| self.liveness.answered(*id, at));
             if last.is_none_or(|at| at + self.timeout <= now) {
                 self.liveness.silent(*id, now);

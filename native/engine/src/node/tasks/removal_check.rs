@@ -50,13 +50,20 @@ pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
             // Without answers, nothing changes.
             None if forgotten => {}
             // A removed node also learns of new terms, from the replies to its pre-votes. Only members get appends.
-            None if core.problems.has(Problem::TakenOut) && core.diagnostics.arrivals.last() != last_append => {
+            None if core.problems.has(Problem::TakenOut)
+                && (core.diagnostics.arrivals.last() != last_append || leads_as_voter(raft)) =>
+            {
                 core.problems.clear(Problem::TakenOut);
                 leadership::refresh(core, raft);
             }
             None => {}
         }
     }
+}
+
+/// Earlier releases also report a removal that is not committed. If that is undone, this server may be the next leader.
+fn leads_as_voter(raft: &RaftNode) -> bool {
+    raft.is_leader() && raft.voter_ids().any(|id| id == *raft.node_id())
 }
 
 /// The error for a removed server, with the remedy. `members` names the current members.

@@ -1,6 +1,7 @@
 //! What this node answers to others: introductions, forwarded commands, read indexes, membership changes. Consensus
 //! messages go on to [`crate::consensus::network`].
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -301,7 +302,9 @@ pub fn about(core: &Core) -> About {
         Some(running) => {
             let metrics = running.raft.server_metrics();
             let metrics = metrics.borrow_watched();
-            metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect()
+            // A removal may be undone until it is committed, so the server must not be told to give up its data.
+            let members = metrics.committed_membership_config.nodes().chain(metrics.membership_config.nodes());
+            BTreeMap::from_iter(members.map(|(id, member)| (*id, member.clone()))).into_iter().collect()
         }
         None => Vec::new(),
     };

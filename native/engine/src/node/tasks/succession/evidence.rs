@@ -30,10 +30,10 @@ pub async fn grade(core: &Core, raft: &RaftNode, reason: Reason, id: u64, addres
     let asked = Instant::now();
     let grade = match reason {
         Reason::Slow(cause, trial) => return run_trial(core, id, address, trial, cause == Bottleneck::Link(id)).await,
-        Reason::Requested => grade_on_request(core, id, address).await,
+        Reason::Requested => return grade_on_request(core, raft, id, address).await,
         _ => fitness::grade_of(core, id, address, Duration::from_millis(core.config.election_timeout_ms)).await,
     };
-    let grade = grade.map_err(|failure| objection(format!("does not answer. {failure}")))?;
+    let grade = grade.map_err(no_answer)?;
     if reason == Reason::Rebalancing && grade == Grade::Fit && !planted::is(Defect::FailbackWithoutEvidence) {
         let round_trip = asked.elapsed();
         for _ in 0..PROBES {
@@ -43,12 +43,20 @@ pub async fn grade(core: &Core, raft: &RaftNode, reason: Reason, id: u64, addres
     Ok(grade)
 }
 
-/// An operator may choose any server that answers, even one that has begun to close.
-async fn grade_on_request(core: &Core, id: u64, address: &str) -> Result<Grade, Failure> {
+/// An operator may choose any server that answers and can store an entry, even one that has begun to close.
+async fn grade_on_request(core: &Core, raft: &RaftNode, id: u64, address: &str) -> Result<Grade, Failure> {
     let within = core.call_timeout().clamp(REQUESTED_TIMEOUT_MIN, REQUESTED_TIMEOUT_MAX);
     let introduction = core.network.peers.call(address, Some(id), ABOUT, Bytes::new(), within);
     let (grade, introduction) = tokio::join!(biased; fitness::grade_of(core, id, address, within), introduction);
-    grade.or(introduction.map(|_| Grade::Impaired))
+    let grade = grade.or(introduction.map(|_| Grade::Impaired)).map_err(no_answer)?;
+    // If the leader cannot commit at all, a transfer may be the way out.
+    if grade > Grade::Unfit
+        && let Some(index) = write_test_entry(raft, within).await
+        && !is_stored(raft, id, index, within).await
+    {
+        return Err(objection("does not store new entries: it is far behind, or its disk is stalled or failing."));
+    }
+    Ok(grade)
 }
 
 /// The `reporter` of a congested link is the last resort, because this server would then depend on that link.
@@ -67,17 +75,31 @@ async fn run_trial(core: &Core, id: u64, address: &str, trial: Trial, reporter: 
 /// with nothing to write looks fast.
 async fn probe(core: &Core, raft: &RaftNode, id: u64, round_trip: Duration) -> Result<(), Failure> {
     let began = Instant::now();
-    let Ok(Ok(written)) = timeout(core.call_timeout(), raft.write_blank()).await else {
+    let Some(index) = write_test_entry(raft, core.call_timeout()).await else {
         return Err(objection("could not be tested, because the test entry was not committed."));
     };
     let allowed = began.elapsed() + round_trip + watchdog::period(core) / PROBE_SLACK_DIVISOR;
-    let mut metrics = raft.data_metrics();
-    let has_entry = || quorum::matched(raft).get(&id).is_some_and(|index| *index >= written.log_id.index);
-    let stored = async { while !has_entry() && WatchReceiver::changed(&mut metrics).await.is_ok() {} };
-    if timeout(allowed, stored).await.is_ok() && has_entry() {
+    if is_stored(raft, id, index, allowed).await {
         return Ok(());
     }
     Err(objection("stores entries much more slowly than the other servers. Check its disk and its network."))
+}
+
+/// Commits an entry without effect, and returns its log index.
+async fn write_test_entry(raft: &RaftNode, within: Duration) -> Option<u64> {
+    Some(timeout(within, raft.write_blank()).await.ok()?.ok()?.log_id.index)
+}
+
+/// Whether the voter `id` gets the log entry `index` onto its disk in time.
+async fn is_stored(raft: &RaftNode, id: u64, index: u64, within: Duration) -> bool {
+    let mut metrics = raft.data_metrics();
+    let has_entry = || quorum::matched(raft).get(&id).is_some_and(|matched| *matched >= index);
+    let stored = async { while !has_entry() && WatchReceiver::changed(&mut metrics).await.is_ok() {} };
+    timeout(within, stored).await.is_ok() && has_entry()
+}
+
+fn no_answer(failure: Failure) -> Failure {
+    objection(format!("does not answer. {failure}"))
 }
 
 /// What speaks against a successor with this `grade`.
