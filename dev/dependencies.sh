@@ -21,10 +21,11 @@ jars() {
     {
         echo '<project><modelVersion>4.0.0</modelVersion><groupId>quorate</groupId><artifactId>report</artifactId>'
         echo '<version>0</version><dependencies>'
-        grep -oE '\[[a-zA-Z][a-zA-Z0-9./-]* "[0-9][^"]*"' project.clj | tr -d '["' | sort -u | while read -r name version; do
-            echo "<dependency><groupId>${name%/*}</groupId><artifactId>${name#*/}</artifactId>"
-            echo "<version>$version</version></dependency>"
-        done
+        grep -oE '\[[a-zA-Z][a-zA-Z0-9./-]* "[0-9][^"]*"' project.clj | tr -d '["' | sort -u |
+            while read -r name version; do
+                echo "<dependency><groupId>${name%/*}</groupId><artifactId>${name#*/}</artifactId>"
+                echo "<version>$version</version></dependency>"
+            done
         echo '</dependencies></project>'
     } >"$work/pom.xml"
     mvn -B -f "$work/pom.xml" org.codehaus.mojo:versions-maven-plugin:2.18.0:display-dependency-updates \

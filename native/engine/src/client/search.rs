@@ -77,7 +77,8 @@ pub async fn better_gateway(state: &State, dialer: &Dialer<'_>, moves: &mut Move
         }
         address = sleep_until(stay_until).then(|()| search(state, dialer, Symptom::Slow)) => {
             moves.moved(Instant::now());
-            let reason = format!("It is slow for {}, and {address} answers much faster.", names(state.probes.lock().slow()));
+            let groups = names(state.probes.lock().slow());
+            let reason = format!("It is slow for {groups}, and {address} answers much faster.");
             (address, reason)
         }
     }

@@ -111,8 +111,8 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether another gateway might do better, now that writes have been failing `since` that time. If a partition does
-    /// not answer probes either, it may be down, and the client moves only to a gateway that reaches it (`search`).
+    /// Whether another gateway might do better, now that writes have been failing `since` that time. A partition that
+    /// answers no probes either may be down, and then the client moves only to a gateway that reaches it (`search`).
     fn blames_gateway(&self, failure: &Failure, since: Instant) -> bool {
         let partition = self.window.partition;
         if partition == ROOT_GROUP || !matches!(failure.code, Code::Unavailable | Code::Timeout | Code::NotLeader) {

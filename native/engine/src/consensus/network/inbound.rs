@@ -119,8 +119,8 @@ async fn vote(core: &dyn Core, request: &messages::VoteRequest) -> Result<messag
     Ok(core.vote(request).await?.into())
 }
 
-/// openraft lets the leader that a node follows have its vote despite the lease, but not its pre-vote. Granting that too
-/// lets a restarted leader be elected again at once.
+/// openraft lets the leader that a node follows have its vote despite the lease, but not its pre-vote. Granting that
+/// too lets a restarted leader be elected again at once.
 async fn pre_vote(core: &dyn Core, request: &messages::VoteRequest) -> Result<messages::VoteResponse, Failure> {
     let response = core.pre_vote(VoteRequest::new(request.vote, request.last_log_id)).await?;
     let mut response = messages::VoteResponse::from(response);

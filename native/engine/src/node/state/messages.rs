@@ -50,7 +50,7 @@ pub const LEAVE: u8 = 42;
 pub const PARTITIONS: u8 = 43;
 /// Empty → the advertised URL and the status, see `report::members`. Releases before 0.4.0 reject it with `Invalid`.
 pub const MEMBER_REPORT: u8 = 44;
-/// From a closing leader of an earlier release, or to a voter of one → whether it is fit to lead. Fails if it is closing too.
+/// Empty → whether a voter is fit to lead. Fails if it is closing. Only used with earlier releases.
 pub const CAN_LEAD: u8 = 45;
 /// How fit a voter is, see `tasks::fitness`. Releases before 0.5.0 reject it with `Invalid`.
 pub const FITNESS: u8 = 46;

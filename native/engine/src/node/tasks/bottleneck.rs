@@ -5,8 +5,8 @@
 //!
 //! A slow leader alone proves nothing, because its successor might be just as slow. So it asks the other voters for a
 //! trial: can one of them reach a quorum whose disks are much faster, over links that carry several times the leader's
-//! traffic? That fails if all disks or links are slow, or the cluster is overloaded. A leader that has handed over is on
-//! probation until it is fast again. It fails the trials of others meanwhile, so leadership does not go round.
+//! traffic? That fails if all disks or links are slow, or the cluster is overloaded. A leader that has handed over is
+//! on probation until it is fast again. It fails the trials of others meanwhile, so leadership does not go round.
 //!
 //! Times are in periods, see [`watchdog::period`].
 

@@ -8,8 +8,8 @@
 //! A node that is unfit or out of service waits two election timeouts longer, so that a fit one wins if it can. It
 //! still votes. A node whose links have proved slow waits one longer.
 //!
-//! A restarted follower counts from its start, because its leader may still hold a lease. Any other restarted node, such
-//! as the former leader, stands at once.
+//! A restarted follower counts from its start, because its leader may still hold a lease. Any other restarted node,
+//! such as the former leader, stands at once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -74,9 +74,10 @@ async fn transfer(core: &Core, raft: &RaftNode) -> Result<Option<String>, Failur
             fitness::grade_of(core, successor, address, Duration::from_millis(core.config.election_timeout_ms)).await?;
         }
     };
+    let elected = succession::transfer(core, raft, Reason::Closing, successor);
     tokio::select! {
         biased;
-        view = succession::transfer(core, raft, Reason::Closing, successor) => Ok(view?.leader_name().map(str::to_owned)),
+        view = elected => Ok(view?.leader_name().map(str::to_owned)),
         outcome = gone => outcome,
     }
 }

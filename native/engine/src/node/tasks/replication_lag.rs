@@ -67,7 +67,7 @@ impl Detector {
         self.before(STUCK_PERIODS)?.last_index
     }
 
-    /// If the link to the voter `id`, whose log ends at `matched`, is due for a test: the bytes that it gets per period.
+    /// If the link to the voter `id`, whose log ends at `matched`, is due for a test: its bytes per period.
     fn suspect(&mut self, id: u64, matched: Option<u64>) -> Option<usize> {
         let Some(earlier) = self.before(SUSPECT_PERIODS).filter(|earlier| matched < earlier.last_index) else {
             self.cooldowns.remove(&id);

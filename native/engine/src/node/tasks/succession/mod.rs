@@ -97,8 +97,8 @@ fn no_successor(raft: &RaftNode, objections: BTreeMap<u64, Failure>) -> Failure 
     Failure::new(Code::Membership, format!("Leadership was not transferred. {why}"))
 }
 
-/// Transfers the leadership to `successor`, and returns the view with the next leader, who may be another. That can take
-/// for ever, so the caller sets a timeout. Fails with `NotLeader`, `Closed`.
+/// Transfers the leadership to `successor`, and returns the view with the next leader, who may be another. That can
+/// take for ever, so the caller sets a timeout. Fails with `NotLeader`, `Closed`.
 pub async fn transfer(core: &Core, raft: &RaftNode, reason: Reason, successor: u64) -> Result<View, Failure> {
     // openraft would give up its lease and its heartbeats, and another server would be elected.
     debug_assert_ne!(successor, *raft.node_id(), "a leader is not its own successor");
