@@ -157,9 +157,9 @@ impl Run<'_> {
 
     /// Shuts down the node of `host`.
     pub(crate) fn close(&mut self, host: usize) {
-        if let Some((life, well)) = self.hosts[host].close(&self.network) {
-            self.ended(host, life, !well);
-            if !well {
+        if let Some(closed) = self.hosts[host].close(&self.network) {
+            self.ended(host, closed.life, !closed.in_time || !closed.powered);
+            if !closed.in_time {
                 let what = format!("node {host} did not close");
                 self.shared.lock().judge.note(Err(Violation::new("progress", what)));
             }

@@ -140,6 +140,16 @@ pub struct Host {
     stood_still_ms: u64,
 }
 
+/// How a shutdown ended.
+pub struct Closed {
+    /// The number of the node's start.
+    pub life: u64,
+    /// Whether it finished within its limit.
+    pub in_time: bool,
+    /// False if the power was cut meanwhile. The node's last answers then reached nobody.
+    pub powered: bool,
+}
+
 impl Host {
     /// The host `index` of `plan`, its files below `root`. Fails as the file system does.
     pub fn new(plan: &Plan, index: usize, root: &Path) -> std::io::Result<Host> {
@@ -381,14 +391,15 @@ impl Host {
         Some(number)
     }
 
-    /// Shuts the node down. Returns the number of the life that ended, and whether it ended in time.
-    pub fn close(&mut self, network: &Network) -> Option<(u64, bool)> {
+    /// Shuts the node down, if it runs.
+    pub fn close(&mut self, network: &Network) -> Option<Closed> {
         let life = self.life.as_ref()?;
         let entered = enter(life.chance.clone());
         let limit = Duration::from_millis(CLOSE_MS);
         let ended = life.runtime.block_on(async { tokio::time::timeout(limit, life.node.close_inline()).await });
         drop(entered);
-        self.kill(network, false).map(|number| (number, ended.is_ok()))
+        let powered = self.power.is_on();
+        self.kill(network, false).map(|life| Closed { life, in_time: ended.is_ok(), powered })
     }
 
     /// Empties the data directory of a node that is down. Fails as the file system does.
