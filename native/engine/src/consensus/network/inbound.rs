@@ -5,9 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::{AbortHandle, BoxFuture, abortable, ready};
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use openraft::Raft;
-use openraft::raft::{SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendError, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
 use openraft::storage::RaftStateMachine;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc};
@@ -86,7 +88,8 @@ impl RaftInbound {
             }
             ready(request.ok())
         });
-        self.core.stream_append(requests.boxed()).map(|answer| encode_answer(&answer)).boxed()
+        let answers = stream::once(stream_append(self.core.clone(), requests.boxed())).flatten();
+        answers.map(|answer| encode_answer(&answer)).boxed()
     }
 
     /// Receives a snapshot, writes it to disk and installs it. A newer snapshot from any node replaces one that is
@@ -111,6 +114,21 @@ impl RaftInbound {
             outcome
         })
     }
+}
+
+/// Each founder starts its log with the membership, under its own log id, so the first leader's probe conflicts with
+/// it. openraft would drop that entry at once, and without a membership nobody could succeed a leader that failed just
+/// then. So the conflict is reported here, and the entry stays until the leader's own replaces it.
+async fn stream_append(core: Arc<dyn Core>, mut requests: BoxStream<'static, Request>) -> BoxStream<'static, Answer> {
+    let Some(first) = requests.next().await else { return stream::empty().boxed() };
+    if let Some(probed) = first.prev_log_id.filter(|previous| previous.index == 0) {
+        match core.would_empty_log(first.vote, probed).await {
+            Ok(false) => {}
+            Ok(true) => return stream::iter([Err(AppendError::Conflict { log_id: probed, hint: None })]).boxed(),
+            Err(_stopped) => return stream::empty().boxed(),
+        }
+    }
+    core.stream_append(stream::iter([first]).chain(requests).boxed())
 }
 
 async fn vote(core: &dyn Core, request: &messages::VoteRequest) -> Result<messages::VoteResponse, Failure> {
@@ -175,6 +193,8 @@ trait Core: Send + Sync {
     ) -> Asked<'_, TransferLeaderResponse<TypeConfig>>;
     fn own_vote(&self) -> Asked<'_, Vote>;
     fn committed(&self) -> Asked<'_, Option<LogId>>;
+    /// Whether the probe of a current `leader` conflicts with the only entry of the log.
+    fn would_empty_log(&self, leader: Vote, probed: LogId) -> Asked<'_, bool>;
     fn install(&self, vote: Vote, snapshot: Snapshot) -> Asked<'_, SnapshotResponse<TypeConfig>>;
 }
 
@@ -217,6 +237,14 @@ where
 
     fn committed(&self) -> Asked<'_, Option<LogId>> {
         Box::pin(async move { self.with_raft_state(|state| state.local_committed().copied()).await.map_err(stopped) })
+    }
+
+    fn would_empty_log(&self, leader: Vote, probed: LogId) -> Asked<'_, bool> {
+        let conflicts = self.with_raft_state(move |state| {
+            let only_entry = state.log_ids.last().filter(|last| last.index == 0);
+            leader >= *state.vote_ref() && only_entry.is_some_and(|entry| *entry != probed)
+        });
+        Box::pin(async move { conflicts.await.map_err(stopped) })
     }
 
     fn install(&self, vote: Vote, snapshot: Snapshot) -> Asked<'_, SnapshotResponse<TypeConfig>> {

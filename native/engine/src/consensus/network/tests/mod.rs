@@ -1,5 +1,6 @@
 //! The network under real openraft cores, and under a follower that does as it is told.
 
+mod bootstrap;
 mod cluster;
 mod fuzz;
 mod hostile;
