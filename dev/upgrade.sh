@@ -3,7 +3,7 @@
 # RELEASE is a number from tests/released/README.md, or a commit.
 # Builds the earlier release once, below target/upgrade. Exits with 0 if no write was lost or doubled and each server's upgrade caused
 # at most one election, if a client of each release worked throughout, if embedded stores kept their queues, logs and locks,
-# and if the replicas of a reducer stayed equal.
+# if the replicas of a reducer stayed equal, and if a mixed cluster changed its leaders and members.
 # QUORATE_LIBRARY and QUORATE_RELEASED_LIBRARY may name native libraries of the present sources and of RELEASE, which are then not built.
 set -euo pipefail
 shopt -s inherit_errexit
@@ -57,7 +57,7 @@ new_library=$(library "$new" "$(realpath -m -- "${CARGO_TARGET_DIR:-target}")" "
 old_classpath=$(classpath "$old" "$old_library" old)
 new_classpath=$(classpath "$new" "$new_library" new)
 
-# run NAMESPACE: runs one half of the test.
+# run NAMESPACE: runs one part of the test.
 run() {
     timeout --foreground "$upgrade_seconds" java -cp "$new_classpath:$new/tests/cluster:$new/tests/clj" clojure.main -m "$1" \
         "$old_library" "$old_classpath" "$(cluster_version "$old")" \
@@ -65,5 +65,8 @@ run() {
 }
 
 run quorate.cluster.upgrade
-# Release 0.2.0 has no queues, logs or locks.
-[ "$(cluster_version "$old")" -eq 0 ] || run quorate.cluster.upgrade-embedded
+# Release 0.2.0 has no queues, logs or locks, and no routes for managing members.
+if [ "$(cluster_version "$old")" -gt 0 ]; then
+    run quorate.cluster.upgrade-mixed
+    run quorate.cluster.upgrade-embedded
+fi

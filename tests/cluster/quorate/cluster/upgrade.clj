@@ -35,7 +35,7 @@
 
 (def ^:private failures (atom 0))
 
-(defn- check
+(defn check
   "Prints `what` with `found`, and counts a failure unless it `holds?`."
   [holds? what found]
   (println (format "%-7s %-62s %s" (if holds? "ok" "FAILED") what found))
@@ -44,14 +44,14 @@
 
 ;; --------------------------------------------------------------------------------------------------- servers
 
-(defn- launch
+(defn launch
   "Starts a server of `release`, `{:library :classpath}`, with the `variables`."
   [{:keys [library classpath]} variables]
   (System/setProperty "quorate.library" library)
   (System/setProperty "quorate.server.classpath" classpath)
   (process/launch variables))
 
-(defn- wait-ready [server]
+(defn wait-ready [server]
   (process/await! "a quorum" ready-seconds [server] #(and (process/alive? server) (http/ready? server)))
   server)
 
@@ -74,7 +74,7 @@
 
 ;; ------------------------------------------------------------------------------------------------------ load
 
-(defn- write-until
+(defn write-until
   "Writes through the servers in turn until `stop?`. Returns path → the acknowledgement's ETag, nil where there was
   none."
   [servers stop? writer]
@@ -82,11 +82,12 @@
     (if @stop?
       written
       (let [path   (str "/upgrade/" writer "-" n)
-            answer (http/put (nth @servers (mod (+ n (long writer)) 3)) path path)]
+            now    @servers
+            answer (http/put (nth now (mod (+ n (long writer)) (count now))) path path)]
         (Thread/sleep (long pause-ms))
         (recur (inc n) (assoc written path (when (= 201 (:status answer)) (:etag answer))))))))
 
-(defn- in-parallel
+(defn in-parallel
   "What `f` gives for each of `xs`, in order."
   [^ExecutorService pool f xs]
   (mapv #(.get ^Future %) (mapv #(.submit pool ^Callable (fn [] (f %))) xs)))
@@ -203,7 +204,7 @@
   (let [value (:value (kv/add!! store :upgraded 1))]
     (check (= 1 value) "a client that waited for the upgrade can write" value)))
 
-(defn- status [server]
+(defn status [server]
   (-> (http/fetch server "/_node") :text edn/read-string :status))
 
 (defn- check-held-back
@@ -289,22 +290,26 @@
         (check-client-admitted store)))
     (check-downgrade old new (first @servers))))
 
-(defn -main
-  "Takes the library, class path and level of each release. Exits with 0 if all checks succeeded."
-  [old-library old-classpath old-level new-library new-classpath new-level]
+(defn run-and-exit
+  "Calls `(scenario old new folder pool)` with the releases that the command line gives, each as its library, class
+  path and level. Exits with 0 if all checks succeeded."
+  [what scenario [old-library old-classpath old-level new-library new-classpath new-level]]
   (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable process/kill-all))
   (let [folder (str (clusters/new-directory))
         pool   (Executors/newFixedThreadPool writers)]
     (try
-      (upgrade {:library old-library, :classpath old-classpath, :level (parse-long old-level)}
-               {:library new-library, :classpath new-classpath, :level (parse-long new-level)}
-               folder pool)
+      (scenario {:library old-library, :classpath old-classpath, :level (parse-long old-level)}
+                {:library new-library, :classpath new-classpath, :level (parse-long new-level)}
+                folder pool)
       (catch Exception e
-        (check false "the upgrade" (ex-message e)))
+        (check false what (ex-message e)))
       (finally
         (.shutdownNow pool)
         (process/kill-all)
         (clusters/delete-tree folder))))
-  (println (if (zero? (long @failures)) "The upgrade succeeded." (str @failures " checks failed.")))
+  (println (if (zero? (long @failures)) (str (str/capitalize what) " succeeded.") (str @failures " checks failed.")))
   (shutdown-agents)
   (System/exit (min 1 (long @failures))))
+
+(defn -main [& releases]
+  (run-and-exit "the upgrade" upgrade releases))
