@@ -456,6 +456,20 @@ fn a_partition_returns_to_a_slow_server_only_when_that_has_recovered() {
 }
 
 #[test]
+fn a_partition_does_not_return_to_a_server_behind_a_narrow_link() {
+    preferring_b(async |scene| {
+        scene.fleet.network.separate("b", &["a", "c"]);
+        await_node(scene.fleet.a(), |node| partition_leader(node).is_some_and(|leader| leader != "b")).await;
+        scene.fleet.network.heal();
+        scene.fleet.network.throttle("b", 10_000);
+        let log = logged(pass(60)).await;
+        assert!(!log.contains("transfers its leadership") && log.contains("\"b\" has a slow link"), "{log}");
+        scene.fleet.network.throttle("b", u32::MAX);
+        await_node(scene.fleet.a(), |node| partition_leader(node).as_deref() == Some("b")).await;
+    });
+}
+
+#[test]
 fn a_fault_that_recurs_moves_a_partition_less_and_less_often() {
     preferring_b(async |scene| {
         let mut absences = Vec::new();

@@ -13,7 +13,7 @@ use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::health::{Bottleneck, Grade};
 use crate::node::state::messages::{ABOUT, TRIAL, Trial, decode, encode};
-use crate::node::tasks::{fitness, quorum, watchdog};
+use crate::node::tasks::{fitness, quorum, trial, watchdog};
 
 /// An operator's candidate has this long to answer: a slow server must not be mistaken for a dead one.
 const REQUESTED_TIMEOUT_MIN: Duration = Duration::from_secs(2);
@@ -24,6 +24,8 @@ const TRIAL_PERIODS: u32 = 4;
 const PROBES: u32 = 3;
 /// It may take a period divided by this longer than the quorum: half of what makes a leader slow (`bottleneck`).
 const PROBE_SLACK_DIVISOR: u32 = 5;
+/// The first cluster version whose servers answer a trial of their links.
+const LINK_TRIAL_VERSION: u16 = 3;
 
 /// The grade of the voter `id`. Fails with the objection to it if it has none.
 pub async fn grade(core: &Core, raft: &RaftNode, reason: Reason, id: u64, address: &str) -> Result<Grade, Failure> {
@@ -39,6 +41,7 @@ pub async fn grade(core: &Core, raft: &RaftNode, reason: Reason, id: u64, addres
         for _ in 0..PROBES {
             probe(core, raft, id, round_trip).await?;
         }
+        check_link(core, id, address).await?;
     }
     Ok(grade)
 }
@@ -68,6 +71,18 @@ async fn run_trial(core: &Core, id: u64, address: &str, trial: Trial, reporter: 
         Ok(true) if reporter => Ok(Grade::OnProbation),
         Ok(true) => Ok(Grade::Fit),
         Ok(false) | Err(_) => Err(objection("would not be much faster.")),
+    }
+}
+
+/// Checks that the link to the voter `id` carries a load. Test entries are too small to show that it is narrow.
+async fn check_link(core: &Core, id: u64, address: &str) -> Result<(), Failure> {
+    if core.applier.progress.borrow().level < LINK_TRIAL_VERSION {
+        return Ok(());
+    }
+    let load = Bytes::from(vec![0; trial::BYTES_MIN]);
+    match trial::try_link(core, id, address, watchdog::period(core), load).await {
+        Some(_) => Ok(()),
+        None => Err(objection("has a slow link to this server, or a slow disk. Check its network and its disk.")),
     }
 }
 
