@@ -2,7 +2,8 @@
 //! the root group.
 //!
 //! A slow request proves nothing, since it may be waiting for a transaction, and neither does a quiet watch. Both lead
-//! to a probe: a read that needs no rights and returns no data.
+//! to a probe: a read that needs no rights and returns no data. A partition can answer reads and still commit nothing,
+//! so one whose writes keep failing counts as slow.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -71,14 +72,20 @@ struct Partition {
     slow: Option<(Instant, Duration)>,
     /// Why the last probe failed.
     failure: Option<Failure>,
+    /// Since when its writes have been failing, once that has lasted.
+    unwritable: Option<Instant>,
 }
 
 impl Partition {
-    /// How long a probe takes, if the partition is slow but not unreachable.
+    /// How long a probe or a write takes, if the partition is slow but not unreachable.
     fn latency(&self) -> Option<Duration> {
+        let write_latency = self.unwritable.map(|since| since.elapsed());
+        self.probe_latency().max(write_latency).filter(|_| self.failure.is_none())
+    }
+
+    fn probe_latency(&self) -> Option<Duration> {
         let (since, last) = self.slow.or(self.sent.map(|sent| (sent, Duration::ZERO)))?;
-        let is_slow = since.elapsed() >= SLOW_FOR && self.failure.is_none();
-        is_slow.then(|| self.sent.map_or(last, |sent| last.max(sent.elapsed())))
+        (since.elapsed() >= SLOW_FOR).then(|| self.sent.map_or(last, |sent| last.max(sent.elapsed())))
     }
 }
 
@@ -114,9 +121,14 @@ impl Probes {
         self.0.entry(number).or_default().alive = Some(Instant::now());
     }
 
-    /// Whether a partition has answered after `time`, and has not failed since.
-    pub fn has_answered(&self, number: u16, time: Instant) -> bool {
-        self.0.get(&number).is_some_and(|partition| partition.failure.is_none() && partition.alive > Some(time))
+    /// A partition's writes have been failing `since` that time; `None` when that is over.
+    pub fn set_unwritable(&mut self, number: u16, since: Option<Instant>) {
+        self.0.entry(number).or_default().unwritable = since;
+    }
+
+    /// The partitions whose writes keep failing.
+    pub fn unwritable(&self) -> u128 {
+        self.0.iter().filter(|(_, partition)| partition.unwritable.is_some()).map(|(number, _)| 1u128 << number).sum()
     }
 
     /// Whether a partition has answered recently. If not, a probe is due.
@@ -179,7 +191,7 @@ impl Probes {
         self.0.iter().filter(|(_, partition)| partition.latency().is_some()).map(|(number, _)| 1u128 << number).sum()
     }
 
-    /// How long a probe of the slowest one takes.
+    /// How long a probe or a write of the slowest one takes.
     pub fn latency(&self) -> Duration {
         self.0.values().filter_map(Partition::latency).max().unwrap_or_default()
     }
@@ -194,5 +206,23 @@ impl Probes {
         self.0.iter().find_map(|(number, partition)| {
             Some(format!("The gateway cannot reach partition {number}. {}", partition.failure.as_ref()?))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_partition_that_answers_its_probes_is_slow_while_its_writes_fail() {
+        let mut probes = Probes::default();
+        let since = Instant::now();
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        probes.set_unwritable(2, Some(since));
+        probes.answered(2, Some(Ok(Bytes::new())));
+        assert_eq!((probes.slow(), probes.unwritable(), probes.unreachable()), (1 << 2, 1 << 2, 0));
+        assert_eq!(probes.latency(), Duration::from_secs(4));
+        probes.set_unwritable(2, None);
+        assert_eq!((probes.slow(), probes.unwritable()), (0, 0));
     }
 }

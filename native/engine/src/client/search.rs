@@ -14,7 +14,7 @@ use super::probes::{PROBE_TIMEOUT, numbers, probe};
 use super::state::State;
 use crate::base::error::Failure;
 use crate::partitions::ROOT_GROUP;
-use crate::protocol::{Request, Response};
+use crate::protocol::{Request, Response, Write};
 use crate::runtime::cooldown::Cooldown;
 
 /// The pause after a search without a result doubles from the first of these to the second.
@@ -164,23 +164,31 @@ async fn is_better(state: &State, dialer: &Dialer<'_>, address: &str, symptom: S
     false
 }
 
-/// Those of the partitions `asked` that answer through `candidate` before `deadline`.
+/// Those of the partitions `asked` that answer through `candidate` before `deadline`. Where the client's writes fail,
+/// only a write counts: it refreshes its registration.
 async fn answered(state: &State, candidate: &mut Dialled, asked: u128, deadline: Instant) -> Result<u128, Failure> {
     let (inbound, outbound, welcome) = candidate;
-    let (mut open, mut reached) = (0, 0);
-    for query in numbers(asked).filter_map(|number| probe(&welcome.routes, state.config.machine, state.id, number)) {
-        outbound.push(&Request::Read(query))?;
+    let written = asked & state.probes.lock().unwritable();
+    let writes = numbers(written).map(|number| Request::Write(number, Write::Register));
+    let read = |number| probe(&welcome.routes, state.config.machine, state.id, number).map(Request::Read);
+    let mut open = 0;
+    for request in writes.chain(numbers(asked & !written).filter_map(read)) {
+        outbound.push(&request)?;
         open += 1;
     }
     outbound.flush().await?;
+    let mut reached = 0;
     while open > 0
         && let Ok(response) = timeout_at(deadline, inbound.next::<Response>()).await
     {
-        if let Response::Read(id, outcome) = response? {
-            open -= 1;
-            let number = numbers(asked).find(|number| u64::from(*number) == id && matches!(outcome, Some(Ok(_))));
-            reached |= number.map_or(0, |number| 1u128 << number);
-        }
+        let (id, succeeded) = match response? {
+            Response::Read(id, outcome) => (id, matches!(outcome, Some(Ok(_)))),
+            Response::Written(number, result) => (u64::from(number), result.is_ok()),
+            _ => continue,
+        };
+        open -= 1;
+        let number = numbers(asked).find(|number| u64::from(*number) == id && succeeded);
+        reached |= number.map_or(0, |number| 1u128 << number);
     }
     Ok(reached)
 }

@@ -52,7 +52,7 @@ impl Writer<'_> {
                 if closing {
                     return self.unregister().await;
                 }
-                failing_since = None;
+                self.end_failing(&mut failing_since);
                 pending.wake.notified().await;
                 continue;
             }
@@ -60,13 +60,18 @@ impl Writer<'_> {
             let answered = self.advance(&mut pipeline).await;
             *self.window.problem.lock() = answered.as_ref().err().map(Failure::to_string);
             let Err(failure) = answered else {
-                failing_since = None;
+                self.end_failing(&mut failing_since);
                 self.window.failovers.store(0, Ordering::Relaxed);
                 continue;
             };
             pipeline.is_healthy = false;
             let since = *failing_since.get_or_insert(began);
-            if self.blames_gateway(&failure, since) && since.elapsed() > self.failing_max() {
+            if self.may_be_the_partition(&failure) {
+                // The client then moves only to a gateway through which it can write (`search`).
+                let mut probes = self.state.probes.lock();
+                probes.suspect(1 << self.window.partition);
+                probes.set_unwritable(self.window.partition, (since.elapsed() > FAILING_MAX).then_some(since));
+            } else if since.elapsed() > self.failing_max() {
                 self.window.failovers.fetch_add(1, Ordering::Relaxed);
                 return Err(failure);
             }
@@ -111,16 +116,16 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether another gateway might do better, now that writes have been failing `since` that time. A partition that
-    /// answers no probes either may be down, and then the client moves only to a gateway that reaches it (`search`).
-    fn blames_gateway(&self, failure: &Failure, since: Instant) -> bool {
-        let partition = self.window.partition;
-        if partition == ROOT_GROUP || !matches!(failure.code, Code::Unavailable | Code::Timeout | Code::NotLeader) {
-            return true;
+    /// Whether `failure` may mean that the partition cannot commit, so that reconnecting would not help.
+    fn may_be_the_partition(&self, failure: &Failure) -> bool {
+        self.window.partition != ROOT_GROUP
+            && matches!(failure.code, Code::Unavailable | Code::Timeout | Code::NotLeader)
+    }
+
+    fn end_failing(&self, failing_since: &mut Option<Instant>) {
+        if failing_since.take().is_some() {
+            self.state.probes.lock().set_unwritable(self.window.partition, None);
         }
-        let mut probes = self.state.probes.lock();
-        probes.suspect(1 << partition);
-        probes.has_answered(partition, since + FAILING_MAX)
     }
 
     /// Once every gateway has failed, the cause is in the cluster, and reconnecting does not help.

@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use super::LastingFault;
 use super::probe::Probes;
 use super::waits::{Group, Promise};
 use crate::driver::Run;
@@ -42,11 +41,7 @@ impl Run<'_> {
             let what = || format!("{group:?} elected {excess} leaders too many after {begun} ms");
             self.shared.lock().judge.note(ensure(excess == 0, "stable", what));
         }
-        // A client cannot tell a partition that is too slow to commit from a gateway that cannot forward its writes.
-        let has_slow_disk = self.plan.liveness.iter().any(|it| it.faults.contains(&LastingFault::SlowDisk));
-        let lacks_majority = |partition| !promise.groups.contains(&Group::Partition(partition));
-        let has_slow_partition = has_slow_disk && self.plan.partitions().any(lacks_majority);
-        for (application, most) in reconnects.into_iter().enumerate().filter(|_| !has_slow_partition) {
+        for (application, most) in reconnects.into_iter().enumerate() {
             let excess = self.reconnects(application).saturating_sub(most);
             let what = || format!("client {application} reconnected {excess} times too often after {begun} ms");
             self.shared.lock().judge.note(ensure(excess == 0, "stable", what));

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use quorate_engine::Code;
 use quorate_engine::client::Client;
-use quorate_engine::kv::op::Read;
+use quorate_engine::kv::op::{Read, Txn};
 use quorate_engine::limits::CLIENT_READS_MAX;
 use quorate_engine::machine::Outcome;
 use quorate_engine::session::Consistency;
@@ -154,5 +154,16 @@ fn a_client_leaves_a_gateway_that_cannot_reach_its_decider() {
         let client = fleet.connect_at("b", &NAMES).await;
         fleet.network.separate("b", &["c"]);
         client.write(command(&transfer()), Duration::from_secs(10)).await.unwrap();
+    });
+}
+
+#[test]
+fn a_client_leaves_a_gateway_through_which_its_writes_to_a_partition_time_out() {
+    run_apart(async |fleet| {
+        let client = fleet.connect_at("b", &NAMES).await;
+        client.write(command(&Txn::put("b", "small")), LONG).await.unwrap();
+        fleet.network.throttle_between("b", "c", 50_000);
+        client.write(command(&Txn::put("b", "x".repeat(1_000_000))), Duration::from_secs(15)).await.unwrap();
+        assert_eq!(client.report().reconnects, 1);
     });
 }
