@@ -16,7 +16,8 @@ macro_rules! numbered {
         }
 
         impl $name {
-            /// All variants, in the order of their declaration.
+            /// All variants, in the order of their declaration. Some enums need this only in tests.
+            #[allow(dead_code)]
             pub const ALL: [$name; [$($number),+].len()] = [$($name::$variant),+];
         }
 

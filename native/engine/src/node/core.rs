@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use crate::consensus::log::shared_wal::SharedWal;
 use crate::consensus::log::{LogOptions, LogStore};
 use crate::node::apply::placed::other_layout;
+use crate::node::peers::{Network, Target};
 use crate::node::state::links::{Link, Links};
 
 use crate::base::error::Failure;
@@ -53,15 +54,13 @@ use crate::node::state::view::{Leader, View};
 use crate::node::state::write_budget::WriteBudget;
 use crate::partitions::Routes;
 use crate::partitions::map::Map;
+use crate::raft_types::Member;
 use crate::runtime::durable::blocking;
 use crate::runtime::histogram::Histogram;
 use crate::runtime::room::Room;
 use crate::runtime::watch;
 use crate::runtime::worker::Worker;
 use crate::surroundings::Surroundings;
-use crate::transport::Peers;
-use crate::transport::carried::Carried;
-use crate::transport::relay::Relayed;
 
 /// This node's identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -93,31 +92,6 @@ pub struct Workers {
     pub applier: Worker,
     /// The one that reads the key-value store.
     pub reader: Option<Worker>,
-}
-
-/// The connection pools and the transport below them.
-pub struct Network {
-    /// Opens connections, directly or through a relay. All groups of a node share it.
-    pub wire: Relayed,
-    /// Connections to other nodes.
-    pub peers: Peers,
-    /// Connections for questions between hosts and for the data of partitions, so that a large answer does not delay a vote.
-    pub bulk: Peers,
-    /// Connections for forwarded commands, so that these delay neither renewals nor the confirmation of reads.
-    pub forwarding: Peers,
-    /// Connections on which this node names no cluster, so that servers of any cluster say who they are.
-    pub probes: Peers,
-    /// The host's transport, if it carries the messages between nodes.
-    pub carried: Option<Carried>,
-}
-
-impl Network {
-    /// Lets the next call to any server dial at once, because one that was down may be back.
-    pub fn reset_backoff(&self) {
-        self.peers.reset_backoff();
-        self.bulk.reset_backoff();
-        self.forwarding.reset_backoff();
-    }
 }
 
 /// The oldest state that a node can rebuild from its history.
@@ -352,6 +326,11 @@ impl Core {
             None => blocking(move || LogStore::open(&directory, fit(options))).await,
             Some(around) => LogStore::open_on(&directory, options, around.disk.clone(), pace),
         }
+    }
+
+    /// The member `id` as the receiver of a call.
+    pub fn target<'a>(&self, id: u64, member: &'a Member) -> Target<'a> {
+        Target::member(id, self.config.reach(&member.name, &member.address))
     }
 
     /// Whether this node leads, and a majority follows it.

@@ -25,8 +25,9 @@ use crate::node::apply::machine_code::MachineCode;
 use crate::node::apply::placed::Placed;
 use crate::node::apply::shared::{Progress, Shared};
 use crate::node::apply::snapshots::Snapshots;
-use crate::node::core::{Core, Diagnostics, Identity as Known, Network, Shutdown, Workers};
+use crate::node::core::{Core, Diagnostics, Identity as Known, Shutdown, Workers};
 use crate::node::kind::{self, Machine};
+use crate::node::peers::Network;
 use crate::node::report::members;
 use crate::node::run::{self, Parts};
 use crate::node::state::asks::Asks;
@@ -267,7 +268,7 @@ fn open_applier(
         log: Mutex::new(None),
         pace,
         covering: AtomicBool::new(false),
-        handed: Mutex::default(),
+        queued: Mutex::default(),
         divergence: Divergence::default(),
         placed: watch::channel(Placed::default()).0,
         links: Links::new(config.partitions.clone()),
@@ -280,7 +281,7 @@ fn open_applier(
     });
     let applier = Applier::open(machine, snapshots.latest()?, shared.clone())?.reviving(snapshots.clone());
     let books = applier.books();
-    *shared.handed.lock() = (books.applied.log_id, books.membership.clone());
+    shared.reset_queued(books.applied.log_id, books.membership.clone());
     Ok((applier, shared))
 }
 

@@ -21,6 +21,7 @@ mod history;
 mod kind;
 mod launch;
 pub(crate) mod partitions;
+mod peers;
 pub(crate) mod report;
 pub(crate) mod router;
 mod run;

@@ -26,7 +26,9 @@ use crate::node::apply::conflict;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::{Core, Running};
 use crate::node::history::retention;
-use crate::node::state::messages::{Change, JOIN, encode};
+use crate::node::peers::Target;
+use crate::node::peers::calls::Join;
+use crate::node::state::messages::Change;
 use crate::node::state::observer::Role;
 use crate::node::state::problems::Problem;
 use crate::node::state::view::View;
@@ -315,7 +317,7 @@ async fn open_log(core: &Arc<Core>) -> Result<LogStore, Failure> {
     let reading = |error| Failure::io("Reading the log's state", &error);
     let held = log.get_log_state().await.map_err(reading)?;
     let vote = log.read_vote().await.map_err(reading)?;
-    let applied = core.applier.handed.lock().0;
+    let applied = core.applier.last_queued();
     if founders.is_none() && vote.is_none() && held.last_log_id.is_none() {
         return Err(lost_log());
     }
@@ -507,11 +509,11 @@ async fn ask_to_join(core: &Arc<Core>, raft: &RaftNode, id: u64) {
         return let_in.await;
     }
     let member = Member::new(core.config.name.clone(), core.config.address().to_string());
-    let Ok(body) = encode(&Change::Join { id, member }) else { return };
+    let change = Change::Join { id, member };
     loop {
         for (name, address) in &servers {
-            match core.network.peers.call(address, None, JOIN, body.clone(), JOIN_TIMEOUT).await {
-                Ok(_) => return let_in.await,
+            match core.network.ask::<Join>(Target::at(address), change.clone(), JOIN_TIMEOUT).await {
+                Ok(()) => return let_in.await,
                 Err(failure) => core.wait_for(format!("Waiting for {name} to add this node to the cluster: {failure}")),
             }
         }

@@ -38,7 +38,7 @@ impl RaftStateMachine<TypeConfig> for MachineAdapter {
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        Ok(self.shared.handed.lock().clone())
+        Ok(self.shared.queued_state())
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
@@ -85,7 +85,7 @@ impl RaftStateMachine<TypeConfig> for MachineAdapter {
         self.shared.pace.pass(Stage::Snapshot).await;
         let snapshots = self.snapshots.clone();
         let adopted = blocking(move || snapshots.adopt_file(snapshot)).await?;
-        *self.shared.handed.lock() = (meta.last_log_id, meta.last_membership.clone());
+        self.shared.reset_queued(meta.last_log_id, meta.last_membership.clone());
         self.shared.divergence.own.note_copy(adopted.index);
         self.shared.queue.push(Work::Install(adopted));
         Ok(())

@@ -88,7 +88,7 @@ pub async fn run(
     chosen: Option<u64>,
     subject: &Subject,
 ) -> Result<u64, Failure> {
-    let handed = shared.handed.lock().0;
+    let handed = shared.last_queued();
     if let Some(installed) = handed.filter(|handed| *handed > last) {
         // Only the purge of an earlier attempt failed.
         purge_durably(log, installed).await.map_err(|error| Failure::io("Writing the log", &error))?;
@@ -117,7 +117,7 @@ pub async fn run(
     };
     let snapshot = blocking(write).await?;
 
-    *shared.handed.lock() = (Some(log_id), membership);
+    shared.reset_queued(Some(log_id), membership);
     shared.queue.push(Work::Install(snapshot));
     applied(shared, log_id).await?;
     // The applying thread publishes only higher versions.
@@ -138,7 +138,7 @@ async fn state_at(
     if let Some(snapshot) = newest.filter(|snapshot| snapshot.meta.last_log_id == Some(last)) {
         return Ok(snapshot);
     }
-    let handed = shared.handed.lock().0;
+    let handed = shared.last_queued();
     if log.extent().purged > handed {
         let message = "Entries are missing between the newest snapshot and the log, so the state cannot be rebuilt. \
                        Recover from another server, or restore a backup.";

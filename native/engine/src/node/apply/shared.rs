@@ -93,8 +93,8 @@ pub struct Shared {
     pub covering: AtomicBool,
     /// How long applying takes.
     pub pace: Pace,
-    /// The last entry and the membership that were handed over; `progress` follows them.
-    pub handed: Mutex<(Option<LogId>, StoredMembership)>,
+    /// How far committed entries were handed over; `progress` follows.
+    pub queued: Mutex<Queued>,
     /// Compares the state with the other members'.
     pub divergence: Divergence,
     /// The map of partitions, or the users of this one, as applied.
@@ -115,19 +115,49 @@ pub struct Shared {
     pub code: MachineCode,
 }
 
+/// The end of what the applying thread was given.
+#[derive(Clone, Default)]
+pub struct Queued {
+    /// The last entry.
+    pub log_id: Option<LogId>,
+    /// The membership at that entry.
+    pub membership: Arc<StoredMembership>,
+}
+
 impl Shared {
+    /// The last entry that the applying thread was given.
+    pub fn last_queued(&self) -> Option<LogId> {
+        self.queued.lock().log_id
+    }
+
+    /// The newest membership that this node knows to be committed.
+    pub fn membership(&self) -> Arc<StoredMembership> {
+        self.queued.lock().membership.clone()
+    }
+
+    /// [`Shared::last_queued`] and [`Shared::membership`] at one moment.
+    pub fn queued_state(&self) -> (Option<LogId>, StoredMembership) {
+        let queued = self.queued.lock();
+        (queued.log_id, StoredMembership::clone(&queued.membership))
+    }
+
+    /// Continues after `log_id`, because the state is replaced or has been opened.
+    pub fn reset_queued(&self, log_id: Option<LogId>, membership: StoredMembership) {
+        *self.queued.lock() = Queued { log_id, membership: Arc::new(membership) };
+    }
+
     /// Gives the applying thread committed entries, consecutive and ascending, without those that it already has.
     pub fn hand_over(&self, mut entries: Vec<Entry>) {
-        let mut handed = self.handed.lock();
-        entries.retain(|entry| Some(entry.log_id) > handed.0);
+        let mut queued = self.queued.lock();
+        entries.retain(|entry| Some(entry.log_id) > queued.log_id);
         let Some(last) = entries.last() else { return };
-        handed.0 = Some(last.log_id);
+        queued.log_id = Some(last.log_id);
         for entry in &entries {
             if let EntryPayload::Membership(membership) = &entry.payload {
-                handed.1 = StoredMembership::new(Some(entry.log_id), membership.clone());
+                queued.membership = Arc::new(StoredMembership::new(Some(entry.log_id), membership.clone()));
             }
         }
-        drop(handed);
+        drop(queued);
         self.queue.push_entries(entries);
     }
 
@@ -137,7 +167,7 @@ impl Shared {
         if self.covering.load(Ordering::Acquire) {
             return;
         }
-        let handed = self.handed.lock().0;
+        let handed = self.last_queued();
         if let Some(entries) = log.recent(handed.map(|last| last.index), committed) {
             self.hand_over(entries);
         }
@@ -147,7 +177,7 @@ impl Shared {
     /// if a read fails here, but it reads 64 entries at once whatever their size.
     pub async fn hand_over_committed(&self, log: &mut LogStore) {
         let Ok(Some(committed)) = log.read_committed().await else { return };
-        let mut next = self.handed.lock().0.map_or(0, |last| last.index + 1);
+        let mut next = self.last_queued().map_or(0, |last| last.index + 1);
         while next <= committed.index
             && let Ok(entries) = log.limited_get_log_entries(next, (next + 64).min(committed.index + 1)).await
             && let Some(last) = entries.last()

@@ -91,7 +91,7 @@ impl Caller {
     pub fn describe(&self, gateway: &Gateway) -> Description {
         let view = self.target.leadership.borrow().clone();
         let version = self.target.applier.progress.borrow().level;
-        let membership = &self.target.applier.handed.lock().1;
+        let membership = self.target.applier.membership();
         let members = membership.nodes().map(|(id, member)| {
             (member.name.clone(), member.address.clone(), membership.voter_ids().any(|voter| voter == *id))
         });

@@ -43,7 +43,7 @@ impl RetainedLog {
         let log = core.applier.log.lock().clone().ok_or_else(|| core.not_ready())?;
         // A machine in the host answers before the progress says that it has the entry. What was handed over is
         // committed.
-        let handed = core.applier.handed.lock().0.map_or(0, |last| last.index + 1);
+        let handed = core.applier.last_queued().map_or(0, |last| last.index + 1);
         let logged = log.extent().last.map_or(0, |last| last.index + 1);
         let ends = core.applier.progress.borrow().next_log_index.max(handed.min(logged));
         Ok(RetainedLog { log, snapshots: core.snapshots.directory(), ends })

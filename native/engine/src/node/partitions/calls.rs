@@ -12,9 +12,10 @@ use tokio::time::{sleep, timeout};
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::node::core::Core;
+use crate::node::peers::{Raw, Target, ask_via, members};
 use crate::node::state::links::Link;
-use crate::node::state::messages::{PARTITIONS, decode, encode};
-use crate::node::tasks::partition_service::{self, Request};
+use crate::node::state::messages::decode;
+use crate::node::tasks::partition_service::{self, AskPartitions, Request};
 use crate::node::tasks::reads;
 use crate::node::tasks::snapshot_export::Step;
 use crate::partitions::map::{Control, Map};
@@ -24,9 +25,7 @@ pub const RETRY: Duration = Duration::from_millis(20);
 
 /// Where the member `server` is reached. Fails with `Unavailable`.
 pub fn address(core: &Core, server: &str) -> Result<String, Failure> {
-    let handed = core.applier.handed.lock();
-    let member = handed.1.nodes().find(|(_, member)| member.name == server);
-    let address = member.map(|(_, member)| core.config.reach(&member.name, &member.address).to_owned());
+    let address = members::named(&core.config, &core.applier.membership(), server).map(|contact| contact.address);
     address.ok_or_else(|| Failure::new(Code::Unavailable, format!("There is no member {server:?} to ask.")))
 }
 
@@ -40,7 +39,8 @@ pub async fn call(core: &Arc<Core>, server: &str, request: Request, within: Dura
     let urgent = urgent || matches!(request, Request::Backup(_, _, Step::Freeze { .. } | Step::Confirm | Step::Close));
     let urgent = urgent || matches!(request, Request::ReportsV2 | Request::OpenAround(_));
     let peers = if urgent { &core.network.peers } else { &core.network.bulk };
-    peers.call(&address(core, server)?, None, PARTITIONS, encode(&request)?, within).await
+    let Raw(response) = ask_via::<AskPartitions>(peers, Target::at(&address(core, server)?), request, within).await?;
+    Ok(response)
 }
 
 /// Whether the call may succeed later, or on another server.

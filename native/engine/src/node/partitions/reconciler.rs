@@ -118,7 +118,7 @@ async fn hand_over(replica: &Core, reason: Reason, among: &[u64], failback: &mut
 /// Lets the members of the cluster submit to the partition, and no others.
 async fn admit_users(core: &Core, replica: &Core) -> Result<(), Failure> {
     let users = {
-        let members = &core.applier.handed.lock().1;
+        let members = core.applier.membership();
         let epoch = members.log_id().map_or(0, |log_id| log_id.index + 1);
         Users { epoch, ids: members.nodes().map(|(id, _)| user(*id)).collect() }
     };
@@ -134,7 +134,7 @@ struct Group<'a> {
     core: &'a Core,
     cluster: [u8; 16],
     wanted: Partition,
-    members: StoredMembership,
+    members: Arc<StoredMembership>,
     reports: BTreeMap<String, Report>,
     /// The members that have nearly caught up.
     caught_up: Vec<u64>,
@@ -144,7 +144,7 @@ impl<'a> Group<'a> {
     /// `None` while its members change. Members have caught up if they are near the log index `end`.
     fn of(core: &'a Core, links: &Links, number: u16, replica: &Core, end: u64) -> Option<Group<'a>> {
         let raft = replica.raft().ok()?;
-        let members = replica.applier.handed.lock().1.clone();
+        let members = replica.applier.membership();
         let committed = raft.server_metrics().borrow_watched().membership_config.log_id() == members.log_id();
         if !committed || members.membership().get_joint_config().len() > 1 {
             return None;

@@ -40,7 +40,7 @@ pub async fn run(core: &Arc<Core>, links: &Links) {
 
 /// The names of the members that may hold partitions. Drops the reports of all others.
 fn members(core: &Core, links: &Links) -> BTreeSet<String> {
-    let members = core.applier.handed.lock().1.clone();
+    let members = core.applier.membership();
     let holders = members.nodes().filter(|(_, one)| !one.is_read_replica());
     let names: BTreeSet<String> = holders.map(|(_, one)| one.name.clone()).collect();
     let mut heard = links.heard.lock();
@@ -83,7 +83,7 @@ async fn ask(core: &Arc<Core>, links: &Links, server: String) -> String {
 
 /// The voters of the cluster, and whether they answer.
 pub fn servers(core: &Core, links: &Links) -> Servers {
-    let members = core.applier.handed.lock().1.clone();
+    let members = core.applier.membership();
     let heard = links.heard.lock();
     let health = |name: &str| match heard.get(name) {
         Some(heard) if is_fresh(core, heard) => Health::Up,

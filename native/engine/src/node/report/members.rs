@@ -3,22 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
-
 use crate::base::edn::Edn;
 use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
 use crate::node::core::Core;
+use crate::node::peers::calls::{MemberReport, ReportStatus};
 use crate::node::report::status;
-use crate::node::state::messages::{MEMBER_REPORT, decode, encode};
 use crate::node::tasks::service;
 
 const URL_BYTES_MAX: usize = 2048;
 const CALL_TIMEOUT: Duration = Duration::from_millis(700);
-
-/// The advertised URL, and the status as EDN.
-type Report = (Option<String>, String);
 
 /// Parses the body of [`crate::session::Op::Advertise`]. Fails with `Invalid`.
 pub fn parse_url(body: &[u8]) -> Result<Option<String>, Failure> {
@@ -28,31 +21,28 @@ pub fn parse_url(body: &[u8]) -> Result<Option<String>, Failure> {
     Ok((!url.is_empty()).then(|| url.to_string()))
 }
 
-/// This node's response to [`MEMBER_REPORT`].
-pub fn local(core: &Core) -> Outcome {
+/// This node's response to [`ReportStatus`].
+pub fn local(core: &Core) -> MemberReport {
     let url = core.diagnostics.url.lock().clone();
-    encode::<Report>(&(url, status::status(core).to_string()))
+    MemberReport { url, status: status::status(core).to_string() }
 }
 
 /// Completes `ticket` as [`crate::session::Kind::MemberReports`] describes.
 pub async fn collect(core: Arc<Core>, ticket: u64) {
-    let (core, me) = (&core, service::about(&core));
-    let calls = me.members.iter().filter(|(id, _)| *id != me.node).map(|(id, member)| async move {
-        let address = core.config.reach(&member.name, &member.address);
-        describe(
-            &member.name,
-            core.network.peers.call(address, Some(*id), MEMBER_REPORT, Bytes::new(), CALL_TIMEOUT).await,
-        )
-    });
-    let reports = join_all(calls).await.join(" ");
+    let about = service::about(&core);
+    let others = Vec::from_iter(about.members.iter().filter(|(id, _)| *id != about.node));
+    let targets = others.iter().map(|(id, member)| core.target(*id, member));
+    let responses = core.network.ask_all::<ReportStatus>(Vec::from_iter(targets), &(), CALL_TIMEOUT).await;
+    let reports = others.iter().zip(responses).map(|((_, member), response)| describe(&member.name, response));
+    let reports = Vec::from_iter(reports).join(" ");
     core.answer(ticket, Ok(format!("[{reports}]").into()));
 }
 
-fn describe(name: &str, response: Outcome) -> String {
+fn describe(name: &str, response: Result<MemberReport, Failure>) -> String {
     let edn = Edn::map().text("name", name);
-    match response.and_then(|body| decode::<Report>(&body)) {
+    match response {
         // Quoted, so that one member's malformed status cannot corrupt the others'.
-        Ok((url, status)) => {
+        Ok(MemberReport { url, status }) => {
             edn.raw("reachable", true).text_or_nil("url", url.as_deref()).text("status", &status).end()
         }
         // Releases before 0.4.0 reject the call as unknown.

@@ -1,4 +1,4 @@
-//! The messages that nodes exchange besides Raft's own: the kinds of calls, and their bodies, encoded with postcard.
+//! The bodies of calls that several subjects use, encoded with postcard.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,72 +12,6 @@ use crate::raft_types::{LogId, Member, StoredMembership};
 
 /// Identifies a cluster; chosen at random when the cluster is founded.
 pub type ClusterId = [u8; 16];
-
-/// "Who are you?" → [`About`]. Introductions (kinds below 16) are served to nodes without a cluster too.
-pub const ABOUT: u8 = 1;
-/// Phase 1 of the agreement on a new cluster's id: [`Prepare`] → [`Promise`].
-pub const PREPARE: u8 = 2;
-/// Phase 2: [`Accept`] → [`Promise`].
-pub const ACCEPT: u8 = 3;
-/// A node asks to join: [`Change::Join`] → empty.
-pub const JOIN: u8 = 4;
-/// A leader invites an empty node: [`Invite`] → its raft id, a `u64`.
-pub const INVITE: u8 = 5;
-/// "What do you know of the node with this raft id, a `u64`?" → [`Remembered`], followed since 0.4.0 by an `Option` of
-/// [`Facts`]. Needs level 1. An introduction, because nodes on a copied directory send it.
-pub const REMEMBERED: u8 = 6;
-/// A leader says `true` to a server that it added without a vote, or asks whether one did: a `bool` → a `bool`. 31e8860 does not
-/// know this call.
-pub const AS_LEARNER: u8 = 7;
-/// Empty → the Raft id of a running read replica, an `Option<u64>`. Releases before 0.4.0 reject it with `Invalid`.
-pub const READ_REPLICA: u8 = 8;
-/// A follower's commands, as a batch → empty, once they are committed.
-pub const FORWARD: u8 = 32;
-/// "Up to where must I have applied for a linearizable read?" One byte, 1 for the lease policy → log index `u64`.
-pub const READ_INDEX: u8 = 33;
-/// A membership change for the leader → empty.
-pub const CHANGE: u8 = 34;
-/// A question for this node's host: `within u64 (ms) · question` → its answer.
-pub const ASK: u8 = 35;
-/// A member's digests of its state → this node's, both as a vector of `Digest`. Needs level 1.
-pub const DIGESTS: u8 = 40;
-/// A member whose state is wrong asks for a snapshot, see `tasks::rebuild` → empty, once the snapshot was sent. Needs level 1.
-pub const GIVE_STATE: u8 = 41;
-
-/// The leader is about to remove this server, which gives up its session → empty. 31e8860 does not know this call.
-pub const LEAVE: u8 = 42;
-/// All that concerns partitions, see `tasks::partition_service`. Needs level 1.
-pub const PARTITIONS: u8 = 43;
-/// Empty → the advertised URL and the status, see `report::members`. Releases before 0.4.0 reject it with `Invalid`.
-pub const MEMBER_REPORT: u8 = 44;
-/// Empty → whether a voter is fit to lead. Fails if it is closing. Only used with earlier releases.
-pub const CAN_LEAD: u8 = 45;
-/// How fit a voter is, see `tasks::fitness`. Releases before 0.5.0 reject it with `Invalid`.
-pub const FITNESS: u8 = 46;
-/// The address that a member advertises to clients, if any. Releases before 0.5.0 reject it with `Invalid`.
-pub const CLIENT_ADDRESS: u8 = 56;
-/// From a slow leader: a [`Trial`] → whether this voter would do better, a `bool`. Releases before 0.5.0 reject it.
-pub const TRIAL: u8 = 47;
-/// Padding → the longest that this replica has lately waited for its disk, a `Duration`. Part of a [`TRIAL`].
-pub const DELAY: u8 = 48;
-/// A term, as a `u64` → whether its leader has not answered this voter lately. Releases before 0.5.0 reject it.
-pub const UNRESPONSIVE: u8 = 49;
-/// To a leader: a `tasks::renewals::Renewal` → the revision at which the session began, or 0. Needs level 3.
-pub const RENEW: u8 = 52;
-/// The caller's zone → the responder's, both an `Option<String>`. Releases before 0.5.0 reject it with `Invalid`.
-pub const ZONE: u8 = 50;
-/// A [`Congestion`], for its target or to be passed on to it → empty. Releases before 0.5.0 reject it with `Invalid`.
-pub const CONGESTED: u8 = 51;
-/// When the last backup was taken, a `u64` of ms since 1970 → empty. Releases before 0.5.0 reject it with `Invalid`.
-pub const LAST_BACKUP: u8 = 53;
-/// Empty → this server's wall-clock time, a `u64` of ms since 1970. Releases before 0.6.0 reject it with `Invalid`.
-pub const CLOCK: u8 = 54;
-/// How much data does this member have, and is it out of service to free disk space?
-pub const RECLAIMING: u8 = 58;
-/// Empty → how much more data this server can take, a `space::Room`. Needs level 3.
-pub const ROOM: u8 = 57;
-/// A `tasks::machine::Question` about a server's state machine. Releases before 0.6.0 reject it with `Invalid`.
-pub const MACHINE: u8 = 59;
 
 /// What a quorum's disks and links must achieve, see `tasks::trial`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

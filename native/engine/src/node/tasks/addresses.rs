@@ -7,14 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::messages::{ABOUT, About, Change, JOIN, decode, encode};
+use crate::node::peers::calls::{Introduce, Join};
+use crate::node::peers::{Target, ask_via};
+use crate::node::state::messages::{About, Change};
 use crate::node::tasks::membership;
 use crate::raft_types::{Member, StoredMembership};
 use crate::runtime::aligned;
@@ -28,7 +29,7 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Who answers at `address`, whichever cluster it belongs to.
 pub async fn probe(core: &Core, address: &str) -> Option<About> {
-    decode(&core.network.probes.call(address, None, ABOUT, Bytes::new(), PROBE_TIMEOUT).await.ok()?).ok()
+    ask_via::<Introduce>(&core.network.probes, Target::at(address), (), PROBE_TIMEOUT).await.ok()
 }
 
 /// The addresses at which the member `id` may be, starting with the one in the membership.
@@ -37,8 +38,8 @@ pub fn candidates(core: &Core, id: u64, member: &Member) -> Vec<String> {
     known.extend(core.config.servers.get(&member.name).cloned());
     if let Some(server) = core.parent.upgrade() {
         known.extend(server.config.servers.get(&member.name).cloned());
-        let handed = server.applier.handed.lock();
-        known.extend(handed.1.nodes().filter(|(_, one)| one.name == member.name).map(|(_, one)| one.address.clone()));
+        let membership = server.applier.membership();
+        known.extend(membership.nodes().filter(|(_, one)| one.name == member.name).map(|(_, one)| one.address.clone()));
     }
     known.extend(core.memory.incarnations.lock().of(id).map(|start| start.address.clone()));
     let mut distinct = Vec::new();
@@ -107,7 +108,6 @@ pub async fn announce(core: &Arc<Core>, raft: &RaftNode) {
     }
     let (id, address) = (*raft.node_id(), core.config.address());
     let change = Change::Readdress { id, member: Member::new(core.config.name.clone(), address.into()) };
-    let Ok(body) = encode(&change) else { return };
     let mut metrics = raft.server_metrics();
     loop {
         let known = metrics.borrow_watched().membership_config.get_node(&id).cloned();
@@ -121,7 +121,7 @@ pub async fn announce(core: &Arc<Core>, raft: &RaftNode) {
         let mut outcome = membership::change(core, change.clone(), Instant::now() + ANNOUNCE_TIMEOUT).await;
         for (_, peer) in core.config.peers() {
             if outcome.is_err() {
-                outcome = core.network.peers.call(peer, None, JOIN, body.clone(), ANNOUNCE_TIMEOUT).await.map(drop);
+                outcome = core.network.ask::<Join>(Target::at(peer), change.clone(), ANNOUNCE_TIMEOUT).await;
             }
         }
         if let Err(failure) = outcome {

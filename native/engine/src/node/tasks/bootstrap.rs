@@ -4,22 +4,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
 use crate::datadir::{DataDir, NodeIdentity};
 use crate::node::core::{Core, Identity};
-use crate::node::state::messages::{ABOUT, About, ClusterId, Stage, decode};
+use crate::node::peers::Target;
+use crate::node::peers::calls::Introduce;
+use crate::node::state::messages::{About, ClusterId, Stage};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::forming;
 use crate::node::tasks::machine_check;
 use crate::node::tasks::membership::replica_registry;
 use crate::node::tasks::recovery;
 use crate::node::tasks::returning;
-use crate::raft_types::{Member, StoredMembership};
+use crate::raft_types::Member;
 use crate::runtime::chance::{random_u64, wall_ms};
 
 /// How long a node waits for another to introduce itself.
@@ -95,18 +95,16 @@ async fn attempt(core: &Arc<Core>, grace: Instant) -> Result<(), Failure> {
 }
 
 async fn survey(core: &Arc<Core>) -> Survey {
-    let calls = core.config.peers().map(|(name, address)| async move {
-        let answer = core.network.peers.call(address, None, ABOUT, Bytes::new(), ABOUT_TIMEOUT).await;
-        (name.clone(), address, answer.and_then(|answer| decode::<About>(&answer)))
-    });
+    let targets = Vec::from_iter(core.config.peers().map(|(_, address)| Target::at(address)));
+    let answers = core.network.ask_all::<Introduce>(targets, &(), ABOUT_TIMEOUT).await;
     let mut survey = Survey { found: Vec::new(), silent: Vec::new(), incompatible: Vec::new() };
-    for (name, address, answer) in join_all(calls).await {
+    for ((name, address), answer) in core.config.peers().zip(answers) {
         match answer {
-            Ok(about) => match machine_check::join(core, &name, core.network.peers.machine_at(address).as_ref()) {
+            Ok(about) => match machine_check::join(core, name, core.network.peers.machine_at(address).as_ref()) {
                 Ok(()) => survey.found.push(about),
                 Err(refusal) => survey.incompatible.push((about, refusal)),
             },
-            Err(_) => survey.silent.push(name),
+            Err(_) => survey.silent.push(name.clone()),
         }
     }
     survey
@@ -174,7 +172,7 @@ async fn consider_founding(core: &Arc<Core>, survey: Survey, grace: Instant) -> 
 
 /// A configured server that is known to be a read replica.
 async fn listed_replica<'a>(core: &'a Core, survey: &Survey) -> Option<&'a String> {
-    let root = core.parent.upgrade().map(|node| node.applier.handed.lock().1.clone()).unwrap_or_default();
+    let root = core.parent.upgrade().map(|node| node.applier.membership()).unwrap_or_default();
     for (name, address) in core.config.peers().filter(|_| !core.config.is_partition()) {
         let server = Member::new(name.clone(), address.clone());
         if root.nodes().any(|(_, member)| member.name == *name && member.is_read_replica())
@@ -243,7 +241,7 @@ fn give_up_former(core: &Core, data: &mut DataDir) -> Result<(), Failure> {
         tracing::warn!("The old log was moved to {}. It is not needed and can be deleted.", aside.display());
     }
     // The new log brings the membership; until then this node must ask to join.
-    core.applier.handed.lock().1 = StoredMembership::default();
+    core.applier.queued.lock().membership = Arc::default();
     Ok(())
 }
 

@@ -54,7 +54,7 @@ impl Core {
 
     /// The last entry that the cluster is known to have committed, and the last one in this node's log.
     fn log_ends(&self) -> (Option<LogId>, Option<LogId>) {
-        let handed = self.applier.handed.lock().0;
+        let handed = self.applier.last_queued();
         let Some(metrics) = self.running.read().as_ref().map(|running| running.raft.data_metrics()) else {
             return (handed, None);
         };

@@ -8,8 +8,10 @@ use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
+use crate::node::peers::Target;
+use crate::node::peers::calls::ChangeMembership;
 use crate::node::state::loss::Loss;
-use crate::node::state::messages::{CHANGE, Change, encode};
+use crate::node::state::messages::Change;
 use crate::node::state::view::Leader;
 use crate::node::tasks::membership::{change_here, no_such_member};
 use crate::raft_types::LogId;
@@ -46,7 +48,7 @@ pub async fn change(core: &Arc<Core>, change: Change, deadline: Instant) -> Resu
             Some(Leader::Other { id, address, .. }) => {
                 let timeout = deadline.saturating_duration_since(Instant::now());
                 let outcome =
-                    core.network.peers.call(&address, Some(id), CHANGE, encode(&change)?, timeout).await.map(drop);
+                    core.network.ask::<ChangeMembership>(Target::member(id, &address), change.clone(), timeout).await;
                 // A leader that did not answer may have started the change.
                 asked |=
                     outcome.as_ref().is_err_and(|failure| matches!(failure.code, Code::Unavailable | Code::Timeout));

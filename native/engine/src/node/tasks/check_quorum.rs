@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::FutureExt;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
@@ -12,7 +11,8 @@ use tokio::time::Instant;
 use crate::base::error::Code;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::messages::READ_INDEX;
+use crate::node::peers::Target;
+use crate::node::peers::calls::{ReadIndex, ReadIndexRequest};
 use crate::node::tasks::quorum::{POLLS_PER_TIMEOUT, Voters};
 use crate::runtime::aligned;
 use crate::runtime::watch::Sender;
@@ -20,7 +20,7 @@ use crate::runtime::watch::Sender;
 /// Checks per election timeout.
 const QUESTIONS: u32 = 4;
 /// Asks whether a lease is valid, not for a round of heartbeats.
-const BY_LEASE: &[u8] = &[1];
+const BY_LEASE: ReadIndexRequest = ReadIndexRequest { by_lease: true };
 
 /// Sets `doubt` to the term whose leader says that it has no majority. Runs until dropped.
 pub async fn watch(core: &Core, raft: &RaftNode, doubt: &Sender<Option<u64>>) {
@@ -33,8 +33,7 @@ pub async fn watch(core: &Core, raft: &RaftNode, doubt: &Sender<Option<u64>>) {
         let doubted = match to_ask(core, raft) {
             None => None,
             Some((term, leader, address)) => {
-                let question = Bytes::from_static(BY_LEASE);
-                match core.network.peers.call(&address, Some(leader), READ_INDEX, question, timeout).await {
+                match core.network.ask::<ReadIndex>(Target::member(leader, &address), BY_LEASE, timeout).await {
                     Ok(_) => None,
                     Err(failure) if failure.code == Code::NotLeader => Some(term),
                     // No answer proves nothing: heartbeats show whether the leader is alive.

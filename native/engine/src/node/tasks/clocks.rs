@@ -5,14 +5,13 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::base::error::Failure;
-use crate::base::machine::Outcome;
 use crate::node::core::Core;
-use crate::node::state::messages::{CLOCK, decode, encode};
+use crate::node::peers::members::Contact;
+use crate::node::peers::{Call, Kind, members};
 use crate::node::state::problems::Problem;
 use crate::runtime::aligned;
 use crate::runtime::chance::wall_ms;
@@ -21,9 +20,18 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// Clocks that are synchronized at all differ by far less.
 const DIFFERENCE_MS_MAX: u64 = 1_000;
 
-/// Answers [`CLOCK`].
-pub fn answer() -> Outcome {
-    encode(&wall_ms())
+/// Asks a server for its wall-clock time, in ms since 1970.
+pub struct ReadClock;
+
+impl Call for ReadClock {
+    const KIND: Kind = Kind::Clock;
+    type Request = ();
+    type Response = u64;
+}
+
+/// Answers [`ReadClock`].
+pub fn answer() -> u64 {
+    wall_ms()
 }
 
 /// Runs until dropped. Groups share their node's clock, and those of a simulation differ on purpose.
@@ -49,20 +57,17 @@ pub async fn run(core: &Core) {
 }
 
 async fn compare_all(core: &Core) -> Vec<String> {
-    let members = core.applier.handed.lock().1.clone();
-    let voters = members.voter_ids().filter_map(|id| Some((id, members.get_node(&id)?)));
-    let others = voters.filter(|(_, member)| member.name != core.config.name);
-    let comparisons = Vec::from_iter(others.map(|(id, member)| {
-        compare(core, id, member.name.clone(), core.config.reach(&member.name, &member.address).to_owned())
-    }));
+    let voters = members::other_voters(&core.config, &core.applier.membership());
+    let comparisons = Vec::from_iter(voters.into_iter().map(|voter| compare(core, voter)));
     join_all(comparisons).await.into_iter().flatten().collect()
 }
 
-/// How the clock of the voter `id` differs, if it does. One that is down, or of an older release, does not say.
-async fn compare(core: &Core, id: u64, name: String, address: String) -> Option<String> {
-    let (asked, asked_ms) = (Instant::now(), wall_ms());
-    let answer = core.network.peers.call(&address, Some(id), CLOCK, Bytes::new(), core.call_timeout()).await;
-    let answer = answer.and_then(|answer| decode(&answer));
+/// How the clock of `voter` differs, if it does. One that is down, or of an older release, does not say.
+async fn compare(core: &Core, voter: Contact) -> Option<String> {
+    let name = &voter.name;
+    let asked = Instant::now();
+    let asked_ms = wall_ms();
+    let answer = core.network.ask::<ReadClock>(voter.target(), (), core.call_timeout()).await;
     let its_ms = answer.inspect_err(|failure| tracing::trace!("{name} did not tell its time: {failure}")).ok()?;
     let difference = difference(asked_ms, asked_ms + asked.elapsed().as_millis() as u64, its_ms)?;
     Some(format!("{name} is {difference} {}", core.config.name))

@@ -26,7 +26,8 @@ use crate::base::error::{Code, Failure};
 use crate::kv::op::{LimitedTick, SplitOp, TwoPhase, Txn, Upkeep};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::messages::ABOUT;
+use crate::node::peers::Target;
+use crate::node::peers::calls::Ping;
 use crate::node::state::pending::{FLAGS, MACHINE_STARTED, MAPPED};
 use crate::node::state::view::Leader;
 use crate::raft_types::Member;
@@ -180,7 +181,7 @@ async fn version_of(core: &Core, id: u64, member: &Member) -> (String, Option<u1
         return (member.name.clone(), Some(core.config.level));
     }
     let address = core.config.reach(&member.name, &member.address);
-    let answers = core.network.peers.call(address, Some(id), ABOUT, Bytes::new(), ANSWER).await.is_ok();
+    let answers = core.network.ask::<Ping>(Target::member(id, address), (), ANSWER).await.is_ok();
     let known = core.network.peers.stats_of(address, id).filter(|_| answers);
     (member.name.clone(), known.and_then(|peer| peer.life).map(|life| life.level))
 }

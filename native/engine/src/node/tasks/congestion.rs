@@ -9,15 +9,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
 
+use crate::base::error::Failure;
 use crate::base::limits::TRIAL_BYTES_MAX;
-use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::node::core::Core;
-use crate::node::state::messages::{ABOUT, CONGESTED, Congestion, Trial, decode, encode};
+use crate::node::peers::calls::Ping;
+use crate::node::peers::{Call, Kind, Target, ask_via};
+use crate::node::state::messages::{Congestion, Trial};
 use crate::node::tasks::{relays, trial, watchdog};
 use crate::runtime::aligned;
 use crate::runtime::cooldown::Cooldown;
@@ -159,25 +160,32 @@ async fn report(
 ) -> Option<()> {
     let (period, raft) = (watchdog::period(core), core.raft().ok()?);
     // With a timeout of its own, the call would count as unanswered, and start a search for a relay.
-    let answered = timeout(period / 2, pool.call(others.get(&target)?, None, ABOUT, Bytes::new(), period));
+    let answered = timeout(period / 2, ask_via::<Ping>(pool, Target::at(others.get(&target)?), (), period));
     if answered.await.is_ok_and(|answer| answer.is_ok()) {
         return None;
     }
     let helpers = trial::fast_quorum(core, &raft, trial, |id| id != target && is_fast(id)).await;
     tracing::debug!("{} tried its links without {target:x}, with {trial:?}: {helpers:?}.", core.config.name);
     core.health.note_link_trial(helpers.is_some(), period * PAUSE_MAX);
-    let body = encode(&Congestion { target, reporter: *raft.node_id(), trial }).ok()?;
-    let mut calls = Vec::new();
-    for id in helpers? {
-        calls.push(core.network.peers.call(others.get(&id)?, Some(id), CONGESTED, body.clone(), period * 2));
-    }
+    let report = Congestion { target, reporter: *raft.node_id(), trial };
+    let helpers = helpers?.into_iter().map(|id| Some(Target::member(id, others.get(&id)?)));
+    let responses = core.network.ask_all::<ReportCongestion>(helpers.collect::<Option<Vec<_>>>()?, &report, period * 2);
     // Older releases reject the call. If the link stays congested, there is another report.
-    join_all(calls).await.into_iter().find_map(Result::ok).map(drop)
+    responses.await.into_iter().find_map(Result::ok)
 }
 
-/// Answers [`CONGESTED`] from the member `from`.
-pub async fn receive(core: &Core, from: u64, body: Bytes) -> Outcome {
-    let (report, period): (Congestion, _) = (decode(&body)?, watchdog::period(core));
+/// Reports a congested link to the server at its other end, or to one that passes the report on.
+pub struct ReportCongestion;
+
+impl Call for ReportCongestion {
+    const KIND: Kind = Kind::Congested;
+    type Request = Congestion;
+    type Response = ();
+}
+
+/// Answers [`ReportCongestion`] from the member `from`.
+pub async fn receive(core: &Core, from: u64, report: Congestion) -> Result<(), Failure> {
+    let period = watchdog::period(core);
     if report.target == core.identity.read().node {
         // A server that was paused a moment ago has looked congested.
         if core.health.recent_delay() < period / 2 {
@@ -185,9 +193,9 @@ pub async fn receive(core: &Core, from: u64, body: Bytes) -> Outcome {
             core.groups.all().iter().for_each(|group| group.health.note_congestion(report, period * 2));
         }
     } else if let Some(address) = others(core).get(&report.target).filter(|_| from == report.reporter) {
-        core.network.peers.call(address, Some(report.target), CONGESTED, body, period).await?;
+        core.network.ask::<ReportCongestion>(Target::member(report.target, address), report, period).await?;
     }
-    Ok(Bytes::new())
+    Ok(())
 }
 
 #[cfg(test)]

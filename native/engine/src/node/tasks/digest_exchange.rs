@@ -16,8 +16,10 @@ use crate::node::apply::apply_queue::Work;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::apply::shared::Progress;
 use crate::node::core::Core;
+use crate::node::peers::calls::Ping;
+use crate::node::peers::{Body, Call, Kind, Target, members};
 use crate::node::state::divergence::{Diverged, Range, Report};
-use crate::node::state::messages::{ABOUT, DIGESTS, encode};
+use crate::node::state::messages::encode;
 use crate::node::state::observer::StateProblem;
 use crate::node::state::problems::Problem;
 use crate::node::tasks::{machine_check, rebuild};
@@ -32,7 +34,25 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Releases of a lower cluster version know nothing of digests.
 const REQUIRED_VERSION: u16 = 1;
 
-/// Reads the body of [`DIGESTS`] or of its answer.
+/// Sends a member this node's digests, and returns that member's.
+pub struct ExchangeDigests;
+
+impl Call for ExchangeDigests {
+    const KIND: Kind = Kind::Digests;
+    type Request = Report;
+    type Response = Report;
+}
+
+impl Body for Report {
+    fn encode(self) -> Result<Bytes, Failure> {
+        encode(&self)
+    }
+
+    fn decode(bytes: Bytes) -> Result<Report, Failure> {
+        decode_report(&bytes)
+    }
+}
+
 fn decode_report(mut body: &[u8]) -> Result<Report, Failure> {
     let report = Report {
         digests: next_field(&mut body)?,
@@ -92,13 +112,13 @@ async fn tell(core: &Arc<Core>, membership: &StoredMembership, told: &mut BTreeM
     if version == 0 {
         return;
     }
-    let Ok(body) = encode(&report) else { return };
     told.retain(|id, _| membership.get_node(id).is_some());
-    let behind = membership.nodes().filter(|(id, _)| **id != me && told.get(id) != Some(&version));
-    let calls = behind.map(|(id, member)| {
-        let (address, body) = (core.config.reach(&member.name, &member.address).to_string(), body.clone());
-        let before = core.applier.divergence.table.lock().spoke(*id);
-        async move { (*id, before, exchange(core, *id, &address, body).await) }
+    let mut behind = members::all(&core.config, membership);
+    behind.retain(|member| member.id != me && told.get(&member.id) != Some(&version));
+    let calls = behind.into_iter().map(|member| {
+        let report = report.clone();
+        let before = core.applier.divergence.table.lock().spoke(member.id);
+        async move { (member.id, before, exchange(core, member.id, &member.address, report).await) }
     });
     for (id, before, heard) in join_all(calls).await {
         match heard {
@@ -113,33 +133,32 @@ async fn tell(core: &Arc<Core>, membership: &StoredMembership, told: &mut BTreeM
 }
 
 /// Sends this node's digests to one member and returns that member's.
-async fn exchange(core: &Core, id: u64, address: &str, body: Bytes) -> Result<Report, Failure> {
+async fn exchange(core: &Core, id: u64, address: &str, own: Report) -> Result<Report, Failure> {
     if peer_version(core, id, address).await? < REQUIRED_VERSION {
         return Err(Failure::new(Code::Unavailable, "Its release does not compare states."));
     }
-    decode_report(&core.network.peers.call(address, Some(id), DIGESTS, body, TIMEOUT).await?)
+    core.network.ask::<ExchangeDigests>(Target::member(id, address), own, TIMEOUT).await
 }
 
 /// The cluster version of the release of a member, which is called if its cluster version is unknown.
 pub async fn peer_version(core: &Core, id: u64, address: &str) -> Result<u16, Failure> {
     let known = || core.network.peers.stats_of(address, id)?.life;
     if known().is_none() {
-        core.network.peers.call(address, Some(id), ABOUT, Bytes::new(), TIMEOUT).await?;
+        core.network.ask::<Ping>(Target::member(id, address), (), TIMEOUT).await?;
     }
     Ok(known().map_or(0, |life| life.level))
 }
 
 /// Accepts the digests of another member and returns this node's. Fails with `Unavailable` if this node does not know
 /// it as a member yet; the other one then sends them again.
-pub fn hear(core: &Core, from: u64, body: &[u8]) -> Result<Bytes, Failure> {
-    let report = decode_report(body)?;
+pub fn hear(core: &Core, from: u64, report: &Report) -> Result<Report, Failure> {
     if core.raft()?.server_metrics().borrow_watched().membership_config.get_node(&from).is_none() {
         return Err(Failure::new(Code::Unavailable, format!("This node does not know {from:x} as a member.")));
     }
     // First, so that `report` is compared with this node's current machine version.
     let (own, _) = core.applier.divergence.enter_own(core.identity.read().node);
-    core.applier.divergence.enter(from, &report);
-    encode(&own)
+    core.applier.divergence.enter(from, report);
+    Ok(own)
 }
 
 /// Puts this node back into service after its wrong state was replaced by another member's.

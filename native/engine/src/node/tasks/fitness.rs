@@ -10,10 +10,10 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
 use crate::node::core::Core;
+use crate::node::peers::{Body, Call, Kind, Target};
 use crate::node::state::health::{Fitness, Grade};
-use crate::node::state::messages::{CAN_LEAD, FITNESS, decode, encode};
+use crate::node::state::messages::{decode, encode};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::quorum::Voters;
 
@@ -25,16 +25,48 @@ const STUCK_HOST: Duration = Duration::from_secs(60);
 /// The grades of the voters that answered, by their ids.
 pub type Survey = BTreeMap<u64, Grade>;
 
-/// The body of [`FITNESS`].
+/// Asks a voter for its grade, and for those of voters that the caller cannot reach.
+pub struct AskFitness;
+
+impl Call for AskFitness {
+    const KIND: Kind = Kind::Fitness;
+    type Request = Question;
+    type Response = Grades;
+}
+
+/// Asks a voter of release 0.4.0 whether it can lead. Fails if it is closing.
+pub struct CanLead;
+
+impl Call for CanLead {
+    const KIND: Kind = Kind::CanLead;
+    type Request = ();
+    type Response = bool;
+}
+
+/// The request of [`AskFitness`].
 #[derive(Serialize, Deserialize)]
-struct Question {
+pub struct Question {
     /// The caller's own fitness.
     caller: Fitness,
     /// Voters that the caller cannot reach, and that the responder should ask in its place.
     relay_to: Vec<u64>,
 }
 
-/// The response to [`FITNESS`]. 0.5.0 sends and reads only the first field.
+/// The response to [`AskFitness`].
+pub struct Grades(Survey);
+
+impl Body for Grades {
+    fn encode(self) -> Result<Bytes, Failure> {
+        let fitness = self.0.iter().map(|(id, grade)| (*id, Fitness::from(*grade))).collect();
+        encode(&Response { fitness, grades: self.0 })
+    }
+
+    fn decode(bytes: Bytes) -> Result<Grades, Failure> {
+        read_response(&bytes).map(Grades)
+    }
+}
+
+/// [`Grades`] on the wire. 0.5.0 sends and reads only the first field.
 #[derive(Serialize, Deserialize)]
 struct Response {
     /// Of the responder, and of the voters that it has asked.
@@ -64,9 +96,8 @@ pub fn is_host_stuck(core: &Core) -> bool {
     core.host.as_ref().map(|host| host.lag()).is_some_and(|(_, waiting, still)| waiting > 0 && still >= STUCK_HOST)
 }
 
-/// Answers [`FITNESS`] from the member `from`.
-pub async fn answer(core: &Core, from: u64, body: &[u8]) -> Outcome {
-    let question: Question = decode(body)?;
+/// Answers [`AskFitness`] from the member `from`.
+pub async fn answer(core: &Core, from: u64, question: Question) -> Result<Grades, Failure> {
     let raft = core.raft()?;
     let voters = Voters::of(core, &raft);
     if question.caller == Fitness::Unfit && voters.addresses().any(|(id, _)| id == from) {
@@ -75,13 +106,12 @@ pub async fn answer(core: &Core, from: u64, body: &[u8]) -> Outcome {
     let own = grade(core)?;
     let mut grades = ask(core, &voters, |id| question.relay_to.contains(&id), &[], election_timeout(core) / 2).await;
     grades.insert(*raft.node_id(), own);
-    let fitness = grades.iter().map(|(id, grade)| (*id, Fitness::from(*grade))).collect();
-    encode(&Response { fitness, grades })
+    Ok(Grades(grades))
 }
 
-/// Answers [`CAN_LEAD`], which only earlier releases ask.
-pub fn answer_can_lead(core: &Core) -> Outcome {
-    encode(&(grade(core)? >= Grade::Doubtful))
+/// Answers [`CanLead`], which only earlier releases ask.
+pub fn answer_can_lead(core: &Core) -> Result<bool, Failure> {
+    Ok(grade(core)? >= Grade::Doubtful)
 }
 
 /// The grade of the voter `id`. Fails if it is unreachable or closing.
@@ -118,15 +148,14 @@ async fn ask(core: &Core, voters: &Voters, whom: impl Fn(u64) -> bool, relay_to:
 }
 
 async fn ask_one(core: &Core, id: u64, address: &str, relay_to: &[u64], within: Duration) -> Result<Survey, Failure> {
-    let question = encode(&Question { caller: core.health.fitness(), relay_to: relay_to.to_vec() })?;
-    match core.network.peers.call(address, Some(id), FITNESS, question, within).await {
-        // An older release knows only whether its state machine has failed.
-        Err(failure) if failure.code == Code::Invalid => {
-            let response = core.network.peers.call(address, Some(id), CAN_LEAD, Bytes::new(), within).await;
-            Ok(Survey::from([(id, read_can_lead(response)?)]))
-        }
-        response => read_response(&response?),
+    let target = Target::member(id, address);
+    let question = Question { caller: core.health.fitness(), relay_to: relay_to.to_vec() };
+    if let Some(Grades(grades)) = core.network.ask_if_supported::<AskFitness>(target, question, within).await? {
+        return Ok(grades);
     }
+    // An older release knows only whether its state machine has failed.
+    let can_lead = core.network.ask_if_supported::<CanLead>(target, (), within).await?;
+    Ok(Survey::from([(id, grade_of_older_release(can_lead))]))
 }
 
 fn read_response(body: &[u8]) -> Result<Survey, Failure> {
@@ -137,12 +166,9 @@ fn read_response(body: &[u8]) -> Result<Survey, Failure> {
     Ok(fitness.into_iter().map(|(id, fitness)| (id, fitness.into())).collect())
 }
 
-fn read_can_lead(response: Outcome) -> Result<Grade, Failure> {
-    match response {
-        // Releases before 0.4.0 reject the call as unknown, but accept a transfer.
-        Err(failure) if failure.code == Code::Invalid => Ok(Grade::Fit),
-        response => Ok(if decode(&response?)? { Grade::Fit } else { Grade::Impaired }),
-    }
+/// Releases before 0.4.0 do not say whether they can lead, but accept a transfer.
+fn grade_of_older_release(can_lead: Option<bool>) -> Grade {
+    if can_lead == Some(false) { Grade::Impaired } else { Grade::Fit }
 }
 
 fn election_timeout(core: &Core) -> Duration {
@@ -156,9 +182,9 @@ mod tests {
 
     #[test]
     fn a_voter_of_an_older_release_is_a_candidate() {
-        assert_eq!(read_can_lead(Err(Failure::invalid("There is no call of kind 45."))), Ok(Grade::Fit));
-        assert_eq!(read_can_lead(encode(&false)), Ok(Grade::Impaired));
-        assert!(read_can_lead(Err(Failure::closed())).is_err());
+        assert_eq!(grade_of_older_release(None), Grade::Fit);
+        assert_eq!(grade_of_older_release(Some(true)), Grade::Fit);
+        assert_eq!(grade_of_older_release(Some(false)), Grade::Impaired);
     }
 
     #[test]

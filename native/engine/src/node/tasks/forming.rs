@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::base::error::{Code, Failure};
 use crate::datadir::DataDir;
 use crate::node::core::Core;
-use crate::node::state::messages::{ACCEPT, Accept, Ballot, ClusterId, PREPARE, Prepare, Promise, decode, encode};
+use crate::node::peers::{Call, Kind, Target};
+use crate::node::state::messages::{Accept, Ballot, ClusterId, Prepare, Promise, decode, encode};
 use crate::runtime::chance::fill_random;
 
 /// How long one phase waits for answers.
@@ -140,7 +140,7 @@ pub async fn propose(core: &Arc<Core>) -> Result<Option<ClusterId>, Failure> {
     let ballot = Ballot { round: known.promised.round + 1, proposer: hash(&core.config.name) };
     let request = Prepare { ballot, servers: servers.clone() };
     let own = prepare(core, &request)?;
-    let promises = ask_all(core, PREPARE, &request, own).await?;
+    let promises = ask_all::<SendPrepare>(core, request, own).await;
     let Some(promises) = majority(core, promises) else { return Ok(None) };
     let adopted = promises.iter().filter_map(|promise| promise.accepted).max_by_key(|(ballot, _)| *ballot);
     let cluster = match adopted {
@@ -149,21 +149,38 @@ pub async fn propose(core: &Arc<Core>) -> Result<Option<ClusterId>, Failure> {
     };
     let request = Accept { ballot, cluster, servers };
     let own = accept(core, &request)?;
-    let answers = ask_all(core, ACCEPT, &request, own).await?;
+    let answers = ask_all::<SendAccept>(core, request, own).await;
     Ok(majority(core, answers).map(|_| cluster))
 }
 
-async fn ask_all<T: Serialize>(core: &Arc<Core>, kind: u8, request: &T, own: Promise) -> Result<Vec<Promise>, Failure> {
-    let body = encode(request)?;
-    let calls = core
-        .config
-        .peers()
-        .map(|(_, address)| core.network.peers.call(address, None, kind, body.clone(), PHASE_TIMEOUT));
-    let answers = join_all(calls).await;
+/// Phase 1: asks a server for a promise.
+pub struct SendPrepare;
+
+impl Call for SendPrepare {
+    const KIND: Kind = Kind::Prepare;
+    type Request = Prepare;
+    type Response = Promise;
+}
+
+/// Phase 2: asks a server to accept a cluster id.
+pub struct SendAccept;
+
+impl Call for SendAccept {
+    const KIND: Kind = Kind::Accept;
+    type Request = Accept;
+    type Response = Promise;
+}
+
+async fn ask_all<C>(core: &Core, request: C::Request, own: Promise) -> Vec<Promise>
+where
+    C: Call<Request: Clone, Response = Promise> + 'static,
+{
+    let targets = Vec::from_iter(core.config.peers().map(|(_, address)| Target::at(address)));
+    let answers = core.network.ask_all::<C>(targets, &request, PHASE_TIMEOUT);
     let mut promises = vec![own];
     // Silence and refusals count the same: that server did not agree.
-    promises.extend(answers.into_iter().flatten().filter_map(|answer| decode::<Promise>(&answer).ok()));
-    Ok(promises)
+    promises.extend(answers.await.into_iter().flatten());
+    promises
 }
 
 fn majority(core: &Core, promises: Vec<Promise>) -> Option<Vec<Promise>> {

@@ -7,15 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
 use tokio::time::timeout_at;
 
 use crate::base::error::Failure;
-use crate::base::machine::Outcome;
 use crate::datadir::BackupRecord;
 use crate::node::core::Core;
-use crate::node::state::messages::{LAST_BACKUP, decode, encode};
+use crate::node::peers::members::Contact;
+use crate::node::peers::{Call, Kind, members};
 use crate::node::tasks::machine_check::STATE_MACHINE;
 use crate::runtime::aligned;
 use crate::runtime::chance::wall_ms;
@@ -69,9 +67,18 @@ pub fn record(core: &Core, time_ms: u64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Answers [`LAST_BACKUP`].
-pub fn answer(core: &Core, body: &[u8]) -> Outcome {
-    learn(core, decode(body)?).map(|()| Bytes::new())
+/// Tells a member when the last backup was taken, in ms since 1970.
+pub struct AnnounceBackup;
+
+impl Call for AnnounceBackup {
+    const KIND: Kind = Kind::LastBackup;
+    type Request = u64;
+    type Response = ();
+}
+
+/// Answers [`AnnounceBackup`].
+pub fn answer(core: &Core, time_ms: u64) -> Result<(), Failure> {
+    learn(core, time_ms)
 }
 
 fn save(core: &Core) -> Result<(), Failure> {
@@ -103,16 +110,13 @@ pub async fn run(core: &Arc<Core>) {
 }
 
 async fn tell(core: &Core) {
-    let Some(Ok(body)) = time_ms(core).map(|time_ms| encode(&time_ms)) else { return };
+    let Some(time_ms) = time_ms(core) else { return };
     let Some(leader) = core.leadership.borrow().leader_name().map(str::to_owned) else { return };
-    let (members, me) = (core.applier.handed.lock().1.clone(), &core.config.name);
-    let receivers =
-        members.nodes().filter(|(_, member)| member.name != *me && (leader == *me || leader == member.name));
-    let calls = Vec::from_iter(receivers.map(|(id, member)| {
-        let address = core.config.reach(&member.name, &member.address);
-        core.network.peers.call(address, Some(*id), LAST_BACKUP, body.clone(), core.call_timeout())
-    }));
-    for failure in join_all(calls).await.into_iter().filter_map(Result::err) {
+    let mut receivers = members::others(&core.config, &core.applier.membership());
+    receivers.retain(|member| leader == core.config.name || leader == member.name);
+    let targets = receivers.iter().map(Contact::target);
+    let responses = core.network.ask_all::<AnnounceBackup>(targets, &time_ms, core.call_timeout());
+    for failure in responses.await.into_iter().filter_map(Result::err) {
         tracing::trace!("A member did not take the time of the last backup: {failure}");
     }
 }

@@ -3,6 +3,7 @@
 //! A newcomer is a learner until it has caught up, then it gets its vote. A node that lost its disk comes back under a new
 //! raft id and takes the place of its former self in one change, so a vote is never cast twice under one id.
 
+pub mod calls;
 pub mod completion;
 pub mod departure;
 mod misnamed;
@@ -13,7 +14,6 @@ mod waits;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, ForwardReason, RaftError};
@@ -24,10 +24,13 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::MEMBERS_MAX;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::messages::{ABOUT, AS_LEARNER, About, Change, INVITE, Invite, LEAVE, Stage, decode, encode};
+use crate::node::peers::Target;
+use crate::node::peers::calls::Introduce;
+use crate::node::state::messages::{About, Change, Invite, Stage};
 use crate::node::tasks::change_requests::{late, majority_lost, unfinished};
 use crate::node::tasks::keepalive;
 use crate::node::tasks::machine::newcomers;
+use crate::node::tasks::membership::calls::{EndSession, MarkLearner, SendInvite};
 use crate::node::tasks::partition_service;
 use crate::node::tasks::succession::{self, Reason};
 use crate::raft_types::{Member, MemberKind, Membership, TypeConfig};
@@ -160,7 +163,7 @@ async fn about(core: &Core, address: &str) -> Result<About, Failure> {
 }
 
 async fn about_within(core: &Core, address: &str, timeout: Duration) -> Result<About, Failure> {
-    decode(&core.network.peers.call(address, None, ABOUT, Bytes::new(), timeout).await?)
+    core.network.ask::<Introduce>(Target::at(address), (), timeout).await
 }
 
 /// The timeout of a probe that must not mistake a slow server for a dead one.
@@ -171,12 +174,9 @@ fn probe_timeout(core: &Core) -> Duration {
 /// Whether `member` was added without a vote by this or a former leader; `added`: it is told that it was.
 async fn as_learner(core: &Core, member: &Member, added: bool) -> Result<bool, Failure> {
     let address = core.config.reach(&member.name, &member.address);
-    match core.network.peers.call(address, None, AS_LEARNER, encode(&added)?, probe_timeout(core)).await {
-        Ok(answer) => decode(&answer),
-        // An older release: it gets a vote for asking.
-        Err(failure) if failure.code == Code::Invalid => Ok(false),
-        Err(failure) => Err(failure),
-    }
+    let answer = core.network.ask_if_supported::<MarkLearner>(Target::at(address), added, probe_timeout(core)).await?;
+    // An older release: it gets a vote for asking.
+    Ok(answer.unwrap_or(false))
 }
 
 /// The raft id of a server that is to be added; an empty one is invited first.
@@ -194,9 +194,8 @@ async fn identify(core: &Arc<Core>, member: &Member) -> Result<u64, Failure> {
     let cluster = core.identity.read().cluster.ok_or_else(|| core.not_ready())?;
     match present.stage {
         Stage::Empty => {
-            let invite = encode(&Invite { cluster, name: member.name.clone() })?;
-            let answer = core.network.peers.call(&member.address, None, INVITE, invite, probe_timeout(core)).await?;
-            decode::<u64>(&answer)
+            let invite = Invite { cluster, name: member.name.clone() };
+            core.network.ask::<SendInvite>(Target::at(&member.address), invite, probe_timeout(core)).await
         }
         _ if present.cluster == Some(cluster) => Ok(present.node),
         _ => {
@@ -401,7 +400,7 @@ async fn remove(core: &Core, raft: &RaftNode, name: &str) -> Result<(), Failure>
     } else {
         // The session of one that does not answer ends by itself.
         let address = core.config.reach(&member.name, &member.address);
-        drop(core.network.peers.call(address, None, LEAVE, Bytes::new(), ABOUT_TIMEOUT).await);
+        drop(core.network.ask::<EndSession>(Target::at(address), (), ABOUT_TIMEOUT).await);
     }
     commit(raft, change, false).await?.map_err(refused)?;
     tracing::info!("Removed {name} ({id:x}) from the cluster.");

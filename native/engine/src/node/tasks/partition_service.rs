@@ -18,8 +18,9 @@ use crate::base::planted::{self, Defect};
 use crate::kv::remote_watch::Wanted;
 use crate::node::apply::placed::other_layout;
 use crate::node::core::Core;
+use crate::node::peers::{Call, Kind, Raw, Target};
 use crate::node::state::links::{Links, Report};
-use crate::node::state::messages::{ClusterId, PARTITIONS, decode, encode};
+use crate::node::state::messages::{ClusterId, decode, encode};
 use crate::node::state::pending::Reply;
 use crate::node::state::problems::Problem;
 use crate::node::state::read_queue::Then;
@@ -35,7 +36,16 @@ use crate::session::Consistency;
 /// A replica is ready if its apply lag is at most this many entries.
 pub const READY_ENTRIES: u64 = 64;
 
-/// The body of the call [`PARTITIONS`]. Numbers are those of partitions.
+/// Sends a server a request about partitions. The type of the response depends on the request.
+pub struct AskPartitions;
+
+impl Call for AskPartitions {
+    const KIND: Kind = Kind::Partitions;
+    type Request = Request;
+    type Response = Raw;
+}
+
+/// The request of [`AskPartitions`]. Numbers are those of partitions.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
     /// → a [`Report`] of each replica, by number.
@@ -300,17 +310,11 @@ fn reported_id(replica: &Core) -> u64 {
 /// Fails with `Membership` unless the joining server at `address` has the map's layout, or with the call's error.
 pub async fn check_newcomer(core: &Core, name: &str, address: &str) -> Result<(), Failure> {
     let Some(map) = core.applier.placed.borrow().map.clone() else { return Ok(()) };
-    let answer =
-        core.network.peers.call(address, None, PARTITIONS, encode(&Request::Layout)?, core.call_timeout()).await;
+    let answer = core.network.ask::<AskPartitions>(Target::at(address), Request::Layout, core.call_timeout()).await;
     // The connection may be from before it knew its cluster.
-    let answer = answer.map_err(|failure| Failure::new(Code::Unavailable, failure.message))?;
+    let Raw(answer) = answer.map_err(|failure| Failure::new(Code::Unavailable, failure.message))?;
     if decode::<Option<Layout>>(&answer)?.as_ref() == map.configured() {
         return Ok(());
     }
     Err(Failure::new(Code::Membership, format!("{name:?} cannot join. {}", other_layout())))
-}
-
-/// [`answer`] for a request as it came over the wire.
-pub async fn receive(core: &Arc<Core>, body: &[u8]) -> Outcome {
-    answer(core, decode(body)?).await
 }

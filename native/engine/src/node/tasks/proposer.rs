@@ -20,8 +20,9 @@ use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::node::apply::applier;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
+use crate::node::peers::calls::Forward;
+use crate::node::peers::{Call, Raw, Target, ask_via};
 use crate::node::state::forwarded::ForwardQueue;
-use crate::node::state::messages::FORWARD;
 use crate::node::state::problems::Problem;
 use crate::node::state::view::{Leader, View};
 use crate::node::tasks::foreign;
@@ -226,9 +227,9 @@ impl Proposer {
             let body = batch.finish(0, 0).0;
             let timeout = self.forward_timeout(body.len());
             let timer = self.core.diagnostics.commit_latency.start();
-            let (peers, address) = (self.core.network.forwarding.clone(), address.to_string());
+            let (peers, address) = (self.core.network.pool(Forward::POOL).clone(), address.to_string());
             self.flights.push(Box::pin(async move {
-                let outcome = peers.call(&address, Some(leader), FORWARD, body, timeout).await;
+                let outcome = ask_via::<Forward>(&peers, Target::member(leader, &address), Raw(body), timeout).await;
                 conclude(outcome.map(|_| timer.stop()), own, replies)
             }));
         }

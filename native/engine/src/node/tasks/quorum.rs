@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
@@ -15,9 +14,10 @@ use tokio::time::Instant;
 use crate::base::error::Code;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
+use crate::node::peers::Target;
+use crate::node::peers::calls::Ping;
 use crate::node::state::event_log::Kind;
 use crate::node::state::loss::Loss;
-use crate::node::state::messages::ABOUT;
 use crate::node::state::problems::Problem;
 use crate::node::state::view::Leader;
 use crate::runtime::aligned;
@@ -274,7 +274,7 @@ impl Watch<'_> {
     async fn call(&mut self, voters: &Voters, within: Duration) {
         let (core, asked) = (self.core, Instant::now());
         let calls = voters.others.iter().map(|(id, (who, address))| async move {
-            (*id, who, core.network.peers.call(address, Some(*id), ABOUT, Bytes::new(), within).await)
+            (*id, who, core.network.ask::<Ping>(Target::member(*id, address), (), within).await)
         });
         for (id, who, answer) in join_all(calls).await {
             let Err(failure) = answer else {

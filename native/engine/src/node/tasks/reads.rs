@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::BufMut;
 use futures_util::FutureExt;
 use openraft::ReadPolicy;
 use tokio::time::timeout;
@@ -20,7 +20,8 @@ use crate::base::machine_version::BARRIER_KEY;
 use crate::base::planted::{self, Defect};
 use crate::kv::op::Barrier;
 use crate::node::core::Core;
-use crate::node::state::messages::READ_INDEX;
+use crate::node::peers::Target;
+use crate::node::peers::calls::{LogIndex, ReadIndex, ReadIndexRequest};
 use crate::node::state::problems::Problem;
 use crate::node::state::read_queue::{Then, Waiting};
 use crate::node::state::view::Leader;
@@ -158,13 +159,10 @@ async fn ask_leader(core: &Arc<Core>, leader: Option<Leader>, policy: ReadPolicy
     match leader {
         Some(Leader::Me) => confirm(core, policy).await,
         Some(Leader::Other { id, address, .. }) => {
-            let body = Bytes::copy_from_slice(&[u8::from(policy == ReadPolicy::LeaseRead)]);
+            let request = ReadIndexRequest { by_lease: policy == ReadPolicy::LeaseRead };
             let timeout = Duration::from_millis(core.config.election_timeout_ms * 2);
-            let mut answer = core.network.peers.call(&address, Some(id), READ_INDEX, body, timeout).await?;
-            if answer.len() != 8 {
-                return Err(Failure::new(Code::Corrupt, "A read index must have eight bytes."));
-            }
-            Ok(answer.get_u64_le())
+            let LogIndex(index) = core.network.ask::<ReadIndex>(Target::member(id, &address), request, timeout).await?;
+            Ok(index)
         }
         None => Err(Failure::new(Code::Unavailable, "There is no leader.")),
     }

@@ -19,8 +19,8 @@ use crate::base::error::{Code, Failure};
 use crate::node::apply::apply_queue::{Hold, Replacement, Work};
 use crate::node::apply::machine_code::no_initial_state;
 use crate::node::core::Core;
+use crate::node::peers::{Call, Kind, Pool, Raw, Target};
 use crate::node::state::divergence::Expected;
-use crate::node::state::messages::{GIVE_STATE, decode, encode};
 use crate::node::tasks::digest_exchange::{peer_version, state_replaced};
 use crate::node::tasks::succession::{self, Reason};
 use crate::raft_types::Member;
@@ -39,9 +39,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Releases of a lower cluster version do not send their state.
 const REQUIRED_VERSION: u16 = 1;
 
+/// Asks a member to send a snapshot. It responds once the snapshot has been sent.
+pub struct GiveState;
+
+impl Call for GiveState {
+    const KIND: Kind = Kind::GiveState;
+    const POOL: Pool = Pool::Bulk;
+    type Request = Wanted;
+    type Response = Raw;
+}
+
 /// Asks for a snapshot with at least the log entries below `next`, to be sent under `token`.
 #[derive(Serialize, Deserialize)]
-struct Wanted {
+pub struct Wanted {
     token: u64,
     next: u64,
 }
@@ -94,7 +104,7 @@ async fn rebuild(core: &Arc<Core>, from: Option<&str>, deadline: Instant) -> Res
     state_replaced(core).await;
     // openraft must not see a snapshot of entries that it has not committed yet, and this node's next one would be
     // such.
-    while core.applier.handed.lock().0 < last {
+    while core.applier.last_queued() < last {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     tracing::info!("Replaced this server's state by another member's, as of index {index}.");
@@ -234,8 +244,7 @@ async fn take_from(core: &Core, donor: &Donor, next: u64, deadline: Instant) -> 
     let (taken, snapshot) = oneshot::channel();
     *core.applier.divergence.expected.lock() = Some(Expected { token, taken });
     let within = deadline.saturating_duration_since(Instant::now());
-    let asked =
-        core.network.bulk.call(address, Some(donor.id), GIVE_STATE, encode(&Wanted { token, next })?, within).await;
+    let asked = core.network.ask::<GiveState>(Target::member(donor.id, address), Wanted { token, next }, within).await;
     *core.applier.divergence.expected.lock() = None;
     asked?;
     let snapshot = snapshot
@@ -251,8 +260,8 @@ async fn take_from(core: &Core, donor: &Donor, next: u64, deadline: Instant) -> 
 }
 
 /// Sends a snapshot to another member whose state is wrong.
-pub async fn give(core: &Arc<Core>, to: u64, body: &[u8]) -> Result<Bytes, Failure> {
-    let Wanted { token, next } = decode(body)?;
+pub async fn give(core: &Arc<Core>, to: u64, wanted: Wanted) -> Result<Raw, Failure> {
+    let Wanted { token, next } = wanted;
     let me = core.identity.read().node;
     if core.applier.divergence.diverged().iter().any(|one| one.node == me && one.certain) {
         return Err(Failure::new(Code::Refused, "This server's state differs from the majority's, too."));
@@ -278,6 +287,7 @@ pub async fn give(core: &Arc<Core>, to: u64, body: &[u8]) -> Result<Bytes, Failu
         .peers
         .send_snapshot(core.config.reach(&member.name, &member.address), to, head, snapshot.file, STALL)
         .await
+        .map(Raw)
 }
 
 /// The snapshot with this head, when it is one that this node has asked for.

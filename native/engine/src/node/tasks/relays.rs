@@ -72,9 +72,9 @@ pub async fn serve(core: Arc<Core>, from: Peer, address: String) -> Result<Onwar
 /// The root group's members, if this server is one. Read replicas take no part: there may be many, and they expire.
 pub fn members(core: &Core) -> BTreeMap<u64, Member> {
     let membership = match core.raft() {
-        Ok(raft) => raft.server_metrics().borrow_watched().membership_config.as_ref().clone(),
+        Ok(raft) => raft.server_metrics().borrow_watched().membership_config.clone(),
         // A server whose disk is full can still relay.
-        Err(_) => core.applier.handed.lock().1.clone(),
+        Err(_) => core.applier.membership(),
     };
     let members = membership.nodes().filter(|(_, member)| !member.is_read_replica());
     let members: BTreeMap<_, _> = members.map(|(id, member)| (*id, member.clone())).collect();

@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
@@ -13,7 +11,9 @@ use tokio::time::Instant;
 use crate::base::error::{Code, Failure};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::messages::{ABOUT, About, Stage, decode};
+use crate::node::peers::Target;
+use crate::node::peers::calls::Introduce;
+use crate::node::state::messages::{About, Stage};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::leadership;
 use crate::partitions::GROUP_PREFIX;
@@ -126,11 +126,10 @@ async fn members_without(core: &Arc<Core>, raft: &RaftNode) -> Option<String> {
         whom.extend(others.map(|(_, member)| core.config.reach(&member.name, &member.address).to_owned()));
     }
     let cluster = core.identity.read().cluster;
-    let asked = whom.iter().map(|address| async move {
-        let answer = core.network.peers.call(address, None, ABOUT, Bytes::new(), TIMEOUT).await.ok()?;
-        decode::<About>(&answer).ok().filter(|about| about.stage == Stage::Member && about.cluster == cluster)
-    });
-    let answers: Vec<About> = join_all(asked).await.into_iter().flatten().collect();
+    let targets = Vec::from_iter(whom.iter().map(|address| Target::at(address)));
+    let answers = core.network.ask_all::<Introduce>(targets, &(), TIMEOUT).await;
+    let is_member = |about: &About| about.stage == Stage::Member && about.cluster == cluster;
+    let answers: Vec<About> = answers.into_iter().flatten().filter(is_member).collect();
     excluding(me, &answers)
 }
 

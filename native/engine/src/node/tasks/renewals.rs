@@ -11,12 +11,11 @@ use tokio::time::timeout;
 
 use crate::base::command::{Command, CommandId, UNNUMBERED, UNNUMBERED_VERSION};
 use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::coordination::keepalive::TIMEOUT;
 use crate::kv::op::Upkeep;
 use crate::node::core::Core;
-use crate::node::state::messages::{RENEW, decode, encode};
+use crate::node::peers::{Call, Kind, Target};
 use crate::node::state::pending::Pending;
 use crate::node::state::view::Leader;
 use crate::node::tasks::{foreign, partition_service};
@@ -40,7 +39,16 @@ impl Owner {
     }
 }
 
-/// The body of the call [`RENEW`].
+/// Asks a leader to renew a session. Returns the revision at which that began, or 0 if there is none.
+pub struct Renew;
+
+impl Call for Renew {
+    const KIND: Kind = Kind::Renew;
+    type Request = Renewal;
+    type Response = u64;
+}
+
+/// The request of [`Renew`].
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Renewal {
     pub partition: u16,
@@ -80,17 +88,16 @@ pub async fn call(core: &Core, address: &str, leader: Option<u64>, renewal: Rene
         Owner::Client(_) => Some(turns.acquire().await.map_err(|_| Failure::closed())?),
         Owner::Member { .. } => None,
     };
-    decode(&core.network.peers.call(address, leader, RENEW, encode(&renewal)?, TIMEOUT).await?)
+    core.network.ask::<Renew>(Target { address, id: leader }, renewal, TIMEOUT).await
 }
 
-/// Answers the call [`RENEW`].
-pub async fn receive(core: &Arc<Core>, body: &[u8]) -> Outcome {
-    let renewal: Renewal = decode(body)?;
+/// Answers [`Renew`].
+pub async fn receive(core: &Arc<Core>, renewal: Renewal) -> Result<u64, Failure> {
     let group = match renewal.partition {
         ROOT_GROUP => core.clone(),
         number => partition_service::leading(core, number)?,
     };
-    encode(&commit(&group, renewal).await?)
+    commit(&group, renewal).await
 }
 
 /// Commits `renewal` in `group`, which must lead. Fails with `NotLeader`, `Unavailable`.

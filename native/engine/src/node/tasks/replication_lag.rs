@@ -16,7 +16,9 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::TRIAL_BYTES_MAX;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::messages::{Congestion, TRIAL, Trial, decode, encode};
+use crate::node::peers::Target;
+use crate::node::peers::calls::RunTrial;
+use crate::node::state::messages::{Congestion, Trial};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::quorum::{self, Voters};
 use crate::node::tasks::{check_quorum, trial, watchdog};
@@ -154,9 +156,9 @@ async fn test_link(core: &Core, id: u64, address: &str, bytes: usize) -> Option<
     if trial::try_link(core, id, address, trial.delay, load).await.is_some() {
         return None;
     }
-    let passed = core.network.peers.call(address, Some(id), TRIAL, encode(&trial).ok()?, period * 4).await.ok()?;
+    let passed = core.network.ask::<RunTrial>(Target::member(id, address), trial, period * 4).await.ok()?;
     let report = Congestion { target: core.identity.read().node, reporter: id, trial };
-    decode::<bool>(&passed).ok()?.then(|| core.health.note_congestion(report, period * 2))
+    passed.then(|| core.health.note_congestion(report, period * 2))
 }
 
 #[cfg(test)]

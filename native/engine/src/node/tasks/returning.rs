@@ -4,7 +4,7 @@
 //! anything. It collects what the other servers know ([`evidence`]), and then resumes, joins under a new id, or waits
 //! ([`verdict`]). None of these changes the voters without a committed membership change.
 
-mod evidence;
+pub mod evidence;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;

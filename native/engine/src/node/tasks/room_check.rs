@@ -8,19 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX};
-use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::kv::op::Shortage;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::messages::{ROOM, decode, encode};
+use crate::node::peers::{Call, Kind, Target};
 use crate::node::state::space::{Assessment, Room};
 use crate::node::state::write_budget::{Limit, WriteBudget};
 use crate::node::tasks::quorum::Voters;
@@ -38,12 +36,21 @@ const GAP: Duration = Duration::from_millis(5);
 /// Each voter's last answer; `None` if it gave none.
 type Answers = BTreeMap<u64, Option<Limit>>;
 
-/// Answers [`ROOM`].
-pub async fn answer(core: &Core) -> Outcome {
+/// Asks a voter how much more data its server can take. Needs cluster version 3.
+pub struct FreeSpace;
+
+impl Call for FreeSpace {
+    const KIND: Kind = Kind::FreeSpace;
+    type Request = ();
+    type Response = Room;
+}
+
+/// Answers [`FreeSpace`].
+pub async fn answer(core: &Core) -> Result<Room, Failure> {
     if core.leads() {
         core.write_budget.recheck.notify_one();
     }
-    encode(&measure(core).await?)
+    measure(core).await
 }
 
 async fn measure(core: &Core) -> Result<Room, Failure> {
@@ -124,10 +131,7 @@ async fn ask(core: &Core, id: u64, address: Option<String>) -> (u64, Option<Limi
     let position = core.write_budget.position();
     let room = match address {
         None => measure(core).await,
-        Some(address) => {
-            let answer = core.network.peers.call(&address, Some(id), ROOM, Bytes::new(), core.call_timeout()).await;
-            answer.and_then(|answer| decode(&answer))
-        }
+        Some(address) => core.network.ask::<FreeSpace>(Target::member(id, &address), (), core.call_timeout()).await,
     };
     let room = room.inspect_err(|failure| tracing::trace!("A voter did not say how much room it has: {failure}"));
     (id, room.ok().map(|room| Limit::new(position, room)))

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
@@ -18,13 +18,31 @@ use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::consensus::network::{APPEND, TRANSFER, is_consensus_call};
 use crate::node::core::{Core, Running};
-use crate::node::state::messages::{
-    ABOUT, ACCEPT, AS_LEARNER, ASK, About, CAN_LEAD, CHANGE, CLIENT_ADDRESS, CLOCK, CONGESTED, Change, DELAY, DIGESTS,
-    FITNESS, FORWARD, Facts, GIVE_STATE, INVITE, Invite, JOIN, LAST_BACKUP, LEAVE, MACHINE, MEMBER_REPORT, PARTITIONS,
-    PREPARE, READ_INDEX, READ_REPLICA, RECLAIMING, REMEMBERED, RENEW, ROOM, Remembered, Stage, TRIAL, UNRESPONSIVE,
-    ZONE, decode, encode,
+use crate::node::peers::calls::{
+    ChangeMembership, ClientAddress, Forward, Introduce, Join, LogIndex, MemberReport, ReadIndex, ReadIndexRequest,
+    ReportStatus, RunTrial,
 };
+use crate::node::peers::{Call, Kind, Raw};
+use crate::node::state::messages::{About, Change, Facts, Invite, Remembered, Stage};
+use crate::node::tasks::asking::AskHost;
+use crate::node::tasks::clocks::ReadClock;
+use crate::node::tasks::congestion::ReportCongestion;
+use crate::node::tasks::digest_exchange::ExchangeDigests;
+use crate::node::tasks::fitness::{AskFitness, CanLead};
+use crate::node::tasks::forming::{SendAccept, SendPrepare};
+use crate::node::tasks::last_backup::AnnounceBackup;
+use crate::node::tasks::machine::AskMachine;
+use crate::node::tasks::membership::calls::{EndSession, MarkLearner, ProbeReadReplica, SendInvite};
 use crate::node::tasks::partition_service;
+use crate::node::tasks::partition_service::AskPartitions;
+use crate::node::tasks::rebuild::GiveState;
+use crate::node::tasks::reclaiming::members::AskUsage;
+use crate::node::tasks::renewals::Renew;
+use crate::node::tasks::returning::evidence::{Recall, Recalled};
+use crate::node::tasks::room_check::FreeSpace;
+use crate::node::tasks::trial::RecentDelay;
+use crate::node::tasks::unresponsive::IsUnresponsive;
+use crate::node::tasks::zones::ExchangeZones;
 use crate::partitions::map::CONTROL_NODE;
 use crate::raft_types::MemberKind;
 
@@ -49,7 +67,6 @@ use crate::node::tasks::renewals;
 use crate::node::tasks::room_check;
 use crate::node::tasks::transfers;
 use crate::node::tasks::trial;
-use crate::node::tasks::unresponsive;
 use crate::node::tasks::zones;
 use crate::transport::relay::Onward;
 use crate::transport::{Identity, Life, Peer, PeerValidator, Service};
@@ -63,13 +80,13 @@ const CHANGE_PATIENCE: Duration = Duration::from_secs(60);
 /// Answers other nodes. Holds the core weakly: the transport's tasks must not keep a closed node alive.
 pub struct NodeService {
     core: Weak<Core>,
-    /// Answers [`MEMBER_REPORT`]. Injected, because `report` depends on `tasks`.
-    report: fn(&Core) -> Outcome,
+    /// Answers [`ReportStatus`]. Injected, because `report` depends on `tasks`.
+    report: fn(&Core) -> MemberReport,
 }
 
 impl NodeService {
     /// For the node behind `core`.
-    pub fn new(core: Weak<Core>, report: fn(&Core) -> Outcome) -> NodeService {
+    pub fn new(core: Weak<Core>, report: fn(&Core) -> MemberReport) -> NodeService {
         NodeService { core, report }
     }
 
@@ -125,10 +142,7 @@ impl Service for NodeService {
             if is_consensus_call(kind) {
                 return running?.inbound.call(from, kind, body).await;
             }
-            if kind == MEMBER_REPORT {
-                return report(core?.as_ref());
-            }
-            answer(core?, &from, kind, body).await
+            answer(core?, &from, Kind::try_from(kind)?, body, report).await
         })
     }
 
@@ -184,100 +198,118 @@ pub fn nobody() -> Identity {
     Identity { cluster: None, group: None, node: 0, name, address, life, machine: None, least: 0 }
 }
 
-async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<Bytes, Failure> {
+async fn answer(core: Arc<Core>, from: &Peer, kind: Kind, body: Bytes, report: fn(&Core) -> MemberReport) -> Outcome {
+    admit(&core, from, kind)?;
+    let core = &core;
     match kind {
-        PREPARE | ACCEPT | JOIN => machine_check::admit(&core, from)?,
-        INVITE => machine_check::follow(&core, from)?,
+        Kind::About => Introduce::answer(body, |()| Ok(about(core))),
+        Kind::Prepare => on_disk::<SendPrepare>(core, body, |core, request| forming::prepare(core, &request)).await,
+        Kind::Accept => on_disk::<SendAccept>(core, body, |core, request| forming::accept(core, &request)).await,
+        Kind::Invite => on_disk::<SendInvite>(core, body, |core, invite| accept_invitation(core, &invite)).await,
+        // A newcomer does not know who leads; members ask the leader itself and look again when it is not.
+        Kind::Join => Join::answer_async(body, |change| membership::change(core, change, change_deadline())).await,
+        Kind::Change => ChangeMembership::answer_async(body, |change| change_as_leader(core, change)).await,
+        Kind::Remembered => Recall::answer(body, |node| Ok(remembered(core, node))),
+        Kind::AsLearner => MarkLearner::answer(body, |it| Ok(core.added_as_learner.fetch_or(it, Ordering::AcqRel))),
+        Kind::ReadReplica => {
+            ProbeReadReplica::answer(body, |()| Ok(core.config.read_replica.then(|| core.identity.read().node)))
+        }
+        Kind::Leave => EndSession::answer_async(body, |()| keepalive::leave(core).map(Ok)).await,
+        Kind::Forward => Forward::answer_async(body, |Raw(batch)| take_forwarded(core, batch)).await,
+        Kind::Renew => Renew::answer_async(body, |renewal| renewals::receive(core, renewal)).await,
+        Kind::ReadIndex => ReadIndex::answer_async(body, |request| read_index(core, request)).await,
+        Kind::CanLead => CanLead::answer(body, |()| fitness::answer_can_lead(core)),
+        Kind::Fitness => AskFitness::answer_async(body, |question| fitness::answer(core, from.node, question)).await,
+        Kind::Trial => RunTrial::answer_async(body, |request| trial::answer(core, from.node, request)).await,
+        Kind::Delay => RecentDelay::answer(body, |_padding| trial::recent_delay(core)),
+        Kind::Unresponsive => IsUnresponsive::answer(body, |term| Ok(core.health.complains(term))),
+        Kind::Congested => ReportCongestion::answer_async(body, |it| congestion::receive(core, from.node, it)).await,
+        Kind::ClientAddress => ClientAddress::answer(body, |()| core.clients.advertised(&core.config)),
+        Kind::MemberReport => ReportStatus::answer(body, |()| Ok(report(core))),
+        Kind::Clock => ReadClock::answer(body, |()| Ok(clocks::answer())),
+        Kind::Zone => ExchangeZones::answer(body, |zone| zones::answer(core, &from.name, zone)),
+        Kind::Ask => AskHost::answer_async(body, |question| asking::receive(core, &from.name, question)).await,
+        Kind::Machine => AskMachine::answer(body, |question| machine::answer(core, question).map(Raw)),
+        Kind::FreeSpace => FreeSpace::answer_async(body, |()| room_check::answer(core)).await,
+        Kind::Reclaiming => AskUsage::answer(body, |()| Ok(reclaiming::members::report(core))),
+        Kind::LastBackup => AnnounceBackup::answer(body, |time_ms| last_backup::answer(core, time_ms)),
+        Kind::Digests => ExchangeDigests::answer(body, |digests| digest_exchange::hear(core, from.node, &digests)),
+        Kind::GiveState => GiveState::answer_async(body, |wanted| rebuild::give(core, from.node, wanted)).await,
+        Kind::Partitions => {
+            AskPartitions::answer_async(body, |request| partition_service::answer(core, request).map_ok(Raw)).await
+        }
+    }
+}
+
+/// Fails if this node does not answer `kind` for `from` at present.
+fn admit(core: &Core, from: &Peer, kind: Kind) -> Result<(), Failure> {
+    match kind {
+        Kind::Prepare | Kind::Accept | Kind::Join => machine_check::admit(core, from)?,
+        Kind::Invite => machine_check::follow(core, from)?,
         _ => {}
     }
     match kind {
         // An older leader asks this before it adds a server, and would give it a vote.
-        ABOUT if core.config.read_replica && from.life.level < MemberKind::VERSION => {
+        Kind::About if core.config.read_replica && from.life.level < MemberKind::VERSION => {
             Err(Failure::new(Code::Refused, "It is a read replica, which needs release 0.4.0 on all members."))
         }
-        READ_REPLICA if core.is_closing() => Err(Failure::new(Code::Unavailable, "The server is closing.")),
-        READ_REPLICA => encode(&core.config.read_replica.then(|| core.identity.read().node)),
-        ABOUT => encode(&about(&core)),
-        REMEMBERED => encode(&remembered(&core, decode(&body)?)),
-        PREPARE => {
-            let request = decode(&body)?;
-            on_disk(move || encode(&forming::prepare(&core, &request)?)).await
-        }
-        ACCEPT => {
-            let request = decode(&body)?;
-            on_disk(move || encode(&forming::accept(&core, &request)?)).await
-        }
+        Kind::ReadReplica if core.is_closing() => Err(Failure::new(Code::Unavailable, "The server is closing.")),
         // Two joining nodes must not wait for each other.
-        JOIN if about(&core).stage != Stage::Member => Err(Failure::new(
+        Kind::Join if about(core).stage != Stage::Member => Err(Failure::new(
             Code::Unavailable,
             format!("{} is not a member of the cluster itself yet.", core.config.name),
         )),
-        JOIN | CHANGE => {
-            let change: Change = decode(&body)?;
-            let deadline = Instant::now() + CHANGE_PATIENCE;
-            // A newcomer does not know who leads; members ask the leader itself and look again when it is not.
-            let changed = match kind {
-                JOIN => membership::change(&core, change, deadline).await,
-                _ if core.leads() => membership::change_here(&core, change, deadline).await,
-                _ => Err(Failure::not_leader()),
-            };
-            changed.map(|()| Bytes::new())
-        }
-        INVITE => {
-            let invite = decode(&body)?;
-            on_disk(move || encode(&accept_invitation(&core, &invite)?)).await
-        }
-        AS_LEARNER => encode(&core.added_as_learner.fetch_or(decode(&body)?, Ordering::AcqRel)),
-        FORWARD => take_forwarded(&core, body).await,
-        RENEW => renewals::receive(&core, &body).await,
-        READ_INDEX if core.leads() => {
-            let policy = if body.first() == Some(&1) { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };
-            let index = reads::confirm(&core, policy).await?;
-            Ok(Bytes::copy_from_slice(&index.to_le_bytes()))
-        }
-        READ_INDEX => Err(Failure::not_leader()),
-        CLIENT_ADDRESS => encode(&core.clients.advertised(&core.config)?),
-        CAN_LEAD => fitness::answer_can_lead(&core),
         // A node that claims the version of an earlier release rejects these as that release does.
-        FITNESS if core.config.level >= 3 => fitness::answer(&core, from.node, &body).await,
-        TRIAL if core.config.level >= 3 => trial::answer(&core, from.node, &body).await,
-        UNRESPONSIVE if core.config.level >= 3 => unresponsive::answer(&core, &body),
-        DELAY if core.config.level >= 3 => trial::answer_delay(&core),
-        CONGESTED if core.config.level >= 3 => congestion::receive(&core, from.node, body).await,
-        MACHINE if machine::is_understood(&core) => machine::answer(&core, decode(&body)?),
-        ROOM => room_check::answer(&core).await,
-        CLOCK => clocks::answer(),
-        ZONE => zones::answer(&core, &from.name, &body),
-        LAST_BACKUP => last_backup::answer(&core, &body),
-        RECLAIMING => reclaiming::members::answer(&core),
-        ASK => asking::receive(&core, &from.name, body).await,
-        DIGESTS => digest_exchange::hear(&core, from.node, &body),
-        GIVE_STATE => rebuild::give(&core, from.node, &body).await,
-        PARTITIONS => partition_service::receive(&core, &body).await,
-        LEAVE => {
-            keepalive::leave(&core).await;
-            Ok(Bytes::new())
+        Kind::Fitness | Kind::Trial | Kind::Unresponsive | Kind::Delay | Kind::Congested | Kind::Machine
+            if core.config.level < kind.since() =>
+        {
+            Err(kind.unknown())
         }
-        _ => Err(Failure::invalid(format!("There is no call of kind {kind}."))),
+        _ => Ok(()),
     }
 }
 
+fn change_deadline() -> Instant {
+    Instant::now() + CHANGE_PATIENCE
+}
+
+async fn change_as_leader(core: &Arc<Core>, change: Change) -> Result<(), Failure> {
+    if !core.leads() {
+        return Err(Failure::not_leader());
+    }
+    membership::change_here(core, change, change_deadline()).await
+}
+
+async fn read_index(core: &Arc<Core>, request: ReadIndexRequest) -> Result<LogIndex, Failure> {
+    if !core.leads() {
+        return Err(Failure::not_leader());
+    }
+    let policy = if request.by_lease { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };
+    reads::confirm(core, policy).await.map(LogIndex)
+}
+
 /// There are no facts until this node has read its log.
-fn remembered(core: &Core, node: u64) -> (Remembered, Option<Facts>) {
+fn remembered(core: &Core, node: u64) -> Recalled {
     let running = core.raft().ok().map(|raft| {
         let membership = raft.server_metrics().borrow_watched().membership_config.as_ref().clone();
         Facts { node: *raft.node_id(), copy: None, seen: core.memory.seen(), membership }
     });
     let voters = running.iter().flat_map(|facts| facts.membership.voter_ids()).collect();
     let remembered = Remembered { incarnation: core.memory.newest(node), voters, claim: None };
-    (remembered, running.or_else(|| core.memory.of_copy.lock().clone()))
+    Recalled::WithFacts(remembered, running.or_else(|| core.memory.of_copy.lock().clone()))
 }
 
-async fn on_disk(work: impl FnOnce() -> Result<Bytes, Failure> + Send + 'static) -> Result<Bytes, Failure> {
-    crate::runtime::durable::blocking(work).await
+/// Answers a call whose handler writes to the disk.
+async fn on_disk<C: Call + 'static>(
+    core: &Arc<Core>,
+    body: Bytes,
+    handler: fn(&Core, C::Request) -> Result<C::Response, Failure>,
+) -> Outcome {
+    let core = core.clone();
+    crate::runtime::durable::blocking(move || C::answer(body, |request| handler(&core, request))).await
 }
 
-async fn take_forwarded(core: &Arc<Core>, body: Bytes) -> Result<Bytes, Failure> {
+async fn take_forwarded(core: &Arc<Core>, body: Bytes) -> Result<(), Failure> {
     if !core.leads() {
         return Err(Failure::not_leader());
     }
@@ -288,7 +320,7 @@ async fn take_forwarded(core: &Arc<Core>, body: Bytes) -> Result<Bytes, Failure>
     let proposed = core.forwarded.push(commands)?;
     core.pending.wake.notify_one();
     match proposed.await {
-        Ok(outcome) => outcome.map(|()| Bytes::new()),
+        Ok(outcome) => outcome,
         Err(_) => {
             Err(Failure::new(Code::Unavailable, "The leader lost its leadership before it committed the commands."))
         }

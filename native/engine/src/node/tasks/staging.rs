@@ -85,7 +85,7 @@ pub async fn inspect(
 
 fn last_entry(replica: &Core) -> Option<LogId> {
     let logged = replica.applier.log.lock().as_ref().and_then(|log| log.extent().last);
-    logged.max(replica.applier.handed.lock().0)
+    logged.max(replica.applier.last_queued())
 }
 
 /// Stages `group` from `source`. Fails with `Invalid`, `Io`.

@@ -25,7 +25,7 @@ pub async fn force_single_voter(core: &Arc<Core>, me: u64, others: BTreeMap<u64,
 
 async fn write(core: &Arc<Core>, log: &mut LogStore, me: u64, others: BTreeMap<u64, Member>) -> Result<LogId, Failure> {
     let writing = |error| Failure::io("Writing the log", &error);
-    let applied = core.applier.handed.lock().0;
+    let applied = core.applier.last_queued();
     if let Some(applied) = conflict::beyond(log, applied).await? {
         core.snapshots.cover(Some(applied)).await?;
         conflict::drop_entries(log, applied).await?;

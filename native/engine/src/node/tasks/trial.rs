@@ -12,11 +12,11 @@ use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
 use crate::base::limits::TRIAL_BYTES_MAX;
-use crate::base::machine::Outcome;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
+use crate::node::peers::{Call, Kind, Pool, Raw, Target};
 use crate::node::state::health::Grade;
-use crate::node::state::messages::{DELAY, Trial, decode, encode};
+use crate::node::state::messages::Trial;
 use crate::node::tasks::quorum::Voters;
 use crate::node::tasks::{fitness, watchdog};
 use crate::transport::relay::Traffic;
@@ -32,13 +32,13 @@ pub fn traffic(core: &Core, voters: &Voters) -> BTreeMap<u64, Traffic> {
     voters.addresses().map(|(id, address)| (id, with(id, address))).collect()
 }
 
-/// Answers [`TRIAL`](crate::node::state::messages::TRIAL): whether this replica would do clearly better than `leader`.
-pub async fn answer(core: &Core, leader: u64, body: &[u8]) -> Outcome {
-    let (trial, raft): (Trial, _) = (decode(body)?, core.raft()?);
+/// Answers [`RunTrial`](crate::node::peers::calls::RunTrial): whether this replica would be faster than `leader`.
+pub async fn answer(core: &Core, leader: u64, trial: Trial) -> Result<bool, Failure> {
+    let raft = core.raft()?;
     if trial.bytes > TRIAL_BYTES_MAX || recent_delay(core)? > trial.delay {
-        return encode(&false);
+        return Ok(false);
     }
-    encode(&fast_quorum(core, &raft, trial, |id| id != leader).await.is_some())
+    Ok(fast_quorum(core, &raft, trial, |id| id != leader).await.is_some())
 }
 
 /// The other voters that have passed `trial`, once they form a quorum with this one. Only `candidates` are tried.
@@ -64,8 +64,7 @@ pub async fn try_link(core: &Core, id: u64, address: &str, limit: Duration, load
     let period = watchdog::period(core);
     let ask = |load: Bytes, within: Duration| async move {
         let begun = Instant::now();
-        let delay: Duration =
-            decode(&core.network.bulk.call(address, Some(id), DELAY, load, within).await.ok()?).ok()?;
+        let delay = core.network.ask::<RecentDelay>(Target::member(id, address), Raw(load), within).await.ok()?;
         (delay <= limit).then(|| begun.elapsed())
     };
     // The first call may have to connect.
@@ -74,13 +73,18 @@ pub async fn try_link(core: &Core, id: u64, address: &str, limit: Duration, load
     ask(load, round_trip + period / MARGIN).await.map(|_| id)
 }
 
-/// Answers [`DELAY`].
-pub fn answer_delay(core: &Core) -> Outcome {
-    encode(&recent_delay(core)?)
+/// Asks a voter for its [`recent_delay`]. The request is padding, which puts a load on the link.
+pub struct RecentDelay;
+
+impl Call for RecentDelay {
+    const KIND: Kind = Kind::Delay;
+    const POOL: Pool = Pool::Bulk;
+    type Request = Raw;
+    type Response = Duration;
 }
 
 /// The longest that this replica has lately waited for its disk or its processor. Fails unless it is fit to lead.
-fn recent_delay(core: &Core) -> Result<Duration, Failure> {
+pub fn recent_delay(core: &Core) -> Result<Duration, Failure> {
     if fitness::grade(core)? != Grade::Fit {
         return Err(Failure::new(Code::Unavailable, format!("{} has been slow lately.", core.config.name)));
     }

@@ -4,17 +4,16 @@
 //! appends, each of which renews the promise to it. So the followers ignore them, once a quorum agrees. That is as safe
 //! as losing them: the last promise runs out in the usual way.
 
-use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Duration, timeout};
 
-use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::messages::{ABOUT, UNRESPONSIVE, decode, encode};
+use crate::node::peers::calls::Ping;
+use crate::node::peers::{Call, Kind, Target};
 use crate::node::tasks::quorum::Voters;
 use crate::node::tasks::{check_quorum, watchdog};
 use crate::runtime::aligned;
@@ -38,7 +37,7 @@ pub async fn run(core: &Core, raft: &RaftNode) {
         }
         peers.reset_backoff();
         // The leader answers this without its disk or its consensus core.
-        if peers.call(&address, Some(leader), ABOUT, Bytes::new(), period).await.is_ok() {
+        if core.network.ask::<Ping>(Target::member(leader, &address), (), period).await.is_ok() {
             core.health.complain(term, Duration::ZERO);
             continue;
         }
@@ -53,9 +52,13 @@ pub async fn run(core: &Core, raft: &RaftNode) {
     }
 }
 
-/// Answers [`UNRESPONSIVE`].
-pub fn answer(core: &Core, body: &[u8]) -> Outcome {
-    encode(&core.health.complains(decode(body)?))
+/// Asks a voter whether the leader of a term has stopped answering it.
+pub struct IsUnresponsive;
+
+impl Call for IsUnresponsive {
+    const KIND: Kind = Kind::Unresponsive;
+    type Request = u64;
+    type Response = bool;
 }
 
 /// Term, id and address of another node that leads, if this one votes.
@@ -71,11 +74,11 @@ fn followed(core: &Core, raft: &RaftNode) -> Option<(u64, u64, String)> {
 
 /// Whether a quorum, including this node, gets no answers from the `leader` of `term`.
 async fn quorum_agrees(core: &Core, raft: &RaftNode, term: u64, leader: u64) -> bool {
-    let (voters, Ok(body)) = (Voters::of(core, raft), encode(&term)) else { return false };
+    let voters = Voters::of(core, raft);
     let (mut agreed, mut calls) = (Vec::<u64>::new(), FuturesUnordered::new());
     for (id, address) in voters.addresses().filter(|(id, _)| *id != leader) {
-        let call = core.network.peers.call(address, Some(id), UNRESPONSIVE, body.clone(), watchdog::period(core) / 2);
-        calls.push(async move { (id, call.await.and_then(|agrees| decode::<bool>(&agrees))) });
+        let call = core.network.ask::<IsUnresponsive>(Target::member(id, address), term, watchdog::period(core) / 2);
+        calls.push(async move { (id, call.await) });
     }
     while voters.lacking(|id| agreed.contains(&id)) > 0 {
         match calls.next().await {

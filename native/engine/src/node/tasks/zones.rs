@@ -8,14 +8,13 @@ use std::collections::BTreeSet;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
+use crate::base::error::Failure;
 use crate::config::check_zone;
 use crate::node::core::Core;
-use crate::node::state::messages::{ZONE, decode, encode};
+use crate::node::peers::members::Contact;
+use crate::node::peers::{Call, Kind, Target, members};
 use crate::partitions::placement::{Health, Servers, Zones};
 use crate::partitions::zones::{self, ZoneStatus};
-use crate::raft_types::Member;
 
 /// Asks each server twice in an election timeout, unless it has yet to answer. Runs until dropped.
 pub async fn run(core: &Core) {
@@ -44,33 +43,36 @@ pub async fn run(core: &Core) {
 }
 
 /// The other members that vote, or may come to.
-fn others(core: &Core) -> Vec<Member> {
-    let members = core.applier.handed.lock().1.clone();
-    let all = members.nodes().map(|(_, member)| member);
-    all.filter(|member| !member.is_read_replica() && member.name != core.config.name).cloned().collect()
+fn others(core: &Core) -> Vec<Contact> {
+    members::other_servers(&core.config, &core.applier.membership())
 }
 
-async fn ask(core: &Core, member: Member) -> String {
-    let call = async {
-        let (address, own) = (core.config.reach(&member.name, &member.address), encode(&core.config.zone)?);
-        match core.network.peers.call(address, None, ZONE, own, core.call_timeout()).await {
-            // An older release has no zone.
-            Err(failure) if failure.code == Code::Invalid => note(core, &member.name, None),
-            answer => note(core, &member.name, decode(&answer?)?),
-        }
-    };
-    if let Err(failure) = call.await {
+async fn ask(core: &Core, member: Contact) -> String {
+    let target = Target::at(&member.address);
+    let response =
+        core.network.ask_if_supported::<ExchangeZones>(target, core.config.zone.clone(), core.call_timeout());
+    // An older release has no zone.
+    if let Err(failure) = response.await.and_then(|zone| note(core, &member.name, zone.flatten())) {
         tracing::trace!("{} did not report its zone: {failure}", member.name);
     }
     member.name
 }
 
-/// Answers [`ZONE`] from the server `from`.
-pub fn answer(core: &Core, from: &str, body: &[u8]) -> Outcome {
+/// Tells a server this one's zone, and returns that server's.
+pub struct ExchangeZones;
+
+impl Call for ExchangeZones {
+    const KIND: Kind = Kind::Zone;
+    type Request = Option<String>;
+    type Response = Option<String>;
+}
+
+/// Answers [`ExchangeZones`] from the server `from`.
+pub fn answer(core: &Core, from: &str, zone: Option<String>) -> Result<Option<String>, Failure> {
     if others(core).iter().any(|member| member.name == from) {
-        note(core, from, decode(body)?)?;
+        note(core, from, zone)?;
     }
-    encode(&core.config.zone)
+    Ok(core.config.zone.clone())
 }
 
 fn note(core: &Core, server: &str, zone: Option<String>) -> Result<(), Failure> {
@@ -101,7 +103,7 @@ pub fn current(core: &Core, servers: &Servers) -> Option<Zones> {
 /// Whether the cluster survives the loss of a zone. `None` for a group, and if no voter has a zone.
 pub fn status(core: &Core) -> Option<ZoneStatus> {
     let zones = Some(known(core)).filter(|zones| !zones.is_empty() && core.config.group.is_none())?;
-    let members = core.applier.handed.lock().1.clone();
+    let members = core.applier.membership();
     let voters = members.voter_ids().filter_map(|id| members.get_node(&id));
     let health = |server: &str| if has_answered(core, server) { Health::Up } else { Health::Down };
     let voters = voters.map(|member| (member.name.clone(), health(&member.name))).collect();

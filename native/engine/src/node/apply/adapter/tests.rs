@@ -79,7 +79,7 @@ fn build(
         log: Mutex::new(Some(log.clone())),
         covering: Default::default(),
         pace: Pace::default(),
-        handed: Mutex::default(),
+        queued: Mutex::default(),
         divergence: Default::default(),
         placed: watch::channel(Default::default()).0,
         links: Default::default(),

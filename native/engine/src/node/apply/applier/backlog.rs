@@ -80,7 +80,7 @@ impl Applier {
         }
         self.shared.queue.forget_entries();
         self.taken = self.books.applied.log_id.map(|log_id| log_id.index);
-        *self.shared.handed.lock() = (self.books.applied.log_id, self.books.membership.clone());
+        self.shared.reset_queued(self.books.applied.log_id, self.books.membership.clone());
         true
     }
 

@@ -74,7 +74,7 @@ fn shared() -> Arc<Shared> {
         log: Mutex::new(None),
         covering: Default::default(),
         pace: Pace::default(),
-        handed: Mutex::default(),
+        queued: Mutex::default(),
         divergence: Default::default(),
         placed: watch::channel(Default::default()).0,
         links: Default::default(),
@@ -145,7 +145,7 @@ async fn committed_entries_are_handed_over_at_once_and_only_once() {
     shared.hand_over(entries(0, 5));
     let handed = std::iter::from_fn(|| shared.queue.next_entries()).flatten();
     assert_eq!(handed.map(|entry| entry.log_id.index).collect::<Vec<_>>(), [0, 1, 2, 3, 4]);
-    assert_eq!(shared.handed.lock().0, Some(log_id(4)));
+    assert_eq!(shared.last_queued(), Some(log_id(4)));
 }
 
 #[test]
@@ -378,17 +378,17 @@ fn what_neither_log_nor_snapshot_has_is_handed_over_again_once_a_core_starts() {
     }
     shared.queue.push_entries(entries(3, 3));
     eventually("applying more", || shared.progress.borrow().next_log_index == 6);
-    *shared.handed.lock() = (Some(log_id(5)), StoredMembership::default());
+    shared.reset_queued(Some(log_id(5)), StoredMembership::default());
     memory.lock().broken = true;
     shared.queue.push_entries(entries(6, 1));
     eventually("the wait", || shared.problems.sentences().iter().any(|said| said.contains("is not in the log")));
-    assert_eq!(shared.handed.lock().0, Some(log_id(5)), "while a core runs it stays");
+    assert_eq!(shared.last_queued(), Some(log_id(5)), "while a core runs it stays");
     shared.covering.store(true, Ordering::Release);
     let (reply, view) = oneshot::channel();
     shared.queue.push(Work::Freeze(reply));
     let frozen = view.blocking_recv().unwrap().unwrap();
     assert_eq!(frozen.meta.last_log_id, Some(log_id(2)));
-    assert_eq!(shared.handed.lock().0, Some(log_id(2)));
+    assert_eq!(shared.last_queued(), Some(log_id(2)));
     assert_eq!(shared.progress.borrow().next_log_index, 6, "what was shown as applied stays so");
     shared.queue.push_entries(entries(3, 5));
     eventually("catching up", || shared.progress.borrow().next_log_index == 8);

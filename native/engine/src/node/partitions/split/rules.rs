@@ -119,7 +119,7 @@ struct Poll {
 
 /// A member that is down does not prevent a split: its watches continue in both partitions.
 async fn poll_members(core: &Arc<Core>, key: &[u8]) -> Result<Poll, Failure> {
-    let members = core.applier.handed.lock().1.clone();
+    let members = core.applier.membership();
     let mut asked = Vec::new();
     for (_, member) in members.nodes() {
         asked.push(calls::call(core, &member.name, Request::OpenAround(key.to_vec()), core.call_timeout()));

@@ -68,7 +68,7 @@ async fn fetch(core: &Core, next: u64) -> Result<Option<OpenSnapshot>, Failure> 
         return Ok(None);
     };
     // openraft must not see a snapshot of entries that it has not committed yet.
-    while core.applier.handed.lock().0 < snapshot.meta.last_log_id {
+    while core.applier.last_queued() < snapshot.meta.last_log_id {
         sleep(RETRY).await;
     }
     let directory = core.snapshots.directory();

@@ -16,14 +16,24 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::base::error::{Code, Failure};
+use crate::base::error::Failure;
 use crate::base::machine::{Outcome, VersionChange};
 use crate::base::machine_version::REQUIRED_CLUSTER_VERSION;
 use crate::node::core::Core;
-use crate::node::state::messages::{MACHINE, decode, encode};
+use crate::node::peers::{Call, Kind, Raw};
+use crate::node::state::messages::{decode, encode};
 use crate::raft_types::Member;
 
-/// The body of [`MACHINE`]. Later releases only append variants.
+/// Asks about a server's state machine. The type of the response depends on the question.
+pub struct AskMachine;
+
+impl Call for AskMachine {
+    const KIND: Kind = Kind::Machine;
+    type Request = Question;
+    type Response = Raw;
+}
+
+/// The request of [`AskMachine`]. Later releases only append variants.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum Question {
     /// → the version of its code, a `u32`.
@@ -38,7 +48,7 @@ pub enum Question {
     Applied,
 }
 
-/// Whether this node answers [`MACHINE`]. Tests let a node claim the cluster version of a release that does not.
+/// Whether this node answers [`AskMachine`]. Tests let a node claim the cluster version of a release that does not.
 pub fn is_understood(core: &Core) -> bool {
     core.config.level >= REQUIRED_CLUSTER_VERSION
 }
@@ -64,11 +74,7 @@ async fn ask<T: DeserializeOwned>(
     if id == core.identity.read().node {
         return is_understood(core).then(|| decode(&answer(core, question)?)).transpose();
     }
-    let address = core.config.reach(&member.name, &member.address);
     let timeout = Duration::from_millis(core.config.election_timeout_ms) * 2;
-    match core.network.peers.call(address, Some(id), MACHINE, encode(&question)?, timeout).await {
-        Ok(answer) => decode(&answer).map(Some),
-        Err(failure) if failure.code == Code::Invalid => Ok(None),
-        Err(failure) => Err(failure),
-    }
+    let response = core.network.ask_if_supported::<AskMachine>(core.target(id, member), question, timeout).await?;
+    response.map(|Raw(response)| decode(&response)).transpose()
 }

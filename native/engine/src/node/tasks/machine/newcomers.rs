@@ -52,7 +52,7 @@ pub struct Newcomer {
 /// This server as a newcomer.
 pub(super) fn introduce(core: &Core) -> Newcomer {
     let config = &core.config;
-    let is_empty = core.applier.handed.lock().0.is_none();
+    let is_empty = core.applier.last_queued().is_none();
     let keeps_history = config.keep_history > 0 || config.history_retention_ms > 0;
     let origin = match keeps_history {
         _ if !is_empty || !config.has_initial_state() => Origin::Log,

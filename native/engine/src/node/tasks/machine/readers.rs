@@ -34,7 +34,7 @@ pub fn time_limit(core: &Core) -> Duration {
 /// Whether a majority of the voters is known to have a reader for `tag`.
 pub async fn majority_reads(core: &Arc<Core>, tag: &str) -> bool {
     // Not the consensus core's, which may not run yet while the log is replayed.
-    let membership = core.applier.handed.lock().1.clone();
+    let membership = core.applier.membership();
     let voters: Vec<(u64, &Member)> =
         membership.voter_ids().filter_map(|id| Some((id, membership.get_node(&id)?))).collect();
     if let Err(failure) = recall(core).await {

@@ -9,7 +9,9 @@ use tokio::time::timeout;
 use super::{about, membership, read_replica};
 use crate::base::error::Failure;
 use crate::node::core::Core;
-use crate::node::state::messages::{Change, JOIN, Stage, encode};
+use crate::node::peers::Target;
+use crate::node::peers::calls::Join;
+use crate::node::state::messages::{Change, Stage};
 use crate::raft_types::Membership;
 
 /// How long leaving may delay a read replica's close.
@@ -51,10 +53,10 @@ impl Departure {
 }
 
 async fn leave(core: &Core, servers: &[String]) -> Result<(), Failure> {
-    let body = encode(&Change::EvictReplica { id: core.identity.read().node })?;
+    let change = Change::EvictReplica { id: core.identity.read().node };
     let mut outcome = Ok(());
     for server in servers {
-        outcome = core.network.peers.call(server, None, JOIN, body.clone(), LEAVE_TIMEOUT / 2).await.map(drop);
+        outcome = core.network.ask::<Join>(Target::at(server), change.clone(), LEAVE_TIMEOUT / 2).await;
         if outcome.is_ok() {
             break;
         }

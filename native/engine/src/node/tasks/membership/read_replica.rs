@@ -9,7 +9,9 @@ use crate::base::error::{Code, Failure};
 use crate::node::apply::applier;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::messages::{Change, JOIN, encode};
+use crate::node::peers::Target;
+use crate::node::peers::calls::Join;
+use crate::node::state::messages::Change;
 use crate::node::state::pending::Pending;
 use crate::node::state::problems::Problem;
 use crate::raft_types::{Member, MemberKind, Membership};
@@ -56,9 +58,9 @@ pub(super) fn contacts(core: &Core, present: &Membership) -> Vec<String> {
 
 async fn join(core: &Core, server: &str, id: u64, me: &Member) -> Result<(), Failure> {
     let ask = |if_member| async move {
-        let applied = core.applier.handed.lock().0;
-        let body = encode(&Change::JoinReplica { id, member: me.clone(), if_member, applied })?;
-        core.network.peers.call(server, None, JOIN, body, probe_timeout(core) * 2).await.map(drop)
+        let applied = core.applier.last_queued();
+        let change = Change::JoinReplica { id, member: me.clone(), if_member, applied };
+        core.network.ask::<Join>(Target::at(server), change, probe_timeout(core) * 2).await
     };
     match ask(core.diagnostics.arrivals.last().is_some()).await {
         Err(failure) if failure == no_such_member(&me.name) => {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::ChangeMembers;
 use openraft::storage::RaftLogReader;
@@ -17,8 +16,10 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::MEMBERS_MAX;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::messages::{Change, READ_REPLICA, decode};
+use crate::node::peers::Target;
+use crate::node::state::messages::Change;
 use crate::node::tasks::machine::newcomers;
+use crate::node::tasks::membership::calls::ProbeReadReplica;
 use crate::node::tasks::partition_service;
 use crate::raft_types::{LogId, Member, MemberKind};
 
@@ -29,9 +30,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The Raft id of the server at the address of `member`, if it runs as a read replica. Fails with `Unavailable`.
 pub async fn probe(core: &Core, member: &Member) -> Result<Option<u64>, Failure> {
     let address = core.config.reach(&member.name, &member.address);
-    match core.network.peers.call(address, None, READ_REPLICA, Bytes::new(), probe_timeout(core)).await {
-        Ok(answer) => decode(&answer),
-        Err(failure) if failure.code == Code::Invalid => Ok(None),
+    match core.network.ask_if_supported::<ProbeReadReplica>(Target::at(address), (), probe_timeout(core)).await {
+        Ok(id) => Ok(id.flatten()),
         Err(failure) => {
             let message = format!("{} cannot reach {:?} at {address}: {failure}", core.config.name, member.name);
             Err(Failure::new(Code::Unavailable, message))

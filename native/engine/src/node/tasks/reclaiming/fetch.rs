@@ -57,7 +57,7 @@ impl Offer {
 
     /// Whether this replica may delete all its data for the snapshot, and then has room for it.
     fn may_replace_all(&self, core: &Core, found: &Footprint) -> bool {
-        let is_replicated = self.replicated >= after(core.applier.handed.lock().0).max(1);
+        let is_replicated = self.replicated >= after(core.applier.last_queued()).max(1);
         let is_safe = is_replicated && self.report.has_room() && !core.config.pins_history();
         is_safe && found.check_replacement(self.report.live_bytes).is_ok()
     }
@@ -74,7 +74,7 @@ pub async fn is_due(core: &Core) -> Result<bool, Failure> {
     if found.room.is_none() || !steps::has_started(core) {
         return Ok(false);
     }
-    let (membership, applied) = (core.applier.handed.lock().1.clone(), core.applier.progress.borrow().next_log_index);
+    let (membership, applied) = (core.applier.membership(), core.applier.progress.borrow().next_log_index);
     let Some(offer) = Offer::best(core, &membership, applied).await else { return Ok(false) };
     found.check_replacement(offer.report.live_bytes)?;
     let is_ahead = offer.report.applied > applied;
@@ -83,7 +83,7 @@ pub async fn is_due(core: &Core) -> Result<bool, Failure> {
 
 /// The consensus core must be stopped. The caller closes the log afterwards, and then checks [`is_unfinished`].
 pub(super) async fn carry_out(core: &Core, store: &KvReader) -> Result<(), Failure> {
-    let (membership, applied) = (core.applier.handed.lock().1.clone(), core.applier.progress.borrow().next_log_index);
+    let (membership, applied) = (core.applier.membership(), core.applier.progress.borrow().next_log_index);
     let offer = Offer::best(core, &membership, applied).await.ok_or_else(no_offer)?;
     let (found, complete) = (Footprint::of(core).await?, leftovers::can_rebuild(core).await?);
     if complete && found.fits_beside_log(offer.report.live_bytes) {
@@ -124,7 +124,7 @@ pub async fn resume(core: &Arc<Core>) -> Result<(), Failure> {
         false => fetch_marker::remove(&replica).map(|()| None),
     });
     let (Some(marker), Some(store)) = (marker.await?, &core.reader) else { return Ok(()) };
-    let (_busy, next) = (Busy::begin(core), after(core.applier.handed.lock().0));
+    let (_busy, next) = (Busy::begin(core), after(core.applier.last_queued()));
     let offer = Offer::best(core, &decode::<Encoded<_>>(&marker)?.0, next).await.ok_or_else(no_offer)?;
     Footprint::of(core).await?.check_replacement(offer.report.live_bytes)?;
     let _closed = discard(core, store).await?;
@@ -146,7 +146,7 @@ pub async fn wait_after(core: &Core, failure: &Failure, begun: Instant) {
 async fn replace_all(core: &Core, offer: Offer) -> Result<(), Failure> {
     let mut log = open_log(core).await?;
     let committed = log.read_committed().await.map_err(|error| Failure::io("Reading the log", &error))?;
-    let (purged, handed) = (log.extent().purged, core.applier.handed.lock().0);
+    let (purged, handed) = (log.extent().purged, core.applier.last_queued());
     let replicated = [committed, handed].into_iter().flatten().filter(|entry| entry.index < offer.replicated).max();
     if let Some(upto) = replicated.max(purged) {
         delete_log(&mut log, upto).await?;
@@ -160,7 +160,7 @@ async fn replace_all(core: &Core, offer: Offer) -> Result<(), Failure> {
 
 /// The snapshot holds only committed entries. The next start compares the log with it, as after any installation.
 async fn receive(core: &Core, log: &mut LogStore, Offer { id, member, .. }: Offer) -> Result<(), Failure> {
-    let next = after(log.extent().purged.max(core.applier.handed.lock().0));
+    let next = after(log.extent().purged.max(core.applier.last_queued()));
     let snapshot = rebuild::take_from_member(core, id, member, next, Instant::now() + COPY_TIMEOUT).await?;
     let Some(last) = snapshot.meta.last_log_id else { return Ok(()) };
     // As if that leader had sent it: no log may be ahead of its vote.
@@ -170,7 +170,7 @@ async fn receive(core: &Core, log: &mut LogStore, Offer { id, member, .. }: Offe
     }
     let snapshots = core.snapshots.directory();
     let snapshot = blocking(move || snapshots.adopt(snapshot)).await?;
-    *core.applier.handed.lock() = (Some(last), snapshot.meta.last_membership.clone());
+    core.applier.reset_queued(Some(last), snapshot.meta.last_membership.clone());
     core.applier.has_snapshot(&snapshot);
     core.applier.queue.push(Work::Install(snapshot));
     delete_log(log, last).await

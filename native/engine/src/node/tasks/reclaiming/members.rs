@@ -2,21 +2,27 @@
 
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
-use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use super::footprint::live_bytes;
 use crate::base::error::Failure;
-use crate::base::machine::Outcome;
 use crate::kv::KvReader;
 use crate::node::core::Core;
-use crate::node::state::messages::{RECLAIMING, decode, encode};
+use crate::node::peers::{Call, Kind};
 use crate::partitions::group_name;
 use crate::raft_types::{Member, StoredMembership};
 use crate::runtime::chance::is_inline;
 
-/// A member's answer.
+/// Asks a member how much data it has, and whether it is out of service to free disk space.
+pub struct AskUsage;
+
+impl Call for AskUsage {
+    const KIND: Kind = Kind::Reclaiming;
+    type Request = ();
+    type Response = Report;
+}
+
+/// The response to [`AskUsage`].
 #[derive(Serialize, Deserialize)]
 pub struct Report {
     /// The next log index that it applies.
@@ -40,12 +46,8 @@ impl Report {
     }
 }
 
-/// This member's [`Report`], encoded.
-pub fn answer(core: &Core) -> Outcome {
-    encode(&report(core))
-}
-
-fn report(core: &Core) -> Report {
+/// This member's response to [`AskUsage`].
+pub fn report(core: &Core) -> Report {
     let applied = core.applier.progress.borrow().next_log_index;
     let groups = if core.config.group.is_none() { core.groups.all() } else { Vec::new() };
     Report {
@@ -84,22 +86,15 @@ pub async fn check_move(core: &Core, number: u16, servers: &[String]) -> Result<
 
 /// The reports of those that answer, with their ids. Releases before 0.5.0 do not.
 pub async fn ask(core: &Core) -> Vec<(u64, Member, Report)> {
-    let members = core.applier.handed.lock().1.clone();
+    let members = core.applier.membership();
     ask_among(core, &members).await
 }
 
 /// [`ask`] with the given `members`.
 pub async fn ask_among(core: &Core, members: &StoredMembership) -> Vec<(u64, Member, Report)> {
     let me = core.identity.read().node;
-    let mut asked = Vec::new();
-    for (id, member) in members.nodes().filter(|(id, _)| **id != me) {
-        let (id, member) = (*id, member.clone());
-        asked.push(async move {
-            let address = core.config.reach(&member.name, &member.address);
-            let answer =
-                core.network.peers.call(address, Some(id), RECLAIMING, Bytes::new(), core.call_timeout()).await;
-            Some((id, member, decode::<Report>(&answer.ok()?).ok()?))
-        });
-    }
-    join_all(asked).await.into_iter().flatten().collect()
+    let others = Vec::from_iter(members.nodes().filter(|(id, _)| **id != me));
+    let targets = Vec::from_iter(others.iter().map(|(id, member)| core.target(**id, member)));
+    let responses = core.network.ask_all::<AskUsage>(targets, &(), core.call_timeout()).await;
+    others.into_iter().zip(responses).filter_map(|((id, member), it)| Some((*id, member.clone(), it.ok()?))).collect()
 }

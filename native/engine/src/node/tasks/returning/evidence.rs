@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::storage::RaftLogReader;
 
@@ -11,7 +12,8 @@ use crate::consensus::log::LogStore;
 use crate::datadir::NodeIdentity;
 use crate::node::apply::conflict;
 use crate::node::core::Core;
-use crate::node::state::messages::{About, CopyState, Facts, REMEMBERED, Remembered, Stage, decode, encode};
+use crate::node::peers::{Body, Call, Kind, Pool, Target};
+use crate::node::state::messages::{About, CopyState, Facts, Remembered, Stage, decode, encode};
 use crate::node::tasks::addresses::{self, PROBE_TIMEOUT};
 use crate::raft_types::{LogId, Membership, Payload, StoredMembership};
 
@@ -64,7 +66,7 @@ impl Former {
             (data.identity().cloned(), data.was_closed(), data.is_confirmed())
         };
         let Some(identity) = identity else { return Ok(None) };
-        let (applied, of_state) = core.applier.handed.lock().clone();
+        let (applied, of_state) = core.applier.queued_state();
         let (intact, of_log) = match read_log(core, applied).await {
             Err(failure) if failure.code == Code::Corrupt => {
                 tracing::warn!("Cannot use the copied log: {failure}");
@@ -132,7 +134,7 @@ pub async fn collect(core: &Core, former: &mut Former) -> Vec<Answer> {
     next.extend(core.config.peers().map(|(_, address)| address.clone()));
     if let Some(server) = core.parent.upgrade().filter(|_| core.config.is_partition()) {
         // The partition may have moved to any of them since.
-        let servers = server.applier.handed.lock().1.clone();
+        let servers = server.applier.membership();
         next.extend(addresses_in(&servers));
     }
     let (mut asked, mut answers) = (BTreeSet::from([core.config.address().to_owned()]), Vec::new());
@@ -155,6 +157,40 @@ pub async fn collect(core: &Core, former: &mut Former) -> Vec<Answer> {
     answers
 }
 
+/// Asks a server what it knows about the node with a Raft id.
+pub struct Recall;
+
+impl Call for Recall {
+    const KIND: Kind = Kind::Remembered;
+    const POOL: Pool = Pool::Probes;
+    type Request = u64;
+    type Response = Recalled;
+}
+
+/// The response to [`Recall`].
+pub enum Recalled {
+    /// From release 0.4.0 on. There are no facts until the server has read its log.
+    WithFacts(Remembered, Option<Facts>),
+    /// From release 0.3.0.
+    WithoutFacts(Remembered),
+}
+
+impl Body for Recalled {
+    fn encode(self) -> Result<Bytes, Failure> {
+        match self {
+            Recalled::WithFacts(remembered, facts) => encode(&(remembered, facts)),
+            Recalled::WithoutFacts(remembered) => encode(&remembered),
+        }
+    }
+
+    fn decode(bytes: Bytes) -> Result<Recalled, Failure> {
+        match decode(&bytes) {
+            Ok((remembered, facts)) => Ok(Recalled::WithFacts(remembered, facts)),
+            Err(_) => decode(&bytes).map(Recalled::WithoutFacts),
+        }
+    }
+}
+
 enum Reply {
     Member(Box<Answer>),
     /// The server is empty, belongs to another cluster, or is this very node.
@@ -167,12 +203,10 @@ async fn ask(core: &Core, former: &Former, address: &str) -> Option<Reply> {
     if about.cluster != Some(former.identity.cluster) || about.node == core.identity.read().node {
         return Some(Reply::Unrelated);
     }
-    let facts = match core.network.probes.call(address, None, REMEMBERED, encode(&me).ok()?, PROBE_TIMEOUT).await {
-        Ok(body) => match decode::<(Remembered, Option<Facts>)>(&body) {
-            Ok((_, facts)) => facts?,
-            Err(_) => of_older_release(former, about, decode(&body).ok()?)?,
-        },
-        Err(failure) if failure.code == Code::Invalid => {
+    let facts = match core.network.ask_if_supported::<Recall>(Target::at(address), me, PROBE_TIMEOUT).await.ok()? {
+        Some(Recalled::WithFacts(_, facts)) => facts?,
+        Some(Recalled::WithoutFacts(remembered)) => of_older_release(former, about, remembered)?,
+        None => {
             let line = format!("{} runs release 0.2.0 and cannot tell whether the copy is up to date.", about.name);
             if let Some(line) = core.problems.said.line("copy", line) {
                 tracing::warn!("{line}");
@@ -180,7 +214,6 @@ async fn ask(core: &Core, former: &Former, address: &str) -> Option<Reply> {
             let voters = about.members.iter().map(|(id, _)| *id).collect();
             of_older_release(former, about, Remembered { voters, ..Remembered::default() })?
         }
-        Err(_) => return None,
     };
     let Facts { node, copy, seen, membership } = facts;
     let configured = core.config.peers().any(|(_, peer)| peer == address);

@@ -11,8 +11,10 @@ use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
+use crate::node::peers::calls::{Ping, RunTrial};
+use crate::node::peers::{Kind, Target};
 use crate::node::state::health::{Bottleneck, Grade};
-use crate::node::state::messages::{ABOUT, TRIAL, Trial, decode, encode};
+use crate::node::state::messages::Trial;
 use crate::node::tasks::{fitness, quorum, trial, watchdog};
 
 /// An operator's candidate has this long to answer: a slow server must not be mistaken for a dead one.
@@ -24,8 +26,6 @@ const TRIAL_PERIODS: u32 = 4;
 const PROBES: u32 = 3;
 /// It may take a period divided by this longer than the quorum: half of what makes a leader slow (`bottleneck`).
 const PROBE_SLACK_DIVISOR: u32 = 5;
-/// The first cluster version whose servers answer a trial of their links.
-const LINK_TRIAL_VERSION: u16 = 3;
 
 /// The grade of the voter `id`. Fails with the objection to it if it has none.
 pub async fn grade(core: &Core, raft: &RaftNode, reason: Reason, id: u64, address: &str) -> Result<Grade, Failure> {
@@ -49,9 +49,9 @@ pub async fn grade(core: &Core, raft: &RaftNode, reason: Reason, id: u64, addres
 /// An operator may choose any server that answers and can store an entry, even one that has begun to close.
 async fn grade_on_request(core: &Core, raft: &RaftNode, id: u64, address: &str) -> Result<Grade, Failure> {
     let within = core.call_timeout().clamp(REQUESTED_TIMEOUT_MIN, REQUESTED_TIMEOUT_MAX);
-    let introduction = core.network.peers.call(address, Some(id), ABOUT, Bytes::new(), within);
+    let introduction = core.network.ask::<Ping>(Target::member(id, address), (), within);
     let (grade, introduction) = tokio::join!(biased; fitness::grade_of(core, id, address, within), introduction);
-    let grade = grade.or(introduction.map(|_| Grade::Impaired)).map_err(no_answer)?;
+    let grade = grade.or(introduction.map(|()| Grade::Impaired)).map_err(no_answer)?;
     // If the leader cannot commit at all, a transfer may be the way out.
     if grade > Grade::Unfit
         && let Some(index) = write_test_entry(raft, within).await
@@ -66,8 +66,7 @@ async fn grade_on_request(core: &Core, raft: &RaftNode, id: u64, address: &str) 
 async fn run_trial(core: &Core, id: u64, address: &str, trial: Trial, reporter: bool) -> Result<Grade, Failure> {
     let within = watchdog::period(core) * if reporter { 1 } else { TRIAL_PERIODS };
     // Older releases reject the call.
-    let passed = core.network.peers.call(address, Some(id), TRIAL, encode(&trial)?, within).await;
-    match passed.and_then(|passed| decode(&passed)) {
+    match core.network.ask::<RunTrial>(Target::member(id, address), trial, within).await {
         Ok(true) if reporter => Ok(Grade::OnProbation),
         Ok(true) => Ok(Grade::Fit),
         Ok(false) | Err(_) => Err(objection("would not be much faster.")),
@@ -76,7 +75,7 @@ async fn run_trial(core: &Core, id: u64, address: &str, trial: Trial, reporter: 
 
 /// Checks that the link to the voter `id` carries a load. Test entries are too small to show that it is narrow.
 async fn check_link(core: &Core, id: u64, address: &str) -> Result<(), Failure> {
-    if core.applier.progress.borrow().level < LINK_TRIAL_VERSION {
+    if core.applier.progress.borrow().level < Kind::Delay.since() {
         return Ok(());
     }
     let load = Bytes::from(vec![0; trial::BYTES_MIN]);
