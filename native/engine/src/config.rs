@@ -170,7 +170,7 @@ pub struct NodeConfig {
     pub read_replica: bool,
     /// How long this read replica may be silent before the leader removes it.
     pub read_replica_ttl_ms: u64,
-    /// The level that the node claims, see [`crate::node::tasks::cluster_version`]; tests claim that of an earlier release.
+    /// The level that the node claims, see [`crate::node::membership::cluster_version`]; tests claim that of an earlier release.
     #[doc(hidden)]
     pub level: u16,
     /// Whether it works around broken links through other servers. Tests that need a link to stay broken turn it off.

@@ -60,7 +60,7 @@ pub use recovery_marker::{order_recovery, ordered_in, ordered_revision};
 pub use replica::ReplicaDirs;
 
 /// Format of the first release. Once its cluster has a level, a directory has a format higher by that level
-/// ([`crate::node::tasks::cluster_version`]), so that releases that do not know the level refuse to open it.
+/// ([`crate::node::membership::cluster_version`]), so that releases that do not know the level refuse to open it.
 const FORMAT: u32 = 2;
 const FORMAT_MAX: u32 = FORMAT + CLUSTER_VERSION as u32;
 pub(crate) const LOCK: &str = "LOCK";

@@ -4,9 +4,9 @@
 //! core (openraft), and answers submissions with the result of its *own* application of the entry. The path of an
 //! entry through the modules:
 //!
-//! `node::tasks::proposer` batches commands → `consensus` replicates the batch → `consensus::log` makes it durable →
+//! `node::writes::proposer` batches commands → `consensus` replicates the batch → `consensus::log` makes it durable →
 //! `node::apply::applier` drops repetitions (`dedup`) and passes the rest to the [`machine::StateMachine`] →
-//! `node::state::pending` answers the callers on this node.
+//! `node::writes::state::pending` answers the callers on this node.
 //!
 //! Only `consensus` and `node` call openraft, only `consensus::log` uses raft-engine, only `kv` uses sled and
 //! fjall. Nothing here depends on a JVM: the bridge drives a [`session::Session`].

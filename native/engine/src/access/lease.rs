@@ -1,4 +1,4 @@
-//! How long a server may rely on the tokens that it has read. `node::tasks::tokens` renews the lease.
+//! How long a server may rely on the tokens that it has read. `node::reads::tokens` renews the lease.
 //!
 //! The local replica may be empty or stale, so only a quorum confirms the tokens, for [`TOKEN_LEASE_MS`] from the start
 //! of that round. A change of tokens is acknowledged that much later, so no request that begins afterwards is admitted

@@ -2,6 +2,12 @@
 //!
 //! A token's `record` compiles to [`Rights`]. They check the client port's `commands` and `reads`, and answer the HTTP
 //! server's `questions`. A server relies on its [`Tokens`] only under a [`TokenLease`].
+//!
+//! Invariants:
+//! - **A server trusts its tokens, or their absence, for one second after a linearizable read.** Creating or revoking a
+//!   token waits that long (`access/lease.rs`).
+//! - **Only the engine parses tokens and matches their grants.** The HTTP server asks it through `quorate.spi.tokens`,
+//!   and keeps the host checks and the policy without a quorum (`quorate.ring.known-tokens`).
 
 mod commands;
 mod description;

@@ -14,7 +14,7 @@
 //! are not repeated for each command. Releases up to 0.2.0 did repeat them and left the highest bit of the time
 //! clear; their logs are still read.
 //!
-//! A batch without commands raises the level of the cluster ([`crate::node::tasks::cluster_version`]), which is stored in bits
+//! A batch without commands raises the level of the cluster ([`crate::node::membership::cluster_version`]), which is stored in bits
 //! 48 to 61 of the time. Releases without levels see a batch that does nothing.
 //!
 //! From cluster version 3 on, the leader of a store ends each batch with its monotonic time, and sets bit 62.

@@ -17,7 +17,7 @@ use super::state::State;
 use super::watches::Watches;
 use super::writer::{Queue, Reply, Writer};
 use crate::base::error::{Code, Failure};
-use crate::node::state::pending::Due;
+use crate::node::writes::state::pending::Due;
 use crate::protocol::{Inbound, Outbound, PING, Request, Response, VERSION_MIN, Written};
 
 /// A gateway that sends nothing for this long is abandoned, so that the client has another within three seconds.

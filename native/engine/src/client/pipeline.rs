@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::base::error::Failure;
 use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, CLIENT_BATCHES_IN_FLIGHT_MAX};
-use crate::node::tasks::pace::Pace;
+use crate::node::writes::pace::Pace;
 use crate::protocol::Written;
 use crate::runtime::chance::Moment;
 

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use crate::base::limits::{CLIENT_READS_MAX, PARTITIONS_MAX};
 use crate::kv::op::{Barrier, Read};
+use crate::node::requests::Requests;
 use crate::node::router::reads::partitions_of;
-use crate::node::state::requests::Requests;
 use crate::partitions::Routes;
 use crate::protocol::Query;
 

@@ -9,8 +9,8 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::TIMEOUT_MAX;
 use crate::kv::op::Upkeep;
 use crate::node::apply::applier::contain;
-use crate::node::state::pending::{Due, Reply};
-use crate::node::tasks::bootstrap::short;
+use crate::node::peers::ids::short;
+use crate::node::writes::state::pending::{Due, Reply};
 use crate::protocol::Welcome;
 
 /// Starts over if `welcome` is from another cluster than the last one. No connection may be running.

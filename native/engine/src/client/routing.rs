@@ -8,7 +8,7 @@ use super::state::State;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{CLIENT_IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 use crate::node::router::Sender;
-use crate::node::state::pending::Pending;
+use crate::node::writes::state::pending::Pending;
 use crate::partitions::{ROOT_GROUP, Routes};
 
 impl Sender for State {

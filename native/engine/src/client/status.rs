@@ -5,7 +5,7 @@ use std::fmt;
 use super::state::State;
 use crate::base::edn::Edn;
 use crate::base::error::Code;
-use crate::node::tasks::bootstrap::short;
+use crate::node::peers::ids::short;
 
 /// A client's connection and what it knows of its cluster. It is displayed as the EDN map of
 /// [`super::Client::status`], with a member's keys where they apply. Later releases add fields.

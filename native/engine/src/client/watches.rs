@@ -10,7 +10,7 @@ use crate::base::limits::{CLIENT_WATCH_BYTES_MAX, WATCHES_MAX};
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{Barrier, Event, Read};
 use crate::kv::{self, WatchSink};
-use crate::node::state::routed_watches::{RoutedWatches, Standing, Subscriptions};
+use crate::node::partitions::state::routed_watches::{RoutedWatches, Standing, Subscriptions};
 use crate::partitions::{Routes, end_of};
 use crate::protocol::{Changes, Query, Request, Subscription, VERSION_MIN};
 

@@ -2,6 +2,18 @@
 //! outages. They use ordinary commands, reads and watches, so servers know nothing of them.
 //!
 //! The host writes and deletes keys itself. It tells its [`Coordinator`] what it waits for, and receives [`Notice`]s.
+//!
+//! Invariants:
+//! - **A renewal that bypasses the events must not hide the loss of a lock.** A client's has its lock keys looked up
+//!   (`coordination::claims`), and a member that is a TTL behind sends none.
+//! - **The engine renews the session, not the JVM**, as long as the JVM polls: a garbage collection does not release
+//!   locks. A renewal that fails or finds no session is repeated within 500 ms, because a new session has only the
+//!   default TTL (`coordination::keepalive`).
+//! - **A claim of a lock is decided only when its wait queue has caught up with its token**, because a write can be
+//!   acknowledged before the watch has delivered earlier events (`coordination::wait_queues`).
+//! - **Notices share the events queue**, so none overtakes an earlier watch event or gap. Those of claims and lost keys
+//!   are never dropped; the host's writes bound their number. A lock's holder and an outage are offered again if the
+//!   queue is full.
 
 mod claims;
 mod contact;

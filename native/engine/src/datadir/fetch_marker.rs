@@ -1,4 +1,4 @@
-//! The marker file of a replica that deletes its data for another member's (`node::tasks::reclaiming::fetch`).
+//! The marker file of a replica that deletes its data for another member's (`node::space::reclaiming::fetch`).
 
 use std::io::ErrorKind;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The file that holds the time of the cluster's last backup (`node::tasks::last_backup`).
+//! The file that holds the time of the cluster's last backup (`node::backup::last_backup`).
 
 use std::path::Path;
 

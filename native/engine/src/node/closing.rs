@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use crate::node::apply::applier;
 use crate::node::core::{Core, Workers};
-use crate::node::tasks::membership::departure::LEAVE_TIMEOUT;
-use crate::node::tasks::{handover, keepalive};
+use crate::node::leadership::handover;
+use crate::node::membership::departure::LEAVE_TIMEOUT;
+use crate::node::writes::keepalive;
 use crate::runtime::worker::Worker;
 
 /// How long closing waits for the threads of a node, and before that for those of its groups.

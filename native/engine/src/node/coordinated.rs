@@ -15,8 +15,8 @@ use crate::node::core::Core;
 use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::watching::{self, Watching};
 use crate::node::report::partitions;
-use crate::node::state::pending::later;
-use crate::node::state::requests::Effect;
+use crate::node::requests::Effect;
+use crate::node::writes::state::pending::later;
 use crate::partitions::{ROOT_GROUP, Routes};
 use crate::session::Consistency;
 

@@ -20,9 +20,9 @@ use crate::base::limits::{
 use crate::base::machine::Outcome;
 use crate::coordination::{Coordinator, Notice, NoticeKind, Notices};
 use crate::kv::{self, WatchSink};
+use crate::node::monitoring::state::observer::{AuditKind, LeaderEvent, Observer, StateProblem};
+use crate::node::partitions::state::routed_watches::WatchSource;
 use crate::node::report::{parameters, status};
-use crate::node::state::observer::{AuditKind, LeaderEvent, Observer, StateProblem};
-use crate::node::state::routed_watches::WatchSource;
 use crate::partitions::Routes;
 use crate::records::{self, RecordQueue};
 use crate::session::Polled;
@@ -355,7 +355,7 @@ impl HostWatches {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::node::state::observer::Role;
+    use crate::node::monitoring::state::observer::Role;
 
     fn leader_event(term: u64) -> LeaderEvent {
         let (old_leader, new_leader) = (None, Some("a".to_string()));

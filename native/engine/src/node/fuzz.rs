@@ -10,9 +10,9 @@ use crate::base::command::{Command, CommandId};
 use crate::config::{NodeConfig, TransportKind};
 use crate::kv::op::{Read, Txn};
 use crate::node::apply::bookkeeping::Books;
-use crate::node::state::messages::{About, Accept, Ballot, Change, Invite, Prepare, Promise, Stage, decode, encode};
-use crate::node::tasks::forming::Acceptor;
-use crate::node::tasks::renewals::{Owner, Renewal};
+use crate::node::bootstrap::forming::Acceptor;
+use crate::node::peers::messages::{About, Accept, Ballot, Change, Invite, Prepare, Promise, Stage, decode, encode};
+use crate::node::writes::renewals::{Owner, Renewal};
 use crate::raft_types::Member;
 use crate::session::{Kind, Op, Queue};
 

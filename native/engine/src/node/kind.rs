@@ -7,7 +7,7 @@ use crate::config::NodeConfig;
 use crate::datadir::DataDir;
 use crate::kv::{KvMachine, KvReader};
 use crate::node::apply::bookkeeping::Books;
-use crate::node::tasks::machine_check::{HOSTED, HOW_TO_SWITCH, KEY_VALUE};
+use crate::node::topology::machine_check::{HOSTED, HOW_TO_SWITCH, KEY_VALUE};
 
 /// Wraps the key-value store that the node has just opened.
 pub type Around = Box<dyn FnOnce(KvMachine, KvReader) -> Box<dyn StateMachine> + Send>;

@@ -25,34 +25,33 @@ use crate::node::apply::machine_code::MachineCode;
 use crate::node::apply::placed::Placed;
 use crate::node::apply::shared::{Progress, Shared};
 use crate::node::apply::snapshots::Snapshots;
+use crate::node::backup::state::last_backup::LastBackup;
+use crate::node::bootstrap::{forming, startup};
 use crate::node::core::{Core, Diagnostics, Identity as Known, Shutdown, Workers};
+use crate::node::gateway::state::client_port::ClientPortState;
 use crate::node::kind::{self, Machine};
+use crate::node::leadership::state::health::Health;
+use crate::node::leadership::state::view::View;
+use crate::node::machine::state::asks::Asks;
+use crate::node::monitoring::state::observer::Observer;
+use crate::node::monitoring::state::problems::{Problem, Problems};
+use crate::node::partitions::state::links::Links;
 use crate::node::peers::Network;
+use crate::node::reads;
+use crate::node::reads::state::read_queue::ReadQueue;
+use crate::node::repair::digest_exchange;
+use crate::node::repair::state::divergence::Divergence;
 use crate::node::report::members;
+use crate::node::requests::Requests;
 use crate::node::run::{self, Parts};
-use crate::node::state::asks::Asks;
-use crate::node::state::client_port::ClientPortState;
-use crate::node::state::divergence::Divergence;
-use crate::node::state::foreign::ForeignPeers;
-use crate::node::state::forwarded::ForwardQueue;
-use crate::node::state::health::Health;
-use crate::node::state::last_backup::LastBackup;
-use crate::node::state::links::Links;
-use crate::node::state::memory::Memory;
-use crate::node::state::observer::Observer;
-use crate::node::state::pending::Pending;
-use crate::node::state::problems::{Problem, Problems};
-use crate::node::state::read_queue::ReadQueue;
-use crate::node::state::requests::Requests;
-use crate::node::state::result_cache::ResultCache;
-use crate::node::state::view::View;
-use crate::node::tasks::bootstrap;
-use crate::node::tasks::digest_exchange;
-use crate::node::tasks::forming;
-use crate::node::tasks::peer_validation::IncarnationValidator;
-use crate::node::tasks::reads;
-use crate::node::tasks::reclaiming::leftovers;
-use crate::node::tasks::service::{self, NodeService};
+use crate::node::service::{self, NodeService};
+use crate::node::space::reclaiming::leftovers;
+use crate::node::topology::peer_validation::IncarnationValidator;
+use crate::node::topology::state::foreign::ForeignPeers;
+use crate::node::topology::state::memory::Memory;
+use crate::node::writes::state::forwarded::ForwardQueue;
+use crate::node::writes::state::pending::Pending;
+use crate::node::writes::state::result_cache::ResultCache;
 use crate::runtime::chance::random_u64;
 use crate::runtime::delays::Pace;
 use crate::runtime::disk::{Disk, OsDisk};
@@ -198,7 +197,7 @@ fn open_parts(
 }
 
 /// The node's identity from its disk, or a new one. A node on a copy of a member's directory must first find out whether it may
-/// keep the old identity, see [`crate::node::tasks::returning`].
+/// keep the old identity, see [`crate::node::bootstrap::returning`].
 fn identify(data: &mut DataDir, config: &NodeConfig, within: &Within) -> Result<Known, Failure> {
     let run = random_u64()?.max(1);
     let alone = config.servers.len() == 1
@@ -214,7 +213,7 @@ fn identify(data: &mut DataDir, config: &NodeConfig, within: &Within) -> Result<
             let incarnation = data.next_incarnation()?;
             Ok(Known { cluster: Some(stored.cluster), node: stored.node, incarnation, run })
         }
-        None => Ok(Known { cluster: None, node: bootstrap::fresh_id(&config.name)?, incarnation: 0, run }),
+        None => Ok(Known { cluster: None, node: startup::fresh_id(&config.name)?, incarnation: 0, run }),
     }
 }
 

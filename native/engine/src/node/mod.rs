@@ -3,11 +3,14 @@
 //! [`Node::start`] checks the configuration, locks the directory, opens the state, binds the port, and returns; finding a
 //! cluster and everything after it happens on the node's own thread (`run`). Nothing here ever ends the process.
 //!
-//! Dependencies point one way: `start`, `session` → `gateway`, `events`, `coordinated` → `partitions` → `launch`,
-//! `closing` → `run` → `report` → `history` → `tasks` → `core` → `apply` → `state`.
+//! Each subject has a folder. Its `state` holds data and depends on no task; `core` gathers the state of all subjects;
+//! the subjects' tasks work on the core. Dependencies point one way, in the order of `tests/node/layers.rs`.
 
 pub(crate) mod apply;
+mod backup;
+pub(crate) mod bootstrap;
 mod closing;
+mod connectivity;
 mod coordinated;
 mod core;
 #[cfg(test)]
@@ -20,19 +23,34 @@ mod gateway;
 mod history;
 mod kind;
 mod launch;
+pub(crate) mod leadership;
+mod machine;
+pub(crate) mod membership;
+pub(crate) mod monitoring;
+mod partition_service;
 pub(crate) mod partitions;
-mod peers;
+pub(crate) mod peers;
+pub(crate) mod reads;
+mod repair;
 pub(crate) mod report;
+pub(crate) mod requests;
 pub(crate) mod router;
 mod run;
+mod service;
 mod session;
+mod space;
 mod start;
-pub(crate) mod state;
-pub(crate) mod tasks;
+mod topology;
+pub(crate) mod writes;
 
 pub use self::core::OldestState;
+pub use self::gateway::state::client_port::ClientConnection;
 pub use self::kind::{Around, Machine};
+pub use self::machine::state::upgrade::Blocker;
+pub use self::monitoring::snapshot_transfers::SnapshotTransfer;
+pub use self::monitoring::state::observer::{AuditKind, LeaderEvent, Observer, Role, StateProblem};
 pub use self::partitions::watching::Watching;
+pub use self::repair::state::divergence::Diverged;
 pub use self::report::inspect::{EntryKind, Inspection, LogEntry};
 pub use self::report::status::types::{
     CertificateStatus, ClientPortStatus, Election, ForeignPeer, LocalReplica, LogStatus, MachineVersionStatus,
@@ -40,10 +58,5 @@ pub use self::report::status::types::{
 };
 pub use self::session::start;
 pub use self::start::Node;
-pub use self::state::client_port::ClientConnection;
-pub use self::state::divergence::Diverged;
-pub use self::state::observer::{AuditKind, LeaderEvent, Observer, Role, StateProblem};
-pub use self::state::pending::{Fate, Reply};
-pub use self::state::upgrade::Blocker;
-pub use self::tasks::transfers::SnapshotTransfer;
+pub use self::writes::state::pending::{Fate, Reply};
 pub use crate::runtime::disk::DiskSpace;

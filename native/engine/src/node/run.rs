@@ -21,51 +21,34 @@ use crate::consensus::log::LogStore;
 use crate::consensus::network::{Network, RaftInbound};
 use crate::datadir::WAY_OUT;
 use crate::node::apply::adapter::MachineAdapter;
-use crate::node::apply::applier;
-use crate::node::apply::conflict;
 use crate::node::apply::raft_node::RaftNode;
+use crate::node::apply::{applier, conflict};
+use crate::node::backup::last_backup;
+use crate::node::bootstrap::{forming, startup};
+use crate::node::connectivity::{congestion, relays};
 use crate::node::core::{Core, Running};
 use crate::node::history::retention;
-use crate::node::peers::Target;
+use crate::node::leadership::state::view::View;
+use crate::node::leadership::{
+    bottleneck, elections, heartbeats, replication_lag, step_down, tracker, unresponsive, watchdog,
+};
+use crate::node::machine;
+use crate::node::machine::out_of_service;
+use crate::node::membership::departure::Departure;
+use crate::node::membership::{self, cluster_version, read_replica, removal_check, replica_registry, single_voter};
+use crate::node::monitoring::state::observer::Role;
+use crate::node::monitoring::state::problems::Problem;
+use crate::node::monitoring::{event_recorder, resources};
 use crate::node::peers::calls::Join;
-use crate::node::state::messages::Change;
-use crate::node::state::observer::Role;
-use crate::node::state::problems::Problem;
-use crate::node::state::view::View;
-use crate::node::tasks::addresses;
-use crate::node::tasks::bootstrap;
-use crate::node::tasks::bottleneck;
-use crate::node::tasks::client_expiry;
-use crate::node::tasks::clocks;
-use crate::node::tasks::cluster_version;
-use crate::node::tasks::congestion;
-use crate::node::tasks::digest_exchange;
-use crate::node::tasks::elections;
-use crate::node::tasks::event_recorder;
-use crate::node::tasks::foreign;
-use crate::node::tasks::forming;
-use crate::node::tasks::heartbeats;
-use crate::node::tasks::keepalive;
-use crate::node::tasks::last_backup;
-use crate::node::tasks::leadership;
-use crate::node::tasks::machine;
-use crate::node::tasks::membership::departure::Departure;
-use crate::node::tasks::membership::{self, read_replica, replica_registry};
-use crate::node::tasks::out_of_service;
-use crate::node::tasks::proposer;
-use crate::node::tasks::reads;
-use crate::node::tasks::reclaiming::{self, fetch, last_resort};
-use crate::node::tasks::relays;
-use crate::node::tasks::removal_check;
-use crate::node::tasks::replication_lag;
-use crate::node::tasks::resources;
-use crate::node::tasks::room_check;
-use crate::node::tasks::single_voter;
-use crate::node::tasks::step_down;
-use crate::node::tasks::tokens;
-use crate::node::tasks::unresponsive;
-use crate::node::tasks::watchdog;
-use crate::node::tasks::zones;
+use crate::node::peers::messages::Change;
+use crate::node::peers::{Target, ids};
+use crate::node::reads;
+use crate::node::reads::tokens;
+use crate::node::repair::digest_exchange;
+use crate::node::space::reclaiming::{self, fetch, last_resort};
+use crate::node::space::room_check;
+use crate::node::topology::{addresses, clocks, foreign, zones};
+use crate::node::writes::{client_expiry, keepalive, proposer};
 use crate::raft_types::{LogId, Member, MemberKind, Membership};
 use crate::runtime::aligned;
 use crate::runtime::durable::blocking;
@@ -162,7 +145,7 @@ async fn carry(core: &Core) {
 
 /// Finds a cluster and serves it, except during a [`last_resort`].
 async fn live(core: Arc<Core>, parts: &Parts) {
-    while let Err(failure) = bootstrap::run(&core).await {
+    while let Err(failure) = startup::run(&core).await {
         if let Some(line) = core.problems.said.line("start", format!("The node cannot start: {failure}")) {
             tracing::error!("{}{line}", core.config.of_group());
         }
@@ -253,7 +236,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(heartbeats::run(core, raft).boxed(), "Heartbeats ended."),
         ends(elections::run(core.clone(), raft.clone()).boxed(), "Elections ended."),
         ends(elections::watch_round_trips(core, raft.clone()).boxed(), "The round-trip monitor ended."),
-        ends(leadership::run(core.clone(), raft.clone()).boxed(), "The consensus core stopped unexpectedly."),
+        ends(tracker::run(core.clone(), raft.clone()).boxed(), "The consensus core stopped unexpectedly."),
         ends(digest_exchange::run(core.clone(), raft.clone()).boxed(), "Comparing states ended."),
         ends(core.snapshots.run(raft.clone(), &core.config).boxed(), "Snapshots ended."),
         settle_in(core, raft.clone()).boxed(),
@@ -408,7 +391,7 @@ async fn settle_in(core: &Arc<Core>, raft: RaftNode) -> Failure {
     };
     let settled = async {
         if core.config.read_replica {
-            tokio::join!(addresses::announce(core, &raft), read_replica::stay(core, &raft));
+            tokio::join!(membership::readdress::announce(core, &raft), read_replica::stay(core, &raft));
         } else if newcomer {
             tokio::select! {
                 biased;
@@ -417,7 +400,7 @@ async fn settle_in(core: &Arc<Core>, raft: RaftNode) -> Failure {
             }
         }
         *core.diagnostics.waiting_for.lock() = None;
-        tokio::join!(addresses::announce(core, &raft), removal_check::watch(core, &raft));
+        tokio::join!(membership::readdress::announce(core, &raft), removal_check::watch(core, &raft));
         std::future::pending().await
     };
     let forgotten = async {
@@ -446,12 +429,12 @@ async fn settle_in(core: &Arc<Core>, raft: RaftNode) -> Failure {
 async fn is_newcomer(core: &Arc<Core>, raft: &RaftNode, node: u64) -> Result<bool, Failure> {
     let owner = core.clone();
     let forming = blocking(move || forming::founders(&owner.data.lock())).await?.is_some();
-    Ok(forming && node != forming::hash(&core.config.name) || !has_membership(raft).await)
+    Ok(forming && node != ids::hash(&core.config.name) || !has_membership(raft).await)
 }
 
 /// A founding member begins its log with the servers that the agreement was among.
 async fn initialize(core: &Arc<Core>, raft: &RaftNode, node: u64) -> Result<(), Failure> {
-    if node != forming::hash(&core.config.name) || has_membership(raft).await {
+    if node != ids::hash(&core.config.name) || has_membership(raft).await {
         return Ok(());
     }
     let owner = core.clone();
@@ -459,7 +442,7 @@ async fn initialize(core: &Arc<Core>, raft: &RaftNode, node: u64) -> Result<(), 
     let members: BTreeMap<u64, Member> = founders
         .unwrap_or_default()
         .into_iter()
-        .map(|(name, address)| (forming::hash(&name), Member::new(name, address)))
+        .map(|(name, address)| (ids::hash(&name), Member::new(name, address)))
         .collect();
     if planted::is(Defect::WipedKeepsId) && members.is_empty() {
         return Ok(());
@@ -558,5 +541,5 @@ async fn stop(core: &Arc<Core>) {
     let role = if core.shutdown.closing.load(Ordering::Acquire) { Role::Closed } else { Role::Waiting };
     let term = core.leadership.borrow().term;
     let me = core.identity.read().node;
-    leadership::publish(core, View { term, role, leader: None, me, my_name: core.config.name.clone() });
+    tracker::publish(core, View { term, role, leader: None, me, my_name: core.config.name.clone() });
 }

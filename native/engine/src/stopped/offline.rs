@@ -12,7 +12,7 @@ use crate::consensus::log::shared_wal;
 use crate::datadir::{self, NodeIdentity, unfinished};
 use crate::kv::{self, KvMachine};
 use crate::node::apply::bookkeeping::Books;
-use crate::node::tasks::forming;
+use crate::node::bootstrap::forming;
 use crate::raft_types::LogId;
 use crate::runtime::platform;
 use crate::snapshot::{self, Older};

@@ -1,6 +1,6 @@
 //! Bootstraps a new cluster from a backup, or from one surviving data directory after a permanent loss of quorum.
 //!
-//! Both leave a recovery marker that the node acts on at its next start (`node::tasks::recovery`), so they work for any
+//! Both leave a recovery marker that the node acts on at its next start (`node::bootstrap::recovery`), so they work for any
 //! state machine. Their `revision` overrides the one that the node would derive from its clock.
 
 use std::path::Path;

@@ -8,8 +8,10 @@ const ENGINE: &str = "base runtime raft_types datadir snapshot kv partitions acc
                       transport protocol surroundings consensus coordination node client stopped";
 const KV: &str = "op lock_keys prefixes record storage state watch commands snapshot reshape split_history reader \
                   remote_watch machine scratch saved";
-const NODE: &str = "state apply router core tasks history report run kind closing launch partitions gateway \
-                    events coordinated start session";
+/// `state` stands for the `state` folders of all subjects.
+const NODE: &str = "peers state requests apply router core topology monitoring leadership connectivity repair space \
+                    reads writes machine backup partition_service membership bootstrap service history report run \
+                    kind closing launch partitions gateway events coordinated start session";
 
 /// The code of a file or a folder, without comments and tests.
 fn code(path: &Path) -> String {
@@ -27,22 +29,40 @@ fn code(path: &Path) -> String {
     lines.filter(|line| !line.trim_start().starts_with("//")).collect()
 }
 
-/// The modules that the `path` behind a prefix such as `crate::` names: `a::B` or `{a, b}`.
+/// The layers that the `path` behind a prefix such as `crate::` names: `a::B` or `{a, b}`.
 fn modules_in(path: &str) -> Vec<&str> {
     let paths =
         path.strip_prefix('{').map_or(vec![path], |group| group.split('}').next().unwrap().split(',').collect());
-    paths.iter().map(|path| path.trim().split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap()).collect()
+    paths.into_iter().map(|path| layer_of(path.trim())).collect()
+}
+
+fn layer_of(path: &str) -> &str {
+    let module = path.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
+    let is_subject = NODE.split(' ').any(|layer| layer == module);
+    if is_subject && path[module.len()..].starts_with("::state::") { "state" } else { module }
+}
+
+/// The layer and the code of each module in `folder`. The state of a node's subject is a layer of its own.
+fn modules(folder: &str) -> Vec<(String, String)> {
+    let mut modules = Vec::new();
+    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_stem().unwrap().to_str().unwrap().to_owned();
+        if folder == "src/node" && path.join("state").is_dir() {
+            modules.push(("state".to_owned(), code(&path.join("state"))));
+        }
+        modules.push((name, code(&path)));
+    }
+    modules
 }
 
 /// Where a module in `folder` uses one that is not below it in `layers`.
 fn upwards(folder: &str, prefix: &str, layers: &str) -> Vec<String> {
     let level = |module: &str| layers.split(' ').position(|layer| layer == module);
     let mut found = Vec::new();
-    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap() {
-        let path = entry.unwrap().path();
-        let user = path.file_stem().unwrap().to_str().unwrap();
-        for used in code(&path).split(prefix).skip(1).flat_map(modules_in) {
-            if level(used).is_none() || level(used) > level(user) {
+    for (user, code) in modules(folder) {
+        for used in code.split(prefix).skip(1).flat_map(modules_in) {
+            if level(used).is_none() || level(used) > level(&user) {
                 found.push(format!("{user} uses {prefix}{used}"));
             }
         }

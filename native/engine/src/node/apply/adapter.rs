@@ -11,7 +11,7 @@ use crate::consensus::network::{SnapshotReceiver, SnapshotSink};
 use crate::node::apply::apply_queue::{Work, entry_bytes};
 use crate::node::apply::freezing::{self, Frozen};
 use crate::node::apply::shared::Shared;
-use crate::node::state::problems::Problem;
+use crate::node::monitoring::state::problems::Problem;
 use crate::raft_types::{Done, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::runtime::delays::Stage;
 use crate::runtime::durable::blocking;

@@ -62,7 +62,7 @@ pub struct Books {
     pub placed: Placed,
     /// The clusters that the state has belonged to, oldest first. Only snapshots store a change of it.
     pub lineage: Vec<[u8; 16]>,
-    /// The cluster's level, see `node::tasks::cluster_version`; stored from level 1 on, because releases without levels do not know this
+    /// The cluster's level, see `node::membership::cluster_version`; stored from level 1 on, because releases without levels do not know this
     /// note.
     level: u16,
     /// The effective version of the application's state machine; stored once it is above 0.
@@ -228,7 +228,7 @@ impl Books {
             return verdict;
         }
         let node = command.id.node;
-        // A tick that the leader has added to its batch (`tasks::ticker`). It is never sent twice.
+        // A tick that the leader has added to its batch (`writes::ticker`). It is never sent twice.
         if node == CONTROL_NODE && command.id.incarnation > 0 {
             self.applied.index += 1;
             return Verdict::New;

@@ -11,16 +11,16 @@ use crate::consensus::log::LogStore;
 use crate::node::apply::apply_queue::ApplyQueue;
 use crate::node::apply::machine_code::{InitialState, MachineCode};
 use crate::node::apply::placed::Placed;
-use crate::node::state::client_results::ClientResults;
-use crate::node::state::divergence::Divergence;
-use crate::node::state::lineage::Lineage;
-use crate::node::state::links::Links;
-use crate::node::state::observer::Observer;
-use crate::node::state::pending::Pending;
-use crate::node::state::problems::{Problem, Problems};
-use crate::node::state::renewals::Renewals;
-use crate::node::state::result_cache::ResultCache;
-use crate::node::state::service::Service;
+use crate::node::backup::state::lineage::Lineage;
+use crate::node::machine::state::service::Service;
+use crate::node::monitoring::state::observer::Observer;
+use crate::node::monitoring::state::problems::{Problem, Problems};
+use crate::node::partitions::state::links::Links;
+use crate::node::repair::state::divergence::Divergence;
+use crate::node::writes::state::client_results::ClientResults;
+use crate::node::writes::state::pending::Pending;
+use crate::node::writes::state::renewals::Renewals;
+use crate::node::writes::state::result_cache::ResultCache;
 use crate::raft_types::{Entry, LogId, StoredMembership};
 use crate::runtime::delays::Pace;
 use crate::runtime::watch;
@@ -33,7 +33,7 @@ pub struct Progress {
     pub next_log_index: u64,
     /// The user-visible index.
     pub index: u64,
-    /// The cluster's level, see `node::tasks::cluster_version`.
+    /// The cluster's level, see `node::membership::cluster_version`.
     pub level: u16,
     /// The effective version of the application's state machine.
     pub machine_version: u32,

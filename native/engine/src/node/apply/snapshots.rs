@@ -22,7 +22,7 @@ use crate::node::apply::machine_code::no_initial_state;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::apply::shared::{Progress, Shared};
 use crate::node::apply::snapshot_policy::{Shrinkage, is_due};
-use crate::node::state::problems::Problem;
+use crate::node::monitoring::state::problems::Problem;
 use crate::raft_types::LogId;
 use crate::runtime::durable::blocking;
 use crate::runtime::{aligned, watch};

@@ -15,7 +15,7 @@ use crate::base::codec::{Reader, put_bytes};
 use crate::base::error::{Code, Failure};
 use crate::kv::op::{Event, check_key, check_prefix};
 use crate::kv::{Watch, WatchSink};
-use crate::node::state::routed_watches::{Standing, WatchSource};
+use crate::node::partitions::state::routed_watches::{Standing, WatchSource};
 use crate::partitions::ROOT_GROUP;
 use crate::partitions::cursor::{Cursor, Positions, entered};
 use crate::records;

@@ -17,7 +17,7 @@ use crate::base::machine::Outcome;
 use crate::kv::op::{Decision, Read, TwoPhase, Txn, TxnId, TxnOutcome, Verdict, Written, unpack};
 use crate::node::apply::applier::contain;
 use crate::node::core::Core;
-use crate::node::state::observer::{AuditKind, Observer};
+use crate::node::monitoring::state::observer::{AuditKind, Observer};
 use crate::protocol::{Executed, Hello};
 
 const NAME_CHARS_MAX: usize = 100;

@@ -17,8 +17,8 @@ use crate::base::machine::Outcome;
 use crate::kv::op::{Read, WalkAnswer};
 use crate::node::core::Core;
 use crate::node::partitions::reading::{self, Question};
-use crate::node::state::pending::Reply;
-use crate::node::state::requests::Effect;
+use crate::node::requests::Effect;
+use crate::node::writes::state::pending::Reply;
 use crate::session::Consistency;
 
 /// At a limit, a cursor that has been idle for this long makes room.

@@ -11,7 +11,8 @@ use super::context::Gateway;
 use crate::access::{Confirmation, Tokens};
 use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
-use crate::node::tasks::{foreign, tokens};
+use crate::node::reads::tokens;
+use crate::node::topology::foreign;
 use crate::runtime::chance::Moment;
 
 /// The tokens that apply to requests received before this call. Fails as [`fresh`].

@@ -24,8 +24,8 @@ use crate::base::limits::{
 };
 use crate::config::ClientPort;
 use crate::node::core::Core;
-use crate::node::state::client_port::{ClientConnection, ClientPortState};
-use crate::node::state::problems::Problem;
+use crate::node::gateway::state::client_port::{ClientConnection, ClientPortState};
+use crate::node::monitoring::state::problems::Problem;
 use crate::protocol::{self, HEARTBEAT, Opening, VERSION_MIN};
 use crate::runtime::chance::wall_ms;
 use crate::runtime::panics::task_failure;

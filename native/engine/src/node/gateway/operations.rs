@@ -6,7 +6,7 @@ use bytes::Bytes;
 use crate::base::edn::Edn;
 use crate::base::limits::SCAN_BYTES_MAX;
 use crate::kv::op::{Append, LogOp, QueueOp, Read, ScanAnswer, Settlement, Write};
-use crate::node::state::observer::AuditKind;
+use crate::node::monitoring::state::observer::AuditKind;
 use crate::partitions::{end_of, hex};
 
 /// A transaction's branch with so many writes is summarized. So many deletes, or values in a page, are a bulk

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use super::budget::Share;
 use super::users::Users;
 use crate::kv::op::Event;
-use crate::node::state::unread::Consumer;
+use crate::node::reads::state::unread::Consumer;
 use crate::protocol::Response;
 
 /// What a queued event costs in addition to its bytes.

@@ -20,9 +20,9 @@ use crate::base::limits::TIMEOUT_MAX;
 use crate::base::machine::Outcome;
 use crate::kv::op::{Read, check_prefix};
 use crate::node::partitions::reading::{self, Question};
+use crate::node::requests::Effect;
 use crate::node::router::reads::partitions_of;
-use crate::node::state::pending::Reply;
-use crate::node::state::requests::Effect;
+use crate::node::writes::state::pending::Reply;
 use crate::protocol::{Query, Response};
 use crate::session::Consistency;
 

@@ -21,9 +21,9 @@ use crate::coordination::keepalive::TIMEOUT;
 use crate::kv::op::{GetAnswer, Read};
 use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::writing;
-use crate::node::state::pending::Reply;
-use crate::node::state::requests::Effect;
-use crate::node::tasks::renewals::{self, Owner};
+use crate::node::requests::Effect;
+use crate::node::writes::renewals::{self, Owner};
+use crate::node::writes::state::pending::Reply;
 use crate::protocol::{Inbound, Outbound, PING, Renew, RenewalResponse, Renewed, Welcome};
 use crate::session::Consistency;
 

@@ -17,12 +17,12 @@ use crate::base::limits::{BATCH_COMMANDS_MAX, CLIENT_SESSION_MS_MAX};
 use crate::base::pipelined::{PIPELINED_VERSION, Pipelined};
 use crate::kv::op::{Decide, GetAnswer, KeyRange, Prepare, Read, TwoPhase, Txn, TxnId, Upkeep};
 use crate::node::core::Core;
+use crate::node::monitoring::state::observer::AuditKind;
+use crate::node::partition_service::Request;
 use crate::node::partitions::{calls, watching};
-use crate::node::state::messages::decode;
-use crate::node::state::observer::AuditKind;
-use crate::node::state::pending::check_size;
-use crate::node::tasks::client_commands;
-use crate::node::tasks::partition_service::Request;
+use crate::node::peers::messages::decode;
+use crate::node::writes::client_commands;
+use crate::node::writes::state::pending::check_size;
 use crate::partitions::Routes;
 use crate::protocol::{Commands, Executed, Response, Write, Written};
 

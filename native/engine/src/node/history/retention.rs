@@ -12,7 +12,7 @@ use crate::base::error::{Code, Failure};
 use crate::node::apply::history::Source;
 use crate::node::core::Core;
 use crate::node::history::log::{Base, RetainedLog};
-use crate::node::state::problems::Problem;
+use crate::node::monitoring::state::problems::Problem;
 use crate::raft_types::LogId;
 use crate::runtime::aligned;
 use crate::runtime::chance::wall_ms;

@@ -9,11 +9,12 @@ use tokio::time::{Instant, sleep};
 use super::{calls, survey};
 use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
-use crate::node::state::links::Links;
-use crate::node::state::messages::Change;
-use crate::node::state::problems::Problem;
-use crate::node::tasks::reclaiming::members;
-use crate::node::tasks::{leaving, membership};
+use crate::node::membership;
+use crate::node::membership::leaving;
+use crate::node::monitoring::state::problems::Problem;
+use crate::node::partitions::state::links::Links;
+use crate::node::peers::messages::Change;
+use crate::node::space::reclaiming::members;
 use crate::partitions::map::{Control, Map, Partition};
 use crate::partitions::placement::{self, Health};
 

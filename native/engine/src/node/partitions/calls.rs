@@ -11,13 +11,13 @@ use tokio::time::{sleep, timeout};
 
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
+use crate::node::backup::snapshot_export::Step;
 use crate::node::core::Core;
+use crate::node::partition_service::{self, AskPartitions, Request};
+use crate::node::partitions::state::links::Link;
+use crate::node::peers::messages::decode;
 use crate::node::peers::{Raw, Target, ask_via, members};
-use crate::node::state::links::Link;
-use crate::node::state::messages::decode;
-use crate::node::tasks::partition_service::{self, AskPartitions, Request};
-use crate::node::tasks::reads;
-use crate::node::tasks::snapshot_export::Step;
+use crate::node::reads;
 use crate::partitions::map::{Control, Map};
 
 /// The pause after a call that failed.

@@ -3,7 +3,7 @@
 //! The first time, it returns as soon as that server is ready. Each further time that the server loses the leadership,
 //! it must have been ready for twice as long. Every replica keeps count, since any of them may be the next leader.
 //!
-//! Times are in periods, see [`crate::node::tasks::watchdog::period`].
+//! Times are in periods, see [`crate::node::leadership::watchdog::period`].
 
 use std::time::Duration;
 

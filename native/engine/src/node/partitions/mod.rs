@@ -17,6 +17,7 @@ mod replicas;
 mod resolver;
 mod scan;
 pub mod split;
+pub mod state;
 mod survey;
 pub mod watching;
 pub mod writing;
@@ -30,8 +31,8 @@ use tokio::runtime::Handle;
 
 use crate::base::error::Failure;
 use crate::node::core::Core;
-use crate::node::state::links::{Link, Links};
-use crate::node::state::problems::Problem;
+use crate::node::monitoring::state::problems::Problem;
+use crate::node::partitions::state::links::{Link, Links};
 
 /// Starts the tasks of a node's key-value store, which idle until it has partitions. They end with the node.
 pub fn start(core: &Arc<Core>, handle: &Handle) {

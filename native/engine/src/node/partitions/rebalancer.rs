@@ -7,9 +7,10 @@ use tokio::time::{Instant, sleep};
 use super::{calls, survey};
 use crate::base::error::Failure;
 use crate::node::core::Core;
-use crate::node::state::links::Links;
-use crate::node::state::messages::Change;
-use crate::node::tasks::{membership, zones};
+use crate::node::membership;
+use crate::node::partitions::state::links::Links;
+use crate::node::peers::messages::Change;
+use crate::node::topology::zones;
 use crate::partitions::map::{Control, Map};
 use crate::partitions::placement::{self, Health, Servers, Zones};
 

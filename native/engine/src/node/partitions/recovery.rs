@@ -1,6 +1,6 @@
 //! Recovers one partition that has permanently lost its quorum, while the rest of the cluster keeps serving.
 //!
-//! One server stages the data (`tasks::staging`). A single map update then replaces the partition's group by a new one
+//! One server stages the data (`partition_service::staging`). A single map update then replaces the partition's group by a new one
 //! with that server as its only member. From there `replicas` bootstraps it and sets the old replicas aside, and
 //! placement restores redundancy, whatever becomes of the request.
 
@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::{calls, survey};
 use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
-use crate::node::state::messages::{ClusterId, decode};
-use crate::node::tasks::partition_service::Request;
-use crate::node::tasks::staging::{self, NewGroup, Source};
+use crate::node::partition_service::Request;
+use crate::node::partition_service::staging::{self, NewGroup, Source};
+use crate::node::peers::messages::{ClusterId, decode};
 use crate::partitions::map::{Control, Map, Partition};
 use crate::partitions::placement::Health;
 use crate::partitions::recovery::Order;

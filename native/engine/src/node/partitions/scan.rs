@@ -8,9 +8,9 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::TOURS_MAX;
 use crate::base::machine::Outcome;
 use crate::kv::op::{Read, WalkAnswer};
-use crate::node::state::links::{OpenCursor, Scan};
-use crate::node::state::requests::FIRST_TICKET;
-use crate::node::tasks::partition_service::walk_lost;
+use crate::node::partition_service::walk_lost;
+use crate::node::partitions::state::links::{OpenCursor, Scan};
+use crate::node::requests::FIRST_TICKET;
 use crate::partitions::{ROOT_GROUP, Routes};
 use crate::session::Consistency;
 

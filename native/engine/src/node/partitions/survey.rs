@@ -12,11 +12,11 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::calls;
 use crate::base::error::Failure;
 use crate::node::core::Core;
+use crate::node::partition_service::Request;
+use crate::node::partitions::state::links::{Heard, Links, Report};
+use crate::node::partitions::state::split_report::SplitReport;
+use crate::node::peers::messages::decode;
 use crate::node::report::partitions::{is_fresh, leader};
-use crate::node::state::links::{Heard, Links, Report};
-use crate::node::state::messages::decode;
-use crate::node::state::split_report::SplitReport;
-use crate::node::tasks::partition_service::Request;
 use crate::partitions::placement::{Health, Servers};
 use crate::partitions::splits;
 

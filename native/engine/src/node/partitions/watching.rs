@@ -13,10 +13,10 @@ use crate::base::error::{Code, Failure};
 use crate::kv::remote_watch::{Changes, Wanted};
 use crate::kv::{SealedRange, Watch, WatchSink};
 use crate::node::core::Core;
-use crate::node::state::links::{Link, Links};
-use crate::node::state::messages::decode;
-use crate::node::state::routed_watches::{Standing, Subscriptions, WatchSource};
-use crate::node::tasks::partition_service::Request;
+use crate::node::partition_service::Request;
+use crate::node::partitions::state::links::{Link, Links};
+use crate::node::partitions::state::routed_watches::{Standing, Subscriptions, WatchSource};
+use crate::node::peers::messages::decode;
 
 /// A watch, for [`crate::node::Node::unwatch`].
 #[derive(Debug)]

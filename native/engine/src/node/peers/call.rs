@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use super::Kind;
 use crate::base::error::Failure;
 use crate::base::machine::Outcome;
-use crate::node::state::messages;
+use crate::node::peers::messages;
 
 /// A request that one member sends to another, and its response.
 pub trait Call {

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Body, Call, Kind, Pool, Raw};
 use crate::base::error::{Code, Failure};
-use crate::node::state::messages::{About, Change, Trial};
+use crate::node::peers::messages::{About, Change, Trial};
 
 /// Asks a server who it is.
 pub struct Introduce;

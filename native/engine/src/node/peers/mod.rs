@@ -13,8 +13,10 @@
 
 mod call;
 pub mod calls;
+pub mod ids;
 mod kind;
 pub mod members;
+pub mod messages;
 mod network;
 
 pub use self::call::{Body, Call, Pool, Raw};

@@ -8,8 +8,8 @@ use openraft::async_runtime::WatchReceiver;
 
 use crate::base::error::Failure;
 use crate::node::core::Core;
-use crate::node::state::messages::{ClusterId, encode};
-use crate::node::state::observer::Role;
+use crate::node::monitoring::state::observer::Role;
+use crate::node::peers::messages::{ClusterId, encode};
 use crate::raft_types::encoding::Encoding;
 use crate::raft_types::{Entry, LogId, Member};
 

@@ -8,7 +8,7 @@ use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::peers::calls::{MemberReport, ReportStatus};
 use crate::node::report::status;
-use crate::node::tasks::service;
+use crate::node::service;
 
 const URL_BYTES_MAX: usize = 2048;
 const CALL_TIMEOUT: Duration = Duration::from_millis(700);

@@ -6,13 +6,16 @@ use std::sync::atomic::Ordering;
 use openraft::async_runtime::WatchReceiver;
 
 use crate::base::memory;
+use crate::node::backup::last_backup;
 use crate::node::core::Core;
+use crate::node::leadership::{quorum, watchdog};
+use crate::node::monitoring::resources;
+use crate::node::monitoring::state::observer::Role;
+use crate::node::monitoring::state::problems::Problem;
 use crate::node::report::families::Families;
 use crate::node::report::usage::usage;
 use crate::node::report::{partitions, splits};
-use crate::node::state::observer::Role;
-use crate::node::state::problems::Problem;
-use crate::node::tasks::{last_backup, quorum, resources, watchdog, zones};
+use crate::node::topology::zones;
 use crate::runtime::chance::wall_ms;
 
 /// All metrics; times in seconds, sizes in bytes, as Prometheus wants it. A node's text has those of its groups, too, with a label.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::node::core::Core;
-use crate::node::state::links::{Heard, Link, Links, Report};
-use crate::node::state::problems::Problem;
+use crate::node::monitoring::state::problems::Problem;
+use crate::node::partitions::state::links::{Heard, Link, Links, Report};
 use crate::partitions::{PartitionStatus, group_name};
 
 /// Whether a server has answered lately.

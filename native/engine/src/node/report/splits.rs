@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::node::core::Core;
+use crate::node::partitions::state::split_report::SplitReport;
 use crate::node::report::partitions::{is_fresh, leader};
-use crate::node::state::split_report::SplitReport;
 use crate::partitions::splits::Phase;
 use crate::partitions::{ROOT_GROUP, SplitStatus, group_name};
 

@@ -15,14 +15,17 @@ use self::types::{
 };
 use crate::base::edn::{Edn, vector};
 use crate::node::apply::raft_node::RaftNode;
+use crate::node::backup::last_backup;
 use crate::node::core::Core;
+use crate::node::leadership::state::view::Leader;
+use crate::node::leadership::{quorum, watchdog};
+use crate::node::monitoring::state::observer::{LeaderEvent, Role};
+use crate::node::monitoring::state::problems::Problem;
+use crate::node::monitoring::{resources, snapshot_transfers};
+use crate::node::peers::ids::short;
 use crate::node::report::usage::usage;
 use crate::node::report::{partitions, splits};
-use crate::node::state::observer::{LeaderEvent, Role};
-use crate::node::state::problems::Problem;
-use crate::node::state::view::Leader;
-use crate::node::tasks::bootstrap::short;
-use crate::node::tasks::{foreign, last_backup, quorum, resources, transfers, watchdog, zones};
+use crate::node::topology::{foreign, zones};
 use crate::partitions::{GROUP_PREFIX, group_name};
 use crate::raft_types::TypeConfig;
 use crate::runtime::chance::wall_ms;
@@ -91,7 +94,7 @@ pub fn status(core: &Core) -> Status {
         stalled: core.health.is_unfit(),
         stalled_partitions: stalled_partitions(core),
         host_pause: core.own_session.since_poll().filter(|pause| *pause >= HOST_PAUSE_MIN),
-        snapshot_transfers: transfers::sending(core),
+        snapshot_transfers: snapshot_transfers::sending(core),
         last_problems: core.problems.past(),
         waiting_for,
         foreign_peers: foreign_peers(core),

@@ -13,8 +13,8 @@ use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{TwoPhase, Txn};
-use crate::node::state::links::ticket_of;
-use crate::node::state::pending::{Fate, Routed, check_size};
+use crate::node::partitions::state::links::ticket_of;
+use crate::node::writes::state::pending::{Fate, Routed, check_size};
 use crate::partitions::{ROOT_GROUP, Routes};
 
 /// Stands for the partition in the ticket of a request that is queued at once.

@@ -40,8 +40,8 @@ use crate::base::error::Failure;
 use crate::base::limits::IN_FLIGHT_MAX;
 use crate::kv::op::{Txn, Write};
 use crate::node::apply::applier::deliver;
-use crate::node::state::observer::Observer;
-use crate::node::state::pending::{Due, Fate, Origin, Pending, Reply, Routed};
+use crate::node::monitoring::state::observer::Observer;
+use crate::node::writes::state::pending::{Due, Fate, Origin, Pending, Reply, Routed};
 use crate::partitions::Routes;
 use crate::runtime::{coarse, watch};
 

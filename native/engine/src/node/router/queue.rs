@@ -11,7 +11,7 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 use crate::base::planted::{self, Defect};
 use crate::kv::op::Txn;
-use crate::node::state::pending::Routed;
+use crate::node::writes::state::pending::Routed;
 
 /// Once the queue is full, a set of partitions may still have one part in so many of its limits.
 const SHARES: usize = 16;

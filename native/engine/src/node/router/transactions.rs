@@ -18,7 +18,7 @@ use crate::base::limits::INTENTS_MAX;
 use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{TwoPhase, Txn, TxnId, TxnOutcome, Verdict};
-use crate::node::state::pending::{Fate, Reply, Routed};
+use crate::node::writes::state::pending::{Fate, Reply, Routed};
 use crate::runtime::chance::random_u64;
 
 /// How long a command is retried that nobody waits for. If it is lost, a resolver or the next refusal makes up for it.

@@ -11,9 +11,9 @@ use crate::base::command::CommandId;
 use crate::base::error::Failure;
 use crate::base::machine::Outcome;
 use crate::hosted::Host;
-use crate::node::state::pending::{Reply, later};
-use crate::node::state::requests::Effect;
-use crate::node::tasks::machine::readers;
+use crate::node::machine::readers;
+use crate::node::requests::Effect;
+use crate::node::writes::state::pending::{Reply, later};
 use crate::session::Polled;
 
 impl Node {

@@ -2,6 +2,22 @@
 //!
 //! Jobs, entries, options and readers' positions are ordinary keys ([`layout`]), so clients read and watch them like
 //! any others. Clients can also overwrite them, so malformed content must never make the store fail.
+//!
+//! Invariants:
+//! - **Options are stored with the queue or log**, and the engine applies them. A log whose options are unknown is
+//!   never trimmed (`queues::options`).
+//! - **Commands of cluster version 1 keep their effect**, and the keys keep their layout, so mixed clusters work and
+//!   nothing is migrated. Only commands of version 2 set the timers that ticks act on (`queues::on_tick`).
+//! - **Wall-clock time comes from the log entry**, and a schedule carries its time zone's transitions, so all members
+//!   enqueue the same jobs at the same revision (`recurrence`).
+//! - **Dead-lettering cannot fail**: no limit applies, and the letter is built from the job's bytes.
+//! - **The rules of cluster version 3 apply only to an *extended* queue**, a flag in its total that only that version
+//!   can set. Older commands therefore keep their effect, and a plain queue looks up nothing more (`queues::catalog`).
+//! - **Only the first job of an ordering key is ready, delayed or held**, so a claim never skips jobs
+//!   (`queues::ordering`).
+//! - **A job that becomes claimable causes an event under `:ready`**, the only prefix that consumers watch. Resuming a
+//!   queue or freeing a slot therefore rewrites its last ready job (`queues::flow`).
+//! - **One command does a bounded amount of work** (`step::Budget`). Deletion and trimming continue in later ones.
 
 mod catalog;
 mod claims;

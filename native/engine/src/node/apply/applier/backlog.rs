@@ -9,7 +9,7 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::BATCH_BYTES_MAX;
 use crate::consensus::log::LogStore;
 use crate::node::apply::apply_queue::entry_bytes;
-use crate::node::state::problems::Problem;
+use crate::node::monitoring::state::problems::Problem;
 use crate::raft_types::Entry;
 
 /// Entries read back from the log at once.

@@ -7,7 +7,7 @@ use super::Applier;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::{Applied as Answer, Committed, Frozen, Note, Notes, Reviver, StateMachine};
 use crate::node::apply::bookkeeping::Books;
-use crate::node::state::problems::Problem;
+use crate::node::monitoring::state::problems::Problem;
 use crate::runtime::worker::pause;
 use crate::snapshot::SnapshotDir;
 

@@ -5,7 +5,7 @@ use crate::base::dedup::Verdict;
 use crate::base::machine::{Applied as Answer, Committed, Outcome};
 use crate::base::planted::{self, Defect};
 use crate::node::apply::bookkeeping::Books;
-use crate::node::state::client_results::Admitted;
+use crate::node::writes::state::client_results::Admitted;
 
 #[derive(Default)]
 pub struct Round {

@@ -17,7 +17,7 @@ use crate::base::limits::APPLY_WINDOW_COMMANDS;
 use crate::base::machine::{Frozen, Note, Notes, Outcome, Reviver};
 use crate::consensus::log::{LogOptions, LogStore};
 use crate::node::apply::shared::Progress;
-use crate::node::state::observer::LeaderEvent;
+use crate::node::monitoring::state::observer::LeaderEvent;
 use crate::raft_types::{LeaderId, LogId, Member, Membership};
 use crate::runtime::delays::Pace;
 use crate::runtime::watch;

@@ -1,7 +1,7 @@
 //! Records splits in this server's log and event log.
 
 use crate::node::core::Core;
-use crate::node::state::event_log::Kind;
+use crate::node::monitoring::state::event_log::Kind;
 use crate::partitions::splits::Splits;
 use crate::partitions::{ROOT_GROUP, hex};
 

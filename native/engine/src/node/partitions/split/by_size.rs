@@ -11,8 +11,9 @@ use super::{requests, rules};
 use crate::base::error::{Code, Failure};
 use crate::kv::op::{Read, ScanAnswer, SpanSize, SplitQuery, with_splits};
 use crate::node::core::Core;
-use crate::node::state::event_log::Kind;
-use crate::node::tasks::{partition_service, split_service};
+use crate::node::monitoring::state::event_log::Kind;
+use crate::node::partition_service;
+use crate::node::partition_service::splits;
 use crate::partitions::splits::REQUIRED_VERSION;
 use crate::partitions::{Routes, end_of, hex, split_keys};
 
@@ -42,7 +43,7 @@ pub async fn run(core: &Arc<Core>) {
     let mut attempts = BTreeMap::<u16, Attempt>::new();
     loop {
         sleep(core.call_timeout()).await;
-        let (routes, mut large) = (core.routes(), split_service::report(core).bytes);
+        let (routes, mut large) = (core.routes(), splits::report(core).bytes);
         let leads = |number| partition_service::replica(core, number).is_ok_and(|replica| replica.leads());
         large.retain(|number, bytes| *bytes > limit && *number <= routes.partitions() && leads(*number));
         core.applier.links.splits.lock().unsplittable.retain(|number, _| large.contains_key(number));

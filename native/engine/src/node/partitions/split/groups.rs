@@ -11,9 +11,8 @@ use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::kv::op::{KeyRange, Span, SpanSize, SplitOp, SplitQuery, unpack};
 use crate::node::core::Core;
+use crate::node::partition_service::{Request, splits};
 use crate::node::partitions::calls;
-use crate::node::tasks::partition_service::Request;
-use crate::node::tasks::split_service;
 use crate::partitions::Piece;
 use crate::partitions::splits::REQUIRED_VERSION;
 
@@ -84,7 +83,7 @@ impl Group<'_> {
     /// Answers any read of the store.
     pub async fn read(self, read: Bytes, within: Duration) -> Outcome {
         let Group { core, number } = self;
-        let Some(link) = core.link(number) else { return split_service::query(core, read).await };
+        let Some(link) = core.link(number) else { return splits::query(core, read).await };
         let leader = timeout(core.call_timeout(), calls::leader(link)).await.map_err(|_| calls::no_leader(link))?;
         calls::call_leader(core, link, &leader, Request::SplitQuery(number, read), within).await
     }

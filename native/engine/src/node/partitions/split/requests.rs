@@ -13,7 +13,7 @@ use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::node::core::Core;
 use crate::node::partitions::calls;
-use crate::node::tasks::zones;
+use crate::node::topology::zones;
 use crate::partitions::map::{Control, Map};
 use crate::partitions::placement::{self, Servers};
 use crate::partitions::splits::{Begin, Phase, REQUIRED_VERSION, Step};

@@ -4,7 +4,7 @@ use tokio::sync::oneshot;
 
 use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
-use crate::node::tasks::resources::limit_log_cache;
+use crate::node::monitoring::resources::limit_log_cache;
 use crate::partitions::group_name;
 use crate::runtime::aligned;
 

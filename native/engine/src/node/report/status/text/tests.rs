@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::kv::Usage;
+use crate::node::gateway::state::client_port::ClientConnection;
+use crate::node::repair::state::divergence::Diverged;
 use crate::node::report::status::types::*;
-use crate::node::state::client_port::ClientConnection;
-use crate::node::state::divergence::Diverged;
 use crate::node::{Role, SnapshotTransfer};
 use crate::partitions::{PartitionStatus, SplitStatus};
 use crate::runtime::disk::DiskSpace;

@@ -1,0 +1,199 @@
+//! How good a leader each voter would be: this replica's own grade, and the calls that ask for another's. They touch
+//! neither its disk nor its consensus core, and renew no promise to a leader.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::base::error::{Code, Failure};
+use crate::node::core::Core;
+use crate::node::leadership::quorum::Voters;
+use crate::node::leadership::state::health::{Fitness, Grade};
+use crate::node::monitoring::state::problems::Problem;
+use crate::node::peers::messages::{decode, encode};
+use crate::node::peers::{Body, Call, Kind, Target};
+
+/// An unfit member's report counts for this many election timeouts. It repeats it at least every three.
+const REPORT_TIMEOUTS: u32 = 4;
+/// A host that makes no progress for this long is stuck: far longer than any garbage collection.
+const STUCK_HOST: Duration = Duration::from_secs(60);
+
+/// The grades of the voters that answered, by their ids.
+pub type Survey = BTreeMap<u64, Grade>;
+
+/// Asks a voter for its grade, and for those of voters that the caller cannot reach.
+pub struct AskFitness;
+
+impl Call for AskFitness {
+    const KIND: Kind = Kind::Fitness;
+    type Request = Question;
+    type Response = Grades;
+}
+
+/// Asks a voter of release 0.4.0 whether it can lead. Fails if it is closing.
+pub struct CanLead;
+
+impl Call for CanLead {
+    const KIND: Kind = Kind::CanLead;
+    type Request = ();
+    type Response = bool;
+}
+
+/// The request of [`AskFitness`].
+#[derive(Serialize, Deserialize)]
+pub struct Question {
+    /// The caller's own fitness.
+    caller: Fitness,
+    /// Voters that the caller cannot reach, and that the responder should ask in its place.
+    relay_to: Vec<u64>,
+}
+
+/// The response to [`AskFitness`].
+pub struct Grades(Survey);
+
+impl Body for Grades {
+    fn encode(self) -> Result<Bytes, Failure> {
+        let fitness = self.0.iter().map(|(id, grade)| (*id, Fitness::from(*grade))).collect();
+        encode(&Response { fitness, grades: self.0 })
+    }
+
+    fn decode(bytes: Bytes) -> Result<Grades, Failure> {
+        read_response(&bytes).map(Grades)
+    }
+}
+
+/// [`Grades`] on the wire. 0.5.0 sends and reads only the first field.
+#[derive(Serialize, Deserialize)]
+struct Response {
+    /// Of the responder, and of the voters that it has asked.
+    fitness: BTreeMap<u64, Fitness>,
+    grades: Survey,
+}
+
+/// This replica's grade. Fails if it is closing or not running.
+pub fn grade(core: &Core) -> Result<Grade, Failure> {
+    if core.shutdown.leaving.load(Ordering::Acquire) || core.is_closing() {
+        return Err(Failure::new(Code::Unavailable, format!("{} is closing.", core.config.name)));
+    }
+    core.raft()?;
+    let has_problem = core.problems.has(Problem::Machine) || core.problems.has(Problem::Diverged);
+    let ceiling = if has_problem || core.applier.service.is_out() || is_host_stuck(core) {
+        Grade::Impaired
+    } else if core.health.probation().is_some() {
+        Grade::OnProbation
+    } else {
+        Grade::Fit
+    };
+    Ok(Grade::from(core.health.fitness()).min(ceiling))
+}
+
+/// Whether the state machine in the host has entries waiting, and has applied none for a long time.
+pub fn is_host_stuck(core: &Core) -> bool {
+    core.host.as_ref().map(|host| host.lag()).is_some_and(|(_, waiting, still)| waiting > 0 && still >= STUCK_HOST)
+}
+
+/// Answers [`AskFitness`] from the member `from`.
+pub async fn answer(core: &Core, from: u64, question: Question) -> Result<Grades, Failure> {
+    let raft = core.raft()?;
+    let voters = Voters::of(core, &raft);
+    if question.caller == Fitness::Unfit && voters.addresses().any(|(id, _)| id == from) {
+        core.health.note_unfit(from, election_timeout(core) * REPORT_TIMEOUTS);
+    }
+    let own = grade(core)?;
+    let mut grades = ask(core, &voters, |id| question.relay_to.contains(&id), &[], election_timeout(core) / 2).await;
+    grades.insert(*raft.node_id(), own);
+    Ok(Grades(grades))
+}
+
+/// Answers [`CanLead`], which only earlier releases ask.
+pub fn answer_can_lead(core: &Core) -> Result<bool, Failure> {
+    Ok(grade(core)? >= Grade::Doubtful)
+}
+
+/// The grade of the voter `id`. Fails if it is unreachable or closing.
+pub async fn grade_of(core: &Core, id: u64, address: &str, within: Duration) -> Result<Grade, Failure> {
+    let grade = ask_one(core, id, address, &[], within).await?.remove(&id);
+    grade.ok_or_else(|| Failure::new(Code::Corrupt, format!("{address} did not say how fit it is.")))
+}
+
+/// Asks all other voters. Takes up to an election timeout.
+pub async fn survey(core: &Core, voters: &Voters) -> Survey {
+    ask(core, voters, |_| true, &[], election_timeout(core)).await
+}
+
+/// Asks the working voters in `direct` about those that are missing from it. Takes up to an election timeout.
+pub async fn survey_indirectly(core: &Core, voters: &Voters, direct: &Survey) -> Survey {
+    let missing: Vec<u64> = voters.addresses().map(|(id, _)| id).filter(|id| !direct.contains_key(id)).collect();
+    if missing.is_empty() {
+        return Survey::new();
+    }
+    let works = |id| direct.get(&id).is_some_and(|grade| *grade >= Grade::OnProbation);
+    let mut survey = ask(core, voters, works, &missing, election_timeout(core)).await;
+    survey.retain(|id, _| missing.contains(id));
+    survey
+}
+
+async fn ask(core: &Core, voters: &Voters, whom: impl Fn(u64) -> bool, relay_to: &[u64], within: Duration) -> Survey {
+    let asked: Vec<_> = voters.addresses().filter(|(id, _)| whom(*id)).collect();
+    let mut calls = Vec::new();
+    for (id, address) in asked {
+        calls.push(ask_one(core, id, address, relay_to, within));
+    }
+    // A voter that does not answer is left out.
+    join_all(calls).await.into_iter().flatten().flatten().collect()
+}
+
+async fn ask_one(core: &Core, id: u64, address: &str, relay_to: &[u64], within: Duration) -> Result<Survey, Failure> {
+    let target = Target::member(id, address);
+    let question = Question { caller: core.health.fitness(), relay_to: relay_to.to_vec() };
+    if let Some(Grades(grades)) = core.network.ask_if_supported::<AskFitness>(target, question, within).await? {
+        return Ok(grades);
+    }
+    // An older release knows only whether its state machine has failed.
+    let can_lead = core.network.ask_if_supported::<CanLead>(target, (), within).await?;
+    Ok(Survey::from([(id, grade_of_older_release(can_lead))]))
+}
+
+fn read_response(body: &[u8]) -> Result<Survey, Failure> {
+    if let Ok(Response { grades, .. }) = decode(body) {
+        return Ok(grades);
+    }
+    let fitness: BTreeMap<u64, Fitness> = decode(body)?;
+    Ok(fitness.into_iter().map(|(id, fitness)| (id, fitness.into())).collect())
+}
+
+/// Releases before 0.4.0 do not say whether they can lead, but accept a transfer.
+fn grade_of_older_release(can_lead: Option<bool>) -> Grade {
+    if can_lead == Some(false) { Grade::Impaired } else { Grade::Fit }
+}
+
+fn election_timeout(core: &Core) -> Duration {
+    Duration::from_millis(core.config.election_timeout_ms)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_of_an_older_release_is_a_candidate() {
+        assert_eq!(grade_of_older_release(None), Grade::Fit);
+        assert_eq!(grade_of_older_release(Some(true)), Grade::Fit);
+        assert_eq!(grade_of_older_release(Some(false)), Grade::Impaired);
+    }
+
+    #[test]
+    fn this_release_and_0_5_0_read_the_responses_of_each_other() {
+        let fitness = BTreeMap::from([(7, Fitness::Fit)]);
+        assert_eq!(read_response(&encode(&fitness).unwrap()), Ok(Survey::from([(7, Grade::Fit)])));
+        let grades = Survey::from([(7, Grade::OnProbation)]);
+        let response = encode(&Response { fitness: fitness.clone(), grades: grades.clone() }).unwrap();
+        assert_eq!(read_response(&response), Ok(grades));
+        assert_eq!(decode(&response), Ok(fitness));
+    }
+}

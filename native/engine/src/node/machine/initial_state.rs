@@ -1,0 +1,112 @@
+//! Makes all founders of a cluster with a machine version start from the same state, and keep it.
+//!
+//! A reducer's initial state comes from its code, so it has that code's version. Founders with the version at which the
+//! cluster starts write theirs to a snapshot. Those with newer code, as in a rolling upgrade, fetch one of these.
+//! No server submits a command before it has the snapshot. If all are upgraded before any has it, the cluster is
+//! therefore still empty, and starts again at their version.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use crate::base::error::Failure;
+use crate::node::apply::apply_queue::{Hold, Replacement, Work};
+use crate::node::apply::machine_code::{InitialState, Save};
+use crate::node::apply::shared::Progress;
+use crate::node::core::Core;
+use crate::node::repair::rebuild;
+use crate::runtime::durable::blocking;
+use crate::snapshot::OpenSnapshot;
+
+/// How long the other members get to send their state, before they are asked again.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY: Duration = Duration::from_millis(100);
+/// The pause between requests doubles up to this, since each may make a member try to write a snapshot.
+const RETRY_MAX: Duration = Duration::from_secs(2);
+
+/// Runs until dropped.
+pub async fn run(core: &Arc<Core>) {
+    futures_util::future::join(save(core), fetch_whenever_missing(core)).await;
+}
+
+async fn save(core: &Core) {
+    loop {
+        let Save { state, written } = core.applier.code.next_request().await;
+        core.snapshots.write_frozen(state).await;
+        drop(written);
+    }
+}
+
+async fn fetch_whenever_missing(core: &Core) {
+    let mut progress = core.applier.progress.subscribe();
+    let mut pause = RETRY;
+    while core.applier.service.stopped().is_none() {
+        let Ok(now) = progress.wait_for(|now| now.initial_state.is_missing()).await.map(|now| *now) else { return };
+        match fetch(core, now.next_log_index).await {
+            Ok(Some(snapshot)) => install(core, snapshot).await,
+            Ok(None) if now.initial_state == InitialState::Needed => give_up(core, &now),
+            // The cluster is about to start again, at a higher version.
+            Ok(None) => {}
+            Err(failure) if pause == RETRY_MAX => report(core, &now, &failure),
+            Err(failure) => tracing::debug!("Asking for the cluster's initial state again: {failure}"),
+        }
+        sleep(pause).await;
+        pause = RETRY_MAX.min(pause * 2);
+    }
+}
+
+/// `None` if every other member has said that it has no state to give.
+async fn fetch(core: &Core, next: u64) -> Result<Option<OpenSnapshot>, Failure> {
+    // A recovery has no other members, and starts its consensus core only after it has applied the log.
+    if core.data.lock().recovery().is_some() {
+        return Ok(None);
+    }
+    let _one_at_a_time = core.applier.divergence.rebuilding.lock().await;
+    let Some(snapshot) = rebuild::take_if_available(core, next, Instant::now() + ATTEMPT_TIMEOUT).await? else {
+        return Ok(None);
+    };
+    // openraft must not see a snapshot of entries that it has not committed yet.
+    while core.applier.last_queued() < snapshot.meta.last_log_id {
+        sleep(RETRY).await;
+    }
+    let directory = core.snapshots.directory();
+    blocking(move || directory.adopt(snapshot)).await.map(Some)
+}
+
+/// Has no effect if later entries were applied meanwhile; the next attempt then asks for a newer snapshot.
+async fn install(core: &Core, snapshot: OpenSnapshot) {
+    let (held, _next) = oneshot::channel();
+    let (replace, replacement) = oneshot::channel();
+    let (installed, done) = oneshot::channel();
+    drop(replace.send(Replacement { snapshot, installed }));
+    core.applier.queue.push(Work::Hold(Hold { held, replacement }));
+    // The node may be closing.
+    let _installed = done.await;
+}
+
+fn give_up(core: &Core, progress: &Progress) {
+    // The leader may have sent its snapshot meanwhile.
+    let is_unchanged = core.applier.progress.borrow().initial_state == InitialState::Needed;
+    if is_unchanged && !core.applier.queue.is_superseded() {
+        let version = progress.machine_version;
+        core.applier.stop_applying(&format!(
+            "Its log starts from the initial state of machine version {version}, but its code has version {}, and \
+             neither it nor another member has a snapshot. Start it once with the code of version {version}, or \
+             restore a backup.",
+            core.config.machine_version
+        ));
+    }
+}
+
+fn report(core: &Core, progress: &Progress, failure: &Failure) {
+    let line = format!(
+        "This server applies no command until another member has sent it the cluster's state: {failure} If no member \
+         has it, start this server once with the code of machine version {}.",
+        progress.machine_version
+    );
+    if let Some(line) = core.problems.said.line("initial state", line) {
+        tracing::warn!("{}{line}", core.config.of_group());
+    }
+}

@@ -1,0 +1,102 @@
+//! An application's state machine, whose code may differ from server to server, and what members ask about it.
+//!
+//! - [`versions`]: the effective version rises only when every member is ready for it.
+//! - [`initial_state`]: the founders start from the same state.
+//! - [`newcomers`]: a server joins only with code for the effective version, and starts from the cluster's state.
+//! - [`readers`]: a server that cannot read an entry stops only if a majority can.
+//!
+//! Invariants:
+//! - **No code sees an entry or a snapshot of a higher version than its own** (`applier::versions`). The applying
+//!   thread stops before it, and the log keeps everything for the next start.
+//! - **The effective version rises only when every member has the code and has migrated a copy of its state**
+//!   (`machine::versions`). The entry names the version that it starts from, so an outdated one has no effect.
+//! - **Progress is published after the migration**, so a barrier that follows the entry sees the migrated state.
+//! - **An empty cluster logs its version before its first command** (`MACHINE_STARTED`). Otherwise it would migrate an
+//!   initial state that is already the new one.
+//! - **Only a snapshot says what a reducer's log was applied to**, since its initial state comes from its code. With a
+//!   version, each replica takes one before the first command or the first raise. A founder with newer code than the
+//!   cluster starts with fetches one instead (`machine::initial_state`). No server submits before it has one, so a
+//!   cluster in which nobody has it is still empty, and can start again at a higher version. The leader sends one to a
+//!   newcomer before it adds it, and gives it a vote once it is loaded (`machine::newcomers`).
+//! - **A replica that is out of service answers no barrier, submission or client** (`machine::state::service`). It
+//!   still votes and stores the log, and as the leader it still proposes the others' commands, so it never costs a
+//!   quorum.
+//! - **A missing reader stops a server only if a majority has it** (`machine::readers`), so no entry can stop a
+//!   cluster.
+
+pub mod asking;
+pub mod initial_state;
+pub mod newcomers;
+pub mod out_of_service;
+pub mod readers;
+pub mod state;
+pub mod versions;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::base::error::Failure;
+use crate::base::machine::{Outcome, VersionChange};
+use crate::base::machine_version::REQUIRED_CLUSTER_VERSION;
+use crate::node::core::Core;
+use crate::node::peers::messages::{decode, encode};
+use crate::node::peers::{Call, Kind, Raw};
+use crate::raft_types::Member;
+
+/// Asks about a server's state machine. The type of the response depends on the question.
+pub struct AskMachine;
+
+impl Call for AskMachine {
+    const KIND: Kind = Kind::Machine;
+    type Request = Question;
+    type Response = Raw;
+}
+
+/// The request of [`AskMachine`]. Later releases only append variants.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Question {
+    /// → the version of its code, a `u32`.
+    Version,
+    /// → its `Readiness` for this change. Starts a dry run if one is due.
+    Prepare(VersionChange),
+    /// → a [`newcomers::Newcomer`].
+    Newcomer,
+    /// → the tags that it can read, a `Vec<String>`.
+    Readers,
+    /// → the first log index that it has not applied, an `Option<u64>`; `None` while it is out of service.
+    Applied,
+}
+
+/// Whether this node answers [`AskMachine`]. Tests let a node claim the cluster version of a release that does not.
+pub fn is_understood(core: &Core) -> bool {
+    core.config.level >= REQUIRED_CLUSTER_VERSION
+}
+
+/// Answers `question` about this server, without waiting for its state machine.
+pub fn answer(core: &Arc<Core>, question: Question) -> Outcome {
+    match question {
+        Question::Version => encode(&core.config.machine_version),
+        Question::Prepare(change) => encode(&versions::prepare(core, change)),
+        Question::Newcomer => encode(&newcomers::introduce(core)),
+        Question::Readers => encode(&core.config.machine_readers),
+        Question::Applied => encode(&newcomers::applied(core)),
+    }
+}
+
+/// The answer of the server `id`, which may be this one; `None` if its release does not know the question.
+async fn ask<T: DeserializeOwned>(
+    core: &Arc<Core>,
+    id: u64,
+    member: &Member,
+    question: Question,
+) -> Result<Option<T>, Failure> {
+    if id == core.identity.read().node {
+        return is_understood(core).then(|| decode(&answer(core, question)?)).transpose();
+    }
+    let timeout = Duration::from_millis(core.config.election_timeout_ms) * 2;
+    let response = core.network.ask_if_supported::<AskMachine>(core.target(id, member), question, timeout).await?;
+    response.map(|Raw(response)| decode(&response)).transpose()
+}

@@ -1,0 +1,5 @@
+//! The data of `machine` that a node shares between its tasks and threads.
+
+pub mod asks;
+pub mod service;
+pub mod upgrade;

@@ -1,0 +1,256 @@
+//! Raises the effective version of an application's state machine.
+//!
+//! Each server whose code has a higher version than the effective one asks all members for theirs. The next version is
+//! the lowest of them. Once every member has also migrated a copy of its state to it, the leader logs the change. Until
+//! then any server can be rolled back, and the status names the members that are not ready.
+//!
+//! A cluster without commands starts at that version without migrating, and its submissions wait until it has.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use serde::de::DeserializeOwned;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use super::{Question, ask};
+use crate::base::error::{Code, Failure};
+use crate::base::machine::VersionChange;
+use crate::base::machine_version::REQUIRED_CLUSTER_VERSION;
+use crate::base::planted::{self, Defect};
+use crate::node::apply::apply_queue::Work;
+use crate::node::apply::machine_code::no_initial_state;
+use crate::node::apply::raft_node::RaftNode;
+use crate::node::apply::shared::Progress;
+use crate::node::core::Core;
+use crate::node::machine::state::upgrade::{Blocker, Readiness};
+use crate::node::monitoring::state::problems::Problem;
+use crate::node::writes::state::pending::MACHINE_STARTED;
+use crate::runtime::aligned;
+use crate::runtime::chance::wall_ms;
+
+/// How often the members are asked while an upgrade is pending.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the entry that changes the version may hold up membership changes.
+const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
+
+const SILENT: &str = "It does not answer. Start it, or remove it from the cluster.";
+const OLD_RELEASE: &str = "It runs a release of Quorate before 0.6.0. Upgrade it.";
+
+impl Core {
+    /// What a command of this server's application waits for, see `Pending::submit`.
+    pub fn submission_level(&self) -> u16 {
+        let waits = self.config.machine_version > 0 && !planted::is(Defect::SubmissionsPrecedeVersion);
+        if waits { MACHINE_STARTED } else { 0 }
+    }
+
+    /// Fails with `Unavailable` while submissions wait for an empty cluster's first machine version.
+    pub fn check_machine_started(&self) -> Result<(), Failure> {
+        let refusal = |cause| Failure::new(Code::Unavailable, format!("The command was not sent. {cause}"));
+        self.waits_to_start().map(refusal).map_or(Ok(()), Err)
+    }
+
+    /// Why the machine's state may still be that of its own code rather than the cluster's, if so.
+    pub fn waits_to_start(&self) -> Option<String> {
+        if self.submission_level() == 0 {
+            return None;
+        }
+        let progress = *self.applier.progress.borrow();
+        if progress.has_started() || progress.is_empty() && self.upgrade.starts_unversioned.load(Ordering::Relaxed) {
+            return None;
+        }
+        if let Some(problem) = self.problems.of(Problem::Machine) {
+            return Some(problem.to_string());
+        }
+        let cause = if progress.initial_state.is_missing() {
+            no_initial_state().message
+        } else {
+            "This server does not know the cluster's machine version yet. A new cluster chooses it once it has heard \
+             from all of its servers."
+                .into()
+        };
+        Some(cause + &describe(&self.upgrade.blockers.lock()))
+    }
+}
+
+fn describe(blockers: &[Blocker]) -> String {
+    blockers.iter().map(|blocker| format!(" Waiting for {}: {}", blocker.server, blocker.reason)).collect()
+}
+
+/// Runs until dropped.
+pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
+    let mut leadership = core.leadership.subscribe();
+    let mut progress = core.applier.progress.subscribe();
+    loop {
+        let before = *progress.borrow_and_update();
+        if before.machine_version >= core.config.machine_version {
+            core.upgrade.blockers.lock().clear();
+            return std::future::pending().await;
+        }
+        poll(core, raft).await;
+        // A new cluster should not wait for the next poll.
+        let has_risen = |now: &Progress| now.level != before.level || now.machine_version != before.machine_version;
+        tokio::select! {
+            biased;
+            () = aligned::tick(POLL_INTERVAL) => {}
+            _ = leadership.changed() => {}
+            _ = progress.wait_for(has_risen) => {}
+        }
+    }
+}
+
+async fn poll(core: &Arc<Core>, raft: &RaftNode) {
+    if next_change(core, raft).await.is_none() || !core.leads() {
+        return;
+    }
+    // No server can join between the second check and the entry.
+    let Ok(one_at_a_time) = timeout(POLL_INTERVAL, core.changing.lock()).await else { return };
+    let Some(change) = next_change(core, raft).await else { return };
+    // After a failure, the next poll tries again.
+    let Ok(Ok(logged)) = timeout(RAISE_TIMEOUT, raft.client_write(change.to_batch(wall_ms()))).await else { return };
+    let mut progress = core.applier.progress.subscribe();
+    let mut applied = Box::pin(progress.wait_for(|now| now.next_log_index > logged.log_id.index).map(drop));
+    let is_late = timeout(RAISE_TIMEOUT, &mut applied).await.is_err();
+    drop(one_at_a_time);
+    // A long migration is no reason to log the change again.
+    if is_late {
+        applied.await;
+    }
+    if core.applier.progress.borrow().machine_version == change.to {
+        tracing::info!("{}Machine version {} is now in effect.", core.config.of_group(), change.to);
+    }
+}
+
+/// The change that all members are ready for, if any. Updates the blockers.
+async fn next_change(core: &Arc<Core>, raft: &RaftNode) -> Option<VersionChange> {
+    let mut blockers = Vec::new();
+    let versions: Vec<Answer<u32>> = ask_all(core, raft, Question::Version).await;
+    let mut lowest = core.config.machine_version;
+    for Answer { server, answer } in &versions {
+        let (version, reason) = match answer {
+            Ok(Some(version)) if *version >= core.config.machine_version => continue,
+            Ok(Some(version)) => (*version, format!("Its code has machine version {version}. Upgrade it.")),
+            Ok(None) => (0, OLD_RELEASE.into()),
+            Err(_) => (0, SILENT.into()),
+        };
+        // The cluster starts without a version, so there is nothing to wait for.
+        if version == 0 && answer.is_ok() {
+            core.upgrade.starts_unversioned.store(true, Ordering::Relaxed);
+            core.pending.reach(MACHINE_STARTED);
+        }
+        lowest = lowest.min(version);
+        blockers.push(Blocker { server: server.clone(), reason });
+    }
+    let progress = *core.applier.progress.borrow();
+    let change = VersionChange { from: progress.machine_version, to: lowest, migrate: progress.index > 0 };
+    let mut is_ready = change.to > change.from && progress.level >= REQUIRED_CLUSTER_VERSION && !versions.is_empty();
+    if is_ready {
+        let unready = unready_members(core, raft, change).await;
+        is_ready = unready.is_empty();
+        blockers.extend(unready);
+    }
+    publish(core, blockers);
+    is_ready.then_some(change)
+}
+
+async fn unready_members(core: &Arc<Core>, raft: &RaftNode, change: VersionChange) -> Vec<Blocker> {
+    let blocker = |Answer { server, answer }| {
+        let reason = match answer {
+            Ok(Some(Readiness::Ready)) => return None,
+            Ok(Some(Readiness::Checking)) => "It is trying the migration on a copy of its state.",
+            Ok(Some(Readiness::Behind)) => "It is still catching up, or has just been rolled back.",
+            Ok(Some(Readiness::MigrationFailed)) => {
+                "The migration fails on its state, or its result cannot be written to a snapshot; see its log. Deploy \
+                 corrected code, or roll back."
+            }
+            Ok(Some(Readiness::SnapshotFailed)) => "It cannot take the snapshot that must come first; see its log.",
+            Ok(Some(Readiness::OutOfService)) => "It is out of service; its status has the cause and the remedy.",
+            Ok(None) => OLD_RELEASE,
+            Err(_) => SILENT,
+        };
+        Some(Blocker { server, reason: reason.into() })
+    };
+    ask_all(core, raft, Question::Prepare(change)).await.into_iter().filter_map(blocker).collect()
+}
+
+fn publish(core: &Core, mut blockers: Vec<Blocker>) {
+    blockers.sort();
+    let changed = std::mem::replace(&mut *core.upgrade.blockers.lock(), blockers.clone()) != blockers;
+    if changed && !blockers.is_empty() && core.leads() {
+        let line =
+            format!("Machine version {} is not in effect yet.{}", core.config.machine_version, describe(&blockers));
+        if let Some(line) = core.problems.said.line("machine version", line) {
+            tracing::info!("{}{line}", core.config.of_group());
+        }
+    }
+}
+
+struct Answer<T> {
+    server: String,
+    answer: Result<Option<T>, Failure>,
+}
+
+/// The answers of all members, including learners and this server.
+async fn ask_all<T: DeserializeOwned>(core: &Arc<Core>, raft: &RaftNode, question: Question) -> Vec<Answer<T>> {
+    let membership = raft.server_metrics().borrow_watched().membership_config.clone();
+    let answers = membership.nodes().map(|(id, member)| async move {
+        Answer { server: member.name.clone(), answer: ask(core, *id, member, question).await }
+    });
+    join_all(answers).await
+}
+
+/// Whether this server is ready for `change`. Starts a dry run in the background if one is due.
+pub(super) fn prepare(core: &Arc<Core>, change: VersionChange) -> Readiness {
+    if core.applier.service.is_out() {
+        return Readiness::OutOfService;
+    }
+    if change.to > core.config.machine_version {
+        return Readiness::Behind;
+    }
+    let effective = core.applier.progress.borrow().machine_version;
+    if !change.migrate || effective > change.from || planted::is(Defect::MigrationNotTried) {
+        // There is nothing to migrate, or the asker is behind and its entry would have no effect.
+        return Readiness::Ready;
+    }
+    if effective < change.from || core.applier.progress.borrow().index == 0 {
+        return Readiness::Behind;
+    }
+    let mut dry_runs = core.upgrade.dry_runs.lock();
+    if dry_runs.begin(change, Instant::now()) {
+        let core = core.clone();
+        let run = async move {
+            let readiness = dry_run(&core, change).await;
+            core.upgrade.dry_runs.lock().finish(change, readiness, Instant::now());
+        };
+        tokio::spawn(run.boxed());
+    }
+    dry_runs.readiness(change)
+}
+
+/// `None` if the run was interrupted, for example by the installation of a snapshot.
+async fn dry_run(core: &Core, change: VersionChange) -> Option<Readiness> {
+    // Without a snapshot, a restart would apply the log to the initial state of the new code.
+    if core.config.has_initial_state() && core.applier.progress.borrow().snapshot_log_id.is_none() {
+        let line = "This server had no snapshot, so it has applied the log to the :initial-state of its current code. \
+                    If the cluster started with another one, its state is wrong: rebuild it, or restore a backup.";
+        if let Some(line) = core.problems.said.line("no snapshot", line.into()) {
+            tracing::warn!("{}{line}", core.config.of_group());
+        }
+        let raft = core.raft().ok()?;
+        if core.snapshots.take(&raft).await.is_err() {
+            return Some(Readiness::SnapshotFailed);
+        }
+    }
+    let (reply, outcome) = oneshot::channel();
+    core.applier.queue.push(Work::TryMigration(change, Box::new(move |outcome| drop(reply.send(outcome)))));
+    let Err(failure) = outcome.await.ok()? else { return Some(Readiness::Ready) };
+    let line = format!("Machine version {} is held back, because its migration fails: {failure}", change.to);
+    if let Some(line) = core.problems.said.line("dry run", line) {
+        tracing::warn!("{}{line}", core.config.of_group());
+    }
+    Some(Readiness::MigrationFailed)
+}

@@ -1,0 +1,6 @@
+//! The data of `partitions` that a node shares between its tasks and threads.
+
+pub mod groups;
+pub mod links;
+pub mod routed_watches;
+pub mod split_report;

@@ -1,0 +1,329 @@
+//! Exchanges digests between the members, and reports those whose states differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::base::error::{Code, Failure};
+use crate::node::apply::applier;
+use crate::node::apply::apply_queue::Work;
+use crate::node::apply::raft_node::RaftNode;
+use crate::node::apply::shared::Progress;
+use crate::node::core::Core;
+use crate::node::monitoring::state::observer::StateProblem;
+use crate::node::monitoring::state::problems::Problem;
+use crate::node::peers::calls::Ping;
+use crate::node::peers::messages::encode;
+use crate::node::peers::{Body, Call, Kind, Target, members};
+use crate::node::repair::rebuild;
+use crate::node::repair::state::divergence::{Diverged, Range, Report};
+use crate::node::topology::machine_check;
+use crate::raft_types::StoredMembership;
+use crate::runtime::aligned;
+use crate::runtime::durable::blocking;
+
+/// How often to check whether there is work; new digests are sent at once.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a member may take to answer.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// Releases of a lower cluster version know nothing of digests.
+const REQUIRED_VERSION: u16 = 1;
+
+/// Sends a member this node's digests, and returns that member's.
+pub struct ExchangeDigests;
+
+impl Call for ExchangeDigests {
+    const KIND: Kind = Kind::Digests;
+    type Request = Report;
+    type Response = Report;
+}
+
+impl Body for Report {
+    fn encode(self) -> Result<Bytes, Failure> {
+        encode(&self)
+    }
+
+    fn decode(bytes: Bytes) -> Result<Report, Failure> {
+        decode_report(&bytes)
+    }
+}
+
+fn decode_report(mut body: &[u8]) -> Result<Report, Failure> {
+    let report = Report {
+        digests: next_field(&mut body)?,
+        positions: next_field(&mut body)?,
+        machine_version: next_field(&mut body)?,
+        inconclusive: next_field(&mut body)?,
+        copied_at: next_field(&mut body)?,
+    };
+    if ![&report.digests, &report.positions].iter().all(|list| list.is_sorted_by(|one, next| one.index < next.index)) {
+        return Err(Failure::new(Code::Corrupt, "The digests are not in ascending order."));
+    }
+    Ok(report)
+}
+
+/// The default if `body` has ended, as that of an older release does.
+fn next_field<T: DeserializeOwned + Default>(body: &mut &[u8]) -> Result<T, Failure> {
+    if body.is_empty() {
+        return Ok(T::default());
+    }
+    let unreadable = |error| Failure::new(Code::Corrupt, format!("The digests cannot be read: {error}"));
+    let (field, rest) = postcard::take_from_bytes(body).map_err(unreadable)?;
+    *body = rest;
+    Ok(field)
+}
+
+/// Takes digests when writing stops, sends all digests to the others, and reports who differs. Runs until dropped.
+pub async fn run(core: Arc<Core>, raft: RaftNode) {
+    let own = core.applier.divergence.own.clone();
+    // For each member the version of this node's digests that it has.
+    let mut told: BTreeMap<u64, u64> = BTreeMap::new();
+    let (mut index, mut position, mut since) = (0, 0, Instant::now());
+    loop {
+        // Check again in either case.
+        let _timeout_or_digest = tokio::time::timeout_at(aligned::next(POLL_INTERVAL), own.news.notified()).await;
+        let Progress { index: applied, next_log_index, .. } = *core.applier.progress.borrow();
+        if std::mem::replace(&mut position, next_log_index) == next_log_index {
+            own.reached(next_log_index, applied);
+        }
+        if applied != index {
+            (index, since) = (applied, Instant::now());
+        } else if own.is_due_in_quiet(index, since.elapsed()) {
+            core.applier.queue.push(Work::Digest);
+        }
+        let membership = || raft.server_metrics().borrow_watched().membership_config.clone();
+        tell(&core, &membership(), &mut told).await;
+        // New members may have sent their digests meanwhile, and do not repeat them.
+        evaluate(&core, &membership());
+        save_verdict(&core).await;
+        rebuild::step_down_if_diverged(&core).await;
+    }
+}
+
+/// Sends this node's digests to the members that do not have them yet.
+async fn tell(core: &Arc<Core>, membership: &StoredMembership, told: &mut BTreeMap<u64, u64>) {
+    let me = core.identity.read().node;
+    let (report, version) = core.applier.divergence.enter_own(me);
+    if version == 0 {
+        return;
+    }
+    told.retain(|id, _| membership.get_node(id).is_some());
+    let mut behind = members::all(&core.config, membership);
+    behind.retain(|member| member.id != me && told.get(&member.id) != Some(&version));
+    let calls = behind.into_iter().map(|member| {
+        let report = report.clone();
+        let before = core.applier.divergence.table.lock().spoke(member.id);
+        async move { (member.id, before, exchange(core, member.id, &member.address, report).await) }
+    });
+    for (id, before, heard) in join_all(calls).await {
+        match heard {
+            Ok(report) => {
+                told.insert(id, version);
+                core.applier.divergence.enter_answer(id, before, &report);
+            }
+            // The next check sends them again.
+            Err(failure) => tracing::debug!("Cannot send digests to {id:x}: {failure}"),
+        }
+    }
+}
+
+/// Sends this node's digests to one member and returns that member's.
+async fn exchange(core: &Core, id: u64, address: &str, own: Report) -> Result<Report, Failure> {
+    if peer_version(core, id, address).await? < REQUIRED_VERSION {
+        return Err(Failure::new(Code::Unavailable, "Its release does not compare states."));
+    }
+    core.network.ask::<ExchangeDigests>(Target::member(id, address), own, TIMEOUT).await
+}
+
+/// The cluster version of the release of a member, which is called if its cluster version is unknown.
+pub async fn peer_version(core: &Core, id: u64, address: &str) -> Result<u16, Failure> {
+    let known = || core.network.peers.stats_of(address, id)?.life;
+    if known().is_none() {
+        core.network.ask::<Ping>(Target::member(id, address), (), TIMEOUT).await?;
+    }
+    Ok(known().map_or(0, |life| life.level))
+}
+
+/// Accepts the digests of another member and returns this node's. Fails with `Unavailable` if this node does not know
+/// it as a member yet; the other one then sends them again.
+pub fn hear(core: &Core, from: u64, report: &Report) -> Result<Report, Failure> {
+    if core.raft()?.server_metrics().borrow_watched().membership_config.get_node(&from).is_none() {
+        return Err(Failure::new(Code::Unavailable, format!("This node does not know {from:x} as a member.")));
+    }
+    // First, so that `report` is compared with this node's current machine version.
+    let (own, _) = core.applier.divergence.enter_own(core.identity.read().node);
+    core.applier.divergence.enter(from, report);
+    Ok(own)
+}
+
+/// Puts this node back into service after its wrong state was replaced by another member's.
+pub async fn state_replaced(core: &Arc<Core>) {
+    let me = core.identity.read().node;
+    core.applier.divergence.enter(me, &Report::default());
+    *core.applier.divergence.wrong_at.lock() = None;
+    set_service(core, None);
+    save_verdict(core).await;
+}
+
+/// Keeps this node out of service if its state was known to be wrong when it stopped. Fails with `Io`.
+pub fn recall_verdict(core: &Core) -> Result<(), Failure> {
+    let wrong_at = core.data.lock().load_diverged()?;
+    *core.applier.divergence.wrong_at.lock() = wrong_at;
+    // Nothing else runs yet.
+    if let Ok(mut saved) = core.applier.divergence.saved_wrong_at.try_lock() {
+        *saved = wrong_at;
+    }
+    set_service(core, wrong_at);
+    Ok(())
+}
+
+/// After a failure, the next evaluation tries again.
+async fn save_verdict(core: &Arc<Core>) {
+    let mut saved = core.applier.divergence.saved_wrong_at.lock().await;
+    let wrong_at = *core.applier.divergence.wrong_at.lock();
+    if *saved == wrong_at {
+        return;
+    }
+    let owner = core.clone();
+    match blocking(move || owner.data.lock().save_diverged(wrong_at)).await {
+        Ok(()) => *saved = wrong_at,
+        Err(failure) => {
+            let line = format!("Cannot record whether this server's state is wrong: {failure}");
+            if let Some(line) = core.problems.said.line("diverged marker", line) {
+                tracing::warn!("{}{line}", core.config.of_group());
+            }
+        }
+    }
+}
+
+fn set_service(core: &Core, wrong_at: Option<u64>) {
+    let cause = wrong_at.map(|_| format!("Its state differs from the majority's. {}", remedy(core)));
+    core.applier.service.set_diverged(cause.as_deref());
+}
+
+fn evaluate(core: &Core, membership: &StoredMembership) {
+    let voters: BTreeSet<u64> = membership.voter_ids().collect();
+    let names: BTreeMap<u64, &str> = membership.nodes().map(|(id, member)| (*id, member.name.as_str())).collect();
+    let members: BTreeSet<u64> = names.keys().copied().collect();
+    let mut evaluated = core.applier.divergence.table.lock().evaluate(&voters, &members, Instant::now());
+    evaluated.extend(misnumbered(core, &voters, &members));
+    let name = |(node, Range { from, to, certain }): (u64, Range)| {
+        let server = names.get(&node).copied().unwrap_or_default().to_string();
+        Diverged { node, server, from, to, certain }
+    };
+    let diverged: Vec<Diverged> = evaluated.into_iter().map(name).collect();
+    let former = std::mem::replace(&mut *core.applier.divergence.diverged.lock(), diverged.clone());
+    if former != diverged {
+        report(core, &former, &diverged);
+    }
+    // Without a machine version, an upgrade of the application may change the digest of the same state.
+    if core.reader.is_some() || core.applier.divergence.machine_version() > 0 {
+        let me = core.identity.read().node;
+        set_service(core, core.applier.divergence.judge_own(me, &voters));
+    }
+}
+
+/// The members that reached another index than the others at the same log entry, each with a range of its own indexes.
+fn misnumbered(core: &Core, voters: &BTreeSet<u64>, members: &BTreeSet<u64>) -> Vec<(u64, Range)> {
+    let known = core.applier.divergence.diverged();
+    let mut positions = core.applier.divergence.positions.lock();
+    let evaluated = positions.evaluate(voters, members, Instant::now());
+    let in_indexes = |(node, entries): (u64, Range)| {
+        let index = |entry| positions.hash(node, entry).unwrap_or(0);
+        // Old positions are dropped, so a range stays as it was first reported.
+        let known = known.iter().find(|one| one.node == node).map(|one| (one.from, one.to));
+        let (from, to) = known.unwrap_or_else(|| (index(entries.from), index(entries.to)));
+        (node, Range { from, to, ..entries })
+    };
+    evaluated.into_iter().map(in_indexes).collect()
+}
+
+fn report(core: &Core, former: &[Diverged], diverged: &[Diverged]) {
+    for one in diverged.iter().filter(|one| !former.contains(one)) {
+        tracing::error!("{}{}", core.config.of_group(), sentence(one, remedy(core)));
+    }
+    for one in former.iter().filter(|one| !diverged.iter().any(|still| still.node == one.node)) {
+        tracing::info!("The state of the server {:?} matches the other members' again.", one.server);
+    }
+    let me = core.identity.read().node;
+    let Some(mine) = diverged.iter().find(|one| one.node == me) else { return core.problems.clear(Problem::Diverged) };
+    let message = sentence(mine, remedy(core));
+    core.problems.set(Problem::Diverged, Failure::new(Code::StateMachine, message.clone()));
+    if former.iter().all(|one| one.node != me) {
+        applier::contain("The observer", || core.observer.state_problem(StateProblem::Diverged, &message));
+    }
+}
+
+/// How a server of this group gets rid of a wrong state.
+fn remedy(core: &Core) -> &'static str {
+    if core.config.is_partition() {
+        "To replace the replica, move the partition off that server with kv/move! or `quorate move`. If no other \
+         server can take it, replace the server."
+    } else if core.reader.is_some() {
+        "To replace a wrong state by another member's, call (quorate.raft/rebuild! node) on its server. Replace a \
+         standalone server instead: stop it, move its data directory aside, and start it again."
+    } else if core.config.machine_name.as_deref() == Some(machine_check::STATE_MACHINE) {
+        "With a :state-machine, close that node, move its directory and its state aside, and start it again."
+    } else {
+        "To replace a wrong state by another member's, call (quorate.raft/rebuild! node) on its server."
+    }
+}
+
+fn sentence(one: &Diverged, remedy: &str) -> String {
+    let Diverged { server, from, to, certain, .. } = one;
+    let range = match from {
+        0 => format!("it differed at index {to}"),
+        from => format!("it matched at index {from} and differed at {to}"),
+    };
+    if *certain {
+        return format!("The state of the server {server:?} differs from the majority's: {range}. {remedy}");
+    }
+    format!(
+        "The state of the server {server:?} differs from another member's: {range}, and no majority shows which is \
+         right. This state may be the correct one: start any voters that are down, or compare the states yourself, \
+         before you replace one. {remedy}"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::peers::messages::decode;
+    use crate::node::repair::state::divergence::Digest;
+
+    #[test]
+    fn reports_are_compatible_with_earlier_releases_in_both_directions() {
+        let digests = vec![Digest { index: 3, hash: 9 }];
+        let positions = vec![Digest { index: 5, hash: 3 }];
+        let of_0_3_0 = Report { digests: digests.clone(), ..Report::default() };
+        let of_0_5_0 = Report { positions: positions.clone(), ..of_0_3_0.clone() };
+        let report = Report { machine_version: 2, inconclusive: vec![3], copied_at: 1, ..of_0_5_0.clone() };
+        let old = encode(&digests).unwrap();
+        let new = encode(&report).unwrap();
+        assert_eq!(decode(&new), Ok(digests.clone()));
+        assert_eq!(decode(&new), Ok((digests.clone(), positions.clone())));
+        assert_eq!(decode_report(&old), Ok(of_0_3_0));
+        assert_eq!(decode_report(&encode(&(digests, positions)).unwrap()), Ok(of_0_5_0));
+        assert_eq!(decode_report(&new), Ok(report));
+        let allowance = quorate_fuzz::Allowance { fixed: 4 << 20, per_byte: 64 };
+        quorate_fuzz::fuzz("digests", &[old.to_vec(), new.to_vec()], &[], allowance, |body| drop(decode_report(&body)));
+    }
+
+    #[test]
+    fn the_sentence_says_who_since_when_and_what_to_do() {
+        let one = Diverged { node: 1, server: "c".into(), from: 10, to: 30, certain: true };
+        let said = sentence(&one, "Rebuild it.");
+        let start =
+            "The state of the server \"c\" differs from the majority's: it matched at index 10 and differed at 30.";
+        assert!(said.starts_with(start), "{said}");
+        let said = sentence(&Diverged { from: 0, certain: false, ..one }, "");
+        assert!(said.contains("another member's: it differed at index 30, and no majority"), "{said}");
+        assert!(said.contains("may be the correct one: start any voters that are down"), "{said}");
+    }
+}

@@ -1,0 +1,34 @@
+//! The configured servers that belong to other clusters.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::node::peers::messages::ClusterId;
+use crate::runtime::watch;
+
+/// A configured server that answered as a member of another cluster.
+#[derive(Clone, Debug)]
+pub struct ForeignPeer {
+    /// Its configured address.
+    pub address: String,
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// When it last said so.
+    pub seen: Instant,
+}
+
+/// What the probes of the configured servers have found.
+pub struct ForeignPeers {
+    /// By configured name.
+    pub peers: Mutex<BTreeMap<String, ForeignPeer>>,
+    /// True once each server has answered or timed out.
+    pub probed: watch::Sender<bool>,
+}
+
+impl Default for ForeignPeers {
+    fn default() -> ForeignPeers {
+        ForeignPeers { peers: Mutex::default(), probed: watch::channel(false).0 }
+    }
+}

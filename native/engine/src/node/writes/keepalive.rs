@@ -1,0 +1,236 @@
+//! Sends session keepalives while the store has ephemeral keys (`kv::expiry`), and the ticks of cluster versions 1
+//! and 2. Later ones come from [`super::ticker`].
+
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::ReadPolicy;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
+use crate::coordination::keepalive::Keepalive;
+use crate::kv::Lives;
+use crate::kv::op::{QueueOp, Txn, Upkeep, Write};
+use crate::node::core::Core;
+use crate::node::leadership::state::view::{Leader, View};
+use crate::node::reads;
+use crate::node::writes::renewals::{self, Owner};
+use crate::node::writes::state::pending::{Pending, Reply};
+use crate::node::writes::ticker::{self, TICK};
+use crate::partitions::ROOT_GROUP;
+use crate::runtime::watch;
+
+/// The longest time between two ticks that counts.
+const TICK_MAX: Duration = Duration::from_secs(1);
+/// How long one command of this module may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long closing waits until the session is over.
+const END_TIMEOUT: Duration = Duration::from_secs(1);
+/// Before that, how often and for how long it waits for requests that the end of the session could overtake.
+const DRAIN_POLLS: u32 = 200;
+const DRAIN_POLL: Duration = Duration::from_millis(5);
+/// The cluster version of the first release that knows these commands.
+pub const REQUIRED_VERSION: u16 = 1;
+
+/// Runs until dropped.
+pub async fn run(core: &Arc<Core>) {
+    if let Some(reader) = &core.reader {
+        tokio::join!(run_ticks(core, reader.lives()), renew_session(core, reader.lives()));
+    }
+    std::future::pending().await
+}
+
+/// Tells the machine how much time has passed, while this node leads and does not stamp its batches.
+async fn run_ticks(core: &Core, mut lives: watch::Receiver<Lives>) {
+    let mut leadership = core.leadership.subscribe();
+    loop {
+        if lives.wait_for(Lives::need_time).await.is_err() {
+            return;
+        }
+        let led = leadership.wait_for(|view| view.leader == Some(Leader::Me)).await.map(|view| view.term);
+        let Ok(term) = led else { return };
+        // Time from before the first tick may have been counted by the leader before.
+        let mut since: Option<Instant> = None;
+        while is_led(&core.leadership.borrow(), term) && lives.borrow().need_time() {
+            if ticker::stamps(core) {
+                return;
+            }
+            let elapsed = since.map_or(Duration::ZERO, |since| since.elapsed().min(TICK_MAX));
+            let told = submit(core, Upkeep::Tick { term, elapsed_ms: elapsed.as_millis() as u64 }, TIMEOUT).await;
+            if let Err(failure) = told {
+                tracing::debug!("A tick of the store's clock failed; TTL expiry is delayed: {failure}");
+            }
+            // Even a tick that failed may still count. What comes after it counts with the next one.
+            since = Some(Instant::now());
+            sleep(TICK).await;
+        }
+    }
+}
+
+fn is_led(view: &View, term: u64) -> bool {
+    view.leader == Some(Leader::Me) && view.term == term
+}
+
+/// Renews this node's session while it has entries, and ends those of earlier incarnations.
+async fn renew_session(core: &Arc<Core>, lives: watch::Receiver<Lives>) {
+    let lag = &Lag { core, target: Mutex::default() };
+    let written = |_| {
+        let mut lives = lives.clone();
+        async move {
+            // The store outlives this task.
+            drop(lives.wait_for(|lives| has_session(core, lives)).await);
+            lag.await_recovery().await;
+            0
+        }
+    };
+    let next_leader = || {
+        let (mut leadership, term) = (core.leadership.subscribe(), core.leadership.borrow().term);
+        async move { drop(leadership.wait_for(|view| view.leader.is_some() && view.term != term).await) }
+    };
+    let submit = |command, timeout| core.pending.call(command, REQUIRED_VERSION, timeout);
+    let bypass = |ttl_ms| async move {
+        lag.check().await?;
+        renewals::renew(core, Owner::of(&core.pending)?, ttl_ms).await
+    };
+    Keepalive { session: &core.own_session, partition: ROOT_GROUP, heartbeat: None }
+        .run(written, submit, bypass, next_leader)
+        .await;
+}
+
+/// A member that is more than a TTL behind the log has failed: it would notice neither its turn for a lock nor the loss
+/// of one. So it stops renewing. Only late renewals need this check, since the others are answered by its own replica.
+struct Lag<'a> {
+    core: &'a Arc<Core>,
+    /// A log index, and a time at which it was committed.
+    target: Mutex<Option<(u64, Instant)>>,
+}
+
+impl Lag<'_> {
+    /// The target if it is not applied yet, and whether it is overdue.
+    fn missing(&self) -> Option<(u64, bool)> {
+        let (index, at) = (*self.target.lock())?;
+        let is_overdue = at.elapsed() > Duration::from_millis(self.core.config.session_ms);
+        (self.core.applier.progress.borrow().next_log_index <= index).then_some((index, is_overdue))
+    }
+
+    /// Fails with `Unavailable` if this member is too far behind, and as a read does.
+    async fn check(&self) -> Result<(), Failure> {
+        match self.missing() {
+            Some((_, true)) => {
+                return Err(Failure::new(Code::Unavailable, "This server is too far behind the leader."));
+            }
+            Some((_, false)) => {}
+            None => {
+                let index = reads::read_index(self.core, ReadPolicy::LeaseRead).await?;
+                *self.target.lock() = Some((index, Instant::now()));
+            }
+        }
+        Ok(())
+    }
+
+    async fn await_recovery(&self) {
+        if let Some((index, true)) = self.missing() {
+            drop(self.core.applier.progress.subscribe().wait_for(|progress| progress.next_log_index > index).await);
+        }
+    }
+}
+
+/// Whether this node has a session, of this start or an earlier one.
+fn has_session(core: &Core, lives: &Lives) -> bool {
+    let me = core.pending.identity();
+    me.is_some_and(|(me, _)| lives.sessions.binary_search_by_key(&me, |session| session.node).is_ok())
+}
+
+/// Rejects ephemeral writes if this node cannot hold a session: with `Invalid` if it does not forward, and so could
+/// renew only as the leader; with `Unavailable` if it is being removed.
+pub fn check_session(core: &Core, command: &Bytes) -> Result<(), Failure> {
+    if core.reader.is_none() {
+        return Ok(());
+    }
+    let leaves = core.own_session.is_given_up();
+    if core.config.forward && !leaves {
+        return Ok(());
+    }
+    // Taking jobs stays allowed: if the session ends, they are only delivered again.
+    let takes_jobs = |write: &Write| matches!(write, Write::Take { .. } | Write::Queue { op: QueueOp::Claim(_), .. });
+    let with_session = |write: &Write| write.needs_session() && !takes_jobs(write);
+    match Txn::decode(command.clone()) {
+        Ok(txn) if !txn.writes.iter().chain(&txn.else_writes).any(with_session) => Ok(()),
+        // What cannot be decoded is refused by every member.
+        Err(_) => Ok(()),
+        Ok(_) if leaves => Err(Failure::new(
+            Code::Unavailable,
+            "This server is being removed from the cluster, so it cannot acquire locks or create ephemeral keys.",
+        )),
+        Ok(_) => Err(Failure::invalid(
+            "Locks and ephemeral keys need a server that forwards writes: leave out :forward? false.",
+        )),
+    }
+}
+
+/// Ends the session before this server is removed, so that its locks are released promptly, and never while it still
+/// believes that it holds them.
+pub async fn leave(core: &Core) {
+    let Some(reader) = &core.reader else { return };
+    core.own_session.give_up();
+    let owns = has_session(core, &reader.lives().borrow());
+    if owns && let Err(failure) = submit(core, Upkeep::End, TIMEOUT).await {
+        tracing::debug!("The session of this node could not be ended before its removal: {failure}");
+    }
+}
+
+async fn submit(core: &Core, upkeep: Upkeep, time_limit: Duration) -> Outcome {
+    submit_to(&core.pending, upkeep, time_limit).await
+}
+
+async fn submit_to(pending: &Pending, upkeep: Upkeep, time_limit: Duration) -> Outcome {
+    pending.call(upkeep.encode(), REQUIRED_VERSION, time_limit).await
+}
+
+/// Where this node has a session that must end before it closes, and there is a leader to tell.
+fn sessions(core: &Core) -> Vec<&Pending> {
+    let owns = core.reader.as_ref().is_some_and(|reader| has_session(core, &reader.lives().borrow()));
+    let own = (owns && core.leadership.borrow().leader.is_some()).then_some(&*core.pending);
+    let links = core.all_links().filter(|link| *link.session_writes.borrow() > 0 && link.leader.borrow().is_some());
+    own.into_iter().chain(links.map(|link| &link.pending)).collect()
+}
+
+/// Yields pauses while earlier requests that may need the session, such as writes under a lock, are being routed.
+fn drain_pauses(core: &Core) -> impl Iterator<Item = Duration> {
+    let (needed, count) = (core.links().is_some() && !sessions(core).is_empty(), core.router.submitted());
+    (0..DRAIN_POLLS).map_while(move |_| (needed && core.router.has_before(count, core.windows())).then_some(DRAIN_POLL))
+}
+
+/// [`end_session`] for a node without threads.
+pub async fn end_session_inline(core: &Core) -> Outcome {
+    for pause in drain_pauses(core) {
+        sleep(pause).await;
+    }
+    for pending in sessions(core) {
+        submit_to(pending, Upkeep::End, END_TIMEOUT).await?;
+    }
+    Ok(Bytes::new())
+}
+
+/// Ends this node's session, if any, so that its locks are released immediately. Blocks for at most two seconds.
+pub fn end_session(core: &Core) {
+    drain_pauses(core).for_each(std::thread::sleep);
+    let end = |pending: &Pending| {
+        let (done, ended) = mpsc::sync_channel(1);
+        let reply = Reply::Call(Box::new(move |outcome: Outcome| drop(done.try_send(outcome))));
+        pending.submit(Upkeep::End.encode(), REQUIRED_VERSION, END_TIMEOUT, reply).map(|_| ended)
+    };
+    let ending: Vec<_> = sessions(core).into_iter().map(end).collect();
+    let begun = std::time::Instant::now();
+    let wait = |ended: mpsc::Receiver<Outcome>| {
+        ended.recv_timeout(END_TIMEOUT.saturating_sub(begun.elapsed())).unwrap_or_else(|_| Err(Failure::closed()))
+    };
+    if let Err(failure) = ending.into_iter().try_for_each(|ended| wait(ended?).map(drop)) {
+        tracing::info!(
+            "Cannot end this node's session; its locks and ephemeral keys remain until it expires: {failure}"
+        );
+    }
+}
