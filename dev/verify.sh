@@ -30,6 +30,14 @@ rustdoc_warnings() {
         cargo doc --locked --profile checks --workspace --all-features --no-deps --document-private-items
 }
 
+# Clippy has no lint for `let (a, b) = (x, y);`.
+one_binding_per_let() {
+    local pattern='(?m)^ *let \([^;={]*\)(: [^=;]*)? =\s*\((?:[^();]|(\((?:[^()]|(?2))*\)))*\);\n' found
+    found=$(find benches examples native tests -name target -prune -o -name '*.rs' -print |
+        grep -vxFf dev/legacy-files.txt | xargs grep -HPzo "$pattern" | tr -d '\0')
+    [ -z "$found" ] || { printf 'Write one let for each binding:\n%s\n' "$found"; return 1; }
+}
+
 engine_without_jni() {
     local tree
     tree=$(cargo tree --locked -p quorate-engine --edges normal,build --prefix none) || return 1
@@ -123,6 +131,7 @@ rust() {
         printf 'SKIP clippy is not installed\n'
     fi
     check rustdoc rustdoc_warnings
+    check "one binding per let" one_binding_per_let
     check "the engine does not use jni" engine_without_jni
 }
 

@@ -35,7 +35,8 @@ mod tests {
 
     #[test]
     fn a_reserved_port_is_not_handed_out_again_although_nothing_listens_on_it() {
-        let (first, second) = (Port::reserve(3).unwrap(), Port::reserve(3).unwrap());
+        let first = Port::reserve(3).unwrap();
+        let second = Port::reserve(3).unwrap();
         assert!(first.iter().all(|one| second.iter().all(|other| one.address != other.address)));
     }
 }

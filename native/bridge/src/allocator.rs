@@ -160,7 +160,8 @@ mod tests {
     #[test]
     fn the_sample_estimates_many_small_blocks_of_any_size() {
         for size in [16, 48, 112, 1_008, 4_080] {
-            let (stride, blocks) = (size + OVERHEAD_BYTES, 200_000);
+            let stride = size + OVERHEAD_BYTES;
+            let blocks = 200_000;
             let estimate: isize = (0..blocks).map(|n| weight(0x7f00_0000_0010 + n * stride, size)).sum();
             assert!(estimate.unsigned_abs().abs_diff(blocks * stride) < blocks * stride / 10, "{size}: {estimate}");
         }

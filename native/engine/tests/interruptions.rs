@@ -95,7 +95,8 @@ fn complaints(dir: &Path) -> String {
 }
 
 async fn assert_start_refused(fleet: &Fleet, advice: &str) {
-    let (wire, delays) = (Arc::new(Memory::default()), Arc::new(SlowSync));
+    let wire = Arc::new(Memory::default());
+    let delays = Arc::new(SlowSync);
     let around = Surroundings { wire, disk: Arc::new(OsDisk), delays, host_bounds: Bounds::default() };
     let started = Node::start_inline(fleet.config("a"), Machine::KeyValue, fleet.events.clone(), around).await;
     assert_refused(started.map(drop), advice);
@@ -231,7 +232,8 @@ fn a_directory_that_root_has_restored_is_refused_with_its_owner() {
         // Not println!, whose output cargo hides when a test passes.
         return writeln!(std::io::stderr(), "skipped: only root can run a server as another user").unwrap();
     }
-    let (dir, program) = (home.path().join("data"), home.path().join("program"));
+    let dir = home.path().join("data");
+    let program = home.path().join("program");
     simulate(async {
         let mut old = filled(None).await;
         recovery::restore(&back_up(&old).await, &dir, None).unwrap();

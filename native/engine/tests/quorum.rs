@@ -101,7 +101,8 @@ impl Network {
         let nodes: Arc<BTreeMap<String, Node>> = Arc::new(names.iter().map(start).collect());
         let sides = Sides::default();
         std::thread::spawn({
-            let (nodes, sides) = (Arc::downgrade(&nodes), sides.clone());
+            let nodes = Arc::downgrade(&nodes);
+            let sides = sides.clone();
             move || {
                 carry(&parcels, &sides, |to, datagram| {
                     // What nobody takes is lost.
@@ -257,7 +258,8 @@ fn a_follower_does_not_name_a_leader_that_has_no_majority() {
 #[test]
 fn metrics_tell_members_connections_and_who_lags() {
     let mut cluster = Cluster::start_all(&["m-a", "m-b", "m-c"]);
-    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let leader = cluster.leader();
+    let follower = cluster.follower();
     let of = |name: &str| format!("{name}{{server=\"{follower}\"}}");
     let node = cluster.node(&leader);
     assert_eq!(["quorate_members", "quorate_voters"].map(|name| metric(node, name)), ["3", "3"]);
@@ -286,7 +288,8 @@ fn who_leads_alone_needs_nobody() {
 fn without_a_majority_no_member_is_taken_out_or_let_in_and_the_refusal_says_what_is_missing() {
     keep_log();
     let mut cluster = Cluster::start_tuned(&["two-a", "two-b"], quick_elections);
-    let (leader, gone) = (cluster.leader(), cluster.follower());
+    let leader = cluster.leader();
+    let gone = cluster.follower();
     let warnings = || lines("two-").into_iter().filter(|line| line.contains(" WARN quorate")).collect::<Vec<_>>();
     cluster.stop(&gone);
     let before = warnings().len();

@@ -193,7 +193,8 @@ fn record(directory: &Path) {
     let state = directory.join("group-0/state");
     assert!(state.is_dir(), "{} is missing; effects are recorded only once", state.display());
     let (mut store, reader) = KvMachine::open(&state).unwrap();
-    let (last, stored) = (reader.revision(), digest(&mut store));
+    let last = reader.revision();
+    let stored = digest(&mut store);
     drop((store, reader));
     let effects = replay(directory, last, Storage::Sled, Calls::OnePerCommand);
     assert_eq!(effects[&last].digest, Some(stored), "the replay differs from the server that wrote the log");

@@ -55,7 +55,8 @@ impl Locks {
         let txn = Txn { guards, ..Txn::put_for(key.clone(), "", Life::Session) };
         let outcome = TxnOutcome::decode(handle.write(txn.encode()?.into(), PATIENCE).await?)?;
         let token = outcome.failed.and_then(|failed| failed.found).map_or(outcome.revision, |found| found.create);
-        let (id, (waiter, decided)) = (self.last_id.fetch_add(1, Ordering::Relaxed), oneshot::channel());
+        let id = self.last_id.fetch_add(1, Ordering::Relaxed);
+        let (waiter, decided) = oneshot::channel();
         self.coordinator.track(id, key)?;
         self.waiters.0.lock().insert(id, waiter);
         self.coordinator.claim(id, Claim { token, permits: 1, now: true });

@@ -120,7 +120,8 @@ fn check_balances(acknowledged: &[Acknowledged]) -> Result<(), String> {
 }
 
 fn check_versions(history: &[Transaction], acknowledged: &[Acknowledged], account: usize) -> Result<(), String> {
-    let (mut written, mut newest) = (BTreeSet::new(), 0);
+    let mut written = BTreeSet::new();
+    let mut newest = 0;
     for seen in acknowledged.iter().flat_map(|(_, seen)| seen).filter(|seen| seen.step.account == account) {
         newest = newest.max(seen.version);
         if seen.step.amount.is_some() && !written.insert(seen.version) {
@@ -137,7 +138,9 @@ fn check_versions(history: &[Transaction], acknowledged: &[Acknowledged], accoun
 
 /// A topological sort: repeatedly removes a transaction that no remaining one must precede.
 fn check_order(acknowledged: &[Acknowledged]) -> Result<(), String> {
-    let (mut calls, mut returns, mut places) = (BTreeSet::new(), BTreeSet::new(), vec![BTreeSet::new(); ACCOUNTS]);
+    let mut calls = BTreeSet::new();
+    let mut returns = BTreeSet::new();
+    let mut places = vec![BTreeSet::new(); ACCOUNTS];
     for (at, (one, seen)) in acknowledged.iter().enumerate() {
         calls.insert((one.call_ns, at));
         returns.insert((one.return_ns, at));

@@ -187,7 +187,8 @@ fn call(
 /// Returns the number of elections after each cluster's first, and of acknowledged writes. Fails if an invariant is
 /// violated, and as the file system does.
 pub fn elections(lost: u64, seeds: u64) -> io::Result<(u64, u64)> {
-    let (mut elections, mut writes) = (0, 0);
+    let mut elections = 0;
+    let mut writes = 0;
     for seed in 1..=seeds {
         let plan = Plan {
             datagrams: true,

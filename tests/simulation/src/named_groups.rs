@@ -29,7 +29,8 @@ impl NamedGroup {
     /// The groups of `plan`.
     pub fn all(plan: &Plan) -> Vec<NamedGroup> {
         let one = |group| {
-            let (shared, progress) = (Shared::default(), Progress::default());
+            let shared = Shared::default();
+            let progress = Progress::default();
             NamedGroup { group, shared, clients: Clients::of_group(plan, group), progress }
         };
         (0..plan.groups).map(one).collect()

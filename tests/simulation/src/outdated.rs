@@ -35,7 +35,8 @@ impl Run<'_> {
 
     /// Takes one step, and plans the next.
     pub(crate) fn outdate_further(&mut self, step: Step, ms: u64) -> std::io::Result<()> {
-        let (now, election_ms) = (self.now, self.plan.election_ms);
+        let now = self.now;
+        let election_ms = self.plan.election_ms;
         match step {
             Step::Send => {
                 let leader = self.who(Who::Leader);

@@ -95,7 +95,8 @@ fn idle(options: &CostOptions, sink: &mut Sink) -> Result<(), Failure> {
 fn cpu_percent(store: &Store, seconds: u64) -> f64 {
     let ran = || store.cluster.threads().iter().flat_map(|(_, all)| all.values()).map(|one| one.ran_ns).sum::<u64>();
     let sample = |_| {
-        let (before, began) = (ran(), Instant::now());
+        let before = ran();
+        let began = Instant::now();
         // A whole period of the slowest timers, which fire together.
         std::thread::sleep(Duration::from_secs(1));
         ran().saturating_sub(before) as f64 * 100.0 / began.elapsed().as_nanos() as f64 / NAMES.len() as f64
@@ -170,7 +171,8 @@ fn latency(options: &CostOptions, sink: &mut Sink) -> Result<(), Failure> {
 
 /// Kills a node that leads the cluster and half of the partitions.
 fn failover(options: &CostOptions, sink: &mut Sink) -> Result<(), Failure> {
-    let (mut store, [victim, survivor, _]) = (Store::start(options, None, &NAMES, options.partitions)?, NAMES);
+    let mut store = Store::start(options, None, &NAMES, options.partitions)?;
+    let [victim, survivor, _] = NAMES;
     let moves = (1..=options.partitions).zip([0, 1, 0, 2].into_iter().cycle()).map(|(partition, leader)| {
         let mut servers = NAMES.map(String::from);
         servers.rotate_left(leader);

@@ -58,11 +58,13 @@ pub fn fill(node: &Node, partition: u16, from: u64, to: u64) -> Result<(), Failu
 
 /// The number of keys that are intact in the local replica of `partition`. Fails like [`Node::read`].
 pub fn intact(node: &Node, partition: u16) -> Result<usize, Failure> {
-    let (runtime, prefix) = (runtime()?, Bytes::from(format!("{partition:02}/loaded/")));
+    let runtime = runtime()?;
+    let prefix = Bytes::from(format!("{partition:02}/loaded/"));
     let read = |how, read: Read| runtime.block_on(node.read(how, read.encode().into(), PATIENCE));
     // A read barrier for the local reads below.
     read(Consistency::Linearizable, Read::Get { key: prefix.clone() })?;
-    let (mut intact, mut after) = (0, None);
+    let mut intact = 0;
+    let mut after = None;
     loop {
         let scan = Read::Scan { prefix: prefix.clone(), after, limit: 0, keys_only: false };
         let page = ScanAnswer::decode(read(Consistency::Local, scan)?)?;

@@ -21,7 +21,8 @@ const PARTITIONS: u16 = 18;
 
 /// Fails if a request fails or a key is lost.
 pub fn split(options: &CostOptions, sink: &mut Sink) -> Result<(), Failure> {
-    let (keys, seconds) = (options.keys.div_ceil(RANGES.into()), options.seconds);
+    let keys = options.keys.div_ceil(RANGES.into());
+    let seconds = options.seconds;
     for round in options.part.rounds(3) {
         let mut store = Store::start(options, None, &NAMES, UNPARTITIONED)?;
         store.patience += Duration::from_millis(options.keys);
@@ -72,13 +73,16 @@ pub fn servers(options: &CostOptions, sink: &mut Sink) -> Result<(), Failure> {
 
 /// The rate, with the most CPU time and the most bytes that any server spends per put of the cluster.
 fn busiest(options: &CostOptions, store: &mut Store) -> Result<Row, Failure> {
-    let (names, &CostOptions { writers, bytes, seconds, .. }) = (store.cluster.names(), options);
+    let names = store.cluster.names();
+    let &CostOptions { writers, bytes, seconds, .. } = options;
     let order = Order::Puts { partitions: store.partitions, writers, bytes, seconds };
     names.iter().try_for_each(|name| store.cluster.begin(name, Question::Partitions(order.clone())))?;
     std::thread::sleep(WARM_UP);
-    let (before, began) = (store.cluster.usage()?, Instant::now());
+    let before = store.cluster.usage()?;
+    let began = Instant::now();
     std::thread::sleep(Duration::from_secs(seconds));
-    let (after, elapsed) = (store.cluster.usage()?, began.elapsed());
+    let after = store.cluster.usage()?;
+    let elapsed = began.elapsed();
     let rates = names.iter().map(|name| store.cluster.finish(name, store.patience)?.rate());
     let rate = rates.sum::<Result<f64, Failure>>()?;
     let per_put = |most: Option<u64>| most.unwrap_or(0) as f64 / (rate * elapsed.as_secs_f64());

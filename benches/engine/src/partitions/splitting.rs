@@ -47,7 +47,8 @@ pub fn baseline(node: &Node, seconds: u64, keys: u64) -> Result<Observed, Failur
 }
 
 fn observe(node: &Node, keys: u64, work: impl FnOnce() -> Result<(), Failure>) -> Result<Observed, Failure> {
-    let (stop, began) = (&AtomicBool::new(false), Instant::now());
+    let stop = &AtomicBool::new(false);
+    let began = Instant::now();
     std::thread::scope(|scope| {
         let clients = Vec::from_iter((0..CLIENTS).map(|seed| scope.spawn(move || client(node, keys, seed, stop))));
         let outcome = work();
@@ -65,7 +66,9 @@ fn observe(node: &Node, keys: u64, work: impl FnOnce() -> Result<(), Failure>) -
 }
 
 fn client(node: &Node, keys: u64, seed: u64, stop: &AtomicBool) -> Result<Observed, Failure> {
-    let (runtime, mut rng, mut seen) = (runtime()?, Rng::new(seed), Observed::default());
+    let runtime = runtime()?;
+    let mut rng = Rng::new(seed);
+    let mut seen = Observed::default();
     while !stop.load(Ordering::Relaxed) {
         let key = keys::key(1 + rng.below(RANGES.into()) as u16, rng.below(keys));
         let began = Instant::now();

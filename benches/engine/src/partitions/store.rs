@@ -72,7 +72,8 @@ impl Store {
 
     /// Polls until `missing` returns `None`, periodically printing what it returned.
     fn wait(&mut self, mut missing: impl FnMut(&mut Store) -> Result<Option<String>, Failure>) -> Result<(), Failure> {
-        let (began, mut told) = (Instant::now(), Instant::now());
+        let began = Instant::now();
+        let mut told = Instant::now();
         while let Some(what) = missing(self)? {
             if began.elapsed() > self.patience {
                 return Err(Failure::new(
@@ -91,7 +92,8 @@ impl Store {
 
     /// Waits until all partitions have settled.
     pub fn rest(&mut self) -> Result<Vec<Place>, Failure> {
-        let (first, mut places) = (self.cluster.names()[0], Vec::<Place>::new());
+        let first = self.cluster.names()[0];
+        let mut places = Vec::<Place>::new();
         self.wait(|store| {
             places = store.ask(first, Order::Places)?;
             let unsettled = places.iter().find(|place| !place.rests());
@@ -103,7 +105,8 @@ impl Store {
 
     /// Restarts `name`. Returns the time until its own group and its `replicas` are open and know a leader.
     pub fn reopen(&mut self, name: &'static str, replicas: usize) -> Result<Duration, Failure> {
-        let (began, among) = (Instant::now(), [self.cluster.names(), vec![name]].concat());
+        let began = Instant::now();
+        let among = [self.cluster.names(), vec![name]].concat();
         self.cluster.time_to_ready(name, &among, self.patience)?;
         self.wait(|store| {
             let open = store.metric(name, "quorate_quorum{group=")? as usize;

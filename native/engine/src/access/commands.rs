@@ -202,7 +202,8 @@ impl Rights {
     }
 
     fn check_queue(&self, queue: Queue, op: &QueueOp) -> Result<(), Failure> {
-        let (channel, jobs) = (Channel::Queue(queue), Range::under(&queue.prefix()));
+        let channel = Channel::Queue(queue);
+        let jobs = Range::under(&queue.prefix());
         match op {
             QueueOp::Enqueue(Enqueue { options, id, replace: _, due: _, value, key: _, successor: _ })
             | QueueOp::Schedule(Schedule { options, id, recurrence: _, value, exclusive: _ }) => {
@@ -292,7 +293,10 @@ fn explained(reason: &str) -> impl Fn(Failure) -> Failure {
 /// The source queue's name and the job; see `kv::commands::queues::dead_letters`.
 fn open_letter(letter: Bytes) -> Result<(Bytes, Bytes), Failure> {
     let mut reader = Reader::new(letter);
-    let (_format, _attempts, source) = (reader.u8()?, reader.u32()?, reader.bytes()?);
-    let (_place, _reason) = (reader.bytes()?, reader.bytes()?);
+    let _format = reader.u8()?;
+    let _attempts = reader.u32()?;
+    let source = reader.bytes()?;
+    let _place = reader.bytes()?;
+    let _reason = reader.bytes()?;
     Ok((source, reader.take(reader.remaining())?))
 }

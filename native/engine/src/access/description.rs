@@ -84,7 +84,8 @@ fn allows(record: &Record) -> Vec<String> {
     if record.admin {
         return vec!["Do everything, including managing members, backups and tokens.".into()];
     }
-    let (rights, mut lines) = (Rights::of(String::new(), record), Vec::new());
+    let rights = Rights::of(String::new(), record);
+    let mut lines = Vec::new();
     for (right, verb, wide, narrow, powers) in [
         (Right::Read, "Read", ":read", ":read-keys", "read the payloads of"),
         (Right::Write, "Write", ":write", ":write-keys", "write to, take from, configure and delete"),

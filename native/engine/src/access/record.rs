@@ -175,7 +175,8 @@ impl<'a> Input<'a> {
     }
 
     fn rest_of_string(&mut self) -> Parsed<String> {
-        let (mut chars, mut text) = (self.0.chars(), String::new());
+        let mut chars = self.0.chars();
+        let mut text = String::new();
         loop {
             text.push(match chars.next().ok_or("a string is not closed")? {
                 '"' => break,

@@ -74,7 +74,8 @@ impl Rights {
         };
         let ranges = |prefixes: &[Vec<u8>]| prefixes.iter().map(|prefix| Range::under(prefix)).collect::<KeySet>();
         let locks: Vec<Vec<u8>> = record.texts(":lock-prefixes").iter().map(|text| lock_prefix(text)).collect();
-        let (read, reserved) = ([prefixes(":read"), locks.clone()].concat(), Range::prefix(RESERVED));
+        let read = [prefixes(":read"), locks.clone()].concat();
+        let reserved = Range::prefix(RESERVED);
         Rights {
             name,
             admin: record.admin,
@@ -148,7 +149,9 @@ impl Rights {
             if self.local.roles.is_empty() {
                 return failure;
             }
-            let (action, noun, prefix) = (role.action(), channel.noun(), hex(&prefix));
+            let action = role.action();
+            let noun = channel.noun();
+            let prefix = hex(&prefix);
             self.denied(&format!("{action} the {noun} #x{prefix}. Use a token with --{}-{noun}", role.word()))
         })
     }
@@ -165,7 +168,8 @@ impl Rights {
         if self.keys(right).covers(keys) {
             return Ok(());
         }
-        let (hidden, what) = (Range::prefix(RESERVED), "the key range that starts at");
+        let hidden = Range::prefix(RESERVED);
+        let what = "the key range that starts at";
         if keys.from.starts_with(RESERVED) || (keys.overlaps(&hidden) && self.keys(right).contains(&keys.from)) {
             return Err(reserved(what, &keys.from));
         }

@@ -123,7 +123,8 @@ fn groups_need_their_own_grant_and_partitions_are_no_groups() {
 
 #[test]
 fn a_producer_hears_that_a_job_has_left_but_sees_neither_it_nor_its_id() {
-    let (mail, other) = (Queue(b"\x20mail\0"), Queue(b"\x20other\0"));
+    let mail = Queue(b"\x20mail\0");
+    let other = Queue(b"\x20other\0");
     let record = format!("{{:hash \"{HASH}\", :produce-hex [\"{}\"]}}", hex(&mail.prefix()));
     let rights = configured(&[record]).unwrap().authenticate(Some("abc"), false).unwrap();
     for rights in [&rights.for_client(), &*rights] {
@@ -141,7 +142,8 @@ fn a_producer_hears_that_a_job_has_left_but_sees_neither_it_nor_its_id() {
 
 #[test]
 fn the_queue_commands_of_version_3_need_their_roles() {
-    let (mail, other) = (Queue(b"\x20mail\0"), Queue(b"\x20other\0"));
+    let mail = Queue(b"\x20mail\0");
+    let other = Queue(b"\x20other\0");
     let roles = ["produce", "consume", "administer"].map(|role| {
         let record = format!("{{:hash \"{HASH}\", :{role}-hex [\"{}\"]}}", hex(&mail.prefix()));
         configured(&[record]).unwrap().authenticate(Some("abc"), false).unwrap()
@@ -157,7 +159,8 @@ fn the_queue_commands_of_version_3_need_their_roles() {
         from: queue.dead_name().into(),
         place: "p".into(),
     };
-    let (consumer, administrator) = ([false, true, false], [false, false, true]);
+    let consumer = [false, true, false];
+    let administrator = [false, false, true];
     for (op, expected) in [
         (QueueOp::Enqueue(Enqueue { key: "k".into(), successor: true, ..Enqueue::default() }), [true, false, true]),
         (settle(Settlement::Postpone(Due::Now)), consumer),

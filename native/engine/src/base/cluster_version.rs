@@ -1,7 +1,7 @@
 //! The cluster version of this release.
 
-/// The highest cluster version that this release supports, see [`crate::node::membership::cluster_version`]; 0.2.0 has 0.
-/// Increment it in each release that adds a kind of command, log entry or snapshot, or a call that peers must know.
+/// The highest cluster version that this release supports, see [`crate::node::membership::cluster_version`]; 0.2.0 has
+/// 0. Increment it in each release that adds a kind of command, log entry or snapshot, or a call that peers must know.
 ///
 /// Version 1 adds cluster versions themselves, control commands and the partition map.
 /// Version 2 adds the commands on queues and logs, wall-clock expiry, writes that keep a TTL, and undeclaring.

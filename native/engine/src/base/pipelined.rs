@@ -64,7 +64,8 @@ mod tests {
         for low_water in [1, MASK - 3, MASK, MASK + 1, (5 << BITS) - 2, (1 << 62) - 3] {
             for (behind, length) in [(0, 1), (2, 4_096), (200_000, 9), (MASK - 3, 3)] {
                 let place = Pipelined { after: low_water + behind, low_water };
-                let (first, last) = (place.after + 1, place.after + length);
+                let first = place.after + 1;
+                let last = place.after + length;
                 assert!(place.fits(first, last));
                 for sequence in [first, last] {
                     assert_eq!(Pipelined::of(&command(sequence, place.encode())), Some(place));

@@ -227,7 +227,8 @@ mod tests {
 
     #[test]
     fn an_adopted_registration_is_neither_reset_nor_revived() {
-        let (table, inherited) = (&mut Registrations::default(), CLIENT_INCARNATIONS | 5);
+        let table = &mut Registrations::default();
+        let inherited = CLIENT_INCARNATIONS | 5;
         for verdict in [Verdict::New, Verdict::Repeated] {
             table.adopt(vec![(7, inherited)]);
             assert_eq!(register(table, 7), Some(inherited));

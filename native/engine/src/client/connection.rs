@@ -40,9 +40,11 @@ struct Connection<'a> {
 /// Returns when the client has closed in good order. Fails when it needs another gateway.
 pub async fn run(state: &State, inbound: Inbound, outbound: Outbound, idle_max: Duration) -> Result<(), Failure> {
     *state.download.lock() = Download::new(inbound.received.clone());
-    let (queue, version) = (&Queue::default(), inbound.version().unwrap_or(VERSION_MIN));
+    let queue = &Queue::default();
+    let version = inbound.version().unwrap_or(VERSION_MIN);
     let writers = state.for_each_window(|window| Writer { state, window, queue, version, idle_max }.run());
-    let (writing, events) = (BTreeMap::new(), Vec::new());
+    let writing = BTreeMap::new();
+    let events = Vec::new();
     let connection = Connection { state, queue, version, writing, last_sent: Instant::now(), events };
     tokio::select! {
         biased;
@@ -73,7 +75,8 @@ impl Connection<'_> {
                 () = self.state.outgoing.notified() => {}
                 () = sleep_until(paused_until.unwrap_or_else(Instant::now)), if paused_until.is_some() => {}
             }
-            let (drained, mut due) = (inbound.drain(&mut responses), Vec::new());
+            let drained = inbound.drain(&mut responses);
+            let mut due = Vec::new();
             let received = responses.into_iter().try_for_each(|response| self.receive(response, &mut due));
             self.state.answer(due);
             received.and(drained)?;
@@ -82,7 +85,8 @@ impl Connection<'_> {
     }
 
     fn watches_and_reads(&self) -> (MutexGuard<'_, Watches>, MutexGuard<'_, Reads>) {
-        let (mut watches, mut reads) = (self.state.watches.lock(), self.state.reads.lock());
+        let mut watches = self.state.watches.lock();
+        let mut reads = self.state.reads.lock();
         if watches.take_moved() {
             reads.watches_moved();
         }
@@ -91,7 +95,8 @@ impl Connection<'_> {
 
     fn send(&mut self, outbound: &mut Outbound) -> Result<(), Failure> {
         // Watches are taken last and sent first, so that they precede whatever was submitted after them.
-        let (writes, routes) = (mem::take(&mut *self.queue.lock()), self.state.routes());
+        let writes = mem::take(&mut *self.queue.lock());
+        let routes = self.state.routes();
         let (reads, mut requests, (held, writes)) = {
             let (mut watches, mut reads) = self.watches_and_reads();
             let writes: (Vec<_>, Vec<_>) = writes.into_iter().partition(|(to, ..)| watches.is_expected_in(*to));
@@ -138,7 +143,8 @@ impl Connection<'_> {
                 if state.watches.lock().problem().is_some() {
                     state.token.lacks_right();
                 }
-                let (routes, watched) = (state.routes(), state.watches.lock().partitions());
+                let routes = state.routes();
+                let watched = state.watches.lock().partitions();
                 let writes = self.writing.iter().filter(|(_, (_, sent))| sent.elapsed() >= SLOW);
                 let reads = state.reads.lock().waiting_for(&routes, SLOW);
                 state.probes.lock().heartbeat(writes.fold(reads, |set, ((number, _), _)| set | 1 << number), watched);

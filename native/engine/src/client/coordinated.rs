@@ -37,8 +37,8 @@ impl State {
         let body = if barrier { check_prefix(&body).map(|()| body)? } else { self.with_incarnation(body)? };
         let id =
             self.requests.open(timeout, reply, Effect::None).or_else(|refusal| self.check_open().and(Err(refusal)))?;
-        let (routes, query) =
-            (self.routes(), Query { id, consistency: consistency as u8, timeout_ms: 0, barrier, body });
+        let routes = self.routes();
+        let query = Query { id, consistency: consistency as u8, timeout_ms: 0, barrier, body };
         self.reads.lock().push(&routes, query);
         self.submitted.notify_one();
         self.outgoing.notify_one();

@@ -85,7 +85,8 @@ impl<'a> Dialer<'a> {
 
     /// The configured and the discovered addresses, with the current gateway's last.
     pub fn addresses(&self) -> Vec<String> {
-        let (seeds, discovered) = (&self.state.config.servers, self.state.discovered.lock().addresses());
+        let seeds = &self.state.config.servers;
+        let discovered = self.state.discovered.lock().addresses();
         let mut all: Vec<String> = discovered.iter().filter(|new| !self.servers.contains(new)).cloned().collect();
         all.sort_unstable();
         all.dedup();
@@ -113,10 +114,14 @@ impl<'a> Dialer<'a> {
     }
 
     async fn race(&self) -> Result<(String, Dialled), Failure> {
-        let (mut idle, count) = (VecDeque::<&str>::new(), self.servers.len() as u32);
+        let mut idle = VecDeque::<&str>::new();
+        let count = self.servers.len() as u32;
         idle.extend(self.servers.iter().map(String::as_str));
-        let (mut attempts, mut rejections) = (FuturesUnordered::new(), BTreeMap::new());
-        let (mut failures, mut rejected_since, mut next) = (0u32, None, Instant::now());
+        let mut attempts = FuturesUnordered::new();
+        let mut rejections = BTreeMap::new();
+        let mut failures = 0u32;
+        let mut rejected_since = None;
+        let mut next = Instant::now();
         loop {
             let (address, rejection) = tokio::select! {
                 biased;
@@ -184,7 +189,8 @@ impl<'a> Dialer<'a> {
     }
 
     async fn attempt(&self, address: &str, opening: fn(Hello) -> Opening) -> Result<Dialled, Rejection> {
-        let (mut reached, token) = (false, self.state.token.current());
+        let mut reached = false;
+        let token = self.state.token.current();
         let handshake = async {
             let mut version = VERSION;
             loop {

@@ -73,7 +73,8 @@ impl Client {
     /// As [`crate::node::Node::submit`]. Conflicting commands take effect in the order of their submission, each
     /// at most once. Also fails with `Unavailable` before the first connection, and with [`Client::failure`].
     pub fn submit(&self, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
-        let (_clock, state) = (self.clock(), self.state.as_ref());
+        let _clock = self.clock();
+        let state = self.state.as_ref();
         state.cluster()?;
         let txn = (state.config.machine == MachineKind::KeyValue).then(|| Txn::decode(body.clone())).transpose()?;
         let ticket = state.router.submit(state, (body, txn), timeout, reply)?;

@@ -38,7 +38,8 @@ const SLOW_NEEDED_FOR: Duration = Duration::from_secs(10);
 
 /// The probe of `partition` by the client with the id `node`. Its id is the partition's number, far below any ticket.
 pub fn probe(routes: &Routes, machine: MachineKind, node: u64, partition: u16) -> Option<Query> {
-    let (barrier, mut body) = (machine == MachineKind::Hosted, Bytes::new());
+    let barrier = machine == MachineKind::Hosted;
+    let mut body = Bytes::new();
     if !barrier {
         // Preferably a key that nobody uses, because a read waits for the transactions on its key.
         let pieces = routes.between(&[], None).iter();
@@ -46,7 +47,8 @@ pub fn probe(routes: &Routes, machine: MachineKind, node: u64, partition: u16) -
         let key = keys.find(|key| routes.owner(key) == partition)?;
         body = Read::Session { key: key.into(), node, incarnation: CLIENT_INCARNATIONS }.encode().into();
     }
-    let (consistency, timeout_ms) = (Consistency::Linearizable as u8, PROBE_TIMEOUT.as_millis() as u32);
+    let consistency = Consistency::Linearizable as u8;
+    let timeout_ms = PROBE_TIMEOUT.as_millis() as u32;
     Some(Query { id: partition.into(), consistency, timeout_ms, barrier, body })
 }
 

@@ -88,7 +88,8 @@ impl Reads {
 
     /// The queries to send now.
     pub fn take(&mut self, routes: &Routes, requests: &Requests) -> Vec<Query> {
-        let (now, mut taken) = (Instant::now(), Vec::new());
+        let now = Instant::now();
+        let mut taken = Vec::new();
         self.paused_until.take_if(|until| *until <= now);
         // A lane leaves as much of the window free as it uses.
         let has_room = |all: usize, own: usize| match own {

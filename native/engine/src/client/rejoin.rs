@@ -17,7 +17,9 @@ use crate::protocol::Welcome;
 pub fn follow(state: &State, welcome: &Welcome) {
     let Some(cluster) = state.cluster.get().filter(|cluster| cluster.id() != welcome.cluster) else { return };
     let former = mem::replace(&mut *cluster.id.lock(), welcome.cluster);
-    let (name, from, to) = (&state.config.name, short(&former), short(&welcome.cluster));
+    let name = &state.config.name;
+    let from = short(&former);
+    let to = short(&welcome.cluster);
     tracing::warn!("{name} has joined cluster {to}, which was restored or recovered from the data of cluster {from}.");
     let unknown = Failure::new(
         Code::Timeout,

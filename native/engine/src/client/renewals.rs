@@ -57,7 +57,8 @@ impl Renewals {
 
     /// Returns when the connection is idle.
     async fn exchange(&self, (mut inbound, mut outbound, _): (Inbound, Outbound, Welcome)) -> Result<(), Failure> {
-        let (mut sent, mut last_sent) = (BTreeMap::<u16, Reply>::new(), Instant::now());
+        let mut sent = BTreeMap::<u16, Reply>::new();
+        let mut last_sent = Instant::now();
         while last_sent.elapsed() < IDLE_MAX {
             // An answer counts only for the renewal that caused it, so a later one waits its turn.
             let ready = {

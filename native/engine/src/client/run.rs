@@ -65,11 +65,14 @@ pub async fn run(state: Arc<State>, wire: Arc<dyn Wire>) {
 }
 
 async fn stay_connected(state: &State, wire: Arc<dyn Wire>) -> Result<(), Failure> {
-    let (mut dialer, mut failures, name) = (Dialer::new(state, wire), 0u32, &state.config.name);
+    let mut dialer = Dialer::new(state, wire);
+    let mut failures = 0u32;
+    let name = &state.config.name;
     let mut moves = Moves::default();
     loop {
         let (inbound, outbound, welcome) = dialer.connect().await?;
-        let (server, idle_max) = (welcome.server.clone(), Duration::from_millis(welcome.registration_ttl_ms / 10));
+        let server = welcome.server.clone();
+        let idle_max = Duration::from_millis(welcome.registration_ttl_ms / 10);
         tracing::info!("{name} is connected to {server:?}.");
         rejoin::follow(state, &welcome);
         state.connected(welcome);
@@ -100,7 +103,8 @@ async fn stay_connected(state: &State, wire: Arc<dyn Wire>) -> Result<(), Failur
 /// Returns when closing has nothing to wait for, or has taken too long.
 async fn closed(state: &State) {
     drop(state.closing.subscribe().wait_for(|closing| *closing).await);
-    let (began, count) = (Instant::now(), state.router.submitted());
+    let began = Instant::now();
+    let count = state.router.submitted();
     // The end of a session must not overtake a request that is being routed, such as a write under a lock.
     while state.router.has_before(count, state.windows().map(|window| &window.pending))
         && began.elapsed() < CLOSE_TIMEOUT / 2
@@ -154,7 +158,8 @@ async fn renew_session(state: &State, window: &Window) {
         Ok(renewed.began)
     };
     let next_leader = || {
-        let (mut view, term) = (state.view.subscribe(), state.view.borrow().term());
+        let mut view = state.view.subscribe();
+        let term = state.view.borrow().term();
         async move { drop(view.wait_for(|view| view.term() != term).await) }
     };
     let keepalive =
@@ -185,7 +190,8 @@ fn expire(state: &State, now: Instant) {
         "The connection to the server is busy with this client's data. Allow more time, or transfer less at once.";
     let busy = state.is_busy().then_some(advice);
     for window in state.windows() {
-        let (mut due, problem) = (window.pending.expire(now, |_| None), window.problem.lock().clone());
+        let mut due = window.pending.expire(now, |_| None);
+        let problem = window.problem.lock().clone();
         explain(state, &mut due, problem.as_deref().or(busy));
         state.answer(due);
     }

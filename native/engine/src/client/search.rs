@@ -125,7 +125,8 @@ async fn search(state: &State, dialer: &Dialer<'_>, symptom: Symptom) -> String 
 fn in_use(state: &State) -> u128 {
     let written = state.windows().filter(|one| *one.session_writes.borrow() > 0 || one.pending.in_flight().0 > 0);
     let written: u128 = written.map(|window| 1u128 << window.partition).sum();
-    let (routes, watched) = (state.routes(), state.watches.lock().partitions());
+    let routes = state.routes();
+    let watched = state.watches.lock().partitions();
     written | watched | state.reads.lock().waiting_for(&routes, Duration::ZERO)
 }
 

@@ -61,7 +61,8 @@ impl Session for ClientSession {
     }
 
     fn control(&self, op: Op, body: Bytes) -> Result<Vec<u8>, Failure> {
-        let (client, state) = (&self.client, &self.client.state);
+        let client = &self.client;
+        let state = &self.client.state;
         match op {
             Op::Status => Ok(client.status().into_bytes()),
             Op::Metrics => Ok(metrics(state).into_bytes()),
@@ -76,7 +77,8 @@ impl Session for ClientSession {
             // Its local reads of a partitioned store are linearizable, so it has nothing to catch up with.
             Op::TryRead | Op::CatchUp => Ok(Vec::new()),
             Op::SupplyToken => {
-                let (ok, text) = (Reader::new(body.clone()).u8()? == 1, String::from_utf8_lossy(&body[1..]));
+                let ok = Reader::new(body.clone()).u8()? == 1;
+                let text = String::from_utf8_lossy(&body[1..]);
                 client.supply_token(if ok { Ok(&*text) } else { Err(&*text) });
                 Ok(Vec::new())
             }
@@ -97,7 +99,9 @@ impl Session for ClientSession {
 impl ClientSession {
     fn outcome(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
         let mut reader = Reader::new(body);
-        let (node, _incarnation, ticket) = (reader.u64()?, reader.u64()?, reader.u64()?);
+        let node = reader.u64()?;
+        let _incarnation = reader.u64()?;
+        let ticket = reader.u64()?;
         Ok(if node == self.client.id() { self.client.outcome(ticket) } else { Fate::Unknown }.encode())
     }
 

@@ -225,7 +225,9 @@ impl State {
     where
         F: Future<Output = Result<(), E>>,
     {
-        let (mut routes, mut tasks, mut started) = (self.routes.subscribe(), FuturesUnordered::new(), 0);
+        let mut routes = self.routes.subscribe();
+        let mut tasks = FuturesUnordered::new();
+        let mut started = 0;
         loop {
             for window in self.windows().skip(started) {
                 tasks.push(task(window));

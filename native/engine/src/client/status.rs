@@ -81,7 +81,8 @@ impl fmt::Display for Status {
 
 /// The status of a client.
 pub fn status(state: &State) -> Status {
-    let (index, in_flight) = (state.watches.lock().revision(), state.in_flight());
+    let index = state.watches.lock().revision();
+    let in_flight = state.in_flight();
     let writing = state.windows().find_map(|window| window.problem.lock().clone());
     let reading = state.probes.lock().problem();
     let reading = reading.or_else(|| state.watches.lock().problem());

@@ -76,7 +76,8 @@ impl Token {
     }
 
     fn next_read(&self) -> impl Future<Output = ()> + use<> {
-        let (mut known, reads) = (self.known.subscribe(), self.known.borrow().reads);
+        let mut known = self.known.subscribe();
+        let reads = self.known.borrow().reads;
         async move { drop(known.wait_for(|known| known.reads > reads).await) }
     }
 
@@ -140,7 +141,8 @@ impl Token {
     /// Reads the source whenever a token is wanted, at most about every two seconds in the long run. Never returns.
     pub async fn run(&self, observer: &dyn Observer) {
         let Some(source) = &self.source else { return pending().await };
-        let (mut reads, late) = (0u32, format!("did not answer within {} ms", READ_MAX.as_millis()));
+        let mut reads = 0u32;
+        let late = format!("did not answer within {} ms", READ_MAX.as_millis());
         loop {
             let idle_since = Instant::now();
             self.wanted.notified().await;

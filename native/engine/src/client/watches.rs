@@ -253,7 +253,8 @@ impl Watch {
 impl Subscriptions for Subscribed {
     fn start(&mut self, partition: u16, watch: kv::Watch) -> Result<u64, Failure> {
         let kv::Watch { sink, from, exact, key, .. } = watch;
-        let (id, partition) = (self.last_id + 1, &mut self.partitions[usize::from(partition)]);
+        let id = self.last_id + 1;
+        let partition = &mut self.partitions[usize::from(partition)];
         let from = if from == 0 { partition.revision.saturating_add(1) } else { from };
         let subscription = Subscription { id, from, exact, progress: sink.wants_progress(), key: key.into() };
         if self.cost + subscription.cost() > CLIENT_WATCH_BYTES_MAX {

@@ -45,7 +45,9 @@ pub struct Writer<'a> {
 impl Writer<'_> {
     /// Returns when the client closes and everything is sent. Fails when this gateway cannot commit writes.
     pub async fn run(self) -> Result<(), Failure> {
-        let (pending, mut pipeline, mut failing_since) = (&self.window.pending, Pipeline::new(), None);
+        let pending = &self.window.pending;
+        let mut pipeline = Pipeline::new();
+        let mut failing_since = None;
         loop {
             let closing = self.state.flushing.load(Ordering::Acquire);
             if pipeline.flights.is_empty() && pending.in_flight().0 == 0 {
@@ -163,22 +165,27 @@ impl Writer<'_> {
 
     /// Sends the next commands, as far as they fit into `room`.
     fn send(&self, pipeline: &mut Pipeline, incarnation: u64, room: (usize, usize)) -> Result<(), Failure> {
-        let (pending, mut batch) = (&self.window.pending, BatchBuilder::default());
+        let pending = &self.window.pending;
+        let mut batch = BatchBuilder::default();
         self.state.answer(pending.refuse_growth());
         if pending.take(room.0, room.1, Instant::now(), &mut batch).is_none() {
             return Ok(());
         }
         pipeline.pace.gone(&batch);
-        let (bytes, taken) = (batch.body_bytes(), batch.finish(0, 0).decode()?.commands);
+        let bytes = batch.body_bytes();
+        let taken = batch.finish(0, 0).decode()?.commands;
         let (last, low_water) = taken.last().map_or((0, 0), |command| (command.id.sequence, command.low_water));
-        let (commands, resent) = (taken.len(), self.window.sent.fetch_max(last, Ordering::Relaxed));
+        let commands = taken.len();
+        let resent = self.window.sent.fetch_max(last, Ordering::Relaxed);
         let bodies = taken.into_iter().map(|command| (command.id.sequence, command.body)).collect();
-        let (batch, is_first) = (Commands { incarnation, bodies }, pipeline.flights.is_empty());
+        let batch = Commands { incarnation, bodies };
+        let is_first = pipeline.flights.is_empty();
         let response = self.enqueue(match pipeline.flights.back() {
             Some(previous) => Write::Pipelined(Pipelined { after: previous.last, low_water }, batch),
             None => Write::Execute(batch),
         });
-        let (sent, began) = (Moment::now(), Instant::now());
+        let sent = Moment::now();
+        let began = Instant::now();
         let flight = Flight { response, incarnation, last, resent, commands, bytes, is_first, sent, began };
         pipeline.flights.push_back(flight);
         Ok(())
@@ -218,7 +225,8 @@ impl Writer<'_> {
         if let Some(incarnation) = self.fresh_registration() {
             return Ok(incarnation);
         }
-        let (known, sent) = (*self.window.registration.lock(), Moment::now());
+        let known = *self.window.registration.lock();
+        let sent = Moment::now();
         let written = self.call(Write::Register).await.inspect_err(|failure| {
             if failure.code == Code::Overloaded {
                 self.state.answer(self.window.pending.refuse_unsent(failure));

@@ -160,7 +160,8 @@ impl NodeConfig {
     }
 
     fn validate_times(&self) -> Result<(), Failure> {
-        let (heartbeat, election) = (self.heartbeat_ms, self.election_timeout_ms);
+        let heartbeat = self.heartbeat_ms;
+        let election = self.election_timeout_ms;
         if heartbeat < HEARTBEAT_MS_MIN {
             return Err(Failure::invalid(format!(
                 "A heartbeat of {heartbeat} ms is too short; the minimum is {HEARTBEAT_MS_MIN} ms."

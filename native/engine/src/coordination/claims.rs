@@ -44,8 +44,10 @@ impl Claims {
 
     /// The keys for one renewal, with their tokens. If there are too many, they take turns.
     pub fn select(&self) -> Vec<(Bytes, u64)> {
-        let (mut state, mut bytes) = (self.0.lock(), 0);
-        let (later, earlier) = (Bound::Excluded(&state.cursor), Bound::Included(&state.cursor));
+        let mut state = self.0.lock();
+        let mut bytes = 0;
+        let later = Bound::Excluded(&state.cursor);
+        let earlier = Bound::Included(&state.cursor);
         let all = state.tokens.range::<Bytes, _>((later, Bound::Unbounded));
         let all = all.chain(state.tokens.range::<Bytes, _>((Bound::Unbounded, earlier))).take(RENEWAL_KEYS_MAX);
         let fitting = all.take_while(|(key, _)| {
@@ -72,10 +74,12 @@ mod tests {
 
     #[test]
     fn keys_take_turns_and_a_revocation_ends_with_its_claim() {
-        let (claims, count) = (Claims::default(), RENEWAL_KEYS_MAX as u64 + 1);
+        let claims = Claims::default();
+        let count = RENEWAL_KEYS_MAX as u64 + 1;
         let key = |token: u64| Bytes::from(token.to_be_bytes().to_vec());
         (1..=count).for_each(|token| claims.insert(key(token), token));
-        let (first, second) = (claims.select(), claims.select());
+        let first = claims.select();
+        let second = claims.select();
         assert_eq!((first.len(), first[0].1, second[0].1, second[1].1), (RENEWAL_KEYS_MAX, 1, count, 1));
         claims.revoke(&key(1), 1);
         claims.revoke(&key(2), 7);

@@ -81,7 +81,8 @@ impl Ephemerals {
 
     /// See [`super::Coordinator::written`].
     pub fn written(self: &Arc<Self>, command: Bytes, outcome: Bytes) -> Result<(), Failure> {
-        let (txn, (outcome, revisions)) = (Txn::decode(command)?, TxnOutcome::decode_with_revisions(outcome)?);
+        let txn = Txn::decode(command)?;
+        let (outcome, revisions) = TxnOutcome::decode_with_revisions(outcome)?;
         let writes = if outcome.succeeded() { &txn.writes } else { &txn.else_writes };
         let mut state = self.current();
         for (write, result) in writes.iter().zip(&outcome.results) {
@@ -122,8 +123,10 @@ impl Ephemerals {
 
     /// The state, with the keys that splits have moved under their new partitions.
     fn current(&self) -> MutexGuard<'_, State> {
-        let (store, mut state) = (&self.context.store, self.state.lock());
-        let (floor, routes) = (store.session().floor(), store.routes());
+        let store = &self.context.store;
+        let mut state = self.state.lock();
+        let floor = store.session().floor();
+        let routes = store.routes();
         if state.floor != floor {
             (state.floor, state.routes) = (floor, routes);
             for (partition, keys) in mem::take(&mut state.partitions) {

@@ -54,12 +54,15 @@ impl Keepalive<'_> {
         B: Future<Output = Result<u64, Failure>>,
         L: Future<Output = ()>,
     {
-        let (ttl, is_root) = (self.session.ttl, self.partition == ROOT_GROUP);
-        let (renewal, mut ended) = (Upkeep::Renew { last_ms: ttl.as_millis() as u64 }.encode(), 0);
+        let ttl = self.session.ttl;
+        let is_root = self.partition == ROOT_GROUP;
+        let renewal = Upkeep::Renew { last_ms: ttl.as_millis() as u64 }.encode();
+        let mut ended = 0;
         loop {
             let writes = written(ended).await;
             if self.may_renew() {
-                let (sent, elected) = (Moment::now(), next_leader());
+                let sent = Moment::now();
+                let elected = next_leader();
                 let renewed = self.renew(sent, submit(renewal.clone(), TIMEOUT), &bypass).await;
                 if is_root && let Ok((sent, began)) = renewed {
                     self.session.renewed(sent, began);
@@ -121,7 +124,8 @@ impl Keepalive<'_> {
         if !self.may_renew() || planted::is(Defect::RenewalWaitsBehindData) {
             return None;
         }
-        let (sent, ttl) = (Moment::now(), self.session.ttl);
+        let sent = Moment::now();
+        let ttl = self.session.ttl;
         match timeout(TIMEOUT.min(ttl / 2), bypass(ttl.as_millis() as u64)).await.ok()? {
             // It has overtaken the end of a session that came back with a restore.
             Ok(began) if self.partition == ROOT_GROUP && began <= self.session.floor() => None,

@@ -116,7 +116,8 @@ impl Locks {
         lock: &Bytes,
         observes: bool,
     ) -> Result<Arc<Tracker>, Failure> {
-        let (is_client, all) = (self.context.store.is_client(), Bytes::from_static(LOCKS));
+        let is_client = self.context.store.is_client();
+        let all = Bytes::from_static(LOCKS);
         let has = |prefix| registry.trackers.contains_key(prefix);
         // In a client's shared tracker, a lock that it may not read would look free. One that it may write does not.
         let shares = !is_client || !observes && (has(&all) || !has(lock) && registry.trackers.len() >= SEPARATE_MAX);
@@ -134,7 +135,8 @@ impl Locks {
         let tracker = Arc::new(Tracker { prefix: prefix.clone(), state: Mutex::new(state), gap: Notify::new() });
         let watch = self.context.store.watch(prefix, tracker.clone())?;
         registry.trackers.insert(prefix.clone(), tracker.clone());
-        let (locks, running) = (self.clone(), tracker.clone());
+        let locks = self.clone();
+        let running = tracker.clone();
         self.context.spawn(async move {
             tokio::select! {
                 biased;
@@ -216,7 +218,8 @@ impl Tracker {
 
 impl WatchSink for Tracker {
     fn event(&self, event: Vec<u8>) -> bool {
-        let (event, mut state) = (Event::decode(event.into()), self.state.lock());
+        let event = Event::decode(event.into());
+        let mut state = self.state.lock();
         match event {
             Ok(Event::Put { key, create, value, .. }) => state.queues.put(key, create, value),
             Ok(Event::Delete { key, revision }) => state.queues.delete(key, revision),

@@ -74,7 +74,8 @@ pub struct Usage {
 impl Coordinator {
     pub(crate) fn new(store: Arc<dyn Store>, runtime: Handle, notices: Arc<dyn Notices>) -> Coordinator {
         let context = Arc::new(Context { store, notices, runtime, closed: Default::default() });
-        let (locks, ephemerals) = (Locks::new(context.clone()), Ephemerals::new(context.clone()));
+        let locks = Locks::new(context.clone());
+        let ephemerals = Ephemerals::new(context.clone());
         Coordinator { locks, ephemerals, outages: Outages::new(context.clone()), context }
     }
 
@@ -131,7 +132,8 @@ impl Coordinator {
 
     /// What it holds in memory.
     pub fn usage(&self) -> Usage {
-        let ((trackers, lock_users, lock_keys), ephemeral_keys) = (self.locks.usage(), self.ephemerals.len());
+        let (trackers, lock_users, lock_keys) = self.locks.usage();
+        let ephemeral_keys = self.ephemerals.len();
         let (probed_watches, watches_in_outage) = self.outages.usage();
         Usage { trackers, lock_users, lock_keys, ephemeral_keys, probed_watches, watches_in_outage }
     }

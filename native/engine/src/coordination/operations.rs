@@ -12,7 +12,8 @@ use crate::session::Op;
 impl Coordinator {
     /// Answers `op`, or returns `None` if it is not about coordination.
     pub(crate) fn control(&self, op: Op, body: Bytes) -> Result<Option<Vec<u8>>, Failure> {
-        let (mut body, mut answer) = (Reader::new(body), Vec::new());
+        let mut body = Reader::new(body);
+        let mut answer = Vec::new();
         match op {
             Op::TrackLock => self.track(body.u64()?, body.bytes()?)?,
             Op::ObserveLock => answer.put_u8(self.observe(body.u64()?, body.bytes()?)?.into()),

@@ -72,7 +72,9 @@ impl Outages {
 
     /// Each watched partition, with a key of it that a watch covers, and that a client may therefore read.
     fn due(&self) -> Vec<(u16, (Bytes, Duration))> {
-        let (routes, mut state, mut due) = (self.context.store.routes(), self.state.lock(), BTreeMap::new());
+        let routes = self.context.store.routes();
+        let mut state = self.state.lock();
+        let mut due = BTreeMap::new();
         state.probing = !state.watches.is_empty();
         for watch in state.watches.values() {
             for piece in watch.pieces(&routes) {
@@ -101,7 +103,8 @@ impl Outages {
 
     /// Reports an outage once for each watch.
     fn report(&self, partition: u16, failure: Failure) {
-        let (routes, mut state) = (self.context.store.routes(), self.state.lock());
+        let routes = self.context.store.routes();
+        let mut state = self.state.lock();
         let is_news = |watch: &Watch| {
             !watch.reported.contains(&partition) && watch.pieces(&routes).iter().any(|piece| piece.owner == partition)
         };

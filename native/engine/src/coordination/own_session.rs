@@ -27,7 +27,8 @@ pub struct OwnSession {
 impl OwnSession {
     /// For the settings `session_ms` and `pause_ms`.
     pub fn new(session_ms: u64, pause_ms: u64) -> OwnSession {
-        let (ttl, pause) = (Duration::from_millis(session_ms), Duration::from_millis(pause_ms));
+        let ttl = Duration::from_millis(session_ms);
+        let pause = Duration::from_millis(pause_ms);
         let (polled, renewed, given_up, floor, claims) = Default::default();
         OwnSession { ttl, pause, polled, renewed, given_up, floor, claims }
     }
@@ -97,7 +98,8 @@ mod tests {
 
     #[test]
     fn a_session_is_certain_from_its_renewal_on_and_a_host_counts_from_its_first_poll() {
-        let (long, short) = (OwnSession::new(3_600_000, 3_600_000), OwnSession::new(1, 0));
+        let long = OwnSession::new(3_600_000, 3_600_000);
+        let short = OwnSession::new(1, 0);
         assert_eq!(long.left(), (Duration::ZERO, 0));
         assert!(!short.is_abandoned(), "nobody polls");
         for session in [&long, &short] {
@@ -119,7 +121,8 @@ mod tests {
 
     #[test]
     fn a_write_is_covered_for_the_default_ttl_and_then_only_by_the_session_that_made_it() {
-        let (session, default_ttl) = (OwnSession::new(3_600_000, 0), Duration::from_millis(SESSION_MS));
+        let session = OwnSession::new(3_600_000, 0);
+        let default_ttl = Duration::from_millis(SESSION_MS);
         assert!(session.covers(7, default_ttl / 2) && !session.covers(7, default_ttl));
         session.renewed(Moment::now(), 7);
         assert!(session.covers(7, HOUR) && !session.covers(6, HOUR));

@@ -94,7 +94,9 @@ impl Context {
         check: impl Fn(u16, A) -> C,
     ) {
         let interval = Duration::from_secs(if self.store.is_client() { 5 } else { 1 });
-        let (mut checks, mut busy, mut next) = (FuturesUnordered::new(), BTreeSet::new(), Instant::now() + interval);
+        let mut checks = FuturesUnordered::new();
+        let mut busy = BTreeSet::new();
+        let mut next = Instant::now() + interval;
         while self.store.is_open() {
             tokio::select! {
                 biased;

@@ -65,7 +65,10 @@ impl WaitQueues {
     /// Queues that have yet to be loaded.
     pub fn new(notices: Arc<dyn Notices>) -> WaitQueues {
         let (queues, tokens, claims, claimed, undecided, observers) = Default::default();
-        let (untold, scanned, seen, deleted) = (false, 0, 0, Some(BTreeMap::new()));
+        let untold = false;
+        let scanned = 0;
+        let seen = 0;
+        let deleted = Some(BTreeMap::new());
         WaitQueues { notices, queues, tokens, claims, claimed, undecided, observers, untold, scanned, seen, deleted }
     }
 
@@ -200,7 +203,8 @@ impl WaitQueues {
 
     fn decide(&mut self, id: u64) {
         let Claimed { key, claim, had_turn } = &self.claims[&id];
-        let (claim, lock) = (*claim, lock_of(key).filter(|_| self.tokens.get(key) == Some(&claim.token)));
+        let lock = lock_of(key).filter(|_| self.tokens.get(key) == Some(&claim.token));
+        let claim = *claim;
         let Some(lock) = lock else { return self.dismiss(id, Notice::Lost) };
         if !had_turn && let Some(queue) = self.queues.get_mut(&lock) {
             queue.wait((claim.token, key.clone()), id, claim.permits);

@@ -94,7 +94,8 @@ fn line(line: &str) -> Option<(u64, Incarnation)> {
     let mut words = line.splitn(4, '\t');
     let node = u64::from_str_radix(words.next()?, 16).ok()?;
     let incarnation = words.next()?.parse().ok()?;
-    let (address, name) = (words.next()?.to_owned(), words.next()?.to_owned());
+    let address = words.next()?.to_owned();
+    let name = words.next()?.to_owned();
     Some((node, Incarnation { incarnation, run: 0, name, address }))
 }
 

@@ -1,4 +1,5 @@
-//! The marker file that makes a node bootstrap a new cluster from its data at the next start (`node::bootstrap::recovery`).
+//! The marker file that makes a node bootstrap a new cluster from its data at the next start
+//! (`node::bootstrap::recovery`).
 
 use std::path::Path;
 

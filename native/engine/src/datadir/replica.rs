@@ -52,7 +52,8 @@ impl ReplicaDirs {
 
     /// Makes the closed replica bootstrap `cluster` as staged. Can be repeated after a crash.
     pub fn adopt(&self, cluster: [u8; 16]) -> Result<(), Failure> {
-        let (staged, current) = (self.staged(cluster), self.current());
+        let staged = self.staged(cluster);
+        let current = self.current();
         if staged.join("group-0").exists() {
             self.set_aside(&current)?;
             self.rename(&staged, &current)?;
@@ -99,7 +100,8 @@ impl ReplicaDirs {
     /// The directories of this `kind`, each with the end of its name.
     fn list(&self, kind: &str) -> Result<Vec<(String, PathBuf)>, Failure> {
         let failed = |error| Failure::io(format!("Reading {}", self.node.display()), &error);
-        let (prefix, mut found) = (format!("{kind}-{}-", self.name), Vec::new());
+        let prefix = format!("{kind}-{}-", self.name);
+        let mut found = Vec::new();
         for entry in fs::read_dir(&self.node).map_err(failed)? {
             let entry = entry.map_err(failed)?;
             let name = entry.file_name();

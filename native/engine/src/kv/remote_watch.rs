@@ -55,7 +55,9 @@ impl KvReader {
         wanted.keys.iter().for_each(|(exact, key)| interest.add(0, *exact, key));
         let hub = self.watches.lock();
         let from = wanted.from.max(hub.history.oldest());
-        let (mut events, mut bytes, mut last) = (Vec::new(), 0, 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let mut last = 0;
         for change in hub.history.since(from).filter(|change| interest.of(change.user_key()).next().is_some()) {
             if bytes > SCAN_BYTES_MAX && change.revision > last {
                 return Changes { from, upto: last, events };

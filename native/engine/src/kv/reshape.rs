@@ -55,7 +55,8 @@ pub fn reshape_snapshot<R: Read>(
             false => out.write_all(&empty_snapshot(revision)).map_err(writing),
         };
     }
-    let (mut buffer, mut digest) = ([&MAGIC[..], &revision.to_le_bytes()].concat(), Digest::default());
+    let mut buffer = [&MAGIC[..], &revision.to_le_bytes()].concat();
+    let mut digest = Digest::default();
     let mut put = |(key, stored): (Vec<u8>, SharedBytes)| {
         put_chunk(&mut buffer, &[(key.into(), stored)], &mut digest)?;
         out.write_all(buffer.drain(..).as_slice()).map_err(writing)
@@ -74,7 +75,8 @@ pub(super) fn each_record(
     input: &mut dyn Read,
     mut visit: impl FnMut(Vec<u8>, SharedBytes) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let (mut payload, mut digest) = (PayloadReader::begin(input)?, Digest::default());
+    let mut payload = PayloadReader::begin(input)?;
+    let mut digest = Digest::default();
     while let Some(Loaded { space, key, stored }) = payload.next(digest)? {
         let key = key_in(space, &key);
         digest.enter(&key, &stored);

@@ -46,7 +46,8 @@ impl SavedGroup {
     /// Reads and checks the whole `payload`, which `open` can repeat. Fails with `Corrupt`, `Io`.
     pub fn read(payload: &mut dyn Read, open: OpenPayload, owned: Span) -> Result<SavedGroup, Failure> {
         let payload = PayloadReader::begin(payload)?;
-        let (revision, clock) = (payload.revision, Clock::default());
+        let revision = payload.revision;
+        let clock = Clock::default();
         let mut group = SavedGroup { open, owned, revision, clock, bytes: 0, intents: Vec::new(), commits: Vec::new() };
         for record in records(payload) {
             let Loaded { space, key, stored } = record?;
@@ -75,12 +76,14 @@ impl SavedGroup {
         dir: &Path,
         meter: &Meter,
     ) -> Result<Option<SavedGroup>, Failure> {
-        let (mut locked, mut commands) = (Vec::new(), Vec::new());
+        let mut locked = Vec::new();
+        let mut commands = Vec::new();
         for (id, keys) in &self.intents {
             let Some(&verdict) = verdicts.get(id) else { continue };
             locked.extend_from_slice(keys.ranges());
             let body = TwoPhase::Finish { id: *id, verdict, keep: false }.encode()?;
-            let (id, index) = (CommandId { node: 0, incarnation: 0, sequence: 0 }, self.revision + 1);
+            let id = CommandId { node: 0, incarnation: 0, sequence: 0 };
+            let index = self.revision + 1;
             let index = index + commands.len() as u64;
             commands.push(Committed { id, local: false, index, term: 0, time_ms: 0, stamp_ms: None, seed: 0, body });
         }
@@ -94,8 +97,10 @@ impl SavedGroup {
             let mut file = file.into_inner()?;
             file.rewind().map(|()| file)
         };
-        let (path, counter) = (dir.join("after"), meter.begin("replay", 2 * self.bytes));
-        let (mut before, mut after) = (create(&dir.join("before"))?, create(&path)?);
+        let path = dir.join("after");
+        let counter = meter.begin("replay", 2 * self.bytes);
+        let mut before = create(&dir.join("before"))?;
+        let mut after = create(&path)?;
         reshape_snapshot(|| Ok(counter.wrap((self.open)()?)), self.revision, &shape, &mut before)?;
         let mut store = ScratchStore::create(&dir.join("store"))?;
         store.install(self.revision, &mut rewound(before).map_err(unusable)?)?;
@@ -150,7 +155,9 @@ impl SavedStore {
 
     /// Starts a scan of the keys with `prefix`, in place of the current one.
     pub fn scan(&mut self, prefix: &[u8], meter: &Meter) {
-        let (wanted, mut ranges, mut bytes) = (Keys::Prefix(prefix).range(), Vec::new(), 0);
+        let wanted = Keys::Prefix(prefix).range();
+        let mut ranges = Vec::new();
+        let mut bytes = 0;
         for (position, group) in self.groups.iter().enumerate() {
             let foreign = Span::from(group.owned.remove_from(wanted.clone()));
             let supplied = foreign.remove_from(wanted.clone());
@@ -165,11 +172,13 @@ impl SavedStore {
 
     /// The next page of the scan, see [`crate::session::Op::Export`]. Fails with `Corrupt`, `Io`.
     pub fn page(&mut self) -> Result<Vec<u8>, Failure> {
-        let (mut page, mut read) = (vec![0], 0);
+        let mut page = vec![0];
+        let mut read = 0;
         while read < SCAN_BYTES_MAX
             && let Some((range, position)) = self.ranges.front()
         {
-            let (position, group) = (*position, &self.groups[*position]);
+            let group = &self.groups[*position];
+            let position = *position;
             let cursor = match self.cursors.entry(position) {
                 Place::Occupied(place) => place.into_mut(),
                 Place::Vacant(place) => place.insert(group.entries()?),

@@ -50,7 +50,8 @@ impl ScratchStore {
         let visible = self.0.shared.visible.read();
         let view = visible.view()?;
         let clock = Clock::of(&view.get(&key_in(EXPIRY, CLOCK))?)?;
-        let (next, mut page) = (key_in(DATA, &after.map(just_after).unwrap_or_default()), vec![0]);
+        let next = key_in(DATA, &after.map(just_after).unwrap_or_default());
+        let mut page = vec![0];
         let ranges = bounds(DATA, &[Keys::Prefix(prefix).range()]).into_iter();
         for (count, item) in ranges.flat_map(|(from, end)| view.range((&from).max(&next), &end)).enumerate() {
             if count == SCAN_ENTRIES_MAX || page.len() >= SCAN_BYTES_MAX {

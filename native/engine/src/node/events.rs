@@ -309,9 +309,13 @@ impl HostWatches {
     /// Answers [`crate::session::Op::Watch`].
     pub fn add(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
         let mut reader = Reader::new(body);
-        let (id, from, flags, key) = (self.next_id()?, reader.u64()?, reader.u8()?, reader.bytes()?);
+        let id = self.next_id()?;
+        let from = reader.u64()?;
+        let flags = reader.u8()?;
+        let key = reader.bytes()?;
         reader.end()?;
-        let (exact, progress) = (flags & WATCH_EXACT != 0, flags & WATCH_PROGRESS != 0);
+        let exact = flags & WATCH_EXACT != 0;
+        let progress = flags & WATCH_PROGRESS != 0;
         let values = flags & WATCH_WITHOUT_VALUES == 0;
         let watch = Watch { events: self.events.clone(), id, progress, values, dropping: AtomicBool::new(false) };
         let started = self.source.add(kv::Watch::new(from, exact, &key, Arc::new(watch)))?;
@@ -332,7 +336,8 @@ impl HostWatches {
     /// Answers [`crate::session::Op::TakeChanges`].
     pub fn take(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
         let mut reader = Reader::new(body);
-        let (id, mode) = (reader.u64()?, reader.u8()?);
+        let id = reader.u64()?;
+        let mode = reader.u8()?;
         let open = self.open.lock().get(&id).cloned();
         let Some(Open::Resumable(watch)) = open else { return Ok(Vec::new()) };
         let mut watch = watch.lock();
@@ -358,7 +363,8 @@ mod tests {
     use crate::node::monitoring::state::observer::Role;
 
     fn leader_event(term: u64) -> LeaderEvent {
-        let (old_leader, new_leader) = (None, Some("a".to_string()));
+        let old_leader = None;
+        let new_leader = Some("a".to_string());
         LeaderEvent {
             old_leader,
             new_leader,
@@ -391,7 +397,9 @@ mod tests {
             values: true,
             dropping: AtomicBool::new(false),
         };
-        let (cache, plain, mut out) = (watch(1, true), watch(2, false), vec![0; 64 << 20]);
+        let cache = watch(1, true);
+        let plain = watch(2, false);
+        let mut out = vec![0; 64 << 20];
         for _ in 0..2 {
             events.completed((0..EVENTS_MAX as u64).map(|ticket| (ticket, Ok(Bytes::new()))).collect());
             assert!((0..3).all(|_| !cache.event(vec![1]) && !plain.event(vec![1])));
@@ -441,7 +449,8 @@ mod tests {
         }
         events.audited(AuditKind::Administrative, "{}");
         assert_eq!(events.queue.len(), EVENTS_MAX / 4 + 1);
-        let (mut out, kept) = (vec![0; 16 << 20], EVENTS_MAX / 16);
+        let mut out = vec![0; 16 << 20];
+        let kept = EVENTS_MAX / 16;
         let Polled::Bytes(bytes) = events.poll(&mut out, Duration::ZERO) else { panic!("nothing came") };
         let losses = format!("{{:dropped {} :suppressed {}}}", EVENTS_MAX / 4 * 3 + kept, EVENTS_MAX - kept);
         assert!(out[..bytes].ends_with(losses.as_bytes()));

@@ -128,7 +128,8 @@ mod tests {
     fn without_a_note_only_what_is_certainly_another_kind_is_refused() {
         let root = tempfile::tempdir().unwrap();
         let checksum = |content: &str| format!("{content}crc32 {:08x}\n", crc32fast::hash(content.as_bytes()));
-        let (cluster, node) = ("ab".repeat(16), "00".repeat(8));
+        let cluster = "ab".repeat(16);
+        let node = "00".repeat(8);
         let old = format!("quorate-node 2\ncluster {cluster}\nnode {node}\nname a\nincarnation 3\n");
         fs::write(root.path().join("node"), checksum(&old)).unwrap();
         let state = root.path().join("group-0/state");

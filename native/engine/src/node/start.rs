@@ -24,7 +24,6 @@ use crate::node::machine::asking;
 use crate::node::machine::state::asks;
 use crate::node::monitoring::state::observer::Observer;
 use crate::node::partitions::reading::{self, Question};
-use crate::node::partitions::split::requests::{self};
 use crate::node::partitions::state::links;
 use crate::node::partitions::watching::{self, Watching};
 use crate::node::partitions::{self, writing};

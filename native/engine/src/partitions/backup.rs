@@ -284,7 +284,8 @@ mod tests {
             assert!(dir.latest().unwrap().is_none(), "neither a backup nor half a part is the node's snapshot");
 
             unpack_part(&mut payload.as_slice(), &dir).unwrap();
-            let (snapshot, mut found) = (dir.latest().unwrap().unwrap(), Vec::new());
+            let snapshot = dir.latest().unwrap().unwrap();
+            let mut found = Vec::new();
             snapshot.payload().unwrap().read_to_end(&mut found).unwrap();
             assert!(found == state && contents(&snapshot).unwrap().is_none());
             assert_eq!((snapshot.index, snapshot.notes), (7, vec![(vec![1], vec![2])]));

@@ -38,7 +38,8 @@ impl Layout {
             return Err(Failure::invalid(format!(":replicas is {}; it must be 1 to {MEMBERS_MAX}.", self.replicas)));
         }
         if self.borders.len() >= PARTITIONS_MAX {
-            let (given, most) = (self.borders.len(), PARTITIONS_MAX - 1);
+            let given = self.borders.len();
+            let most = PARTITIONS_MAX - 1;
             return Err(Failure::invalid(format!(":split-at has {given} split keys; the limit is {most}.")));
         }
         if !self.borders.is_sorted_by(|one, next| one < next) {
@@ -311,7 +312,8 @@ impl<'a> Route<'a> {
         if owner == expected {
             return Ok(());
         }
-        let (low, high) = (first.min(key), first.max(key));
+        let low = first.min(key);
+        let high = first.max(key);
         let split_key = &self.routes.pieces[self.routes.position(high)].from;
         Err(Details::KeysApart { low: &hex(low), high: &hex(high), split_key: &hex(split_key) }.into())
     }
@@ -345,7 +347,8 @@ mod tests {
 
     #[test]
     fn the_owners_of_a_prefix_are_those_of_its_keys() {
-        let (layout, mut keys) = (layout(), vec![Vec::new()]);
+        let layout = layout();
+        let mut keys = vec![Vec::new()];
         for at in 0..31 {
             keys.extend([0, b'a', b'b', b'c', 0xff].map(|byte| [keys[at].as_slice(), &[byte]].concat()));
         }

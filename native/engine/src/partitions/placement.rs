@@ -30,7 +30,8 @@ type Move = (u16, Vec<String>);
 
 /// The first map of a store on `servers`, of which there is at least one.
 pub fn first(layout: &Layout, servers: &[String], zones: &Zones) -> Map {
-    let (mut in_turn, replicas) = (servers.iter().cloned().cycle(), layout.replicas.min(servers.len()));
+    let mut in_turn = servers.iter().cloned().cycle();
+    let replicas = layout.replicas.min(servers.len());
     let partition = |_| Partition { servers: in_turn.by_ref().take(replicas).collect(), ..Partition::default() };
     let partitions = (0..layout.partitions()).map(partition).collect();
     let mut map = Map { epoch: 0, layout: layout.clone(), partitions, draining: [].into(), splits: Default::default() };

@@ -90,7 +90,9 @@ impl Order {
     /// See [`crate::session::Kind::RecoverPartition`]. Fails with `Invalid`.
     pub fn decode(body: Bytes) -> Result<Order, Failure> {
         let mut reader = Reader::new(body);
-        let (partition, source, name) = (reader.u16()?, reader.u8()?, reader.text()?);
+        let partition = reader.u16()?;
+        let source = reader.u8()?;
+        let name = reader.text()?;
         let revision = (reader.remaining() > 0).then(|| reader.u64()).transpose()?;
         reader.end()?;
         let from = match source {

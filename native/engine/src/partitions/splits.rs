@@ -134,7 +134,8 @@ impl Map {
 
     fn plan(&mut self, key: Vec<u8>, servers: Vec<String>) {
         let routes = self.routes();
-        let (parent, child) = (routes.owner(&key), routes.partitions() + 1);
+        let parent = routes.owner(&key);
+        let child = routes.partitions() + 1;
         match self.partitions.get_mut(usize::from(child) - 1) {
             None => self.partitions.push(Partition { servers, ..Partition::default() }),
             Some(spare) if spare.is_settled() && spare.servers.len() > servers.len() => {
@@ -204,7 +205,9 @@ mod tests {
 
     #[test]
     fn late_controls_change_nothing_and_a_divided_store_equals_one_created_so() {
-        let (mut map, mut past, servers) = (Map::undivided(layout()), Vec::new(), vec!["a".to_owned()]);
+        let mut map = Map::undivided(layout());
+        let mut past = Vec::new();
+        let servers = vec!["a".to_owned()];
         let mut apply = |control: &dyn Fn(&Map) -> Control| {
             past.push(control(&map));
             map.apply(control(&map));

@@ -46,12 +46,15 @@ impl Random {
     }
 
     fn subscription(&mut self) -> Subscription {
-        let (id, from) = (self.number(), self.number());
+        let id = self.number();
+        let from = self.number();
         Subscription { id, from, exact: self.flag(), progress: self.flag(), key: self.bytes() }
     }
 
     fn request(&mut self) -> Request {
-        let (partition, id, body) = (self.number() as u16, self.number(), self.bytes());
+        let partition = self.number() as u16;
+        let id = self.number();
+        let body = self.bytes();
         let bodies = self.list(|random| (random.number(), random.bytes()));
         let place = Pipelined { after: self.number(), low_water: self.number() };
         match self.number() % 9 {
@@ -82,7 +85,8 @@ impl Random {
     }
 
     fn response(&mut self) -> Response {
-        let (partition, id) = (self.number() as u16, self.number());
+        let partition = self.number() as u16;
+        let id = self.number();
         let events = self.list(|random| (random.number(), random.bytes()));
         let executed = self.list(|random| (random.number(), random.number(), random.outcome()));
         match self.number() % 8 {
@@ -129,7 +133,8 @@ fn reading(input: Vec<u8>) -> Inbound {
 
 fn encoded<T: Serialize>(messages: &[T]) -> Vec<u8> {
     runtime().block_on(async {
-        let ((near, mut far), mut bytes) = (tokio::io::duplex(1 << 20), Vec::new());
+        let (near, mut far) = tokio::io::duplex(1 << 20);
+        let mut bytes = Vec::new();
         let (_, mut outbound) = halves(Box::new(tokio::io::empty()), Box::new(near));
         messages.iter().for_each(|message| outbound.push(message).unwrap());
         outbound.flush().await.unwrap();
@@ -141,7 +146,8 @@ fn encoded<T: Serialize>(messages: &[T]) -> Vec<u8> {
 
 /// Sends `messages` and a goodbye through a pipe that passes `chunk` bytes at a time.
 async fn round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(messages: Vec<T>, chunk: usize) {
-    let ((near, far), reason) = (tokio::io::duplex(chunk), Failure::new(Code::Denied, "Revoked."));
+    let (near, far) = tokio::io::duplex(chunk);
+    let reason = Failure::new(Code::Denied, "Revoked.");
     let (mut inbound, mut outbound) = halves(Box::new(far), Box::new(near));
     messages.iter().for_each(|message| outbound.push(message).unwrap());
     let mut received: Vec<T> = Vec::new();
@@ -169,7 +175,8 @@ async fn random_messages_survive_any_fragmentation() {
 
 #[test]
 fn a_truncated_message_is_never_delivered() {
-    let (random, runtime) = (&mut Random(1), runtime());
+    let random = &mut Random(1);
+    let runtime = runtime();
     for _ in 0..50 {
         let whole = encoded(&[random.request()]);
         for length in 0..whole.len() {
@@ -204,7 +211,8 @@ async fn other_protocols_are_named() {
 
 fn fuzz_messages<T: Serialize + DeserializeOwned>(name: &str, messages: &[T], check: impl Fn(T)) {
     let samples: Vec<Vec<u8>> = messages.chunks(4).map(encoded).collect();
-    let (runtime, allowed) = (runtime(), Allowance { fixed: 256 << 10, per_byte: 128 });
+    let runtime = runtime();
+    let allowed = Allowance { fixed: 256 << 10, per_byte: 128 };
     fuzz(name, &samples, &[], allowed, |input| {
         let mut inbound = reading(input);
         while let Ok(message) = runtime.block_on(inbound.next()) {
@@ -215,7 +223,9 @@ fn fuzz_messages<T: Serialize + DeserializeOwned>(name: &str, messages: &[T], ch
 
 #[test]
 fn fuzz_the_messages_of_a_client() {
-    let (random, token, group) = (&mut Random(2), Some("secret".into()), Some("orders".into()));
+    let random = &mut Random(2);
+    let token = Some("secret".into());
+    let group = Some("orders".into());
     let hello = Hello { name: "app".into(), token, nonce: [1; 16], group, hosted: true, cluster: Some([2; 16]) };
     fuzz_messages("client opening", &[Opening::Main(hello.clone()), Opening::Renewals(hello.clone())], drop);
     fuzz_messages("client hello", &[hello], drop);

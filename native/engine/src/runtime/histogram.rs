@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn buckets_are_cumulative_and_include_their_bound() {
-        let (histogram, mut text) = (Histogram::default(), String::new());
+        let histogram = Histogram::default();
+        let mut text = String::new();
         [100, 101, 20_000_000].into_iter().for_each(|us| histogram.observe(Duration::from_micros(us)));
         histogram.write(&mut text, "x", "Help.");
         for end in ["0.0001\"} 1", "0.00025\"} 2", "10\"} 2", "+Inf\"} 3", "x_sum 20.000201", "x_count 3"] {

@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn the_same_is_said_once_and_then_once_a_minute_with_a_count() {
-        let (mut place, begun) = (Place::default(), Instant::now());
+        let mut place = Place::default();
+        let begun = Instant::now();
         let written = (0..400).filter_map(|n| place.admit("gone", begun + Duration::from_millis(n * 25)));
         assert_eq!(written.collect::<Vec<_>>(), [0]);
         assert_eq!(place.admit("back", begun + Duration::from_secs(11)), Some(0), "another line is another fact");
@@ -99,7 +100,8 @@ mod tests {
 
     #[test]
     fn lines_that_differ_each_time_are_bounded_too_and_none_is_forgotten_in_the_count() {
-        let (mut place, begun) = (Place::default(), Instant::now());
+        let mut place = Place::default();
+        let begun = Instant::now();
         let mut counted = 0;
         for second in 0..300 {
             for n in 0..10 {

@@ -53,7 +53,8 @@ impl Room {
         if self.fits(bytes) {
             return Ok(());
         }
-        let (needed, free) = ((bytes + self.spare()).div_ceil(1 << 20), self.free >> 20);
+        let needed = (bytes + self.spare()).div_ceil(1 << 20);
+        let free = self.free >> 20;
         let message = format!(
             "{doing} needs {needed} MiB of disk space, but only {free} MiB are free. Delete data, or add at least {} \
              MiB.",

@@ -59,11 +59,13 @@ impl Archive {
 
     /// See [`Op::Export`].
     fn export(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
-        let (mut saved, mut reader) = (self.saved.lock(), Reader::new(body));
+        let mut saved = self.saved.lock();
+        let mut reader = Reader::new(body);
         // Taken, so that no page can follow a failure.
         let mut store = saved.take();
         if reader.remaining() > 0 {
-            let (scratch, prefix) = (reader.bytes()?, reader.bytes()?);
+            let scratch = reader.bytes()?;
+            let prefix = reader.bytes()?;
             let opened = store.take().map_or_else(|| export::open(&self.dir, path(&scratch)?, &self.meter), Ok)?;
             store.insert(opened).scan(&prefix, &self.meter);
         }
@@ -96,10 +98,12 @@ impl Opened {
     /// See [`Op::Describe`].
     fn describe(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
         let mut reader = Reader::new(body);
-        let (from, to) = (reader.u64()?, reader.u64()?);
+        let from = reader.u64()?;
+        let to = reader.u64()?;
         let (first, end) = self.log.range();
         let end = to.saturating_add(1).min(end);
-        let (mut next, mut text) = (from.max(first), String::new());
+        let mut next = from.max(first);
+        let mut text = String::new();
         let store = self.offline.has_store();
         while next < end && text.len() < PAGE_BYTES {
             text += &describe::entry(&self.log.entry(next)?.0, store)?;

@@ -14,7 +14,8 @@ use crate::snapshot::open_metered;
 /// `Corrupt`, `Invalid`, `Refused` (a newer format), `Io`.
 pub(super) fn open(file: &Path, scratch: &Path, meter: &Meter) -> Result<SavedStore, Failure> {
     let snapshot = open_metered(file, meter)?;
-    let (counter, mut groups) = (meter.begin("store", snapshot.file.len), Vec::new());
+    let counter = meter.begin("store", snapshot.file.len);
+    let mut groups = Vec::new();
     if let Some(contents) = backup::contents(&snapshot)? {
         backup::each_part(&snapshot, &contents, |number, part, state| {
             let open: OpenPayload = Box::new(move || Ok(Box::new(part.state()?)));

@@ -1,7 +1,7 @@
 //! Bootstraps a new cluster from a backup, or from one surviving data directory after a permanent loss of quorum.
 //!
-//! Both leave a recovery marker that the node acts on at its next start (`node::bootstrap::recovery`), so they work for any
-//! state machine. Their `revision` overrides the one that the node would derive from its clock.
+//! Both leave a recovery marker that the node acts on at its next start (`node::bootstrap::recovery`), so they work for
+//! any state machine. Their `revision` overrides the one that the node would derive from its clock.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -72,7 +72,8 @@ impl Prospect {
                 break;
             }
         }
-        let (last, committed) = (index(log.last()), index(log.committed().max(log.purged())));
+        let last = index(log.last());
+        let committed = index(log.committed().max(log.purged()));
         let partitions = Holdings::of(dir, &identity.name, offline, log)?;
         let mut groups = bootstrapped_groups(dir)?;
         groups.retain(|group| !group.starts_with(GROUP_PREFIX));
@@ -162,7 +163,8 @@ pub fn recover_accepting(
 /// After a crash, the last entries of partitions may be only in the shared WAL. The checks must see them, and they must
 /// never be written into a replica that was copied from another survivor.
 fn complete_logs(dir: &Path, offline: &Offline) -> Result<(), Failure> {
-    let (groups, mut copies) = (groups_in(dir)?, Vec::new());
+    let groups = groups_in(dir)?;
+    let mut copies = Vec::new();
     let partitioned = groups.iter().any(|name| name.starts_with(GROUP_PREFIX));
     let Some(server) = offline.identity()?.filter(|_| partitioned) else { return Ok(()) };
     for group in groups.iter().map(|name| group_dir(dir, name)) {

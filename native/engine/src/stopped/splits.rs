@@ -66,7 +66,8 @@ fn find_loss(map: &Map, histories: &BTreeMap<u16, SplitHistory>) -> Option<Strin
 }
 
 fn history(replica: &Path) -> Result<SplitHistory, Failure> {
-    let (offline, mut history) = (Offline::open(replica)?, SplitHistory::default());
+    let offline = Offline::open(replica)?;
+    let mut history = SplitHistory::default();
     let newest = offline.snapshots()?.into_iter().rfind(|snapshot| snapshot.whole);
     if let Some(snapshot) = &newest {
         history.read_snapshot(&mut snapshot.head.payload()?)?;

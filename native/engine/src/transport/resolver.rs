@@ -38,7 +38,8 @@ fn lookup(address: &str, resolver: impl FnOnce(&str) -> Resolved + Send + 'stati
     if in_progress.len() >= PEERS_MAX {
         return Err(io::Error::other(format!("{PEERS_MAX} host names are waiting for DNS; check the name servers")));
     }
-    let ((sender, receiver), owned) = (oneshot::channel(), address.to_owned());
+    let (sender, receiver) = oneshot::channel();
+    let owned = address.to_owned();
     std::thread::Builder::new().name("quorate-dns".into()).spawn(move || {
         let resolved = resolver(&owned);
         IN_PROGRESS.lock().remove(&owned);

@@ -36,7 +36,8 @@ fn put() -> Txn {
 /// The status and the size of each completion that is waiting now.
 fn completions(session: &dyn Session, out: &mut [u8]) -> Vec<(u8, usize)> {
     let Polled::Bytes(bytes) = session.poll(Queue::Events, out, 0, LONG) else { panic!("no records") };
-    let (mut records, mut found) = (Reader::new(Bytes::copy_from_slice(&out[..bytes])), Vec::new());
+    let mut records = Reader::new(Bytes::copy_from_slice(&out[..bytes]));
+    let mut found = Vec::new();
     while records.remaining() > 0 {
         let mut record = Reader::new(records.bytes().unwrap());
         if record.u8().unwrap() == 1 {
@@ -53,7 +54,8 @@ fn large_responses_wait_until_the_host_has_taken_the_earlier_ones() {
         return;
     }
     for partitions in [None, Some(Layout { replicas: 1, borders: Vec::new(), everywhere: Vec::new() })] {
-        let (root, mut out) = (tempfile::tempdir().unwrap(), vec![0; 2 * READS * VALUE_BYTES]);
+        let root = tempfile::tempdir().unwrap();
+        let mut out = vec![0; 2 * READS * VALUE_BYTES];
         let servers = [("a".into(), crate::support::free_address())].into();
         let config = NodeConfig { partitions, log_bytes: 8 << 20, ..NodeConfig::new("a", servers, root.path()) };
         let session: Arc<dyn Session> = node::start(config).unwrap();
@@ -83,7 +85,8 @@ fn a_derived_budget_delays_large_responses_only_near_the_limit() {
     if !has_budget("budget::a_derived_budget_delays_large_responses_only_near_the_limit") {
         return;
     }
-    let (root, mut out) = (tempfile::tempdir().unwrap(), vec![0; 2 * READS * VALUE_BYTES]);
+    let root = tempfile::tempdir().unwrap();
+    let mut out = vec![0; 2 * READS * VALUE_BYTES];
     let servers = [("a".into(), crate::support::free_address())].into();
     let session: Arc<dyn Session> = node::start(NodeConfig::new("a", servers, root.path())).unwrap();
     session.submit(Kind::Command, put().encode().unwrap().into(), LONG).unwrap();
@@ -119,7 +122,8 @@ fn a_client_that_reads_nothing_gets_few_large_responses_and_holds_up_no_other() 
             let client = fleet.connect(&["a"]).await;
             let connection = fleet.network.wire(APP).connect(&client_address("a")).await.unwrap();
             let (mut inbound, mut outbound) = protocol::open(connection, FRAME_BYTES_MAX);
-            let (name, token) = (APP.into(), Some(TOKEN.into()));
+            let name = APP.into();
+            let token = Some(TOKEN.into());
             outbound.push(&Hello { name, token, nonce: [1; 16], group: None, hosted: false, cluster: None }).unwrap();
             outbound.flush().await.unwrap();
             inbound.next::<Welcome>().await.unwrap();
@@ -159,7 +163,8 @@ fn a_copy_in_sled_is_refused_if_it_would_get_the_process_killed() {
     }
     let cluster = Cluster::start_all(&["a"]);
     (0..20).for_each(|n| drop(cluster.put("a", &format!("k{n}"), &"v".repeat(200_000)).unwrap()));
-    let (node, options) = (cluster.node("a"), || SplitOptions { force: true, ..SplitOptions::default() });
+    let node = cluster.node("a");
+    let options = || SplitOptions { force: true, ..SplitOptions::default() };
     let copy =
         || [block_on(node.compact(LONG)).map(drop), block_on(node.split("k5".into(), options(), LONG)).map(drop)];
     memory::set_limit(384 << 20);

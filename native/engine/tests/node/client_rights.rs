@@ -262,7 +262,8 @@ fn reserved_keys_are_denied_and_hidden_even_for_admins() {
             let message = run(&client, Txn { writes: vec![write], ..Txn::default() }).unwrap_err().message;
             assert!(message.contains("reserved"), "{message}");
         }
-        let (visible, changed) = (["\x02^", "\x02`"], watch(&client, false, "\x02").unwrap());
+        let visible = ["\x02^", "\x02`"];
+        let changed = watch(&client, false, "\x02").unwrap();
         server.write([put("\x02_x", ""), put(visible[0], ""), put("\x02_y", ""), put(visible[1], "")]);
         (0..4).for_each(|limit| assert_eq!(scan(&client, "\x02", limit).unwrap(), visible));
         assert_eq!(walk(&client, "\x02"), visible);
@@ -287,7 +288,8 @@ fn grants_stay_in_their_keyspace() {
 
 #[test]
 fn listings_of_locks_show_exactly_those_granted() {
-    let (server, mut rng) = (Server::start(), Rng::new(1));
+    let server = Server::start();
+    let mut rng = Rng::new(1);
     let lock = |number: u64| format!("{LOCKS}\x20{number:02}\0").into_bytes();
     // The last is the key of another lock, whose name goes on after a zero.
     let keys = |number| [&b""[..], b"\x24a", b"\x24b", b"\xffx\0"].map(|end| [&lock(number), end].concat());
@@ -355,8 +357,11 @@ fn redirections(target: Queue) -> Vec<Write> {
 
 #[test]
 fn a_queue_is_no_way_into_another() {
-    let (server, shared) = (Server::start(), Queue(b"\x20shared\0"));
-    let (options, schedule, job) = (MAIL.options(), MAIL.schedule(b"\x02"), MAIL.job(State::Ready, b"p"));
+    let server = Server::start();
+    let shared = Queue(b"\x20shared\0");
+    let options = MAIL.options();
+    let schedule = MAIL.schedule(b"\x02");
+    let job = MAIL.job(State::Ready, b"p");
     let granted = [MAIL.prefix(), options[..options.len() - 1].to_vec(), schedule.clone(), shared.prefix()];
     let client = server.client("mail", &format!("{RAW_GRANTS}, {}", typed_grants(&granted, &granted)));
     let producer = server.client("producer", &typed_grants(&[shared.prefix()], &granted));
@@ -395,7 +400,8 @@ fn turn_tickets_are_small_and_short_lived() {
 #[test]
 fn cursors_belong_to_their_client() {
     let server = Server::start();
-    let (owner, other) = (server.client("owner", RAW_GRANTS), server.client("other", RAW_GRANTS));
+    let owner = server.client("owner", RAW_GRANTS);
+    let other = server.client("other", RAW_GRANTS);
     server.write((0..7).map(|number| put(format!("{BOTH}{number}"), vec![0; 1 << 20])));
     let first = read(&owner, Read::Walk { from: BOTH.into(), to: end(BOTH.as_bytes()), descending: false });
     let WalkAnswer { part, walk } = first.and_then(WalkAnswer::decode).unwrap();
@@ -410,7 +416,8 @@ fn cursors_belong_to_their_client() {
 #[test]
 fn revoking_a_token_ends_its_client_and_its_watch() {
     let server = Server::start();
-    let (revoked, kept) = (server.client("revoked", RAW_GRANTS), server.client("kept", RAW_GRANTS));
+    let revoked = server.client("revoked", RAW_GRANTS);
+    let kept = server.client("kept", RAW_GRANTS);
     let [ended, open] = [&revoked, &kept].map(|client| watch(client, false, BOTH).unwrap());
     run(&revoked, Txn::put("\x02b/before", "")).unwrap();
     server.write([Write::Delete { key: token_key("revoked").into() }]);

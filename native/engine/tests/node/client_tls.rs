@@ -39,7 +39,8 @@ fn connect(address: &str, ca: Option<&Path>) -> Result<Client, Failure> {
 
 #[test]
 fn clients_still_connect_after_a_renewal_for_another_host() {
-    let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
     let files = authority.issue(&directory.path().join("a"), &["127.0.0.1"]);
     let (cluster, address) = serve(Some(&files));
     authority.issue(&directory.path().join("a"), &["b.invalid"]);
@@ -51,12 +52,14 @@ fn clients_still_connect_after_a_renewal_for_another_host() {
 
 #[test]
 fn a_wrong_certificate_or_port_is_named() {
-    let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let directory = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
     let path = |name| directory.path().join(name);
     let files = authority.issue(&path("a"), &["127.0.0.1"]);
     let foreign = Authority::new().issue(&path("foreign"), &["127.0.0.1"]);
     let (_expired, expired_port) = serve(Some(&authority.issue_until(&path("old"), &["127.0.0.1"], 2001)));
-    let ((secure, secure_port), (plain, plain_port)) = (serve(Some(&files)), serve(None));
+    let (secure, secure_port) = serve(Some(&files));
+    let (plain, plain_port) = serve(None);
     let ca = Some(files.ca.as_path());
     for (address, ca, reason) in [
         (&secure_port, Some(foreign.ca.as_path()), "not signed by the CA"),
@@ -82,12 +85,14 @@ fn a_wrong_certificate_or_port_is_named() {
 
 #[test]
 fn certificates_rotate_on_both_sides_without_a_restart() {
-    let (directory, successor) = (tempfile::tempdir().unwrap(), Authority::new());
+    let directory = tempfile::tempdir().unwrap();
+    let successor = Authority::new();
     let files = Authority::new().issue(directory.path(), &["127.0.0.1"]);
     let (cluster, address) = serve(Some(&files));
     let trusted = directory.path().join("trusted.pem");
     fs::copy(&files.ca, &trusted).unwrap();
-    let (client, wire) = (connect(&address, Some(&trusted)).unwrap(), ClientTls::new(trusted.clone()).unwrap());
+    let client = connect(&address, Some(&trusted)).unwrap();
+    let wire = ClientTls::new(trusted.clone()).unwrap();
     let connects = || block_on(async { wire.connect(&address).await.is_ok() });
 
     fs::write(&trusted, "half written").unwrap();

@@ -33,12 +33,15 @@ fn a_clock_that_is_ahead_is_reported_until_it_is_corrected() {
     let mut cluster = Cluster::new(&["a", "b"]);
     let clock = Arc::new(Ahead(Dice(AtomicU64::new(7)), AtomicU64::new(8 * 3_600_000)));
     let (stop, stopped) = oneshot::channel::<()>();
-    let (config, chance) = (cluster.config("b"), clock.clone());
+    let config = cluster.config("b");
+    let chance = clock.clone();
     // Only a node without threads of its own can be given another clock.
     let b = std::thread::spawn(move || {
         let _chance = enter(chance);
         block_on(async {
-            let (wire, disk, delays) = (Arc::new(Tcp), Arc::new(OsDisk), Arc::new(SlowSync));
+            let wire = Arc::new(Tcp);
+            let disk = Arc::new(OsDisk);
+            let delays = Arc::new(SlowSync);
             let around = Surroundings { wire, disk, delays, host_bounds: Bounds::default() };
             let node =
                 Node::start_inline(config, Machine::KeyValue, Arc::new(Events::default()), around).await.unwrap();

@@ -35,7 +35,8 @@ async fn join(node: &Node, coordinator: &Coordinator, id: u64, name: &[u8]) -> B
 fn a_turn_needs_no_read_and_an_idle_tracker_ends() {
     fleet::run(async |fleet| {
         fleet.start_voters().await;
-        let (node, (coordinator, inbox)) = (fleet.node("b"), coordinate(fleet.node("b")));
+        let node = fleet.node("b");
+        let (coordinator, inbox) = coordinate(fleet.node("b"));
         let first = join(node, &coordinator, 1, b"x").await;
         pass(1).await;
         assert_eq!(inbox.take(), [Notice::Turn(1)]);
@@ -63,7 +64,9 @@ fn events_that_a_snapshot_replaces_are_recovered_from_a_scan_of_several_pages() 
         fleet.tune = |config| config.log_keep_entries = 0;
         fleet.start_voters().await;
         fleet.lead("a").await;
-        let (leader, node, (coordinator, inbox)) = (fleet.node("a"), fleet.node("b"), coordinate(fleet.node("b")));
+        let leader = fleet.node("a");
+        let node = fleet.node("b");
+        let (coordinator, inbox) = coordinate(fleet.node("b"));
         // They fill the first page, and the last one is ahead of a claim.
         let many =
             (0..=1_000).map(|n| Write::Put { key: lock_key(format!("a{n:04}").as_bytes(), 0), value: "".into() });
@@ -98,7 +101,8 @@ fn a_member_that_is_cut_off_hears_of_the_outage_once_and_then_of_the_keys_that_i
             config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: vec![b"root".into()] });
         };
         fleet.start_voters().await;
-        let (node, (coordinator, inbox)) = (fleet.node("b"), coordinate(fleet.node("b")));
+        let node = fleet.node("b");
+        let (coordinator, inbox) = coordinate(fleet.node("b"));
         let ephemeral = ["root", "lost", "deleted", "taken"].map(|key| Txn::put_for(key, "", Life::Session));
         for txn in ephemeral.into_iter().chain([Txn::delete("deleted")]) {
             let command = Bytes::from(txn.encode().unwrap());

@@ -140,7 +140,8 @@ fn run(seed: u64) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         let nodes = NAMES.iter().map(|_| (None, 0)).collect();
-        let (wire, keys) = (Memory::default(), BTreeMap::new());
+        let wire = Memory::default();
+        let keys = BTreeMap::new();
         let mut story = Story { root: root.path(), wire, dice, nodes, keys, written: 0 };
         for index in 0..NAMES.len() {
             story.start(index).await;

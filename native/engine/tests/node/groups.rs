@@ -45,7 +45,8 @@ fn get(node: &Node, key: &str) -> Option<String> {
 #[test]
 fn each_group_has_its_own_keys_and_index_on_all_servers_and_keeps_them_over_a_restart() {
     let mut cluster = Cluster::start_all(&NAMES);
-    let (orders, stock) = (everywhere(&cluster, "orders"), everywhere(&cluster, "stock"));
+    let orders = everywhere(&cluster, "orders");
+    let stock = everywhere(&cluster, "stock");
     cluster.put("a", "k", "the node's").unwrap();
     for (number, name) in NAMES.iter().enumerate() {
         assert_eq!(put(&orders[*name], name, "an order").unwrap().revision, 1 + number as u64);
@@ -95,7 +96,8 @@ fn a_server_that_lacks_a_group_is_asked_again_until_it_has_it_and_gets_everythin
 fn a_group_closes_and_starts_again_while_its_node_and_the_others_go_on() {
     let cluster = Cluster::start_all(&["a"]);
     let node = cluster.node("a");
-    let (orders, stock) = (start(node, "orders").unwrap(), start(node, "stock").unwrap());
+    let orders = start(node, "orders").unwrap();
+    let stock = start(node, "stock").unwrap();
     put(&orders, "k", "1").unwrap();
     assert_eq!(code(start(node, "orders").map(drop)), Code::Locked);
     orders.close();
@@ -198,7 +200,8 @@ fn voters(node: &Node) -> usize {
 #[test]
 fn a_server_that_is_removed_leaves_the_groups_too_and_one_that_cannot_follow_is_named() {
     let mut cluster = Cluster::start_all(&NAMES);
-    let (orders, stock) = (everywhere(&cluster, "orders"), everywhere(&cluster, "stock"));
+    let orders = everywhere(&cluster, "orders");
+    let stock = everywhere(&cluster, "stock");
     for name in NAMES {
         put(&orders[name], "k", "v").unwrap();
         put(&stock[name], "k", "v").unwrap();

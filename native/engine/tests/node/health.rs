@@ -43,7 +43,8 @@ fn a_stalled_replica_of_a_partition_is_named_and_falls_behind() {
         let disk = Disk::default();
         fleet.start_each("ab").await;
         fleet.start_delayed(fleet.config("c"), Arc::new(disk.clone())).await;
-        let (a, c) = (fleet.node("a"), fleet.node("c"));
+        let a = fleet.node("a");
+        let c = fleet.node("c");
         put(a).await;
         await_node(c, |c| local_revision(c) > Some(0) && local_revision(c) == local_revision(a)).await;
         assert_ne!(a.partitions()[0].leader.as_deref(), Some("c"));
@@ -78,7 +79,8 @@ fn a_long_snapshot_transfer_shows_on_both_servers() {
         fleet.network.throttle("c", 130_000);
         let log = logged(async {
             fleet.start_each("c").await;
-            let (a, c) = (fleet.node("a"), fleet.node("c"));
+            let a = fleet.node("a");
+            let c = fleet.node("c");
             await_node(a, |a| a.explain().contains("a is sending a snapshot to c")).await;
             pass(2).await;
             let transfer = a.report().snapshot_transfers.remove(0);

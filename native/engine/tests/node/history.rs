@@ -54,14 +54,16 @@ impl Server {
     }
 
     fn call(&self, kind: Kind, body: Vec<u8>) -> Bytes {
-        let (ticket, mut out) = (self.0.submit(kind, body.into(), LONG).unwrap(), vec![0; 1 << 16]);
+        let ticket = self.0.submit(kind, body.into(), LONG).unwrap();
+        let mut out = vec![0; 1 << 16];
         loop {
             let Polled::Bytes(bytes) = self.0.poll(Queue::Events, &mut out, 0, LONG) else { panic!("no records") };
             let mut records = Reader::new(Bytes::copy_from_slice(&out[..bytes]));
             while records.remaining() > 0 {
                 let mut record = Reader::new(records.bytes().unwrap());
                 if record.u8().unwrap() == 1 && record.u64().unwrap() == ticket {
-                    let (status, payload) = (record.u8().unwrap(), record.take(record.remaining()).unwrap());
+                    let status = record.u8().unwrap();
+                    let payload = record.take(record.remaining()).unwrap();
                     assert_eq!(status, 0, "{payload:?}");
                     return payload;
                 }
@@ -87,11 +89,13 @@ impl Server {
     }
 
     fn export(&self, at: At, prefix: &str) -> Result<(u64, Keys), Failure> {
-        let (mut keys, deadline) = (Keys::new(), std::time::Instant::now() + 4 * LONG);
+        let mut keys = Keys::new();
+        let deadline = std::time::Instant::now() + 4 * LONG;
         loop {
             assert!(std::time::Instant::now() < deadline, "the export did not end");
             let Some(mut page) = self.page(at, prefix, keys.keys().next_back())? else { continue };
-            let (revision, more) = (page.u64()?, page.u8()? == 1);
+            let revision = page.u64()?;
+            let more = page.u8()? == 1;
             while page.remaining() > 0 {
                 assert!(keys.insert(page.text()?, page.text()?).is_none());
                 page.bytes()?;
@@ -142,10 +146,13 @@ fn a_delete_can_be_undone_after_compactions_and_a_restart() {
 fn undo_with(storage: Storage) {
     let root = tempfile::tempdir().unwrap();
     let config = NodeConfig { storage: Some(storage), ..config(root.path()) };
-    let (server, mut keys, mut states) = (Server::start(config.clone()), Keys::new(), Vec::new());
+    let server = Server::start(config.clone());
+    let mut keys = Keys::new();
+    let mut states = Vec::new();
     server.write(Txn::put("prod0", "outside the prefix"));
     for number in 0..8 {
-        let (key, value) = (format!("prod/{}", number % 6), number.to_string().repeat(300_000));
+        let key = format!("prod/{}", number % 6);
+        let value = number.to_string().repeat(300_000);
         let revision = server.write(Txn::put(key.clone(), value.clone()));
         keys.insert(key, value);
         states.push((revision, keys.clone()));
@@ -223,7 +230,8 @@ fn two_exports_at_once_take_turns() {
     let revisions = three_snapshots(&server);
     std::thread::scope(|scope| {
         for (revision, value) in revisions.into_iter().zip(["1", "2"]) {
-            let (server, root) = (&server, root.path());
+            let server = &server;
+            let root = root.path();
             scope.spawn(move || {
                 assert_eq!(server.export(At::Revision(revision), "").unwrap().1["k"], value);
                 assert!(files(root, "tmp").len() <= 1);
@@ -233,7 +241,8 @@ fn two_exports_at_once_take_turns() {
 }
 
 async fn start_inline(root: &Path, disk: Arc<dyn Disk>) -> Node {
-    let (wire, delays) = (Arc::new(Memory::default()), Arc::new(SlowSync));
+    let wire = Arc::new(Memory::default());
+    let delays = Arc::new(SlowSync);
     let around = Surroundings { wire, disk, delays, host_bounds: Bounds::default() };
     Node::start_inline(config(root), Machine::KeyValue, Arc::new(Events::default()), around).await.unwrap()
 }
@@ -255,9 +264,11 @@ impl Hooks for Free {
 #[test]
 fn a_disk_without_room_for_an_export_costs_the_oldest_history_first() {
     simulate(async {
-        let (root, free) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(1 << 40)));
+        let root = tempfile::tempdir().unwrap();
+        let free = Arc::new(AtomicU64::new(1 << 40));
         let disk = Arc::new(HookedDisk(Free(free.clone())));
-        let (node, mut revisions) = (start_inline(root.path(), disk.clone()).await, Vec::new());
+        let node = start_inline(root.path(), disk.clone()).await;
+        let mut revisions = Vec::new();
         node.write(Txn::put("large", vec![7; 1_000_000]).encode().unwrap().into(), LONG).await.unwrap();
         for _ in 0..3 {
             put(&node).await;
@@ -292,7 +303,8 @@ fn a_disk_without_room_for_an_export_costs_the_oldest_history_first() {
 #[test]
 fn a_history_that_could_not_be_exported_is_reported_before_anyone_tries() {
     simulate(async {
-        let (root, free) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU64::new(1 << 40)));
+        let root = tempfile::tempdir().unwrap();
+        let free = Arc::new(AtomicU64::new(1 << 40));
         let disk = Arc::new(HookedDisk(Free(free.clone())));
         let node = start_inline(root.path(), disk.clone()).await;
         node.write(Txn::put("large", vec![7; 1_000_000]).encode().unwrap().into(), LONG).await.unwrap();
@@ -303,7 +315,8 @@ fn a_history_that_could_not_be_exported_is_reported_before_anyone_tries() {
         for (bytes, fits) in [(1 << 40, true), (1 << 20, false), (1 << 40, true)] {
             free.store(bytes, Ordering::Relaxed);
             pass(10).await;
-            let (status, problem) = (node.status(), node.report().problem);
+            let status = node.status();
+            let problem = node.report().problem;
             assert_eq!(oldest(&node), Some(0));
             assert!(status.contains(&format!(":exportable {fits}}}")), "{status}");
             assert!(node.metrics().contains(&format!("\nquorate_history_exportable {}\n", u8::from(fits))));
@@ -351,7 +364,8 @@ impl Chance for SetClock {
 /// After one write under a clock that was ahead, every time until then meant the state before that write.
 #[test]
 fn a_time_that_a_wrong_clock_has_made_ambiguous_is_refused_with_its_revisions() {
-    let (root, start) = (tempfile::tempdir().unwrap(), wall_ms() - HOUR_MS);
+    let root = tempfile::tempdir().unwrap();
+    let start = wall_ms() - HOUR_MS;
     let clock = Arc::new(SetClock(Dice(AtomicU64::new(7)), AtomicU64::new(start)));
     let chance = enter(clock.clone());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();

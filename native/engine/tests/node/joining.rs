@@ -100,7 +100,8 @@ fn a_server_that_receives_a_long_snapshot_is_not_given_up() {
             servers: [(config.name.clone(), address(&config.name))].into(),
             ..config
         };
-        let (a, dice) = (fleet.start(alone(fleet.config("a"))).await, Dice(7.into()));
+        let a = fleet.start(alone(fleet.config("a"))).await;
+        let dice = Dice(7.into());
         for key in 0..128 {
             let value = Vec::from_iter((0..4096).flat_map(|_| dice.roll().to_le_bytes()));
             a.write(Txn::put(key.to_string(), value).encode().unwrap().into(), TIMEOUT).await.unwrap();

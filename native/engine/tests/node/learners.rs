@@ -34,7 +34,8 @@ fn a_server_that_was_added_as_a_learner_gets_no_vote_for_asking_to_be_let_in() {
 #[test]
 fn a_voter_becomes_a_learner_and_a_voter_again_but_not_the_last() {
     let cluster = Cluster::start_all(&NAMES);
-    let (leader, other) = (cluster.leader(), cluster.follower());
+    let leader = cluster.leader();
+    let other = cluster.follower();
     let add = |name: &str, voter| block_on(cluster.node(&other).add_member(name, &cluster.servers[name], voter, LONG));
     add(&leader, false).unwrap();
     eventually("another leader", || cluster.node(&other).leader().is_some_and(|now| now != leader));

@@ -7,9 +7,11 @@ use crate::support::{Cluster, copy, eventually};
 /// Puts the log and state of a follower back to an earlier time; `meanwhile` runs while it is down.
 fn a_follower_forgets(meanwhile: fn(&Cluster, &str)) {
     let mut cluster = Cluster::start_all(&["a", "b", "c"]);
-    let (leader, follower) = (cluster.leader(), cluster.follower());
+    let leader = cluster.leader();
+    let follower = cluster.follower();
     let term = cluster.node(&leader).inspect().term;
-    let (group, earlier) = (cluster.data_dir(&follower).join("group-0"), tempfile::tempdir().unwrap());
+    let group = cluster.data_dir(&follower).join("group-0");
+    let earlier = tempfile::tempdir().unwrap();
     cluster.put(&follower, "first", "x").unwrap();
     cluster.stop(&follower);
     copy(&group, earlier.path());

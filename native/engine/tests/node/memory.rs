@@ -34,7 +34,8 @@ impl Store {
 
     /// Puts a value of `bytes` that no other write has, or deletes the key.
     fn write(&mut self, key: impl Into<String>, bytes: Option<usize>) {
-        let (key, index) = (key.into(), self.reader.revision() + 1);
+        let key = key.into();
+        let index = self.reader.revision() + 1;
         let value = bytes.map(|bytes| Bytes::from(index.to_le_bytes().repeat(bytes / 8)));
         let txn = value.clone().map_or(Txn::delete(key.clone()), |value| Txn::put(key.clone(), value));
         match value {
@@ -60,7 +61,8 @@ impl Store {
 }
 
 fn command(index: u64, txn: &Txn) -> Committed {
-    let (id, body) = (CommandId { node: 1, incarnation: 1, sequence: index }, txn.encode().unwrap().into());
+    let id = CommandId { node: 1, incarnation: 1, sequence: index };
+    let body = txn.encode().unwrap().into();
     Committed { id, local: true, index, term: 1, time_ms: 0, stamp_ms: None, seed: 0, body }
 }
 
@@ -108,7 +110,9 @@ fn with_sled<T>(dir: &Path, work: impl FnOnce(&sled::Db) -> T) -> T {
 
 #[test]
 fn values_of_all_sizes_survive_overwrites_and_restarts_and_leave_little_garbage() {
-    let (dir, mut expected, mut seed) = (tempfile::tempdir().unwrap(), BTreeMap::new(), 7_usize);
+    let dir = tempfile::tempdir().unwrap();
+    let mut expected = BTreeMap::new();
+    let mut seed = 7_usize;
     let mut below = |bound: usize| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
         (seed >> 33) % bound
@@ -208,7 +212,8 @@ fn a_store_with_large_values_in_sled_is_rewritten_when_it_opens() {
     (0..20).for_each(|n| store.write(format!("k{n}"), Some(400_000)));
     store.flush();
     let before = fs::read(dir.path().join("durable")).unwrap();
-    let (mut expected, mut records) = (store.close(), Vec::new());
+    let mut expected = store.close();
+    let mut records = Vec::new();
     for (key, value) in &expected {
         let revision = &value[..8];
         records.push((format!("d{key}"), [revision, revision, &value[..]].concat()));
@@ -269,7 +274,8 @@ fn a_derived_budget_shortens_the_history_of_watches_only_near_the_limit() {
     let mut store = Store::open(dir.path(), BTreeMap::new());
     let mut loses_changes = |resident_mib: usize| {
         memory::record_resident(resident_mib << 20);
-        let (first, gap) = (store.reader.revision() + 1, Arc::new(Gap::default()));
+        let first = store.reader.revision() + 1;
+        let gap = Arc::new(Gap::default());
         (0..10).for_each(|_| store.write("k", Some(1_000_000)));
         store.reader.watch(first, true, b"k", gap.clone()).unwrap();
         gap.0.load(Ordering::Relaxed)
@@ -289,7 +295,8 @@ fn under_a_budget_a_walk_keeps_changed_values_on_disk() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = Store::open(dir.path(), BTreeMap::new());
     (0..40).for_each(|n| store.write(format!("k{n:02}"), Some(300_000)));
-    let (before, walks) = (store.expected.clone(), [false, true].map(|order| begin_walk(&store.reader, order)));
+    let before = store.expected.clone();
+    let walks = [false, true].map(|order| begin_walk(&store.reader, order));
     (0..50).for_each(|n| store.write(format!("k{n:02}"), (n % 10 == 0).then_some(8)));
     walks.into_iter().for_each(|walk| assert!(rest_of(&store.reader, walk) == before));
     store.check();
@@ -305,7 +312,8 @@ fn on_a_full_disk_a_walk_keeps_changed_values_in_memory_while_the_budget_lasts()
     let mut store = Store::open(&volume.path.join("state"), BTreeMap::new());
     (0..40).for_each(|n| store.write(format!("k{n:02}"), Some(300_000)));
     store.flush();
-    let (before, walk) = (store.expected.clone(), begin_walk(&store.reader, false));
+    let before = store.expected.clone();
+    let walk = begin_walk(&store.reader, false);
     volume.fill("filler");
     (0..40).for_each(|n| store.write(format!("k{n:02}"), None));
     assert!(rest_of(&store.reader, walk) == before);
@@ -327,7 +335,8 @@ fn under_an_exhausted_budget_a_walk_survives_changes_to_many_keys() {
         }
     };
     change(&mut store, 0);
-    let (before, walks) = (store.expected.clone(), [false, true].map(|order| begin_walk(&store.reader, order)));
+    let before = store.expected.clone();
+    let walks = [false, true].map(|order| begin_walk(&store.reader, order));
     (1..5).for_each(|round| change(&mut store, round));
     walks.into_iter().for_each(|walk| assert!(rest_of(&store.reader, walk) == before));
     store.check();
@@ -353,7 +362,8 @@ fn deleting_large_values_does_not_hold_them_all_in_memory() {
     let mut store = Store::open(dir.path(), BTreeMap::new());
     (0..160).for_each(|n| store.write(format!("k{n:03}"), Some(1_000_000)));
     store.flush();
-    let (before, walk) = (store.expected.clone(), begin_walk(&store.reader, false));
+    let before = store.expected.clone();
+    let walk = begin_walk(&store.reader, false);
     let range =
         |from: &'static str, to: &'static str| Write::DeleteRange { from: from.into(), to: to.into(), limit: 0 };
     // The first is refused at its last write, and taken back.

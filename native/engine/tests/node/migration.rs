@@ -15,7 +15,8 @@ use crate::support::{Cluster, LONG, block_on, code, copy, eventually, free_addre
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 fn replace_with_copy(cluster: &Cluster, name: &str) {
-    let (directory, new) = (cluster.data_dir(name), cluster.data_dir("new"));
+    let directory = cluster.data_dir(name);
+    let new = cluster.data_dir("new");
     copy(&directory, &new);
     cluster.wipe(name);
     fs::rename(new, directory).unwrap();
@@ -109,7 +110,8 @@ fn a_replica_resumes_from_its_copy_although_the_partition_has_a_leader_before_it
         fleet.close("c").await;
         fleet.close("e").await;
         put(fleet.node("a")).await;
-        let (replica, original) = (fleet.dir("c").join("group-partition-1"), fleet.dir("original"));
+        let replica = fleet.dir("c").join("group-partition-1");
+        let original = fleet.dir("original");
         fs::rename(&replica, &original).unwrap();
         copy(&original, &replica);
         let log = logged(async {

@@ -44,8 +44,10 @@ fn reads_wait_for_a_stopped_core_and_then_name_the_cause() {
         fleet.start_voters().await;
         fleet.lead("a").await;
         fleet.close("c").await;
-        let (config, full) = (fleet.config("c"), Full::default());
-        let (wire, disk) = (fleet.network.wire(host_of(config.address())), Arc::new(HookedDisk(full.clone())));
+        let config = fleet.config("c");
+        let full = Full::default();
+        let wire = fleet.network.wire(host_of(config.address()));
+        let disk = Arc::new(HookedDisk(full.clone()));
         let around = Surroundings { wire, disk, delays: Arc::new(SlowSync), host_bounds: Bounds::default() };
         let node = Node::start_inline(config, Machine::KeyValue, fleet.events.clone(), around).await.unwrap();
         let read = |consistency| node.read(consistency, Read::Get { key: "k".into() }.encode().into(), TIMEOUT);

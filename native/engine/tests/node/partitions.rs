@@ -19,7 +19,8 @@ use crate::support::{Cluster, Events, LONG, block_on, code, eventually, free_add
 
 /// Partitions from "", "g" and "n" on; every server has the keys below "i/".
 pub fn configure_partitions(config: &mut NodeConfig) {
-    let (borders, everywhere) = (vec![b"g".into(), b"n".into()], vec![b"i/".into()]);
+    let borders = vec![b"g".into(), b"n".into()];
+    let everywhere = vec![b"i/".into()];
     config.partitions = Some(Layout { replicas: 3, borders, everywhere });
     config.log_bytes = 4 << 20;
     config.session_ms = 1_000;
@@ -35,7 +36,8 @@ fn partitioned(names: &[&str]) -> Cluster {
 
 /// Waits until nothing moves, each partition has the leader that it should have, and `holds`.
 pub fn rest(cluster: &Cluster, holds: impl Fn(&[PartitionStatus]) -> bool) -> Vec<PartitionStatus> {
-    let (mut all, mut printed) = (Vec::new(), Instant::now());
+    let mut all = Vec::new();
+    let mut printed = Instant::now();
     let rests = |one: &PartitionStatus| {
         one.joining.len() + one.leaving.len() == 0
             // That advice depends on the load of the machine.
@@ -83,7 +85,8 @@ fn paged(node: &Node, page_after: impl Fn(Option<Bytes>) -> Read) -> Vec<Bytes> 
 }
 
 fn walked(node: &Node, from: &'static str, to: &'static str, descending: bool) -> Vec<Bytes> {
-    let (mut keys, mut next) = (Vec::new(), Read::Walk { from: from.into(), to: to.into(), descending });
+    let mut keys = Vec::new();
+    let mut next = Read::Walk { from: from.into(), to: to.into(), descending };
     loop {
         let WalkAnswer { part, walk } = WalkAnswer::decode(read(node, next)).unwrap();
         keys.extend(part.entries.into_iter().map(|entry| entry.key));
@@ -152,7 +155,9 @@ fn a_node_counts_exactly_once_and_watches_without_a_gap_while_leaders_die_and_th
     let mut cluster = partitioned(&["a", "b", "c", "d"]);
     let to = |node: &Node, servers: [&str; 3]| block_on(node.move_partition(1, servers.map(String::from).into(), LONG));
     to(cluster.node("d"), ["a", "b", "c"]).unwrap();
-    let (user, seen, done) = (cluster.nodes.remove("d").unwrap(), Arc::new(Seen::default()), AtomicBool::new(false));
+    let user = cluster.nodes.remove("d").unwrap();
+    let seen = Arc::new(Seen::default());
+    let done = AtomicBool::new(false);
     user.watch(0, true, b"count", seen.clone()).unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| {

@@ -34,7 +34,8 @@ fn on_queue(op: QueueOp) -> Txn {
 
 fn every_second() -> Txn {
     let recurrence = [&[1][..], &1_000_u64.to_le_bytes(), &[0; 8]].concat().into();
-    let (options, value) = ("\u{1}{}".into(), vec![7; VALUE_BYTES].into());
+    let options = "\u{1}{}".into();
+    let value = vec![7; VALUE_BYTES].into();
     on_queue(QueueOp::Schedule(Schedule { options, id: "\x20often\0".into(), recurrence, value, exclusive: false }))
 }
 

@@ -27,7 +27,8 @@ const VALUE_BYTES: u64 = 64 << 10;
 const ENGINES: [Storage; 2] = [Storage::Sled, Storage::Fjall];
 
 fn start(cluster: &mut Cluster, name: &str, storage: Storage, volume: &SmallVolume) {
-    let (data_dir, disk_reserve_bytes) = (volume.path.join("data"), Some(4 * MIB));
+    let data_dir = volume.path.join("data");
+    let disk_reserve_bytes = Some(4 * MIB);
     let config = NodeConfig { storage: Some(storage), data_dir, disk_reserve_bytes, ..cluster.config(name) };
     cluster.nodes.insert(name.into(), Node::start(config, Arc::new(Events::default())).unwrap());
 }
@@ -65,7 +66,8 @@ fn set_aside(data: &Path) -> usize {
 
 fn deletes_give_space_back(storage: Storage, tune: fn(&mut NodeConfig)) {
     let Some(volume) = SmallVolume::new(80) else { return };
-    let (mut cluster, keys) = (Cluster::new(&["a"]), 160);
+    let mut cluster = Cluster::new(&["a"]);
+    let keys = 160;
     cluster.tune = tune;
     start(&mut cluster, "a", storage, &volume);
     put_all(&cluster, "a", 0..keys);
@@ -168,7 +170,8 @@ fn a_server_that_is_short_reclaims_overwritten_data_once_and_then_rests() {
     cluster.stop("a");
     cluster.tune = |config| config.disk_reserve_bytes = Some(1 << 60);
     cluster.start("a");
-    let (node, log) = (cluster.node("a"), cluster.data_dir("a").join("group-0/log"));
+    let node = cluster.node("a");
+    let log = cluster.data_dir("a").join("group-0/log");
     let in_use = || {
         let files = fs::read_dir(&log).unwrap().map(|file| file.unwrap().path());
         files.filter(|file| file.extension() == Some("raftlog".as_ref())).count()
@@ -271,7 +274,8 @@ fn a_small_disk_recovers_with_partitions() {
 #[test]
 fn a_store_that_was_set_aside_makes_way_unless_it_may_be_the_last_copy() {
     let Some(volume) = SmallVolume::new(24) else { return };
-    let (mut cluster, group) = (Cluster::new(&["a"]), volume.path.join("data/group-0"));
+    let mut cluster = Cluster::new(&["a"]);
+    let group = volume.path.join("data/group-0");
     start(&mut cluster, "a", Storage::Sled, &volume);
     put_all(&cluster, "a", 0..10);
     block_on(cluster.node("a").compact(LONG * 4)).unwrap();
@@ -294,7 +298,8 @@ fn a_store_that_was_set_aside_makes_way_unless_it_may_be_the_last_copy() {
 fn a_store_that_is_opened_without_room_is_not_damaged() {
     for storage in ENGINES {
         let Some(volume) = SmallVolume::new(24) else { return };
-        let (mut cluster, state) = (Cluster::new(&["a"]), volume.path.join("data/group-0/state"));
+        let mut cluster = Cluster::new(&["a"]);
+        let state = volume.path.join("data/group-0/state");
         start(&mut cluster, "a", storage, &volume);
         put_all(&cluster, "a", 0..10);
         cluster.stop("a");

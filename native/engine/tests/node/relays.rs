@@ -47,7 +47,8 @@ fn problem(fleet: &Fleet, name: &str) -> String {
 
 /// A server that is not in the cluster of `member`, but knows its id.
 pub fn outsider(member: &Node) -> Identity {
-    let (name, address) = ("x".to_string(), address("x"));
+    let name = "x".to_string();
+    let address = address("x");
     let life = Life { level: CLUSTER_VERSION, incarnation: 1, run: 1 };
     Identity { cluster: member.inspect().cluster, group: None, node: 7, name, address, life, machine: None, least: 0 }
 }

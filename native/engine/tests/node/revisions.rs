@@ -92,7 +92,8 @@ fn a_clock_behind_the_data_is_refused_until_the_operator_chooses_a_revision() {
     write(&original, "a");
     let mut cluster = restored(&backup(&original), Some(AHEAD));
     assert_eq!(write(&cluster, "a"), AHEAD + 1);
-    let (file, dir) = (backup(&cluster), cluster.data_dir("a"));
+    let file = backup(&cluster);
+    let dir = cluster.data_dir("a");
     for revision in [None, Some(AHEAD), Some(AHEAD + 1), Some(1 << 53)] {
         assert_eq!(code(restore(&file, &cluster.data_dir("refused"), revision)), Code::Invalid);
         assert!(!cluster.data_dir("refused").exists());
@@ -133,7 +134,8 @@ fn local_reads_wait_for_a_restore_and_for_a_snapshot() {
 #[test]
 fn local_reads_wait_while_a_running_member_installs_a_snapshot() {
     let cluster = Cluster::start_all(&["a", "b", "c"]);
-    let (follower, large) = (cluster.follower(), "x".repeat(1 << 20));
+    let follower = cluster.follower();
+    let large = "x".repeat(1 << 20);
     cluster.put(&follower, "large", &large).unwrap();
     write(&cluster, &follower);
     std::thread::scope(|scope| {
@@ -167,7 +169,8 @@ fn a_restore_that_is_interrupted_after_its_jump_is_completed_by_the_next_start()
 fn a_disk_error_during_the_jump_is_retried_without_further_snapshots() {
     let original = Cluster::start_all(&["a"]);
     write(&original, "a");
-    let (mut cluster, file) = (Cluster::new(&["a"]), backup(&original));
+    let mut cluster = Cluster::new(&["a"]);
+    let file = backup(&original);
     restore(&file, &cluster.data_dir("a"), Some(500)).unwrap();
     // In the way of the first temporary file.
     fs::create_dir(cluster.data_dir("a").join("group-0/snapshots/taken-1.tmp")).unwrap();

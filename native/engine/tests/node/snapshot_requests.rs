@@ -52,7 +52,8 @@ impl StateMachine for Pausing {
 
 fn snapshots_include_each_put(machine: impl FnOnce(mpsc::Sender<u64>, mpsc::Receiver<()>) -> Machine) {
     let cluster = Cluster::new(&["a"]);
-    let ((applied, indexes), (resume, resumed)) = (mpsc::channel(), mpsc::channel());
+    let (applied, indexes) = mpsc::channel();
+    let (resume, resumed) = mpsc::channel();
     let node = Node::start_with(cluster.config("a"), machine(applied, resumed), Arc::new(Events::default())).unwrap();
     // Later rounds have an earlier snapshot that could be mistaken for a current one.
     for _ in 0..3 {

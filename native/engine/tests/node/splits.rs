@@ -87,7 +87,9 @@ fn fails(outcome: Outcome, code: Code, text: &str) {
 
 /// Increments `key` until `done`, checks every result, and returns the longest wait.
 async fn increment(node: &Node, key: &'static str, done: &Cell<bool>) -> Duration {
-    let (mut longest, mut last, mut sum) = (Duration::ZERO, 0, 0);
+    let mut longest = Duration::ZERO;
+    let mut last = 0;
+    let mut sum = 0;
     while !done.get() {
         let begun = Instant::now();
         let revision = write(node, Txn::add(key, 1)).await;
@@ -105,7 +107,8 @@ async fn increment(node: &Node, key: &'static str, done: &Cell<bool>) -> Duratio
 fn an_undivided_store_is_split_under_load_and_needs_no_new_configuration() {
     run(async |fleet| {
         fleet.start_voters().await;
-        let ([a, b, c], done) = (NAMES.map(|name| fleet.node(name)), Cell::new(false));
+        let [a, b, c] = NAMES.map(|name| fleet.node(name));
+        let done = Cell::new(false);
         for prefix in ["a", "h", "n", "z"] {
             fill(a, prefix, 10).await;
         }
@@ -339,7 +342,8 @@ fn a_split_changes_nothing_until_the_last_member_is_upgraded() {
 
 /// A single server whose store starts with so many `partitions`. Printable keys are in the last.
 fn alone(fleet: &Fleet, partitions: u8) -> NodeConfig {
-    let (mut config, borders) = (fleet.config("a"), (1..partitions).map(|at| vec![3, at]).collect());
+    let mut config = fleet.config("a");
+    let borders = (1..partitions).map(|at| vec![3, at]).collect();
     config.servers.retain(|name, _| name == "a");
     NodeConfig { partitions: Some(Layout { replicas: 1, borders, everywhere: Vec::new() }), ..config }
 }

@@ -50,7 +50,8 @@ impl Scene {
 
     /// Writes through `name` until that succeeds under another leader than a.
     async fn await_successor(&self, name: &str, timeouts: u32) {
-        let (node, deadline) = (self.fleet.node(name), Instant::now() + T * timeouts);
+        let node = self.fleet.node(name);
+        let deadline = Instant::now() + T * timeouts;
         while !(self.writes(name).await && node.leader().is_some_and(|leader| leader != "a")) {
             assert!(Instant::now() < deadline, "{}", node.status());
             pause(100).await;
@@ -212,7 +213,8 @@ fn a_silent_leader_resumes_as_soon_as_its_quorum_returns() {
 fn a_stall_is_reported_while_it_lasts_and_logged_once() {
     for (stage, what) in [(Stage::LogWrite, "A log sync"), (Stage::Apply, "Applying committed writes")] {
         led_by_a("abc", async |scene| {
-            let (leader, stalled) = (scene.fleet.node("a"), scene.fleet.node("c"));
+            let leader = scene.fleet.node("a");
+            let stalled = scene.fleet.node("c");
             assert_eq!(leader.report().failure_tolerance, Some(1));
             let log = logged(async {
                 scene.slow("c", Some((stage, FOREVER)));
@@ -319,7 +321,8 @@ fn a_partition_leaves_a_stalled_or_slow_leader_and_does_not_return_to_it() {
     };
     for takes in [FOREVER, Duration::from_millis(1_800)] {
         tuned("abc", tune, async |scene| {
-            let (node, leader) = (scene.fleet.a(), || scene.fleet.a().partitions()[0].leader.clone());
+            let node = scene.fleet.a();
+            let leader = || scene.fleet.a().partitions()[0].leader.clone();
             node.move_partition(1, ["b", "a", "c"].map(String::from).into(), T * 40).await.unwrap();
             await_node(node, |_| leader().as_deref() == Some("b")).await;
             scene.slow("b", Some((Stage::Apply, takes)));
@@ -400,7 +403,8 @@ fn a_member_that_applies_nothing_stops_renewing_its_session() {
 #[test]
 fn a_leader_whose_link_carries_heartbeats_but_not_the_load_hands_over() {
     led_by_a("abc", async |scene| {
-        let (node, term) = (scene.fleet.node("b"), scene.term("b"));
+        let node = scene.fleet.node("b");
+        let term = scene.term("b");
         scene.fleet.network.throttle("a", 200_000);
         let mut writes = Vec::new();
         for _ in 0..60 {

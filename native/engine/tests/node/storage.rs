@@ -97,7 +97,8 @@ fn a_snapshot_transfers_to_the_other_engine_and_the_digests_agree() {
 #[test]
 fn backups_and_recovered_directories_open_under_the_other_engine() {
     for (from, to) in PAIRS {
-        let (mut old, mut new) = (Cluster::new(&["a"]), Cluster::new(&["a"]));
+        let mut old = Cluster::new(&["a"]);
+        let mut new = Cluster::new(&["a"]);
         start(&mut old, "a", from);
         fill(&old, "a", 160);
         block_on(old.node("a").snapshot(LONG)).unwrap();

@@ -38,7 +38,9 @@ impl Store {
     }
 
     fn run(&mut self, node: u64, body: Bytes) {
-        let (index, term, time_ms) = (self.reader.revision() + 1, self.term, self.now);
+        let index = self.reader.revision() + 1;
+        let term = self.term;
+        let time_ms = self.now;
         let id = CommandId { node, incarnation: 1, sequence: index };
         let command = Committed { id, local: false, index, term, time_ms, stamp_ms: Some(time_ms), seed: 0, body };
         let Applied::Now(outcomes) = self.machine.apply(&[command], &[]).unwrap() else { panic!("not applied") };

@@ -76,7 +76,8 @@ fn ttls_delays_and_schedules_fire_on_time_whether_the_clock_runs_or_not() {
         let sent = put(fleet, "until", Life::Until(wall_ms() + 1_234)).await;
         becomes(fleet.a(), b"until", 0, sent, 1_233..=1_234 + PUNCTUAL).await;
 
-        let (sent, ready) = (Instant::now(), JOBS.jobs(State::Ready));
+        let sent = Instant::now();
+        let ready = JOBS.jobs(State::Ready);
         for due in [Due::After(130), Due::At(wall_ms() + 270)] {
             fleet.write(on_jobs(QueueOp::Enqueue(Enqueue { due, value: "\x01 1".into(), ..Enqueue::default() }))).await;
         }
@@ -135,7 +136,8 @@ fn a_due_key_that_is_locked_causes_no_ticks_and_expires_when_it_is_released() {
         fleet.a().write(TwoPhase::Prepare(prepare).encode().unwrap(), TIMEOUT).await.unwrap();
         assert!(entries_in(fleet.a(), 1_200).await <= 4);
         assert_eq!(count(fleet.a(), b"locked").await, 1);
-        let (sent, abort) = (Instant::now(), TwoPhase::Finish { id, verdict: Verdict::Abort, keep: false });
+        let sent = Instant::now();
+        let abort = TwoPhase::Finish { id, verdict: Verdict::Abort, keep: false };
         fleet.a().write(abort.encode().unwrap(), TIMEOUT).await.unwrap();
         becomes(fleet.a(), b"locked", 0, sent, 0..=PUNCTUAL).await;
     });
@@ -146,7 +148,8 @@ fn a_backlog_is_worked_off_without_a_pause_and_the_clock_keeps_pace() {
     simulate(async {
         let mut fleet = Fleet::new("a", |_| {});
         fleet.start_voters().await;
-        let (sent, due) = (put(&fleet, "later", Life::Ttl(1_500)).await, Life::Until(wall_ms() + 1_000));
+        let sent = put(&fleet, "later", Life::Ttl(1_500)).await;
+        let due = Life::Until(wall_ms() + 1_000);
         for part in 0..7 {
             let writes = (0..1_000).flat_map(|key| Txn::put_for(format!("many/{part}/{key}"), "", due).writes);
             fleet.write(Txn { writes: writes.collect(), ..Txn::default() }).await;
@@ -270,7 +273,8 @@ fn losing_and_regaining_a_quorum_within_a_term_expires_no_session() {
         let mut fleet = Fleet::new("ab", |config| config.session_ms = 1_000);
         led_by_a(&mut fleet).await;
         fleet.node("b").write(command(&Txn::put_for("owned", "", Life::Session)), TIMEOUT).await.unwrap();
-        let (term, mut within_the_term) = (fleet.a().inspect().term, 0);
+        let term = fleet.a().inspect().term;
+        let mut within_the_term = 0;
         for ms in [600, 900, 1_100, 1_900, 15_000] {
             pause(2_130).await;
             fleet.network.separate("a", &["b"]);

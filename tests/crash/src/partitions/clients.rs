@@ -61,7 +61,9 @@ impl Clients {
     /// Starts clients that run as long as `process`.
     pub fn add(&mut self, process: &Arc<Process>) {
         for register in 0..CLIENTS {
-            let (shared, process, client) = (self.shared.clone(), process.clone(), self.threads.len() as u64);
+            let shared = self.shared.clone();
+            let process = process.clone();
+            let client = self.threads.len() as u64;
             let rng = self.rng.split(client);
             self.threads.push(thread::spawn(move || shared.run(&process, client, register, rng)));
         }
@@ -96,7 +98,8 @@ impl Shared {
     fn run(&self, process: &Process, client: u64, register: u64, mut rng: Rng) -> Vec<Line> {
         let partition = |turn: u64| (turn % self.partitions) as u16 + 1;
         let now = || self.begin.elapsed().as_nanos() as u64;
-        let (mut lines, mut turn) = (Vec::new(), client);
+        let mut lines = Vec::new();
+        let mut turn = client;
         while !self.stop.load(Ordering::Relaxed) && !process.said().ended {
             thread::sleep(Duration::from_nanos(TICK_NS - now() % TICK_NS + rng.below(JITTER_NS)));
             let shared = key(partition(now() / TICK_NS + register * self.partitions / CLIENTS), "register", register);
@@ -110,7 +113,8 @@ impl Shared {
             lines.extend([read, write, line("get").perform(process, self.begin)]);
 
             turn += 1;
-            let (partition, pid) = (partition(turn), process.pid());
+            let partition = partition(turn);
+            let pid = process.pid();
             let key = key(partition, UNIQUE, unique);
             if let Answer::Ok(_) = process.call(&format!("put {key} {}", value(&key)), PATIENCE) {
                 self.acknowledged.lock().push(Acknowledged { partition, key, pid });

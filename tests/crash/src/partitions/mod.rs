@@ -62,7 +62,8 @@ struct Run<'a> {
 
 /// Returns the checks that failed. Fails if a step does. Either way, it then keeps the data, logs and history.
 pub fn run(plan: &Plan, say: &dyn Fn(String)) -> Result<Vec<String>, Failure> {
-    let (work, began) = (WorkDir::new(&plan.base)?, Instant::now());
+    let work = WorkDir::new(&plan.base)?;
+    let began = Instant::now();
     let outcome = run_in(plan, work.path(), &|line| say(format!("{:5} s  {line}", began.elapsed().as_secs())));
     if !outcome.as_ref().is_ok_and(Vec::is_empty) {
         work.keep();
@@ -89,7 +90,8 @@ fn run_in(plan: &Plan, dir: &Path, say: &dyn Fn(String)) -> Result<Vec<String>, 
     cluster.start(&Vec::from_iter(0..NEWCOMER))?;
     let timeout = Duration::from_secs(180 + keys / 5_000 + 15 * u64::from(partitions));
     let store = Store { cluster, partitions, timeout, stop: plan.stop.clone() };
-    let (clients, each) = (Clients::new(partitions, Rng::new(plan.seed)), keys.div_ceil(partitions.into()));
+    let clients = Clients::new(partitions, Rng::new(plan.seed));
+    let each = keys.div_ceil(partitions.into());
     let mut run = Run { store, clients, say, each, peaks: BTreeMap::new(), wrong: Vec::new() };
 
     run.fill()?;
@@ -118,11 +120,13 @@ impl Run<'_> {
     /// Each partition is loaded through its leader.
     fn fill(&self) -> Result<(), Failure> {
         let store = &self.store;
-        let (places, partitions) = (store.balanced(0)?, u64::from(store.partitions));
+        let places = store.balanced(0)?;
+        let partitions = u64::from(store.partitions);
         (self.say)(format!("Loading {} keys with {VALUE_BYTES} bytes into {partitions} partitions.", self.keys()));
         let step = STEP / partitions;
         for from in (0..self.each).step_by(step as usize) {
-            let (began, to) = (Instant::now(), self.each.min(from + step));
+            let began = Instant::now();
+            let to = self.each.min(from + step);
             let fill = |place: &Place| {
                 store.call(store.position(&place.servers[0])?, &format!("fill {} {from} {to}", place.number)).map(drop)
             };
@@ -186,7 +190,8 @@ impl Run<'_> {
     }
 
     fn start(&mut self, at: usize, event: &str) -> Result<(), Failure> {
-        let (began, process) = (Instant::now(), self.store.cluster.spawn(at)?);
+        let began = Instant::now();
+        let process = self.store.cluster.spawn(at)?;
         process.started(self.store.timeout)?;
         wait_for_vote(&process, self.store.timeout)?;
         self.clients.add(&process);
@@ -202,7 +207,8 @@ impl Run<'_> {
         let from = std::mem::replace(&mut place.servers[REPLICAS - 1], NAMES[to].into());
         let began = Instant::now();
         self.store.call(to, &format!("move 1 {}", place.servers.join(" ")))?;
-        let (took, disk) = (began.elapsed(), size(&self.store.cluster.members[to].dir.join("group-partition-1")) >> 20);
+        let took = began.elapsed();
+        let disk = size(&self.store.cluster.members[to].dir.join("group-partition-1")) >> 20;
         let size = format!("{} keys, {disk} MiB on the new disk", place.keys);
         (self.say)(format!("Moved partition 1 from {from} to {} in {took:.1?}: {size}.", NAMES[to]));
         self.store.call(to, "move 1").map(drop)
@@ -210,7 +216,8 @@ impl Run<'_> {
 
     /// The node's clients keep running until it is removed.
     fn drain(&mut self) -> Result<(), Failure> {
-        let (at, began) = (self.victim(), Instant::now());
+        let at = self.victim();
+        let began = Instant::now();
         self.store.call(NEWCOMER, &format!("drain {}", NAMES[at]))?;
         (self.say)(format!("Drained and removed {} in {:.1?}.", NAMES[at], began.elapsed()));
         self.note_peaks();
@@ -235,7 +242,8 @@ impl Run<'_> {
         let keys = largest_share(&Vec::from_iter(self.store.names().into_iter().map(held)));
         self.check(keys <= SHARE_MAX, format!("largest share of the keys {keys:.3}, at most {SHARE_MAX}"));
         let disks = self.disks();
-        let (share, sizes) = (largest_share(&disks), Vec::from_iter(disks.iter().map(|bytes| bytes >> 20)));
+        let share = largest_share(&disks);
+        let sizes = Vec::from_iter(disks.iter().map(|bytes| bytes >> 20));
         let found = format!("largest share of the disk {share:.3}, at most {SHARE_MAX}; MiB {sizes:?}");
         match self.keys() >= DISK_KEYS_MIN {
             true => self.check(share <= SHARE_MAX, found),
@@ -249,13 +257,16 @@ impl Run<'_> {
         let slowest = answered().map(|line| Duration::from_nanos(line.return_ns - line.call_ns)).max();
         let violations = history::judge(lines);
         violations.iter().cloned().for_each(self.say);
-        let (all, failed) = (lines.len(), lines.len() - answered().count());
+        let all = lines.len();
+        let failed = lines.len() - answered().count();
         let found = format!("{all} operations, {failed} failed, the slowest took {:.1?}", slowest.unwrap_or_default());
         self.check(violations.is_empty() && failed < all, format!("linearizable key by key: {found}"));
     }
 
     fn read_back(&mut self) -> Result<(), Failure> {
-        let (acknowledged, mut wrong, mut lost) = (self.clients.acknowledged(), 0, 0);
+        let acknowledged = self.clients.acknowledged();
+        let mut wrong = 0;
+        let mut lost = 0;
         for Place { number, servers, .. } in self.store.balanced(self.each)? {
             for name in &servers {
                 let loaded = self.each.abs_diff(self.store.intact(name, number, LOADED)?.len() as u64);

@@ -88,7 +88,8 @@ impl Store {
 
     /// The keys of `kind` that have the right value in the replica of `partition` on the node `name`.
     pub fn intact(&self, name: &str, partition: u16, kind: &str) -> Result<BTreeSet<String>, Failure> {
-        let (process, prefix) = (self.cluster.process(self.position(name)?)?, prefix(partition, kind));
+        let process = self.cluster.process(self.position(name)?)?;
+        let prefix = prefix(partition, kind);
         // A read barrier for the local scan.
         let barrier = || process.call(&format!("get {prefix}"), PATIENCE).result();
         self.wait(|| Ok(barrier().map_err(|why| format!("{name} to catch up on partition {partition}: {why}"))))?;

@@ -51,7 +51,8 @@ impl Victim {
         let nodes = self.gateways.len();
         let at = nodes + rng.below(APPLICATIONS as u64) as usize;
         let Some(process) = self.processes[at].read().clone() else { return Ok(()) };
-        let (endpoint, ports) = (nodes + at, nodes..2 * nodes);
+        let endpoint = nodes + at;
+        let ports = nodes..2 * nodes;
         match rng.below(5) {
             0 => {
                 self.count("client killed");

@@ -41,7 +41,8 @@ impl Bank {
         let shared = Arc::new(Shared { processes: processes.clone(), begin: Instant::now(), acknowledged, stop });
         let mut bank = Bank { shared: shared.clone(), threads: Vec::new() };
         for number in 0..processes.len() * CLIENTS {
-            let (shared, rng) = (shared.clone(), rng.split(2_000 + number as u64));
+            let shared = shared.clone();
+            let rng = rng.split(2_000 + number as u64);
             let thread = std::thread::Builder::new().name(format!("bank-{number}"));
             let thread = thread.spawn(move || shared.run(number / CLIENTS, rng));
             bank.threads.push(thread.map_err(|error| Failure::io("Starting a client", &error))?);
@@ -88,7 +89,8 @@ impl Shared {
 
     fn call(&self, at: usize, steps: Vec<Step>) -> Transaction {
         let now = || self.begin.elapsed().as_nanos() as u64;
-        let (call_ns, process) = (now(), self.processes[at].read().clone());
+        let call_ns = now();
+        let process = self.processes[at].read().clone();
         let (status, out) = match process.map(|process| process.call(&request(&steps), PATIENCE)) {
             Some(Answer::Ok(out)) => (Status::Ok, out),
             Some(failed) if failed.had_no_effect() => (Status::Fail, format!("{failed:?}")),

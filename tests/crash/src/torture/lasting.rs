@@ -147,7 +147,8 @@ impl Victim {
 
 /// Repeats `request` until it succeeds after `until`. Returns the longest wait for a success; fails beyond `limit`.
 fn probe(process: &Process, request: &str, until: Instant, limit: Duration) -> Result<Duration, String> {
-    let (mut since, mut longest) = (Instant::now(), Duration::ZERO);
+    let mut since = Instant::now();
+    let mut longest = Duration::ZERO;
     loop {
         let answer = process.call(request, limit.saturating_sub(since.elapsed()));
         let waited = since.elapsed();

@@ -35,11 +35,13 @@ struct Shared {
 impl Locked {
     /// Starts the clients. Fails with `Io`.
     pub fn start(processes: &Processes, rng: &Rng) -> Result<Locked, Failure> {
-        let (numbers, stop) = (AtomicU64::new(1), AtomicBool::new(false));
+        let numbers = AtomicU64::new(1);
+        let stop = AtomicBool::new(false);
         let shared = Arc::new(Shared { processes: processes.clone(), numbers, stop });
         let mut locked = Locked { shared: shared.clone(), threads: Vec::new() };
         for at in 0..processes.len() {
-            let (shared, rng) = (shared.clone(), rng.split(1_000 + at as u64));
+            let shared = shared.clone();
+            let rng = rng.split(1_000 + at as u64);
             let thread = std::thread::Builder::new().name(format!("locked-{at}")).spawn(move || shared.run(at, rng));
             locked.threads.push(thread.map_err(|error| Failure::io("Starting a client", &error))?);
         }

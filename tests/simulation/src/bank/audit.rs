@@ -40,7 +40,9 @@ impl Teller {
         if backup.is_none() {
             self.list_keys().await?;
         }
-        let (before, entries, accesses) = (self.total().await?, self.scan(b"", 0).await?, self.total().await?);
+        let before = self.total().await?;
+        let entries = self.scan(b"", 0).await?;
+        let accesses = self.total().await?;
         if before.iter().zip(&accesses).any(|(before, after)| before.version != after.version) {
             return Err(unsettled("the accounts keep changing".into()));
         }

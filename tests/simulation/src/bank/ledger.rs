@@ -144,7 +144,8 @@ impl Ledger {
             keys.chain(one.drafts(*id)).map(|key| (key, one.fate, u64::MAX))
         });
         let expiring = self.expiring.iter().map(|(key, one)| (key.clone(), one.fate, one.earliest));
-        let (mut must, mut may) = (BTreeSet::new(), BTreeSet::new());
+        let mut must = BTreeSet::new();
+        let mut may = BTreeSet::new();
         for (key, fate, earliest) in written.chain(expiring).filter(|(key, ..)| key.starts_with(keys::MOVABLE)) {
             if fate.is_applied_before(call) && now < earliest {
                 must.insert(key.clone());
@@ -165,11 +166,13 @@ impl Ledger {
     /// Checks the whole `store`, in a state that is no older than `since`.
     pub(super) fn check_store(&self, store: &BTreeMap<Bytes, Bytes>, since: u64) -> Holds {
         let stored = |key: Bytes| store.get(&key).map_or(0, |value| number(value) as i64);
-        let (mut values, mut jobs) = ([0; keys::ACCOUNTS], BTreeMap::<u64, i64>::new());
+        let mut values = [0; keys::ACCOUNTS];
+        let mut jobs = BTreeMap::<u64, i64>::new();
         let mut drafts = BTreeMap::new();
         for (id, transfer) in &self.transfers {
             let receipts: Vec<i64> = transfer.legs.iter().map(|leg| stored(keys::receipt(leg.0, *id))).collect();
-            let (times, what) = (receipts[0], || format!("{id} took effect {receipts:?} times: {transfer:?}"));
+            let times = receipts[0];
+            let what = || format!("{id} took effect {receipts:?} times: {transfer:?}");
             ensure(receipts.iter().all(|other| *other == times), "atomic", what)?;
             let allowed = transfer.fate.is_applied_before(since).into()..=i64::from(transfer.fate != Fate::Refused);
             ensure(allowed.contains(&times), "counted", what)?;

@@ -54,7 +54,8 @@ impl Teller {
         shared: Shared,
         power: Arc<Power>,
     ) -> Option<Teller> {
-        let (bank, timeout) = (plan.bank?, Duration::from_millis(plan.patience_ms));
+        let bank = plan.bank?;
+        let timeout = Duration::from_millis(plan.patience_ms);
         let process = shared.lock().bank.floors.len();
         shared.lock().bank.floors.push(Default::default());
         Some(Teller { process, endpoint, bank, shared, power, store: Arc::<S>::downgrade(store), timeout })
@@ -98,7 +99,8 @@ impl Teller {
 
     /// Adds the operation `call` to the history, and returns its end in the order of events.
     pub(super) fn end(&self, call: u64, is_command: bool, accesses: Vec<Access>) -> u64 {
-        let (done, sender) = (self.shared.lock().stamp(), is_command.then_some(self.process));
+        let done = self.shared.lock().stamp();
+        let sender = is_command.then_some(self.process);
         self.note(format_args!("ends {call}: {accesses:?}"));
         self.check(self.ledger(|ledger| ledger.record(self.process, Transaction { call, done, sender, accesses })));
         done

@@ -119,12 +119,14 @@ impl Teller {
         revision: u64,
         progress: bool,
     ) -> Result<(), Failure> {
-        let (prefix, versions) = (keys::account(account), [(account, version)].into());
+        let prefix = keys::account(account);
+        let versions = [(account, version)].into();
         self.watch(revision + 1, Watch { prefix, versions, progress, ..Watch::default() })
     }
 
     fn watch(&self, from: u64, watch: Watch) -> Result<(), Failure> {
-        let (prefix, progress) = (watch.prefix.clone(), watch.progress);
+        let prefix = watch.prefix.clone();
+        let progress = watch.progress;
         let id = self.begin(format_args!("watch {prefix:?} from {from}, progress {progress}"));
         let place = self.ledger(|ledger| {
             ledger.watches.push(Watch { id, process: self.process, ..watch });

@@ -60,19 +60,22 @@ pub(super) fn unexpected(outcome: &TxnOutcome) -> Failure {
 
 /// Both branches begin with one write or get for each leg.
 fn command(id: u64, transfer: &Transfer, terms: Terms) -> Txn {
-    let (legs, get) = (transfer.legs.iter(), |leg: &(usize, i64)| Write::Get { key: keys::account(leg.0) });
+    let legs = transfer.legs.iter();
+    let get = |leg: &(usize, i64)| Write::Get { key: keys::account(leg.0) };
     let adds = legs.clone().map(|leg| Write::Add { key: keys::account(leg.0), number: VERSION + leg.1 });
     let receipts = legs.clone().map(|leg| Write::Add { key: keys::receipt(leg.0, id), number: 1 });
     let mut writes: Vec<_> = adds.chain([get(&transfer.legs[0])]).chain(receipts).chain(terms.writes).collect();
     if transfer.enqueues {
-        let (options, value) = ("\u{1}{:attempts 100, :retry-ms 0}".into(), text(format_args!("job/{id}")));
+        let options = "\u{1}{:attempts 100, :retry-ms 0}".into();
+        let value = text(format_args!("job/{id}"));
         let key = if id.is_multiple_of(3) { "\x20ordered\0".into() } else { Bytes::new() };
         let job = Enqueue { options, value, key, ..Enqueue::default() };
         writes.push(on_queue(QueueOp::Enqueue(job)));
     }
     writes.extend(transfer.drafts(id).map(|key| Write::Add { key, number: 1 }));
     if let Some((account, author)) = transfer.discards {
-        let (from, to) = (keys::draft(account, author, 0), keys::draft(account, author, DRAFTS));
+        let from = keys::draft(account, author, 0);
+        let to = keys::draft(account, author, DRAFTS);
         writes.push(Write::DeleteRange { from, to, limit: 0 });
     }
     let else_writes = legs.map(get).chain(terms.else_writes).collect();
@@ -150,7 +153,8 @@ impl Teller {
     async fn work(&self, mut rng: Rng, operations: std::ops::Range<u64>) {
         let mut bookmark = None;
         while self.is_open() {
-            let (account, rng) = (any_account(&mut rng), &mut rng);
+            let account = any_account(&mut rng);
+            let rng = &mut rng;
             self.ledger(|ledger| *ledger.working.entry(self.process).or_default() += 1);
             self.report(match rng.range(operations.start, operations.end) {
                 0..16 => self.pipeline(account, rng).await,
@@ -196,8 +200,8 @@ impl Teller {
 
     /// Returns whether the guard held.
     async fn transfer(&self, transfer: Transfer, terms: Terms) -> Done<bool> {
-        let (id, expects) =
-            (self.begin(format_args!("transfer {:?} if {:?}", transfer.legs, terms.guard)), terms.expects);
+        let id = self.begin(format_args!("transfer {:?} if {:?}", transfer.legs, terms.guard));
+        let expects = terms.expects;
         let set = |fate| {
             let transfer = Transfer { process: self.process, fate, ..transfer.clone() };
             self.ledger(|ledger| ledger.transfers.insert(id, transfer));
@@ -245,7 +249,8 @@ impl Teller {
 
     /// Transfers if an account has not changed, as `dosync` does.
     async fn compare_and_transfer(&self, account: usize, rng: &mut Rng) -> Done {
-        let (key, GetAnswer { revision, found }) = (keys::account(account), self.get(account, Local).await?);
+        let key = keys::account(account);
+        let GetAnswer { revision, found } = self.get(account, Local).await?;
         let expects = Some(access(account, value(found.as_ref()), false));
         let condition = match (found, rng.below(3)) {
             (None, _) => Condition::Absent,
@@ -262,7 +267,8 @@ impl Teller {
 
     /// Takes the lock from its holder, as if that one's session had expired, and writes with the fencing token.
     pub async fn work_under_lock(&self, account: usize, rng: &mut Rng) -> Done {
-        let (id, before) = (self.begin("lock"), self.ledger(|ledger| ledger.newest));
+        let id = self.begin("lock");
+        let before = self.ledger(|ledger| ledger.newest);
         let outcome = self.write(Txn::add(keys::account(LOCK), VERSION)).await?;
         let [Written::Number(turn)] = outcome.results[..] else { return Err(unexpected(&outcome)) };
         self.end(id, true, vec![access(LOCK, turn, true)]);
@@ -394,7 +400,8 @@ impl Teller {
     pub async fn count_keys(&self) -> Done {
         let id = self.begin("count");
         let answer = self.read(Linearizable, Read::Count { prefix: keys::MOVABLE.into() }).await?;
-        let (count, now) = (CountAnswer::decode(answer)?.count as usize, self.now());
+        let count = CountAnswer::decode(answer)?.count as usize;
+        let now = self.now();
         let (must, may) = self.ledger(|ledger| ledger.expected_keys(id, now));
         let expected = must.len()..=may.len();
         self.check(ensure(expected.contains(&count), "scans", || format!("{id} counted {count}, not {expected:?}")));

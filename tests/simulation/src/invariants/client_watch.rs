@@ -35,7 +35,8 @@ impl Watch {
     /// Checks the record against all `effects`, which are sorted by revision.
     pub fn check(&self, effects: &[Effect]) -> Holds {
         let place = |revision| effects.partition_point(|effect| effect.revision < revision);
-        let (mut next, mut seen) = (place(self.start(effects)), self.seen.iter().copied());
+        let mut next = place(self.start(effects));
+        let mut seen = self.seen.iter().copied();
         while let Some(event) = seen.next() {
             let due = effects.get(next);
             let holds = match event {

@@ -54,7 +54,8 @@ impl Clock {
         if term != stored.term {
             return Some(Tick::default());
         }
-        let (is_stamped, in_grace) = (stored.stamp_ms.is_some(), self.ms < self.grace_until);
+        let is_stamped = stored.stamp_ms.is_some();
+        let in_grace = self.ms < self.grace_until;
         let interrupted = self.gap(stored).is_none_or(|gap| gap > TICK_MAX_MS && !in_grace);
         self.ms = if is_stamped { self.now(stored) } else { self.ms + elapsed_ms.min(TICK_MAX_MS) };
         self.ticks = if self.term == term { self.ticks + 1 } else { 1 };

@@ -190,7 +190,8 @@ impl Expiry {
                 (Upkeep::Renew { .. } | Upkeep::End, Some(Term::Lasts(..))) => None,
             };
             if due.is_none_or(|due| stored.at < due) {
-                let (index, at) = (stored.index, stored.at);
+                let index = stored.index;
+                let at = stored.at;
                 let what =
                     format!("{key:?} ended early, at {at} ms by {upkeep:?} at {index}: {term:?}, due at {due:?}");
                 return Err(Violation::new(NAME, what));
@@ -287,7 +288,8 @@ mod tests {
         let holds = |at, stamp_ms, changes: &[Event]| {
             let stamped =
                 |at, stamp_ms, what, changes| Stored { stamp_ms: Some(stamp_ms), ..stored(at, ME, what, changes) };
-            let (mut expiry, tick) = (Expiry::new(1_000, 0), || What::Upkeep { upkeep: TICK, began: 0 });
+            let mut expiry = Expiry::new(1_000, 0);
+            let tick = || What::Upkeep { upkeep: TICK, began: 0 };
             let writes = vec![Write::PutFor { key: "k".into(), value: "v".into(), life: Life::Ttl(100) }];
             expiry.stored(&stamped(0, 0, tick(), &[])).unwrap();
             expiry.sent(0, 300);

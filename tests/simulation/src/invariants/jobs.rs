@@ -110,7 +110,8 @@ mod tests {
     fn a_job_has_one_owner_at_a_time_and_one_end() {
         let taken = [delete("ready/1"), put("held/1")];
         let back = [delete("held/1"), put("ready/1")];
-        let (ready, done) = ([put("ready/1")], [delete("held/1")]);
+        let ready = [put("ready/1")];
+        let done = [delete("held/1")];
         assert_eq!(judged(&[(1, &ready), (1, &taken), (3, &back), (2, &taken), (2, &done)]), Ok(()));
         assert!(judged(&[(1, &ready), (1, &[put("held/1")])]).is_err(), "it still waits");
         assert!(judged(&[(1, &ready), (1, &taken), (2, &done)]).is_err(), "another process ends it");

@@ -87,7 +87,8 @@ impl Run<'_> {
     pub(super) fn start_flood(&mut self, probes: &Probes, flood: Flood, helper: usize) {
         self.count(flood.name());
         let id = |user| Id { service: Service::Flood, user, group: Group::Root };
-        let (watching, helper) = (Arc::<AtomicBool>::default(), User::Member(helper));
+        let watching = Arc::<AtomicBool>::default();
+        let helper = User::Member(helper);
         if flood == Flood::Download {
             self.start_probe(probes, id(helper), |probe| probe.publish(watching.clone()));
         }

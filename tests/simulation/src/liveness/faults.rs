@@ -78,7 +78,8 @@ impl Run<'_> {
         for (_, name) in LastingFault::ALL.into_iter().filter(|(one, _)| *one == fault) {
             self.count(name);
         }
-        let (who, ms) = (Who::Exactly(host), FOREVER_MS);
+        let who = Who::Exactly(host);
+        let ms = FOREVER_MS;
         let others = (0..self.hosts.len()).filter(move |other| *other != host);
         let both_ways = move |other: usize| [(host, other), (other, host)];
         let slow = |slow| Kind::SlowDisk { who, slow, ms };

@@ -84,7 +84,8 @@ impl Run<'_> {
     /// See the module.
     pub(crate) fn fill_and_recover(&mut self, filling: Filling) -> io::Result<()> {
         let runaway = Runaway { filling, groups: self.store_groups(), outcomes: Arc::default() };
-        let (promise, probes) = (self.promise_beside(filling), self.new_probes());
+        let promise = self.promise_beside(filling);
+        let probes = self.new_probes();
         let operator = flood(User::Member(promise.servers[0]));
         self.agenda.frozen = true;
         self.start_probe(&probes, operator, |probe| probe.enqueue_jobs(JOBS));
@@ -113,7 +114,9 @@ impl Run<'_> {
 
         let promise = self.promise_beside(filling);
         let Some(operator) = promise.servers.first().map(|host| flood(User::Member(*host))) else { return Ok(()) };
-        let (probes, full, deleted) = (self.new_probes(), self.free_bytes(), runaway.bytes());
+        let probes = self.new_probes();
+        let full = self.free_bytes();
+        let deleted = runaway.bytes();
         self.shared.lock().note("all", format_args!("deleting {deleted} bytes; free: {full:?}"));
         self.start_probe(&probes, operator, |probe| runaway.clone().clean_up(probe));
         self.finish_rounds(&probes, &promise)?;
@@ -137,7 +140,8 @@ impl Run<'_> {
 
     /// Writes during the faults, and then until every writer is refused or the one small disk has run over.
     fn fill(&mut self, runaway: &Runaway, probes: &Probes, promise: &Promise) -> io::Result<()> {
-        let (all, mut started): (Vec<usize>, _) = ((0..self.hosts.len()).collect(), BTreeSet::new());
+        let all: Vec<usize> = (0..self.hosts.len()).collect();
+        let mut started = BTreeSet::new();
         let users = self.writers(&all);
         let mut step = |run: &mut Self| {
             for user in users.iter().copied() {
@@ -167,7 +171,8 @@ impl Run<'_> {
         while self.holds() && !is_full(self) {
             step(self)?;
             if self.now > until {
-                let (bytes, refusals) = (runaway.bytes(), runaway.outcomes.lock().refusals.clone());
+                let bytes = runaway.bytes();
+                let refusals = runaway.outcomes.lock().refusals.clone();
                 let what = format!("the writers have added {bytes} bytes, with these refusals: {refusals:?}");
                 self.shared.lock().judge.note(Err(Violation::new("room", what)));
             }

@@ -188,7 +188,8 @@ impl Probe {
     /// Keeps transactions between its partition and each of the `others` under way, and scans its partition. Nothing is
     /// required of these requests: the partition is about to lose its majority.
     pub async fn entangle(self, others: Vec<Group>) -> Result<(), Failure> {
-        let (user, timeout) = (self.id.user, self.all.election * 4);
+        let user = self.id.user;
+        let timeout = self.all.election * 4;
         let scan = Read::Scan { prefix: key(self.id.group, user, ""), after: None, limit: 0, keys_only: false };
         while !self.all.are_stopped() {
             let mut requests = vec![self.store.read(Linearizable, scan.encode().into(), timeout)];

@@ -103,13 +103,15 @@ impl Run<'_> {
         };
         let partitions = self.plan.partitions().filter(has_majority).map(Group::Partition);
         let groups = [Group::Root].into_iter().chain(partitions).chain((0..self.plan.groups).map(Group::Named));
-        let (groups, has_clients) = (groups.collect(), self.plan.fleet.is_some());
+        let groups = groups.collect();
+        let has_clients = self.plan.fleet.is_some();
         Promise { election_ms: self.plan.election_ms, servers, groups, has_clients }
     }
 
     /// All hosts, in the order in which they get faults. Gateways come early, so that clients have to leave them.
     fn order_hosts(&mut self, liveness: &Liveness) -> Vec<usize> {
-        let (leader, gateways) = (self.agenda.leader(), self.gateways());
+        let leader = self.agenda.leader();
+        let gateways = self.gateways();
         let voters = liveness.partition.map(|partition| self.voters_of(partition)).unwrap_or_default();
         let mut hosts: Vec<usize> = (0..self.hosts.len()).collect();
         hosts.sort_by_cached_key(|host| {
@@ -160,12 +162,14 @@ impl Run<'_> {
     }
 
     pub(super) fn serve(&mut self, probes: &Probes, promise: &Promise) -> io::Result<()> {
-        let (begun, election_ms) = (self.now, self.plan.election_ms);
+        let begun = self.now;
+        let election_ms = self.plan.election_ms;
         while self.holds() && self.now < begun + BOUND * election_ms {
             self.step_probes(probes, promise)?;
         }
         let settled: BTreeMap<Group, u64> = promise.groups.iter().map(|one| (*one, self.elections(*one))).collect();
-        let (end, mut elections) = (begun + LENGTH * election_ms, settled.clone());
+        let end = begun + LENGTH * election_ms;
+        let mut elections = settled.clone();
         let has_healthy_leader =
             |group: &&Group| self.leader_in(**group).is_some_and(|it| promise.servers.contains(&it));
         let steady = promise.groups.iter().filter(has_healthy_leader).map(|group| (*group, self.now + STEADY_MS));
@@ -226,7 +230,8 @@ impl Run<'_> {
         (waits.now, waits.out_of_service) = (self.now, out_of_service);
         if let Err(Violation { invariant, what }) = waits.judge(promise) {
             let leaders: Vec<_> = promise.groups.iter().map(|group| (group, self.leader_in(*group))).collect();
-            let (healthy, gateways) = (&promise.servers, self.gateways());
+            let healthy = &promise.servers;
+            let gateways = self.gateways();
             let what = format!("{what}; healthy: {healthy:?}, leaders: {leaders:?}, gateways: {gateways:?}");
             self.shared.lock().judge.note(Err(Violation::new(invariant, what)));
         }

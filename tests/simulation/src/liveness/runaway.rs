@@ -113,7 +113,8 @@ impl Runaway {
         probe.delete_schedules().await?;
         let mut missing = self.outcomes.lock().acknowledged.clone();
         for group in self.groups.iter().copied() {
-            let (from, to) = (key(group, "/"), key(group, "0"));
+            let from = key(group, "/");
+            let to = key(group, "0");
             let scan = Read::Scan { prefix: from.clone(), after: None, limit: 0, keys_only: true };
             loop {
                 let page = ScanAnswer::decode(probe.read(Linearizable, scan.clone()).await?)?;

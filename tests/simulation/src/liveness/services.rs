@@ -66,7 +66,8 @@ pub fn on_queue(name: &[u8], ops: impl IntoIterator<Item = QueueOp>) -> Txn {
 
 /// A job with an `id` replaces its predecessor.
 pub fn enqueue(id: &'static str, due: Due) -> QueueOp {
-    let (options, replace) = (Bytes::from("\u{1}{}"), !id.is_empty());
+    let options = Bytes::from("\u{1}{}");
+    let replace = !id.is_empty();
     QueueOp::Enqueue(Enqueue { options, id: id.into(), replace, due, value: "job".into(), ..Enqueue::default() })
 }
 
@@ -130,7 +131,8 @@ impl Probe {
 
     /// Sees a key expire and, in the root group, a delayed job become ready.
     async fn use_timers(&self) -> Result<(), Failure> {
-        let (key, name) = (self.key("ttl"), text(format_args!("\x20{:?}\0", self.id.user)));
+        let key = self.key("ttl");
+        let name = text(format_args!("\x20{:?}\0", self.id.user));
         let mut timers = vec![(Service::Expiry, Txn::put_for(key.clone(), "", Life::Ttl(TIMER_MS)), key)];
         if self.id.group == Group::Root {
             let delay = on_queue(&name, [enqueue("only", Due::After(TIMER_MS))]);

@@ -210,7 +210,8 @@ mod tests {
     }
 
     fn waiting(service: Service, user: User) -> (Waits, Id) {
-        let (mut waits, id) = (Waits { now: 50, ..Waits::default() }, Id { service, user, group: Group::Root });
+        let mut waits = Waits { now: 50, ..Waits::default() };
+        let id = Id { service, user, group: Group::Root };
         waits.begin(id);
         (waits, id)
     }
@@ -227,7 +228,8 @@ mod tests {
 
     #[test]
     fn a_round_over_its_limit_is_found_on_healthy_servers_and_in_healthy_groups_only() {
-        let ((mut waits, id), promised) = (waiting(Service::Read, User::Member(1)), promise(&[0, 1], Group::Root));
+        let (mut waits, id) = waiting(Service::Read, User::Member(1));
+        let promised = promise(&[0, 1], Group::Root);
         waits.now += BOUND * 100;
         assert_eq!(waits.judge(&promised), Ok(()));
         waits.now += 1;
@@ -241,7 +243,8 @@ mod tests {
 
     #[test]
     fn a_client_has_time_to_change_its_gateway() {
-        let ((mut waits, _), promised) = (waiting(Service::Write, User::Client(0)), promise(&[], Group::Root));
+        let (mut waits, _) = waiting(Service::Write, User::Client(0));
+        let promised = promise(&[], Group::Root);
         waits.now += BOUND * 100 + FAILOVER_MS;
         assert_eq!(waits.judge(&promised), Ok(()));
         waits.now += 1;
@@ -250,7 +253,8 @@ mod tests {
 
     #[test]
     fn a_timer_must_be_punctual_if_it_was_set_under_a_settled_leader() {
-        let ((mut waits, _), promised) = (waiting(Service::Delay, User::Member(0)), promise(&[0], Group::Root));
+        let (mut waits, _) = waiting(Service::Delay, User::Member(0));
+        let promised = promise(&[0], Group::Root);
         waits.now += TIMER_MS + LATE_MS + 101;
         waits.steady.insert(Group::Root, 51);
         assert_eq!(waits.judge(&promised), Ok(()));

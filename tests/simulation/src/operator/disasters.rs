@@ -33,7 +33,8 @@ impl Run<'_> {
         self.mark_every_group()?;
         self.agenda.frozen = false;
         let (source, marks) = self.until("progress", |run| {
-            let (via, marks) = (run.any_server(), run.operator.revision_tracker.marks.clone());
+            let via = run.any_server();
+            let marks = run.operator.revision_tracker.marks.clone();
             Ok(run.save(via)?.map(|source| (source, marks)).map_err(|failure| format!("no backup succeeds: {failure}")))
         })?;
         let file = self.operator.fresh_path("backup");
@@ -65,7 +66,8 @@ impl Run<'_> {
     pub(super) fn restore(&mut self, extra: usize, starts: Starts) -> Step<bool> {
         let Some(backup) = self.operator.backup.clone() else { return Ok(false) };
         self.mark_every_group()?;
-        let (first, servers) = (self.any_server(), self.servers());
+        let first = self.any_server();
+        let servers = self.servers();
         servers.iter().try_for_each(|host| self.destroy(*host))?;
         self.next_era(first, backup.marks);
         self.hosts[first].offline(self.now, |dir| recovery::restore(&backup.file, dir, None))?;
@@ -80,7 +82,8 @@ impl Run<'_> {
     /// See [`crate::plan::Procedure::Recover`]. The survivor misses the last writes, or has uncommitted ones.
     pub(super) fn recover_from(&mut self, survivor: usize, starts: Starts) -> Step {
         self.mark_every_group()?;
-        let (marks, last) = (self.operator.revision_tracker.marks.clone(), self.shared.lock().judge.same.last());
+        let marks = self.operator.revision_tracker.marks.clone();
+        let last = self.shared.lock().judge.same.last();
         self.until("progress", |run| {
             let has_all = run.hosts[survivor].with(|life| life.state.index()) >= Some(last);
             Ok(has_all.then_some(()).ok_or_else(|| format!("node {survivor} does not catch up")))

@@ -185,7 +185,8 @@ impl Run<'_> {
             self.release(*host)?;
         }
         let Some(last) = order.last().filter(|_| starts.pause_ms > 0) else { return Ok(()) };
-        let (until, enough) = (self.now + PAUSE_BY_MS, hosts.len() - self.rng.below(2) as usize);
+        let until = self.now + PAUSE_BY_MS;
+        let enough = hosts.len() - self.rng.below(2) as usize;
         while self.now < until && hosts.iter().filter(|host| self.has_cluster(**host)).count() < enough {
             self.pass(1)?;
         }

@@ -82,7 +82,8 @@ impl Run<'_> {
     pub(crate) fn revision_tracker(&mut self) {
         self.collect_marks();
         if self.now >= self.operator.revision_tracker.next_at {
-            let (via, groups) = (self.any_server(), self.groups().len() as u64);
+            let via = self.any_server();
+            let groups = self.groups().len() as u64;
             let revision_tracker = &mut self.operator.revision_tracker;
             (revision_tracker.sent, revision_tracker.next_at) = (revision_tracker.sent + 1, self.now + MARK_MS);
             let group = (revision_tracker.sent % groups) as u16;
@@ -147,7 +148,8 @@ impl Run<'_> {
             let after = found.keys().next_back().cloned();
             let scan = Read::Scan { prefix: key(group, ""), after, limit: 0, keys_only: true };
             let page = ScanAnswer::decode(self.until("progress", |run| {
-                let (via, scan) = (run.any_server(), scan.encode().into());
+                let via = run.any_server();
+                let scan = scan.encode().into();
                 let page = send(&run.hosts[via], |node| node.read(Consistency::Linearizable, scan, TIMEOUT));
                 Ok(run.answer(page)?.map_err(|failure| format!("group {group} cannot be read: {failure}")))
             })?)?;
@@ -159,8 +161,10 @@ impl Run<'_> {
     }
 
     fn resume_old_watch(&mut self, group: u16) -> Step {
-        let (from, first) = (self.shared.lock().revisions.floor(group) + 1, Arc::new(First::default()));
-        let (via, mut watched) = (self.servers()[0], None);
+        let from = self.shared.lock().revisions.floor(group) + 1;
+        let first = Arc::new(First::default());
+        let via = self.servers()[0];
+        let mut watched = None;
         let event = self.until("revisions", |run| {
             // A watch ends with its process.
             let life = run.hosts[via].with(|life| life.number);

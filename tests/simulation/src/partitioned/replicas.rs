@@ -105,7 +105,9 @@ impl Run<'_> {
                 let state = (seen.node, seen.role, seen.term, seen.membership.map(|id| id.index));
                 if self.replicas.noted.insert((partition, host), state) != Some(state) {
                     let members: Vec<_> = seen.members.iter().map(|(_, one, votes)| (&one.name, votes)).collect();
-                    let (id, role, term) = (seen.node, seen.role.name(), seen.term);
+                    let id = seen.node;
+                    let role = seen.role.name();
+                    let term = seen.term;
                     let what = format!("p{partition} as {id:x} is {role} in term {term} of {members:?}");
                     world.note(format_args!("n{host}"), what);
                 }

@@ -82,7 +82,8 @@ impl Run<'_> {
         self.users.ledgers.iter().try_for_each(|(partition, ledger)| {
             let running =
                 self.hosts.iter().filter_map(start_of).map(|on| operations::alive(*partition, self.users.era, on));
-            let (running, ephemeral): (BTreeSet<_>, _) = (running.collect(), ledger.lock().ephemeral.clone());
+            let running: BTreeSet<_> = running.collect();
+            let ephemeral = ledger.lock().ephemeral.clone();
             require(ephemeral == running, || format!("the keys of sessions are {ephemeral:?}, not {running:?}"))
                 .inspect_err(|_| {
                     self.users.call(&self.hosts[self.who(Who::Any(0))], *partition, Operation::ScanEphemeral)

@@ -87,7 +87,9 @@ impl<'a> Users<'a> {
         let call = Call { id: self.shared.lock().stamp(), on, partition, era: self.era, operation };
         let time_limit = Duration::from_millis(self.plan.patience_ms);
         let Some(answer) = host.with(|life| call.begin(&life.node, time_limit)) else { return };
-        let (ledger, shared, power) = (self.ledgers[&partition].clone(), self.shared.clone(), host.power.clone());
+        let ledger = self.ledgers[&partition].clone();
+        let shared = self.shared.clone();
+        let power = host.power.clone();
         ledger.lock().begun(call);
         host.spawn(async move {
             let outcome = async { answer?.await }.await;
@@ -134,7 +136,8 @@ struct Sink {
 
 impl WatchSink for Sink {
     fn event(&self, event: Vec<u8>) -> bool {
-        let (mut world, mut ledger) = (self.shared.lock(), self.ledger.lock());
+        let mut world = self.shared.lock();
+        let mut ledger = self.ledger.lock();
         let watch = ledger.watches.entry(self.on).or_default();
         match Event::decode(event.into()) {
             Ok(Event::Put { value, .. }) => world.judge.note(watch.got(operations::number(&value))),

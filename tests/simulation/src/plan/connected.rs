@@ -81,7 +81,8 @@ fn undivided(seed: u64, rng: &mut Rng) -> Plan {
 fn episode(fleet: Fleet, rng: &mut Rng) -> Vec<(u64, Kind)> {
     let application = rng.below(fleet.applications as u64) as usize;
     let client = |fault, ms| Kind::Client { application, fault, ms };
-    let (short, expired) = (rng.range(100, 2_000), fleet.ttl_ms + rng.range(500, 2_000));
+    let short = rng.range(100, 2_000);
+    let expired = fleet.ttl_ms + rng.range(500, 2_000);
     let any = if rng.chance(50) { short } else { expired };
     let single = match rng.below(16) {
         0 => client(ClientFault::Kill, short),

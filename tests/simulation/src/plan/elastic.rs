@@ -26,7 +26,8 @@ fn one_of<T: Copy, const N: usize>(rng: &mut Rng, all: [T; N]) -> T {
 
 pub(super) fn plan(seed: u64) -> Plan {
     let rng = &mut Rng::new(seed).split(50);
-    let (calm, disaster) = (seed % 8 == 1, seed % 16 == 2);
+    let calm = seed % 8 == 1;
+    let disaster = seed % 16 == 2;
     // In a disaster, the root group must keep its quorum.
     let (hosts, replicas) = match disaster {
         true => one_of(rng, [(3, 2), (5, 3)]),

@@ -69,7 +69,10 @@ impl Plan {
 
     /// Replaces the store of a liveness plan with a state machine in a host that keeps up.
     pub fn with_host(self) -> Plan {
-        let (window, most, snapshot_ms, timeout_ms) = (16, 100, 200, 5_000);
+        let window = 16;
+        let most = 100;
+        let snapshot_ms = 200;
+        let timeout_ms = 5_000;
         let hosting =
             Hosting { window, most, pauses: 2, pause_ms: 50, snapshot_ms, refused: 0, forgotten: 0, timeout_ms };
         Plan { hosting: Some(hosting), store: None, ..self }
@@ -79,7 +82,8 @@ impl Plan {
 /// The seeds take turns with the 15 first permanent faults, and with 16 settings, so any 240 have all pairs. Half of
 /// them have ordinary faults before.
 pub(super) fn plan(seed: u64) -> Plan {
-    let (rng, setting) = (&mut Rng::new(seed).split(50), seed % 16);
+    let rng = &mut Rng::new(seed).split(50);
+    let setting = seed % 16;
     let fault = |number: u64| LastingFault::ALL[number as usize % LastingFault::ALL.len()].0;
     let partition = matches!(setting, 12 | 13).then(|| 1 + rng.below(PARTITIONS.into()) as u16);
     let flood = match setting {

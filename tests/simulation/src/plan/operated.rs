@@ -17,7 +17,8 @@ const ROUND_MS: u64 = 2_000;
 /// A lightly loaded cluster with a few procedures, most of them under faults.
 pub(super) fn plan(seed: u64) -> Plan {
     let rng = &mut Rng::new(seed).split(17);
-    let (partitioned, disasters) = (seed.is_multiple_of(4), rng.chance(35));
+    let partitioned = seed.is_multiple_of(4);
+    let disasters = rng.chance(35);
     let mut plan = Plan::build(seed, None, rng);
     plan.hosts.resize(plan.founders + 1, plan.hosts[0]);
     (plan.groups, plan.clients, plan.think_ms, plan.padding) = (0, 3, 200, plan.padding.min(1_000));

@@ -49,7 +49,8 @@ pub(super) fn plan(seed: u64) -> Plan {
 
 /// Something that makes replicas move.
 fn mover(rng: &mut Rng) -> Kind {
-    let (who, ms) = (Who::Any(rng.below(100)), rng.range(3_000, 7_000));
+    let who = Who::Any(rng.below(100));
+    let ms = rng.range(3_000, 7_000);
     match rng.below(8) {
         0 => Kind::Crash { who, power: true, down_ms: ms },
         1 => Kind::Remove { who, ms },

@@ -40,7 +40,8 @@ pub struct Starts {
 impl Starts {
     /// `hosts` in the order of their starts.
     pub fn arrange(&self, hosts: &[usize]) -> Vec<usize> {
-        let (mut left, mut order) = (hosts.to_vec(), self.order);
+        let mut left = hosts.to_vec();
+        let mut order = self.order;
         let next = |count: u64| {
             let host = left.remove((order % count) as usize);
             order /= count;

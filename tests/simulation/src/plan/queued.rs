@@ -20,7 +20,8 @@ pub(super) fn plan(seed: u64) -> Plan {
     (plan.heartbeat_ms, plan.election_ms, plan.tick_ms) = (100, rng.range(300, 450), rng.range(8, 21));
     plan.snapshot_commands *= 4;
     plan.duration_ms += 8_000;
-    let (session_ms, owners) = (500 * rng.range(2, 5), rng.below(2) as usize);
+    let session_ms = 500 * rng.range(2, 5);
+    let owners = rng.below(2) as usize;
     plan.store = Some(store::Shape { session_ms, owners, think_ms: 200, lost: 50 * rng.below(3) });
     // With only logs and no owners, nothing but retention keeps the clock ticking.
     plan.queues = Some(Workload { think_ms: rng.range(15, 80), logs: *rng.pick(&[0, 40, 40, 100]).unwrap_or(&40) });

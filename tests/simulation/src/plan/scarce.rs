@@ -17,7 +17,8 @@ const DISK_BYTES: u64 = 512 << 10;
 
 /// The seeds take turns with what runs out and with partitions, so any 12 have all pairs. Most have ordinary faults.
 pub(super) fn plan(seed: u64) -> Plan {
-    let (rng, partitioned) = (&mut Rng::new(seed).split(60), seed.is_multiple_of(3));
+    let rng = &mut Rng::new(seed).split(60);
+    let partitioned = seed.is_multiple_of(3);
     // With more servers than replicas, equal disks would not fill at once.
     let servers = if partitioned { 3 } else { *rng.pick(&[3, 3, 4, 5]).unwrap_or(&3) };
     let scarce = match seed % 4 {

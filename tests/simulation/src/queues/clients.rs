@@ -83,7 +83,9 @@ impl<'a> QueueClients<'a> {
             Request::Scan(scan) => Ok(life.node.read(Consistency::Local, scan.encode().into(), timeout)),
         });
         let Some(sent) = sent else { return };
-        let (node, shared, power) = (host.index, self.shared.clone(), host.power.clone());
+        let node = host.index;
+        let shared = self.shared.clone();
+        let power = host.power.clone();
         host.spawn(async move {
             let outcome = async { sent?.await }.await;
             if power.is_on() {

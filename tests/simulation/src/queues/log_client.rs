@@ -41,7 +41,8 @@ impl LogClient {
         let on = |op| Write::Log { name: self.log.0.into(), op };
         let refresh = |create| on(LogOp::Refresh { create, options: Bytes::new() });
         let fields = if rng.chance(50) { &OPTIONS[..LIMITS] } else { &OPTIONS[..] };
-        let (options, prefix) = (random_options(rng, fields), Bytes::from(self.log.prefix()));
+        let options = random_options(rng, fields);
+        let prefix = Bytes::from(self.log.prefix());
         let mut guards = Vec::new();
         let mut commit = |condition, value, create| {
             guards.push(Guard { key: self.reader.clone(), condition });

@@ -95,7 +95,8 @@ impl LogModel {
         let place = Place { revision: seen.stored.index, position, id: b"" }.encode();
         let bytes = Log(self.name).prefix().len() + place.len() + HEADER_BYTES + value.len();
         self.appended.iter_mut().zip([1, bytes as u64, weight]).for_each(|(sum, more)| *sum += more);
-        let (value, sums) = (value.clone(), self.appended);
+        let value = value.clone();
+        let sums = self.appended;
         self.entries.push_back(Entry { place, value, sums, appended_ms: seen.clock_ms, expendable_ms: None });
     }
 
@@ -116,7 +117,9 @@ impl LogModel {
     /// A function that tells why an entry may be trimmed at `clock_ms`, if it may.
     fn retention(&self, clock_ms: u64) -> impl Fn(&Entry) -> Option<&'static str> + use<> {
         let keep = [":keep-count", ":keep-bytes", ":keep-ms"].map(|keep| self.option(keep));
-        let (known, slowest, appended) = (self.options.is_some(), self.slowest(), self.appended);
+        let known = self.options.is_some();
+        let slowest = self.slowest();
+        let appended = self.appended;
         move |entry| match keep {
             [None, None, None] if known && entry.sums <= slowest => Some("trimmed after its readers"),
             [Some(count), _, _] if entry.sums[0] + count <= appended[0] => Some("trimmed by count"),
@@ -132,7 +135,8 @@ impl LogModel {
 
     /// Checks what the command has trimmed, and that the store has exactly the rest.
     pub fn compare(&mut self, seen: &mut Observation) -> Result<(), Rejection> {
-        let (log, why_expendable) = (Log(self.name), self.retention(seen.clock_ms));
+        let log = Log(self.name);
+        let why_expendable = self.retention(seen.clock_ms);
         let missing = self.entries.len().saturating_sub(seen.below(log.prefix()).count());
         for entry in self.entries.drain(..missing) {
             let lost = || Rejection::Broken(format!("{entry:?} had to be kept by {:?}", self.options));

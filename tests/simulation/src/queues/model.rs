@@ -51,8 +51,11 @@ impl Model {
                 _ => {}
             }
         }
-        let (tick, start_ms) = (self.clock.tick(stored), self.clock.start(stored));
-        let (keys, wall_ms, clock_ms) = (&self.keys, command.time_ms, self.clock.ms);
+        let tick = self.clock.tick(stored);
+        let start_ms = self.clock.start(stored);
+        let keys = &self.keys;
+        let wall_ms = command.time_ms;
+        let clock_ms = self.clock.ms;
         let mut seen = Observation { stored, keys, wall_ms, clock_ms, start_ms, tick, cases: Vec::new() };
         let checked = self.expected.advance(&mut seen, command, outcome);
         seen.cases.into_iter().for_each(|case| *self.cases.entry(case).or_default() += 1);

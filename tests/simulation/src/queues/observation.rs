@@ -53,7 +53,8 @@ impl<'a> Observation<'a> {
 
     /// The entries under `prefix`, by the rest of their keys, except those of a longer name.
     pub fn below(&self, prefix: Vec<u8>) -> impl Iterator<Item = (&[u8], &Bytes)> {
-        let (start, end) = (prefix.len(), [&prefix[..], &[0xff]].concat());
+        let start = prefix.len();
+        let end = [&prefix[..], &[0xff]].concat();
         self.keys.range(prefix..end).map(move |(key, value)| (&key[start..], value))
     }
 }

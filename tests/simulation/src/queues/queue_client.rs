@@ -59,7 +59,9 @@ impl QueueClient {
         let options = options(rng);
         let id = if rng.chance(50) { integer(rng.below(IDS)).into() } else { Bytes::new() };
         let key = KEYS.get(rng.below(10).saturating_sub(3) as usize).copied().unwrap_or_default().into();
-        let (due, replace, successor) = (due(rng, wall_ms), rng.chance(50), rng.chance(50));
+        let due = due(rng, wall_ms);
+        let replace = rng.chance(50);
+        let successor = rng.chance(50);
         let job =
             Enqueue { options: options.clone(), id: id.clone(), replace, due, value: value.clone(), key, successor };
         let held = self.held.iter().nth(rng.below(4) as usize);

@@ -85,7 +85,8 @@ impl Application {
     fn start(&mut self, plan: &Plan, network: &Network, shared: &Shared) -> Result<(), Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.map_err(|error| Failure::io("Starting a runtime", &error))?;
-        let (chance, power) = (NodeChance::new(Rng::new(self.rng.next_u64()), 0), Power::new());
+        let chance = NodeChance::new(Rng::new(self.rng.next_u64()), 0);
+        let power = Power::new();
         let wire = Arc::new(SimWire { network: network.clone(), node: self.endpoint, power: power.clone() });
         let recorder = Recorder::new(shared.clone(), power);
         recorder.note(format_args!("starts as application {}", self.endpoint - plan.hosts.len()));
@@ -105,7 +106,8 @@ impl Application {
         };
         recorder.caller(|caller| caller.id = client.id());
         shared.lock().remote.losses = Losses::of(plan);
-        let (started, watches) = ((shared.lock().now, begun), BTreeMap::new());
+        let started = (shared.lock().now, begun);
+        let watches = BTreeMap::new();
         let locks = Locks::new(|notices| client.coordinator(notices));
         self.process = Some(Process { client, locks, recorder, watches, closing: None, chance, started, runtime });
         Ok(())

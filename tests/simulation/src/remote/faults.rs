@@ -60,7 +60,9 @@ impl Run<'_> {
         let Some(process) = &mut application.process else { return Ok(false) };
         let name = process.with(|client| client.gateway());
         let gateway = self.hosts.iter().position(|host| Some(&host.name) == name.as_ref()).map(Who::Exactly);
-        let (endpoint, hosts, until) = (application.endpoint, 0..self.hosts.len(), self.now + ms);
+        let endpoint = application.endpoint;
+        let hosts = 0..self.hosts.len();
+        let until = self.now + ms;
         match (fault, gateway) {
             (ClientFault::Kill | ClientFault::PowerCut, _) => {
                 application.kill(&self.network, fault == ClientFault::PowerCut);

@@ -214,7 +214,8 @@ impl Recorder {
             self.record(|world| check_lost_result(world, call));
         }
         self.record(|world| {
-            let (done, records) = (world.stamp(), &mut world.remote);
+            let done = world.stamp();
+            let records = &mut world.remote;
             let recorded = match (records.processes[self.process].open.remove(&call.id), outcome) {
                 (None, _) => Err(Failure::internal("a second response")),
                 (_, Ok(answer)) => records.succeeded(call, answer, done),

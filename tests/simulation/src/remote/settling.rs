@@ -122,7 +122,8 @@ impl Run<'_> {
             let timeout = Duration::from_millis(TIMEOUT_MS);
             send(&run.hosts[run.who(Who::Any(0))], |node| node.read(Linearizable, read.encode().into(), timeout))
         };
-        let (mut pending, mut last) = (scan(self), None);
+        let mut pending = scan(self);
+        let mut last = None;
         self.await_that(POLL_MS, |run| {
             if let Ok(outcome) = pending.try_recv() {
                 (pending, last) = (scan(run), Some(outcome.and_then(ScanAnswer::decode)));

@@ -59,7 +59,8 @@ impl Process {
 
     pub fn call(&self, group: u16, action: Action, timeout_ms: u64) {
         let call = self.recorder.begin(group, action, timeout_ms);
-        let (recorder, timeout) = (self.recorder.clone(), Duration::from_millis(timeout_ms));
+        let recorder = self.recorder.clone();
+        let timeout = Duration::from_millis(timeout_ms);
         let accepted = self.with(|client| {
             if let Action::Count(consistency) = action {
                 let answer = client.read(consistency, call.encode()?, timeout);
@@ -90,7 +91,8 @@ impl Process {
 
     fn watch(&mut self, group: u16, from: u64) {
         let mut world = self.recorder.shared.lock();
-        let (id, place) = (world.stamp(), world.remote.watches.len());
+        let id = world.stamp();
+        let place = world.remote.watches.len();
         world.remote.watches.push((group, Watch { id, from, seen: Vec::new() }));
         drop(world);
         self.recorder.note(format_args!("watch {id} of p{group} from {from}"));
@@ -105,7 +107,8 @@ impl Process {
 
     /// Follows the lock's queue. Checks that the client has not given up, and does not trust a key that is gone.
     pub fn check(&self) {
-        let (process, key) = (self.recorder.process, place(self.recorder.process));
+        let process = self.recorder.process;
+        let key = place(self.recorder.process);
         if let Some(failure) = self.with(|client| client.failure()) {
             self.recorder.record(|_| Err(Violation::new("progress", format!("client {process} gave up: {failure}"))));
         }

@@ -162,7 +162,9 @@ impl Observed {
             world.judge.applied(node, command.index, step);
             let changes = changes.get(&command.index).map_or(&[][..], |changes| changes);
             let what = what(command, outcome);
-            let (at, term, stamp_ms) = (world.now, command.term, command.stamp_ms);
+            let at = world.now;
+            let term = command.term;
+            let stamp_ms = command.stamp_ms;
             let stored = Stored { at, index: command.index, term, stamp_ms, by, body: step.body, what, changes };
             world.judge.stored(&stored, command, outcome);
             if command.local {

@@ -195,7 +195,9 @@ impl Owners {
         let read = owner.read.read().encode().into();
         let Some(asked) = host.with(|life| life.node.read(Consistency::Local, read, self.time_limit)) else { return };
         owner.busy = true;
-        let (process, shared, power) = (owner.process, shared.clone(), host.power.clone());
+        let process = owner.process;
+        let shared = shared.clone();
+        let power = host.power.clone();
         host.spawn(async move {
             let outcome = asked.await.and_then(ScanAnswer::decode);
             if power.is_on() {
@@ -272,7 +274,8 @@ impl Owners {
     /// Looks for the engine's decision about an owner that waits for a lock.
     fn poll(&mut self, number: usize, place: &Place, host: &Host, shared: &Shared) {
         let notice = host.with(|life| life.locks.poll(&place.entry, place.token)).flatten();
-        let (owner, mut world) = (&mut self.all[number], shared.lock());
+        let owner = &mut self.all[number];
+        let mut world = shared.lock();
         owner.idle_from = world.now + 10 + owner.rng.below(90);
         let left = match &notice {
             Some(notice) => {

@@ -36,7 +36,8 @@ fn a_leader_steps_down_on_the_host_transport() {
 /// The appends that were queued on its links kept the followers from voting, long after the leader had fallen silent.
 #[test]
 fn followers_depose_a_leader_whose_links_are_congested() {
-    let (faults, flood) = (vec![LastingFault::SlowLinks], Some(Flood::Download));
+    let faults = vec![LastingFault::SlowLinks];
+    let flood = Some(Flood::Download);
     let liveness = Liveness { faults, hits_leader: true, flood, ..Liveness::default() };
     assert_eq!(hold(&Plan::lasting(73, 3, liveness).with_clients()).elections, 2);
 }
@@ -53,7 +54,10 @@ fn thin_links_everywhere_cause_no_election() {
 
 #[test]
 fn pauses_of_the_hosts_cause_no_election() {
-    let (window, most, snapshot_ms, timeout_ms) = (4, 20, 20, 10_000);
+    let window = 4;
+    let most = 20;
+    let snapshot_ms = 20;
+    let timeout_ms = 10_000;
     let hosting =
         Hosting { window, most, pauses: 10, pause_ms: 6_000, snapshot_ms, refused: 0, forgotten: 0, timeout_ms };
     let report = hold(&Plan { hosting: Some(hosting), think_ms: 200, duration_ms: 12_000, ..Plan::calm(7) });

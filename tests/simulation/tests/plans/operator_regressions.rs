@@ -12,7 +12,8 @@ const STARTS: Starts = Starts { order: 0, apart_ms: 600, pause_ms: 0 };
 fn plan(seed: u64, founders: usize, kinds: &[Kind]) -> Plan {
     let faults = kinds.iter().zip(1..).map(|(kind, second)| Fault { at: second * 1_000, kind: *kind }).collect();
     let calm = Plan::calm(seed);
-    let (hosts, duration_ms) = (vec![calm.hosts[0]; founders + 1], kinds.len() as u64 * 1_000 + 100);
+    let hosts = vec![calm.hosts[0]; founders + 1];
+    let duration_ms = kinds.len() as u64 * 1_000 + 100;
     Plan { founders, hosts, faults, duration_ms, clients: 3, think_ms: 200, heartbeat_ms: 100, tick_ms: 15, ..calm }
 }
 

@@ -59,7 +59,8 @@ pub async fn confirm(
     preferred: &BTreeSet<u64>,
     within: Duration,
 ) -> Result<BTreeSet<u64>, Failure> {
-    let (me, body) = (leader_state.vote.leader_id.node_id, leader_state.request()?);
+    let me = leader_state.vote.leader_id.node_id;
+    let body = leader_state.request()?;
     let others = leader_state.addresses.iter().filter(|(id, _)| **id != me);
     let mut asked: FuturesUnordered<_> = others
         .map(|(id, address)| {
@@ -72,7 +73,8 @@ pub async fn confirm(
             }
         })
         .collect();
-    let (mut agreed, mut refusal) = (BTreeSet::from([me]), None);
+    let mut agreed = BTreeSet::from([me]);
+    let mut refusal = None;
     while !leader_state.is_confirmed_by(&agreed) {
         match asked.next().await {
             Some((id, Ok(()))) => drop(agreed.insert(id)),

@@ -62,7 +62,8 @@ impl Queue {
 
     /// Lets the claim `id` of the key at `place` wait until fewer than `permits` keys are ahead of it.
     pub fn wait(&mut self, place: Place, id: u64, permits: u64) {
-        let (mut places, len) = (self.values.keys(), self.values.len() as u64);
+        let mut places = self.values.keys();
+        let len = self.values.len() as u64;
         let new = || {
             let limit = match len.checked_sub(permits) {
                 None | Some(0) => None,

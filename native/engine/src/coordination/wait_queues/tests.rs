@@ -83,7 +83,8 @@ impl World {
     fn new(seed: u64) -> World {
         let inbox = Arc::new(Inbox::default());
         let (stored, written, unacknowledged, events, told) = Default::default();
-        let (queues, scan) = (WaitQueues::new(inbox.clone()), Some((Bytes::new(), None)));
+        let queues = WaitQueues::new(inbox.clone());
+        let scan = Some((Bytes::new(), None));
         World { random: seed, queues, inbox, revision: 0, stored, written, unacknowledged, events, scan, told }
     }
 
@@ -127,7 +128,8 @@ impl World {
     fn put(&mut self) {
         let key = key(1 + self.below(2) as u64, self.below(12) as u64);
         self.revision += 1;
-        let (revision, create) = (self.revision, *self.stored.entry(key.clone()).or_insert(self.revision));
+        let revision = self.revision;
+        let create = *self.stored.entry(key.clone()).or_insert(self.revision);
         if create == revision {
             self.written.insert(create, key.clone());
             self.unacknowledged.push(create);
@@ -303,8 +305,10 @@ fn each_release_of_a_large_semaphore_admits_the_next_waiter() {
 fn a_claim_is_due_exactly_when_fewer_keys_than_its_permits_are_ahead() {
     let place = |token| (token, Bytes::new());
     for seed in 0..500 {
-        let (mut random, mut queue) = (quorate_fuzz::Rng::new(seed), Queue::default());
-        let (mut keys, mut waiting) = (BTreeSet::new(), BTreeMap::new());
+        let mut random = quorate_fuzz::Rng::new(seed);
+        let mut queue = Queue::default();
+        let mut keys = BTreeSet::new();
+        let mut waiting = BTreeMap::new();
         for _ in 0..200 {
             let token = random.below(12);
             if keys.insert(token) {

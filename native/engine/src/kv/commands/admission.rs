@@ -48,7 +48,8 @@ fn check(overlay: &mut Overlay, command: &Committed, txn: &Txn, role: Role) -> R
     if state.unsettled.intents.is_empty() && state.waiters.is_empty() {
         return Ok(());
     }
-    let (who, footprint) = (Waiting::Sender(command.id.node), txn.footprint());
+    let who = Waiting::Sender(command.id.node);
+    let footprint = txn.footprint();
     let locked = state.unsettled.conflicts(&footprint) && !planted::is(Defect::IntentDoesNotLock);
     // The other roles hold no locks, so they cannot starve a waiter.
     let prepares = matches!(role, Role::Prepare { .. });

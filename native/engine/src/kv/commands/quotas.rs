@@ -8,9 +8,13 @@ use crate::kv::state::coordination::{Intent, Unsettled};
 /// cannot exhaust a decider's quota, nor the reverse.
 pub fn admits_intent(unsettled: &Unsettled, owner: u64, decider: u16) -> bool {
     let fits = |limit: usize, size: fn(&Intent) -> usize| {
-        let (mut free, mut of_owner, mut of_decider, mut of_pair) = (limit, 0, 0, 0);
+        let mut free = limit;
+        let mut of_owner = 0;
+        let mut of_decider = 0;
+        let mut of_pair = 0;
         for (id, intent) in &unsettled.intents {
-            let (same_owner, same_decider) = (id.owner == owner, intent.stored.prepare.decider == decider);
+            let same_owner = id.owner == owner;
+            let same_decider = intent.stored.prepare.decider == decider;
             let size = size(intent);
             free = free.saturating_sub(size);
             of_owner += size * usize::from(same_owner);

@@ -123,7 +123,9 @@ mod tests {
 
     #[test]
     fn it_never_returns_an_outdated_summary_while_it_grows_evicts_and_shrinks() {
-        let (mut cache, mut truth, mut hits) = (Summaries::default(), HashMap::new(), 0);
+        let mut cache = Summaries::default();
+        let mut truth = HashMap::new();
+        let mut hits = 0;
         for step in 0..200_000u64 {
             let random = step.wrapping_mul(0xe703_7ed1_a0b4_28db).rotate_left(29).wrapping_mul(0xa076_1d64_78bd_642f);
             let key = ((random >> 40) % 5_000).to_le_bytes();

@@ -69,7 +69,8 @@ fn has_room(waiters: &[Waiter], new: &Waiter) -> bool {
 /// Gives up the place, if there is one.
 pub fn leave(overlay: &mut Overlay, who: Waiting, footprint: Footprint, now_ms: u64) -> Result<(), Failure> {
     let waiters = &mut overlay.coordination.waiters;
-    let (before, own) = (waiters.len(), bounded(footprint));
+    let before = waiters.len();
+    let own = bounded(footprint);
     waiters.retain(|waiter| waiter.is_present(now_ms) && !waiter.is(who, &own));
     if waiters.len() == before { Ok(()) } else { save(overlay) }
 }

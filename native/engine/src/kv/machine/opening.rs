@@ -32,7 +32,8 @@ struct Caches {
 impl Caches {
     fn load(db: &Arc<dyn Reader>) -> Result<Caches, Failure> {
         let view = View { layers: &Layers::default(), db };
-        let (lives, coordination) = (Lives::of(&view)?, Coordination::load(&view)?);
+        let lives = Lives::of(&view)?;
+        let coordination = Coordination::load(&view)?;
         let mut caches = Caches { notes: HashMap::new(), declared: Declared::default(), lives, coordination };
         for item in view.range(&[NOTE], &[NOTE_END]) {
             let (key, value) = item?;
@@ -78,7 +79,8 @@ impl KvMachine {
 
     fn over(recovered: Recovered<Caches>, dir: &Path, reader: KvReader, drive: Drive) -> Result<KvMachine, Failure> {
         let Recovered { store, loaded, reset } = recovered;
-        let (shared, meta) = (reader.shared.clone(), store.meta());
+        let shared = reader.shared.clone();
+        let meta = store.meta();
         shared.usage.lock().storage = store.storage();
         let mut visible = shared.visible.write();
         visible.db = Some(store.reader());

@@ -31,7 +31,8 @@ impl Barrier {
     pub fn decode(body: &Bytes) -> Barrier {
         let scoped = || {
             let mut reader = Reader::new(body.slice_ref(body.strip_prefix(SCOPED)?));
-            let (key, mut scope) = (reader.bytes().ok()?, Vec::new());
+            let key = reader.bytes().ok()?;
+            let mut scope = Vec::new();
             while reader.remaining() > 0 {
                 scope.push(reader.bytes().ok()?);
             }

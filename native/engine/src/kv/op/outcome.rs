@@ -182,7 +182,8 @@ impl TxnOutcome {
 
 fn decode_outcome(mut reader: Reader) -> Result<(TxnOutcome, BTreeMap<u16, u64>), Failure> {
     let succeeded = flag(reader.u8()?)?;
-    let (revision, index) = (reader.u64()?, reader.u16()?);
+    let revision = reader.u64()?;
+    let index = reader.u16()?;
     if succeeded != (index == NO_GUARD) {
         return Err(Failure::invalid("success and a failed guard contradict each other."));
     }

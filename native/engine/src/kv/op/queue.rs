@@ -367,8 +367,11 @@ impl QueueOp {
     pub(super) fn decode(reader: &mut Reader) -> Result<QueueOp, Failure> {
         match reader.u8()? {
             kind @ (1 | 9) => {
-                let (options, id, replace) = (reader.bytes()?, reader.bytes()?, flag(reader.u8()?)?);
-                let (due, value) = (Due::decode(reader)?, reader.bytes()?);
+                let options = reader.bytes()?;
+                let id = reader.bytes()?;
+                let replace = flag(reader.u8()?)?;
+                let due = Due::decode(reader)?;
+                let value = reader.bytes()?;
                 let (key, successor) =
                     if kind == 9 { (reader.bytes()?, flag(reader.u8()?)?) } else { Default::default() };
                 let job = Enqueue { options, id, replace, due, value, key, successor };
@@ -381,8 +384,10 @@ impl QueueOp {
             6 => (0..reader.u32()?).map(|_| reader.bytes()).collect::<Result<_, _>>().map(QueueOp::ReleaseExcept),
             7 => Ok(if flag(reader.u8()?)? { QueueOp::Purge } else { QueueOp::Delete }),
             kind @ (8 | 10) => {
-                let (options, id) = (reader.bytes()?, reader.bytes()?);
-                let (recurrence, value) = (reader.bytes()?, reader.bytes()?);
+                let options = reader.bytes()?;
+                let id = reader.bytes()?;
+                let recurrence = reader.bytes()?;
+                let value = reader.bytes()?;
                 let schedule =
                     Schedule { options, id, recurrence, value, exclusive: kind == 10 && flag(reader.u8()?)? };
                 check_kind(kind, if schedule.is_extended() { 10 } else { 8 }).map(|()| QueueOp::Schedule(schedule))

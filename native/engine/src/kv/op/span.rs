@@ -184,7 +184,8 @@ impl Txn {
             _ => (Keys::One(&guard.key), false),
         });
         guards.chain(self.writes.iter().chain(&self.else_writes).flat_map(|write| {
-            let ((first, second), written) = (write.keys(), !matches!(write, Write::Get { .. }));
+            let (first, second) = write.keys();
+            let written = !matches!(write, Write::Get { .. });
             std::iter::once(first).chain(second).map(move |keys| (keys, written))
         }))
     }

@@ -239,11 +239,14 @@ impl Write {
             7 => Ok(Write::Declare { prefix: key }),
             8 => Ok(Write::Get { key }),
             9 => {
-                let (value, life) = (reader.bytes()?, Life::decode(reader)?);
+                let value = reader.bytes()?;
+                let life = Life::decode(reader)?;
                 Ok(Write::PutFor { key, value, life: life.ok_or_else(|| Failure::invalid("the expiry is missing."))? })
             }
             10 => {
-                let (value, ms, home) = (reader.bytes()?, reader.u64()?, reader.bytes()?);
+                let value = reader.bytes()?;
+                let ms = reader.u64()?;
+                let home = reader.bytes()?;
                 check_key(&home)?;
                 Ok(Write::PutAside { key, value, ms, home })
             }
@@ -315,7 +318,9 @@ impl Append {
     }
 
     fn decode(prefix: Bytes, reader: &mut Reader) -> Result<Append, Failure> {
-        let (end, value, weight) = (reader.bytes()?, reader.bytes()?, reader.u64()?);
+        let end = reader.bytes()?;
+        let value = reader.bytes()?;
+        let weight = reader.u64()?;
         check_prefix(&end)?;
         let aside = if flag(reader.u8()?)? { Some((reader.bytes()?, reader.u64()?)) } else { None };
         aside.iter().try_for_each(|(aside, _)| check_key(aside))?;

@@ -59,7 +59,8 @@ impl KvReader {
     }
 
     pub(super) fn count(&self, visible: Locked, prefix: &[u8]) -> Result<Counting, Failure> {
-        let (revision, keys) = (visible.revision, Keys::Prefix(prefix));
+        let revision = visible.revision;
+        let keys = Keys::Prefix(prefix);
         let known = |count| Counting { answer: CountAnswer { revision, count }, walk: None, _turn: None };
         // The running counts include moved keys until these are purged.
         let counted = self.shared.ownership.read().seals.iter().all(|seal| seal.purged || !seal.span.touches(keys));

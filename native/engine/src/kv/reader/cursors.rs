@@ -68,7 +68,8 @@ impl Cursors {
                 entries.push(&key[1..], create, modified, value);
             }
         }
-        let (revision, more) = (open.revision, !open.walk.is_done());
+        let revision = open.revision;
+        let more = !open.walk.is_done();
         if more {
             open.asked = Instant::now();
             self.0.lock().1.insert(id, open);

@@ -39,7 +39,8 @@ fn lagging() -> Failure {
 /// See [`SplitQuery::Export`](crate::kv::op::SplitQuery::Export).
 pub fn export(shared: &Shared, cursor: &Cursor, max_bytes: usize, from_root: bool) -> Result<Export, Failure> {
     let visible = shared.visible.read();
-    let (view, ownership) = (visible.view()?, shared.ownership());
+    let view = visible.view()?;
+    let ownership = shared.ownership();
     let (span, sealed) = source(&ownership, cursor.attempt)?;
     if visible.revision < cursor.revision {
         return Err(lagging());
@@ -75,7 +76,8 @@ impl PageBuilder<'_> {
     /// True if it has reached the end of the change log.
     fn add_changes(&mut self) -> Result<bool, Failure> {
         if !self.page.cursor.next_change.is_empty() && !planted::is(Defect::CopyMissesChanges) {
-            let (from, mut bytes) = (self.page.cursor.next_change.clone().max(vec![EXPIRY, CHANGE]), 0);
+            let from = self.page.cursor.next_change.clone().max(vec![EXPIRY, CHANGE]);
+            let mut bytes = 0;
             for (seen, item) in self.view.range(&from, &[EXPIRY, CHANGE + 1]).enumerate() {
                 let (logged, _) = item?;
                 if bytes >= CHANGES_SHARE * self.max_bytes || seen >= CHANGES_SHARE * SCAN_ENTRIES_MAX {
@@ -94,7 +96,8 @@ impl PageBuilder<'_> {
 
     /// True if it has reached the end of the keyspace `space`.
     fn add_records(&mut self, space: u8) -> Result<bool, Failure> {
-        let (mut bytes, before) = (0, self.page.records.len());
+        let mut bytes = 0;
+        let before = self.page.records.len();
         for (from, to) in bounds(space, self.span.ranges()) {
             for item in self.view.range((&from).max(&self.page.cursor.next_record), &to) {
                 if bytes >= self.max_bytes || self.page.records.len() - before >= SCAN_ENTRIES_MAX {

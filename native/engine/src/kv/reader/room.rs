@@ -46,7 +46,8 @@ impl KvReader {
         let away = || Failure::new(Code::Unavailable, "The store is closed or being reopened; try again.");
         let behind = self.writer().ok_or_else(away)?;
         behind.write_all().or_else(|failure| self.lack_of_room().map(drop).ok_or(failure))?;
-        let (mut open, mut notes) = (behind.lock()?, Notes::new());
+        let mut open = behind.lock()?;
+        let mut notes = Notes::new();
         open.store.checkpoint()?;
         open.store.verify_all(|(key, stored)| {
             let stored = stored.unwrap_or_default();

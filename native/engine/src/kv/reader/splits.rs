@@ -70,7 +70,8 @@ impl KvReader {
         let mut reason = obstacles::structure(span, |from, to, max| self.stored_keys(from, to, max))?;
         let index = [AT, WITH, UNTIL].map(|kind| (vec![EXPIRY, kind], vec![EXPIRY, kind + 1]));
         self.visit(index.into(), |key, indexed| {
-            let (key, requeue_key) = (&key[1 + MARK_BYTES..], &indexed[PRESENT.len()..]);
+            let key = &key[1 + MARK_BYTES..];
+            let requeue_key = &indexed[PRESENT.len()..];
             reason = reason.take().or_else(|| obstacles::requeue(span, key, requeue_key));
         })?;
         Ok(reason)
@@ -80,7 +81,9 @@ impl KvReader {
         let ownership = self.shared.ownership();
         let owned: Vec<_> = span.ranges().iter().flat_map(|range| ownership.moved.remove_from(range.clone())).collect();
         // The first key of each stride, with the bytes before it.
-        let (mut size, mut samples, mut stride) = (SpanSize::default(), Vec::<(u64, SharedBytes)>::new(), 1);
+        let mut size = SpanSize::default();
+        let mut samples = Vec::<(u64, SharedBytes)>::new();
+        let mut stride = 1;
         self.visit(bounds(DATA, &owned), |key, stored| {
             if size.keys > 0 && samples.last().is_none_or(|(before, _)| before / stride < size.bytes / stride) {
                 samples.push((size.bytes, key.clone()));

@@ -55,7 +55,8 @@ impl Page {
         let whole = Bytes::from(pack(&[], self)?);
         let last = (whole.len() - 1) / FRAGMENT_BYTES;
         let command = |(position, fragment): (usize, &[u8])| {
-            let (checksum, fragment) = ((position == last).then(|| Page::checksum(&whole)), whole.slice_ref(fragment));
+            let checksum = (position == last).then(|| Page::checksum(&whole));
+            let fragment = whole.slice_ref(fragment);
             let Cursor { attempt, step, .. } = *before;
             SplitOp::Import(Import { attempt, step, position: position as u8, checksum, fragment }).encode()
         };

@@ -75,7 +75,8 @@ impl Total {
             return Err(Failure::new(Code::Corrupt, message));
         }
         let mut number = || value.try_get_u64_le().unwrap_or(0);
-        let (count, bytes) = (number(), number());
+        let count = number();
+        let bytes = number();
         let appended = Sums { count: number(), bytes: number(), weight: number() };
         Ok(Total {
             count,

@@ -63,7 +63,8 @@ mod tests {
 
     #[test]
     fn constant_requests_keep_the_store_busy_for_a_fraction_of_the_time() {
-        let (mut checks, start) = (Checks::default(), Instant::now());
+        let mut checks = Checks::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         assert_eq!(checks.next_step(at(0)), None);
         checks.request();

@@ -131,7 +131,8 @@ impl Compactor {
     }
 
     fn check(&mut self, store: &mut Store, shared: &Shared) {
-        let (now, deleted) = (Instant::now(), store.delete_retired());
+        let now = Instant::now();
+        let deleted = store.delete_retired();
         match self.policy.judge(store.meta().bytes, measure(store, shared)) {
             Verdict::Unneeded if deleted => self.next_step = None,
             Verdict::Now if deleted && self.retry_at.is_none_or(|at| at <= now) => {

@@ -131,7 +131,8 @@ pub struct Coordination {
 impl Coordination {
     /// Fails with `Corrupt`, and when the storage does.
     pub fn load(view: &View) -> Result<Coordination, Failure> {
-        let (tracking, child) = (all(view, TRACKING)?.pop().unwrap_or_default(), all(view, CHILD)?.pop());
+        let tracking = all(view, TRACKING)?.pop().unwrap_or_default();
+        let child = all(view, CHILD)?.pop();
         let mut ownership = Ownership { tracking, child, ..Ownership::default() };
         ownership.set_seals(all(view, SEAL)?);
         let mut intents = BTreeMap::new();

@@ -44,7 +44,8 @@ impl FrozenState {
         };
         let layers = std::iter::once(&fresh).chain(sealed.as_ref().map(|sealed| &sealed.slots));
         let stored = Box::new(std::iter::from_fn(|| stored.lock().next()));
-        let (mut chunk, mut bytes) = (Vec::with_capacity(CHUNK_ENTRIES), 0);
+        let mut chunk = Vec::with_capacity(CHUNK_ENTRIES);
+        let mut bytes = 0;
         for item in Merged::new(layers, stored, FROM, END, Order::Ascending) {
             let (key, value) = item?;
             bytes += key.len() + value.len();

@@ -54,7 +54,8 @@ impl UndoFile {
     }
 
     pub fn write_value(&mut self, stored: &[u8]) -> io::Result<Former> {
-        let (at, len) = (self.len, stored.len());
+        let at = self.len;
+        let len = stored.len();
         self.file.write_all_at(stored, at)?;
         self.len += len as u64;
         Ok(Former::Spilled { at, len })
@@ -62,7 +63,8 @@ impl UndoFile {
 
     /// `None` if there are no `records`.
     pub fn write_run(&mut self, records: impl Iterator<Item = (SharedBytes, Former)>) -> io::Result<Option<Run>> {
-        let (from, mut out) = (self.len, BufWriter::with_capacity(64 << 10, &self.file));
+        let from = self.len;
+        let mut out = BufWriter::with_capacity(64 << 10, &self.file);
         out.seek(SeekFrom::Start(from))?;
         for (key, former) in records {
             let after_key = self.len + HEADER_BYTES + key.len() as u64;
@@ -92,7 +94,8 @@ impl UndoFile {
         let mut header = [[0; 8]; 3];
         self.file.read_exact_at(header.as_flattened_mut(), from)?;
         let [key_len, at, len] = header.map(u64::from_le_bytes);
-        let (key, after_key) = (self.read(from + HEADER_BYTES, key_len as usize)?, from + HEADER_BYTES + key_len);
+        let key = self.read(from + HEADER_BYTES, key_len as usize)?;
+        let after_key = from + HEADER_BYTES + key_len;
         let former = if at == ABSENT { Former::Held(None) } else { Former::Spilled { at, len: len as usize } };
         Ok(Some(Run { head: (key, former), from: after_key + if at == after_key { len } else { 0 }, end }))
     }

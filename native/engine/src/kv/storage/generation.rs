@@ -81,7 +81,8 @@ pub struct Draft {
 impl Draft {
     /// Fails with `Io`.
     pub fn create(location: Location, shares: u64) -> Result<Draft, Failure> {
-        let (path, files) = (location.path(), Files { location, keep: false });
+        let path = location.path();
+        let files = Files { location, keep: false };
         files.location.create().map_err(|error| Failure::io(format!("Creating {}", path.display()), &error))?;
         let (engine, _) = match files.location.storage {
             Storage::Sled => Sled::create(&path, shares).map(boxed)?,

@@ -86,7 +86,8 @@ impl Model {
 #[test]
 fn each_engine_is_an_ordered_map_that_survives_restarts_and_conversions() {
     for (key, count) in [(short_key as fn(&mut Rng) -> Vec<u8>, 200), (long_key, 8)] {
-        let (dir, mut model) = (tempfile::tempdir().unwrap(), Model::new(key, 400));
+        let dir = tempfile::tempdir().unwrap();
+        let mut model = Model::new(key, 400);
         for storage in [Storage::Fjall, Storage::Fjall, Storage::Sled, Storage::Sled, Storage::Fjall, Storage::Fjall] {
             let mut store = open(dir.path(), Some(storage));
             assert_eq!(storage_of(dir.path()).unwrap(), Some(storage));
@@ -102,7 +103,8 @@ fn each_engine_is_an_ordered_map_that_survives_restarts_and_conversions() {
 #[test]
 fn a_rewrite_loses_no_concurrent_write_and_may_crash_at_any_step() {
     for (from, to) in Storage::ALL.into_iter().flat_map(|from| Storage::ALL.map(|to| (from, to))) {
-        let (dir, mut model) = (tempfile::tempdir().unwrap(), Model::new(short_key, 6_000));
+        let dir = tempfile::tempdir().unwrap();
+        let mut model = Model::new(short_key, 6_000);
         let mut store = open(dir.path(), Some(from));
         model.write(&mut store, 3_000);
         let mut steps = 0;
@@ -129,10 +131,12 @@ fn a_rewrite_loses_no_concurrent_write_and_may_crash_at_any_step() {
 
 #[test]
 fn fjall_keeps_a_snapshot_through_flushes_and_merges() {
-    let (dir, mut model) = (tempfile::tempdir().unwrap(), Model::new(short_key, 3_000));
+    let dir = tempfile::tempdir().unwrap();
+    let mut model = Model::new(short_key, 3_000);
     let mut store = open(dir.path(), Some(Storage::Fjall));
     (0..3).for_each(|_| model.write(&mut store, 700));
-    let (snapshot, expected) = (store.reader().snapshot(ALL.0, META).unwrap(), model.records.clone());
+    let snapshot = store.reader().snapshot(ALL.0, META).unwrap();
+    let expected = model.records.clone();
     (0..30).for_each(|_| model.write(&mut store, 700));
     assert!(snapshot.map(Result::unwrap).eq(expected));
     model.check(&store);
@@ -142,7 +146,8 @@ fn fjall_keeps_a_snapshot_through_flushes_and_merges() {
 
 #[test]
 fn a_rewrite_that_would_fill_the_disk_is_refused_and_harms_nothing() {
-    let (dir, mut model) = (tempfile::tempdir().unwrap(), Model::new(short_key, 20));
+    let dir = tempfile::tempdir().unwrap();
+    let mut model = Model::new(short_key, 20);
     let mut store = open(dir.path(), None);
     model.meta.bytes = 1 << 60;
     model.write(&mut store, 10);
@@ -155,7 +160,8 @@ fn a_rewrite_that_would_fill_the_disk_is_refused_and_harms_nothing() {
 #[test]
 fn a_rewrite_does_not_copy_damage() {
     for storage in Storage::ALL {
-        let (dir, mut model) = (tempfile::tempdir().unwrap(), Model::new(short_key, 20));
+        let dir = tempfile::tempdir().unwrap();
+        let mut model = Model::new(short_key, 20);
         let mut store = open(dir.path(), Some(storage));
         model.write(&mut store, 10);
         store.write_partly(&[(model.records.pop_first().unwrap().0, None)]).unwrap();
@@ -167,7 +173,8 @@ fn a_rewrite_does_not_copy_damage() {
 #[test]
 fn a_verification_follows_concurrent_writes_and_finds_damage() {
     for storage in Storage::ALL {
-        let (dir, mut model) = (tempfile::tempdir().unwrap(), Model::new(short_key, 6_000));
+        let dir = tempfile::tempdir().unwrap();
+        let mut model = Model::new(short_key, 6_000);
         let mut store = open(dir.path(), Some(storage));
         model.write(&mut store, 1_500);
         let mut steps = 0;

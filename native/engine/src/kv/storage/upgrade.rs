@@ -37,8 +37,11 @@ pub fn copy_if_oversized(source: &Location, target: Location, shares: u64) -> Re
 }
 
 fn copy(source: &Location, target: Location, shares: u64) -> Result<Finished, Failure> {
-    let (needed, mut checked) = (room_for(target.storage, STEP_BYTES), 0);
-    let (mut draft, mut tally, mut reported) = (Draft::create(target, shares)?, Tally::default(), Instant::now());
+    let needed = room_for(target.storage, STEP_BYTES);
+    let mut checked = 0;
+    let mut draft = Draft::create(target, shares)?;
+    let mut tally = Tally::default();
+    let mut reported = Instant::now();
     let meta = oversized::read_all(&source.path(), |(key, stored)| {
         if reported.elapsed() > PROGRESS_INTERVAL {
             tracing::info!("Rewriting the store in {}: {} MiB so far.", source.root.display(), tally.bytes() >> 20);

@@ -46,7 +46,8 @@ impl Tally {
         if (self.0.entries, self.0.notes) == (meta.entries, meta.notes) {
             return Ok(());
         }
-        let (found, expected) = (self.0.entries.count, meta.entries.count);
+        let found = self.0.entries.count;
+        let expected = meta.entries.count;
         Err(Failure::new(
             Code::Corrupt,
             format!("The store's records do not match its digest (found {found} entries, expected {expected})."),

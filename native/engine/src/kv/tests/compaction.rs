@@ -38,11 +38,14 @@ fn deleting_most_of_a_store_shrinks_its_files() {
 fn commands_reads_and_snapshots_do_not_notice_compactions() {
     let dir = tempfile::tempdir().unwrap();
     let (mut machine, reader) = open(dir.path());
-    let (mut rng, mut model, mut revision) = (Rng::new(3), Model::default(), 0);
+    let mut rng = Rng::new(3);
+    let mut model = Model::default();
+    let mut revision = 0;
     for round in 1..=4 {
         let mut before = Vec::new();
         machine.freeze().unwrap().write_to(&mut before).unwrap();
-        let (frozen, outcome) = (machine.freeze().unwrap(), compact(&reader));
+        let frozen = machine.freeze().unwrap();
+        let outcome = compact(&reader);
         for _ in 0..300 {
             let txn = random_txn(&mut rng, &model, 200);
             revision += 1;

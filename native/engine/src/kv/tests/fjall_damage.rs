@@ -52,14 +52,17 @@ fn assert_never_served(dir: &Path, damage: &str) -> bool {
 
 #[test]
 fn a_missing_truncated_or_changed_file_is_never_served() {
-    let (filled, mut rng, mut found_late) = (tempfile::tempdir().unwrap(), Rng::new(2), 0);
+    let filled = tempfile::tempdir().unwrap();
+    let mut rng = Rng::new(2);
+    let mut found_late = 0;
     fill(filled.path());
     for (path, (length, _)) in files(filled.path()).into_iter().filter(|(_, (length, _))| *length > 0) {
         for round in 0..if length > 4_000 { 12 } else { 4 } {
             let parent = tempfile::tempdir().unwrap();
             let dir = parent.path().join("state");
             copy_store(filled.path(), &dir);
-            let (mut bytes, at) = (fs::read(dir.join(&path)).unwrap(), rng.below(length as usize));
+            let mut bytes = fs::read(dir.join(&path)).unwrap();
+            let at = rng.below(length as usize);
             bytes[at] ^= 1 << rng.below(8);
             match round {
                 0 => fs::remove_file(dir.join(&path)).unwrap(),
@@ -98,7 +101,8 @@ fn a_stray_directory_among_the_keyspaces_does_not_abort_the_process() {
 fn a_batch_that_is_lost_or_reordered_in_the_journal_is_noticed() {
     let filled = tempfile::tempdir().unwrap();
     fill(filled.path());
-    let (journal, (mut machine, _reader)) = ("fjall-2/0.jnl", open(filled.path()));
+    let journal = "fjall-2/0.jnl";
+    let (mut machine, _reader) = open(filled.path());
     let ends = [(101, "a"), (102, "b"), (103, "c")].map(|(revision, key)| {
         put(&mut machine, revision, key, "v");
         machine.checkpoint().unwrap();

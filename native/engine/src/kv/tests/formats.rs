@@ -18,7 +18,8 @@ fn spans_behave_like_sets() {
     let mut range = || KeyRange { from: keys[rng.below(21)].clone(), to: keys[..21].get(rng.below(23)).cloned() };
     let has = |range: &KeyRange, key: &Vec<u8>| range.from <= *key && range.to.as_ref().is_none_or(|to| key < to);
     for _ in 0..2_000 {
-        let (ranges, other) = (vec![range(), range(), range()], range());
+        let ranges = vec![range(), range(), range()];
+        let other = range();
         let span = Span::from(ranges.clone());
         let rest = Span::from(span.remove_from(other.clone()));
         for key in &keys {
@@ -35,7 +36,8 @@ fn spans_behave_like_sets() {
 
 #[test]
 fn fuzz_splits_and_two_phase_commit() {
-    let (part, span) = (random_txn(&mut Rng::new(1), &Model::default(), 9), span(&[("a", Some("b")), ("c", None)]));
+    let part = random_txn(&mut Rng::new(1), &Model::default(), 9);
+    let span = span(&[("a", Some("b")), ("c", None)]);
     let record = Copied { key: "dkey".into(), stored: Some(vec![0; 40].into()), requeue_key: Bytes::new() };
     let page = Page { records: vec![record], ..Page::default() };
     let samples = [

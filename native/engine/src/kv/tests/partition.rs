@@ -40,7 +40,8 @@ pub fn declare(prefix: &'static str) -> Txn {
 impl Partition {
     pub fn new() -> Partition {
         let replicas = [Storage::Sled, Storage::Fjall].map(|storage| {
-            let (dir, options) = (tempfile::tempdir().unwrap(), StoreOptions { storage: Some(storage), shares: 8 });
+            let dir = tempfile::tempdir().unwrap();
+            let options = StoreOptions { storage: Some(storage), shares: 8 };
             let (machine, reader) = KvMachine::open_with(dir.path(), options).unwrap();
             (machine, reader, dir)
         });
@@ -139,7 +140,8 @@ impl Partition {
             self.replicas[0].0.freeze().unwrap().write_to(&mut payload).unwrap();
             machine.install(reader.revision(), &mut &payload[..], &[]).unwrap();
         } else {
-            let (mut reviver, before) = (machine.reviver().unwrap(), (reader.intents(), reader.seals()));
+            let mut reviver = machine.reviver().unwrap();
+            let before = (reader.intents(), reader.seals());
             drop(machine);
             drop(reviver.revive().unwrap());
             assert_eq!((reader.intents(), reader.seals()), before);

@@ -63,7 +63,8 @@ impl Model {
             }
         }
         for _ in 0..40 {
-            let (from, count) = (self.key(), if self.rng.one_in(8) { self.rng.below(150) } else { 1 });
+            let from = self.key();
+            let count = if self.rng.one_in(8) { self.rng.below(150) } else { 1 };
             changes.extend(self.records.range(from..).take(count).map(|(key, _)| (key.clone(), None)));
         }
         for (key, value) in &changes {
@@ -90,7 +91,8 @@ impl Model {
         for _ in 0..SCANS {
             let mut bounds = [self.key(), self.key()];
             bounds.sort();
-            let ([from, end], limit) = (&bounds, [1, 2, 40, 600][self.rng.below(4)]);
+            let [from, end] = &bounds;
+            let limit = [1, 2, 40, 600][self.rng.below(4)];
             assert!(store.reader().get(from).unwrap().as_ref() == self.records.get(from), "{from:?}");
             if from < end {
                 self.compare(store, from, end, limit);

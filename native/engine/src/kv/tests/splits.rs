@@ -91,7 +91,9 @@ fn load(split: &mut Split, models: &mut [Model; 2], moved: &Span, rng: &mut Rng,
 #[test]
 fn a_split_under_load_matches_the_model_across_restarts_and_snapshots() {
     for seed in 0..3 {
-        let (mut split, mut models, rng) = (Split::of(&[]), <[Model; 2]>::default(), &mut Rng::new(seed));
+        let mut split = Split::of(&[]);
+        let mut models = <[Model; 2]>::default();
+        let rng = &mut Rng::new(seed);
         let moved = span(&[("b", Some("l")), ("m", None)]);
         models[1].apply(&declare("b/"), split.parent.txn(&declare("b/")).unwrap().revision).unwrap();
         load(&mut split, &mut models, &moved, rng, 150);
@@ -130,12 +132,14 @@ fn a_split_under_load_matches_the_model_across_restarts_and_snapshots() {
 fn reads_are_redirected_or_clipped() {
     let mut split = Split::of(&["a", "m", "x"]);
     split.begin(span(&[("m", Some("n"))]));
-    let (get, count) = (Read::Get { key: "m".into() }.encode(), Read::Count { prefix: "".into() }.encode());
+    let get = Read::Get { key: "m".into() }.encode();
+    let count = Read::Count { prefix: "".into() }.encode();
     split.copy();
     assert_eq!(split.child.read(&get), Err(Code::Unavailable));
     assert_eq!(split.child.txn(&Txn::delete("m")), Err(Code::Unavailable));
     split.open();
-    let (parent, walk) = (&split.parent, Read::Walk { from: "a".into(), to: "z".into(), descending: true }.encode());
+    let parent = &split.parent;
+    let walk = Read::Walk { from: "a".into(), to: "z".into(), descending: true }.encode();
     for read in [&get, &with_splits(1, get.clone()), &count, &walk, &revision_read(false, b"")] {
         assert_eq!(parent.read(read), Err(Code::Moved));
     }

@@ -20,8 +20,12 @@ fn forecast(model: &Model, part: &Txn) -> (Option<FailedGuard>, [Result<Vec<Writ
 #[test]
 fn a_vote_stays_true_whatever_is_admitted_until_its_finish() {
     for seed in 0..3 {
-        let (mut partition, mut model, rng) = (Partition::new(), Model::default(), &mut Rng::new(seed));
-        let (mut prepared, mut finished, mut refused) = (Vec::new(), 0, 0);
+        let mut partition = Partition::new();
+        let mut model = Model::default();
+        let rng = &mut Rng::new(seed);
+        let mut prepared = Vec::new();
+        let mut finished = 0;
+        let mut refused = 0;
         for number in 1..900 {
             partition.time_ms += 30;
             let txn = random_txn(rng, &model, 60);
@@ -60,7 +64,8 @@ fn a_vote_stays_true_whatever_is_admitted_until_its_finish() {
 }
 
 fn request(number: u64, epoch: u64, part: Txn) -> Decide {
-    let (id, participants) = (id(number), vec![2]);
+    let id = id(number);
+    let participants = vec![2];
     Decide { id, epoch, participants, failed_elsewhere: false, allow_then: true, allow_else: true, part }
 }
 
@@ -187,7 +192,8 @@ fn limits_apply_when_preparing_and_never_when_finishing() {
 
 #[test]
 fn an_abort_spares_other_transactions_until_a_new_epoch_replaces_the_records() {
-    let (decider, last) = (&mut Partition::new(), ABORT_RECORDS_MAX as u64);
+    let decider = &mut Partition::new();
+    let last = ABORT_RECORDS_MAX as u64;
     let resolve = |number| TwoPhase::Resolve { id: id(number), epoch: 0 }.encode().unwrap();
     decider.apply_all((0..last).chain([0]).map(resolve).collect());
     assert_eq!(decide(decider, request(last + 1, 0, Txn::put("a", ""))), Ok(Verdict::Then));

@@ -48,7 +48,9 @@ pub trait Source {
 /// the command `from` any more, and as `source` does.
 pub fn page(source: &dyn Source, request: Bytes) -> Result<Vec<u8>, Failure> {
     let mut reader = Reader::new(request);
-    let (from, to, state) = (reader.u64()?, reader.u64()?, reader.bytes()?);
+    let from = reader.u64()?;
+    let to = reader.u64()?;
+    let state = reader.bytes()?;
     reader.end()?;
     let books = if state.is_empty() { beginning(source, from)? } else { from_state(&state)? };
     let mut page = Page { books, from, to, commands: Vec::new(), versions: Vec::new() };
@@ -88,10 +90,13 @@ pub fn commands_of(entry: Entry, books: &mut Books) -> Result<Vec<Committed>, Fa
         Payload::Normal(batch) => batch.decode()?,
     };
     books.raise(level)?;
-    let (term, mut new) = (entry.log_id.leader_id.term, Vec::with_capacity(commands.len()));
+    let term = entry.log_id.leader_id.term;
+    let mut new = Vec::with_capacity(commands.len());
     for command in commands {
         if books.admit(&command) == Verdict::New {
-            let (id, index, body) = (command.id, books.applied.index, command.body);
+            let id = command.id;
+            let index = books.applied.index;
+            let body = command.body;
             new.push(Committed { id, local: false, index, term, time_ms, stamp_ms, seed, body });
         }
     }

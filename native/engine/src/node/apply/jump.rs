@@ -68,7 +68,8 @@ impl Subject {
 }
 
 fn shape(map: &Map, number: u16) -> kv::Shape {
-    let (routes, range) = (map.routes(), |piece: &Piece| KeyRange { from: piece.from.clone(), to: piece.to.clone() });
+    let routes = map.routes();
+    let range = |piece: &Piece| KeyRange { from: piece.from.clone(), to: piece.to.clone() };
     let splits = routes.splits().iter().filter(|split| split.parent == number);
     let plan = map.splits.current.as_ref().filter(|plan| plan.parent == number && plan.phase != Phase::Purging);
     kv::Shape {
@@ -108,8 +109,11 @@ pub async fn run(
     books.belong_to(*shared.lineage.own.lock());
     subject.renew(&mut books)?;
     let meta = SnapshotMeta { last_log_id: Some(log_id), last_membership: books.membership.clone() };
-    let (notes, queue, subject) = (books.to_notes()?, shared.queue.clone(), subject.clone());
-    let (membership, placed) = (books.membership.clone(), books.placed.clone());
+    let notes = books.to_notes()?;
+    let queue = shared.queue.clone();
+    let subject = subject.clone();
+    let membership = books.membership.clone();
+    let placed = books.placed.clone();
     let write = move || {
         let mut writer = UntilClosed { stream: directory.create(&meta, index, &notes)?, queue };
         subject.rewrite(&former, &books, &mut writer)?;

@@ -86,7 +86,9 @@ mod tests {
 
     /// The number of snapshots, and of the records in all of them, while ten million records are loaded.
     fn load(config: &NodeConfig, record_bytes: u64, batch: u64) -> (u64, u64) {
-        let (mut progress, mut snapshots, mut records) = (Progress::default(), 0, 0);
+        let mut progress = Progress::default();
+        let mut snapshots = 0;
+        let mut records = 0;
         for index in (0..=10_000_000).step_by(1_000) {
             let since = index - progress.snapshot_index;
             (progress.index, progress.next_log_index) = (index, since / batch);
@@ -135,7 +137,9 @@ mod tests {
     /// The seconds at which space is reclaimed, given the live megabytes at each second.
     fn reclaims(snapshot_mb: u64, live_mb: &[u64]) -> Vec<u64> {
         let mut progress = Progress { snapshot_bytes: snapshot_mb << 20, ..Progress::default() };
-        let (mut shrinkage, start, mut seconds) = (Shrinkage::new(&defaults(), &progress), Instant::now(), Vec::new());
+        let mut shrinkage = Shrinkage::new(&defaults(), &progress);
+        let start = Instant::now();
+        let mut seconds = Vec::new();
         for (second, live) in (0..).zip(live_mb) {
             progress.data_bytes = Some(live << 20);
             if shrinkage.is_due(&progress, start + Duration::from_secs(second)) {

@@ -47,7 +47,8 @@ pub async fn step(exports: &Exports, group: Result<Arc<Core>, Failure>, id: u64,
     match step {
         Step::Check => check_leader(&group?).await?,
         Step::Freeze { pause_ms } => {
-            let (group, limit) = (group?, Duration::from_millis(pause_ms.into()));
+            let group = group?;
+            let limit = Duration::from_millis(pause_ms.into());
             let view = timeout(limit + group.call_timeout(), freeze(&group, limit)).await;
             let slow = |_| Failure::new(Code::Unavailable, "Its writes in flight did not finish in time.");
             exports.keep(id, Export::View(Box::new(view.map_err(slow)??)))?;
@@ -121,7 +122,8 @@ pub async fn begin(exports: &Exports, group: Arc<Core>) -> Outcome {
     confirmed.map_err(|_| group.read_timeout())??;
     // A snapshot that was begun is finished, even if the caller gives up.
     let taken = tokio::spawn(async move { group.snapshots.newest(&group.raft()?).await });
-    let (snapshot, id) = (taken.await.map_err(|_| Failure::closed())??, random_u64()?);
+    let snapshot = taken.await.map_err(|_| Failure::closed())??;
+    let id = random_u64()?;
     exports.keep(id, Export::File(Box::new(snapshot.payload()?), 0))?;
     encode(&(id, Head::of(snapshot)))
 }
@@ -134,7 +136,8 @@ pub async fn lacks_room(core: &Core) -> Result<bool, Failure> {
         Some(latest) if core.links().is_some() || core.config.is_partition() => 2 * latest.sample.data_bytes,
         _ => core.applier.progress.borrow().data_bytes.unwrap_or(0),
     };
-    let (dir, reserve) = (core.config.data_dir.clone(), core.space.reserve_bytes());
+    let dir = core.config.data_dir.clone();
+    let reserve = core.space.reserve_bytes();
     blocking(move || Ok(Room::at(&dir).is_some_and(|room| !room.fits(bytes + reserve)))).await
 }
 

@@ -83,7 +83,8 @@ async fn bump_revision(core: &Arc<Core>, last: LogId, subject: &Subject) -> Resu
         tracing::warn!("{group}This state machine continues at its last index, so those of lost entries are reused.");
         return Ok(());
     }
-    let (mut refusals, mut wait) = (0, RETRY);
+    let mut refusals = 0;
+    let mut wait = RETRY;
     // Retried here, with the same `last`: starting over would take one more snapshot, perhaps on a full disk.
     loop {
         let failure = match try_jump(core, last, chosen, subject).await {

@@ -109,10 +109,13 @@ pub async fn run(core: &Core) {
     if core.config.group.is_some() || core.config.level < 3 || is_off {
         return std::future::pending().await;
     }
-    let (period, wire, mut links) = (watchdog::period(core), &core.network.wire, BTreeMap::<u64, Link>::new());
+    let period = watchdog::period(core);
+    let wire = &core.network.wire;
+    let mut links = BTreeMap::<u64, Link>::new();
     loop {
         let late = aligned::tick_lateness(period / 2).await > period.mul_f64(LATE_SHARE);
-        let (others, pools) = (others(core), pools(core));
+        let others = others(core);
+        let pools = pools(core);
         links.retain(|id, _| others.contains_key(id) && !late);
         let mut suspects = Vec::new();
         for (id, address) in others.iter().filter(|_| !late) {
@@ -145,7 +148,8 @@ fn others(core: &Core) -> BTreeMap<u64, String> {
 /// The pools that carry calls to leaders. Those that also carry other calls come with the only server that counts.
 fn pools(core: &Core) -> Vec<(Peers, Option<u64>)> {
     relays::in_groups(core, |group| {
-        let (network, leader) = (&group.network, group.leadership.borrow().leader_id());
+        let network = &group.network;
+        let leader = group.leadership.borrow().leader_id();
         let to_leader = leader.map(|leader| (network.peers.clone(), Some(leader)));
         [(network.bulk.clone(), None), (network.forwarding.clone(), None)].into_iter().chain(to_leader).collect()
     })
@@ -159,7 +163,8 @@ async fn report(
     trial: Trial,
     is_fast: &(impl Fn(u64) -> bool + Sync),
 ) -> Option<()> {
-    let (period, raft) = (watchdog::period(core), core.raft().ok()?);
+    let period = watchdog::period(core);
+    let raft = core.raft().ok()?;
     // With a timeout of its own, the call would count as unanswered, and start a search for a relay.
     let answered = timeout(period / 2, ask_via::<Ping>(pool, Target::at(others.get(&target)?), (), period));
     if answered.await.is_ok_and(|answer| answer.is_ok()) {

@@ -42,7 +42,8 @@ pub async fn run(core: &Core) {
     if core.config.group.is_some() || !core.config.relay || planted::is(Defect::NoRelay) {
         return std::future::pending().await;
     }
-    let (mut tended, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut tended = BTreeSet::new();
+    let mut tasks = FuturesUnordered::new();
     loop {
         let due = aligned::next(watchdog::period(core) / 2);
         while let Ok(Some(address)) = tokio::time::timeout_at(due, tasks.next()).await {
@@ -106,7 +107,8 @@ fn suspects(core: &Core) -> Vec<String> {
     let period = watchdog::period(core);
     in_groups(core, |group| {
         let Ok(raft) = group.raft() else { return Vec::new() };
-        let (peers, mut suspects) = (&group.network.peers, Vec::new());
+        let peers = &group.network.peers;
+        let mut suspects = Vec::new();
         if check_quorum::leads_others(&raft) {
             if !group.leads() {
                 return suspects;
@@ -126,16 +128,24 @@ fn suspects(core: &Core) -> Vec<String> {
 
 /// Looks after `address` until it is neither suspect nor relayed, and returns it.
 async fn tend(core: &Core, address: String) -> String {
-    let (wire, period) = (&core.network.wire, watchdog::period(core));
-    let (mut healthy_probes, mut sent, mut drained_at) = (0, 0, Instant::now());
-    let (mut last_relay, mut kept_up, mut settled_at, mut was_draining) = (None, 0_u32, SETTLED_TIMEOUTS, false);
+    let wire = &core.network.wire;
+    let period = watchdog::period(core);
+    let mut healthy_probes = 0;
+    let mut sent = 0;
+    let mut drained_at = Instant::now();
+    let mut last_relay = None;
+    let mut kept_up = 0_u32;
+    let mut settled_at = SETTLED_TIMEOUTS;
+    let mut was_draining = false;
     while name_at(core, &members(core), &address).is_some() {
-        let (relay, suspect) = (wire.relays().remove(&address), suspects(core).contains(&address));
+        let relay = wire.relays().remove(&address);
+        let suspect = suspects(core).contains(&address);
         if relay.is_none() && !suspect {
             break;
         }
         // A congested route looks like a broken one. Each switch sends the backlog again, so it might never arrive.
-        let (now, total) = (Instant::now(), if relay.is_some() { wire.traffic(&address).sent } else { 0 });
+        let now = Instant::now();
+        let total = if relay.is_some() { wire.traffic(&address).sent } else { 0 };
         let added = total.checked_sub(std::mem::replace(&mut sent, total)).unwrap_or(total);
         drained_at = (drained_at.max(now) + Duration::from_secs(added) / DRAIN_BYTES_PER_SECOND).min(now + DRAIN_MAX);
         let draining = match &relay {
@@ -174,11 +184,14 @@ fn is_sending_snapshot(core: &Core, address: &str) -> bool {
 /// Chooses the relay that reaches `address` first, unless the direct link works as well. A relay that may be
 /// `draining` is only left for a route that answers.
 async fn reroute(core: &Core, address: &str, draining: bool) {
-    let (wire, period) = (&core.network.wire, watchdog::period(core));
+    let wire = &core.network.wire;
+    let period = watchdog::period(core);
     if draining && wire.probe(address, None, period).await {
         return switch(core, address, None);
     }
-    let (begun, received, mut probes) = (Instant::now(), wire.traffic(address).received, FuturesUnordered::new());
+    let begun = Instant::now();
+    let received = wire.traffic(address).received;
+    let mut probes = FuturesUnordered::new();
     for relay in candidates(core, address) {
         probes.push(async move { wire.probe(address, Some(&relay), period * 3).await.then_some(relay) });
     }
@@ -212,7 +225,8 @@ async fn reroute(core: &Core, address: &str, draining: bool) {
 
 /// The members that might relay to `target`.
 fn candidates(core: &Core, target: &str) -> Vec<Relay> {
-    let (peers, me) = (&core.network.peers, core.identity.read().node);
+    let peers = &core.network.peers;
+    let me = core.identity.read().node;
     let others = members(core).into_iter().filter(|(node, _)| *node != me);
     let relays = others.map(|(node, member)| Relay { node, address: address(core, node, &member), name: member.name });
     let life = |relay: &Relay| peers.stats_of(&relay.address, relay.node).filter(|stats| stats.connected)?.life;
@@ -226,7 +240,8 @@ fn switch(core: &Core, address: &str, relay: Option<Relay>) {
     }
     core.network.reset_backoff();
     core.groups.all().iter().for_each(|group| group.network.reset_backoff());
-    let (me, members) = (&core.config.name, members(core));
+    let me = &core.config.name;
+    let members = members(core);
     let name = |address: &str| name_at(core, &members, address).unwrap_or_else(|| address.to_owned());
     let broken = |address: &str, relay: &Relay| {
         format!("{me} reaches {} only through {}. Repair the link from {me} to {address}.", name(address), relay.name)

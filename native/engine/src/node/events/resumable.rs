@@ -128,8 +128,10 @@ impl Resumable {
         body: Bytes,
     ) -> Result<Option<Resumable>, Failure> {
         let mut reader = Reader::new(body);
-        let (changes_max, bytes_max) = (reader.u32()? as usize, reader.u32()? as usize);
-        let (exact, key) = (reader.u8()? == 1, reader.bytes()?);
+        let changes_max = reader.u32()? as usize;
+        let bytes_max = reader.u32()? as usize;
+        let exact = reader.u8()? == 1;
+        let key = reader.bytes()?;
         (if exact { check_key(&key) } else { check_prefix(&key) })?;
         let Standing { cluster, routes, newest, .. } = match source.standing(None) {
             Err(Failure { code: Code::Unavailable, .. }) => return Ok(None),
@@ -179,7 +181,8 @@ impl Resumable {
             self.target.clone_from(&standing.newest);
         }
         let mut queues = inbox.queues.lock();
-        let (mut cursor, reached) = (self.cursor.clone(), reached(&standing, &begun, &queues));
+        let mut cursor = self.cursor.clone();
+        let reached = reached(&standing, &begun, &queues);
         let reached = |partition: u16| reached.get(&partition).copied().unwrap_or(0);
         cursor.advance(&standing.routes, reached);
         let entered = entered(&standing.routes, cursor.positions());

@@ -228,7 +228,8 @@ impl<'a> Batch<'a> {
                 let ending = Ending::Other(answer.err().unwrap_or("prepared"));
                 self.log_txn(&prepare.part, &ending, &text(&prepare.id), resent);
                 let serious = operations_of(&prepare.part).map(|it| it.kind).find(|kind| *kind != AuditKind::Write);
-                let (kind, has_else) = (serious.unwrap_or(AuditKind::Write), !prepare.part.else_writes.is_empty());
+                let kind = serious.unwrap_or(AuditKind::Write);
+                let has_else = !prepare.part.else_writes.is_empty();
                 let mut prepared = self.trail.prepared.lock();
                 prepared.insert((prepare.id, self.partition), Prepared { kind, has_else });
                 if prepared.len() > PREPARED_MAX {

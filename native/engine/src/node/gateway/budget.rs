@@ -123,7 +123,8 @@ mod tests {
     #[test]
     fn greedy_users_leave_room_for_a_modest_one() {
         let budget = Budget::new(1_000_000);
-        let (greedy, mut held) = ([(); 8].map(|()| budget.allowance()), Vec::new());
+        let greedy = [(); 8].map(|()| budget.allowance());
+        let mut held = Vec::new();
         for _ in 0..1_000 {
             held.extend(greedy.iter().filter_map(|one| one.hold(1_000)));
         }

@@ -57,7 +57,8 @@ pub async fn serve(
     let consumer = caller.target.reads.consumers.register(caller.id);
     let reads = Reads::new(gateway, caller, outbox.clone());
     let mut connection = Connection::new(gateway, caller, &outbox, &reads);
-    let (mut heartbeat, mut leadership) = (gateway.heartbeat.subscribe(), caller.target.leadership.subscribe());
+    let mut heartbeat = gateway.heartbeat.subscribe();
+    let mut leadership = caller.target.leadership.subscribe();
     let mut routes = caller.target.applier.links.subscribe();
     caller.roster(gateway).map_or(Ok(()), |roster| outbound.push(&Response::Roster(roster)))?;
     // A split may have been published since the handshake.

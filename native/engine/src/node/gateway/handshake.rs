@@ -56,7 +56,8 @@ pub async fn admit(
     let tokens = lease::fresh(&gateway.core).await?;
     let loopback = remote.parse::<SocketAddr>().is_ok_and(|remote| remote.ip().to_canonical().is_loopback());
     let credentials = Credentials { hello, loopback, tokens };
-    let (token, hello) = (credentials.authenticate(), &credentials.hello);
+    let token = credentials.authenticate();
+    let hello = &credentials.hello;
     let mut trail = Trail::new(&gateway.core, hello, remote);
     if let Ok(token) = &token {
         trail.authenticated(token.token_name());

@@ -199,11 +199,15 @@ struct Slot<'a>(&'a ClientPortState, u64);
 
 impl Slot<'_> {
     fn take<'a>(gateway: &'a Gateway, caller: &Caller, name: String, remote: &str) -> Result<Slot<'a>, Failure> {
-        let (mut connections, max) = (gateway.core.clients.connections.lock(), gateway.port.max);
+        let mut connections = gateway.core.clients.connections.lock();
+        let max = gateway.port.max;
         if connections.len() < max {
             let key = connections.last_key_value().map_or(0, |(last, _)| last + 1);
-            let (token, group) = (caller.rights.token_name().into(), caller.target.config.group.clone());
-            let (id, address, since_ms) = (caller.id, remote.into(), wall_ms());
+            let token = caller.rights.token_name().into();
+            let group = caller.target.config.group.clone();
+            let id = caller.id;
+            let address = remote.into();
+            let since_ms = wall_ms();
             connections.insert(key, ClientConnection { id, name, address, token, group, since_ms });
             return Ok(Slot(&gateway.core.clients, key));
         }

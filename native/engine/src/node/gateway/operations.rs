@@ -92,7 +92,9 @@ fn summary(writes: &[Write]) -> Option<Operation<'_>> {
     if writes.len() < MANY {
         return None;
     }
-    let (mut count, mut deletes, mut keys) = (0, 0, None);
+    let mut count = 0;
+    let mut deletes = 0;
+    let mut keys = None;
     for write in writes {
         let Some(operation) = of_write(write) else { continue };
         count += 1;
@@ -108,7 +110,8 @@ fn summary(writes: &[Write]) -> Option<Operation<'_>> {
 }
 
 fn of_write(write: &Write) -> Option<Operation<'_>> {
-    let (ordinary, always) = (AuditKind::Write, AuditKind::Administrative);
+    let ordinary = AuditKind::Write;
+    let always = AuditKind::Administrative;
     let ((name, kind), target) = match write {
         Write::Get { .. } => return None,
         Write::Put { key, .. }

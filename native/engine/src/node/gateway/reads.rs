@@ -88,7 +88,8 @@ impl<'a> Reads<'a> {
     }
 
     fn try_begin(&self, query: Query, held: Held) -> Result<Option<BoxFuture<'_, ()>>, Failure> {
-        let (terms, outbox) = (self.terms(&query)?, self.outbox.clone());
+        let terms = self.terms(&query)?;
+        let outbox = self.outbox.clone();
         let reply = move |outcome| {
             drop(held);
             respond(&outbox, terms.id, outcome);
@@ -167,7 +168,8 @@ impl<'a> Reads<'a> {
         if let Read::Next { walk } = &mut read {
             *walk = self.cursors.resume(cursor).ok_or_else(cursors::lost)?;
         }
-        let (walks, cursors) = (matches!(read, Read::Walk { .. } | Read::Next { .. }), self.cursors.clone());
+        let walks = matches!(read, Read::Walk { .. } | Read::Next { .. });
+        let cursors = self.cursors.clone();
         let (reply, answer) = oneshot::channel();
         // In the callback, so that the cursor is closed even if the connection has ended by then.
         self.run(terms, Question::Read(read.encode().into()), move |page: Outcome| {
@@ -182,7 +184,8 @@ impl<'a> Reads<'a> {
         question: Question,
         reply: impl FnOnce(Outcome) + Send + 'static,
     ) -> Result<(), Failure> {
-        let (target, left) = (&self.caller.target, terms.deadline - Instant::now());
+        let target = &self.caller.target;
+        let left = terms.deadline - Instant::now();
         let ticket = target.requests.open_reserved(self.caller.id, left, Reply::Call(Box::new(reply)), Effect::None)?;
         reading::begin(target, &self.gateway.handle, ticket, terms.consistency, question);
         Ok(())

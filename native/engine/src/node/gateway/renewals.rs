@@ -35,7 +35,8 @@ impl Connections {
     /// They have a limit of their own, since a load balancer may send a client's two connections to different servers.
     /// This gateway's own clients always get in.
     fn admit(&self, gateway: &Gateway, client: u64) -> Result<oneshot::Receiver<()>, Failure> {
-        let (mut all, max) = (self.0.lock(), gateway.port.max);
+        let mut all = self.0.lock();
+        let max = gateway.port.max;
         all.remove(&client);
         if all.len() >= max {
             all.retain(|_, connection| !connection.is_closed());
@@ -63,7 +64,8 @@ pub async fn serve(
     let mut evicted = gateway.renewing.admit(gateway, caller.id)?;
     inbound.allow(2 * RENEWAL_KEY_BYTES_MAX);
     outbound.push(welcome)?;
-    let (mut heartbeat, mut work) = (gateway.heartbeat.subscribe(), FuturesUnordered::new());
+    let mut heartbeat = gateway.heartbeat.subscribe();
+    let mut work = FuturesUnordered::new();
     let mut unanswered = BTreeSet::new();
     loop {
         outbound.flush().await?;
@@ -105,7 +107,8 @@ async fn renew(gateway: &Gateway, caller: &Caller, request: Renew) -> Result<Ren
         lookups.push(token_of(gateway, caller, key));
     }
     let tokens = try_join_all(lookups).await?;
-    let (core, owner) = (caller.target.clone(), Owner::Client(caller.id));
+    let core = caller.target.clone();
+    let owner = Owner::Client(caller.id);
     let renewing = async move {
         match core.link(partition) {
             Some(link) => writing::renew(&core, link, owner, ttl_ms).await,
@@ -117,7 +120,8 @@ async fn renew(gateway: &Gateway, caller: &Caller, request: Renew) -> Result<Ren
 
 /// The creation revision of the lock key `key`; 0 if it does not exist, or if the client may not read it.
 async fn token_of(gateway: &Gateway, caller: &Caller, key: Bytes) -> Result<u64, Failure> {
-    let (is_lock, read) = (key.starts_with(LOCKS), Read::Get { key });
+    let is_lock = key.starts_with(LOCKS);
+    let read = Read::Get { key };
     if !is_lock || caller.target.reader.is_none() || caller.rights.check_read(&read).is_err() {
         return Ok(0);
     }

@@ -13,7 +13,8 @@ impl<T> Users<T> {
     }
 
     pub fn add(&self, user: T) -> Arc<T> {
-        let (user, mut users) = (Arc::new(user), self.0.lock());
+        let user = Arc::new(user);
+        let mut users = self.0.lock();
         if users.len() == users.capacity() {
             users.retain(|user| user.strong_count() > 0);
         }

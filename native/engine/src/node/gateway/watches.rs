@@ -128,9 +128,11 @@ impl<'a> Watches<'a> {
             return Err(Failure::invalid(format!("There is no partition {partition}.")));
         }
         subscriptions.iter().try_for_each(|(one, _)| self.admit(partition, one))?;
-        let (target, watches) = (&self.caller.target, &mut self.partitions[usize::from(partition)].watches);
+        let target = &self.caller.target;
+        let watches = &mut self.partitions[usize::from(partition)].watches;
         let watch = |(one, values): &(Subscription, bool)| {
-            let (rights, outbox) = (self.caller.rights.clone(), self.outbox.clone());
+            let rights = self.caller.rights.clone();
+            let outbox = self.outbox.clone();
             let sink = Sink { rights, outbox, partition, id: one.id, progress: one.progress, values: *values };
             Watch::new(one.from, one.exact, &one.key, Arc::new(sink))
         };
@@ -200,13 +202,15 @@ impl<'a> Watches<'a> {
     }
 
     fn take(&mut self) -> Vec<(u16, Changes)> {
-        let (target, mut taken) = (&self.caller.target, Vec::new());
+        let target = &self.caller.target;
+        let mut taken = Vec::new();
         for (number, partition) in (0..).zip(&mut self.partitions) {
             let covered = partition.covered;
             let take = |revision, upto| Changes { revision, covered, upto, events: self.outbox.take_events(number) };
             let changes = match (target.link(number), &target.reader) {
                 (Some(link), _) => {
-                    let (remote, heard) = (link.watches.borrow(), link.heard.load(Ordering::Acquire));
+                    let remote = link.watches.borrow();
+                    let heard = link.heard.load(Ordering::Acquire);
                     let delivered = partition.watches.values().filter_map(|(id, _)| Some(remote.position(*id)?.0));
                     take(heard, delivered.fold(heard, u64::min))
                 }

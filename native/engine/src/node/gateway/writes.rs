@@ -189,7 +189,8 @@ fn ever_belonged(routes: &Routes, partition: u16, txn: &Txn) -> bool {
 }
 
 fn check_step(caller: &Caller, partition: u16, step: &TwoPhase) -> Result<(), Failure> {
-    let (own, last) = (|id: &TxnId| id.owner == caller.id, caller.target.routes().partitions());
+    let own = |id: &TxnId| id.owner == caller.id;
+    let last = caller.target.routes().partitions();
     // The resolvers could never settle a transaction that names a missing partition.
     let (allowed, valid) = match step {
         TwoPhase::Prepare(Prepare { id, decider, .. }) => (own(id), *decider < partition && partition <= last),

@@ -95,9 +95,11 @@ impl PastExports {
             }
             _ => {}
         }
-        let (stage, used) = (Mutex::new(Stage::Building), Mutex::new((Instant::now(), CLAIM)));
+        let stage = Mutex::new(Stage::Building);
+        let used = Mutex::new((Instant::now(), CLAIM));
         let export = Arc::new(Export { at, meter: Meter::default(), stage, used, evicted: Mutex::new(false) });
-        let (own, core) = (export.clone(), core.clone());
+        let own = export.clone();
+        let core = core.clone();
         let thread = thread::Builder::new().name("quorate-export".into()).spawn(move || own.run(&core));
         *current = Some((export.clone(), thread.map_err(|error| Failure::io("Starting a thread", &error))?));
         Ok(Some(export))

@@ -76,7 +76,8 @@ impl Replay {
         if spare_bytes(core) < base.bytes {
             return Err(no_room());
         }
-        let (mut store, mut books) = (ScratchStore::create(&scratch.path().join("store"))?, Books::default());
+        let mut store = ScratchStore::create(&scratch.path().join("store"))?;
+        let mut books = Books::default();
         if let Some(snapshot) = snapshot {
             books = Books::from_notes(&snapshot.notes)?;
             let counter = meter.begin("snapshot", base.bytes);
@@ -99,7 +100,8 @@ impl Replay {
     /// The index of the first entry with a time after `time_ms`, or the end of the log. Times need not ascend, so it
     /// reads all entries.
     fn first_later(&self, time_ms: u64, meter: &Meter, check: Check) -> Result<u64, Failure> {
-        let (first, end) = (self.bases[0].0.next, self.log.ends());
+        let first = self.bases[0].0.next;
+        let end = self.log.ends();
         let counter = meter.begin("search", end.saturating_sub(first));
         let mut search = Search::new(time_ms);
         self.log.read(first, end, &mut |entry| {

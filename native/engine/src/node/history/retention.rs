@@ -124,7 +124,8 @@ impl Retention {
     /// Drops the history for `obstacle`, or without one starts to keep it again.
     async fn yield_to(&mut self, core: &Core, obstacle: Option<Obstacle>, timed: bool) -> Result<(), Failure> {
         let commands = if obstacle == Some(Obstacle::Disk) { 0 } else { core.config.keep_history };
-        let (directory, from) = (core.snapshots.directory(), (timed && obstacle.is_none()).then_some(0));
+        let directory = core.snapshots.directory();
+        let from = (timed && obstacle.is_none()).then_some(0);
         blocking(move || {
             directory.keeping(commands).retain(from);
             Ok(())
@@ -188,7 +189,8 @@ impl Retention {
         if let Some(reason) = pressure {
             self.unsettled = Some(Instant::now());
             core.snapshots.reclaim_log(core.applier.progress.borrow().snapshot_log_id, true);
-            let (group, revision) = (core.config.of_group(), base.revision);
+            let group = core.config.of_group();
+            let revision = base.revision;
             tracing::warn!("{group}Dropped the history before revision {revision} early, because {reason}.");
         }
         Ok(())

@@ -49,7 +49,8 @@ pub async fn watch(core: &Core, raft: &RaftNode, doubt: &Sender<Option<u64>>) {
 /// not show it: they wait for answers for only half an election timeout. Runs until dropped.
 pub async fn confirm(core: &Core, raft: &RaftNode, confirmed: &Sender<Option<Instant>>) {
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
-    let (mut acknowledged, mut since) = (None, Instant::now());
+    let mut acknowledged = None;
+    let mut since = Instant::now();
     loop {
         aligned::tick(timeout / POLLS_PER_TIMEOUT).await;
         let last = raft.data_metrics().borrow_watched().last_quorum_acked.as_deref().copied();

@@ -34,7 +34,8 @@ pub fn time_limit(core: &Core) -> Duration {
 /// Hands over `core` and, if it is a root group, all groups of its node. Must run on the core thread. Running it again
 /// only transfers leadership that was won since.
 pub async fn run(core: Arc<Core>) {
-    let (within, repeated) = (transfer_timeout(&core), core.shutdown.leaving.load(Ordering::Acquire));
+    let within = transfer_timeout(&core);
+    let repeated = core.shutdown.leaving.load(Ordering::Acquire);
     let mut groups = if core.config.group.is_none() { core.groups.all() } else { Vec::new() };
     groups.push(core);
     groups.iter().for_each(|group| group.shutdown.leaving.store(true, Ordering::Release));
@@ -53,7 +54,8 @@ async fn step_down(core: &Core, within: Duration) {
         return;
     }
     let late = |_| Err(Failure::new(Code::Timeout, "No successor was elected in time."));
-    let (group, name) = (core.config.of_group(), &core.config.name);
+    let group = core.config.of_group();
+    let name = &core.config.name;
     match timeout(within, transfer(core, &raft)).await.unwrap_or_else(late) {
         Ok(Some(leader)) => tracing::info!("{group}{name} transferred leadership to {leader} before closing."),
         Ok(None) => {}
@@ -85,7 +87,8 @@ async fn transfer(core: &Core, raft: &RaftNode) -> Result<Option<String>, Failur
 /// Waits for the writes and reads that are in flight now, as long as there is a leader to serve them.
 async fn drain(core: &Core) {
     let windows: Vec<_> = core.windows().map(|window| (window, window.next_sequence())).collect();
-    let (ticket, routed) = (core.requests.next_ticket(), core.router.submitted());
+    let ticket = core.requests.next_ticket();
+    let routed = core.router.submitted();
     while core.leadership.borrow().leader.is_some()
         && (core.requests.has_read_before(ticket)
             || core.router.has_before(routed, core.windows())

@@ -111,11 +111,13 @@ pub fn failure_tolerance(core: &Core) -> Option<u64> {
     let leader = core.leadership.borrow().leader.clone();
     match (leader, core.raft()) {
         (Some(Leader::Me), Ok(raft)) => {
-            let (silent, heard) = (silent(core, &raft), acknowledged(&raft).unwrap_or_default());
+            let silent = silent(core, &raft);
+            let heard = acknowledged(&raft).unwrap_or_default();
             let up = |id| id == *raft.node_id() || heard.get(&id).is_some_and(Option::is_some) && !silent.contains(&id);
             let mut unfit = core.health.unfit_members();
             unfit.extend(core.health.is_unfit().then_some(*raft.node_id()));
-            let (matched, overdue) = (matched(&raft), core.health.overdue_index());
+            let matched = matched(&raft);
+            let overdue = core.health.overdue_index();
             let works = |id| up(id) && !unfit.contains(&id) && matched.get(&id).copied() >= overdue;
             Some(Voters::of(core, &raft).surplus(works).unwrap_or(0) as u64)
         }
@@ -249,7 +251,8 @@ impl Watch<'_> {
 
     /// Asks the others, when a heartbeat of the leader is missing.
     async fn ask(&mut self, voters: &Voters, leader: Option<&Leader>) {
-        let (now, heard) = (Instant::now(), self.core.diagnostics.arrivals.last());
+        let now = Instant::now();
+        let heard = self.core.diagnostics.arrivals.last();
         self.led |= heard.is_some();
         match (leader, heard) {
             (Some(Leader::Other { id, .. }), Some(heard)) if heard + self.silence() > now => {
@@ -272,7 +275,8 @@ impl Watch<'_> {
     /// Calls every other voter to see whether it answers. One that refuses counts as silent, but waiting may not help,
     /// so the log gets its reason.
     async fn call(&mut self, voters: &Voters, within: Duration) {
-        let (core, asked) = (self.core, Instant::now());
+        let core = self.core;
+        let asked = Instant::now();
         let calls = voters.others.iter().map(|(id, (who, address))| async move {
             (*id, who, core.network.ask::<Ping>(Target::member(*id, address), (), within).await)
         });
@@ -337,7 +341,8 @@ fn report(core: &Core, loss: Option<Loss>) {
             core.diagnostics.events.note(Kind::Majority, view.term, line);
         }
         (Some(loss), None) => {
-            let (leader, seconds) = (view.leader_name().unwrap_or("nobody"), loss.since.elapsed().as_secs());
+            let leader = view.leader_name().unwrap_or("nobody");
+            let seconds = loss.since.elapsed().as_secs();
             let term = view.term;
             let line =
                 format!("{name} has a leader with a majority again after {seconds} s: {leader}, in term {term}.");
@@ -361,7 +366,8 @@ mod tests {
 
     /// What is said when `answering` do and the others were silent for 4 s.
     fn said(voters: &Voters, answering: &[u64]) -> String {
-        let (mut liveness, now) = (Liveness::default(), Instant::now());
+        let mut liveness = Liveness::default();
+        let now = Instant::now();
         for id in voters.others.keys() {
             liveness.answered(*id, now - Duration::from_secs(4));
             if !answering.contains(id) {

@@ -48,8 +48,10 @@ pub async fn fast_quorum(
     trial: Trial,
     candidates: impl Fn(u64) -> bool,
 ) -> Option<BTreeSet<u64>> {
-    let (voters, load) = (Voters::of(core, raft), Bytes::from(vec![0; trial.bytes]));
-    let (mut passed, mut links) = (BTreeSet::new(), FuturesUnordered::new());
+    let voters = Voters::of(core, raft);
+    let load = Bytes::from(vec![0; trial.bytes]);
+    let mut passed = BTreeSet::new();
+    let mut links = FuturesUnordered::new();
     for (id, address) in voters.addresses().filter(|(id, _)| candidates(*id)) {
         links.push(try_link(core, id, address, trial.delay, load.clone()));
     }

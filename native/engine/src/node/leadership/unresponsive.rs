@@ -25,7 +25,8 @@ const IGNORE_PERIODS: u32 = 5;
 
 /// Runs until dropped.
 pub async fn run(core: &Core, raft: &RaftNode) {
-    let (period, peers) = (watchdog::period(core), &core.network.peers);
+    let period = watchdog::period(core);
+    let peers = &core.network.peers;
     loop {
         check_quorum::until(raft, || followed(core, raft).is_some()).await;
         aligned::tick(period / 2).await;
@@ -75,7 +76,8 @@ fn followed(core: &Core, raft: &RaftNode) -> Option<(u64, u64, String)> {
 /// Whether a quorum, including this node, gets no answers from the `leader` of `term`.
 async fn quorum_agrees(core: &Core, raft: &RaftNode, term: u64, leader: u64) -> bool {
     let voters = Voters::of(core, raft);
-    let (mut agreed, mut calls) = (Vec::<u64>::new(), FuturesUnordered::new());
+    let mut agreed = Vec::<u64>::new();
+    let mut calls = FuturesUnordered::new();
     for (id, address) in voters.addresses().filter(|(id, _)| *id != leader) {
         let call = core.network.ask::<IsUnresponsive>(Target::member(id, address), term, watchdog::period(core) / 2);
         calls.push(async move { (id, call.await) });

@@ -54,7 +54,8 @@ pub async fn run(core: &Core) {
     let mut paused = false;
     let mut applying = Applying { progress: apply_progress(core), moved_after: Instant::now() };
     loop {
-        let (slept, due) = (Instant::now(), aligned::next(timeout / 2));
+        let slept = Instant::now();
+        let due = aligned::next(timeout / 2);
         tokio::time::sleep_until(due).await;
         let pending = pending_sync(core).max(pending_apply(core));
         core.health.note_delay(pending.max(due.elapsed()), period(core) * DELAY_PERIODS);
@@ -73,7 +74,8 @@ pub async fn run(core: &Core) {
 
 /// The problem has no duration in it, so that it is recorded once.
 fn report(core: &Core, stalled: bool) {
-    let (group, name) = (core.config.of_group(), &core.config.name);
+    let group = core.config.of_group();
+    let name = &core.config.name;
     if stalled {
         let full = pending_apply(core) > pending_sync(core)
             && core.reader.as_ref().is_some_and(|store| store.lack_of_room().is_some());
@@ -98,7 +100,8 @@ fn report(core: &Core, stalled: bool) {
 }
 
 fn age(core: &Core) -> String {
-    let (sync, apply) = (pending_sync(core), pending_apply(core));
+    let sync = pending_sync(core);
+    let apply = pending_apply(core);
     let what = if sync >= apply { "A log sync" } else { "Applying committed writes" };
     format!("{what} has been pending for {} s.", sync.max(apply).as_secs())
 }

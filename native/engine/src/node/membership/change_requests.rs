@@ -31,7 +31,8 @@ const INTRODUCTION: Duration = Duration::from_millis(600);
 /// changed), `Timeout` (it may still be).
 pub async fn change(core: &Arc<Core>, change: Change, deadline: Instant) -> Result<(), Failure> {
     let introduced = Instant::now() + INTRODUCTION;
-    let (before, mut asked) = (last_change(core), false);
+    let before = last_change(core);
+    let mut asked = false;
     // The refusal which shows that an earlier attempt succeeded, although its answer was lost.
     let mut already_done = None;
     let mut last_obstacle = None;
@@ -90,7 +91,8 @@ fn no_majority(core: &Core) -> Option<Loss> {
 }
 
 fn not_possible(loss: &Loss) -> Failure {
-    let (missing, until) = (loss.missing(), loss.until());
+    let missing = loss.missing();
+    let until = loss.until();
     let with_data = if loss.majority_answers() { "" } else { ", with the data it had" };
     let message = format!(
         "Nothing was changed: a membership change needs a majority of the current members, and {missing}. Try \
@@ -105,7 +107,8 @@ fn no_leader() -> Failure {
 
 /// The error of a change that may have started, and needs a majority.
 pub fn unfinished(loss: &Loss) -> Failure {
-    let (missing, until) = (loss.missing(), loss.until());
+    let missing = loss.missing();
+    let until = loss.until();
     let message = format!(
         "The membership change is not finished: it needs a majority of the members, and {missing}. It may take \
          effect once {until}."

@@ -109,7 +109,8 @@ impl Core {
 /// Raises the cluster version while this node leads, and keeps its directory and `Diagnostics::versions` in step.
 /// Runs until dropped.
 pub async fn run(core: &Arc<Core>, raft: RaftNode) {
-    let (mut noted, mut complained) = (0, false);
+    let mut noted = 0;
+    let mut complained = false;
     let mut leadership = core.leadership.subscribe();
     let mut first_leader = None;
     loop {

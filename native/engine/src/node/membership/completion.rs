@@ -88,7 +88,8 @@ fn namesakes(present: &Membership) -> Option<(u64, u64, Member)> {
 
 /// Records the kind of learners that were added before the cluster version allowed it.
 async fn record_learners(core: &Core, raft: &RaftNode) {
-    let (present, kind) = (membership(raft), kind_for(core, false));
+    let present = membership(raft);
+    let kind = kind_for(core, false);
     for id in present.non_write_voter_ids().filter(|_| kind == MemberKind::Learner) {
         let Some(member) = present.get_node(&id).filter(|member| member.kind == MemberKind::Regular) else { continue };
         if as_learner(core, member, false).await == Ok(true)

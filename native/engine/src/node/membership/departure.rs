@@ -45,7 +45,8 @@ impl Departure {
             Departure::Leave(servers) => {
                 let left = timeout(LEAVE_TIMEOUT, leave(core, &servers)).await;
                 if let Err(failure) = left.unwrap_or_else(|_| Err(super::change_requests::late())) {
-                    let (group, ttl) = (core.config.of_group(), core.config.read_replica_ttl_ms);
+                    let group = core.config.of_group();
+                    let ttl = core.config.read_replica_ttl_ms;
                     tracing::info!("{group}This read replica could not leave; it is removed after {ttl} ms. {failure}");
                 }
             }
@@ -66,14 +67,17 @@ async fn leave(core: &Core, servers: &[String]) -> Result<(), Failure> {
 }
 
 async fn check_quorum(core: &Core, present: &Membership) {
-    let (me, voters) = (core.identity.read().node, BTreeSet::from_iter(present.voter_ids()));
+    let me = core.identity.read().node;
+    let voters = BTreeSet::from_iter(present.voter_ids());
     let others = present.nodes().filter(|(id, _)| **id != me && voters.contains(id));
     let mut probes = FuturesUnordered::from_iter(others.map(|(id, voter)| async move {
         let answer = about(core, core.config.reach(&voter.name, &voter.address)).await;
         (voter.name.as_str(), answer.is_ok_and(|about| about.node == *id && about.stage == Stage::Member))
     }));
-    let (quorum, name) = (voters.len() / 2 + 1, core.config.name.as_str());
-    let (mut running, mut stopped) = (0, BTreeSet::from([name]));
+    let quorum = voters.len() / 2 + 1;
+    let name = core.config.name.as_str();
+    let mut running = 0;
+    let mut stopped = BTreeSet::from([name]);
     while running < quorum {
         match probes.next().await {
             Some((_, true)) => running += 1,
@@ -82,7 +86,8 @@ async fn check_quorum(core: &Core, present: &Membership) {
         }
     }
     if running + 1 == quorum {
-        let (voters, stopped) = (voters.len(), Vec::from_iter(stopped).join(", "));
+        let voters = voters.len();
+        let stopped = Vec::from_iter(stopped).join(", ");
         tracing::warn!(
             "Closing {name} leaves {running} of {voters} voters reachable, which is not a quorum. Unless you are \
              stopping the whole cluster, restart one of these with its data directory: {stopped}. To shrink a \

@@ -27,7 +27,8 @@ pub async fn remove(core: &Arc<Core>, name: &str, deadline: Instant) -> Result<(
 
 /// Removes `name` from the named groups beside `core`; false if it was in none. Partitions follow their map instead.
 pub async fn leave_groups(core: &Core, name: &str, deadline: Instant) -> Result<bool, Failure> {
-    let (mut groups, mut removed) = (core.groups.all(), false);
+    let mut groups = core.groups.all();
+    let mut removed = false;
     groups.retain(|group| core.config.group.is_none() && !group.config.is_partition());
     let outcomes = join_all(groups.iter().map(|group| remove_from(group, name, deadline - MARGIN))).await;
     for (group, outcome) in groups.iter().zip(outcomes) {
@@ -45,7 +46,8 @@ async fn remove_from(core: &Arc<Core>, name: &str, deadline: Instant) -> Result<
 }
 
 fn still_in(group: &Core, name: &str, failure: &Failure) -> Failure {
-    let (group, why) = (group.config.of_group(), &failure.message);
+    let group = group.config.of_group();
+    let why = &failure.message;
     let message =
         format!("{name:?} has left the cluster, but may still belong to a group: remove it again. {group}{why}");
     Failure::new(failure.code, message)

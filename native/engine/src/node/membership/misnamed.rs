@@ -23,7 +23,8 @@ pub(super) async fn check(core: &Core, present: &Membership, id: u64, newcomer: 
         if *voter == me || *voter != ids::hash(&absent.name) || core.memory.newest(*voter) > 0 {
             continue;
         }
-        let (listed, address) = (&absent.name, &absent.address);
+        let listed = &absent.name;
+        let address = &absent.address;
         // Calls to an absent voter have failed for a while, so the next one would not even be tried.
         core.network.probes.reset_backoff();
         if addresses::probe(core, core.config.reach(listed, address)).await.is_some_and(|about| about.node == id) {

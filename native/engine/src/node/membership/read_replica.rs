@@ -20,7 +20,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until dropped.
 pub async fn stay(core: &Core, raft: &RaftNode) {
-    let (id, config) = (*raft.node_id(), &core.config);
+    let id = *raft.node_id();
+    let config = &core.config;
     let kind = MemberKind::ReadReplica { ttl_ms: config.read_replica_ttl_ms };
     let me = Member { name: config.name.clone(), address: config.address().into(), kind };
     let quiet = Duration::from_millis(config.election_timeout_ms) * 2;

@@ -24,7 +24,8 @@ pub async fn announce(core: &Arc<Core>, raft: &RaftNode) {
     if core.config.is_partition() {
         return;
     }
-    let (id, address) = (*raft.node_id(), core.config.address());
+    let id = *raft.node_id();
+    let address = core.config.address();
     let change = Change::Readdress { id, member: Member::new(core.config.name.clone(), address.into()) };
     let mut metrics = raft.server_metrics();
     loop {

@@ -28,7 +28,8 @@ const TWICE_LASTS: Duration = Duration::from_secs(15);
 
 /// Reports when this node was removed, and when it is a member again, until dropped.
 pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
-    let (mut last_append, mut led_at) = (core.diagnostics.arrivals.last(), Instant::now());
+    let mut last_append = core.diagnostics.arrivals.last();
+    let mut led_at = Instant::now();
     loop {
         aligned::tick(POLL_INTERVAL).await;
         core.problems.settle(Problem::Twice, TWICE_LASTS);
@@ -76,7 +77,8 @@ pub fn removed_error(core: &Core, members: &str) -> Failure {
         );
         return Failure::new(Code::Unavailable, message);
     }
-    let (name, directory) = (&core.config.name, core.config.data_dir.display());
+    let name = &core.config.name;
+    let directory = core.config.data_dir.display();
     let replaced = members.split(", ").any(|member| member == name);
     let cause = match replaced {
         true => format!("This server was removed from the cluster when another data directory joined as {name:?}."),

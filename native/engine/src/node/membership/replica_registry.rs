@@ -71,7 +71,8 @@ pub(super) async fn check(core: &Core, change: &Change) -> Result<(), Failure> {
 
 /// `None` if the log does not tell.
 async fn is_in_log(core: &Core, log_id: Option<LogId>) -> Option<bool> {
-    let (log_id, mut log) = (log_id?, core.applier.log.lock().clone()?);
+    let log_id = log_id?;
+    let mut log = core.applier.log.lock().clone()?;
     let extent = log.extent();
     if extent.purged.is_some_and(|purged| purged.index >= log_id.index) {
         return None;
@@ -91,7 +92,8 @@ pub(super) async fn admit(
     if_member: bool,
 ) -> Result<(), Failure> {
     check_settled(raft)?;
-    let (present, name) = (membership(raft), &member.name);
+    let present = membership(raft);
+    let name = &member.name;
     match present.get_node(&id) {
         Some(known) if *known == member => return Ok(()),
         None if if_member => return Err(no_such_member(name)),
@@ -113,7 +115,8 @@ pub(super) async fn admit(
     for (other, known) in present.nodes().filter(|(_, known)| known.name == *name || known.address == member.address) {
         let replaceable = known.is_read_replica() || known.name == *name;
         if *other != id && (!replaceable || answers_as(core, known).await == Some(*other)) {
-            let (name, address) = (&known.name, &known.address);
+            let name = &known.name;
+            let address = &known.address;
             return Err(refusal(format!("{name:?} at {address} is already a member; use a unique name and address.")));
         }
         replaced.push(*other);
@@ -191,7 +194,8 @@ async fn count_silence(core: &Arc<Core>, raft: &RaftNode) {
         let running = join_all(replicas.iter().map(|(id, member, _)| is_running(core, *id, member))).await;
         // Capped, so that a pause of this process does not count.
         let round = started.elapsed().min(PROBE_INTERVAL + probe_timeout(core));
-        let (before, mut evictions) = (std::mem::take(&mut silence), Vec::new());
+        let before = std::mem::take(&mut silence);
+        let mut evictions = Vec::new();
         for ((id, _, ttl), _) in replicas.into_iter().zip(running).filter(|(_, running)| !running) {
             let silent = before.get(&id).map_or(Duration::ZERO, |silent| *silent + round);
             silence.insert(id, silent);

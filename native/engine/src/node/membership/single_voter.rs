@@ -53,7 +53,8 @@ async fn check(core: &Core, raft: &RaftNode) -> Option<Failure> {
         return None;
     }
     learners.sort_unstable();
-    let (voter, learners) = (&membership.get_node(&voter)?.name, learners.join(", "));
+    let voter = &membership.get_node(&voter)?.name;
+    let learners = learners.join(", ");
     let way_out = if membership.nodes().any(|(_, member)| member.kind == MemberKind::Learner) {
         // These stay learners even with an empty directory.
         "call raft/add-server! for each of them"
@@ -75,7 +76,8 @@ async fn check(core: &Core, raft: &RaftNode) -> Option<Failure> {
 /// Whether the membership was written without an election: a leader starts its term with a blank entry instead. `None`
 /// if the log does not tell.
 async fn was_forced(core: &Core, membership: &StoredMembership) -> Option<bool> {
-    let (log_id, mut log) = ((*membership.log_id())?, core.applier.log.lock().clone()?);
+    let log_id = (*membership.log_id())?;
+    let mut log = core.applier.log.lock().clone()?;
     let before = log_id.index.checked_sub(1)?;
     let previous = match log.extent().purged {
         Some(purged) if purged.index > before => return None,

@@ -61,9 +61,11 @@ pub async fn commit(raft: &RaftNode, step: ChangeMembers<u64, Member>, retain: b
 
 /// Waits until the learner `id` has nearly all entries.
 pub async fn catch_up(core: &Core, raft: &RaftNode, id: u64, member: &Member) -> Result<(), Failure> {
-    let (metrics, address) = (raft.data_metrics(), core.config.reach(&member.name, &member.address));
+    let metrics = raft.data_metrics();
+    let address = core.config.reach(&member.name, &member.address);
     let began = Instant::now();
-    let (mut best, mut moved) = ((None, None), began);
+    let mut best = (None, None);
+    let mut moved = began;
     let cause = loop {
         let (last, matched) = {
             let metrics = metrics.borrow_watched();

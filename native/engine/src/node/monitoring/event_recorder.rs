@@ -30,7 +30,8 @@ struct Seen {
 
 /// Watches until dropped.
 pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
-    let (mut seen, mut transfers) = (Seen::default(), Sending::default());
+    let mut seen = Seen::default();
+    let mut transfers = Sending::default();
     // The root group already records the pauses and broken connections of a partition's node.
     let interval = if core.config.is_partition() { POLL_INTERVAL * 4 } else { POLL_INTERVAL };
     loop {
@@ -131,7 +132,8 @@ pub fn forgot(core: &Core, who: &str) {
 
 /// Why the leader or this node's role changed, in words.
 pub fn tell(core: &Core, event: &LeaderEvent) {
-    let (me, term) = (&core.config.name, event.term);
+    let me = &core.config.name;
+    let term = event.term;
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
     let heard = core.diagnostics.arrivals.last().map(|at| match at.elapsed() {
         quiet if quiet >= timeout => format!("nothing was heard from it for {} ms", quiet.as_millis()),

@@ -62,13 +62,15 @@ impl Sending {
         if core.config.group.is_some() {
             return;
         }
-        let (mut ended, name) = (std::mem::take(&mut self.0), &core.config.name);
+        let mut ended = std::mem::take(&mut self.0);
+        let name = &core.config.name;
         for transfer in sending(core) {
             let group = transfer.group.map(|group| format!(" of group \"{group}\"")).unwrap_or_default();
             let what = format!("a snapshot{group} to {}", transfer.server);
             let mut seen = ended.remove(&what).unwrap_or(Observed { began: Instant::now(), logged: None });
             if seen.logged.map_or(seen.began.elapsed() >= LONG, |at| at.elapsed() >= PROGRESS_INTERVAL) {
-                let (sent, total) = (mib(transfer.sent_bytes), mib(transfer.total_bytes));
+                let sent = mib(transfer.sent_bytes);
+                let total = mib(transfer.total_bytes);
                 let text = format!("{name} is sending {what}: {sent:.1} of {total:.1} MiB.");
                 // Progress would push the other events out.
                 match seen.logged.replace(Instant::now()) {

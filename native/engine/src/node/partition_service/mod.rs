@@ -250,7 +250,8 @@ async fn read_partition(core: &Core, number: u16, user: u64, reading: Reading) -
 
 /// Reads the store of `replica` for `user`: its run and the answer, encoded. Fails as the read does.
 pub async fn read(replica: &Arc<Core>, user: u64, reading: Reading) -> Outcome {
-    let (consistency, run) = (Consistency::try_from(reading.consistency)?, replica.identity.read().run);
+    let consistency = Consistency::try_from(reading.consistency)?;
+    let run = replica.identity.read().run;
     if reading.run.is_some_and(|wanted| wanted != run) {
         return Err(walk_lost());
     }
@@ -289,7 +290,8 @@ fn reports(core: &Core) -> Result<BTreeMap<u16, Report>, Failure> {
 }
 
 fn report(replica: &Core, leads: bool) -> Report {
-    let (view, progress) = (replica.leadership.borrow().clone(), *replica.applier.progress.borrow());
+    let view = replica.leadership.borrow().clone();
+    let progress = *replica.applier.progress.borrow();
     let committed = replica.raft().ok().and_then(|raft| raft.data_metrics().borrow_watched().cluster_committed);
     let applied = committed.is_some_and(|committed| committed.index < progress.next_log_index + READY_ENTRIES);
     let problems = replica.problems.present();

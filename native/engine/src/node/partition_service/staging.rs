@@ -108,7 +108,8 @@ pub async fn stage(core: &Core, group: NewGroup, source: Source) -> Result<(), F
 /// Stages `group` from the backup `file`, which may be older than the partition. Fails with `Invalid`, `Corrupt`,
 /// `Refused`, `Io`.
 pub async fn stage_backup(core: &Core, group: NewGroup, file: &Path) -> Result<(), Failure> {
-    let (file, routes) = (file.to_owned(), core.routes());
+    let file = file.to_owned();
+    let routes = core.routes();
     stage_with(core, group, move |directories| {
         let open = open_whole(&file)?;
         let (index, mut state): (u64, Box<dyn Read>) = match backup::contents(&open)? {

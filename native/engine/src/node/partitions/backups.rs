@@ -101,8 +101,10 @@ async fn stream_undivided(core: &Core) -> Outcome {
 
 /// Serves [`crate::session::Op::ReadBackup`]. Blocks.
 pub fn read(core: &Core, body: Bytes) -> Result<Vec<u8>, Failure> {
-    let (exports, mut body) = (&core.applier.links.exports, Reader::new(body));
-    let (id, offset) = (body.u64()?, body.u64()?);
+    let exports = &core.applier.links.exports;
+    let mut body = Reader::new(body);
+    let id = body.u64()?;
+    let offset = body.u64()?;
     if offset == u64::MAX {
         drop(exports.remove(id));
         return Ok(Vec::new());
@@ -168,7 +170,8 @@ impl Job<'_> {
         if upgraded() {
             return Ok(None);
         }
-        let (mut writer, mut index) = (self.begin(&map).await?, 0);
+        let mut writer = self.begin(&map).await?;
+        let mut index = 0;
         for number in groups(&map) {
             let (server, exported) = self.ask_leader(number, || Request::Export(number), self.left()).await?;
             let (id, head): (u64, Head) = decode(&exported)?;
@@ -258,12 +261,15 @@ impl Job<'_> {
     }
 
     async fn begin(&self, map: &Arc<Map>) -> Result<backup::Writer, Failure> {
-        let (dir, map) = (self.core.snapshots.directory(), map.clone());
+        let dir = self.core.snapshots.directory();
+        let map = map.clone();
         blocking(move || backup::Writer::begin(&dir, &map)).await
     }
 
     async fn begin_stream(&self, stream: &Stream, map: &Arc<Map>, index: u64) -> Result<backup::Writer, Failure> {
-        let (id, (writer, reader), map) = (random_u64()?, pipe(), map.clone());
+        let id = random_u64()?;
+        let (writer, reader) = pipe();
+        let map = map.clone();
         self.core.applier.links.exports.keep(id, Kept::File(Box::new(reader), 0))?;
         *stream.pipe.lock() = Some(writer.clone());
         self.core.answer(stream.ticket, Ok(streamed(index, id)));
@@ -308,7 +314,8 @@ impl Job<'_> {
         request: impl Fn() -> Request,
         within: Duration,
     ) -> Result<(String, Bytes), Failure> {
-        let (core, give_up) = (self.core, Instant::now() + LEADER_TIMEOUT);
+        let core = self.core;
+        let give_up = Instant::now() + LEADER_TIMEOUT;
         loop {
             let (answer, server) = match core.link(number) {
                 None => {

@@ -82,7 +82,8 @@ pub async fn call_leader(core: &Arc<Core>, link: &Link, leader: &str, request: R
 /// Polls the partition's servers for the leader whenever it is unknown. Runs until dropped.
 pub async fn find_leader(core: &Arc<Core>, link: &Link) {
     let mut known = link.leader.subscribe();
-    let (mut pause, longest) = (Duration::ZERO, Duration::from_millis(core.config.heartbeat_ms) / 2);
+    let mut pause = Duration::ZERO;
+    let longest = Duration::from_millis(core.config.heartbeat_ms) / 2;
     while known.wait_for(Option::is_none).await.is_ok() {
         match ask_around(core, link).await {
             Some(leader) => {

@@ -115,7 +115,8 @@ pub fn try_local(core: &Core, operation: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn is_here(core: &Core, owner: u16) -> bool {
-    let (map, me) = (core.map(), &core.config.name);
+    let map = core.map();
+    let me = &core.config.name;
     map.is_some_and(|map| map.partition(owner).is_some_and(|one| one.is_on(me) && !one.joining.contains(me)))
         && core.groups.get(&group_name(owner)).is_none_or(|replica| !replica.applier.service.is_out())
 }
@@ -254,7 +255,8 @@ impl ReadContext<'_> {
     async fn scan(&self, prefix: &Bytes, after: &Option<Bytes>, page_after: impl Fn(Option<Bytes>) -> Read) -> Outcome {
         let first = after.as_ref().map_or(prefix, |after| after.max(prefix));
         let mut pieces = self.routes.between(first, end_of(prefix).as_deref()).iter();
-        let (mut after, mut page) = (after.clone(), ScanAnswer { revision: 0, more: false, entries: Vec::new() });
+        let mut after = after.clone();
+        let mut page = ScanAnswer { revision: 0, more: false, entries: Vec::new() };
         while page.entries.is_empty()
             && let Some(piece) = pieces.next()
         {

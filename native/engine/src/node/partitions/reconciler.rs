@@ -53,7 +53,8 @@ impl RecentEnds {
 
 /// Reconciles partition `number` whenever this server leads it, until dropped.
 pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
-    let (name, mut ends) = (group_name(number), RecentEnds::default());
+    let name = group_name(number);
+    let mut ends = RecentEnds::default();
     let mut failback = Failback::new(watchdog::period(core));
     loop {
         aligned::tick(core.partition_poll_interval()).await;
@@ -154,7 +155,8 @@ impl<'a> Group<'a> {
         let data = raft.data_metrics().borrow_watched().clone();
         let near =
             data.replication?.into_iter().filter(|(_, has)| has.is_some_and(|has| has.index + READY_ENTRIES >= end));
-        let (wanted, cluster) = (core.map()?.partition(number)?.clone(), replica.identity.read().cluster?);
+        let wanted = core.map()?.partition(number)?.clone();
+        let cluster = replica.identity.read().cluster?;
         let caught_up = near.map(|(id, _)| id).collect();
         Some(Group { core, cluster, wanted, members, reports: reports(core, links, number), caught_up })
     }
@@ -193,7 +195,8 @@ impl<'a> Group<'a> {
     /// The step that the replica on `server` needs: it is new, replaces a lost one, or has another address.
     fn bring_in(&self, server: &str) -> Option<Step> {
         let id = self.reports.get(server).map(|report| report.id).filter(|id| *id != 0)?;
-        let (name, address) = (server.to_owned(), calls::address(self.core, server).ok()?);
+        let name = server.to_owned();
+        let address = calls::address(self.core, server).ok()?;
         match self.members.get_node(&id).filter(|_| self.votes(id)) {
             None => {
                 self.replacement(server, &address).or(Some(Step::Change(Change::Add { name, address, voter: true })))

@@ -1,8 +1,8 @@
 //! Recovers one partition that has permanently lost its quorum, while the rest of the cluster keeps serving.
 //!
-//! One server stages the data (`partition_service::staging`). A single map update then replaces the partition's group by a new one
-//! with that server as its only member. From there `replicas` bootstraps it and sets the old replicas aside, and
-//! placement restores redundancy, whatever becomes of the request.
+//! One server stages the data (`partition_service::staging`). A single map update then replaces the partition's group
+//! by a new one with that server as its only member. From there `replicas` bootstraps it and sets the old replicas
+//! aside, and placement restores redundancy, whatever becomes of the request.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -30,7 +30,8 @@ const REVISION_MARGIN: u64 = 10_000;
 /// See [`crate::node::Node::recover_partition`].
 pub async fn run(core: &Arc<Core>, order: Order, deadline: Instant) -> Result<Survivors, Failure> {
     // Early, so that the caller learns more than a generic timeout says.
-    let (number, deadline) = (order.partition, deadline - calls::RETRY * 3);
+    let number = order.partition;
+    let deadline = deadline - calls::RETRY * 3;
     let mut partition = lookup(core, number, deadline).await?;
     let Some(from) = &order.from else { return Ok(survivors(core, number, &partition).await) };
     let former = partition.cluster;
@@ -97,7 +98,8 @@ pub async fn recreate_child(core: &Arc<Core>, number: u16) -> Result<(), Failure
     if !core.leads() || !core.map().is_some_and(|map| is_due(&map)) || !is_due(&*calls::confirmed_map(core).await?) {
         return Ok(());
     }
-    let (cluster, server) = (stage_empty(core, number, 0).await?, core.config.name.clone());
+    let cluster = stage_empty(core, number, 0).await?;
+    let server = core.config.name.clone();
     calls::control(core, Control::Restored { partition: number, server, cluster }).await.map(drop)
 }
 
@@ -107,7 +109,8 @@ pub async fn replace_child(core: &Arc<Core>, number: u16, former: Option<Cluster
     let changed = core.map().and_then(|map| Some(map.partition(number)?.changed)).unwrap_or_default();
     // Reads wait for the revisions that their server has seen of the former group.
     let heard = core.link(number).map_or(0, |link| link.heard.load(Ordering::Acquire));
-    let (cluster, server) = (stage_empty(core, number, heard + REVISION_MARGIN).await?, core.config.name.clone());
+    let cluster = stage_empty(core, number, heard + REVISION_MARGIN).await?;
+    let server = core.config.name.clone();
     calls::control(core, Control::Recovered { partition: number, former, changed, cluster, server }).await.map(drop)
 }
 
@@ -194,7 +197,9 @@ fn check_no_leader(number: u16, found: &Survivors) -> Result<(), Failure> {
 
 /// Returns the server that has staged `group`.
 async fn stage(core: &Arc<Core>, group: NewGroup, from: &RecoverFrom, found: &Survivors) -> Result<String, Failure> {
-    let (number, me, voters) = (group.partition, &core.config.name, survey::servers(core, &core.applier.links));
+    let number = group.partition;
+    let me = &core.config.name;
+    let voters = survey::servers(core, &core.applier.links);
     let survivor =
         |one: &Survivor| (one.server.clone(), if one.outdated { Source::FormerReplica } else { Source::Replica });
     let opened = core.routes().origin(number).map_or(0, |split| split.opened);

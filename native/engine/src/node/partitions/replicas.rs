@@ -181,7 +181,8 @@ impl ReplicaManager<'_> {
     /// Deletes the replica. One of another group is set aside instead, as it may have the only copy of some writes.
     async fn retire(&self, partition: &Partition) -> Result<(), Failure> {
         self.close().await?;
-        let (directories, current) = (staging::directories(self.core, self.number), partition.cluster);
+        let directories = staging::directories(self.core, self.number);
+        let current = partition.cluster;
         let set_aside = move || match directories.cluster() {
             Ok(Some(cluster)) if Some(cluster) != current => directories.set_aside(&directories.current()),
             Err(failure) if failure.code != Code::Corrupt => Err(failure),
@@ -207,7 +208,8 @@ impl ReplicaManager<'_> {
 
     /// Whether the others have everything: one of them leads without this replica, which has been silent for a while.
     async fn is_replaceable(&self, partition: &Partition) -> bool {
-        let (core, shared_wal) = (self.core, self.core.shared_wal.clone());
+        let core = self.core;
+        let shared_wal = self.core.shared_wal.clone();
         sleep(core.call_timeout()).await;
         for server in partition.servers.iter().chain(&partition.leaving).filter(|server| **server != core.config.name) {
             if calls::call(core, server, Request::Leads(self.number), core.call_timeout()).await.is_ok() {
@@ -220,7 +222,8 @@ impl ReplicaManager<'_> {
 
     async fn start(&self, partition: &Partition) -> Result<(), Failure> {
         self.core.groups.check(&self.name)?;
-        let (config, node) = (self.config(partition)?, self.core.clone());
+        let config = self.config(partition)?;
+        let node = self.core.clone();
         let open = move || launch::open(config, Machine::KeyValue, Arc::new(Unobserved), Within::Node(node));
         let (replica, applier, snapshots) = blocking(open).await?;
         self.core.groups.add(&self.name, &replica)?;
@@ -228,7 +231,8 @@ impl ReplicaManager<'_> {
     }
 
     fn config(&self, partition: &Partition) -> Result<NodeConfig, Failure> {
-        let (node, join_only) = (&self.core.config, partition.cluster.is_some());
+        let node = &self.core.config;
+        let join_only = partition.cluster.is_some();
         let mut servers = BTreeMap::from([(node.name.clone(), node.address().to_owned())]);
         for founder in partition.servers.iter().filter(|founder| !join_only && **founder != node.name) {
             servers.insert(founder.clone(), calls::address(self.core, founder)?);
@@ -252,7 +256,8 @@ impl ReplicaManager<'_> {
 
     async fn delete(&self) -> Result<(), Failure> {
         self.close().await?;
-        let (disk, directory) = (self.core.shared_wal.disk(), group_dir(&self.core.config.data_dir, &self.name));
+        let disk = self.core.shared_wal.disk();
+        let directory = group_dir(&self.core.config.data_dir, &self.name);
         if blocking(move || datadir::delete(disk.as_ref(), &directory)).await? {
             tracing::info!("Deleted this server's replica of partition {}.", self.number);
         }

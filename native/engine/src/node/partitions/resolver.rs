@@ -46,9 +46,11 @@ impl Leftover {
 
 /// Runs until dropped.
 pub async fn run(core: &Arc<Core>) {
-    let (mut due, mut settling) = (BTreeMap::new(), FuturesUnordered::new());
+    let mut due = BTreeMap::new();
+    let mut settling = FuturesUnordered::new();
     loop {
-        let (now, before) = (Instant::now(), std::mem::take(&mut due));
+        let now = Instant::now();
+        let before = std::mem::take(&mut due);
         for group in std::iter::once(ROOT_GROUP).chain(core.all_links().map(|link| link.number)) {
             for (id, leftover) in leftovers(core, group) {
                 // An intent that reuses an id must not inherit an extension.
@@ -125,7 +127,8 @@ async fn call(core: &Arc<Core>, partition: u16, command: TwoPhase) -> Outcome {
 
 /// A server that does not forward its own commands to the root group's leader still relays those of clients.
 async fn call_as_client(core: &Arc<Core>, body: Bytes) -> Outcome {
-    let (client, lost) = (random_u64()?, || Failure::new(Code::Timeout, "The root group did not answer."));
+    let client = random_u64()?;
+    let lost = || Failure::new(Code::Timeout, "The root group did not answer.");
     let write = |write| client_commands::write(core, client, write);
     let Written::Registered(incarnation) = write(Write::Register).await? else { return Err(lost()) };
     let written = write(Write::Execute(Commands { incarnation, bodies: vec![(1, body)] })).await;

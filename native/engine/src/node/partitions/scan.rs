@@ -69,7 +69,8 @@ async fn step(context: &ReadContext<'_>, id: u64, mut scan: Scan) -> Outcome {
 
 /// Takes the next keys that have one owner. They are routed only now, because a split may have moved them.
 fn take_piece(routes: &Routes, scan: &mut Scan) -> Option<(u16, Read)> {
-    let ((from, to), descending) = (scan.rest.take()?, scan.descending);
+    let (from, to) = scan.rest.take()?;
+    let descending = scan.descending;
     let (owner, from, to) = match routes.between(&from, Some(&to)) {
         [.., _, last] if descending => {
             scan.rest = Some((from, last.from.clone().into()));

@@ -24,7 +24,8 @@ use crate::partitions::splits;
 pub async fn run(core: &Arc<Core>, links: &Links) {
     let mut tick = tokio::time::interval(core.partition_poll_interval());
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut asked, mut answers) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut asked = BTreeSet::new();
+    let mut answers = FuturesUnordered::new();
     loop {
         tokio::select! {
             biased;

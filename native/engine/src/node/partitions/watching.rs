@@ -32,7 +32,8 @@ impl Subscriptions for Sources<'_> {
             let own = own.ok_or_else(|| Failure::invalid("This node has no key-value store to watch."))?;
             return own.watch(watch.from, watch.exact, &watch.key, watch.sink);
         };
-        let (now, mut id) = (link.heard.load(Ordering::Acquire).max(self.0.routes().valid_from(partition)), 0);
+        let now = link.heard.load(Ordering::Acquire).max(self.0.routes().valid_from(partition));
+        let mut id = 0;
         // What is read after this must not be older than the watch.
         link.advance_read_floor(now);
         if watch.from == 0 {
@@ -62,7 +63,8 @@ impl Subscriptions for Sources<'_> {
 impl WatchSource for Core {
     fn add(&self, watch: Watch) -> Result<u64, Failure> {
         self.check_layout()?;
-        let (watches, mut added) = (&self.applier.links.watches, Ok(0));
+        let watches = &self.applier.links.watches;
+        let mut added = Ok(0);
         watches.send_modify(|watches| added = watches.add(&self.routes(), &mut Sources(self), watch));
         added
     }
@@ -102,7 +104,8 @@ pub fn unwatch(core: &Core, watching: Watching) {
 
 /// Moves watches on after each split. Runs until dropped.
 pub async fn follow_splits(core: &Core, links: &Links) {
-    let (mut routes, mut watches) = (links.subscribe(), links.watches.subscribe());
+    let mut routes = links.subscribe();
+    let mut watches = links.watches.subscribe();
     loop {
         advance(core);
         tokio::select! {
@@ -132,7 +135,8 @@ async fn arrived(core: &Core, link: &Link) {
 pub async fn advance_read_floor(core: &Core, link: &Link, revision: u64) {
     link.advance_read_floor(revision);
     arrived(core, link).await;
-    let (mut watches, newest) = (link.watches.subscribe(), link.watches.borrow().newest());
+    let mut watches = link.watches.subscribe();
+    let newest = link.watches.borrow().newest();
     drop(watches.wait_for(|watches| watches.has(revision, newest)).await);
 }
 
@@ -140,7 +144,8 @@ pub async fn advance_read_floor(core: &Core, link: &Link, revision: u64) {
 /// them.
 pub async fn in_step(core: &Core, link: &Link) {
     arrived(core, link).await;
-    let (mut covered, newest) = (link.covered.subscribe(), link.watches.borrow().newest());
+    let mut covered = link.covered.subscribe();
+    let newest = link.watches.borrow().newest();
     drop(covered.wait_for(|covered| *covered >= newest).await);
 }
 
@@ -203,7 +208,8 @@ async fn ask_followers(
     before: u64,
 ) -> Option<(Changes, Vec<SealedRange>)> {
     let map = core.map().filter(|_| core.applier.progress.borrow().level >= 3)?;
-    let (partition, within) = (map.partition(link.number)?, Duration::from_millis(core.config.election_timeout_ms / 2));
+    let partition = map.partition(link.number)?;
+    let within = Duration::from_millis(core.config.election_timeout_ms / 2);
     let mut answers = FuturesUnordered::new();
     for server in partition.servers.iter().filter(|server| *server != leader) {
         let request = Request::PastChanges(link.number, partition.cluster, wanted.clone());
@@ -211,7 +217,8 @@ async fn ask_followers(
     }
     // A child's replica that is still importing has revisions of its own, with an empty history.
     let opened = core.routes().origin(link.number).map_or(0, |split| split.opened);
-    let (mut best, mut from) = (None, before);
+    let mut best = None;
+    let mut from = before;
     while from > wanted.from
         && let Some(answer) = answers.next().await
     {

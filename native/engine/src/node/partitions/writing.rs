@@ -170,7 +170,8 @@ async fn send(
 /// [`renewals::renew`] for a partition.
 pub async fn renew(core: &Core, link: &Link, owner: Owner, ttl_ms: u64) -> Result<u64, Failure> {
     renewals::check(core)?;
-    let (mut known, renewal) = (link.leader.subscribe(), Renewal { partition: link.number, owner, ttl_ms });
+    let mut known = link.leader.subscribe();
+    let renewal = Renewal { partition: link.number, owner, ttl_ms };
     let leader = known.borrow_and_update().clone().ok_or_else(|| calls::no_leader(link))?;
     let renewing = async {
         if leader == core.config.name {

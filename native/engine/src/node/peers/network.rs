@@ -82,15 +82,12 @@ impl Network {
     }
 
     /// Sends `request` to all `targets` at once. Returns their responses in the same order.
-    pub fn ask_all<'a, C: Call<Request: Clone>>(
+    pub fn ask_all<'a, C: Call<Request: Clone> + 'static>(
         &'a self,
         targets: impl IntoIterator<Item = Target<'a>>,
         request: &C::Request,
         within: Duration,
-    ) -> JoinAll<BoxFuture<'a, Result<C::Response, Failure>>>
-    where
-        C: 'static,
-    {
+    ) -> JoinAll<BoxFuture<'a, Result<C::Response, Failure>>> {
         join_all(targets.into_iter().map(|target| self.ask::<C>(target, request.clone(), within).boxed()))
     }
 

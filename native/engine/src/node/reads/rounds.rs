@@ -21,7 +21,8 @@ const ASK_ALL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs rounds on request, until dropped.
 pub(super) async fn run(core: &Core) {
-    let (mut fastest, mut asked_all) = (BTreeSet::new(), Instant::now());
+    let mut fastest = BTreeSet::new();
+    let mut asked_all = Instant::now();
     loop {
         let askers = core.reads.askers().await;
         let began = Instant::now();
@@ -40,7 +41,8 @@ pub(super) async fn run(core: &Core) {
 
 /// Returns the log index that must be applied for reads that arrived before this call.
 async fn round(core: &Core, fastest: &mut BTreeSet<u64>) -> Result<u64, Failure> {
-    let (raft, begun) = (core.raft()?, Moment::now());
+    let raft = core.raft()?;
+    let begun = Moment::now();
     let within = Duration::from_millis(core.config.election_timeout_ms);
     let leader_state = leader_state(core, &raft).await?;
     if hands_over(&raft).await {
@@ -60,7 +62,8 @@ async fn round(core: &Core, fastest: &mut BTreeSet<u64>) -> Result<u64, Failure>
 async fn leader_state(core: &Core, raft: &RaftNode) -> Result<LeaderState, Failure> {
     let me = *raft.node_id();
     let leader_state = raft.with_raft_state(move |state| {
-        let (vote, members) = (*state.vote_ref(), state.membership_state.effective().clone());
+        let vote = *state.vote_ref();
+        let members = state.membership_state.effective().clone();
         let leads = state.server_state == ServerState::Leader && vote.committed && vote.leader_id.node_id == me;
         leads.then(|| (vote, state.local_committed().copied(), members))
     });
@@ -75,7 +78,8 @@ async fn leader_state(core: &Core, raft: &RaftNode) -> Result<LeaderState, Failu
 /// A new leader knows what earlier ones committed only after it has committed an entry of its own (Raft dissertation,
 /// 6.4).
 async fn first_commit(raft: &RaftNode, leader: LeaderId, within: Duration) -> Result<u64, Failure> {
-    let (mut progress, first) = (raft.watch_commit_progress(), Some(LogId { leader_id: leader, index: 0 }));
+    let mut progress = raft.watch_commit_progress();
+    let first = Some(LogId { leader_id: leader, index: 0 });
     match tokio::time::timeout(within, progress.wait_until_ge(&first)).await {
         Ok(Ok(Some(committed))) => Ok(committed.index),
         _ => Err(Failure::new(Code::Unavailable, "The new leader has not committed an entry yet.")),
@@ -124,11 +128,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_lease_is_its_leaders_and_shorter_than_the_voters_promise_also_while_the_machine_is_suspended() {
-        let (leader, timeout) = (LeaderId { term: 2, node_id: 1 }, Duration::from_millis(400));
+        let leader = LeaderId { term: 2, node_id: 1 };
+        let timeout = Duration::from_millis(400);
         let machine = Arc::new(Sleeper(AtomicU64::new(7_000)));
         let _entered = enter(machine.clone());
         let lease = || LeaderLease { leader, begun: Moment::now() };
-        let (first, later) = (lease(), LeaderId { term: 3, node_id: 1 });
+        let first = lease();
+        let later = LeaderId { term: 3, node_id: 1 };
         assert!(first.used(&leader, timeout) < 1.0 && first.used(&later, timeout) > 1.0);
         tokio::time::advance(Duration::from_millis(299)).await;
         assert!(first.used(&leader, timeout) < 1.0);

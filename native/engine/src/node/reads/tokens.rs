@@ -33,7 +33,8 @@ pub fn patience(core: &Core) -> Duration {
 
 /// Renews the lease on demand, and regularly while clients are connected. Runs until dropped.
 pub async fn run(core: &Arc<Core>) {
-    let (lease, mut watching) = (&core.clients.lease, false);
+    let lease = &core.clients.lease;
+    let mut watching = false;
     lease.wanted.notified().await;
     loop {
         let mut due = Instant::now() + RENEWAL;
@@ -60,7 +61,8 @@ async fn renew(core: &Arc<Core>, watching: &mut bool) -> Result<(), Failure> {
         reader.watch(0, false, TOKENS_PREFIX, lease.clone())?;
         *watching = true;
     }
-    let (round, began) = (lease.started.fetch_add(1, Ordering::AcqRel) + 1, Moment::now());
+    let round = lease.started.fetch_add(1, Ordering::AcqRel) + 1;
+    let began = Moment::now();
     catch_up(core).await?;
     let stale = lease.stale.swap(false, Ordering::AcqRel);
     let tokens = match lease.last().filter(|_| !stale) {
@@ -90,7 +92,8 @@ pub async fn catch_up(group: &Arc<Core>) -> Result<(), Failure> {
 
 /// Reads through the reading thread, because this one must not wait for the disk.
 async fn read_stored(core: &Core) -> Result<Vec<ScanEntry>, Failure> {
-    let (mut stored, mut more) = (Vec::<ScanEntry>::new(), core.reader.is_some());
+    let mut stored = Vec::<ScanEntry>::new();
+    let mut more = core.reader.is_some();
     while more {
         let after = stored.last().map(|last| last.key.clone());
         let scan = Read::Scan { prefix: Bytes::from_static(TOKENS_PREFIX), after, limit: 0, keys_only: false };
@@ -135,8 +138,11 @@ fn answer_host(core: &Core) {
 
 /// See [`crate::session::Op::Tokens`].
 pub fn list(core: &Core, body: Bytes) -> Result<Vec<u8>, Failure> {
-    let (lease, mut reader, mut out) = (&core.clients.lease, Reader::new(body), Vec::new());
-    let (expired_too, known) = (reader.u8()? == 1, reader.u64()?);
+    let lease = &core.clients.lease;
+    let mut reader = Reader::new(body);
+    let mut out = Vec::new();
+    let expired_too = reader.u8()? == 1;
+    let known = reader.u64()?;
     if let Some(tokens) = if expired_too { lease.last() } else { lease.current() } {
         out.put_u64_le(tokens.version());
         if tokens.version() != known {
@@ -149,7 +155,8 @@ pub fn list(core: &Core, body: Bytes) -> Result<Vec<u8>, Failure> {
 /// See [`crate::session::Op::Authorize`].
 pub fn authorize(core: &Core, body: Bytes) -> Result<Vec<u8>, Failure> {
     let mut reader = Reader::new(body);
-    let (hash, question) = (reader.bytes()?, reader.take(reader.remaining())?);
+    let hash = reader.bytes()?;
+    let question = reader.take(reader.remaining())?;
     let tokens = core.clients.lease.last();
     let rights = tokens.as_ref().and_then(|tokens| tokens.stored(&hash));
     Ok(vec![rights.map_or(Ok(false), |rights| rights.answer(&question))?.into()])

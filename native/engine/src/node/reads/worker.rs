@@ -58,7 +58,8 @@ pub fn spawn_reader(core: &Arc<Core>, reader: KvReader) -> Result<Worker, Failur
 }
 
 async fn serve(core: Arc<Core>, reader: KvReader) {
-    let (mut started, mut answers) = (false, Answers::default());
+    let mut started = false;
+    let mut answers = Answers::default();
     loop {
         let waiting = core.reads.lanes.try_next();
         if answers.are_due() || !waiting.as_ref().is_some_and(|(_, (one, ..))| is_get(one.then.body())) {
@@ -66,7 +67,8 @@ async fn serve(core: Arc<Core>, reader: KvReader) {
         }
         let next = if waiting.is_some() { waiting } else { core.reads.lanes.next().await };
         let Some((lane, (one, mut counting, charge))) = next else { return };
-        let (ticket, operation) = (one.ticket, one.then.body());
+        let ticket = one.ticket;
+        let operation = one.then.body();
         // Requests that were answered meanwhile (timed out, closed) need no disk access.
         if core.requests.deadline(ticket).is_none() {
             continue;
@@ -102,7 +104,8 @@ async fn serve(core: Arc<Core>, reader: KvReader) {
 
 /// Answers `one` if its consumer has room for `response`. Otherwise it returns to its `lane` once there is.
 fn answer_large(core: &Arc<Core>, lane: Lane, one: Waiting, response: Bytes, charge: Option<Charge>) {
-    let (ticket, bytes) = (one.ticket, response.len());
+    let ticket = one.ticket;
+    let bytes = response.len();
     let consumer = match &one.then {
         // The server keeps what it reads for itself.
         then if lane.user == 0 || !unread::is_repeatable(then.body()) => None,

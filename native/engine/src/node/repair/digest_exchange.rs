@@ -84,7 +84,9 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
     let own = core.applier.divergence.own.clone();
     // For each member the version of this node's digests that it has.
     let mut told: BTreeMap<u64, u64> = BTreeMap::new();
-    let (mut index, mut position, mut since) = (0, 0, Instant::now());
+    let mut index = 0;
+    let mut position = 0;
+    let mut since = Instant::now();
     loop {
         // Check again in either case.
         let _timeout_or_digest = tokio::time::timeout_at(aligned::next(POLL_INTERVAL), own.news.notified()).await;

@@ -93,7 +93,8 @@ async fn rebuild(core: &Arc<Core>, from: Option<&str>, deadline: Instant) -> Res
     core.applier.queue.push(Work::Hold(Hold { held, replacement }));
     let next = next.await.map_err(|_| Failure::closed())?;
     let snapshot = take_from_any(core, &donors, next, deadline).await?;
-    let (index, last) = (snapshot.index, snapshot.meta.last_log_id);
+    let index = snapshot.index;
+    let last = snapshot.meta.last_log_id;
     let directory = core.snapshots.directory();
     let snapshot = blocking(move || directory.replace(snapshot)).await?;
     let (installed, done) = oneshot::channel();
@@ -141,7 +142,8 @@ fn donors(core: &Core) -> Result<Vec<Donor>, Failure> {
     let voter = |id: &u64| membership.voter_ids().any(|voter| voter == *id);
     let mut donors: Vec<Donor> =
         others.map(|(id, member)| Donor { id: *id, member: member.clone(), voter: voter(id) }).collect();
-    let (diverged, leader) = (core.applier.divergence.diverged(), core.leadership.borrow().leader_id());
+    let diverged = core.applier.divergence.diverged();
+    let leader = core.leadership.borrow().leader_id();
     let wrong = |donor: &Donor| diverged.iter().any(|one| one.node == donor.id && one.certain);
     donors.retain(|donor| !wrong(donor));
     donors.sort_by_key(|donor| (diverged.iter().any(|one| one.node == donor.id), Some(donor.id) == leader, donor.id));

@@ -57,7 +57,8 @@ impl Coordinator {
     /// `plan` has at least two parts.
     pub fn new(id: TxnId, plan: Plan, epoch: u64, version: u16, began: Instant) -> Coordinator {
         debug_assert!(plan.parts.len() >= 2 && plan.parts.is_sorted_by(|one, next| one.partition < next.partition));
-        let (current, (failed, vetoes, outcomes)) = (plan.parts.len() - 1, Default::default());
+        let current = plan.parts.len() - 1;
+        let (failed, vetoes, outcomes) = Default::default();
         Coordinator { id, version, sent: false, began, epoch, plan, current, failed, vetoes, outcomes }
     }
 
@@ -91,7 +92,9 @@ impl Coordinator {
     /// The next `Prepare`, or the `Decide`. A `Prepare` asks for twice the time of the last aborted attempt, so that a
     /// slow transaction is not aborted again and again, but not for more than is `left` until the deadline.
     pub fn command(&self, last_attempt: Duration, left: Duration) -> TwoPhase {
-        let (id, epoch, part) = (self.id, self.epoch, self.plan.parts[self.current].txn.clone());
+        let id = self.id;
+        let epoch = self.epoch;
+        let part = self.plan.parts[self.current].txn.clone();
         if self.current > 0 {
             let extension = (EXTENSION_PER_PREPARE * (self.current as u32 - 1)).max(last_attempt * 2).min(left);
             let extension_ms = extension.as_millis().try_into().unwrap_or(u16::MAX);

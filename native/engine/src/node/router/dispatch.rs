@@ -122,7 +122,8 @@ impl Dispatch<'_> {
     }
 
     fn adopt_routes(&mut self) {
-        let (known, routes) = (self.routes().splits().len(), self.sender.routes());
+        let known = self.routes().splits().len();
+        let routes = self.sender.routes();
         for split in routes.splits().iter().skip(known) {
             debug_assert!(split.parent < split.child, "holds are released in ascending order");
             self.state.holds.entry(split.parent).or_default();

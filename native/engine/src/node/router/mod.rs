@@ -123,7 +123,8 @@ impl Router {
         timeout: Duration,
         reply: Reply,
     ) -> Result<u64, Failure> {
-        let (deadline, mut state) = (coarse::deadline(timeout), self.state.lock());
+        let deadline = coarse::deadline(timeout);
+        let mut state = self.state.lock();
         if state.closed {
             return Err(Failure::closed());
         }

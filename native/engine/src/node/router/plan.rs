@@ -69,7 +69,8 @@ impl Plan {
 
     /// The outcome of the whole, given that of each part and the first failed guard with its part.
     pub fn assemble(&self, outcomes: &[TxnOutcome], failed: Option<(usize, FailedGuard)>) -> Outcome {
-        let (branch, mut results) = (usize::from(failed.is_some()), BTreeMap::new());
+        let branch = usize::from(failed.is_some());
+        let mut results = BTreeMap::new();
         for (part, outcome) in self.parts.iter().zip(outcomes) {
             if part.writes[branch].len() != outcome.results.len() {
                 return Err(mismatch());

@@ -103,7 +103,9 @@ impl Queue {
 
     /// Reserves the place of a request, and returns it as if taken.
     pub fn add(&mut self, command: Routed, txn: Txn, partitions: u128) -> Request {
-        let (order, deadline, bytes) = (command.origin.order, command.deadline, command.body.len());
+        let order = command.origin.order;
+        let deadline = command.deadline;
+        let bytes = command.body.len();
         debug_assert!(!self.entries.contains_key(&order), "a request is queued once");
         let accesses = accesses(&txn);
         self.conflicts.add(order, &accesses);

@@ -42,7 +42,9 @@ impl Sender for Narrow {
 
 #[tokio::test(start_paused = true)]
 async fn held_requests_keep_their_order_if_they_overflow_the_window() {
-    let (router, sender, mut sent) = (Router::default(), Narrow::default(), Vec::new());
+    let router = Router::default();
+    let sender = Narrow::default();
+    let mut sent = Vec::new();
     sender.0.identify(1, 1);
     router.state.lock().holds.insert(0, Hold::default());
     let bodies = [("a", 150), ("b", 150), ("ready", 0)]

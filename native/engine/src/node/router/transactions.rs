@@ -56,7 +56,8 @@ impl Dispatch<'_> {
             Ok(coordinator) => request.coordinator.insert(coordinator),
             Err(failure) => return self.discard(request, Err(failure)),
         };
-        let (partition, lane) = (coordinator.partition(), coordinator.lane());
+        let partition = coordinator.partition();
+        let lane = coordinator.lane();
         // Transactions in progress may be waiting for a request that came back from a window.
         if request.lane.is_none() && request.setback.is_none() {
             let running = self.state.transactions.lanes.entry(lane).or_default();
@@ -74,7 +75,8 @@ impl Dispatch<'_> {
         if self.state.holds.contains_key(&partition) {
             return self.state.queue.put(request, Some(Wait::Window(partition)));
         }
-        let (origin, deadline) = (request.command.origin, request.command.deadline);
+        let origin = request.command.origin;
+        let deadline = request.command.deadline;
         let step = coordinator.command(request.last_attempt, deadline.saturating_duration_since(Instant::now()));
         let sent = step.encode().and_then(|body| {
             let command = Routed { origin, body, deadline, reply: self.reply_to(origin.order, partition) };
@@ -100,7 +102,8 @@ impl Dispatch<'_> {
     }
 
     fn begin(&mut self, txn: &Txn) -> Result<Box<Coordinator>, Failure> {
-        let (plan, version) = (Plan::of(txn, self.routes())?, self.routes().version());
+        let plan = Plan::of(txn, self.routes())?;
+        let version = self.routes().version();
         let Transactions { last, epochs, .. } = &mut self.state.transactions;
         // Random, because a restore can repeat incarnations.
         let run = if last.number == 0 { random_u64()? } else { last.run };
@@ -110,7 +113,8 @@ impl Dispatch<'_> {
     }
 
     fn reply_to(&self, order: u64, partition: u16) -> Reply {
-        let (answers, wake) = (self.state.transactions.answers.clone(), self.wake.clone());
+        let answers = self.state.transactions.answers.clone();
+        let wake = self.wake.clone();
         Reply::Call(Box::new(move |outcome| {
             answers.lock().push((order, partition, outcome));
             wake.notify_one();

@@ -72,14 +72,19 @@ pub async fn run(core: &Core, raft: &RaftNode) {
     if core.reader.is_none() {
         return pending().await;
     }
-    let (mut space, mut leadership) = (core.space.latest.subscribe(), core.leadership.subscribe());
+    let mut space = core.space.latest.subscribe();
+    let mut leadership = core.leadership.subscribe();
     // `core` keeps these channels open.
     drop(space.wait_for(Option::is_some).await);
     drop(core.applier.progress.subscribe().wait_for(|progress| progress.level >= Shortage::VERSION).await);
-    let (mut answers, mut asked, mut calls) = (Answers::new(), BTreeSet::new(), FuturesUnordered::new());
-    let (me, budget) = (*raft.node_id(), &core.write_budget);
+    let mut answers = Answers::new();
+    let mut asked = BTreeSet::new();
+    let mut calls = FuturesUnordered::new();
+    let me = *raft.node_id();
+    let budget = &core.write_budget;
     loop {
-        let (voters, running_out) = (Voters::of(core, raft), is_running_out(&space.borrow()));
+        let voters = Voters::of(core, raft);
+        let running_out = is_running_out(&space.borrow());
         drop(leadership.borrow_and_update());
         if core.leads() || running_out {
             let others = voters.addresses().map(|(id, address)| (id, Some(address.to_owned())));
@@ -90,7 +95,8 @@ pub async fn run(core: &Core, raft: &RaftNode) {
             (answers, asked, calls) = Default::default();
             *budget.limit.lock() = Limit::NONE;
         }
-        let (soon, later) = (aligned::next(INTERVAL_NEARLY_FULL), aligned::next(INTERVAL));
+        let soon = aligned::next(INTERVAL_NEARLY_FULL);
+        let later = aligned::next(INTERVAL);
         let next_round = async {
             sleep(GAP).await;
             tokio::select! {
@@ -122,7 +128,8 @@ pub async fn run(core: &Core, raft: &RaftNode) {
 /// A voter does not announce that it has room again. Even if the quorum does not need it now, its last answer decides
 /// as soon as another voter stops. The current limit counts too, since it outlasts the answers while no quorum is up.
 fn is_any_nearly_full(budget: &WriteBudget, answers: &Answers) -> bool {
-    let (current, position) = (*budget.limit.lock(), budget.position());
+    let current = *budget.limit.lock();
+    let position = budget.position();
     answers.values().flatten().chain([&current]).any(|limit| limit.end.saturating_sub(position) < NEARLY_FULL_BYTES)
 }
 

@@ -11,16 +11,11 @@ use crate::base::error::Failure;
 use crate::base::machine::Outcome;
 use crate::base::meter::Phase;
 use crate::node::core::Core;
-use crate::node::launch::{self};
-use crate::node::partitions::reading::{self};
 use crate::node::partitions::split::requests::{self, SplitRequest};
-use crate::node::partitions::watching::{self};
-use crate::node::partitions::{self, admin, backups, recovery};
+use crate::node::partitions::{admin, backups, recovery};
 use crate::node::peers::messages::{Change, decode, encode};
 use crate::node::repair::rebuild;
-use crate::node::report::inspect::{self};
 use crate::node::report::members;
-use crate::node::report::status::{self, types::Status};
 use crate::node::requests::Effect;
 use crate::node::space::compaction;
 use crate::partitions::recovery::Order;
@@ -33,8 +28,9 @@ impl Node {
         crate::node::report::partitions::all(&self.core)
     }
 
-    /// Moves partition `number` to `servers`, of which the first is to lead, and keeps it there while they run. Without servers it is
-    /// placed automatically again. Fails with `Invalid`, `Membership`, `Unavailable`, and with `Timeout`, after which the move goes on.
+    /// Moves partition `number` to `servers`, of which the first is to lead, and keeps it there while they run. Without
+    /// servers it is placed automatically again. Fails with `Invalid`, `Membership`, `Unavailable`, and with `Timeout`,
+    /// after which the move goes on.
     pub fn move_partition(&self, number: u16, servers: Vec<String>, timeout: Duration) -> BoxFuture<'static, Outcome> {
         self.request(timeout, Effect::Possible, |_, ticket| self.begin_move(ticket, number, servers))
     }
@@ -87,8 +83,8 @@ impl Node {
         self.change(Change::Add { name: name.into(), address: address.into(), voter }, timeout)
     }
 
-    /// Removes the member `name`, also from the groups that run on this node. Other servers get its partitions first. Fails with
-    /// `Membership`, `Unavailable`, and with `Timeout`, after which the removal goes on.
+    /// Removes the member `name`, also from the groups that run on this node. Other servers get its partitions first.
+    /// Fails with `Membership`, `Unavailable`, and with `Timeout`, after which the removal goes on.
     pub fn remove_member(&self, name: &str, timeout: Duration) -> BoxFuture<'static, Outcome> {
         self.change(Change::Remove { name: name.into() }, timeout)
     }
@@ -143,9 +139,9 @@ impl Node {
         });
     }
 
-    /// Writes the backup of a store in partitions to a file in the data directory, and returns `index u64 · path`; the caller deletes the
-    /// file. It has every write that was acknowledged before the call, as of one moment. Fails with `Invalid` for
-    /// another store, whose snapshot is its backup, and with `Unavailable`, `Overloaded`, `Io`.
+    /// Writes the backup of a store in partitions to a file in the data directory, and returns `index u64 · path`; the
+    /// caller deletes the file. It has every write that was acknowledged before the call, as of one moment. Fails with
+    /// `Invalid` for another store, whose snapshot is its backup, and with `Unavailable`, `Overloaded`, `Io`.
     pub fn backup(&self, timeout: Duration) -> BoxFuture<'static, Outcome> {
         self.request(timeout, Effect::Report, |_, ticket| self.begin_backup(ticket, false))
     }
@@ -206,8 +202,9 @@ impl Node {
         compaction::progress(&self.core)
     }
 
-    /// Replaces the wrong state of this node by another member's, and returns the index of the new state. A leader transfers
-    /// its leadership first. Nothing is applied here meanwhile. Fails with `Membership`, `Unavailable`, `Timeout`.
+    /// Replaces the wrong state of this node by another member's, and returns the index of the new state. A leader
+    /// transfers its leadership first. Nothing is applied here meanwhile. Fails with `Membership`, `Unavailable`,
+    /// `Timeout`.
     pub fn rebuild(&self, timeout: Duration) -> BoxFuture<'static, Outcome> {
         self.request(timeout, Effect::Possible, |core, ticket| self.begin_rebuild(core, None, ticket))
     }

@@ -49,7 +49,8 @@ pub fn candidates(core: &Core, id: u64, member: &Member) -> Vec<String> {
 
 /// Tells the transport where each member is, until dropped.
 pub async fn route(core: &Core, raft: &RaftNode) {
-    let (mut metrics, mut routes) = (raft.server_metrics(), BTreeMap::new());
+    let mut metrics = raft.server_metrics();
+    let mut routes = BTreeMap::new();
     let mut previous = metrics.borrow_watched().membership_config.clone();
     loop {
         let membership = metrics.borrow_watched().membership_config.clone();

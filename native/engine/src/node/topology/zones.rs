@@ -24,7 +24,8 @@ pub async fn run(core: &Core) {
     let mut heard = core.applier.links.zones.subscribe();
     let mut tick = tokio::time::interval(core.partition_poll_interval());
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut asked, mut answers) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut asked = BTreeSet::new();
+    let mut answers = FuturesUnordered::new();
     loop {
         let in_use = !known(core).is_empty();
         tokio::select! {

@@ -11,7 +11,8 @@ use crate::node::writes::client_commands;
 /// Ends an epoch whenever this node has led for its whole length, so outages do not count. Runs until dropped.
 pub async fn run(core: &Core) {
     let length = Duration::from_millis((core.config.client_ttl_ms / IDLE_EPOCHS).max(1));
-    let (mut leadership, clients) = (core.leadership.subscribe(), &core.applier.clients);
+    let mut leadership = core.leadership.subscribe();
+    let clients = &core.applier.clients;
     loop {
         drop(leadership.borrow_and_update());
         let epoch = clients.epoch();

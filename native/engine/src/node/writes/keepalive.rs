@@ -87,7 +87,8 @@ async fn renew_session(core: &Arc<Core>, lives: watch::Receiver<Lives>) {
         }
     };
     let next_leader = || {
-        let (mut leadership, term) = (core.leadership.subscribe(), core.leadership.borrow().term);
+        let mut leadership = core.leadership.subscribe();
+        let term = core.leadership.borrow().term;
         async move { drop(leadership.wait_for(|view| view.leader.is_some() && view.term != term).await) }
     };
     let submit = |command, timeout| core.pending.call(command, REQUIRED_VERSION, timeout);
@@ -200,7 +201,8 @@ fn sessions(core: &Core) -> Vec<&Pending> {
 
 /// Yields pauses while earlier requests that may need the session, such as writes under a lock, are being routed.
 fn drain_pauses(core: &Core) -> impl Iterator<Item = Duration> {
-    let (needed, count) = (core.links().is_some() && !sessions(core).is_empty(), core.router.submitted());
+    let needed = core.links().is_some() && !sessions(core).is_empty();
+    let count = core.router.submitted();
     (0..DRAIN_POLLS).map_while(move |_| (needed && core.router.has_before(count, core.windows())).then_some(DRAIN_POLL))
 }
 

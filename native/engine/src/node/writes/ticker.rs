@@ -114,7 +114,8 @@ impl Ticker {
             }
             let Some(last) = self.last.as_mut().filter(|last| last.term == term) else { break };
             let next = *next_tick.borrow_and_update();
-            let (now, applied) = (Instant::now(), next.term == term && next.stamp_ms >= last.stamp_ms);
+            let now = Instant::now();
+            let applied = next.term == term && next.stamp_ms >= last.stamp_ms;
             let stamped = self.origin + Duration::from_millis(next.stamp_ms);
             let wake = match &mut last.progress {
                 Progress::Proposed(committed) => {

@@ -61,7 +61,8 @@ struct Shared {
 impl Relayed {
     /// Connects over `direct`. It introduces itself to relays as `identity`, which must be the root group's.
     pub fn new(direct: Arc<dyn Wire>, identity: impl Fn() -> Identity + Send + Sync + 'static) -> Relayed {
-        let (identity, room) = (Box::new(identity), Arc::new(Semaphore::new(RELAYED_CONNECTIONS_MAX)));
+        let identity = Box::new(identity);
+        let room = Arc::new(Semaphore::new(RELAYED_CONNECTIONS_MAX));
         let (relays, counters, accepted) = Default::default();
         Relayed(Arc::new(Shared { direct, identity, relays, room, counters, accepted }))
     }
@@ -128,7 +129,8 @@ impl Relayed {
 
     /// Completes when `address` no longer has `relay`.
     fn changed(&self, address: &str, relay: Option<Relay>) -> BoxFuture<'static, ()> {
-        let (mut relays, address) = (self.0.relays.subscribe(), address.to_owned());
+        let mut relays = self.0.relays.subscribe();
+        let address = address.to_owned();
         Box::pin(async move { drop(relays.wait_for(|relays| relays.get(&address) != relay.as_ref()).await) })
     }
 
@@ -145,7 +147,8 @@ impl Relayed {
 
 impl Wire for Relayed {
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
-        let (wire, address) = (self.clone(), address.to_owned());
+        let wire = self.clone();
+        let address = address.to_owned();
         Box::pin(async move {
             loop {
                 let relay = wire.0.relays.borrow().get(&address).cloned();
@@ -161,7 +164,8 @@ impl Wire for Relayed {
     }
 
     fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
-        let (listening, counters) = (self.0.direct.listen(address), self.0.accepted.clone());
+        let listening = self.0.direct.listen(address);
+        let counters = self.0.accepted.clone();
         Box::pin(async move { Ok(Box::new(CountingListener(listening.await?, counters)) as Box<dyn Listener>) })
     }
 

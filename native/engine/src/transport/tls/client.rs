@@ -77,7 +77,8 @@ fn connector(roots: Arc<RootCertStore>, certificate: Arc<NoCertificate>) -> io::
 
 impl Wire for ClientTls {
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
-        let (trust, address) = (self.0.clone(), address.to_owned());
+        let trust = self.0.clone();
+        let address = address.to_owned();
         Box::pin(async move {
             let host = host_of(&address)?;
             let stream = connect_tcp(&address).await?;

@@ -43,8 +43,11 @@ pub(super) fn periods(chain: &[CertificateDer], roots: &[CertificateDer], files:
 fn parse(mut der: &[u8]) -> Option<Certificate<'_>> {
     let fields = &mut take(&mut take(&mut der, SEQUENCE)?, SEQUENCE)?;
     let _optional_version = take(fields, VERSION);
-    let (_serial, _algorithm) = (take(fields, INTEGER)?, take(fields, SEQUENCE)?);
-    let (issuer, mut period, subject) = (take(fields, SEQUENCE)?, take(fields, SEQUENCE)?, take(fields, SEQUENCE)?);
+    let _serial = take(fields, INTEGER)?;
+    let _algorithm = take(fields, SEQUENCE)?;
+    let issuer = take(fields, SEQUENCE)?;
+    let mut period = take(fields, SEQUENCE)?;
+    let subject = take(fields, SEQUENCE)?;
     Some(Certificate { issuer, subject, not_before_ms: time_ms(&mut period)?, not_after_ms: time_ms(&mut period)? })
 }
 

@@ -59,10 +59,12 @@ fn a_range_deletion_is_reported_with_its_caller_and_count_and_ordinary_writes_ar
 #[test]
 fn bulk_writes_exports_and_the_administration_of_queues_and_logs_are_always_reported() {
     run(LAYOUTS[0], async |fleet| {
-        let (client, name) = (fleet.connect(&["a"]).await, Bytes::from_static(b"\x20mail\0"));
+        let client = fleet.connect(&["a"]).await;
+        let name = Bytes::from_static(b"\x20mail\0");
         let deletes = |count: u32| writes((0..count).map(|key| Write::Delete { key: format!("k{key}").into() }));
         let puts = |count: u32| writes((0..count).flat_map(|key| Txn::put(format!("k{key}"), "").writes));
-        let (queue, log) = (Queue(&name), Log(&name));
+        let queue = Queue(&name);
+        let log = Log(&name);
         for (txn, expected) in [
             (deletes(99), None),
             (deletes(100), Some("runTransaction")),
@@ -92,7 +94,8 @@ fn bulk_writes_exports_and_the_administration_of_queues_and_logs_are_always_repo
 fn a_large_first_page_of_values_is_reported_unless_its_keys_are_the_librarys_own() {
     for layout in LAYOUTS {
         run(layout, async |fleet| {
-            let (client, queues) = (fleet.connect(&["a"]).await, "\x01\x30\x21\x02quorate.queues\0x");
+            let client = fleet.connect(&["a"]).await;
+            let queues = "\x01\x30\x21\x02quorate.queues\0x";
             for prefix in ["k/", queues] {
                 let puts = writes((0..100).flat_map(|key| Txn::put(format!("{prefix}{key}"), "").writes));
                 client.write(command(&puts), LONG).await.unwrap();
@@ -146,7 +149,8 @@ fn wrong_tokens_and_missing_rights_are_reported_without_the_secret() {
         assert_eq!((*kind, found), (Refusal, ["nil", "connect", "denied"]));
         assert!(!entry.contains("guessed"), "{entry}");
 
-        let (client, reserved) = (fleet.connect(&["a"]).await, Bytes::from_static(b"\x02_tokens/x"));
+        let client = fleet.connect(&["a"]).await;
+        let reserved = Bytes::from_static(b"\x02_tokens/x");
         entries(fleet);
         assert_eq!(client.write(command(&Txn::put(reserved.clone(), "")), LONG).await.unwrap_err().code, Code::Denied);
         client.read(Consistency::Local, Read::Get { key: reserved.clone() }.encode().into(), LONG).await.unwrap_err();
@@ -164,7 +168,8 @@ fn wrong_tokens_and_missing_rights_are_reported_without_the_secret() {
 #[test]
 fn a_command_that_is_sent_again_keeps_its_id_and_says_so_on_any_gateway() {
     run(LAYOUTS[0], async |fleet| {
-        let (mut first, body) = (Raw::connect(fleet, 1).await, command(&writes([delete_range("p", "q")])));
+        let mut first = Raw::connect(fleet, 1).await;
+        let body = command(&writes([delete_range("p", "q")]));
         let incarnation = first.register().await;
         first.execute(incarnation, 1, body.clone()).await.unwrap();
         first.execute(incarnation, 1, body.clone()).await.unwrap();
@@ -192,7 +197,8 @@ fn a_command_whose_connection_ends_first_has_an_unknown_outcome() {
         fleet.network.heal();
         deleted.await.unwrap();
         let all = entries(fleet);
-        let (first, last) = (&all[0].1, &all[all.len() - 1].1);
+        let first = &all[0].1;
+        let last = &all[all.len() - 1].1;
         assert_eq!([field(first, "outcome"), field(last, "outcome")], [Some("unknown"), Some("ok")]);
         assert_eq!(field(first, "id"), field(last, "id"));
     });

@@ -91,7 +91,8 @@ fn reads_of_keys_that_stay_locked_hold_up_nothing_else_and_finish_with_the_trans
 fn local_reads_after_a_lock_do_not_each_wait_for_a_stuck_transaction() {
     run_apart(async |fleet| {
         strand_transaction(fleet).await;
-        let (node, began) = (fleet.node("b"), Instant::now());
+        let node = fleet.node("b");
+        let began = Instant::now();
         node.catch_up();
         for _ in 0..20 {
             node.read(Consistency::Local, Read::Get { key: "y".into() }.encode().into(), LONG).await.unwrap();

@@ -29,7 +29,8 @@ fn addresses(names: &str) -> Vec<String> {
 #[test]
 fn a_client_that_discovers_servers_survives_the_replacement_of_all_of_them() {
     run(LAYOUTS[0], async |fleet| {
-        let (client, fixed) = (fleet.connect_with(&["a"], |it| it.discover = true).await, fleet.connect(&["a"]).await);
+        let client = fleet.connect_with(&["a"], |it| it.discover = true).await;
+        let fixed = fleet.connect(&["a"]).await;
         let began = lock(&client).await;
         for (old, new, left) in [("a", "d", "bcd"), ("b", "e", "cde"), ("c", "f", "def")] {
             let mut config = fleet.config(new);
@@ -134,7 +135,8 @@ fn a_client_backs_off_once_every_server_has_failed() {
 fn reads_beyond_the_window_wait_instead_of_being_refused() {
     for layout in LAYOUTS {
         run(layout, async |fleet| {
-            let (client, get) = (fleet.connect(&NAMES).await, Read::Get { key: "k".into() }.encode());
+            let client = fleet.connect(&NAMES).await;
+            let get = Read::Get { key: "k".into() }.encode();
             let read = |_| client.read(Consistency::Linearizable, get.clone().into(), LONG);
             assert!(join_all((0..3 * CLIENT_READS_MAX).map(read)).await.iter().all(Result::is_ok));
             assert_eq!(client.report().reconnects, 0);

@@ -52,7 +52,8 @@ async fn assert_prompt<T, E: std::fmt::Debug>(read: impl Future<Output = Result<
 fn a_burst_of_reads_delays_only_its_sender() {
     for layout in LAYOUTS {
         with_slow_reads(layout, async |fleet| {
-            let (greedy, modest) = (fleet.connect(&["a"]).await, fleet.connect(&["a"]).await);
+            let greedy = fleet.connect(&["a"]).await;
+            let modest = fleet.connect(&["a"]).await;
             let of_client = (0..200).map(|_| greedy.read(Linearizable, get(), LONG));
             let burst = Vec::from_iter(of_client.chain((0..200).map(|_| fleet.a().read(Linearizable, get(), LONG))));
             let begun = Instant::now();

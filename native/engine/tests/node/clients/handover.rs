@@ -31,7 +31,8 @@ async fn close(node: &Node) -> Duration {
 
 /// Increments a counter until `done`, and returns the longest latency.
 async fn load<F: Future<Output = Outcome>>(done: &Cell<bool>, write: impl Fn() -> F) -> Duration {
-    let (mut longest, mut count) = (Duration::ZERO, number(write().await));
+    let mut longest = Duration::ZERO;
+    let mut count = number(write().await);
     while !done.get() {
         let began = Instant::now();
         count += 1;
@@ -45,8 +46,10 @@ async fn load<F: Future<Output = Outcome>>(done: &Cell<bool>, write: impl Fn() -
 fn no_write_fails_or_waits_for_an_election_timeout_whichever_server_closes() {
     for (layout, at) in LAYOUTS.into_iter().flat_map(|layout| [0, 1, 2].map(|at| (layout, at))) {
         run(layout, async |fleet| {
-            let (closing, other) = (&fleet.nodes[NAMES[at]], &fleet.nodes[NAMES[(at + 1) % 3]]);
-            let (client, done) = (fleet.connect_at(NAMES[at], &NAMES).await, Cell::new(false));
+            let closing = &fleet.nodes[NAMES[at]];
+            let other = &fleet.nodes[NAMES[(at + 1) % 3]];
+            let client = fleet.connect_at(NAMES[at], &NAMES).await;
+            let done = Cell::new(false);
             let stop = async {
                 pause(100).await;
                 let own = [add(closing, "b"), add(closing, "y")];
@@ -55,7 +58,8 @@ fn no_write_fails_or_waits_for_an_election_timeout_whichever_server_closes() {
                 pause(100).await;
                 done.set(true);
             };
-            let (low, high) = (load(&done, || add(other, "a")), load(&done, || add(other, "z")));
+            let low = load(&done, || add(other, "a"));
+            let high = load(&done, || add(other, "z"));
             let (low, high, remote, ()) = tokio::join!(low, high, load(&done, || increment(&client)), stop);
             assert!(low.max(high).max(remote) <= PROMPT, "{low:?} {high:?} {remote:?}");
         });

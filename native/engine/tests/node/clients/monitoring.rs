@@ -75,8 +75,10 @@ fn slow_round_trips_cause_one_event_even_if_they_come_and_go() {
 #[test]
 fn an_expired_certificate_is_reported_from_the_start_until_it_is_replaced() {
     for raft_port in [true, false] {
-        let (cluster, authority) = (Cluster::new(&["a"]), Authority::new());
-        let (mut config, directory) = (cluster.config("a"), cluster.data_dir("tls"));
+        let cluster = Cluster::new(&["a"]);
+        let authority = Authority::new();
+        let mut config = cluster.config("a");
+        let directory = cluster.data_dir("tls");
         config.tls = Some(authority.issue_until(&directory, &["127.0.0.1"], 2001));
         if !raft_port {
             config.servers.insert("a".into(), String::new());

@@ -145,14 +145,16 @@ fn writers_that_keep_retrying_hardly_use_the_log() {
     run(with_quota, async |fleet| {
         let client = fleet.connect(&["b"]).await;
         fill(fleet.a()).await;
-        let (before, began) = (fleet.a().index(), tokio::time::Instant::now());
+        let before = fleet.a().index();
+        let began = tokio::time::Instant::now();
         for _ in 0..300 {
             let of_client = client.write(command(&Txn::put("k", "v")), LONG);
             assert_eq!(put(fleet.node("c"), "k").await, Err(Code::NoSpace));
             assert_eq!(of_client.await.unwrap_err().code, Code::NoSpace);
             pause(5).await;
         }
-        let (logged, seconds) = (fleet.a().index() - before, began.elapsed().as_secs() + 1);
+        let logged = fleet.a().index() - before;
+        let seconds = began.elapsed().as_secs() + 1;
         assert!(logged <= 12 * seconds, "{logged} commands in {seconds} s");
     });
 }

@@ -15,7 +15,8 @@ use crate::support::store::outcome;
 
 /// Each prefix stays within one log, and a child's revisions continue above its parent's.
 async fn assert_ordered_during(fleet: &Fleet, work: impl Future<Output = ()>) {
-    let (client, done) = (fleet.connect(&["b"]).await, Cell::new(false));
+    let client = fleet.connect(&["b"]).await;
+    let done = Cell::new(false);
     let pipeline = async |sender: Sender, prefix: &str| {
         let mut pending = Vec::new();
         while !done.get() {
@@ -59,7 +60,8 @@ fn retries_for_a_locked_key_hardly_delay_other_keys() {
             }
             times.into_iter().max().unwrap()
         };
-        let (usual, mut manual) = (slowest().await, Manual::connect(fleet).await);
+        let usual = slowest().await;
+        let mut manual = Manual::connect(fleet).await;
         manual.send(2, prepare(manual.id, 1)).await.unwrap();
         let blocked = Sender::Member(&fleet.nodes["b"]).write(&Txn::put("x", ""));
         let beside = slowest().await;

@@ -74,7 +74,10 @@ fn reads_that_wait_for_a_dead_partition_do_not_hold_up_others() {
 fn a_client_that_only_reads_or_watches_leaves_a_gateway_that_cannot_reach_the_partition() {
     run_apart(async |fleet| {
         let connect = || fleet.connect_at("b", &NAMES);
-        let (patient, hasty, watcher, other) = (connect().await, connect().await, connect().await, connect().await);
+        let patient = connect().await;
+        let hasty = connect().await;
+        let watcher = connect().await;
+        let other = connect().await;
         let seen = [Seen::watching(&watcher, &["b"]), Seen::watching(&other, &["x"])];
         pass(1).await;
         fleet.network.separate("b", &["c"]);
@@ -93,7 +96,8 @@ fn a_client_that_only_reads_or_watches_leaves_a_gateway_that_cannot_reach_the_pa
 fn a_dead_partition_costs_a_reader_neither_its_connection_nor_its_session() {
     run_apart(async |fleet| {
         let client = fleet.connect_at("b", &NAMES).await;
-        let (began, seen) = (lock(&client).await, Seen::watching(&client, &["b"]));
+        let began = lock(&client).await;
+        let seen = Seen::watching(&client, &["b"]);
         fleet.kill("c").await;
         for _ in 0..4 {
             read(&client, get("b"), Duration::from_secs(10)).await.unwrap_err();
@@ -126,14 +130,16 @@ fn a_client_does_not_trade_one_partition_for_another() {
 #[test]
 fn a_transaction_locks_nothing_while_its_decider_is_down() {
     run_apart(async |fleet| {
-        let (client, txn) = (fleet.connect(&["a"]).await, command(&transfer()));
+        let client = fleet.connect(&["a"]).await;
+        let txn = command(&transfer());
         client.write(txn.clone(), LONG).await.unwrap();
         fleet.write(transfer()).await;
         pass(1).await;
         fleet.kill("c").await;
         pass(5).await;
         let both = |timeout| join_all([client.write(txn.clone(), timeout), fleet.a().write(txn.clone(), timeout)]);
-        let (hasty, patient) = (both(Duration::from_secs(4)), both(LONG));
+        let hasty = both(Duration::from_secs(4));
+        let patient = both(LONG);
         for _ in 0..5 {
             pass(1).await;
             assert!(fleet.a().inspect_store(2).unwrap().intents().is_empty());

@@ -57,7 +57,9 @@ fn pipelined(incarnation: u64, after: u64) -> Request {
 fn a_batch_without_its_predecessor_has_no_effect_and_is_answered_at_once() {
     run(LAYOUTS[0], async |fleet| {
         let mut raw = Raw::connect(fleet, 1).await;
-        let (incarnation, add, began) = (raw.register().await, command(&Txn::add("n", 1)), Instant::now());
+        let incarnation = raw.register().await;
+        let add = command(&Txn::add("n", 1));
+        let began = Instant::now();
         raw.send(pipelined(incarnation, 1)).await.unwrap();
         assert_eq!(raw.pipelined().await, Ok((1, Ok(Written::Executed(Vec::new())))));
         assert!(began.elapsed() < Duration::from_millis(100));
@@ -74,7 +76,8 @@ fn a_batch_without_its_predecessor_has_no_effect_and_is_answered_at_once() {
 fn a_pipelined_batch_leaves_the_results_of_its_predecessors_for_a_resend() {
     run(LAYOUTS[0], async |fleet| {
         let mut raw = Raw::connect(fleet, 1).await;
-        let (incarnation, add) = (raw.register().await, command(&Txn::add("n", 1)));
+        let incarnation = raw.register().await;
+        let add = command(&Txn::add("n", 1));
         let first = raw.execute(incarnation, 1, add.clone()).await.unwrap();
         raw.send(pipelined(incarnation, 1)).await.unwrap();
         assert!(matches!(raw.pipelined().await, Ok((1, Ok(Written::Executed(all)))) if all.len() == 1));
@@ -112,7 +115,8 @@ fn denied_commands_leave_gaps_that_cost_no_write_and_no_denial() {
         let denied = || client.write(command(&Txn::put(b"\x02denied".to_vec(), "")), LONG);
         let rounds = (1..=40).map(async |turn| {
             pause(7 * turn as u64).await;
-            let (allowed, denied) = (increment(&client), denied());
+            let allowed = increment(&client);
+            let denied = denied();
             assert_eq!(number(allowed.await), 1 + turn);
             assert_eq!(denied.await.unwrap_err().code, Code::Denied);
         });

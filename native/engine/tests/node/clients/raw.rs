@@ -26,7 +26,9 @@ impl Raw {
     pub async fn connect_at(fleet: &Fleet, gateway: &str, nonce: u8) -> Raw {
         let connection = fleet.network.wire(APP).connect(&client_address(gateway)).await.unwrap();
         let (mut inbound, mut outbound) = protocol::open(connection, FRAME_BYTES_MAX);
-        let (name, token, nonce) = (APP.into(), Some(TOKEN.into()), [nonce; 16]);
+        let name = APP.into();
+        let token = Some(TOKEN.into());
+        let nonce = [nonce; 16];
         outbound.push(&Hello { name, token, nonce, group: None, hosted: false, cluster: None }).unwrap();
         outbound.flush().await.unwrap();
         inbound.next::<Welcome>().await.unwrap();
@@ -71,7 +73,8 @@ fn a_command_replayed_after_expiry_has_no_effect() {
     run(
         |config| config.client_ttl_ms = 2_000,
         async |fleet| {
-            let (mut raw, add) = (Raw::connect(fleet, 1).await, command(&Txn::add("n", 1)));
+            let mut raw = Raw::connect(fleet, 1).await;
+            let add = command(&Txn::add("n", 1));
             let old = raw.register().await;
             let first = raw.execute(old, 1, add.clone()).await.unwrap();
             assert_eq!(raw.execute(old, 1, add.clone()).await, Ok(first));
@@ -86,8 +89,10 @@ fn a_command_replayed_after_expiry_has_no_effect() {
 #[test]
 fn ticks_long_sessions_misrouted_keys_and_foreign_ids_are_refused() {
     run(LAYOUTS[1], async |fleet| {
-        let (mut raw, foreign) = (Raw::connect(fleet, 1).await, Raw::connect(fleet, 2).await.register().await);
-        let (own, before) = (raw.register().await, fleet.nodes["a"].index());
+        let mut raw = Raw::connect(fleet, 1).await;
+        let foreign = Raw::connect(fleet, 2).await.register().await;
+        let own = raw.register().await;
+        let before = fleet.nodes["a"].index();
         for (body, code) in [
             (Upkeep::Tick { term: 1, elapsed_ms: 1_000 }.encode(), Code::Denied),
             (Upkeep::Renew { last_ms: u64::MAX }.encode(), Code::Invalid),
@@ -122,7 +127,8 @@ fn a_gateway_that_is_short_of_room_for_reads_refuses_those_of_its_largest_users(
         // No read can finish, so each keeps its room.
         fleet.network.hold(gateway, leader);
         let body = Bytes::from(Read::Get { key: vec![b'k'; 60_000].into() }.encode());
-        let (counts, consistency) = ([200, 200, 200, 200, 10], Consistency::Linearizable as u8);
+        let counts = [200, 200, 200, 200, 10];
+        let consistency = Consistency::Linearizable as u8;
         for (raw, count) in raws.iter_mut().zip(counts) {
             for id in 0..count {
                 let query = Query { id, consistency, timeout_ms: 60_000, barrier: false, body: body.clone() };
@@ -151,7 +157,8 @@ async fn walk(client: &Client, read: Read) -> Result<WalkAnswer, Failure> {
 #[test]
 fn cursors_belong_to_their_connection_and_end_with_it() {
     run(LAYOUTS[0], async |fleet| {
-        let (owner, other) = (fleet.connect(&["a"]).await, fleet.connect(&["a"]).await);
+        let owner = fleet.connect(&["a"]).await;
+        let other = fleet.connect(&["a"]).await;
         let writes = (0..5_000).flat_map(|key| Txn::put(format!("k{key}"), "").writes).collect();
         owner.write(command(&Txn { writes, ..Txn::put("", "") }), LONG).await.unwrap();
         let all = || Read::Walk { from: "k".into(), to: "l".into(), descending: false };
@@ -181,7 +188,8 @@ fn when_a_gateway_runs_out_of_cursors_the_client_with_the_most_loses_its_oldest(
         let mut holders = Vec::new();
         assert_eq!(1 + 64 + 63 + 63 + 1, GATEWAY_CURSORS_MAX);
         for count in [1, 64, 63, 63, 1, 1] {
-            let (client, mut cursors) = (fleet.connect(&["a"]).await, Vec::new());
+            let client = fleet.connect(&["a"]).await;
+            let mut cursors = Vec::new();
             for _ in 0..count {
                 cursors.push(walk(&client, all()).await.unwrap().walk);
             }

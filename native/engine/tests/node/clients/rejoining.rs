@@ -17,7 +17,8 @@ use crate::support::network::APP;
 use crate::support::store::{command, number, outcome};
 
 async fn backup(fleet: &Fleet) -> PathBuf {
-    let (node, copy) = (fleet.node("a"), fleet.dir("backup"));
+    let node = fleet.node("a");
+    let copy = fleet.dir("backup");
     node.barrier(Consistency::Linearizable, LONG).await.unwrap();
     let file = if node.partitions().is_empty() {
         node.snapshot(LONG).await.unwrap();
@@ -48,7 +49,8 @@ async fn connect(fleet: &Fleet, servers: &[&str]) -> Client {
 fn after_a_restore_watches_have_a_gap_the_session_is_over_and_no_write_is_replayed() {
     for (layout, splits) in [(LAYOUTS[0], false), (LAYOUTS[0], true), (LAYOUTS[1], false)] {
         run(layout, async |fleet| {
-            let (client, plain) = (connect(fleet, &["a", "x"]).await, fleet.connect(&["a", "x"]).await);
+            let client = connect(fleet, &["a", "x"]).await;
+            let plain = fleet.connect(&["a", "x"]).await;
             let seen = Seen::watching(&client, &["z"]);
             let began = lock(&client).await;
             assert_eq!(number(increment(&client).await), 1);

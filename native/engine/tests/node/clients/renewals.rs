@@ -128,7 +128,8 @@ fn a_client_that_is_far_behind_with_its_events_notices_that_a_lock_was_broken() 
         run(layout, async |fleet| {
             let client = connect(fleet, fleet.roles()[1]).await;
             let (coordinator, inbox) = Inbox::of(&client);
-            let (broken, kept) = (acquire(&client, &coordinator, 1).await, acquire(&client, &coordinator, 2).await);
+            let broken = acquire(&client, &coordinator, 1).await;
+            let kept = acquire(&client, &coordinator, 2).await;
             client.watch(0, true, b"rows", Arc::new(Discard)).unwrap();
             pause(1_000).await;
             assert_eq!(inbox.take(), [Notice::Turn(1), Notice::Turn(2)]);
@@ -231,7 +232,8 @@ fn a_member_whose_window_is_full_keeps_its_session() {
 fn a_small_write_overtakes_the_large_ones_of_other_clients() {
     run(LAYOUTS[0], async |fleet| {
         let gateway = fleet.roles()[1];
-        let (quiet, others) = (connect(fleet, gateway).await, join_all((0..30).map(|_| connect(fleet, gateway))).await);
+        let quiet = connect(fleet, gateway).await;
+        let others = join_all((0..30).map(|_| connect(fleet, gateway))).await;
         join_all(others.iter().chain([&quiet]).map(increment)).await;
         let large = command(&Txn::put("rows", vec![0; 300_000]));
         fleet.network.delay_bulk(Duration::from_millis(2));
@@ -263,7 +265,9 @@ impl Renewer {
     async fn connect(fleet: &Fleet, token: &str, nonce: u8) -> Result<Renewer, Failure> {
         let connection = fleet.network.wire(APP).connect(&client_address("a")).await.unwrap();
         let (mut inbound, mut outbound) = protocol::open(connection, FRAME_BYTES_MAX);
-        let (name, token, nonce) = (APP.into(), Some(token.into()), [nonce; 16]);
+        let name = APP.into();
+        let token = Some(token.into());
+        let nonce = [nonce; 16];
         let hello = Hello { name, token, nonce, group: None, hosted: false, cluster: None };
         outbound.greet(VERSION, &Opening::Renewals(hello))?;
         outbound.flush().await?;

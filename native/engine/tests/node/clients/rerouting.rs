@@ -61,7 +61,8 @@ fn a_client_that_missed_splits_keeps_its_order_tickets_and_exactly_once_delivery
 #[test]
 fn sessions_are_renewed_and_ended_where_their_keys_have_moved() {
     run(LAYOUTS[0], async |fleet| {
-        let (client, member) = (fleet.connect(&["b"]).await, &fleet.nodes["c"]);
+        let client = fleet.connect(&["b"]).await;
+        let member = &fleet.nodes["c"];
         for (sender, key) in [(Sender::Client(&client), "x/client"), (Sender::Member(member), "x/member")] {
             sender.write(&Txn::put_for(key, "", Life::Session)).await.unwrap();
         }
@@ -78,7 +79,8 @@ fn sessions_are_renewed_and_ended_where_their_keys_have_moved() {
 #[test]
 fn a_transaction_refused_after_its_deadline_does_not_wait_for_the_split() {
     run(LAYOUTS[1], async |fleet| {
-        let (client, done) = (fleet.connect(&["b"]).await, Cell::new(false));
+        let client = fleet.connect(&["b"]).await;
+        let done = Cell::new(false);
         let txn = command(&writes(["a", "x"].map(|key| Write::Add { key: key.into(), number: 1 })));
         client.write(txn.clone(), LONG).await.unwrap();
         let submitting = async {

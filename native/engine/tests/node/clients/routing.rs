@@ -70,9 +70,12 @@ fn without_revisions(answer: Outcome) -> Result<TxnOutcome, Code> {
 /// Submits random transactions without waiting for them during `disturb`, and compares the results with one log's.
 pub fn assert_like_one_log(layout: fn(&mut NodeConfig), wide_one_in: u64, disturb: impl AsyncFn(&Fleet)) {
     for through_client in [false, true] {
-        let (dice, mut txns, mut answers) = (Dice(AtomicU64::new(11 + u64::from(through_client))), vec![], vec![]);
+        let dice = Dice(AtomicU64::new(11 + u64::from(through_client)));
+        let mut txns = vec![];
+        let mut answers = vec![];
         run(layout, async |fleet| {
-            let (client, done) = (fleet.connect(&["b"]).await, Cell::new(false));
+            let client = fleet.connect(&["b"]).await;
+            let done = Cell::new(false);
             let sender = if through_client { Sender::Client(&client) } else { Sender::Member(&fleet.nodes["b"]) };
             let submitting = async {
                 let mut pending = Vec::new();

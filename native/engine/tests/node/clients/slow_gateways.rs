@@ -38,7 +38,8 @@ async fn work(fleet: &Fleet, client: &Client, seconds: u64) -> Duration {
         }
     };
     let own = async {
-        let (end, mut count) = (Instant::now() + Duration::from_secs(seconds), number(increment(client).await));
+        let end = Instant::now() + Duration::from_secs(seconds);
+        let mut count = number(increment(client).await);
         loop {
             let began = Instant::now();
             count += 1;

@@ -122,7 +122,8 @@ impl Seen {
 
     /// Asserts that resuming after any event would have missed none of the later ones.
     fn assert_resumable(&self) {
-        let (events, mut next) = (self.events.lock(), 0);
+        let events = self.events.lock();
+        let mut next = 0;
         for event in events.iter() {
             assert!(!matches!(event, Event::Put { revision, .. } if *revision < next), "{events:?}");
             next = next.max(event.next_revision());
@@ -162,13 +163,15 @@ async fn while_splitting<'a>(fleet: &Fleet, users: &[User<'a>], step: impl Async
 fn every_kind_of_read_is_right_in_every_phase() {
     run(LAYOUTS[0], async |fleet| {
         let client = fleet.connect(&NAMES).await;
-        let (users, keys) = (users(fleet, &client), ["a", "g", "lock", "ly", "n", "x0", "x1", "x2", "x3"]);
+        let users = users(fleet, &client);
+        let keys = ["a", "g", "lock", "ly", "n", "x0", "x1", "x2", "x3"];
         users[0].set(&keys, 0).await.unwrap();
         join_all(users.iter().map(|user| user.barrier())).await;
         let last = Cell::new(0);
         while_splitting(fleet, &users.repeat(2), async |number, user| {
             last.set(last.get() + 1);
-            let (value, consistency) = (last.get(), [Linearizable, Lease, Local][last.get() as usize % 3]);
+            let value = last.get();
+            let consistency = [Linearizable, Lease, Local][last.get() as usize % 3];
             if let Some(key) = keys.get(5 + number) {
                 user.set(&[key], value).await.unwrap();
                 assert_eq!(user.get(Local, key).await, value);
@@ -187,7 +190,8 @@ fn every_kind_of_read_is_right_in_every_phase() {
 fn watches_follow_their_keys_and_have_each_change_before_its_writer_is_answered() {
     run(LAYOUTS[0], async |fleet| {
         let client = fleet.connect(&NAMES).await;
-        let (users, keys) = (users(fleet, &client), ["g", "n", "x", "y"]);
+        let users = users(fleet, &client);
+        let keys = ["g", "n", "x", "y"];
         let own: Vec<_> = users.iter().zip(keys).map(|(user, key)| user.watch(0, key, true).unwrap()).collect();
         let mut whole: Vec<_> = users.iter().map(|user| user.watch(0, "", false).unwrap()).collect();
         let written = Mutex::new(keys.map(|_| Vec::new()));
@@ -218,8 +222,10 @@ fn watches_follow_their_keys_and_have_each_change_before_its_writer_is_answered(
 fn a_member_and_a_client_that_were_cut_off_catch_up_across_several_splits() {
     run(LAYOUTS[0], async |fleet| {
         let [leader, other, absent] = fleet.roles();
-        let (client, node) = (fleet.connect(&[leader]).await, &fleet.nodes[leader]);
-        let (writer, users) = (User::Member(node), [User::Member(&fleet.nodes[absent]), User::Client(&client)]);
+        let client = fleet.connect(&[leader]).await;
+        let node = &fleet.nodes[leader];
+        let writer = User::Member(node);
+        let users = [User::Member(&fleet.nodes[absent]), User::Client(&client)];
         let seen = users.map(|user| user.watch(0, "x", true).unwrap());
         fleet.network.separate(APP, &NAMES);
         fleet.network.cut(APP);
@@ -265,7 +271,8 @@ async fn heal_soon(fleet: &Fleet) {
 fn the_child_answers_only_after_a_watch_has_read_an_unreachable_parent() {
     run(LAYOUTS[0], async |fleet| {
         let [leader, _, absent] = fleet.roles();
-        let (client, node) = (fleet.connect(&[leader]).await, &fleet.nodes[leader]);
+        let client = fleet.connect(&[leader]).await;
+        let node = &fleet.nodes[leader];
         let users = [User::Member(node), User::Client(&client)];
         node.split("f".into(), SplitOptions { replicas: 1, ..forced() }, LONG).await.unwrap();
         node.move_partition(2, vec![absent.into()], LONG).await.unwrap();
@@ -283,7 +290,8 @@ fn the_child_answers_only_after_a_watch_has_read_an_unreachable_parent() {
 fn a_replica_that_has_missed_the_seal_does_not_count_the_moved_keys() {
     run(LAYOUTS[1], async |fleet| {
         let [leader, other, lagging] = fleet.roles();
-        let (node, reader) = (&fleet.nodes[leader], User::Member(&fleet.nodes[lagging]));
+        let node = &fleet.nodes[leader];
+        let reader = User::Member(&fleet.nodes[lagging]);
         node.move_partition(2, [other, leader, lagging].map(String::from).into(), LONG).await.unwrap();
         reader.set(&["n", "x"], 0).await.unwrap();
         pause(1_000).await;
@@ -332,7 +340,8 @@ fn cursors_continue_across_splits_in_both_directions() {
     for layout in LAYOUTS {
         run(layout, async |fleet| {
             let client = fleet.connect(&NAMES).await;
-            let (users, mut cursors) = ([User::Member(&fleet.nodes["b"]), User::Client(&client)], Vec::new());
+            let users = [User::Member(&fleet.nodes["b"]), User::Client(&client)];
+            let mut cursors = Vec::new();
             let keys = ["a", "g", "lock", "n", "x"].map(|start| (1000..1400).map(move |end| format!("{start}{end}")));
             let keys: Vec<String> = keys.into_iter().flatten().collect();
             for part in keys.chunks(100) {
@@ -391,8 +400,10 @@ impl WatchSink for CutsClients {
 #[test]
 fn whoever_sees_one_part_of_a_transaction_sees_the_others_although_its_coordinator_is_gone() {
     run(LAYOUTS[1], async |fleet| {
-        let (client, node) = (fleet.connect(&NAMES).await, &fleet.nodes[fleet.roles()[0]]);
-        let (reader, writer) = (User::Member(node), User::Client(&client));
+        let client = fleet.connect(&NAMES).await;
+        let node = &fleet.nodes[fleet.roles()[0]];
+        let reader = User::Member(node);
+        let writer = User::Client(&client);
         let seen = reader.watch(0, "x", true).unwrap();
         writer.set(&["lock", "x", "y"], 1).await.unwrap();
         fleet.network.delay_servers(Duration::from_millis(5));

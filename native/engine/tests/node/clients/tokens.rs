@@ -101,7 +101,8 @@ fn narrower_rights_suspend_the_watches_that_they_do_not_cover() {
         create(fleet, "hush-1", ADMIN).await;
         create(fleet, "hush-22", r#":read ["open"]"#).await;
         let client = connect_with_file(fleet, "hush-1").await;
-        let (open, closed) = (Seen::watching(&client, &["\x02open"]), Seen::watching(&client, &["\x02closed"]));
+        let open = Seen::watching(&client, &["\x02open"]);
+        let closed = Seen::watching(&client, &["\x02closed"]);
         fs::write(fleet.dir("token"), "hush-22").unwrap();
         revoke(fleet, "hush-1").await;
         let visible = fleet.put("\x02open", "").await;

@@ -88,9 +88,10 @@ pub fn decide(id: TxnId, participants: Vec<u16>) -> TwoPhase {
 fn contended_transfers_keep_the_total_and_do_not_starve_an_audit() {
     const ACCOUNTS: [&str; 6] = ["a", "b", "lock", "x", "y", "z"];
     run(LAYOUTS[1], async |fleet| {
-        let (clients, dice) =
-            (join_all([["a"], ["b"], ["c"]].iter().map(|at| fleet.connect(at))).await, Dice(AtomicU64::new(3)));
-        let (done, expected) = (Cell::new(false), ACCOUNTS.map(|_| Cell::new(0)));
+        let clients = join_all([["a"], ["b"], ["c"]].iter().map(|at| fleet.connect(at))).await;
+        let dice = Dice(AtomicU64::new(3));
+        let done = Cell::new(false);
+        let expected = ACCOUNTS.map(|_| Cell::new(0));
         let work = async |sender: Sender| {
             let mut transfers = 0;
             while !done.get() || transfers < 10 {
@@ -169,7 +170,8 @@ fn servers_restarted_without_forwarding_resolve_intents_too() {
 #[test]
 fn a_coordinator_that_stalls_at_any_step_commits_once_and_gets_its_results() {
     run(LAYOUTS[1], async |fleet| {
-        let (client, mut committed_meanwhile) = (fleet.connect(&["a"]).await, Vec::new());
+        let client = fleet.connect(&["a"]).await;
+        let mut committed_meanwhile = Vec::new();
         for round in 1..=7 {
             // Also learns the current abort epoch.
             Sender::Client(&client).write(&transfer()).await.unwrap();
@@ -189,7 +191,8 @@ fn a_coordinator_that_stalls_at_any_step_commits_once_and_gets_its_results() {
 #[test]
 fn a_deadline_at_any_step_is_atomic_and_reported_truthfully() {
     run(LAYOUTS[1], async |fleet| {
-        let (client, mut codes) = (fleet.connect(&["a"]).await, Vec::new());
+        let client = fleet.connect(&["a"]).await;
+        let mut codes = Vec::new();
         for round in 1..=7 {
             let before = numbers(Sender::Client(&client).write(&transfer()).await)[1];
             let stalled = client.write(command(&transfer()), Duration::from_millis(300));
@@ -234,9 +237,11 @@ fn a_lock_is_checked_at_the_commit_point() {
 #[test]
 fn a_locked_key_delays_only_its_own_writes_and_their_queue_is_bounded() {
     run(LAYOUTS[1], async |fleet| {
-        let (mut manual, client) = (Manual::connect(fleet).await, fleet.connect(&["b"]).await);
+        let mut manual = Manual::connect(fleet).await;
+        let client = fleet.connect(&["b"]).await;
         manual.send(2, prepare(manual.id, 1)).await.unwrap();
-        let (put, soon) = (command(&Txn::put("x", "")), Duration::from_millis(500));
+        let put = command(&Txn::put("x", ""));
+        let soon = Duration::from_millis(500);
         let ticket = client.submit(put.clone(), soon, Reply::Observer).unwrap();
         let blocked = client.write(put.clone(), soon);
         pause(50).await;
@@ -258,7 +263,8 @@ fn a_locked_key_delays_only_its_own_writes_and_their_queue_is_bounded() {
 #[test]
 fn closing_completes_the_writes_under_a_lock_before_it_releases_the_lock() {
     run(LAYOUTS[1], async |fleet| {
-        let (client, member) = (fleet.connect(&["a"]).await, &fleet.nodes["b"]);
+        let client = fleet.connect(&["a"]).await;
+        let member = &fleet.nodes["b"];
         for sender in [Sender::Client(&client), Sender::Member(member)] {
             sender.write(&Txn::put_for("lock", "", Life::Session)).await.unwrap();
             let pending: Vec<_> = (0..5).map(|_| sender.write(&under_lock(transfer()))).collect();
@@ -281,7 +287,8 @@ fn closing_completes_the_writes_under_a_lock_before_it_releases_the_lock() {
 fn the_gateway_refuses_foreign_misrouted_and_unresolvable_steps() {
     run(LAYOUTS[1], async |fleet| {
         let mut manual = Manual::connect(fleet).await;
-        let (id, foreign) = (manual.id, TxnId { owner: 1, ..manual.id });
+        let id = manual.id;
+        let foreign = TxnId { owner: 1, ..manual.id };
         for (partition, step, code) in [
             (2, prepare(foreign, 1), Code::Denied),
             (1, decide(foreign, vec![2]), Code::Denied),
@@ -304,7 +311,8 @@ fn the_gateway_refuses_foreign_misrouted_and_unresolvable_steps() {
 fn a_burst_of_transactions_is_not_retried() {
     run(LAYOUTS[1], async |fleet| {
         fleet.put_at("a", "lock").await;
-        let (sender, before) = (Sender::Member(&fleet.nodes["b"]), fleet.put_at("a", "y").await);
+        let sender = Sender::Member(&fleet.nodes["b"]);
+        let before = fleet.put_at("a", "y").await;
         let burst = (0..3_000).map(|key| sender.write(&under_lock(Txn::put(format!("x{key}"), ""))));
         assert!(join_all(burst).await.into_iter().all(|answer| outcome(answer).succeeded()));
         assert_eq!(fleet.put_at("a", "y").await - before, 2 * 3_000 + 1, "one prepare and one finish each");
@@ -339,7 +347,8 @@ fn a_transaction_that_is_slower_than_the_grace_period_commits() {
         config.partitions.as_mut().unwrap().borders = KEYS[1..].iter().map(|key| key.as_bytes().into()).collect();
     };
     run(tune, async |fleet| {
-        let (client, txn) = (fleet.connect(&["a"]).await, writes(KEYS.map(|key| add(key, 1))));
+        let client = fleet.connect(&["a"]).await;
+        let txn = writes(KEYS.map(|key| add(key, 1)));
         Sender::Client(&client).write(&txn).await.unwrap();
         let throttle = async {
             loop {
@@ -367,7 +376,8 @@ fn only_the_right_to_write_a_key_extends_a_lock_on_it() {
     run(tune, async |fleet| {
         let mut manual = Manual::connect(fleet).await;
         for (number, key) in [(1, "\x01a"), (2, "\x01b")] {
-            let (id, part) = (TxnId { number, ..manual.id }, writes([Write::Get { key: key.into() }]));
+            let id = TxnId { number, ..manual.id };
+            let part = writes([Write::Get { key: key.into() }]);
             let prepare = Prepare { id, decider: 0, epoch: 0, extension_ms: 20_000, part };
             manual.send(1, TwoPhase::Prepare(prepare)).await.unwrap();
         }

@@ -50,7 +50,9 @@ impl OldServer {
 
 impl Wire for OldServer {
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
-        let (old, server, (near, far)) = (self.clone(), self.wire.connect(address), duplex(64 << 10));
+        let old = self.clone();
+        let server = self.wire.connect(address);
+        let (near, far) = duplex(64 << 10);
         let side = |(reader, writer)| Duplex { reader: Box::new(reader), writer: Box::new(writer), remote: "a".into() };
         Box::pin(async move {
             tokio::spawn(old.serve(side(split(far)), server.await?));

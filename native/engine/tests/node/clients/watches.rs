@@ -113,7 +113,8 @@ fn a_lagging_server_takes_neither_reads_nor_events_back() {
 #[test]
 fn unrelated_writes_compact_only_a_disconnected_watch() {
     run(LAYOUTS[0], async |fleet| {
-        let (connected, away) = (fleet.connect(&["a"]).await, fleet.connect(&["b"]).await);
+        let connected = fleet.connect(&["a"]).await;
+        let away = fleet.connect(&["b"]).await;
         let seen = [&connected, &away].map(|client| Seen::watching(client, &["x"]));
         fleet.network.separate(APP, &["b"]);
         for _ in 0..200 {
@@ -181,7 +182,8 @@ fn a_client_that_does_not_read_costs_bounded_memory_and_is_told_of_the_gap() {
 #[test]
 fn a_gateway_with_too_many_watches_refuses_new_ones_and_keeps_its_clients() {
     run(LAYOUTS[0], async |fleet| {
-        let (clients, key) = (join_all((0..4).map(|_| fleet.connect(&["a"]))).await, "k".repeat(64_000));
+        let clients = join_all((0..4).map(|_| fleet.connect(&["a"]))).await;
+        let key = "k".repeat(64_000);
         for client in &clients {
             Seen::watching(client, &[key.as_str(); 120]);
         }
@@ -206,7 +208,8 @@ fn the_events_of_one_transaction_may_exceed_a_frame() {
 #[test]
 fn stalled_clients_lose_their_backlogs_before_another_loses_an_event() {
     run(LAYOUTS[0], async |fleet| {
-        let (healthy, mut stalled) = (fleet.connect(&["a"]).await, Vec::new());
+        let healthy = fleet.connect(&["a"]).await;
+        let mut stalled = Vec::new();
         for _ in 0..4 {
             let mut config = ClientConfig::new("stalled", vec![client_address("a")]);
             config.token = Some(TOKEN.into());
@@ -217,7 +220,9 @@ fn stalled_clients_lose_their_backlogs_before_another_loses_an_event() {
             get_locally(&client, "x").await;
             stalled.push((client, seen));
         }
-        let (seen, mut written, mut last) = (Seen::watching(&healthy, &["y"]), Vec::new(), 0);
+        let seen = Seen::watching(&healthy, &["y"]);
+        let mut written = Vec::new();
+        let mut last = 0;
         fleet.network.hold("a", "stalled");
         for _ in 0..5 {
             last = fleet.write(Txn::put("x", vec![0; 1 << 20])).await.revision;
@@ -255,7 +260,8 @@ fn a_watch_that_needs_no_values_is_sent_none() {
         run(layout, async |fleet| {
             let client = fleet.connect(&["b"]).await;
             let put = async || outcome(client.write(command(&Txn::put("x", "payload")), LONG).await).revision;
-            let (past, sinks) = (put().await, [true, false].map(|wanted| Arc::new(Values(wanted, Mutex::default()))));
+            let past = put().await;
+            let sinks = [true, false].map(|wanted| Arc::new(Values(wanted, Mutex::default())));
             for sink in &sinks {
                 client.watch(past, true, b"x", sink.clone()).unwrap();
             }

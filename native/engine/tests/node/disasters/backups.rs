@@ -65,7 +65,8 @@ fn a_backup_from_any_phase_of_a_split_restores_and_the_split_completes() {
     simulate(async {
         let mut fleet = running("a", None).await;
         fleet.total().await;
-        let (mut files, mut phases) = (Vec::new(), BTreeSet::new());
+        let mut files = Vec::new();
+        let mut phases = BTreeSet::new();
         let backups = async {
             while fleet.a().split_status().is_some() || fleet.a().partitions().len() < 2 {
                 match fleet.a().split_status().filter(|split| phases.insert((split.partition, split.phase))) {

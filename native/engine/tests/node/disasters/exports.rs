@@ -22,10 +22,13 @@ struct Exported {
 }
 
 fn export(file: &Path, prefix: &str) -> Result<Exported, Failure> {
-    let (session, scratch, mut request) = (archive::open(file), tempfile::tempdir().unwrap(), Vec::new());
+    let session = archive::open(file);
+    let scratch = tempfile::tempdir().unwrap();
+    let mut request = Vec::new();
     put_bytes(&mut request, scratch.path().to_str().unwrap().as_bytes());
     put_bytes(&mut request, prefix.as_bytes());
-    let (mut exported, mut more) = (Exported::default(), true);
+    let mut exported = Exported::default();
+    let mut more = true;
     while more {
         let mut page = Reader::new(session.control(Op::Export, Bytes::from(std::mem::take(&mut request)))?.into());
         (more, exported.pages) = (page.u8()? == 1, exported.pages + 1);
@@ -44,7 +47,8 @@ fn keys(file: &Path, prefix: &str) -> Vec<String> {
 /// Returns whether the export had to finish a transaction.
 async fn assert_same_as_restored(fleet: &Fleet, file: &Path) -> bool {
     let Exported { entries, replayed, .. } = export(file, "").unwrap();
-    let (mut restored, mut served) = (fleet.restored(file).await, Vec::new());
+    let mut restored = fleet.restored(file).await;
+    let mut served = Vec::new();
     assert_eq!(restored.total().await, 0);
     for key in ACCOUNTS {
         served.push([key.to_owned(), restored.get(key).await.unwrap(), "\u{1}{}".to_owned()]);
@@ -81,7 +85,8 @@ fn every_key_appears_once_in_any_phase_of_a_split() {
     simulate(async {
         let mut fleet = running("a", None).await;
         fleet.total().await;
-        let (mut files, mut phases) = (Vec::new(), BTreeSet::new());
+        let mut files = Vec::new();
+        let mut phases = BTreeSet::new();
         let backups = async {
             while fleet.a().split_status().is_some() || fleet.a().partitions().len() < 2 {
                 match fleet.a().split_status().filter(|split| phases.insert((split.partition, split.phase))) {

@@ -33,7 +33,8 @@ fn an_offline_recovery_commits_it_if_the_decision_survived_and_aborts_it_otherwi
     for (decided, expected) in [(true, [-5, 5]), (false, [0, 0])] {
         simulate(async {
             let mut fleet = running("a", layout(&["n"])).await;
-            let (decider, earlier) = (fleet.dir("a").join("group-partition-1"), fleet.dir("x"));
+            let decider = fleet.dir("a").join("group-partition-1");
+            let earlier = fleet.dir("x");
             fleet.close_each("a").await;
             copy(&decider, &earlier);
             fleet.start_each("a").await;
@@ -53,8 +54,10 @@ fn an_offline_recovery_commits_it_if_the_decision_survived_and_aborts_it_otherwi
 #[test]
 fn its_commit_record_is_dropped_if_the_recovered_map_lacks_the_participant() {
     simulate(async {
-        let (mut fleet, mut lagging) = (running("a", layout(&[])).await, stopped("a", layout(&[])));
-        let (dir, decider) = (lagging.dir("a"), "group-partition-1");
+        let mut fleet = running("a", layout(&[])).await;
+        let mut lagging = stopped("a", layout(&[]));
+        let dir = lagging.dir("a");
+        let decider = "group-partition-1";
         fleet.close_each("a").await;
         copy(&fleet.dir("a"), &dir);
         fleet.start_each("a").await;

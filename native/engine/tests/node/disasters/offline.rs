@@ -94,7 +94,8 @@ fn a_missing_partition_is_named_and_can_come_from_a_survivor_that_is_further_ahe
 fn a_parent_that_missed_its_cutover_keeps_new_writes_and_can_be_split_again() {
     for (layout, child) in [(None, "partition-1"), (layout(&[]), "partition-2")] {
         simulate(async {
-            let (mut fleet, mut lagging) = (running("a", layout.clone()).await, stopped("a", layout));
+            let mut fleet = running("a", layout.clone()).await;
+            let mut lagging = stopped("a", layout);
             fleet.put("hugo", "kept").await;
             fleet.put("yves", "kept").await;
             drop(fleet.a().split("n".into(), forced(), LONG));
@@ -128,7 +129,8 @@ fn a_parent_that_missed_its_cutover_keeps_new_writes_and_can_be_split_again() {
 fn a_parent_that_has_purged_is_refused_unless_its_child_can_take_over() {
     for (planned, cause) in [(false, "missed a split of partition 1"), (true, "partition 2 missed the end")] {
         simulate(async {
-            let (mut fleet, mut lagging) = (running("a", layout(&[])).await, stopped("a", layout(&[])));
+            let mut fleet = running("a", layout(&[])).await;
+            let mut lagging = stopped("a", layout(&[]));
             fleet.put("zoe", "kept").await;
             if planned {
                 drop(fleet.a().split("n".into(), forced(), LONG));
@@ -171,7 +173,8 @@ fn a_parent_that_has_purged_is_refused_unless_its_child_can_take_over() {
 fn a_child_that_is_behind_its_published_split_is_refused() {
     simulate(async {
         let mut fleet = running("a", layout(&[])).await;
-        let (child, early) = (fleet.dir("a").join("group-partition-2"), fleet.dir("x"));
+        let child = fleet.dir("a").join("group-partition-2");
+        let early = fleet.dir("x");
         drop(fleet.a().split("n".into(), forced(), LONG));
         while fleet.a().split_status().is_none_or(|split| split.phase != "sealing") {
             pause(1).await;
@@ -206,7 +209,8 @@ fn a_split_that_is_only_in_the_shared_wal_is_found() {
 #[test]
 fn the_shared_wal_of_a_crashed_survivor_spares_a_replica_copied_from_another() {
     simulate(async {
-        let (mut fleet, mut crashed) = (with_large_wal("abc").await, stopped("a", layout(&[])));
+        let mut fleet = with_large_wal("abc").await;
+        let mut crashed = stopped("a", layout(&[]));
         fleet.close_each("b").await;
         fleet.put("zoe", "old").await;
         fleet.put("zoe", "old").await;
@@ -215,7 +219,8 @@ fn the_shared_wal_of_a_crashed_survivor_spares_a_replica_copied_from_another() {
         fleet.close_each("a").await;
         fleet.node("b").write(command(&Txn::put("zoe", "new")), LONG).await.unwrap();
         fleet.close_each("bc").await;
-        let (dir, group) = (crashed.dir("a"), "group-partition-1");
+        let dir = crashed.dir("a");
+        let group = "group-partition-1";
         copy(&fleet.dir("a"), &dir);
         fs::write(dir.join("groups-journal"), wal).unwrap();
         fs::remove_dir_all(dir.join(group)).unwrap();

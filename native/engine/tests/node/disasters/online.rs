@@ -44,7 +44,8 @@ impl WatchSink for Seen {
 #[test]
 fn a_survivor_continues_above_the_lost_revisions_and_old_replicas_are_set_aside() {
     simulate(async {
-        let (mut fleet, seen) = (five_servers().await, Arc::new(Seen::default()));
+        let mut fleet = five_servers().await;
+        let seen = Arc::new(Seen::default());
         fleet.a().watch(0, true, b"k", seen.clone()).unwrap();
         fleet.put("k", "kept").await;
         assert_refused(recover(&fleet, 1, RecoverFrom::Empty).await, "has a leader, d");

@@ -43,7 +43,8 @@ fn leave_free(volume: &SmallVolume, bytes: u64) {
 }
 
 fn config(cluster: &Cluster, name: &str, volume: &SmallVolume, reserve_mib: u64) -> NodeConfig {
-    let (data_dir, disk_reserve_bytes) = (volume.path.join("data"), Some(reserve_mib * MIB));
+    let data_dir = volume.path.join("data");
+    let disk_reserve_bytes = Some(reserve_mib * MIB);
     NodeConfig { data_dir, disk_reserve_bytes, ..cluster.config(name) }
 }
 
@@ -92,7 +93,9 @@ fn a_rebuild_of_the_store_frees_space() {
     let Some(volume) = SmallVolume::new(80) else { return };
     let mut cluster = single_server(&volume);
     restart_short(&mut cluster, "a", &volume);
-    let (node, before, free) = (cluster.node("a"), state_bytes(&volume), volume.free_bytes());
+    let node = cluster.node("a");
+    let before = state_bytes(&volume);
+    let free = volume.free_bytes();
     delete(node, (0..KEYS).filter(is_deleted));
     eventually(node, "the rebuild", || is_rebuilt(&volume, before) && cluster.get("a", &key(0)) == Ok(None));
     has_kept_keys(&cluster, "a");
@@ -118,14 +121,17 @@ fn a_start_that_finishes_a_rebuild_creates_no_spare_log_files() {
 
 /// Returns its id.
 fn begin_streamed_backup(server: &dyn Session) -> u64 {
-    let (ticket, mut out) = (server.submit(Kind::Backup, vec![1].into(), LONG).unwrap(), vec![0; 1 << 16]);
+    let ticket = server.submit(Kind::Backup, vec![1].into(), LONG).unwrap();
+    let mut out = vec![0; 1 << 16];
     loop {
         let Polled::Bytes(bytes) = server.poll(Queue::Events, &mut out, 0, LONG) else { panic!("no records") };
         let mut records = Reader::new(Bytes::copy_from_slice(&out[..bytes]));
         while records.remaining() > 0 {
             let mut record = Reader::new(records.bytes().unwrap());
             if record.u8().unwrap() == 1 && record.u64().unwrap() == ticket {
-                let (status, _index, streamed) = (record.u8(), record.u64(), record.u8());
+                let status = record.u8();
+                let _index = record.u64();
+                let streamed = record.u8();
                 assert_eq!((status, streamed), (Ok(0), Ok(0)));
                 return record.u64().unwrap();
             }
@@ -139,7 +145,8 @@ fn a_rebuild_of_the_store_waits_for_a_backup() {
     let mut cluster = single_server(&volume);
     cluster.stop("a");
     leave_free(&volume, 16 * MIB);
-    let (server, before) = (node::start(config(&cluster, "a", &volume, 24)).unwrap(), state_bytes(&volume));
+    let server = node::start(config(&cluster, "a", &volume, 24)).unwrap();
+    let before = state_bytes(&volume);
     let status = || String::from_utf8(server.control(Op::Status, Bytes::new()).unwrap()).unwrap();
     let await_status =
         |text: &str| assert!(quorate_fixtures::holds_within(LONG, || status().contains(text)), "{}", status());
@@ -210,7 +217,8 @@ fn the_store_is_kept_if_the_log_is_damaged() {
 #[test]
 fn the_log_is_kept_if_the_store_is_damaged() {
     let Some(volume) = SmallVolume::new(80) else { return };
-    let (mut cluster, state) = (single_server(&volume), replica(&volume).join("state"));
+    let mut cluster = single_server(&volume);
+    let state = replica(&volume).join("state");
     cluster.stop("a");
     start(&mut cluster, "a", Storage::Sled, &volume);
     delete(cluster.node("a"), (0..KEYS).filter(is_deleted));

@@ -129,7 +129,9 @@ pub struct Fleet {
 impl Fleet {
     /// A cluster that `voters` will bootstrap, with a configuration that `base` adjusts.
     pub fn new(voters: &'static str, base: impl Fn(&mut NodeConfig) + 'static) -> Fleet {
-        let (root, base, events) = (tempfile::tempdir().unwrap(), Box::new(base), Arc::default());
+        let root = tempfile::tempdir().unwrap();
+        let base = Box::new(base);
+        let events = Arc::default();
         Fleet { nodes: BTreeMap::new(), network: Network::default(), events, tune: |_| {}, base, voters, root }
     }
 
@@ -171,7 +173,8 @@ impl Fleet {
         disk: Arc<dyn Disk>,
         delays: Arc<dyn Delays>,
     ) -> &Node {
-        let (name, wire) = (config.name.clone(), self.network.wire(host_of(config.address())));
+        let name = config.name.clone();
+        let wire = self.network.wire(host_of(config.address()));
         let around = Surroundings { wire, disk, delays, host_bounds: Bounds::default() };
         let node = Node::start_inline(config, machine, self.events.clone(), around).await.unwrap();
         self.nodes.insert(name.clone(), node);
@@ -216,7 +219,8 @@ impl Fleet {
 
     /// Of a, b and c: the leader, then the followers.
     pub fn roles(&self) -> [&'static str; 3] {
-        let (mut names, leader) = (NAMES, self.node("a").leader().unwrap());
+        let mut names = NAMES;
+        let leader = self.node("a").leader().unwrap();
         names.sort_by_key(|name| *name != leader);
         names
     }

@@ -165,7 +165,8 @@ pub fn live_on<T>(
         let wire = Memory::default();
         let mut nodes = Vec::new();
         for name in NAMES {
-            let (wire, delays) = (Arc::new(wire.clone()), Arc::new(SlowSync));
+            let wire = Arc::new(wire.clone());
+            let delays = Arc::new(SlowSync);
             let around = Surroundings { wire, disk: disk(name), delays, host_bounds: Bounds::default() };
             let observer = Arc::new(Watcher(name, trace.clone()));
             let node = Node::start_inline(config(root, name), Machine::KeyValue, observer, around).await;

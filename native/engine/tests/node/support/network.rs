@@ -139,7 +139,8 @@ impl Network {
     fn queued(&self, from: DuplexStream, sender: String, rate: u32) -> DuplexStream {
         let empty_at = self.empty_at.clone();
         scheduled(from, 16, move |bytes| {
-            let (mut all, now) = (empty_at.lock(), Instant::now());
+            let mut all = empty_at.lock();
+            let now = Instant::now();
             let at = all.entry(sender.clone()).or_insert(now);
             *at = now.max(*at) + Duration::from_secs(bytes as u64) / rate;
             *at
@@ -152,7 +153,8 @@ impl Network {
         if self.conditions.borrow().throttled_peer.as_ref().is_some_and(|peer| *peer != way.0 && *peer != way.1) {
             return None;
         }
-        let (mut all, now) = (self.free_at.lock(), Instant::now());
+        let mut all = self.free_at.lock();
+        let now = Instant::now();
         let free_at = all.entry(host == way.0).or_insert(now);
         *free_at = now.max(*free_at) + Duration::from_secs(bytes as u64) / rate;
         Some(*free_at)
@@ -163,7 +165,8 @@ impl Network {
     }
 
     async fn relay(self, way: (String, String), mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
-        let (mut buffer, mut conditions) = (vec![0; CHUNK_BYTES], self.conditions.subscribe());
+        let mut buffer = vec![0; CHUNK_BYTES];
+        let mut conditions = self.conditions.subscribe();
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
             let passable = |now: &Conditions| !now.held.contains(&way) && !now.deaf.contains(&way.1);
             let delay = match &*conditions.wait_for(passable).await.unwrap() {
@@ -192,7 +195,8 @@ fn delayed(from: DuplexStream, latency: Duration) -> DuplexStream {
 
 /// Buffers up to `chunks` chunks of `from`, and delivers each at the time that `due` returns for its length.
 fn scheduled(mut from: DuplexStream, chunks: usize, due: impl Fn(usize) -> Instant + Send + 'static) -> DuplexStream {
-    let ((mut to, reader), (sent, mut in_flight)) = (duplex(4 * CHUNK_BYTES), mpsc::channel(chunks));
+    let (mut to, reader) = duplex(4 * CHUNK_BYTES);
+    let (sent, mut in_flight) = mpsc::channel(chunks);
     tokio::spawn(async move {
         let mut buffer = vec![0; CHUNK_BYTES];
         while let Ok(read @ 1..) = from.read(&mut buffer).await
@@ -214,19 +218,24 @@ struct Host(Network, String);
 
 impl Wire for Host {
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
-        let (network, caller, remote) = (self.0.clone(), self.1.clone(), address.to_owned());
+        let network = self.0.clone();
+        let caller = self.1.clone();
+        let remote = address.to_owned();
         Box::pin(async move {
-            let (far, delay) = (network.memory.connect(&remote).await, network.conditions.borrow().refusal_delay);
+            let far = network.memory.connect(&remote).await;
+            let delay = network.conditions.borrow().refusal_delay;
             if far.is_err() && !delay.is_zero() {
                 sleep(delay).await;
             }
-            let (far, called) = (far?, host_of(&remote).to_owned());
+            let far = far?;
+            let called = host_of(&remote).to_owned();
             let conditions = network.conditions.borrow();
             if conditions.crashed.contains(&caller) {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
             let latency = conditions.latency.map_or(Duration::ZERO, |of| of(&caller).max(of(&called)));
-            let ((writer, outgoing), (incoming, reader)) = (duplex(4 * CHUNK_BYTES), duplex(4 * CHUNK_BYTES));
+            let (writer, outgoing) = duplex(4 * CHUNK_BYTES);
+            let (incoming, reader) = duplex(4 * CHUNK_BYTES);
             let outgoing = match &conditions.bloated {
                 Some((host, rate)) if *host == called => network.queued(outgoing, caller.clone(), *rate),
                 _ => outgoing,

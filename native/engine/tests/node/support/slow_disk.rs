@@ -21,7 +21,8 @@ impl Disk {
 
 impl Delays for Disk {
     fn pass(&self, stage: Stage) -> BoxFuture<'static, ()> {
-        let (disk, begun) = (self.clone(), Instant::now());
+        let disk = self.clone();
+        let begun = Instant::now();
         let is_held = move || disk.0.lock().is_some_and(|(slow, takes)| slow == stage && begun.elapsed() < takes);
         Box::pin(async move {
             while is_held() {

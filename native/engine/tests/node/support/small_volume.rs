@@ -36,7 +36,8 @@ impl SmallVolume {
         command.args(["-rm", "sh", "-c", &script]).arg(point.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
         let holder = command.spawn()?;
         let path = format!("/proc/{}/root{}", holder.id(), point.path().display()).into();
-        let (mut volume, mut line) = (SmallVolume { holder, path, _point: point }, String::new());
+        let mut volume = SmallVolume { holder, path, _point: point };
+        let mut line = String::new();
         BufReader::new(volume.holder.stdout.take().unwrap()).read_line(&mut line)?;
         if line.is_empty() { Err(io::Error::other("unshare or mount failed")) } else { Ok(volume) }
     }

@@ -43,10 +43,12 @@ impl Run<'_> {
     }
 
     pub(super) fn begin_backup_on(&mut self, via: usize, phase: &'static str) {
-        let (file, call) = (self.operator.fresh_path("backup"), self.shared.lock().stamp());
+        let file = self.operator.fresh_path("backup");
+        let call = self.shared.lock().stamp();
         let host = &self.hosts[via];
         let answer = send(host, |node| node.backup(TIMEOUT));
-        let (shared, backups) = (self.shared.clone(), self.operator.elastic.backups.clone());
+        let shared = self.shared.clone();
+        let backups = self.operator.elastic.backups.clone();
         let calm = self.plan.bank.is_some_and(|bank| bank.calm);
         host.spawn(async move {
             let Ok(outcome) = answer.await else { return };
@@ -139,7 +141,8 @@ impl Run<'_> {
             Ok(require(run.leader_of(number).is_none(), || format!("p{number} keeps a leader without a quorum")))
         })?;
         self.until("progress", |run| {
-            let (via, from) = (run.any_server(), RecoverFrom::BestSurvivor);
+            let via = run.any_server();
+            let from = RecoverFrom::BestSurvivor;
             let answer = send(&run.hosts[via], |node| node.recover_partition(number, from, None, 4 * TIMEOUT));
             let outcome = run.answer(answer)?;
             run.say(format_args!("recovers p{number} through n{via}: {outcome:?}"));

@@ -166,7 +166,8 @@ impl Run<'_> {
     fn count_partitions(&self) {
         let manual =
             self.plan.faults.iter().filter(|fault| matches!(fault.kind, Kind::Split(_) | Kind::Races(..))).count();
-        let (initial, partitions) = (self.plan.bank.map_or(0, |bank| bank.partitions), self.partitions().len());
+        let initial = self.plan.bank.map_or(0, |bank| bank.partitions);
+        let partitions = self.partitions().len();
         (initial.max(1) + manual..partitions).for_each(|_| self.count_case("split by size"));
         self.count_case(format!("ended with {partitions} partitions"));
     }
@@ -205,7 +206,8 @@ impl Run<'_> {
 
     /// Every process must write every account, and every watch must get the last of these writes.
     fn probe_everywhere(&mut self) -> Step {
-        let (tellers, mut versions) = (self.tellers(), Vec::new());
+        let tellers = self.tellers();
+        let mut versions = Vec::new();
         for teller in &tellers {
             versions = self.until("progress", |run| run.attempt(teller, teller.clone().probe()))?;
         }
@@ -233,7 +235,9 @@ impl Run<'_> {
             let Some(store) = host.with(|life| life.node.inspect_store(group)).flatten() else { continue };
             // A cancelled split leaves a partition that owns nothing.
             let owned = if group == spare { 0 } else { owned_keys(&store).map_err(|failure| failure.message)? };
-            let (intents, commits, keys) = (store.intents(), store.commits(), store.entries());
+            let intents = store.intents();
+            let commits = store.commits();
+            let keys = store.entries();
             require(intents.is_empty() && commits.is_empty() && keys == owned, || {
                 format!("p{group} on {} keeps {intents:?}, {commits:?} and {keys} keys, but owns {owned}", host.name)
             })?;

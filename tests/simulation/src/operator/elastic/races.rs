@@ -151,7 +151,8 @@ impl Run<'_> {
     fn prepare_transfer(&mut self, coordinator: usize, participant: usize, timeout_ms: u64) -> Step<Option<TxnId>> {
         self.start_work(coordinator, |teller| teller.pay(LOW, HIGH, timeout_ms));
         let owner = self.hosts[coordinator].with(|life| life.node.inspect().node);
-        let (read, mut prepared) = (Read::Get { key: keys::account(HIGH) }.encode(), None);
+        let read = Read::Get { key: keys::account(HIGH) }.encode();
+        let mut prepared = None;
         self.await_store(participant, 2, |store| {
             let own = store.intents().into_iter().rfind(|(id, decider, ..)| Some(id.owner) == owner && *decider == 1);
             prepared = own.map(|intent| intent.0);

@@ -56,7 +56,9 @@ impl Run<'_> {
     }
 
     fn request_split(&mut self, account: usize) -> Receiver<Outcome> {
-        let (via, key, replicas) = (self.any_server(), keys::key(account, ""), self.plan.replicas().unwrap_or(0));
+        let via = self.any_server();
+        let key = keys::key(account, "");
+        let replicas = self.plan.replicas().unwrap_or(0);
         self.say(format_args!("asks n{via} to split at {key:?}"));
         let options = SplitOptions { force: true, replicas, everywhere: keys::everywhere() };
         send(&self.hosts[via], |node| node.split(key.into(), options, TIMEOUT))

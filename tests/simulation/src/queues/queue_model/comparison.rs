@@ -38,7 +38,8 @@ impl QueueModel {
     }
 
     fn compare_letters(&mut self, seen: &Observation) -> Result<(), Rejection> {
-        let (name, dying) = (Queue(self.name).dead_name(), std::mem::take(&mut self.dying));
+        let name = Queue(self.name).dead_name();
+        let dying = std::mem::take(&mut self.dying);
         let mut written: BTreeMap<_, _> =
             seen.jobs_written(Queue(&name)).map(|(_, place, value)| (place, &value[HEADER_BYTES..])).collect();
         let wraps = |(letter, job): (&&[u8], &Job)| letter.ends_with(&job.value) && attempts_in(letter) == job.attempts;

@@ -36,7 +36,9 @@ impl QueueModel {
         let Some(Written::Claimed { jobs: claimed, again }) = result else {
             return Err(Rejection::Broken(format!("a claim has the result {result:?}")));
         };
-        let (queue, attempts, capacity) = (Queue(self.name), self.attempts(), self.capacity());
+        let queue = Queue(self.name);
+        let attempts = self.attempts();
+        let capacity = self.capacity();
         let (rule, case) = match self.is_paused() {
             true => ("a paused queue delivers nothing", "paused"),
             false => ("no more jobs are held than the concurrency limit allows", "at the concurrency limit"),

@@ -230,7 +230,8 @@ impl QueueModel {
 
     /// Where the command has moved the job from `place` at the back of the queue, or else where it might have.
     fn back(&self, seen: &Observation, place: &[u8]) -> Bytes {
-        let (id, revision) = (Place::parse(place).map(Place::identity).unwrap_or_default(), seen.stored.index);
+        let id = Place::parse(place).map(Place::identity).unwrap_or_default();
+        let revision = seen.stored.index;
         let is_new = |new: &&[u8]| {
             *new > place && Place::parse(new).is_some_and(|new| (new.revision, new.id) == (revision, &id))
         };
@@ -267,7 +268,8 @@ impl QueueModel {
 
     /// Applies a tick or a session command.
     pub fn pass_time(&mut self, seen: &mut Observation) -> Result<(), Rejection> {
-        let (queue, tick) = (Queue(self.name), seen.tick.unwrap_or_default());
+        let queue = Queue(self.name);
+        let tick = seen.tick.unwrap_or_default();
         for (place, job) in &mut self.jobs {
             seen.cases.push(match job.status {
                 Status::Held(_) if !seen.keys.contains_key(&queue.job(State::Held, place)) => "holder lost",

@@ -30,10 +30,12 @@ impl QueueModel {
     pub(super) fn set_schedule(&mut self, seen: &Observation, new: &Schedule) -> u64 {
         self.create(seen, &new.options);
         self.is_extended |= new.exclusive || new.recurrence.starts_with(&[SIX_FIELDS]);
-        let (every_ms, wall_ms) = (interval_ms(&new.recurrence), seen.wall_ms);
+        let every_ms = interval_ms(&new.recurrence);
+        let wall_ms = seen.wall_ms;
         let (pending, fired) = self.schedule.as_ref().map_or((u64::MAX, 0), |old| (old.next, old.fired));
         let next = if pending <= wall_ms { pending } else { (wall_ms.max(fired) + 1).next_multiple_of(every_ms) };
-        let (value, updated) = (new.value.clone(), wall_ms.max(fired));
+        let value = new.value.clone();
+        let updated = wall_ms.max(fired);
         self.schedule = Some(Recurring { every_ms, value, exclusive: new.exclusive, next, fired, updated });
         next
     }

@@ -55,7 +55,8 @@ fn sealed(mut out: Vec<u8>) -> Vec<u8> {
 pub fn parse(data: Bytes) -> Result<Contents, usize> {
     let generation = data.get(MAGIC.len()..).and_then(<[u8]>::first_chunk).map(|bytes| u64::from_le_bytes(*bytes));
     let generation = generation.filter(|one| data.starts_with(&header(*one, data.len() as u64))).ok_or(0_usize)?;
-    let (mut contents, mut at) = (Contents::new(), SECTOR);
+    let mut contents = Contents::new();
+    let mut at = SECTOR;
     while let Some(parts) = block_at(&data, at, generation) {
         let len = (BLOCK_HEAD + parts.len() + 4).next_multiple_of(SECTOR);
         take_parts(Reader::new(parts), &mut contents).ok_or(at)?;

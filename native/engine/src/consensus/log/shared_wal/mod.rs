@@ -77,7 +77,9 @@ impl SharedWal {
     /// For the node with the data directory `dir` and a log of `log_bytes`. Touches no file.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, log_bytes: u64) -> SharedWal {
         let bytes = (log_bytes / 8).min(BYTES_MAX).next_multiple_of(FILL_BYTES);
-        let (queue, wal, syncs) = (Mutex::default(), Mutex::default(), AtomicU64::new(0));
+        let queue = Mutex::default();
+        let wal = Mutex::default();
+        let syncs = AtomicU64::new(0);
         SharedWal { disk, dir: dir.to_owned(), bytes, queue, wal, syncs }
     }
 
@@ -135,7 +137,8 @@ impl SharedWal {
 
     /// Replaces the WAL with an empty one, preallocated so that syncs change no metadata.
     fn create(&self, path: &Path, generation: u64) -> io::Result<Box<dyn DiskFile>> {
-        let (temporary, zeros) = (path.with_extension("tmp"), vec![0; FILL_BYTES as usize]);
+        let temporary = path.with_extension("tmp");
+        let zeros = vec![0; FILL_BYTES as usize];
         let file = self.disk.open(&temporary, Open::Create)?;
         (0..self.bytes).step_by(zeros.len()).try_for_each(|at| write_all_at(file.as_ref(), at, &zeros))?;
         write_all_at(file.as_ref(), 0, &format::header(generation, self.bytes))?;
@@ -232,7 +235,8 @@ pub fn drain(dir: &Path, replaced: &[PathBuf]) -> Result<(), Failure> {
     let Some(mut contents) = read(dir)?.filter(|contents| !contents.is_empty()) else { return Ok(()) };
     contents.retain(|name, _| !replaced.iter().any(|group| dir.join(name).starts_with(group)));
     // The node resizes it when it starts.
-    let (wal, path) = (SharedWal::new(Arc::new(OsDisk), dir, FILL_BYTES), dir.join(NAME));
+    let wal = SharedWal::new(Arc::new(OsDisk), dir, FILL_BYTES);
+    let path = dir.join(NAME);
     let failed = |error| Failure::io(format!("Replaying {}", path.display()), &error);
     wal.replay(&contents).map_err(failed)?;
     wal.create(&path, random_u64()?).map(drop).map_err(failed)
@@ -248,7 +252,8 @@ pub fn check_complete(dir: &Path, within: &Path) -> Result<(), Failure> {
         }
         let data = std::fs::read(&path).map_err(|error| Failure::io(format!("Reading {}", path.display()), &error))?;
         if !parts.iter().all(|(at, bytes)| data.get(*at as usize..).is_some_and(|there| there.starts_with(bytes))) {
-            let (path, dir) = (path.display(), dir.display());
+            let path = path.display();
+            let dir = dir.display();
             let message =
                 format!("The end of {path} is still in the node's shared WAL: start and stop the node of {dir} once.");
             return Err(Failure::new(crate::base::error::Code::Unavailable, message));

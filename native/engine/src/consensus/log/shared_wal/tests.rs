@@ -70,7 +70,8 @@ fn the_journal_never_undoes_what_was_done_to_a_file_later() {
 fn a_quiet_file_does_not_hold_the_journal_and_a_closed_one_does_not_need_it() {
     let dir = tempfile::tempdir().unwrap();
     let shared_wal = wal(dir.path());
-    let (quiet, busy) = (log_file(&shared_wal, "quiet"), log_file(&shared_wal, "busy"));
+    let quiet = log_file(&shared_wal, "quiet");
+    let busy = log_file(&shared_wal, "busy");
     append(quiet.as_ref(), b"once");
     (0..41).for_each(|_| append(busy.as_ref(), &[7; 40 << 10]));
     assert_eq!(read(dir.path()).unwrap().unwrap().into_keys().collect::<Vec<_>>(), ["busy"]);

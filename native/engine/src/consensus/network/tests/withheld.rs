@@ -50,7 +50,8 @@ impl Reserved {
     /// Waits until `request` may be answered, and gives it back.
     fn take(&self, request: Request) -> impl Future<Output = Request> + Send + 'static + use<> {
         self.entries.fetch_add(request.entries.len(), Ordering::SeqCst);
-        let (mut says, entries) = (self.says.subscribe(), !request.entries.is_empty());
+        let mut says = self.says.subscribe();
+        let entries = !request.entries.is_empty();
         async move {
             let may = |says: &Says| *says == Says::All || (entries && *says == Says::Entries);
             drop(says.wait_for(may).await);
@@ -82,7 +83,8 @@ impl Service for Reservations {
     fn append_stream(&self, _: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
         let reserved = self.0.clone();
         let taken = input.then(move |frame| reserved.take(decode_request(frame).unwrap()));
-        let (committed, mut replicates) = (self.0.committed.clone(), false);
+        let committed = self.0.committed.clone();
+        let mut replicates = false;
         let answers = taken.map(move |request| {
             let answer = matching(&request);
             // Heartbeats have a stream of their own, which never carries entries.
@@ -119,7 +121,8 @@ impl Scene {
         let mut members = BTreeMap::from([(2, leader.member())]);
         let mut transports = Vec::new();
         let followers = [1, 3].map(|id| {
-            let (says, committed) = (watch::Sender::new(Says::All), watch::Sender::new(None));
+            let says = watch::Sender::new(Says::All);
+            let committed = watch::Sender::new(None);
             Arc::new(Reserved { id, says, entries: AtomicUsize::new(0), committed })
         });
         for follower in &followers {
@@ -172,7 +175,8 @@ async fn an_answer_confirms_the_request_that_it_answers_and_no_later_one() {
     };
     timeout(SOON, sent).await.unwrap();
     // Whatever the followers say about the second entry, they may have said before the read came in.
-    let (peers, leader_state) = (scene.leader.peers.clone(), scene.leader_state());
+    let peers = scene.leader.peers.clone();
+    let leader_state = scene.leader_state();
     let mut confirmed =
         tokio::spawn(async move { confirm(&peers, &leader_state, &Default::default(), SOON).await.map(drop) });
     sleep(Duration::from_millis(50)).await;

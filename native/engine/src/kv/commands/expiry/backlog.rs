@@ -31,7 +31,8 @@ pub fn expire(
     budget: &mut ExpiryBudget,
 ) -> Result<(), Failure> {
     let at = |time| key_in(EXPIRY, &Mark::new(kind, time, 0).key(b""));
-    let (floor, end) = (key_in(EXPIRY, overlay.coordination.agenda.floor(kind)), at(now.saturating_add(1)));
+    let floor = key_in(EXPIRY, overlay.coordination.agenda.floor(kind));
+    let end = at(now.saturating_add(1));
     let Some(first) = overlay.keys(&floor, &end, 1)?.pop() else {
         *overlay.coordination.agenda.floor(kind) = floor.max(end)[1..].to_vec();
         return Ok(());

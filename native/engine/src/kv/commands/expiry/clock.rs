@@ -46,7 +46,8 @@ pub fn stamped_tick(
     stamp_ms: u64,
     budget: &mut ExpiryBudget,
 ) -> Result<(), Failure> {
-    let (before, term) = (overlay.clock()?, command.term);
+    let before = overlay.clock()?;
+    let term = command.term;
     let ticks = if before.term == term { before.ticks + 1 } else { 1 };
     let from = if ticks == 1 && planted::is(Defect::ClockBeginsAnew) { 0 } else { before.ms };
     let gap = since_tick(&before, command);
@@ -75,11 +76,13 @@ pub fn stamped_tick(
 /// room in its queue, and causes no tick, unless there is a `backlog`.
 pub fn plan_next_tick(overlay: &mut Overlay, command: &Committed, backlog: bool) -> Result<(), Failure> {
     let Some(stamp_ms) = command.stamp_ms else { return Ok(()) };
-    let (term, clock_ms) = (command.term, overlay.clock()?.ms);
+    let term = command.term;
+    let clock_ms = overlay.clock()?.ms;
     let mut next =
         NextTick { term, stamp_ms, clock_ms, deadline_ms: u64::MAX, epoch_ms: u64::MAX, ..NextTick::default() };
     if overlay.coordination.ownership.phase() == ImportPhase::Active {
-        let (agenda, epoch_ms) = (&overlay.coordination.agenda, command.time_ms);
+        let agenda = &overlay.coordination.agenda;
+        let epoch_ms = command.time_ms;
         next.deadline_ms = first_after(overlay, AT, clock_ms)?.min(agenda.session_after(clock_ms));
         next.epoch_ms = first_after(overlay, UNTIL, epoch_ms)?.min(first_after(overlay, SCHEDULE, epoch_ms)?);
         next.backlog = backlog || agenda.next.backlog;
@@ -102,7 +105,8 @@ pub fn tick(
     elapsed_ms: u64,
     budget: &mut ExpiryBudget,
 ) -> Result<(), Failure> {
-    let (before, term) = (overlay.clock()?, command.term);
+    let before = overlay.clock()?;
+    let term = command.term;
     let ticks = if before.term == term { before.ticks + 1 } else { 1 };
     let from = if ticks == 1 && planted::is(Defect::ClockBeginsAnew) { 0 } else { before.ms };
     // The parent partition may have counted this time already.

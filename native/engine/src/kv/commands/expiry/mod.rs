@@ -213,7 +213,9 @@ impl ExpiryBudget {
         mut expire: impl FnMut(&mut ExpiryBudget, T) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         for (waiting, user) in (1..=users.len()).rev().zip(users) {
-            let (left, bytes_left, moved) = (self.left, self.bytes_left, self.moved_bytes);
+            let left = self.left;
+            let bytes_left = self.bytes_left;
+            let moved = self.moved_bytes;
             let share = left.div_ceil(waiting);
             (self.left, self.bytes_left) = (share, bytes_left.div_ceil(waiting));
             expire(self, user)?;
@@ -225,12 +227,14 @@ impl ExpiryBudget {
 
     /// The first index keys of `from..to`, except those of entries that have moved to another partition or are locked.
     fn due(&mut self, overlay: &Overlay, from: &[u8], to: &[u8]) -> Result<Vec<SharedBytes>, Failure> {
-        let (state, mut due) = (&overlay.coordination, Vec::new());
+        let state = &overlay.coordination;
+        let mut due = Vec::new();
         overlay.scan(from, to, |mut index| {
             while due.len() <= self.left
                 && let Some((life, indexed)) = index.next().transpose()?
             {
-                let (key, requeue_key) = (&life[1 + MARK_BYTES..], &indexed[PRESENT.len()..]);
+                let key = &life[1 + MARK_BYTES..];
+                let requeue_key = &indexed[PRESENT.len()..];
                 let touched = [key, requeue_key].into_iter().filter(|key| !key.is_empty());
                 if touched.clone().any(|key| state.unsettled.locks(key)) {
                     self.locked.extend(touched.map(|key| Keys::One(key).range()));

@@ -111,7 +111,9 @@ fn an_entry_can_wait_before_it_comes_to_its_place() {
 #[test]
 fn entries_are_taken_in_order_each_once_whatever_is_known_of_them() {
     let (_dir, mut store) = store();
-    let (mut rng, mut waiting, mut next) = (Rng::new(7), std::collections::BTreeSet::new(), 0);
+    let mut rng = Rng::new(7);
+    let mut waiting = std::collections::BTreeSet::new();
+    let mut next = 0;
     let name = |n: usize| format!("q/{n:06}");
     for step in 0..600 {
         let mut writes = Vec::new();
@@ -150,7 +152,8 @@ fn so_many_queues_as_one_likes() {
     let (_dir, mut store) = store();
     for round in 0..2 {
         for n in 0..FRONTS_MAX + 5 {
-            let (prefix, key) = (format!("{n}/"), format!("{n}/{round}"));
+            let prefix = format!("{n}/");
+            let key = format!("{n}/{round}");
             let put = Write::Put { key: key.into(), value: "v".into() };
             let take = Write::Take { prefix: prefix.into(), aside: "held/".into(), max: 0 };
             let results = store.txn(&Txn { writes: vec![put, take], ..Txn::default() }).results;

@@ -27,7 +27,8 @@ struct Session {
 /// Extends the session of `writer` to at least [`SESSION_MS`] from now, for a write of an ephemeral key. False if it
 /// has expired and its keys are still being deleted.
 pub fn begin(overlay: &mut Overlay, writer: &Committed) -> Result<bool, Failure> {
-    let (session, revision) = (super::session(&writer.id), writer.index);
+    let session = super::session(&writer.id);
+    let revision = writer.index;
     let until = deadline(clock::now(overlay, writer)?, SESSION_MS);
     let began = match read(overlay, session)? {
         Some(present) if present.deadline == OVER => return Ok(false),
@@ -126,7 +127,8 @@ fn owns_any(view: &View, session: SessionId, span: &Span) -> Result<bool, Failur
 
 /// Gives the `live` sessions at least [`SESSION_MS`] to be renewed here. All other owners of imported keys have ended.
 pub fn import_sessions(overlay: &mut Overlay, live: &[MovedSession], revision: u64) -> Result<(), Failure> {
-    let (mut owners, mut from) = (Vec::new(), vec![EXPIRY, WITH]);
+    let mut owners = Vec::new();
+    let mut from = vec![EXPIRY, WITH];
     while let Some(indexed) = overlay.keys(&from, &[EXPIRY, WITH + 1], 1)?.pop() {
         owners.push(parse_key(&indexed[..=MARK_BYTES])?);
         from = end_of_prefix(&indexed[..=MARK_BYTES]);

@@ -252,7 +252,8 @@ fn lives_survive_a_crash_a_reopening_and_a_snapshot() {
     store.put("mine", Life::Session);
     store.txn(&Txn { writes: vec![Write::Declare { prefix: "k".into() }], ..Txn::default() });
     store.pass(2_000);
-    let (digest, lives) = (store.machine.meta.entries, store.lives());
+    let digest = store.machine.meta.entries;
+    let lives = store.lives();
     store.machine.checkpoint().unwrap();
     let crashed = tempfile::tempdir().unwrap();
     copy_store(dir.path(), crashed.path());

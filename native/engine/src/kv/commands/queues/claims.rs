@@ -67,7 +67,8 @@ pub fn claim(step: &mut Step, queue: Queue, max: usize) -> Result<Written, Abort
     if allowed == Allowed::Nothing {
         return Ok(Written::Claimed { jobs: Vec::new(), again: true });
     }
-    let (attempts, isolating) = (options.attempts, allowed == Allowed::NoSuspects);
+    let attempts = options.attempts;
+    let isolating = allowed == Allowed::NoSuspects;
     let mut claim = Claim {
         queue,
         attempts,
@@ -131,7 +132,8 @@ impl Claim<'_> {
         let Some(value) = step.value(&ready)? else { return Ok(false) };
         step.budget.spend(value.len());
         let (header, payload) = Header::split(&value);
-        let (attempt, suspect) = (header.taken + 1, header.unsettled);
+        let attempt = header.taken + 1;
+        let suspect = header.unsettled;
         if u64::from(attempt) > self.attempts && !planted::is(Defect::ExhaustedJobClaimed) {
             dead_letters::add(step, self.queue, State::Ready, place, if suspect { CRASHED } else { EXHAUSTED })?;
             self.is_stale = catalog::is_extended(step, self.queue)?;

@@ -25,7 +25,8 @@ const REASON_OMITTED: &[u8] = b"\x01\"The reason was too large to be stored with
 pub fn add(step: &mut Step, queue: Queue, state: State, place: &[u8], reason: &[u8]) -> Result<(), Abort> {
     let Some(value) = step.value(&queue.job(state, place))? else { return Ok(()) };
     let (header, job) = Header::split(&value);
-    let (former_key, is_extended) = (Details::read(step, queue, place)?.key, catalog::is_extended(step, queue)?);
+    let former_key = Details::read(step, queue, place)?.key;
+    let is_extended = catalog::is_extended(step, queue)?;
     let unmoved = Place::parse(place).filter(|_| is_extended).map_or(place.to_vec(), |place| place.unmoved().encode());
     let letter = |reason: &[u8]| {
         let mut out = vec![LETTER];
@@ -77,8 +78,10 @@ pub fn retry(step: &mut Step, queue: Queue, options: &Bytes, dead: Queue, place:
 /// The id and the value of the job in `letter`, if that is a letter from `queue`.
 fn open(letter: &[u8], queue: Queue) -> Option<(Bytes, Bytes)> {
     let mut reader = Reader::new(Bytes::copy_from_slice(letter.strip_prefix(&[LETTER])?));
-    let (_attempts, origin) = (reader.u32().ok()?, reader.bytes().ok()?);
-    let (place, _reason) = (reader.bytes().ok()?, reader.bytes().ok()?);
+    let _attempts = reader.u32().ok()?;
+    let origin = reader.bytes().ok()?;
+    let place = reader.bytes().ok()?;
+    let _reason = reader.bytes().ok()?;
     let id = Bytes::copy_from_slice(Place::parse(&place)?.id);
     // A client can enqueue a letter of its own. An escape would turn the id into one of another queue.
     (origin == queue.0 && !id.starts_with(&[ESCAPE])).then_some((id, reader.take(reader.remaining()).ok()?))

@@ -107,8 +107,12 @@ impl Details {
 
     fn decode(fields: &[u8]) -> Result<Details, Failure> {
         let mut reader = Reader::new(Bytes::copy_from_slice(fields));
-        let (key, error, failed_ms, skip_until) = (reader.bytes()?, reader.bytes()?, reader.u64()?, reader.u64()?);
-        let (holder, former_key) = (reader.bytes()?, reader.bytes()?);
+        let key = reader.bytes()?;
+        let error = reader.bytes()?;
+        let failed_ms = reader.u64()?;
+        let skip_until = reader.u64()?;
+        let holder = reader.bytes()?;
+        let former_key = reader.bytes()?;
         let successor = match reader.u8()? {
             0 => None,
             _ => Some(Arrival { revision: reader.u64()?, position: reader.u64()?, key: reader.bytes()? }),

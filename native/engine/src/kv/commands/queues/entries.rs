@@ -61,7 +61,8 @@ impl Header {
         let mut rest = &value[1..];
         let taken = rest.get_u32_le();
         let sums = Sums { count: rest.get_u64_le(), bytes: rest.get_u64_le(), weight: rest.get_u64_le() };
-        let (unsettled, suspect) = (taken & UNSETTLED != 0, taken & SUSPECT != 0);
+        let unsettled = taken & UNSETTLED != 0;
+        let suspect = taken & SUSPECT != 0;
         (Header { taken: taken & TAKEN_MAX, unsettled, suspect, sums }, rest)
     }
 

@@ -217,7 +217,8 @@ impl<'a> Place<'a> {
 
 /// Fails with `Invalid` unless every key made of `name` and `id` is short enough.
 pub(super) fn check_length(name: &[u8], id: &[u8]) -> Result<(), Failure> {
-    let (bytes, max) = (name.len() + id.len(), KEY_BYTES_MAX - OVERHEAD);
+    let bytes = name.len() + id.len();
+    let max = KEY_BYTES_MAX - OVERHEAD;
     if bytes <= max {
         return Ok(());
     }
@@ -226,7 +227,8 @@ pub(super) fn check_length(name: &[u8], id: &[u8]) -> Result<(), Failure> {
 
 /// [`check_length`] for a job with an `ordering` key, or without if that is empty.
 pub(super) fn check_job_length(name: &[u8], id: &[u8], ordering: &[u8]) -> Result<(), Failure> {
-    let (bytes, max) = (name.len() + id.len() + ordering.len(), KEY_BYTES_MAX - OVERHEAD - GENERATED_BYTES_MAX);
+    let bytes = name.len() + id.len() + ordering.len();
+    let max = KEY_BYTES_MAX - OVERHEAD - GENERATED_BYTES_MAX;
     if ordering.is_empty() || bytes <= max {
         return check_length(name, id);
     }

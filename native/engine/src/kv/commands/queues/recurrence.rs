@@ -71,7 +71,9 @@ impl Extension {
     const NONE: Extension = Extension { seconds: 1, from_end: 0, nearest: 0, nth: 0, interval: false };
 
     fn decode(reader: &mut Reader) -> Result<Extension, Failure> {
-        let (seconds, from_end, nearest) = (reader.u64()? & ALL_MINUTES, reader.u32()?.into(), reader.u32()?.into());
+        let seconds = reader.u64()? & ALL_MINUTES;
+        let from_end = reader.u32()?.into();
+        let nearest = reader.u32()?.into();
         if seconds == 0 {
             return Err(Failure::invalid("The schedule's time of day is invalid."));
         }
@@ -79,7 +81,8 @@ impl Extension {
     }
 
     fn has_day(self, date: NaiveDate) -> bool {
-        let (day, left) = (date.day(), days_left(date));
+        let day = date.day();
+        let left = days_left(date);
         let is_nearest = match date.weekday().num_days_from_monday() {
             // A Saturday that begins a month is not moved into the month before.
             0 => has(self.nearest, day) || day > 1 && has(self.nearest, day - 1) || day == 3 && has(self.nearest, 1),
@@ -135,8 +138,11 @@ impl Recurrence {
 
 impl Cron {
     fn decode(reader: &mut Reader) -> Result<Cron, Failure> {
-        let (minutes, hours) = (reader.u64()? & ALL_MINUTES, u64::from(reader.u32()?) & ALL_HOURS);
-        let (days, months, weekdays) = (reader.u32()?.into(), reader.u16()?.into(), reader.u8()?.into());
+        let minutes = reader.u64()? & ALL_MINUTES;
+        let hours = u64::from(reader.u32()?) & ALL_HOURS;
+        let days = reader.u32()?.into();
+        let months = reader.u16()?.into();
+        let weekdays = reader.u8()?.into();
         let either = reader.u8()? != 0;
         let mut offsets = vec![(i64::MIN, i64::from(reader.u32()? as i32))];
         let transitions = reader.u16()?;
@@ -187,7 +193,8 @@ impl Cron {
 
     fn matches(&self, epoch_day: i64) -> bool {
         let Some(date) = DateTime::from_timestamp(epoch_day * DAY_SECONDS, 0) else { return false };
-        let (date, extension) = (date.date_naive(), self.extension);
+        let date = date.date_naive();
+        let extension = self.extension;
         let day = has(self.days, date.day()) || extension.has_day(date);
         let weekday = has(self.weekdays, date.weekday().num_days_from_sunday()) || extension.has_weekday(date);
         has(self.months, date.month()) && if self.either { day || weekday } else { day && weekday }

@@ -169,7 +169,8 @@ impl<'a> Retention<'a> {
             let Position { revision, seen } = slowest(step, self.log)?.unwrap_or_default();
             return Ok(Position { revision, seen: Sums { bytes: 0, ..seen } });
         }
-        let (appended, now) = (self.appended(step)?, step.overlay.clock()?.ms);
+        let appended = self.appended(step)?;
+        let now = step.overlay.clock()?.ms;
         let excess = |all: u64, kept: Option<u64>| kept.map_or(0, |kept| all.saturating_sub(kept));
         let expired = keep.ms.and_then(|ms| self.state.checkpoints.iter().rfind(|at| at.expiry(ms) <= now));
         let count = excess(appended.count, keep.count).max(expired.map_or(0, |checkpoint| checkpoint.count));

@@ -65,8 +65,11 @@ impl Stored {
 
     fn decode(fields: &[u8]) -> Result<Stored, Failure> {
         let mut reader = Reader::new(Bytes::copy_from_slice(fields));
-        let (next, last, name_bytes) = (reader.u64()?, reader.u64()?, reader.u32()?);
-        let (recurrence, value) = (reader.bytes()?, reader.bytes()?);
+        let next = reader.u64()?;
+        let last = reader.u64()?;
+        let name_bytes = reader.u32()?;
+        let recurrence = reader.bytes()?;
+        let value = reader.bytes()?;
         Ok(Stored { next, last, name_bytes, recurrence, value, exclusive: reader.u8() == Ok(1), is_extended: false })
     }
 
@@ -103,7 +106,8 @@ impl Stored {
 pub fn set(step: &mut Step, queue: Queue, schedule: &Schedule) -> Result<u64, Abort> {
     let Schedule { options, id, recurrence, value, exclusive } = schedule.clone();
     layout::check_length(queue.0, &job_id(&id, u64::MAX)).map_err(Abort::Refused)?;
-    let (key, now) = (queue.schedule(&id), step.command.time_ms);
+    let key = queue.schedule(&id);
+    let now = step.command.time_ms;
     let previous = Stored::read(step, &key)?;
     let last = previous.as_ref().map_or(0, |previous| previous.last);
     let Some(upcoming) = Recurrence::decode(recurrence.clone()).map_err(Abort::Refused)?.after(now.max(last)) else {
@@ -179,7 +183,8 @@ pub fn fire_due(step: &mut Step, room_bytes: u64) -> Result<Round, Failure> {
     if room_bytes == 0 {
         return Ok(round);
     }
-    let (mut waiting, mut waiting_bytes) = (0, 0);
+    let mut waiting = 0;
+    let mut waiting_bytes = 0;
     let mut lacks_room = false;
     // Half of the budget is left for retention.
     let max = step.budget.removals / 2;

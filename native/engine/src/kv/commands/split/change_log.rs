@@ -11,7 +11,8 @@ use crate::kv::watch::history::Change;
 
 /// Logs the `change` of an entry that was `former`, if its key is tracked.
 pub fn record(overlay: &mut Overlay, change: &Change, former: Option<&[u8]>) -> Result<(), Failure> {
-    let (tracking, key) = (&overlay.coordination.ownership.tracking, change.user_key());
+    let tracking = &overlay.coordination.ownership.tracking;
+    let key = change.user_key();
     if !tracking.span.as_ref().is_some_and(|span| span.contains(key)) {
         return Ok(());
     }

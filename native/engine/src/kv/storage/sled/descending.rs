@@ -59,7 +59,9 @@ impl<'a, S: Fn(&[u8], &[u8]) -> Entries<'a>> Descending<S> {
     /// Reads the next batch from the longest prefix before `end` that has any keys.
     fn refill(&mut self) -> Result<(), Failure> {
         self.depth = self.depth.min(8 * self.end.len());
-        let (mut too_deep, mut too_shallow, mut stride) = (self.depth, None, 1);
+        let mut too_deep = self.depth;
+        let mut too_shallow = None;
+        let mut stride = 1;
         loop {
             match self.read_from(prefix_before(&self.end, self.depth).max(self.from.clone()))? {
                 Some(key) => too_shallow = Some((self.depth, key)),
@@ -82,7 +84,8 @@ impl<'a, S: Fn(&[u8], &[u8]) -> Entries<'a>> Descending<S> {
     /// Reads the next batch from the top of `floor..end`, by finding the leading bits of the last key.
     fn refill_above(&mut self, mut floor: SharedBytes) -> Result<(), Failure> {
         // All keys of `floor..end` begin with this many bits of `floor`.
-        let (mut shared, mut stride) = (0, 1);
+        let mut shared = 0;
+        let mut stride = 1;
         // Concurrent deletes may empty the range.
         while self.batch.is_empty() && *floor < *self.end {
             shared = common_bits(&floor, &self.end).max(shared);

@@ -51,7 +51,8 @@ pub fn needs_rewrite(dir: &Path) -> Result<bool, Failure> {
 pub fn read_all(dir: &Path, mut take: impl FnMut(Stored) -> Result<(), Failure>) -> Result<Meta, Failure> {
     // Completing these in sled would load all the pages that they touch.
     let (meta, unfinished) = with_open(dir, |sled| {
-        let (mut meta, mut changes) = (sled.stored_meta()?, BTreeMap::<SharedBytes, _>::new());
+        let mut meta = sled.stored_meta()?;
+        let mut changes = BTreeMap::<SharedBytes, _>::new();
         while let Some(layer) = sled.journal.read(meta.batches + 1)? {
             meta = Meta { batches: meta.batches + 1, ..layer.meta };
             changes.extend(layer.changes);

@@ -16,7 +16,9 @@ fn batch(keys: usize) -> (Vec<Change>, Meta) {
 fn a_half_written_batch_is_completed_after_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     let (mut sled, _) = Sled::open(dir.path(), 1, Check::Quick).unwrap();
-    let ((changes, meta), db, mut crashes) = (batch(400), sled.db.clone(), 0);
+    let (changes, meta) = batch(400);
+    let db = sled.db.clone();
+    let mut crashes = 0;
     let mut crash = |_, _| {
         db.flush().unwrap();
         let copy = tempfile::tempdir().unwrap();

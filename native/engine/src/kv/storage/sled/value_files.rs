@@ -46,7 +46,8 @@ impl Pointer {
     /// What sled has `stored` under `key`, if it is a pointer.
     pub fn parse(key: &[u8], mut stored: &[u8]) -> Option<Pointer> {
         (stored.len() == POINTER_BYTES && may_have_pointer(key)).then(|| {
-            let (offset, len) = (stored.get_u32_le(), stored.get_u32_le());
+            let offset = stored.get_u32_le();
+            let len = stored.get_u32_le();
             Pointer { file: stored.get_uint_le(stored.len()), offset, len }
         })
     }
@@ -59,8 +60,10 @@ impl Pointer {
 
 /// Writes one entry, and returns its length.
 pub fn write_entry(out: &mut impl Write, key: &[u8], value: &[u8]) -> io::Result<u32> {
-    let (key_len, value_len) = ((key.len() as u32).to_le_bytes(), (value.len() as u32).to_le_bytes());
-    let (parts, mut sum) = ([&key_len[..], &value_len[..], key, value], crc32fast::Hasher::new());
+    let key_len = (key.len() as u32).to_le_bytes();
+    let value_len = (value.len() as u32).to_le_bytes();
+    let parts = [&key_len[..], &value_len[..], key, value];
+    let mut sum = crc32fast::Hasher::new();
     parts.iter().for_each(|part| sum.update(part));
     out.write_all(&sum.finalize().to_le_bytes())?;
     parts.iter().try_for_each(|part| out.write_all(part))?;
@@ -71,7 +74,8 @@ pub fn write_entry(out: &mut impl Write, key: &[u8], value: &[u8]) -> io::Result
 fn value_of<'a>(entry: &'a [u8], key: &[u8]) -> Option<&'a [u8]> {
     let (sum, mut rest) = entry.split_first_chunk().filter(|_| entry.len() >= HEAD_BYTES)?;
     let intact = u32::from_le_bytes(*sum) == crc32fast::hash(rest);
-    let (key_len, _value_len) = (rest.get_u32_le(), rest.get_u32_le());
+    let key_len = rest.get_u32_le();
+    let _value_len = rest.get_u32_le();
     rest.strip_prefix(key).filter(|_| intact && key_len as usize == key.len())
 }
 
@@ -107,12 +111,15 @@ impl ValueFiles {
     pub fn entries(&self, file: u64) -> Result<Vec<(SharedBytes, Pointer)>, Failure> {
         let list = || -> io::Result<_> {
             let mut input = BufReader::new(File::open(self.path(file))?);
-            let (end, mut offset, mut entries) = (input.get_ref().metadata()?.len(), 0, Vec::new());
+            let end = input.get_ref().metadata()?.len();
+            let mut offset = 0;
+            let mut entries = Vec::new();
             while offset + HEAD_BYTES as u64 <= end {
                 let mut head = [0; HEAD_BYTES];
                 input.read_exact(&mut head)?;
                 let mut lengths = &head[4..];
-                let (key_len, value_len) = (lengths.get_u32_le(), lengths.get_u32_le());
+                let key_len = lengths.get_u32_le();
+                let value_len = lengths.get_u32_le();
                 let len = HEAD_BYTES as u64 + u64::from(key_len) + u64::from(value_len);
                 if key_len == 0 || offset + len > end {
                     break;
@@ -171,7 +178,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let files = ValueFiles::new(dir.path(), 1);
         fs::create_dir(&files.dir).unwrap();
-        let (file, mut whole, mut written) = (1 << 40, Vec::new(), Vec::new());
+        let file = 1 << 40;
+        let mut whole = Vec::new();
+        let mut written = Vec::new();
         for (key, value) in [("da", "first"), ("dbb", "second")] {
             let offset = whole.len() as u32;
             let len = write_entry(&mut whole, key.as_bytes(), value.as_bytes()).unwrap();

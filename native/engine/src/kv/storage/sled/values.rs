@@ -169,7 +169,8 @@ impl Values {
         };
         let mut sparse: Vec<_> = self.usage.iter().map(|(number, usage)| (*number, *usage)).filter(is_sparse).collect();
         sparse.sort_by_key(|(_, usage)| usage.live);
-        let (mut chosen, mut live) = (Vec::new(), 0);
+        let mut chosen = Vec::new();
+        let mut live = 0;
         for (number, usage) in sparse {
             if live < bytes {
                 chosen.push(number);

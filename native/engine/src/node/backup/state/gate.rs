@@ -24,7 +24,8 @@ impl Default for Gate {
 impl Gate {
     /// Pauses proposals for at most `limit`, then wakes the proposer of `pending`.
     pub fn pause(&self, limit: Duration, pending: Arc<Pending>) -> Pause {
-        let ((pause, ended), pauses) = (oneshot::channel(), self.0.clone());
+        let (pause, ended) = oneshot::channel();
+        let pauses = self.0.clone();
         pauses.send_modify(|count| *count += 1);
         tokio::spawn(async move {
             drop(tokio::time::timeout(limit, ended).await);

@@ -74,7 +74,8 @@ impl Former {
             }
             read => read?,
         };
-        let (membership, seen) = (of_log.unwrap_or(of_state), core.memory.seen());
+        let membership = of_log.unwrap_or(of_state);
+        let seen = core.memory.seen();
         // A node that has only begun to join has no log yet, but its record of the others' starts is complete.
         let complete = intact || core.data.lock().load_forming()?.is_some();
         let copy = CopyState { incarnation: identity.incarnation, clean: complete && (closed || confirmed) };
@@ -111,7 +112,8 @@ async fn last_membership(log: &mut LogStore, applied: Option<LogId>) -> Result<O
     }
     let after = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index + 1);
     let extent = log.extent();
-    let (first, mut end) = (after(applied).max(after(extent.purged)), after(extent.last));
+    let first = after(applied).max(after(extent.purged));
+    let mut end = after(extent.last);
     while end > first {
         let start = end.saturating_sub(SCAN_ENTRIES).max(first);
         let entries = log.try_get_log_entries(start..end).await;
@@ -137,7 +139,8 @@ pub async fn collect(core: &Core, former: &mut Former) -> Vec<Answer> {
         let servers = server.applier.membership();
         next.extend(addresses_in(&servers));
     }
-    let (mut asked, mut answers) = (BTreeSet::from([core.config.address().to_owned()]), Vec::new());
+    let mut asked = BTreeSet::from([core.config.address().to_owned()]);
+    let mut answers = Vec::new();
     let mut heard = BTreeSet::new();
     while !next.is_empty() {
         next.retain(|address| asked.insert(address.clone()));
@@ -199,7 +202,8 @@ enum Reply {
 
 /// `None` if the server is silent or still starting.
 async fn ask(core: &Core, former: &Former, address: &str) -> Option<Reply> {
-    let (me, about) = (former.identity.node, addresses::probe(core, address).await?);
+    let me = former.identity.node;
+    let about = addresses::probe(core, address).await?;
     if about.cluster != Some(former.identity.cluster) || about.node == core.identity.read().node {
         return Some(Reply::Unrelated);
     }

@@ -20,7 +20,8 @@ fn members(index: u64, voters: &[&[u64]], learners: &[u64]) -> StoredMembership 
 
 fn among(voters: &[u64], learners: &[u64]) -> Former {
     let identity = NodeIdentity { cluster: [1; 16], node: 1, name: "s1".into(), incarnation: 5 };
-    let (membership, seen) = (members(10, &[voters], learners), BTreeMap::new());
+    let membership = members(10, &[voters], learners);
+    let seen = BTreeMap::new();
     Former {
         identity,
         membership,

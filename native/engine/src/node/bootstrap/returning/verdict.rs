@@ -41,7 +41,8 @@ pub enum Doubt {
 
 pub fn decide(former: &Former, answers: &[Answer]) -> Verdict {
     let Some(doubt) = doubt(former, answers) else { return Verdict::Resume };
-    let (me, newest) = (former.identity.node, newest(former, answers));
+    let me = former.identity.node;
+    let newest = newest(former, answers);
     match doubt {
         Doubt::Twin(_) | Doubt::Unlisted(_) => Verdict::Wait(doubt),
         Doubt::Silent(_) | Doubt::Unreliable(_)
@@ -61,7 +62,8 @@ pub fn decide(former: &Former, answers: &[Answer]) -> Verdict {
 
 /// `None` if the copy is proved to be up to date.
 pub fn doubt(former: &Former, answers: &[Answer]) -> Option<Doubt> {
-    let (me, newest) = (former.identity.node, newest(former, answers));
+    let me = former.identity.node;
+    let newest = newest(former, answers);
     if let Some(twin) = answers.iter().find(|one| one.node == me) {
         return Some(Doubt::Twin(twin.address.clone()));
     }

@@ -117,7 +117,8 @@ impl Health {
 
     /// Notes how long this replica has waited for its disk or its processor, which counts for `ttl`.
     pub fn note_delay(&self, delay: Duration, ttl: Duration) {
-        let (mut delays, now) = (self.delays.lock(), Instant::now());
+        let mut delays = self.delays.lock();
+        let now = Instant::now();
         delays.retain(|(earlier, until)| *earlier > delay && *until > now);
         delays.push_back((delay, now + ttl));
     }
@@ -210,7 +211,8 @@ impl Health {
 
     /// Notes that `member` has reported itself unfit, which counts for `ttl`.
     pub fn note_unfit(&self, member: u64, ttl: Duration) {
-        let (mut unfit, now) = (self.unfit.lock(), Instant::now());
+        let mut unfit = self.unfit.lock();
+        let now = Instant::now();
         unfit.retain(|_, until| *until > now);
         unfit.insert(member, now + ttl);
     }

@@ -36,7 +36,8 @@ impl Cluster {
     fn start(names: &[&str], version: u16) -> Cluster {
         let servers = names.iter().map(|name| (name.to_string(), free_address()));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let (root, servers) = (tempfile::tempdir().unwrap(), servers.collect());
+        let root = tempfile::tempdir().unwrap();
+        let servers = servers.collect();
         let mut cluster = Cluster { root, servers, nodes: BTreeMap::new(), runtime };
         names.iter().for_each(|name| cluster.run(name, version));
         cluster.eventually("three votes", |nodes| nodes.values().all(|node| node.report().voters == 3));

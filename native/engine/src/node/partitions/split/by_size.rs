@@ -43,7 +43,8 @@ pub async fn run(core: &Arc<Core>) {
     let mut attempts = BTreeMap::<u16, Attempt>::new();
     loop {
         sleep(core.call_timeout()).await;
-        let (routes, mut large) = (core.routes(), splits::report(core).bytes);
+        let routes = core.routes();
+        let mut large = splits::report(core).bytes;
         let leads = |number| partition_service::replica(core, number).is_ok_and(|replica| replica.leads());
         large.retain(|number, bytes| *bytes > limit && *number <= routes.partitions() && leads(*number));
         core.applier.links.splits.lock().unsplittable.retain(|number, _| large.contains_key(number));
@@ -115,7 +116,8 @@ async fn choose(parent: Group<'_>, routes: &Routes, size: SpanSize) -> Result<Ve
 async fn shortest_separator(parent: Group<'_>, routes: &Routes, key: &[u8]) -> Result<Vec<u8>, Failure> {
     let ends = split_keys::character_ends(key);
     // A longer prefix divides them there if a shorter one does.
-    let (mut low, mut high) = (0, ends.len());
+    let mut low = 0;
+    let mut high = ends.len();
     while low < high {
         let middle = low.midpoint(high);
         let prefix = &key[..ends[middle]];

@@ -60,7 +60,8 @@ async fn drive_if_leading(core: &Arc<Core>, map: &Map, plan: &Plan) {
         return drop(timeout(core.partition_poll_interval(), leadership.changed()).await);
     }
     progress(plan.id);
-    let (parent, child) = (Group { core, number: plan.parent }, Group { core, number: plan.child });
+    let parent = Group { core, number: plan.parent };
+    let child = Group { core, number: plan.child };
     let driver = Driver { core, map, plan, replica: &replica, parent, child, total_keys: AtomicU64::new(0) };
     tokio::select! {
         biased;
@@ -158,7 +159,8 @@ impl Driver<'_> {
         if missing == 0 {
             return Ok(());
         }
-        let (server, missing) = (&self.core.config.name, missing.div_ceil(1 << 20));
+        let server = &self.core.config.name;
+        let missing = missing.div_ceil(1 << 20);
         Err(Failure::invalid(format!(
             "The disk of {server} has no room for the copy. Delete data or add {missing} MiB, and repeat the split."
         )))

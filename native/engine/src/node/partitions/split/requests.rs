@@ -37,7 +37,9 @@ impl SplitRequest {
             2 => return Ok(SplitRequest::Cancel),
             other => return Err(Failure::invalid(format!("There is no split operation {other}."))),
         };
-        let (force, replicas, key) = (reader.u8()? == 1, reader.u8()?.into(), reader.bytes()?);
+        let force = reader.u8()? == 1;
+        let replicas = reader.u8()?.into();
+        let key = reader.bytes()?;
         let mut everywhere = Vec::new();
         while reader.remaining() > 0 {
             everywhere.push(reader.bytes()?.to_vec());
@@ -65,7 +67,8 @@ pub async fn serve(core: &Arc<Core>, request: SplitRequest, deadline: Instant) -
 
 /// Proposes a split at `key`, which takes effect unless `map` has changed.
 pub(super) async fn begin(core: &Arc<Core>, map: &Map, key: &[u8], voters: &Servers) -> Result<Arc<Map>, Failure> {
-    let (layout, servers) = (map.layout.clone(), placement::for_child(map, voters, &zones::known(core)));
+    let layout = map.layout.clone();
+    let servers = placement::for_child(map, voters, &zones::known(core));
     let begin = Begin { epoch: map.epoch, time_ms: wall_ms(), key: key.to_vec(), layout, servers };
     calls::control(core, Control::BeginSplit(begin)).await
 }
@@ -83,7 +86,8 @@ type Attempt = Result<Option<Outcome>, Failure>;
 
 impl Call<'_> {
     async fn run(&mut self, request: &SplitRequest) -> Outcome {
-        let (core, begun) = (self.core, Instant::now());
+        let core = self.core;
+        let begun = Instant::now();
         let mut placed = core.applier.placed.subscribe();
         loop {
             drop(placed.borrow_and_update());
@@ -158,7 +162,8 @@ impl Call<'_> {
             self.waiting = format!("The split at #x{} must finish first.", hex(&other.key));
             return Ok(None);
         }
-        let (voters, differences) = (rules::check_use(self.core, map, key).await?, rules::differences(map, key));
+        let voters = rules::check_use(self.core, map, key).await?;
+        let differences = rules::differences(map, key);
         if !force && !differences.is_empty() {
             return Err(Failure::invalid(format!(
                 "Nothing was changed. Confirm this split with :force? true (--force) if you accept the \

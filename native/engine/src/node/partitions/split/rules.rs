@@ -36,7 +36,8 @@ const DIVIDING: [&str; 8] = [
 
 /// What will differ after a split at `key`.
 pub fn differences(map: &Map, key: &[u8]) -> Vec<String> {
-    let (routes, mut lines) = (map.routes(), Vec::new());
+    let routes = map.routes();
+    let mut lines = Vec::new();
     if routes.partitions() == 0 {
         lines.extend(DIVIDING.map(String::from));
         lines.push(format!(
@@ -84,7 +85,8 @@ pub fn check_room(routes: &Routes) -> Result<(), Failure> {
 pub async fn check_use(core: &Arc<Core>, map: &Map, key: &[u8]) -> Result<Servers, Failure> {
     let parent = Group { core, number: map.routes().owner(key) };
     let cut = |prefix: &[u8], what: &str, remedy: &str| {
-        let (key, prefix) = (hex(key), hex(prefix));
+        let key = hex(key);
+        let prefix = hex(prefix);
         Failure::invalid(format!("The key #x{key} is inside #x{prefix}, {what}: split at that prefix, or {remedy}."))
     };
     let poll = poll_members(core, key).await?;
@@ -124,7 +126,8 @@ async fn poll_members(core: &Arc<Core>, key: &[u8]) -> Result<Poll, Failure> {
     for (_, member) in members.nodes() {
         asked.push(calls::call(core, &member.name, Request::OpenAround(key.to_vec()), core.call_timeout()));
     }
-    let (answers, mut poll) = (join_all(asked).await, Poll::default());
+    let answers = join_all(asked).await;
+    let mut poll = Poll::default();
     for ((id, member), answer) in members.nodes().zip(answers) {
         if members.voter_ids().any(|voter| voter == *id) {
             poll.voters.insert(member.name.clone(), if answer.is_ok() { Health::Up } else { Health::Down });

@@ -95,7 +95,8 @@ impl RoutedWatches {
     pub fn add(&mut self, routes: &Routes, to: &mut dyn Subscriptions, watch: Watch) -> Result<u64, Failure> {
         (if watch.exact { check_key(&watch.key) } else { check_prefix(&watch.key) })?;
         let start = if watch.positions.is_empty() { start_at_revision } else { start_at_positions };
-        let ((starts, ahead), version) = (start(routes, &watch)?, routes.version());
+        let (starts, ahead) = start(routes, &watch)?;
+        let version = routes.version();
         let mut routed = Routed { watch, subscriptions: BTreeMap::new(), ahead, version, warned: false };
         if let Err(failure) = starts.into_iter().try_for_each(|(number, from)| routed.subscribe(to, number, from)) {
             routed.stop(to);
@@ -183,7 +184,8 @@ impl Routed {
         let new = routes.splits().iter().skip(self.version.into());
         self.ahead.extend(new.filter(|split| overlaps(split, &self.watch)).map(|split| split.child));
         self.version = self.version.max(routes.version());
-        let (before, mut ahead) = (self.ahead.len(), mem::take(&mut self.ahead));
+        let before = self.ahead.len();
+        let mut ahead = mem::take(&mut self.ahead);
         ahead.retain(|child| !routes.origin(*child).is_some_and(|split| self.cross(split, to)));
         self.ahead = ahead;
         if self.ahead.len() == before {
@@ -228,7 +230,8 @@ impl Routed {
 type Start = (Vec<(u16, u64)>, Vec<u16>);
 
 fn start_at_revision(routes: &Routes, watch: &Watch) -> Result<Start, Failure> {
-    let (mut partitions, mut ahead) = (owners(routes, watch), Vec::new());
+    let mut partitions = owners(routes, watch);
+    let mut ahead = Vec::new();
     let is_cut = partitions.len() > 1;
     for split in routes.splits().iter().rev() {
         if (1..=split.sealed).contains(&watch.from) && partitions.remove(&split.child) {

@@ -113,7 +113,8 @@ mod tests {
 
     #[tokio::test]
     async fn lanes_take_turns_and_keep_their_order() {
-        let (lanes, lane) = (ReadLanes::default(), |user| Lane { user, counts: false });
+        let lanes = ReadLanes::default();
+        let lane = |user| Lane { user, counts: false };
         lanes.set_open(true);
         for (user, read) in [(1, 'a'), (1, 'b'), (1, 'c'), (2, 'x'), (3, 'y'), (2, 'z')] {
             lanes.push(lane(user), read).unwrap();

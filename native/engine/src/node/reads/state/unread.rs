@@ -180,7 +180,8 @@ impl Consumers {
     }
 
     fn insert(&self, user: u64, relays: bool) -> Arc<Consumer> {
-        let (mut all, consumer) = (self.0.lock(), Consumer::new(relays));
+        let mut all = self.0.lock();
+        let consumer = Consumer::new(relays);
         all.retain(|_, known| known.strong_count() > 0);
         all.insert((user, relays), Arc::downgrade(&consumer));
         consumer

@@ -74,7 +74,8 @@ pub async fn is_due(core: &Core) -> Result<bool, Failure> {
     if found.room.is_none() || !steps::has_started(core) {
         return Ok(false);
     }
-    let (membership, applied) = (core.applier.membership(), core.applier.progress.borrow().next_log_index);
+    let membership = core.applier.membership();
+    let applied = core.applier.progress.borrow().next_log_index;
     let Some(offer) = Offer::best(core, &membership, applied).await else { return Ok(false) };
     found.check_replacement(offer.report.live_bytes)?;
     let is_ahead = offer.report.applied > applied;
@@ -83,9 +84,11 @@ pub async fn is_due(core: &Core) -> Result<bool, Failure> {
 
 /// The consensus core must be stopped. The caller closes the log afterwards, and then checks [`is_unfinished`].
 pub(super) async fn carry_out(core: &Core, store: &KvReader) -> Result<(), Failure> {
-    let (membership, applied) = (core.applier.membership(), core.applier.progress.borrow().next_log_index);
+    let membership = core.applier.membership();
+    let applied = core.applier.progress.borrow().next_log_index;
     let offer = Offer::best(core, &membership, applied).await.ok_or_else(no_offer)?;
-    let (found, complete) = (Footprint::of(core).await?, leftovers::can_rebuild(core).await?);
+    let found = Footprint::of(core).await?;
+    let complete = leftovers::can_rebuild(core).await?;
     if complete && found.fits_beside_log(offer.report.live_bytes) {
         let _closed = discard(core, store).await?;
         return receive(core, &mut open_log(core).await?, offer).await;
@@ -95,7 +98,8 @@ pub(super) async fn carry_out(core: &Core, store: &KvReader) -> Result<(), Failu
     }
     // On a full disk the marker needs the store's space, but it must precede the loss of the only copy.
     let closed = if complete { Some(discard(core, store).await?) } else { None };
-    let (replica, content) = (directory(core), encode(&membership.to_fields())?);
+    let replica = directory(core);
+    let content = encode(&membership.to_fields())?;
     blocking(move || fetch_marker::write(&replica, &content)).await?;
     let _closed = match closed {
         Some(closed) => closed,
@@ -124,7 +128,8 @@ pub async fn resume(core: &Arc<Core>) -> Result<(), Failure> {
         false => fetch_marker::remove(&replica).map(|()| None),
     });
     let (Some(marker), Some(store)) = (marker.await?, &core.reader) else { return Ok(()) };
-    let (_busy, next) = (Busy::begin(core), after(core.applier.last_queued()));
+    let _busy = Busy::begin(core);
+    let next = after(core.applier.last_queued());
     let offer = Offer::best(core, &decode::<Encoded<_>>(&marker)?.0, next).await.ok_or_else(no_offer)?;
     Footprint::of(core).await?.check_replacement(offer.report.live_bytes)?;
     let _closed = discard(core, store).await?;
@@ -146,7 +151,8 @@ pub async fn wait_after(core: &Core, failure: &Failure, begun: Instant) {
 async fn replace_all(core: &Core, offer: Offer) -> Result<(), Failure> {
     let mut log = open_log(core).await?;
     let committed = log.read_committed().await.map_err(|error| Failure::io("Reading the log", &error))?;
-    let (purged, handed) = (log.extent().purged, core.applier.last_queued());
+    let purged = log.extent().purged;
+    let handed = core.applier.last_queued();
     let replicated = [committed, handed].into_iter().flatten().filter(|entry| entry.index < offer.replicated).max();
     if let Some(upto) = replicated.max(purged) {
         delete_log(&mut log, upto).await?;

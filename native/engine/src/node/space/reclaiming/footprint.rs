@@ -101,7 +101,8 @@ impl Footprint {
 
     /// Fails with `Io` unless a snapshot of `bytes` and its store fit in place of everything.
     pub fn check_replacement(&self, bytes: u64) -> Result<(), Failure> {
-        let (freed, needed) = (self.store + self.history, bytes + kv::room_for(self.storage, bytes));
+        let freed = self.store + self.history;
+        let needed = bytes + kv::room_for(self.storage, bytes);
         let doing = "Even in place of this replica's own files, another member's state";
         self.room.map_or(Ok(()), |room| room.after_deleting(freed).check(needed, doing))
     }

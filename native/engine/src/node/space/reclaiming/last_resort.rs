@@ -99,7 +99,8 @@ async fn take_turn(core: &Core) -> Result<Busy<'_>, Failure> {
 /// Fails with `Unavailable` if a pause would cost a quorum that the group keeps while all its voters are up.
 fn check_dispensable(core: &Core, reports: &[(u64, Member, Report)]) -> Result<(), Failure> {
     let Some(raft) = core.raft().ok().filter(|_| !steps::is_stuck(core)) else { return Ok(()) };
-    let (voters, serves) = (Voters::of(core, &raft), |id| reports.iter().any(|one| one.0 == id && one.2.serving));
+    let voters = Voters::of(core, &raft);
+    let serves = |id| reports.iter().any(|one| one.0 == id && one.2.serving);
     if voters.addresses().all(|(id, _)| serves(id)) || voters.surplus(serves).is_some() {
         return Ok(());
     }
@@ -139,7 +140,9 @@ async fn replace_snapshot(core: &Arc<Core>, store: &KvReader) -> Result<(), Fail
     let handed = core.applier.last_queued().map_or(0, |last| last.index + 1);
     let is_idle = || core.applier.progress.borrow().next_log_index >= handed || store.lack_of_room().is_some();
     steps::wait_until(core, APPLIER_TIMEOUT, is_idle).await?;
-    let (reader, owner, snapshots) = (store.clone(), core.clone(), core.snapshots.directory());
+    let reader = store.clone();
+    let owner = core.clone();
+    let snapshots = core.snapshots.directory();
     let counter = snapshots.meter().begin("verify", store.usage().data_bytes);
     let verified = blocking(move || {
         let notes = reader.verify_durable(|bytes| {
@@ -160,12 +163,14 @@ async fn replace_snapshot(core: &Arc<Core>, store: &KvReader) -> Result<(), Fail
 
 /// Deletes the store's files. It stays closed until the result is dropped, and is then rebuilt.
 pub(super) async fn discard(core: &Core, store: &KvReader) -> Result<Arc<Discard>, Failure> {
-    let (discard, deadline) = (Arc::new(Discard::default()), Instant::now() + APPLIER_TIMEOUT);
+    let discard = Arc::new(Discard::default());
+    let deadline = Instant::now() + APPLIER_TIMEOUT;
     while !discard.is_done() {
         if Instant::now() > deadline {
             return Err(slow());
         }
-        let (store, discard) = (store.clone(), discard.clone());
+        let store = store.clone();
+        let discard = discard.clone();
         let asked = blocking(move || {
             store.discard(&discard);
             Ok(())

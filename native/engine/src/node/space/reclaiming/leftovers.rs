@@ -37,7 +37,8 @@ pub fn remove_before_start(node: &Path) {
 /// Deletes the stores that `core` has set aside. Fails with `Io`.
 pub async fn remove_while_running(core: &Core) -> Result<(), Failure> {
     // A consensus core starts only if snapshot and log are complete.
-    let (replica, running) = (directory(core), core.raft().is_ok());
+    let replica = directory(core);
+    let running = core.raft().is_ok();
     blocking(move || remove_set_aside(&replica, || running || is_rebuildable(&replica))).await
 }
 

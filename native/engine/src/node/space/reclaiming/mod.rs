@@ -50,13 +50,16 @@ pub async fn run(core: &Arc<Core>) {
 }
 
 async fn reclaim(core: &Arc<Core>) {
-    let (mut reclaimer, mut before, mut compactions) = (Reclaimer::default(), 0, 0);
+    let mut reclaimer = Reclaimer::default();
+    let mut before = 0;
+    let mut compactions = 0;
     // The deletes may precede a restart.
     let snapshot_bytes = core.applier.progress.borrow().snapshot_bytes;
     core.reclaiming.peak.store(snapshot_bytes.max(live_bytes(core)), Ordering::Relaxed);
     loop {
         aligned::tick(INTERVAL).await;
-        let (live, finished) = (live_bytes(core), core.reader.as_ref().map_or(0, |store| store.usage().compactions));
+        let live = live_bytes(core);
+        let finished = core.reader.as_ref().map_or(0, |store| store.usage().compactions);
         if std::mem::replace(&mut compactions, finished) != finished {
             core.reclaiming.peak.store(0, Ordering::Relaxed);
         }
@@ -139,7 +142,8 @@ impl Reclaimer {
 /// Reports what has no room. A replica that is stuck for lack of it cannot even log the deletes that would help, so it
 /// takes another member's state once that fits.
 async fn watch(core: &Arc<Core>) {
-    let (mut stuck_since, mut unfetched) = (None, None::<Failure>);
+    let mut stuck_since = None;
+    let mut unfetched = None::<Failure>;
     loop {
         aligned::tick(INTERVAL).await;
         // Even a store without partitions has exports: its streamed backups.

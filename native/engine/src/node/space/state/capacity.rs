@@ -139,8 +139,8 @@ impl Assessment {
             return;
         }
         let free = self.free_without_compaction(disk).min(disk.free_bytes.saturating_add(for_compaction));
-        let (required, available) =
-            (self.reserve_bytes, free.saturating_sub(self.sample.unwritten_bytes * STORAGE_FACTOR));
+        let required = self.reserve_bytes;
+        let available = free.saturating_sub(self.sample.unwritten_bytes * STORAGE_FACTOR);
         let margin = (self.reserve_bytes / 4).min(RESUME_BYTES_MAX);
         self.missing_bytes = required.saturating_add(margin).saturating_sub(available);
         self.disk_full = available <= required || (self.disk_full && self.missing_bytes > 0);

@@ -86,7 +86,8 @@ mod tests {
         for txn in [Txn::delete("k"), on_queue(QueueOp::Claim(1)), on_queue(dead_letter), on_queue(QueueOp::Purge)] {
             assert!(!counts(txn.clone()), "{txn:?}");
         }
-        let (queue, log) = (Queue(b"q"), Log(b"l"));
+        let queue = Queue(b"q");
+        let log = Log(b"l");
         for key in [lock_key(b"a", 1).to_vec(), queue.workers(), queue.options(), log.options(), log.readers()] {
             assert!(!counts(Txn::put(key.clone(), "v")), "{key:?}");
         }

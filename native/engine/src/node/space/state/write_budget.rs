@@ -41,7 +41,8 @@ impl Limit {
 
     /// The limit of a voter that had `room` at `position`.
     pub fn new(position: u64, room: Room) -> Limit {
-        let (end, recheck_at) = (position.saturating_add(room.bytes), position.saturating_add(room.recheck_bytes));
+        let end = position.saturating_add(room.bytes);
+        let recheck_at = position.saturating_add(room.recheck_bytes);
         Limit { end, shortage: room.shortage, recheck_at }
     }
 }
@@ -112,7 +113,8 @@ impl WriteBudget {
         let limit = *self.limit.lock();
         let left = limit.end.saturating_sub(self.proposed.load(Ordering::Relaxed));
         if cost(&batch) > left && !planted::is(Defect::FullDisksTakeWrites) {
-            let (commands, mut exhausted) = (std::mem::take(&mut batch).finish(0, 0).decode()?.commands, false);
+            let commands = std::mem::take(&mut batch).finish(0, 0).decode()?.commands;
+            let mut exhausted = false;
             for command in commands {
                 exhausted |= cost(&batch) + COMMAND_BYTES + command.body.len() as u64 > left;
                 if exhausted && adds_data(&command.body) {

@@ -106,7 +106,8 @@ mod tests {
 
     /// Keeps 32 partitions busy. `latency` depends on the batches in flight, whose mean number is returned.
     async fn in_flight(limit: &BatchLimit, queued: (usize, usize), latency: fn(u32) -> Duration) -> u32 {
-        let (flying, sum) = (Cell::new(0), Cell::new(0));
+        let flying = Cell::new(0);
+        let sum = Cell::new(0);
         let send = || async {
             flying.set(flying.get() + 1);
             sum.set(sum.get() + flying.get());

@@ -294,7 +294,8 @@ mod tests {
 
     #[test]
     fn a_result_is_awaited_then_known_and_unknown_after_a_snapshot() {
-        let (results, registrations) = (ClientResults::default(), &mut Registrations::default());
+        let results = ClientResults::default();
+        let registrations = &mut Registrations::default();
         let id = first_command(&results, registrations, 5);
         assert_eq!(results.lookup(5, id.incarnation, &[1]), Lookup::Applied(Vec::new()));
         assert_eq!(results.lookup(5, id.incarnation, &[1, 2]), Lookup::Unapplied);
@@ -311,7 +312,8 @@ mod tests {
 
     #[test]
     fn all_clients_share_one_budget_and_the_oldest_results_go_first() {
-        let (results, registrations) = (ClientResults::default(), &mut Registrations::default());
+        let results = ClientResults::default();
+        let registrations = &mut Registrations::default();
         let large = Bytes::from(vec![0; 8 << 20]);
         let mut ids = Vec::new();
         for client in 1..=100 {

@@ -42,7 +42,8 @@ impl ResultCache {
     pub fn answers(&self, ids: &[CommandId]) -> Option<Vec<Decided>> {
         let all = self.0.lock();
         let answer = |id: &CommandId| {
-            let (results, place) = (all.get(&id.node)?, (id.incarnation, id.sequence));
+            let results = all.get(&id.node)?;
+            let place = (id.incarnation, id.sequence);
             results.outcomes.get(&place).cloned().or_else(|| (place < results.low).then(unknown))
         };
         ids.iter().map(answer).collect()

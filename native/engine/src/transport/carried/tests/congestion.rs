@@ -52,7 +52,8 @@ struct Network {
 
 impl Network {
     fn send(&mut self, from: usize, datagram: &[u8]) {
-        let (now, link) = (Instant::now(), self.link);
+        let now = Instant::now();
+        let link = self.link;
         let takes = |bytes: usize| Duration::from_secs_f64(bytes as f64 / link.bytes_per_second as f64);
         self.sent[from] += datagram.len();
         let leaves = self.idle_at[from].max(now) + takes(datagram.len()) + link.per_datagram;
@@ -88,11 +89,13 @@ struct Measured {
 
 impl Pair {
     async fn new(link: Link) -> Pair {
-        let (idle_at, under_way) = ([Instant::now(); 2], BTreeMap::new());
+        let idle_at = [Instant::now(); 2];
+        let under_way = BTreeMap::new();
         let network = Arc::new(Mutex::new(Network { link, dice: Dice(47), idle_at, sent: [0; 2], under_way }));
         let changed = Arc::new(Notify::new());
         let ends = [0, 1].map(|from| {
-            let (network, changed) = (network.clone(), changed.clone());
+            let network = network.clone();
+            let changed = changed.clone();
             let carrier = move |_: &str, datagram: &[u8]| {
                 network.lock().send(from, datagram);
                 changed.notify_one();
@@ -127,7 +130,8 @@ impl Pair {
         }
         let data: Vec<u8> = (0..=250).collect::<Vec<u8>>().repeat(bytes / connections.len() / 251);
         let sent = || self.network.lock().sent.iter().sum::<usize>();
-        let (began, sent_before) = (Instant::now(), sent());
+        let began = Instant::now();
+        let sent_before = sent();
         self.heartbeats.lock().clear();
         let copies = join_all(connections.iter_mut().map(|(from, to)| copy(&data, frame, from, to)));
         timeout(Duration::from_secs(300), copies).await.expect("the transfer does not finish");

@@ -94,7 +94,8 @@ fn jobs_of_an_unknown_claim_are_released_but_not_those_of_others() {
 #[test]
 fn jobs_are_rescheduled_and_cancelled_by_id_even_if_0_3_0_stored_them() {
     let (_dir, mut store) = store();
-    let (prefix, end) = (MAIL.jobs(State::Ready).into(), "\x20old\0\0".into());
+    let prefix = MAIL.jobs(State::Ready).into();
+    let end = "\x20old\0\0".into();
     let old = Write::Append(Append { prefix, end, value: "old".into(), ..Append::default() });
     store.writes([enqueue(job("new")), old, edn(MAIL.id(&job("old").id), "true")]);
     for name in ["old", "new"] {

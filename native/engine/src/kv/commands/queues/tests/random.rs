@@ -11,7 +11,8 @@ fn random_write(rng: &mut Rng, store: &Store) -> Write {
     let key = keys.get(rng.below(keys.len() + 1)).map_or("k".into(), |found| found.key.clone());
     let held = keys.iter().find_map(|found| found.key.strip_prefix(&MAIL.jobs(State::Held)[..]));
     let place = Bytes::copy_from_slice(held.unwrap_or_default());
-    let (n, id) = (rng.below(6) as u64, job(&rng.below(9).to_string()).id);
+    let n = rng.below(6) as u64;
+    let id = job(&rng.below(9).to_string()).id;
     let due = [Due::Now, Due::Now, Due::After(n), Due::At(store.revision * 100 + 900)][rng.below(4)];
     let settle = |settlement| QueueOp::Settle { place: place.clone(), settlement };
     let op = match rng.below(34) {
@@ -42,7 +43,8 @@ fn random_write(rng: &mut Rng, store: &Store) -> Write {
         25 => store.retries().pop().unwrap_or(QueueOp::Schedule(schedules::every_second())),
         26 => [QueueOp::Refresh, QueueOp::Refresh, QueueOp::Purge, QueueOp::Delete][rng.below(4)].clone(),
         _ => {
-            let (id, key) = (if n == 5 { Bytes::new() } else { id }, ["", "\x20k\0", "\x20l\0"][rng.below(3)].into());
+            let id = if n == 5 { Bytes::new() } else { id };
+            let key = ["", "\x20k\0", "\x20l\0"][rng.below(3)].into();
             QueueOp::Enqueue(Enqueue { id, due, key, replace: n < 3, successor: n < 2, ..job("job") })
         }
     };
@@ -67,14 +69,18 @@ fn random_command(rng: &mut Rng, store: &Store) -> Bytes {
 fn replicas_agree_whatever_their_batches_caches_and_storage_engines() {
     for seed in 0..4 {
         let mut rng = Rng::new(seed);
-        let ((_dir, mut single), (dir, mut batched)) = (store(), store());
+        let (_dir, mut single) = store();
+        let (dir, mut batched) = store();
         for round in 0..30 {
-            let (mut commands, mut outcomes) = (Vec::new(), Vec::new());
+            let mut commands = Vec::new();
+            let mut outcomes = Vec::new();
             for _ in 0..=rng.below(50) {
                 single.revision += 1;
-                let (index, body) = (single.revision, random_command(&mut rng, &single));
+                let index = single.revision;
+                let body = random_command(&mut rng, &single);
                 let id = CommandId { node: rng.below(2) as u64, incarnation: 1, sequence: index };
-                let (time_ms, stamp_ms) = (index * 100, (seed % 2 == 1).then_some(index * 100));
+                let time_ms = index * 100;
+                let stamp_ms = (seed % 2 == 1).then_some(index * 100);
                 let command = Committed { id, term: 1, time_ms, stamp_ms, seed: index, ..committed(index, body) };
                 outcomes.extend(apply_noting(&mut single.machine, std::slice::from_ref(&command), &[]));
                 commands.push(command);

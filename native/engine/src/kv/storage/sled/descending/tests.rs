@@ -72,7 +72,8 @@ fn the_work_for_each_key_does_not_grow_with_the_range() {
     for (name, keys) in [1_000, 15_000].into_iter().flat_map(shapes) {
         let map = Counted::of(keys, 10);
         let count = map.records.len();
-        let (all, one) = (map.work(count, CHUNK_ENTRIES), map.work(1, 1));
+        let all = map.work(count, CHUNK_ENTRIES);
+        let one = map.work(1, 1);
         assert!(all.0 <= count && all.1 <= 6 * count, "{name}: {all:?} for {count} keys");
         assert!(one.0 <= 80 && one.1 <= 40 * BATCH_RECORDS, "{name}: {one:?} for the last of {count} keys");
     }
@@ -85,7 +86,8 @@ fn keys_of_the_maximum_length_take_few_seeks() {
         let late = Counted::of((0..300).map(|n| [vec![fill; 65_534], number(n)].concat()), 10);
         let early = Counted::of((0..300).map(|n| [number(n), vec![fill; 65_534]].concat()), 10);
         for map in [late, early] {
-            let (all, one) = (map.work(300, 4), map.work(1, 1));
+            let all = map.work(300, 4);
+            let one = map.work(1, 1);
             assert!(all.0 <= 20 * 300 && all.1 <= 20 * 300 && one.0 <= 100, "{fill}: {all:?}, {one:?}");
         }
     }

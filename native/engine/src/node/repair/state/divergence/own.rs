@@ -78,7 +78,8 @@ pub struct Own {
 
 impl Default for Own {
     fn default() -> Own {
-        let (cost, spent) = (Duration::ZERO, Duration::ZERO);
+        let cost = Duration::ZERO;
+        let spent = Duration::ZERO;
         let state = State {
             taken: Vec::new(),
             positions: Vec::new(),
@@ -132,7 +133,8 @@ impl Own {
         if ends_period {
             state.met = now;
         }
-        let (own, generation) = (self.clone(), state.generation);
+        let own = self.clone();
+        let generation = state.generation;
         Some(Box::new(move |hash, took| own.enter(generation, Digest { index, hash }, took)))
     }
 
@@ -152,7 +154,8 @@ impl Own {
 
     /// Records that the log entries before `next_log_index` led to `index`.
     pub fn reached(&self, next_log_index: u64, index: u64) {
-        let (mut state, position) = (self.state.lock(), Digest { index: next_log_index, hash: index });
+        let mut state = self.state.lock();
+        let position = Digest { index: next_log_index, hash: index };
         if state.positions.last() != Some(&position) {
             push(&mut state.positions, position);
             state.version += 1;

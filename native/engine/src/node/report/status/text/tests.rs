@@ -59,7 +59,8 @@ fn every_field_has_its_key() {
 }
 
 fn full() -> Status {
-    let (s, ms) = (String::from, Duration::from_millis);
+    let s = String::from;
+    let ms = Duration::from_millis;
     let connection =
         ClientConnection { id: 10, name: s("app"), address: s("app:1"), token: s("t"), group: None, since_ms: 11 };
     let partition = PartitionStatus {

@@ -73,15 +73,18 @@ mod tests {
             |txn: Txn| pending.submit(txn.encode().unwrap().into(), 0, Duration::from_secs(9), Reply::Observer);
         let put = || submit(Txn::put("k", "v")).unwrap();
         let refused = || Vec::from_iter(pending.refuse_growth().into_iter().map(|(ticket, ..)| ticket));
-        let (first, _sent) = (put(), put());
+        let first = put();
+        let _sent = put();
         pending.take(9, 999, Instant::now(), &mut BatchBuilder::default());
-        let (unsent, _delete) = (put(), submit(Txn::delete("k")));
+        let unsent = put();
+        let _delete = submit(Txn::delete("k"));
         pending.resolve([(first, 1, Err(Shortage::Disk.refusal()))].into_iter());
         pending.rewind(0);
         assert_eq!(refused(), [unsent]);
 
         tokio::time::advance(PROBE_AFTER).await;
-        let (probe, second) = (put(), put());
+        let probe = put();
+        let second = put();
         assert_eq!(refused(), [second]);
         pending.resolve([(probe, 2, Ok(Default::default()))].into_iter());
         put();

@@ -68,7 +68,8 @@ impl Routing {
 impl Pending {
     /// As [`Pending::submit`], but returns the command's ticket in this window, or the command itself on failure.
     pub fn submit_routed(&self, command: Routed, level: u16, wake: &Arc<Notify>) -> Result<u64, (Failure, Routed)> {
-        let (mut window, bytes) = (self.window.lock(), command.body.len());
+        let mut window = self.window.lock();
+        let bytes = command.body.len();
         if let Err(failure) = check_size(&command.body).and_then(|()| window.check_room(1, bytes)) {
             return Err((failure, command));
         }
@@ -81,7 +82,8 @@ impl Pending {
 
     /// Accepts a small command that completes earlier work, even if the window is full. A closed window drops it.
     pub fn submit_follow_up(&self, body: Bytes, level: u16, timeout: Duration, reply: Reply) {
-        let (window, deadline) = (self.window.lock(), coarse::deadline(timeout));
+        let window = self.window.lock();
+        let deadline = coarse::deadline(timeout);
         if !window.closed {
             let slot = Slot { body, level, deadline, reply, sent_at: None, origin: None };
             self.push(window, slot.body.len(), iter::once(slot));

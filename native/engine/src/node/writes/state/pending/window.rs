@@ -33,7 +33,9 @@ impl Window {
     /// How many commands from `from` on fit into a batch of `count` commands and `bytes` of bodies: the end of their
     /// range, their number, and the bytes of their bodies.
     pub(super) fn fitting(&self, from: u64, count: usize, bytes: usize) -> (u64, usize, usize) {
-        let (mut end, mut taken, mut size) = (from, 0, 0);
+        let mut end = from;
+        let mut taken = 0;
+        let mut size = 0;
         for slot in self.slots.range((from - self.base) as usize..) {
             if self.expects_version && slot.as_ref().is_some_and(|slot| slot.level & !FLAGS > self.level & !FLAGS) {
                 break;
