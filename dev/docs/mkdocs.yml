@@ -97,10 +97,21 @@ nav:
       - reference/metrics.md
       - reference/clojure.md
       - Java API: javadoc/index.html
-      - reference/state-machine-details.md
-      - reference/job-details.md
-      - reference/schedule-details.md
-      - reference/spring-details.md
+      - Concepts:
+          - reference/guarantee-details.md
+          - reference/client-details.md
+          - reference/partition-details.md
+      - Programming:
+          - reference/key-details.md
+          - reference/data-details.md
+          - reference/log-details.md
+          - reference/lock-details.md
+          - reference/job-details.md
+          - reference/schedule-details.md
+          - reference/state-machine-details.md
+          - reference/java-details.md
+          - reference/spring-details.md
+          - reference/http-details.md
       - Operations:
           - reference/server-details.md
           - reference/cluster-details.md
