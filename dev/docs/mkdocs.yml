@@ -88,7 +88,13 @@ nav:
       - cli.md
       - storage.md
       - memory.md
-      - upgrading.md
+      - Upgrading:
+          - upgrading.md
+          - upgrading/0.6.0.md
+          - upgrading/0.5.0.md
+          - upgrading/0.4.0.md
+          - upgrading/0.3.0.md
+          - upgrading/0.2.0.md
       - load-testing.md
   - Reference:
       - reference/settings.md
