@@ -4,8 +4,8 @@
             [clojure.tools.logging :as log]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.impl.audit :as audit]
+            [quorate.impl.engine :as engine]
             [quorate.impl.log-queue :as log-queue]
-            [quorate.impl.machine.session :as session]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.api :as api]
@@ -73,11 +73,11 @@
     (fn [folder]
       (let [config {:this-server "a", :servers ["a"], :log-directory (str folder), :log-level :info}
             lines  (atom [])
-            open   session/open]
+            open   engine/open]
         (kv/close (doto (kv/open (merge api/patient config {:storage :sled})) (kv/put!! :k 1)))
         (with-redefs [log/log*     (fn [_ _ _ message] (swap! lines conj (str message)))
-                      session/open (fn ^long [config]
-                                     (let [handle (long (open config))]
-                                       (is (eventually #(logged? lines #"Convert.* from sled to fjall")))
-                                       handle))]
+                      engine/open (fn ^long [config]
+                                    (let [handle (long (open config))]
+                                      (is (eventually #(logged? lines #"Convert.* from sled to fjall")))
+                                      handle))]
           (kv/close (kv/open (assoc config :storage :fjall))))))))

@@ -15,9 +15,9 @@
     impl.per-node impl.printing])
 
 (def ^:private library
-  (into utilities '[impl.codec impl.threads impl.tokens impl.config impl.machine impl.fluree impl.node impl.data
-                    impl.locks impl.queues impl.logs impl.replay raft kv data locks queues async backup replay
-                    impl.testing test spi]))
+  (into utilities '[impl.codec impl.engine impl.threads impl.tokens impl.config impl.machine impl.fluree impl.node
+                    impl.data impl.locks impl.queues impl.logs impl.replay
+                    raft kv data locks queues async backup replay impl.testing test spi]))
 
 (def ^:private server '[http common ring tools load cli])
 

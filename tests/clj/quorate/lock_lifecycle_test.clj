@@ -3,9 +3,9 @@
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.impl.codec.abi :as abi]
+            [quorate.impl.engine :as engine]
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.locks.ticker :as ticker]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.node.coordination :as coordination]
             [quorate.impl.node.notices :as notices]
             [quorate.kv :as kv]
@@ -148,11 +148,11 @@
 (deftest a-lock-and-unlock-are-two-commands
   (with-open [_ (l/leader *a* :keeps-the-tracker)]
     (let [kinds   (atom [])
-          submit! session/submit!
+          submit! engine/submit!
           handle  (:handle (runtime *a*))]
-      (with-redefs [session/submit! (fn [to kind body ms]
-                                      (when (= handle to) (swap! kinds conj kind))
-                                      (submit! to kind body ms))]
+      (with-redefs [engine/submit! (fn [to kind body ms]
+                                     (when (= handle to) (swap! kinds conj kind))
+                                     (submit! to kind body ms))]
         (dotimes [n 5]
           ;; A client also scans each lock on first use.
           @(l/release! (l/acquire!! *a* (if (clusters/client? *a*) :keeps-the-tracker n)))))
@@ -172,16 +172,16 @@
 (deftest waiters-outlast-an-outage-but-not-their-store
   (with-open [cluster (clusters/start 2 config)]
     (let [store   (qt/node cluster "a")
-          submit! session/submit!]
+          submit! engine/submit!]
       (testing "a command that times out is replaced"
         (let [commands (atom 0)]
           ;; Until the cluster version is known, commands are not even sent.
           @(l/release! (l/acquire!! store :lock))
           (qt/partition! cluster "a")
           (let [waiting (with-redefs [grant/command-timeout-ms 50
-                                      session/submit! (fn [to kind body ms]
-                                                        (when (= 50 ms) (swap! commands inc))
-                                                        (submit! to kind body ms))]
+                                      engine/submit! (fn [to kind body ms]
+                                                       (when (= 50 ms) (swap! commands inc))
+                                                       (submit! to kind body ms))]
                           (let [waiting (l/acquire! store :lock {:timeout-ms Long/MAX_VALUE})]
                             (is (eventually #(< 1 (long @commands))))
                             waiting))]

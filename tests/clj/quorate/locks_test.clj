@@ -2,8 +2,8 @@
   "quorate.locks, TTLs and ephemeral keys on the real engine."
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [error-of eventually]]
+            [quorate.impl.engine :as engine]
             [quorate.impl.locks.grant :as grant]
-            [quorate.impl.machine.session :as session]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.raft :as raft])
@@ -168,12 +168,12 @@
     (fn [a b _]
       (let [held    (l/acquire!! b :lock)
             waiting (l/acquire! a :lock {:timeout-ms 60000})
-            close!  session/close!]
+            close!  engine/close!]
         (is (eventually #(= 2 (kv/count-keys!! a [:quorate.locks/line]))))
-        (with-redefs [session/close! (fn [handle]
-                                       (l/release! held)
-                                       (eventually #(future-done? waiting))
-                                       (close! handle))]
+        (with-redefs [engine/close! (fn [handle]
+                                      (l/release! held)
+                                      (eventually #(future-done? waiting))
+                                      (close! handle))]
           (kv/close a))
         (is (= :raft/shutdown (error-of @waiting)))))))
 

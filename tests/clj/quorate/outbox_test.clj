@@ -2,7 +2,7 @@
   "What a series of callbacks submits goes to the engine in bundles, and behaves as if it had gone one by one."
   (:require [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.impl.machine.session :as session]
+            [quorate.impl.engine :as engine]
             [quorate.impl.node :as node]
             [quorate.impl.node.answers :as answers]
             [quorate.impl.threads.pending :as pending]
@@ -56,7 +56,7 @@
   (with-node
     (fn [node]
       (let [entries (concat (range 600) (map #(byte-array % (byte 7)) (range 0 1025 8)))
-            results (with-redefs [session/submit! (fn [& _] (throw (ex-info "An entry went alone." {})))]
+            results (with-redefs [engine/submit! (fn [& _] (throw (ex-info "An entry went alone." {})))]
                       (in-a-series node (fn [] (mapv #(send! node %) entries))))]
         (is (= (map plain entries) (mapv deref results) (raft/state node)))
         (is (eventually #(zero? (pending/waiting (waiters node)))))))))
@@ -112,7 +112,7 @@
             held  @(in-a-series node #(locking (pending/outbox (waiters node))
                                         (node/entry-id rt 1)
                                         (let [result (send! node :held)]
-                                          (session/close! (:handle rt))
+                                          (engine/close! (:handle rt))
                                           result)))
             alone (is (thrown? ExceptionInfo (send! node :alone)))]
         (is (= [:raft/shutdown nil] ((juxt :error :id) (ex-data held)) ((juxt :error :id) (ex-data alone))))))))
@@ -131,7 +131,7 @@
           (is (eventually #(= @accepted (count (raft/state node))))))))))
 
 (deftest an-entry-that-is-held-at-the-end-is-answered
-  (doseq [end! [raft/close #(session/close! (:handle (::raft/runtime %)))]]
+  (doseq [end! [raft/close #(engine/close! (:handle (::raft/runtime %)))]]
     (with-node
       (fn [node]
         (let [result @(in-a-series node #(let [result (send! node :last)] (end! node) result))]

@@ -24,12 +24,12 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
+            [quorate.impl.engine :as engine]
             [quorate.impl.fluree.monitor :as monitor]
             [quorate.impl.fluree.raft-state :as raft-state]
             [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.results :as results]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.node.observers :as observers]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.per-node :refer [defstate]]
@@ -60,7 +60,7 @@
   "The map `m` as a runtime."
   [{:keys [config handle] :as m}]
   (let [parameters (when (and (= :kv (:machine config)) (not= :echo (:engine config)))
-                     (codec/read-text (session/control handle abi/op-parameters (byte-array 0))))]
+                     (codec/read-text (engine/control handle abi/op-parameters (byte-array 0))))]
     (map->Inside (assoc m
                         :validate   (:validate config)
                         :strict?    (= :strict (:compat config))
@@ -133,7 +133,7 @@
   "The id of this node and its incarnation; nil until it has found its cluster."
   [handle]
   (try
-    (let [in   (wire/buffer (session/control handle abi/op-identity (byte-array 0)))
+    (let [in   (wire/buffer (engine/control handle abi/op-identity (byte-array 0)))
           node (.getLong in)]
       {:node node, :incarnation (.getLong in)})
     (catch clojure.lang.ExceptionInfo _
@@ -155,7 +155,7 @@
 (defn live-status
   "The engine's raw status. Throws ex-info `:raft/shutdown`."
   [rt]
-  (codec/read-text (session/control (:handle rt) abi/op-status (byte-array 0))))
+  (codec/read-text (engine/control (:handle rt) abi/op-status (byte-array 0))))
 
 (defn- applied-index
   "The index of the last applied entry. For a state machine in the JVM, our counter is ahead of the engine's, which the
@@ -299,7 +299,7 @@
   [^Inside rt kind body timeout-ms waiter]
   (observing [rt kind waiter]
     (check-open rt)
-    (pending/registering (.-pending rt) (session/submit! (.-handle rt) kind body timeout-ms) waiter)))
+    (pending/registering (.-pending rt) (engine/submit! (.-handle rt) kind body timeout-ms) waiter)))
 
 (defn observe-requests!
   "Passes each later request to `listener` when it ends; see `quorate.impl.node.observers`. Returns a function that
@@ -337,7 +337,7 @@
   (when-let [{:keys [node incarnation]} (when (= abi/code-timeout (long code)) (ask-identity! rt))]
     (let [id (-> (wire/sink) (wire/u64! node) (wire/u64! incarnation) (wire/u64! ticket) wire/built)]
       (try
-        (= 2 (long (aget ^bytes (session/control (:handle rt) abi/op-outcome id) 0)))
+        (= 2 (long (aget ^bytes (engine/control (:handle rt) abi/op-outcome id) 0)))
         (catch clojure.lang.ExceptionInfo _
           ;; The node has closed, so the outcome stays unknown.
           false)))))
@@ -359,7 +359,7 @@
 (defn submit-entry!
   "Submits `body` as a command. `callback` gets the result or an ex-info, once; before that, `persist` gets true or the
   same ex-info. Both may be nil. The ex-info has the `id`, unless that is nil. Returns the ticket. Throws like
-  [[session/submit!]], and then nothing was registered."
+  [[engine/submit!]], and then nothing was registered."
   ([rt body callback timeout-ms] (submit-entry! rt body callback nil nil timeout-ms))
   ([rt ^bytes body callback persist id timeout-ms]
    (register! rt abi/kind-command body timeout-ms (EntryWaiter. rt callback persist id))))
@@ -377,8 +377,8 @@
       (when-not (and callback (.hold ^Outbox (.-outbox p) (int first-byte) body (long timeout-ms) waiter))
         (pending/registering p
                              (if raw?
-                               (session/submit-bytes! (.-handle rt) body timeout-ms)
-                               (session/submit! (.-handle rt) abi/kind-command body timeout-ms))
+                               (engine/submit-bytes! (.-handle rt) body timeout-ms)
+                               (engine/submit! (.-handle rt) abi/kind-command body timeout-ms))
                              waiter)))))
 
 (deftype-once RequestWaiter [rt kind operation ^CompletableFuture answer decode]
@@ -464,7 +464,7 @@
   (let [answer (answer rt)
         waiter (RequestWaiter. rt abi/kind-snapshot :snapshot answer (fn [payload] (.getLong (wire/buffer payload))))]
     (pending/registering (.-pending rt)
-                         (session/submit! (.-handle rt) abi/kind-snapshot (byte-array 0) timeout-ms)
+                         (engine/submit! (.-handle rt) abi/kind-snapshot (byte-array 0) timeout-ms)
                          (wrap waiter))
     answer))
 
@@ -482,7 +482,7 @@
   "The engine's synchronous answer to `op`."
   ^bytes [rt op body]
   (try
-    (session/control (:handle rt) op body)
+    (engine/control (:handle rt) op body)
     (catch clojure.lang.ExceptionInfo e
       (throw (if (errors/closed? e) (closed-error rt e) e)))))
 

@@ -7,8 +7,8 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.engine :as engine]
             [quorate.impl.futures :as futures]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.tokens :as tokens])
@@ -44,7 +44,7 @@
   [entries]
   (into {} (for [{^bytes k :key, :keys [value mod-revision]} entries
                  :let [token-name (Arrays/copyOfRange k (count prefix) (alength k))]]
-             (by-hash (codec/read-text (session/describe-token token-name value)) {::revision mod-revision, ::key k}))))
+             (by-hash (codec/read-text (engine/describe-token token-name value)) {::revision mod-revision, ::key k}))))
 
 (defn revision
   "The revision at which `grant` was stored; nil for one that only this server knows."
@@ -116,7 +116,7 @@
         question           #(-> % (wire/u8! (actions action)) (wire/u8! resource) (wire/raw! subject) wire/built)]
     (if hash
       (== 1 (aget (node/control rt abi/op-authorize (question (wire/blob! (wire/sink) hash))) 0))
-      (session/authorize (wire/utf-8 (tokens/printed no-hash (dissoc grant :name))) (question (wire/sink))))))
+      (engine/authorize (wire/utf-8 (tokens/printed no-hash (dissoc grant :name))) (question (wire/sink))))))
 
 (defn allows-key?
   "Whether `grant` allows the `action`, :read or :write, on a `stored` key, or on all keys with that prefix."

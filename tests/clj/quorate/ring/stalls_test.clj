@@ -5,7 +5,7 @@
             [quorate.cli.servers :as servers]
             [quorate.cli.tables :as tables]
             [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.impl.machine.session :as session]
+            [quorate.impl.engine :as engine]
             [quorate.ring.api :as api]
             [quorate.ring.cluster :as cluster]
             [quorate.test :as qt]))
@@ -19,8 +19,8 @@
           problem #(-> (api/data http "GET /_cluster") :members second :status :problem str)
           handle  (:handle (:quorate.raft/runtime (qt/node cluster "b")))
           resume  (promise)
-          poll!   session/poll!]
-      (with-redefs [session/poll! (fn [polled & more] (when (= handle polled) @resume) (apply poll! polled more))]
+          poll!   engine/poll!]
+      (with-redefs [engine/poll! (fn [polled & more] (when (= handle polled) @resume) (apply poll! polled more))]
         (try (is (eventually #(re-find #"Its JVM has not responded for \d+ s" (problem))))
              (finally (deliver resume true))))
       (is (eventually #(not (str/includes? (problem) "JVM")))))))

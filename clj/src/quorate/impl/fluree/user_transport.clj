@@ -10,10 +10,10 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
             [quorate.impl.config.conventions :as conventions]
+            [quorate.impl.engine :as engine]
             [quorate.impl.lambdas :as lambdas]
             [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine :as machine]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
@@ -149,7 +149,7 @@
   blocks."
   [{:keys [handle]} data]
   (try
-    (session/control handle abi/op-deliver (as-bytes data))
+    (engine/control handle abi/op-deliver (as-bytes data))
     true
     (catch clojure.lang.ExceptionInfo e
       e)))

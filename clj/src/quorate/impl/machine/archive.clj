@@ -7,8 +7,8 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
-            [quorate.impl.machine.progress :as progress]
-            [quorate.impl.machine.session :as session])
+            [quorate.impl.engine :as engine]
+            [quorate.impl.machine.progress :as progress])
   (:import (java.io File)
            (java.nio ByteBuffer)
            (java.nio.file Files)
@@ -24,11 +24,11 @@
 (defn using
   "Calls `(f handle)` with a session that holds the lock on the data directory `dir`."
   [dir f]
-  (let [handle (session/open {:engine :archive, :data-dir (.getAbsolutePath (io/file dir))})]
+  (let [handle (engine/open {:engine :archive, :data-dir (.getAbsolutePath (io/file dir))})]
     (try
       (f handle)
       (finally
-        (session/close! handle)))))
+        (engine/close! handle)))))
 
 (defn- delete-tree! [^File file]
   (run! delete-tree! (.listFiles file))
@@ -75,7 +75,7 @@
   (let [coder (if typed? kv-op/encoded kv-op/raw)
         start (-> (wire/sink) (wire/blob! (path-bytes scratch)) (wire/blob! (kv-op/prefix-bytes coder prefix)))]
     (iteration #(backup-page handle coder (if %
-                                            (session/control handle abi/op-export (byte-array 0))
+                                            (engine/control handle abi/op-export (byte-array 0))
                                             (progress/control handle abi/op-export (wire/built start) progress-fn)))
                :kf #(when (:more? %) :more))))
 
@@ -91,7 +91,7 @@
 (defn layout
   "The `:replicas`, `:split-at` and `:raw-split-at` that the store in the file `backup` was created with, or nil."
   [backup]
-  (let [answer                        (using backup #(session/control % abi/op-parameters (byte-array 0)))
+  (let [answer                        (using backup #(engine/control % abi/op-parameters (byte-array 0)))
         {:keys [replicas split-keys]} (codec/read-text answer)
         {raw true, typed false}       (group-by split-keys/raw? split-keys)]
     (when replicas
@@ -102,8 +102,8 @@
   [dir from to f]
   (using dir (fn [handle]
                (loop [from (long from)]
-                 (let [in   (wire/buffer (session/control handle abi/op-describe
-                                                          (-> (wire/sink) (wire/u64! from) (wire/u64! to) wire/built)))
+                 (let [in   (wire/buffer (engine/control handle abi/op-describe
+                                                         (-> (wire/sink) (wire/u64! from) (wire/u64! to) wire/built)))
                        next (.getLong in)]
                    (f (wire/take-text in (.remaining in)))
                    (when (pos? next)
@@ -125,7 +125,7 @@
   [dir force? {:keys [revision partial? lose-moved-keys?]}]
   (let [bits (bit-or (if force? 1 0) (if (true? partial?) 2 0) (if (true? lose-moved-keys?) 4 0))
         body (cond-> (wire/u8! (wire/sink) bits) revision (wire/u64! revision))
-        in   (wire/buffer (using dir #(session/control % abi/op-recover (wire/built body))))]
+        in   (wire/buffer (using dir #(engine/control % abi/op-recover (wire/built body))))]
     (merge {:server  (wire/take-string in), :last-entry (.getLong in), :committed-entry (.getLong in)
             :time-ms (.getLong in), :groups (take-all in wire/take-string)}
            (take-partitions in))))
@@ -139,4 +139,4 @@
 (defn confirm-copy!
   "Marks `dir` as an up-to-date copy. Returns false if it is not a copy."
   [dir]
-  (= 1 (.get (wire/buffer (using dir #(session/control % abi/op-confirm-copy (byte-array 0)))))))
+  (= 1 (.get (wire/buffer (using dir #(engine/control % abi/op-confirm-copy (byte-array 0)))))))

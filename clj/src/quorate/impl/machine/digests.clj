@@ -13,8 +13,8 @@
             [quorate.impl.codec.jdk-types :as jdk-types]
             [quorate.impl.codec.typed :as typed]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.engine :as engine]
             [quorate.impl.machine :as machine]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang IPersistentCollection)
@@ -121,7 +121,7 @@
 
 (defn- answer! [handle index digest ns]
   (try
-    (session/control handle abi/op-digested (body index digest ns))
+    (engine/control handle abi/op-digested (body index digest ns))
     (catch clojure.lang.ExceptionInfo e
       ;; The node is closed, or its state was replaced since; the engine will ask for another digest.
       (log/debug e "The engine rejected a digest."))))

@@ -8,7 +8,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.wire :as wire]
-            [quorate.impl.machine.session :as session])
+            [quorate.impl.engine :as engine])
   (:import (java.nio ByteBuffer ByteOrder)
            (java.nio.charset StandardCharsets)
            (quorate.impl Span)))
@@ -41,7 +41,7 @@
 
 (defn- majority-reads? [handle tag]
   (try
-    (== 1 (aget (session/control handle abi/op-majority-reads (wire/utf-8 (str tag))) 0))
+    (== 1 (aget (engine/control handle abi/op-majority-reads (wire/utf-8 (str tag))) 0))
     (catch clojure.lang.ExceptionInfo e
       (if (errors/closed? e) false (throw e)))))
 

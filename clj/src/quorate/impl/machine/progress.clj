@@ -3,8 +3,8 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
-            [quorate.impl.futures :as futures]
-            [quorate.impl.machine.session :as session])
+            [quorate.impl.engine :as engine]
+            [quorate.impl.futures :as futures])
   (:import (clojure.lang ExceptionInfo)
            (java.io InputStream OutputStream)
            (java.util.concurrent CompletableFuture CountDownLatch TimeUnit)))
@@ -17,7 +17,7 @@
 (defn current
   "What the session `handle` is working on, `{:phase :done :total :part :parts}`, or nil."
   [handle]
-  (codec/read-text (session/control handle abi/op-progress (byte-array 0))))
+  (codec/read-text (engine/control handle abi/op-progress (byte-array 0))))
 
 (defn guarded
   "`f`, or nil for nil. If it throws, that is logged and it is not called again; the operation continues."
@@ -44,12 +44,12 @@
           (throw e))))))
 
 (defn control
-  "`session/control`, calling `f` on this thread meanwhile, unless it is nil."
+  "`engine/control`, calling `f` on this thread meanwhile, unless it is nil."
   ^bytes [handle op body f]
   (if-not f
-    (session/control handle op body)
+    (engine/control handle op body)
     (let [result (CompletableFuture.)
-          work   #(.complete result (try (session/control handle op body) (catch Throwable e e)))]
+          work   #(.complete result (try (engine/control handle op body) (catch Throwable e e)))]
       (.start (Thread. ^Runnable work "quorate-offline"))
       (try (follow! handle result f)
            ;; The native call cannot be cancelled, so its outcome still counts.

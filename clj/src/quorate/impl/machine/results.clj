@@ -8,8 +8,8 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.records]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.engine :as engine]
             [quorate.impl.machine :as machine]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.reloadable :refer [defprotocol-once]])
   (:import (quorate.impl.codec.records Entry)))
 
@@ -79,7 +79,7 @@
 
 (defn- send! [handle out]
   (try
-    (session/control handle abi/op-results (wire/built out))
+    (engine/control handle abi/op-results (wire/built out))
     (catch clojure.lang.ExceptionInfo e
       ;; The clients of a closed member ask another one.
       (when-not (errors/closed? e)

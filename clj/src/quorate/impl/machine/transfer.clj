@@ -15,8 +15,8 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.engine :as engine]
             [quorate.impl.machine.capture :as capture]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.pending :as pending]
@@ -58,7 +58,7 @@
   (let [answer (promise)
         body   (wire/ask-body server (codec/encode question))]
     (pending/register! (:pending rt)
-                       (fn [] (session/submit! handle abi/kind-ask body timeout-ms))
+                       (fn [] (engine/submit! handle abi/kind-ask body timeout-ms))
                        (Asking. answer))
     answer))
 
@@ -166,7 +166,7 @@
 
 (defn- answer! [{:keys [handle closed?]} ticket ok? ^bytes payload]
   (try
-    (session/control handle abi/op-answered (wire/answered-body ticket ok? payload))
+    (engine/control handle abi/op-answered (wire/answered-body ticket ok? payload))
     (catch Exception e
       (when-not (closed?)
         ;; The other node has timed out or is gone. It will ask again.

@@ -4,7 +4,7 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
-            [quorate.impl.machine.session :as session]
+            [quorate.impl.engine :as engine]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.runner :as runner])
@@ -36,7 +36,7 @@
   "Starts ([[wire/gather-begins]]) or flushes ([[wire/gather-ends]]) a batch of this thread's submissions."
   [{:keys [handle]} body]
   (try
-    (session/control handle abi/op-gather body)
+    (engine/control handle abi/op-gather body)
     (catch clojure.lang.ExceptionInfo e
       ;; This is only an optimisation, and fails when the node is closed.
       (log/debug e "Batching failed; sending submissions individually."))))
@@ -68,7 +68,7 @@
     (try
       (pending/register-all! pending
                              (fn []
-                               (let [in (wire/buffer (session/control handle abi/op-submit-all bundle))]
+                               (let [in (wire/buffer (engine/control handle abi/op-submit-all bundle))]
                                  (vreset! room? (== 1 (long (.get in (int Long/BYTES)))))
                                  (.getLong in)))
                              waiters)

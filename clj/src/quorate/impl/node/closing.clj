@@ -4,12 +4,12 @@
             [quorate.impl.audit :as audit]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.config :as config]
+            [quorate.impl.engine :as engine]
             [quorate.impl.fluree.channels :as channels]
             [quorate.impl.fluree.monitor :as monitor]
             [quorate.impl.fluree.registered :as registered]
             [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.machine :as machine]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.machine.transfer :as transfer]
             [quorate.impl.node :as node]
             [quorate.impl.node.commands :as commands]
@@ -64,7 +64,7 @@
   [{:keys [client? handle]} abruptly?]
   (when-not client?
     (runner/guarded "The handover failed."
-      (session/control handle abi/op-hand-over (byte-array [(if abruptly? 0 1)])))))
+      (engine/control handle abi/op-hand-over (byte-array [(if abruptly? 0 1)])))))
 
 (defn- stop-applying! [rt]
   (gate/shut! (:gate rt))
@@ -74,7 +74,7 @@
   ;; No earlier: the handover and the last snapshot need the state machine.
   (stop-applying! rt)
   (try
-    (session/close! (:handle rt))
+    (engine/close! (:handle rt))
     (catch Throwable t
       (log/error t "Closing the engine of" (:name rt) "failed."))))
 

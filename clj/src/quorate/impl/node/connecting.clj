@@ -5,7 +5,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.records :as records]
             [quorate.impl.codec.wire :as wire]
-            [quorate.impl.machine.session :as session]
+            [quorate.impl.engine :as engine]
             [quorate.impl.node.notices :as notices]
             [quorate.impl.node.polling :as polling])
   (:import (java.nio.charset StandardCharsets)))
@@ -28,11 +28,11 @@
                   (notice! [_ notice] (when (notices/token-wanted? notice) (token-wanted!)))
                   (log! [_ level target message] (polling/engine-log! level target message)))
         buffer  (polling/fresh-buffer handle abi/queue-events abi/poll-buffer-bytes-min)]
-    (session/submit! handle abi/kind-barrier (byte-array [(:linearizable wire/consistencies)]) timeout-ms)
+    (engine/submit! handle abi/kind-barrier (byte-array [(:linearizable wire/consistencies)]) timeout-ms)
     (loop [buffer buffer]
       (when (Thread/interrupted)
         (throw (InterruptedException. "Interrupted while connecting.")))
-      (let [n (long (session/poll! handle abi/queue-events 0 poll-ms))]
+      (let [n (long (engine/poll! handle abi/queue-events 0 poll-ms))]
         (when (pos? n)
           (records/dispatch-events! buffer n sink))
         (cond
@@ -70,7 +70,7 @@
 (defn abandon!
   "Closes a client that has no runtime. The library frees a session only once its queue has been drained."
   [handle]
-  (session/close! handle)
+  (engine/close! handle)
   (try
     (polling/poll-loop handle abi/queue-events (constantly 0) (fn [_ _]))
     (catch clojure.lang.ExceptionInfo e

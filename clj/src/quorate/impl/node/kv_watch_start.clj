@@ -9,8 +9,8 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.engine :as engine]
             [quorate.impl.fluree.user-transport :as user-transport]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.coordination :as coordination]
@@ -51,7 +51,7 @@
         [kind body] (request rt k)]
     (try
       (pending/registering (:pending rt)
-                           (session/submit! (:handle rt) kind body read-ms)
+                           (engine/submit! (:handle rt) kind body read-ms)
                            (reify
                              Immediate
                              pending/Waiter

@@ -5,10 +5,10 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.engine :as engine]
             [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.digests :as digests]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.report :as report]))
@@ -28,7 +28,7 @@
 
 (defn- answer! [{:keys [handle]} ticket failure]
   (try
-    (session/control handle abi/op-migration-done (wire/snapshot-answer ticket (when failure "")))
+    (engine/control handle abi/op-migration-done (wire/snapshot-answer ticket (when failure "")))
     (catch clojure.lang.ExceptionInfo e
       ;; The node is closed, or the engine no longer waits for this dry run.
       (log-queue/later (log/debug e "The engine rejected the outcome of a migration.")))))

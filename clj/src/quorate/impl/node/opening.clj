@@ -9,6 +9,7 @@
             [quorate.impl.config.client :as client-config]
             [quorate.impl.config.client-port :as client-port]
             [quorate.impl.config.conventions :as conventions]
+            [quorate.impl.engine :as engine]
             [quorate.impl.fluree.monitor :as monitor]
             [quorate.impl.fluree.registered :as registered]
             [quorate.impl.fluree.user-transport :as user-transport]
@@ -18,7 +19,6 @@
             [quorate.impl.machine.digests :as digests]
             [quorate.impl.machine.missing-readers :as missing-readers]
             [quorate.impl.machine.restoring :as restoring]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.machine.transfer :as transfer]
             [quorate.impl.machine.user-snapshots :as user-snapshots]
             [quorate.impl.node :as node]
@@ -367,12 +367,12 @@
   [config]
   (user-snapshots/check! config)
   (restarts/await-previous! config)
-  (let [handle (polling/logging-meanwhile #(session/open (config/for-engine config)))
+  (let [handle (polling/logging-meanwhile #(engine/open (config/for-engine config)))
         rt     (try
                  (restoring/clean-up! (:log-directory config))
                  (with-hooks (assembled (client-port/redacted config) handle))
                  (catch Throwable t
-                   (session/close! handle)
+                   (engine/close! handle)
                    (throw t)))]
     (try
       (doto rt begin!)
@@ -385,7 +385,7 @@
   "Connects a client for `config`, [[client-config/checked]], and returns its runtime. Throws like
   [[connecting/await!]]; then nothing of it is left."
   [config]
-  (let [handle      (session/open (client-config/for-engine config))
+  (let [handle      (engine/open (client-config/for-engine config))
         supplier    (token-supplier/supplier config handle)
         config      (dissoc config :token)
         [leader rt] (try

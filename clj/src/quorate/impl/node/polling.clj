@@ -8,10 +8,10 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.records :as records]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.engine :as engine]
             [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.results :as results]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.node.answers :as answers]
             [quorate.impl.node.client-audit :as client-audit]
             [quorate.impl.threads.backpressure :as backpressure]
@@ -48,7 +48,7 @@
 
 (defn fresh-buffer ^ByteBuffer [handle queue ^long bytes]
   (let [buffer (ByteBuffer/allocateDirect bytes)]
-    (session/attach! handle queue buffer)
+    (engine/attach! handle queue buffer)
     buffer))
 
 (defn- buffer-if-available
@@ -77,7 +77,7 @@
   [handle queue acknowledged take!]
   (loop [^ByteBuffer buffer (await-buffer handle queue abi/poll-buffer-bytes-min)
          grow-after         (System/nanoTime)]
-    (let [n (long (session/poll! handle queue (acknowledged) poll-wait-ms))]
+    (let [n (long (engine/poll! handle queue (acknowledged) poll-wait-ms))]
       (cond
         (zero? n)  (recur buffer grow-after)
         (= n -1)   nil
@@ -115,7 +115,7 @@
             (if (zero? (long status))
               payload
               (answers/->Failed ticket status
-                                (session/readable status (String. payload java.nio.charset.StandardCharsets/UTF_8))))))
+                                (engine/readable status (String. payload java.nio.charset.StandardCharsets/UTF_8))))))
 
 (defn engine-log! [level ^String target message]
   (log/log (str "quorate.engine." (.replace target "::" "."))
@@ -123,7 +123,7 @@
            nil message))
 
 (defn- log-waiting-lines! []
-  (let [records (session/take-log-lines)]
+  (let [records (engine/take-log-lines)]
     (when (pos? (alength records))
       (records/dispatch-events! (ByteBuffer/wrap records) (alength records)
                                 (reify records/Events
@@ -202,7 +202,7 @@
   [{:keys [handle closed? snapshot-error]} op ticket failure]
   (some-> snapshot-error (reset! (some-> failure machine/said)))
   (try
-    (session/control handle op (wire/snapshot-answer ticket (some-> failure machine/said)))
+    (engine/control handle op (wire/snapshot-answer ticket (some-> failure machine/said)))
     (catch Exception e
       (when-not (closed?)
         ;; The engine has timed out, and will ask again.
@@ -340,7 +340,7 @@
   "Takes the server out of service, and discards its records until it closes, so that the library frees the session."
   [{:keys [handle problem ^AtomicLong applied] :as node}]
   (let [cause (swap! problem #(or % internal-error))]
-    (survives! node "apply" #(session/control handle abi/op-stop-applying (wire/utf-8 cause)))
+    (survives! node "apply" #(engine/control handle abi/op-stop-applying (wire/utf-8 cause)))
     (survives! node "apply" #(poll-loop handle abi/queue-apply (fn [] (.get applied)) (fn [_ _])))))
 
 (defn start-applies!

@@ -5,7 +5,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
-            [quorate.impl.machine.session :as session]
+            [quorate.impl.engine :as engine]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang ExceptionInfo)
@@ -28,8 +28,8 @@
 
 (defn- answer! [{:keys [handle]} ok? text]
   (try
-    (session/control handle abi/op-supply-token
-                     (-> (wire/sink) (wire/u8! (if ok? 1 0)) (wire/raw! (wire/utf-8 text)) wire/built))
+    (engine/control handle abi/op-supply-token
+                    (-> (wire/sink) (wire/u8! (if ok? 1 0)) (wire/raw! (wire/utf-8 text)) wire/built))
     (catch ExceptionInfo e
       (when-not (errors/closed? e)
         (throw e)))))

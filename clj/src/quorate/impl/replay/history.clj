@@ -7,9 +7,9 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.engine :as engine]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.archive :as archive]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.replay.versions :as versions])
   (:import (clojure.lang IReduceInit)
            (java.io File)
@@ -77,7 +77,7 @@
   `native/engine/src/node/apply/history.rs` for the format. Each is `[entry machine-version]`."
   [handle from to state]
   (let [request (-> (wire/sink) (wire/u64! from) (wire/u64! to) (wire/blob! state) wire/built)
-        payload (session/control handle abi/op-history request)
+        payload (engine/control handle abi/op-history request)
         in      (wire/buffer payload)
         state   (wire/take-blob in)
         found   (vec (repeatedly (.getInt in) (fn [] (entry payload in))))]
@@ -145,8 +145,8 @@
   if there is none."
   [handle index ^File file]
   (let [path   (.getBytes (.getAbsolutePath file) StandardCharsets/UTF_8)
-        answer (session/control handle abi/op-state-before
-                                (-> (wire/sink) (wire/u64! index) (wire/raw! path) wire/built))]
+        answer (engine/control handle abi/op-state-before
+                               (-> (wire/sink) (wire/u64! index) (wire/raw! path) wire/built))]
     (when (pos? (alength answer))
       (let [in    (wire/buffer answer)
             index (.getLong in)]

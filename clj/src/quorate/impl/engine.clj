@@ -1,4 +1,4 @@
-(ns quorate.impl.machine.session
+(ns quorate.impl.engine
   "Calls the native methods and converts their exceptions to ex-infos. The only namespace that uses `quorate.jni`."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
