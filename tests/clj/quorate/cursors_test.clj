@@ -4,7 +4,7 @@
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [error-of eventually failure]]
             [quorate.connect.support :as support :refer [awaited]]
-            [quorate.impl.node.kv-cursors :as cursors]
+            [quorate.impl.kv.cursors :as cursors]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.api :as api :refer [data]]

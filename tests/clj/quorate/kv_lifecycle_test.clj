@@ -4,11 +4,11 @@
             [quorate.clusters :as clusters :refer [eventually failure]]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.wire :refer [utf-8]]
+            [quorate.impl.kv.reads :as kv-reads]
+            [quorate.impl.kv.scans :as kv-scans]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.coordination :as coordination]
-            [quorate.impl.node.kv-reads :as kv-reads]
-            [quorate.impl.node.kv-scans :as kv-scans]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.test :as qt])

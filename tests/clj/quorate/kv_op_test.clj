@@ -5,8 +5,8 @@
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.codec.kv-watch :as watch]
-            [quorate.impl.node.kv-watches :as kv-watches]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.kv.watches :as kv-watches])
   (:import (clojure.lang ExceptionInfo)
            (java.util HashMap LinkedList List Map)))
 

@@ -3,7 +3,7 @@
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.data :as d]
-            [quorate.impl.node.kv-watches :as kv-watches]
+            [quorate.impl.kv.watches :as kv-watches]
             [quorate.kv :as kv]
             [quorate.raft :as raft])
   (:import (clojure.lang ExceptionInfo)

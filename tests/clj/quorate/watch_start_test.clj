@@ -4,7 +4,7 @@
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.connect.support :refer [awaited config]]
             [quorate.data :as d]
-            [quorate.impl.node.kv-watch-start :as start]
+            [quorate.impl.kv.watch-start :as start]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.servers :refer [ask server]]

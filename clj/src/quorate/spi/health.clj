@@ -6,8 +6,8 @@
   (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
-            [quorate.impl.node :as node]
-            [quorate.impl.node.barriers :as barriers])
+            [quorate.impl.kv.barriers :as barriers]
+            [quorate.impl.node :as node])
   (:import (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)

@@ -216,7 +216,7 @@
 
 (deftest changes-that-are-no-longer-known-are-said-to-be-missing
   (dotimes [_ 3] (ask :put "/old" "x"))
-  (with-redefs [quorate.impl.node.kv-cursors/take! (constantly {:lost? true, :more? true, :revision 6})]
+  (with-redefs [quorate.impl.kv.cursors/take! (constantly {:lost? true, :more? true, :revision 6})]
     (is (= "{\"changes\":[],\"compacted\":true,\"next\":6}\n" (second (ask :get "/_changes?after=1"))))))
 
 (deftest a-revision-that-the-cluster-never-reached-is-not-waited-for

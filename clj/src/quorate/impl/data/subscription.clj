@@ -14,10 +14,10 @@
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.view :as view]
             [quorate.impl.futures :as futures]
+            [quorate.impl.kv.barriers :as barriers]
+            [quorate.impl.kv.watches :as kv-watches]
             [quorate.impl.node :as node]
-            [quorate.impl.node.barriers :as barriers]
             [quorate.impl.node.cluster-version :as cluster-version]
-            [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])

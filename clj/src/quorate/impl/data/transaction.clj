@@ -16,7 +16,7 @@
             [quorate.impl.data.turns :as turns]
             [quorate.impl.data.validation :as validation]
             [quorate.impl.data.view :as view]
-            [quorate.impl.node.fence :as fence]
+            [quorate.impl.kv.fence :as fence]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.in-transaction :as in-transaction :refer [running]])

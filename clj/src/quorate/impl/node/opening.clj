@@ -103,7 +103,7 @@
       (close-if-failed! rt))))
 
 (defn- watch-event!
-  "Passes the event to the function that `quorate.impl.node.kv-watches` registered for the watch, if it still exists.
+  "Passes the event to the function that `quorate.impl.kv.watches` registered for the watch, if it still exists.
   The event may arrive before the registration, so this waits for registrations in progress."
   [{:keys [kv-watches pending]} watch event]
   (let [deliver! (or (get @kv-watches watch)

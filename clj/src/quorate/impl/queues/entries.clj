@@ -13,8 +13,8 @@
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
-            [quorate.impl.node :as node]
-            [quorate.impl.node.fence :as fence])
+            [quorate.impl.kv.fence :as fence]
+            [quorate.impl.node :as node])
   (:import (java.util Arrays)
            (quorate.impl Answer)))
 

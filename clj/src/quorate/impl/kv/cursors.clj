@@ -1,4 +1,4 @@
-(ns quorate.impl.node.kv-cursors
+(ns quorate.impl.kv.cursors
   "The engine's resumable watches, whose changes are taken in batches, each with the cursor after it. What a cursor
   means, and how it follows splits, is in `native/engine/src/partitions/cursor.rs`.
 
@@ -9,9 +9,9 @@
             [quorate.impl.codec.kv-watch :as watch]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.futures :as futures]
+            [quorate.impl.kv.barriers :as barriers]
+            [quorate.impl.kv.watches :as kv-watches]
             [quorate.impl.node :as node]
-            [quorate.impl.node.barriers :as barriers]
-            [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.pending :as pending]

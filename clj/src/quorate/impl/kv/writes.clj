@@ -1,4 +1,4 @@
-(ns quorate.impl.node.kv-writes
+(ns quorate.impl.kv.writes
   "The writes of `quorate.kv`, whose options are already validated."
   (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
@@ -7,12 +7,12 @@
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.write-options :as write-options :refer [expiry]]
             [quorate.impl.config.from-java :as from-java]
+            [quorate.impl.kv.calls :refer [coder-of deadline proceed! runtime until]]
+            [quorate.impl.kv.fence :as fence]
+            [quorate.impl.kv.reads :as reads]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.coordination :as coordination]
-            [quorate.impl.node.fence :as fence]
-            [quorate.impl.node.kv-calls :refer [coder-of deadline proceed! runtime until]]
-            [quorate.impl.node.kv-reads :as reads]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.in-transaction :as in-transaction]
             [quorate.impl.threads.runner :as runner])

@@ -1,4 +1,4 @@
-(ns quorate.impl.node.fence
+(ns quorate.impl.kv.fence
   "Fenced writes (`:while`), which commit only if the grant's key still exists with the same fencing token."
   (:require [quorate.impl.codec.errors :as errors]))
 

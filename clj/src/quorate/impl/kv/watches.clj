@@ -1,4 +1,4 @@
-(ns quorate.impl.node.kv-watches
+(ns quorate.impl.kv.watches
   "Watches of the key-value store on the JVM side: each has a bounded queue, which the watches thread empties.
 
   The engine limits the events that wait for a poll, but the polling thread never stops polling; so the limit for a

@@ -1,4 +1,4 @@
-(ns quorate.impl.node.barriers
+(ns quorate.impl.kv.barriers
   "Narrows read barriers. In a partition, a barrier waits for the transactions that are prepared there, and those can
   wait for another partition that is down. With a scope, it waits only for those that write the caller's keys."
   (:require [quorate.impl.codec.wire :as wire]

@@ -1,4 +1,4 @@
-(ns quorate.impl.node.past-keys
+(ns quorate.impl.kv.past-keys
   "Reads the keys that a store had at an earlier revision or time; see `Op::ExportAt` in the engine's session.rs."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]

@@ -1,4 +1,4 @@
-(ns quorate.impl.node.kv-watch-start
+(ns quorate.impl.kv.watch-start
   "Keeps a new watch from delivering the past.
 
   The engine starts a watch after the newest revision that this process has heard of, which may lag behind writes that
@@ -24,6 +24,8 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
+(def ^:private logger-name "As released, since logging configurations name it." "quorate.impl.node.kv-watch-start")
+
 (def ^:private wait-ms "The longest that a new watch waits for the cluster." 2000)
 
 (def ^:private read-ms
@@ -46,7 +48,8 @@
   [rt k]
   (let [ended       (promise)
         failed!     (fn [reason]
-                      (log/debug "A watch starts from the last known revision:" reason)
+                      (log/log logger-name :debug nil
+                               (print-str "A watch starts from the last known revision:" reason))
                       (deliver ended true))
         [kind body] (request rt k)]
     (try

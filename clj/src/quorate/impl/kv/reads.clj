@@ -1,11 +1,11 @@
-(ns quorate.impl.node.kv-reads
+(ns quorate.impl.kv.reads
   "The reads of `quorate.kv`, whose options are already validated."
   (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.split-keys :as split-keys]
-            [quorate.impl.node :as node]
-            [quorate.impl.node.kv-calls :refer [coder-of deadline proceed! runtime until]])
+            [quorate.impl.kv.calls :refer [coder-of deadline proceed! runtime until]]
+            [quorate.impl.node :as node])
   (:import (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)

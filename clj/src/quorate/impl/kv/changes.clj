@@ -1,4 +1,4 @@
-(ns quorate.impl.node.kv-changes
+(ns quorate.impl.kv.changes
   "Long polling for key changes, as used over HTTP. No state is kept between calls."
   (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
@@ -8,9 +8,9 @@
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.futures :as futures :refer [then]]
+            [quorate.impl.kv.cursors :as cursors]
+            [quorate.impl.kv.watches :as kv-watches]
             [quorate.impl.node :as node]
-            [quorate.impl.node.kv-cursors :as cursors]
-            [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner])

@@ -1,4 +1,4 @@
-(ns quorate.impl.node.compaction
+(ns quorate.impl.kv.compaction
   "Compacts one server on request."
   (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]

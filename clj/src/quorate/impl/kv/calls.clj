@@ -1,4 +1,4 @@
-(ns quorate.impl.node.kv-calls
+(ns quorate.impl.kv.calls
   "Helpers shared by the reads and writes of `quorate.kv`."
   (:require [quorate.impl.futures :as futures]
             [quorate.impl.node :as node])

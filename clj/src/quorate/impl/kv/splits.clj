@@ -1,4 +1,4 @@
-(ns quorate.impl.node.splits
+(ns quorate.impl.kv.splits
   "Requests, previews and cancels splits. Keys are in hex; see `quorate.impl.codec.split-keys`."
   (:require [clojure.string :as str]
             [quorate.impl.codec.abi :as abi]

@@ -1,4 +1,4 @@
-(ns quorate.impl.node.kv-scans
+(ns quorate.impl.kv.scans
   "The unfinished scans of a node. The engine retains overwritten values for each, so abandoned ones must be ended.
 
   A reduction always ends its scan. A seq or iterator may not: such a *lazy* scan ends once it is unreachable, or to

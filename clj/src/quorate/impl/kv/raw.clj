@@ -1,4 +1,4 @@
-(ns quorate.impl.node.kv-raw
+(ns quorate.impl.kv.raw
   "The coder of `quorate.kv/raw`."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]

@@ -1,4 +1,4 @@
-(ns quorate.impl.node.kv-entries
+(ns quorate.impl.kv.entries
   "Paged iteration over a consistent snapshot of a key range."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.abi :as abi]
@@ -6,14 +6,16 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.futures :as futures]
+            [quorate.impl.kv.scans :as kv-scans]
             [quorate.impl.node :as node]
-            [quorate.impl.node.kv-scans :as kv-scans]
             [quorate.impl.reloadable :refer [deftype-once]])
   (:import (clojure.lang ExceptionInfo IReduceInit Seqable)
            (java.io Closeable)
            (java.util Iterator NoSuchElementException)))
 
 (set! *warn-on-reflection* true)
+
+(def ^:private logger-name "As released, since logging configurations name it." "quorate.impl.node.kv-entries")
 
 (defn- check-open [scan]
   (when-let [reason @(:ended scan)]
@@ -106,7 +108,7 @@
     (node/request! rt abi/kind-read :entries (read/end-request walk) timeout-ms (constantly nil))
     (catch ExceptionInfo e
       ;; A closed engine has no cursors, and an overloaded one evicts idle cursors when it needs room.
-      (log/debug e "The engine's cursor was not closed."))))
+      (log/log logger-name :debug e "The engine's cursor was not closed."))))
 
 (defn entries
   "Returns a reducible, seqable, Iterable and Closeable view of `request`, a [[kv-read/walk-request]] within `prefix`.
