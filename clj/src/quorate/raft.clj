@@ -53,16 +53,17 @@
   All times are milliseconds."
   (:refer-clojure :exclude [sync])
   (:require [clojure.core.protocols :as protocols]
+            [quorate.impl.client :as client]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.config :as config]
-            [quorate.impl.config.client :as client-config]
             [quorate.impl.config.conventions :as conventions]
             [quorate.impl.config.options :as options]
             [quorate.impl.fluree.channels :as channels]
             [quorate.impl.fluree.raft-state :as raft-state]
             [quorate.impl.fluree.watches :as watches]
+            [quorate.impl.kv.extension :as kv]
             [quorate.impl.machine :as machine]
             [quorate.impl.node :as node]
             [quorate.impl.node.closing :as closing]
@@ -130,7 +131,7 @@
   "The node for `checked`, a checked configuration."
   [checked]
   (let [config (if (= :kv (:machine checked)) checked (channels/with-channels checked))
-        rt     (opening/start config)]
+        rt     (opening/start config (when (= :kv (:machine config)) (kv/extension)))]
     (channels/start! (:name rt) config (fn [event] (rpc/event! rt event)))
     (let [node (node-of rt)]
       (watches/started! rt)
@@ -187,7 +188,7 @@
   call fails with `:raft/no-result` although the entry was applied. Every member encodes every result, so keep them
   small."
   ^java.io.Closeable [config]
-  (node-of (opening/connect (client-config/checked config))))
+  (node-of (client/connect config)))
 
 (defn start-group
   "Starts the group `group` beside `node`, and returns it: a node like that of [[start]], which all functions here take.

@@ -19,6 +19,7 @@
             [quorate.impl.kv.changes :as changes]
             [quorate.impl.kv.compaction :as compaction]
             [quorate.impl.kv.past-keys :as past-keys]
+            [quorate.impl.kv.ranges :as ranges]
             [quorate.impl.locks.leased :as leased]
             [quorate.impl.logs.log :as log]
             [quorate.impl.logs.pages :as pages]
@@ -197,7 +198,7 @@
 (defn partition-of
   "The number of the partition that owns the key `k`."
   [node k]
-  (partitions/owner (runtime node) (kv-op/key-bytes (coder node) k)))
+  (ranges/owner (runtime node) (kv-op/key-bytes (coder node) k)))
 
 (defn changes!
   "A future of `{:changes :next :compacted?}` for the keys under `prefix` after the revision or cursor `after`. Waits up

@@ -2,10 +2,10 @@
   "A node that is catching up, or whose cluster is being upgraded, neither fails nor slows down its callers."
   (:require [clojure.test :refer [deftest is use-fixtures]]
             [quorate.clusters :refer [eventually]]
+            [quorate.impl.kv.notices :as notices]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.coordination :as coordination]
-            [quorate.impl.node.notices :as notices]
             [quorate.impl.per-node :as per-node]
             [quorate.kv :as kv]
             [quorate.locks :as l]

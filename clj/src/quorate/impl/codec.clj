@@ -17,7 +17,6 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.snapshots :as snapshots]
             [quorate.impl.codec.writer :as writer])
@@ -59,20 +58,6 @@
   "[[types]] that call `gate` with each value that releases before 0.4.0 could not read, before they write it."
   [{:keys [readers writers]} gate]
   (writer/types readers writers false gate))
-
-(defn gate-key
-  "Passes `k`, a key or prefix that is known to be valid, through the gate of [[gated-types]]."
-  [{:keys [gate]} k]
-  (when gate
-    (some-> (keys/jdk-value k) gate)))
-
-(defn check-key
-  "Returns `k` if it is a key that all members can read. Throws like [[keys/encode]] and the gate of `types`."
-  [types k]
-  ;; Encoding is bounded, so it rejects infinite and deeply nested keys first.
-  (keys/encode 0 k)
-  (gate-key types k)
-  k)
 
 (defn machine-types
   "[[types]] for the values that a state machine gets. A record whose class is missing becomes an UnknownRecord, not a

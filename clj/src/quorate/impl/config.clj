@@ -341,6 +341,12 @@
   [config]
   (identical? :client (:engine config)))
 
+(defn redacted
+  "A member's `config` without its tokens. A node's configuration is visible in raft states and leader events."
+  [config]
+  (cond-> config
+    (:clients config) (update :clients #(dissoc (from-java/clojure-map %) :tokens))))
+
 (defn snapshot-directory
   "The path of the directory for the files of a README-style :snapshot-write."
   ^String [{:keys [log-directory]}]

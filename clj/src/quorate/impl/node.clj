@@ -198,6 +198,7 @@
   [rt]
   ;; The counter is read first, or it could pass the engine's :latest-index.
   (let [applied (.get ^AtomicLong (:applied rt))
+        readable (:readable-status rt)
         raw (if (closed? rt)
               @(:last-status rt)
               (try (reset! (:last-status rt) (live-status rt))
@@ -216,12 +217,10 @@
                     :diverged (mapv #(update % :server (partial server rt)) (:diverged raw))
                     :callbacks-waiting (pending/waiting (:pending rt)))
        (:client? rt)  (-> (dissoc :voted-for :foreign-peers :diverged) (update :failed abi/error-keywords))
-       (:partitions raw) (partitions/readable (partial server rt))
+       readable       (readable (partial server rt))
        (:zones raw)   (update-in [:zones :voters] (partial mapv #(update % :name (partial server rt))))
        (:machine-version-blockers raw) (update :machine-version-blockers
                                                (partial mapv #(update % :server (partial server rt))))
-       (:split raw)   (update :split partitions/readable-split)
-       (:unsplittable raw) (update :unsplittable partitions/readable-reasons)
        @(:last-error rt) (assoc :last-error @(:last-error rt))
        (:courier rt)  (assoc :messages-dropped (user-transport/dropped (:courier rt)))
        (monitor/on? (:monitor rt)) (assoc :monitor-dropped (monitor/dropped (:monitor rt)))

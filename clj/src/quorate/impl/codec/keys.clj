@@ -242,6 +242,20 @@
     (vector-like? x)                          (some jdk-value x)
     (jdk-types/type-of x)                     x))
 
+(defn gate-key
+  "Passes `k`, a key or prefix that is known to be valid, through the gate of `quorate.impl.codec/gated-types`."
+  [{:keys [gate]} k]
+  (when gate
+    (some-> (jdk-value k) gate)))
+
+(defn check-key
+  "Returns `k` if it is a key that all members can read. Throws like [[encode]] and the gate of `types`."
+  [types k]
+  ;; Encoding is bounded, so it rejects infinite and deeply nested keys first.
+  (encode 0 k)
+  (gate-key types k)
+  k)
+
 (defn others
   "The bytes of some keys begin like those of `x`, see [[encode-prefix]], although they do not begin with it: a text
   that ends `x` goes on in them, after a zero. So [\"a\\u0000b\"] has the bytes of the prefix [\"a\"]. Returns what the

@@ -37,9 +37,3 @@
     (cond-> {:listen listen, :tokens (vec (map-indexed token-record tokens))}
       limit     (assoc :max limit)
       advertise (assoc :advertise advertise))))
-
-(defn redacted
-  "A member's `config` without its tokens. A node's configuration is visible in raft states and leader events."
-  [config]
-  (cond-> config
-    (:clients config) (update :clients #(dissoc (from-java/clojure-map %) :tokens))))

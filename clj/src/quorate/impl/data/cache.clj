@@ -18,6 +18,7 @@
             [quorate.impl.data.observer :as observer]
             [quorate.impl.data.view :as view]
             [quorate.impl.futures :as futures]
+            [quorate.impl.kv.ranges :as ranges]
             [quorate.impl.lambdas :as lambdas]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.per-node :as per-node :refer [defstate]]
@@ -115,7 +116,7 @@
         [known number] (.deref ^Volatile (.-route source))]
     (if (identical? known routes)
       number
-      (peek (vreset! (.-route source) [routes (partitions/owner (.-rt cache) (view/location (.-view source)))])))))
+      (peek (vreset! (.-route source) [routes (ranges/owner (.-rt cache) (view/location (.-view source)))])))))
 
 (defn begin-loading!
   "Starts buffering events for `source`. The caller must hold the cache's monitor."

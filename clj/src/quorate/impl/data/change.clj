@@ -1,8 +1,8 @@
 (ns quorate.impl.data.change
   "An optimistic update of one structure: its read set, its write set, and the conditional command that commits it."
-  (:require [quorate.impl.codec :as codec]
-            [quorate.impl.codec.abi :as abi]
+  (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.view :as view]
@@ -72,7 +72,7 @@
 (defn check-keys
   "Throws if `changes` put a key that an older member could not read."
   [rt changes]
-  (reduce-kv (fn [_ entry cell] (when cell (codec/check-key (:types rt) entry))) nil changes))
+  (reduce-kv (fn [_ entry cell] (when cell (keys/check-key (:types rt) entry))) nil changes))
 
 (defn writes
   "Encodes `changes` as writes. This realizes lazy values, which may extend the read set. Throws ex-info

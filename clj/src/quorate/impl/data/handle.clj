@@ -14,6 +14,7 @@
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.turns :as turns]
             [quorate.impl.data.view :as view]
+            [quorate.impl.kv.ranges :as ranges]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.reloadable :refer [deftype-once]]
@@ -160,14 +161,14 @@
   "Throws ex-info `:raft/cross-partition` if a split has cut through `source`, whose state is then out of date."
   [^Cache cache ^Source source]
   (when (and (cache/evicted? source) (view/prefix? (.-view source)))
-    (partitions/check-single-partition (.-rt cache) (view/location (.-view source)))))
+    (ranges/check-single-partition (.-rt cache) (view/location (.-view source)))))
 
 (defn- follow-split!
   "A split avoids open maps, but not those of a disconnected process. Using one must then fail, as opening it would."
   [^Cache cache]
   (doseq [^Source source (vals (cache/sources cache))
           :let  [view (.-view source)]
-          :when (and (view/prefix? view) (partitions/split-key-within (.-rt cache) (view/location view)))]
+          :when (and (view/prefix? view) (ranges/split-key-within (.-rt cache) (view/location view)))]
     ;; At once, because the next event could be half of a transaction. The events thread must not end a watch itself.
     (when (uncache! cache source)
       (background/later! (.-rt cache) 0 #(unsubscribe! cache source))
@@ -246,7 +247,7 @@
   [^Handle h timeout-ms]
   (let [cache (.-cache h)
         _     (when (view/prefix? (.-view h))
-                (partitions/check-single-partition (.-rt ^Cache cache) (view/location (.-view h))))
+                (ranges/check-single-partition (.-rt ^Cache cache) (view/location (.-view h))))
         _     (make-room! cache (.-id h))
         [{:keys [source] :as pin} new?]
         (locking cache

@@ -1,7 +1,7 @@
 (ns quorate.impl.data.ref
   "The reference type behind `quorate.data`. It implements the same interfaces as a Clojure atom."
-  (:require [quorate.impl.codec :as codec]
-            [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.keys :as keys]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
             [quorate.impl.data.deletion :as deletion]
@@ -13,8 +13,8 @@
             [quorate.impl.data.view :as view]
             [quorate.impl.data.visibility :as visibility]
             [quorate.impl.data.watches :as watches]
+            [quorate.impl.kv.notices :as notices]
             [quorate.impl.node :as node]
-            [quorate.impl.node.notices :as notices]
             [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
   (:import (clojure.lang IAtom2 IBlockingDeref IReference IRef)
@@ -273,7 +273,7 @@
   "Opens a reference to the structure `k`; see `quorate.impl.data.view/view`. `:init` is an atom's initial value, and
   `:on-close` is called with the reference whenever it is closed."
   ^Ref [rt kind k {:keys [sorted? expiry validator meta timeout-ms init on-close] :as opts}]
-  (codec/check-key (:types rt) k)
+  (keys/check-key (:types rt) k)
   (let [cache  (cache/of rt)
         h      (handle/handle cache kind k {:sorted? (boolean sorted?), :expiry expiry})
         pin    (handle/open! h timeout-ms)

@@ -9,9 +9,9 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.futures :as futures :refer [then]]
             [quorate.impl.kv.cursors :as cursors]
+            [quorate.impl.kv.ranges :as ranges]
             [quorate.impl.kv.watches :as kv-watches]
             [quorate.impl.node :as node]
-            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang ExceptionInfo)
@@ -77,7 +77,7 @@
   "A future of the position after every acknowledged write: a revision if `number?` and one will do, else a cursor."
   [rt {:keys [key] :as selected} number? timeout-ms]
   (let [cursor! #(cursors/present! rt selected timeout-ms)
-        spans?  #(partitions/split-key-within rt key)]
+        spans?  #(ranges/split-key-within rt key)]
     (if (or (not number?) (spans?))
       (cursor!)
       ;; Unlike a barrier, a scan waits for any split of these keys that has begun its cutover.
@@ -87,7 +87,7 @@
             #(if (spans?) (cursor!) %)))))
 
 (defn- ambiguous [rt {:keys [key]} prefix]
-  (let [split-key (when (seq prefix) (partitions/split-key-within rt key))]
+  (let [split-key (when (seq prefix) (ranges/split-key-within rt key))]
     (errors/error :raft/cross-partition
                   (str "Revisions are per partition, and "
                        (if split-key

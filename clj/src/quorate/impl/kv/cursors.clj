@@ -10,6 +10,7 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.futures :as futures]
             [quorate.impl.kv.barriers :as barriers]
+            [quorate.impl.kv.ranges :as ranges]
             [quorate.impl.kv.watches :as kv-watches]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
@@ -93,7 +94,7 @@
   ^CompletableFuture [rt {:keys [key prefix?] :as selected} timeout-ms]
   (let [routes (partitions/routes rt)]
     (-> (futures/all (mapv (fn [[_ from]] (node/barrier! rt {:timeout-ms timeout-ms} (barriers/scoped rt from [key])))
-                           (partitions/first-keys rt [key (if prefix? (kv-op/after-prefix key) key)])))
+                           (ranges/first-keys rt [key (if prefix? (kv-op/after-prefix key) key)])))
         ;; A split may have moved some of the keys to a partition that was not asked.
         (futures/then (fn [_] (when-not (identical? routes (partitions/routes rt))
                                 (confirm! rt selected timeout-ms)))))))

@@ -11,6 +11,7 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.engine :as engine]
             [quorate.impl.fluree.user-transport :as user-transport]
+            [quorate.impl.kv.ranges :as ranges]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.coordination :as coordination]
@@ -90,7 +91,7 @@
     (when-not (or (node/closed? rt) (user-transport/sending?) (some #{(Thread/currentThread)} @(:threads rt)))
       (loop []
         (let [routes (partitions/routes rt)
-              reads  (vec (for [[number from] (partitions/first-keys rt key-range)
+              reads  (vec (for [[number from] (ranges/first-keys rt key-range)
                                 :when (worth-asking? rt number)]
                             [number (read! rt from)]))
               late   (into {} (remove (fn [[_ ended]] (await! ended deadline-ns))) reads)]

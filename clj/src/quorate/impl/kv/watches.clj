@@ -9,8 +9,8 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-watch :as watch]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.kv.ranges :as ranges]
             [quorate.impl.node :as node]
-            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]]
             [quorate.impl.threads.backlogs :as backlogs]
             [quorate.impl.threads.pending :as pending]
@@ -101,7 +101,7 @@
   "`f` for a watch of the encoded `prefix`. Once that spans partitions, no revision says which changes are lost."
   [f rt prefix]
   (fn [event]
-    (f (cond-> event (and (= :compacted (:type event)) (partitions/split-key-within rt prefix)) (assoc :oldest 0)))))
+    (f (cond-> event (and (= :compacted (:type event)) (ranges/split-key-within rt prefix)) (assoc :oldest 0)))))
 
 (defn register!
   "Starts the watch that `request` describes, and returns its number. `(receiver number)` is the function that gets its

@@ -9,11 +9,11 @@
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.kv.calls :refer [coder-of deadline proceed! runtime until]]
             [quorate.impl.kv.fence :as fence]
+            [quorate.impl.kv.ranges :as ranges]
             [quorate.impl.kv.reads :as reads]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.coordination :as coordination]
-            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.in-transaction :as in-transaction]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util List Map)
@@ -173,7 +173,7 @@
   "The steps of a fenced deletion. The root group comes last, because the range may include the lock itself."
   [rt whole]
   (if (cluster-version/at-least? rt 2)
-    (sort-by #(split-keys/everywhere? (split-keys/hex (first %))) (partitions/split-range rt whole))
+    (sort-by #(split-keys/everywhere? (split-keys/hex (first %))) (ranges/split-range rt whole))
     ;; An older cluster cannot fence a partition, and must refuse before anything is removed.
     [whole]))
 
@@ -181,7 +181,7 @@
   (let [coder   (coder-of store)
         guards  (when-let [grant (:while opts)] (:if (fence/guarded nil grant)))
         whole   (kv-op/key-range coder prefix opts)
-        ranges  (if guards (fenced-ranges (runtime store) whole) (partitions/split-range (runtime store) whole))
+        ranges  (if guards (fenced-ranges (runtime store) whole) (ranges/split-range (runtime store) whole))
         out     (node/answer (runtime store))]
     (delete-range-step! store ranges guards out (deadline store opts) 0)
     out))

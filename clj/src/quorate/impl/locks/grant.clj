@@ -5,9 +5,9 @@
   never leaves an orphaned key in the wait queue. Much of this runs on the thread that polls the engine, and must
   neither block nor call user code."
   (:require [clojure.tools.logging :as log]
-            [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.data.visibility :as visibility]
             [quorate.impl.futures :as futures]
@@ -382,7 +382,7 @@
   ^Answer [store lock-name wait-ms opts]
   (in-transaction/check-outside "Acquiring a lock")
   (let [rt      (:quorate.raft/runtime store)
-        lock-id (entries/lock-id (codec/check-key (:types rt) lock-name))
+        lock-id (entries/lock-id (keys/check-key (:types rt) lock-name))
         value   (entries/value-bytes store opts)
         out     (Answer/claim)
         attempt (->Attempt rt store lock-name lock-id value opts out (atom nil) (atom false))

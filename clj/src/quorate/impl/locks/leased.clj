@@ -5,6 +5,7 @@
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.kv-txn :as txn]
@@ -36,7 +37,7 @@
 (defn enqueue!
   "Joins the wait queue. Returns a future of the lease. Idempotent if the caller chooses the `:id`, a random UUID."
   [rt lock-name {:keys [id ttl-ms permits note]} timeout-ms]
-  (let [lease {:name (codec/check-key (:types rt) lock-name), :id (or id (random-uuid))}
+  (let [lease {:name (keys/check-key (:types rt) lock-name), :id (or id (random-uuid))}
         k     (key-of lease)
         value (entries/stamped (System/currentTimeMillis)
                                (codec/encode (cond-> {:server "http", :note note, :ttl-ms ttl-ms}

@@ -1,11 +1,11 @@
 (ns quorate.impl.locks.wait-queues
   "Uses the engine's wait queues. Each use has an id, which [[forget!]] must end. `notify` functions are listeners of
-  `quorate.impl.node.notices`."
+  `quorate.impl.kv.notices`."
   (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.kv.notices :as notices]
             [quorate.impl.node :as node]
             [quorate.impl.node.coordination :as coordination]
-            [quorate.impl.node.notices :as notices]
             [quorate.impl.per-node :refer [defstate]])
   (:import (java.util UUID)
            (java.util.concurrent.atomic AtomicLong)))

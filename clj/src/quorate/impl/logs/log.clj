@@ -4,6 +4,7 @@
   (:require [clojure.tools.logging :as logging]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.keys :as keys]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
             [quorate.impl.logs.commands :as commands]
@@ -124,7 +125,7 @@
         _      (when (or (:client? rt) (not (notes/has? log :opened))) (catch-up! log))
         before (reads/options log)
         bare?  (and (nil? before) @(unconfigured? log))]
-    (codec/check-key (:types rt) log-name)
+    (keys/check-key (:types rt) log-name)
     (catalog/open!! log opts (commands/refresh log true))
     (usage/export! rt)
     (let [options (if (catalog/storable opts) (reads/options log) before)

@@ -2,8 +2,8 @@
   "Named log readers with durable positions, which any process can resume. The work is done by `reader-delivery`,
   `reader-redeliveries`, `reader-attempts`, `reader-commits`, `reader-ownership`, `reader-cursor` and
   `reader-position`; each uses only the later ones."
-  (:require [quorate.impl.codec :as codec]
-            [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.keys :as keys]
             [quorate.impl.data.blocking :as blocking]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
@@ -108,7 +108,7 @@
   (when-not (or (contains? #{:start :now} from) (nat-int? from))
     (throw (errors/error :raft/invalid (str ":from must be :start, :now or an offset, not " (pr-str from) ".")
                          {:key :from})))
-  (let [k    (reads/reader-key log (codec/check-key (:types log) reader-name))
+  (let [k    (reads/reader-key log (keys/check-key (:types log) reader-name))
         self (volatile! nil)]
     (vreset! self (Reader. (->Inside (:rt log) log reader-name k (ownership/register! log k from) auto-commit? offsets?
                                      (when on-lost #(on-lost @self)) (atom :open) (volatile! nil) (volatile! #{})

@@ -8,7 +8,8 @@
             [quorate.impl.machine.platform :as platform]
             [quorate.impl.machine.progress :as progress]
             [quorate.impl.machine.restoring :as restoring])
-  (:import (java.io File FileOutputStream IOException InputStream OutputStream)
+  (:import (clojure.lang ExceptionInfo)
+           (java.io File FileOutputStream IOException InputStream OutputStream)
            (java.nio.file Files)
            (java.nio.file.attribute FileAttribute)))
 
@@ -80,6 +81,16 @@
                  (IOException. (str "Copying the backup to " folder ": " (ex-message e)) e)
                  e))))))
 
+(defn- check-empty
+  "The engine checks the directory before it opens the backup, so restoring an empty file asks only that."
+  [dir]
+  (let [stand-in (when (platform/windows?) (File/createTempFile "quorate" ".empty"))]
+    (try (archive/restore! (or stand-in "/dev/null") dir nil nil)
+         (catch ExceptionInfo e
+           (when-not (= :raft/corrupt (:error (ex-data e)))
+             (throw e)))
+         (finally (some-> ^File stand-in .delete)))))
+
 (defn with-plain-file
   "Returns `(f file)` for `backup`, a path or a stream. The engine reads only plain files, so for a stream or a gzipped
   file that is a verified, temporary copy: in the directory `:restore-into`, which is checked first, or in `:folder`.
@@ -97,5 +108,6 @@
             (do (some-> restore-into (restoring/delete-copies! backup))
                 (f backup)))
 
-          restore-into (restoring/marked restore-into #(with-copy (assoc options :folder restore-into)))
+          restore-into (do (check-empty restore-into)
+                           (restoring/marked restore-into #(with-copy (assoc options :folder restore-into))))
           :else        (with-copy options))))

@@ -4,25 +4,13 @@
   its `datadir/unfinished.rs`."
   (:require [clojure.java.io :as io]
             [clojure.tools.logging :as log]
-            [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.platform :as platform])
-  (:import (clojure.lang ExceptionInfo)
-           (java.io File)
+  (:import (java.io File)
            (java.nio.file Files)
            (java.nio.file.attribute FileAttribute PosixFilePermissions)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
-
-(defn- check-empty
-  "The engine checks the directory before it opens the backup, so restoring an empty file asks only that."
-  [dir]
-  (let [stand-in (when (platform/windows?) (File/createTempFile "quorate" ".empty"))]
-    (try (archive/restore! (or stand-in "/dev/null") dir nil nil)
-         (catch ExceptionInfo e
-           (when-not (= :raft/corrupt (:error (ex-data e)))
-             (throw e)))
-         (finally (some-> ^File stand-in .delete)))))
 
 (defn- missing-directories
   "`dir` and its ancestors, as far as they do not exist; innermost first."
@@ -60,10 +48,9 @@
   (.delete (marker-of dir)))
 
 (defn marked
-  "Returns `(restore)`, during which `dir` exists and is marked. If that fails, `dir` is left as it was. Throws ex-info
-  `:raft/invalid` if it has data, and IOException."
+  "Returns `(restore)`, during which `dir` exists and is marked. If that fails, `dir` is left as it was. `dir` must
+  have no data. Throws IOException."
   [dir restore]
-  (check-empty dir)
   (let [dir     (.getCanonicalFile (io/file dir))
         missing (missing-directories dir)
         marker  (marker-of dir)

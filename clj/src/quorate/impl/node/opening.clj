@@ -6,8 +6,6 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
-            [quorate.impl.config.client :as client-config]
-            [quorate.impl.config.client-port :as client-port]
             [quorate.impl.config.conventions :as conventions]
             [quorate.impl.engine :as engine]
             [quorate.impl.fluree.monitor :as monitor]
@@ -24,18 +22,15 @@
             [quorate.impl.node :as node]
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.cluster-version :as cluster-version]
-            [quorate.impl.node.connecting :as connecting]
             [quorate.impl.node.exceptions :as exceptions]
             [quorate.impl.node.loading :as loading]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.migrations :as migrations]
-            [quorate.impl.node.notices :as notices]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
             [quorate.impl.node.snapshot-types :as snapshot-types]
             [quorate.impl.node.state-watches :as state-watches]
-            [quorate.impl.node.token-supplier :as token-supplier]
             [quorate.impl.per-node :as per-node]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.gate :as gate]
@@ -292,14 +287,14 @@
          :with-snapshot-types (partial snapshot-types/encode rt)))
 
 (defn- with-hooks [rt]
-  (let [{:keys [machine] :as rt} (with-questions (with-types rt))]
+  (let [{:keys [machine dispatch-notice!] :as rt} (with-questions (with-types rt))]
     (user-snapshots/attach! machine rt)
     (deliver (:runtime rt) rt)
     (assoc (with-courier rt)
            :on-leader    (fn [text] (leader-event! rt text))
            :on-routes    (fn [edn] (partitions/reroute! rt (:routes (codec/read-text edn))))
            :on-watch     (fn [watch event] (watch-event! rt watch event))
-           :on-notice    (fn [notice] (notices/dispatch! rt notice))
+           :on-notice    (fn [notice] (when dispatch-notice! (dispatch-notice! rt notice)))
            :on-problem   (fn [edn] (problem! rt (codec/read-text edn)))
            :on-version   (fn [change] (migrations/change! rt change))
            :on-dry-run   (fn [change] (migrations/dry-run! rt change))
@@ -309,6 +304,16 @@
            :on-installed (fn [index failure] (installed! rt index failure))
            :on-ask       (let [answer-to (user-snapshots/answer-to machine)]
                            (fn [ticket from question] (transfer/asked! rt answer-to ticket from question))))))
+
+(defn runtime
+  "The runtime of the open engine `handle`, whose threads have not started. `extension` has the entries that a higher
+  layer adds: `(:dispatch-notice! rt notice)`, `(:readable-status status server)`, `(:ask-for-token! rt)`."
+  [config handle extension]
+  (with-hooks (into (assembled config handle) extension)))
+
+(defn- watch-leader! [rt]
+  (when-let [f (:leader-change-fn (:config rt))]
+    (watches/add! rt watches/default-key f nil)))
 
 (defn- start-threads! [rt]
   (swap! (:threads rt) conj (polling/start-events! rt))
@@ -346,8 +351,7 @@
 (defn- begin!
   "Starts the threads of `rt`, and waits until it has its state."
   [{:keys [config] :as rt}]
-  (when-let [f (:leader-change-fn config)]
-    (watches/add! rt watches/default-key f nil))
+  (watch-leader! rt)
   (reset! (:last-raft-state rt) (node/raft-state rt))
   (let [snapshot? (snapshot? rt)]
     (when-not snapshot?
@@ -362,15 +366,15 @@
         (exceptions/warn! rt)))))
 
 (defn start
-  "Opens the engine for `config`, [[config/checked]], and starts the node's threads. Returns the runtime. Throws
-  ex-info; then nothing of it is left."
-  [config]
+  "Opens the engine for `config`, [[config/checked]], and starts the node's threads. Returns the [[runtime]] with
+  the `extension`. Throws ex-info; then nothing of it is left."
+  [config extension]
   (user-snapshots/check! config)
   (restarts/await-previous! config)
   (let [handle (polling/logging-meanwhile #(engine/open (config/for-engine config)))
         rt     (try
                  (restoring/clean-up! (:log-directory config))
-                 (with-hooks (assembled (client-port/redacted config) handle))
+                 (runtime (config/redacted config) handle extension)
                  (catch Throwable t
                    (engine/close! handle)
                    (throw t)))]
@@ -381,29 +385,10 @@
         (closing/close! (update rt :config dissoc :command-chan :event-chan) true)
         (throw t)))))
 
-(defn connect
-  "Connects a client for `config`, [[client-config/checked]], and returns its runtime. Throws like
-  [[connecting/await!]]; then nothing of it is left."
-  [config]
-  (let [handle      (engine/open (client-config/for-engine config))
-        supplier    (token-supplier/supplier config handle)
-        config      (dissoc config :token)
-        [leader rt] (try
-                      [(connecting/await! handle (:connect-timeout-ms config) #(token-supplier/ask! supplier config))
-                       (with-hooks (assoc (assembled config handle) :token-supplier supplier))]
-                      (catch Throwable t
-                        (token-supplier/close! supplier)
-                        (connecting/abandon! handle)
-                        (throw t)))]
-    (try
-      (when supplier
-        (swap! (:at-close rt) conj #(token-supplier/close! supplier)))
-      (when-let [f (:leader-change-fn config)]
-        (watches/add! rt watches/default-key f nil))
-      (reset! (:last-raft-state rt) (assoc (node/raft-state rt) :leader nil))
-      (some->> leader (leader-event! rt))
-      (doto rt start-threads!)
-      (catch Throwable t
-        (connecting/abandon! handle)
-        (closing/close! rt true)
-        (throw t)))))
+(defn begin-client!
+  "Starts the threads of the client `rt`. `leader` is the latest leader event from before it had a runtime, or nil."
+  [rt leader]
+  (watch-leader! rt)
+  (reset! (:last-raft-state rt) (assoc (node/raft-state rt) :leader nil))
+  (some->> leader (leader-event! rt))
+  (start-threads! rt))

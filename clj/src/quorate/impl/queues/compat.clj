@@ -3,6 +3,7 @@
   applies the stored options itself, with generic writes."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
@@ -70,7 +71,7 @@
 (defn enqueue!
   "Completes and submits the append `request`. Its result is `(result status outcome)`."
   [{:keys [prefix ready delayed types] :as queue} value timeout-ms {:keys [id delay-ms] :as opts} request result]
-  (codec/check-key types [(:name queue) id])
+  (keys/check-key types [(:name queue) id])
   (let [t      (transaction/running-here)
         id-key (when (contains? opts :id) (layout/id-key queue id))
         append [:append ready value (cond-> {}

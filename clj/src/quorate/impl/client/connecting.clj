@@ -1,4 +1,4 @@
-(ns quorate.impl.node.connecting
+(ns quorate.impl.client.connecting
   "Waits for a client's first connection. A runtime needs the cluster's routing table, so there is none yet, and the
   calling thread polls the engine itself."
   (:require [quorate.impl.codec.abi :as abi]
@@ -6,7 +6,7 @@
             [quorate.impl.codec.records :as records]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.engine :as engine]
-            [quorate.impl.node.notices :as notices]
+            [quorate.impl.kv.notices :as notices]
             [quorate.impl.node.polling :as polling])
   (:import (java.nio.charset StandardCharsets)))
 

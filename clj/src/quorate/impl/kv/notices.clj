@@ -1,4 +1,4 @@
-(ns quorate.impl.node.notices
+(ns quorate.impl.kv.notices
   "Receives the engine's notices about locks, ephemeral keys, watches and a client's cluster and token; see
   `coordination/notice.rs`."
   (:require [quorate.impl.codec :as codec]
@@ -8,7 +8,6 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node.coordination :as coordination]
             [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.node.token-supplier :as token-supplier]
             [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.report :as report]
@@ -102,7 +101,7 @@
       abi/notice-not-now      (tell! rt id :not-now)
       abi/notice-lost         (tell! rt id :lost)
       abi/notice-holder       (holder! rt in)
-      abi/notice-token-wanted (token-supplier/ask! (:token-supplier rt) rt)
+      abi/notice-token-wanted ((:ask-for-token! rt) rt)
       abi/notice-rejoined     (rejoined! rt)
       ;; Decoding keys and logging take too long for the events thread.
       abi/notice-keys-lost    (background/later! rt 0 #(keys-lost! rt in))

@@ -1,4 +1,4 @@
-(ns quorate.impl.node.token-supplier
+(ns quorate.impl.client.token-supplier
   "Calls a client's token supplier when the engine asks for a token. The engine decides when, checks the result and
   backs off (`client/token.rs`). Each call has a thread of its own, since it may hang."
   (:require [quorate.impl.codec.abi :as abi]
