@@ -53,14 +53,11 @@
             [quorate.impl.kv.reads :as reads]
             [quorate.impl.kv.scans :as kv-scans]
             [quorate.impl.kv.splits :as splits]
-            [quorate.impl.kv.watch-start :as kv-watch-start]
-            [quorate.impl.kv.watches :as kv-watches]
+            [quorate.impl.kv.user-watches :as user-watches]
             [quorate.impl.kv.writes :as writes]
             [quorate.impl.node :as node]
-            [quorate.impl.node.coordination :as coordination]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.in-transaction :as in-transaction]
@@ -435,11 +432,6 @@
 
 ;; ----------------------------------------------------------------------------------------------------- watches
 
-(defstate ^:private user-watches
-  "An atom of the descriptions of the watches that [[watch!]] has started, by number."
-  [_]
-  (atom {}))
-
 (defn cursor
   "Returns a CompletableFuture of a cursor for [[watch!]]: the position of `key` after every write that was acknowledged
   before the call. It is a short, URL-safe string that contains no keys, and is valid on every server and client of the
@@ -485,34 +477,18 @@
   The changes of a prefix over several partitions are in order within each. Then `:oldest` is 0, and `:from-revision`
   throws `:raft/cross-partition` unless it precedes the split: use `:cursor`."
   [store key opts f]
-  (let [{:keys [prefix? from-revision cursor] :or {from-revision 0}} (options/check! `watch! watch-options opts)
-        stored ((if prefix? kv-op/prefix-bytes kv-op/key-bytes) (coder-of store) key)]
-    (when-not (ifn? f)
-      (throw (errors/error :raft/invalid (str "A watch must be a function, not " (pr-str f) "."))))
-    (when (and cursor (pos? (long from-revision)))
-      (throw (errors/error :raft/invalid "Pass either :cursor or :from-revision, not both." {:key :cursor})))
-    (when (and (nil? cursor) (zero? (long from-revision)))
-      (kv-watch-start/catch-up! (runtime store) stored prefix?))
-    (let [coder (coder-of store)
-          watch (if cursor
-                  (kv-cursors/watch! (runtime store) coder (kv-cursors/selection coder key prefix?) cursor f)
-                  (kv-watches/watch! (runtime store) coder key prefix? from-revision f))]
-      (coordination/probe! (runtime store) watch stored prefix?)
-      (swap! (user-watches (runtime store)) assoc watch {:watch watch, :key key, :prefix? (boolean prefix?)})
-      watch)))
+  (user-watches/watch! store key (options/check! `watch! watch-options opts) f))
 
 (defn watches
   "The watches that [[watch!]] has started on this node, oldest first: `[{:watch number :key k :prefix? bool} ...]`."
   [store]
-  (let [rt (runtime store)]
-    (if (node/closed? rt) [] (vec (sort-by :watch (vals @(user-watches rt)))))))
+  (user-watches/listed (runtime store)))
 
 (defn unwatch!
   "Ends the watch with the number returned by [[watch!]]. Returns true, or false if there is none. A running call of its
   function is not interrupted; changes that wait for it are dropped."
   [store watch]
-  (swap! (user-watches (runtime store)) dissoc watch)
-  (kv-watches/unwatch! (runtime store) watch))
+  (user-watches/unwatch! (runtime store) watch))
 
 ;; -------------------------------------------------------------------------------------------------- partitions
 

@@ -53,9 +53,6 @@
   All times are milliseconds."
   (:refer-clojure :exclude [sync])
   (:require [clojure.core.protocols :as protocols]
-            [quorate.impl.client :as client]
-            [quorate.impl.codec :as codec]
-            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.config :as config]
             [quorate.impl.config.conventions :as conventions]
@@ -63,15 +60,12 @@
             [quorate.impl.fluree.channels :as channels]
             [quorate.impl.fluree.raft-state :as raft-state]
             [quorate.impl.fluree.watches :as watches]
-            [quorate.impl.kv.extension :as kv]
-            [quorate.impl.machine :as machine]
             [quorate.impl.node :as node]
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.commands :as commands]
-            [quorate.impl.node.exceptions :as exceptions]
+            [quorate.impl.node.describing :as describing]
             [quorate.impl.node.machine-version :as machine-version]
             [quorate.impl.node.members :as members]
-            [quorate.impl.node.opening :as opening]
             [quorate.impl.node.outcomes :as outcomes]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.printing]
@@ -81,7 +75,8 @@
             [quorate.impl.node.submissions :as submissions]
             [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [defrecord-once]]
-            [quorate.impl.replay.history :as history])
+            [quorate.impl.replay.history :as history]
+            [quorate.impl.starting :as starting])
   (:import (clojure.lang AFn IBlockingDeref IFn IRef)
            (java.io Closeable)
            (quorate.impl Running)))
@@ -127,16 +122,6 @@
       (Running/remove (:closing rt)))
     node))
 
-(defn- started
-  "The node for `checked`, a checked configuration."
-  [checked]
-  (let [config (if (= :kv (:machine checked)) checked (channels/with-channels checked))
-        rt     (opening/start config (when (= :kv (:machine config)) (kv/extension)))]
-    (channels/start! (:name rt) config (fn [event] (rpc/event! rt event)))
-    (let [node (node-of rt)]
-      (watches/started! rt)
-      node)))
-
 (defn start
   "Starts this server's node and returns it: a map-like value with fluree's keys
   `:id :config :this-server :other-servers :watch-fns :msg-queue :log-file`, and with the state read from the disk:
@@ -173,7 +158,7 @@
   Throws ex-info `:raft/config`, or an error of the engine: `:raft/locked`, `:raft/address-in-use`, `:raft/corrupt`,
   `:raft/refused`, `:raft/io`, `:raft/invalid`."
   ^java.io.Closeable [config]
-  (started (config/checked config)))
+  (starting/member config node-of))
 
 (defn connect
   "Connects to a cluster's state machine as a client, which needs no disk, port or vote. `config` and errors are those
@@ -188,7 +173,7 @@
   call fails with `:raft/no-result` although the entry was applied. Every member encodes every result, so keep them
   small."
   ^java.io.Closeable [config]
-  (node-of (client/connect config)))
+  (starting/client config node-of))
 
 (defn start-group
   "Starts the group `group` beside `node`, and returns it: a node like that of [[start]], which all functions here take.
@@ -203,16 +188,7 @@
   [[close]] closes the group only; closing the node closes its groups. Throws ex-info like [[start]], and `:raft/locked`
   when the group runs."
   ^java.io.Closeable [node group config]
-  (let [rt    (node/member (runtime node) "start a group" "Start it on the members, and connect with :group.")
-        inner (started (config/for-group (:config rt) (:handle rt) group config))
-        name  (config/group (:config inner))]
-    (swap! (:groups rt) assoc name inner)
-    (swap! (:at-close (runtime inner)) conj (fn [] (swap! (:groups rt) dissoc name)))
-    ;; It may have been closed meanwhile, and its groups before this one was among them.
-    (when (node/closed? rt)
-      (closing/close! (runtime inner))
-      (throw (errors/error :raft/shutdown "The node was closed while the group was starting." {:group name})))
-    inner))
+  (starting/group (runtime node) group config node-of))
 
 (defn groups
   "The groups that run beside `node`, a map from their names, strings, to nodes."
@@ -396,14 +372,7 @@
 
   After `close` it returns the last status, with `:role :closed`."
   [node]
-  (let [rt     (runtime node)
-        status (watches/shown! rt (node/status rt))
-        ;; It may quote the state, so the engine's status, which HTTP clients and other servers get, leaves it out.
-        cause  (when (:problem status) @(:snapshot-error rt))
-        status (cond-> status cause (update :problem str " " cause))]
-    (if-let [warning (exceptions/warning rt status)]
-      (apply array-map (concat (mapcat identity status) [:warning warning]))
-      status)))
+  (describing/status (runtime node)))
 
 (defn metrics
   "The node's current metrics in Prometheus' text format. Throws ex-info `:raft/shutdown` after `close`."
@@ -429,8 +398,7 @@
   for this server. `:timeout` is nil; `:timeout-at` is when an election timer set now would expire. The raft state can
   be used in place of the node."
   [node]
-  (let [rt (runtime node)]
-    (watches/shown! rt (node/raft-state rt))))
+  (describing/raft-state (runtime node)))
 
 (defn get-raft-state
   "Calls `callback` with the [[raft-state]], on the callbacks thread. Returns true. Throws ex-info `:raft/overloaded` when 65,536
@@ -543,11 +511,7 @@
   ([node] (history node nil))
   ([node opts]
    (node/member (::runtime node) "read the log")
-   (let [{:keys [from to] :as opts} (options/check! `history #{:from :to :readers} opts)
-         {:keys [config] :as source} (history/source node (dissoc opts :from :to))
-         types (codec/types config)]
-     (history/check-range from to)
-     (history/shown-entries types (= :kv (:machine config)) (history/entries source from to)))))
+   (history/listed node (options/check! `history #{:from :to :readers} opts))))
 
 (defn state-at
   "The state of the reducer after the entry `index`, 0 for the initial one. It applies the entries since the last
@@ -561,7 +525,7 @@
    (when-not (nat-int? index)
      (throw (errors/error :raft/invalid (str "The index must be a non-negative integer, not " (pr-str index) "."))))
    (let [known #{:reducer :initial-state :readers :machine-version :migrate :merge-duplicates-fn}]
-     (machine/current (history/machine-at (history/source node (options/check! `state-at known opts)) index)))))
+     (history/state-at node index (options/check! `state-at known opts)))))
 
 (defn explain
   "What happened on this server lately, in words: a vector of its last 256 events, oldest first, each with
@@ -571,7 +535,7 @@
       :event    :election :majority :members :connection :disk :pause :problem :refused :split or :snapshot
       :text     one or two sentences, such as \"b is no longer the leader: nothing was heard from it for 612 ms.\""
   [node]
-  (codec/read-text (node/control (node/member (runtime node) "list a server's events") abi/op-explain (byte-array 0))))
+  (describing/events (runtime node)))
 
 ;; ------------------------------------------------------------------------------------------------ leader watches
 
@@ -741,10 +705,6 @@
 (defn summary
   "A line about `node`: name, role, term, leader, index."
   [node]
-  (let [{:keys [role term leader index]} (try (node/status (runtime node)) (catch Exception _ {:role :unknown}))]
-    (str (:name (runtime node)) " " (some-> role name)
-         (when term (str ", term " term))
-         (when leader (str ", leader " leader))
-         (when index (str ", index " index)))))
+  (describing/summary (runtime node)))
 
 (printing/print-as! Node #(str "quorate.raft/Node " (summary %)))

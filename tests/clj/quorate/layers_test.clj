@@ -16,7 +16,7 @@
 
 (def ^:private library
   (into utilities '[impl.codec impl.engine impl.threads impl.tokens impl.config impl.machine impl.fluree impl.node
-                    impl.kv impl.client impl.data impl.locks impl.queues impl.logs impl.replay
+                    impl.kv impl.client impl.data impl.locks impl.queues impl.logs impl.replay impl.starting
                     raft kv data locks queues async backup replay impl.testing test spi]))
 
 (def ^:private server '[http common ring tools load cli])

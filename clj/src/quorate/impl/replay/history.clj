@@ -131,12 +131,20 @@
                         (codec/decode-span types body))}
       (pos? (long version)) (assoc :machine-version version))))
 
-(defn shown-entries
+(defn- shown-entries
   "A reducible of the [[shown]] form of `entries`. Not an eduction, which printers would try to traverse as a seq."
   [types kv? entries]
   (reify IReduceInit
     (reduce [_ f init]
       (reduce #(f %1 (shown types kv? %2)) init entries))))
+
+(defn listed
+  "See `quorate.raft/history`, which has checked the keys of `opts`."
+  [node {:keys [from to] :as opts}]
+  (let [{:keys [config] :as source} (source node (dissoc opts :from :to))
+        types (codec/types config)]
+    (check-range from to)
+    (shown-entries types (= :kv (:machine config)) (entries source from to))))
 
 ;; -------------------------------------------------------------------------------------------------------- states
 
@@ -234,3 +242,8 @@
       (throw (errors/error :raft/invalid (str "There is no entry " index " yet; the last one is " reached ".")
                            {:index index, :last reached})))
     m))
+
+(defn state-at
+  "See `quorate.raft/state-at`, which has checked `index` and the keys of `opts`."
+  [node index opts]
+  (machine/current (machine-at (source node opts) index)))
