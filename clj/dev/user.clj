@@ -11,6 +11,7 @@
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [quorate.impl.reloadable :as reloadable]
+            [quorate.impl.replay.history] ; quorate.raft defers it, so (reset) would leave it with the old types
             [quorate.kv :as kv]
             [quorate.raft :as raft])
   (:import (clojure.lang RT)

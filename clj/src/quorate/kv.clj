@@ -36,13 +36,17 @@
   The `raw-` functions are for servers that store bytes for their clients: keys and values are plain byte arrays. Raw
   and typed keys never collide, because the first byte of each stored key says which kind it is."
   (:refer-clojure :exclude [get])
-  (:require [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.client]
+            [quorate.impl.codec.dead-letter]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.write-options :as write-options]
             [quorate.impl.config :as config]
+            [quorate.impl.config.client-port]
             [quorate.impl.config.from-java :as from-java]
+            [quorate.impl.config.layout]
             [quorate.impl.config.options :as options]
             [quorate.impl.futures :as futures]
             [quorate.impl.kv.calls :refer [coder-of deadline runtime until]]
@@ -56,6 +60,7 @@
             [quorate.impl.kv.user-watches :as user-watches]
             [quorate.impl.kv.writes :as writes]
             [quorate.impl.node :as node]
+            [quorate.impl.node.client-audit]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.printing :as printing]
@@ -65,6 +70,9 @@
   (:import (java.util Map)))
 
 (set! *warn-on-reflection* true)
+
+;; The namespaces without an alias are those that `quorate.raft` defers. With them loaded, no thread that uses a store
+;; waits for the require lock, whose holder may be waiting for that thread.
 
 (defrecord-once Store [node own?]
   java.io.Closeable

@@ -73,15 +73,18 @@
             [quorate.impl.node.state-ref :as state-ref]
             [quorate.impl.node.state-watches :as state-watches]
             [quorate.impl.node.submissions :as submissions]
+            [quorate.impl.optional :refer [deferred]]
             [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [defrecord-once]]
-            [quorate.impl.replay.history :as history]
             [quorate.impl.starting :as starting])
   (:import (clojure.lang AFn IBlockingDeref IFn IRef)
            (java.io Closeable)
            (quorate.impl Running)))
 
 (set! *warn-on-reflection* true)
+
+(deferred list-history 'quorate.impl.replay.history/listed)
+(deferred replay-to 'quorate.impl.replay.history/state-at)
 
 (defrecord-once Node [id config this-server other-servers]
   Closeable
@@ -511,7 +514,7 @@
   ([node] (history node nil))
   ([node opts]
    (node/member (::runtime node) "read the log")
-   (history/listed node (options/check! `history #{:from :to :readers} opts))))
+   (list-history node (options/check! `history #{:from :to :readers} opts))))
 
 (defn state-at
   "The state of the reducer after the entry `index`, 0 for the initial one. It applies the entries since the last
@@ -525,7 +528,7 @@
    (when-not (nat-int? index)
      (throw (errors/error :raft/invalid (str "The index must be a non-negative integer, not " (pr-str index) "."))))
    (let [known #{:reducer :initial-state :readers :machine-version :migrate :merge-duplicates-fn}]
-     (history/state-at node index (options/check! `state-at known opts)))))
+     (replay-to node index (options/check! `state-at known opts)))))
 
 (defn explain
   "What happened on this server lately, in words: a vector of its last 256 events, oldest first, each with

@@ -72,6 +72,45 @@
                 [(lib-of path) used why]))
         "Move the code down, or give its namespace a place in this test.")))
 
+(defn- required-by
+  "The namespaces that the `ns` form of `lib` requires, both without `quorate.`."
+  [lib]
+  (let [form (read-string (slurp (str "clj/src/quorate/" (str/replace (namespace-munge lib) "." "/") ".clj")))]
+    (for [clause form
+          :when (and (seq? clause) (#{:require :use} (first clause)))
+          used  (names-in (pr-str clause))]
+      used)))
+
+(defn- loaded-by
+  "A map from each namespace that requiring `lib` loads to a shortest chain of requires that leads to it."
+  [lib]
+  (loop [found {}, [chain & more] [[lib]]]
+    (cond
+      (nil? chain)         found
+      (found (peek chain)) (recur found more)
+      :else                (recur (assoc found (peek chain) chain)
+                                  (into (vec more) (map #(conj chain %)) (required-by (peek chain)))))))
+
+(def ^:private beyond-a-state-machine
+  "Each stands for the namespaces below it too."
+  '[impl.codec.keys impl.kv impl.data impl.locks impl.queues impl.logs
+    impl.tokens impl.audit impl.client impl.config.client impl.replay impl.machine.archive])
+
+(defn- beyond-a-state-machine? [lib]
+  (some #(str/starts-with? (str lib ".") (str % ".")) beyond-a-state-machine))
+
+(deftest quorate-raft-loads-only-what-a-state-machine-needs
+  (let [loaded (loaded-by 'raft)]
+    (is (contains? loaded 'impl.engine))
+    (is (= [] (sort (vals (select-keys loaded (filter beyond-a-state-machine? (keys loaded))))))
+        "Move the code up, pass a function down, or use quorate.impl.optional/deferred.")))
+
+(deftest quorate-kv-loads-what-a-store-would-defer
+  (let [deferred (set (for [source  (vals (sources "clj/src" ".clj"))
+                            [_ lib] (re-seq #"\(deferred \S+ 'quorate\.([\w.-]+)/" source)]
+                        (symbol lib)))]
+    (is (= '[impl.replay.history] (remove (loaded-by 'kv) deferred)))))
+
 (deftest the-library-jar-needs-nothing-from-the-server-jar
   (let [[_ pattern]  (re-find #"(?s)\(defn- server-file\?.*?#\"(.*?)\"" (slurp "dev/lein/maven_artifacts.clj"))
         server-file? #(some? (re-find (re-pattern pattern) %))]

@@ -1,6 +1,7 @@
 package quorate.impl;
 
 import clojure.lang.Compiler;
+import clojure.lang.Namespace;
 import clojure.lang.RT;
 import clojure.lang.Symbol;
 import clojure.lang.Var;
@@ -19,7 +20,8 @@ public final class Vars {
 
     /** Returns a var, after starting Clojure and loading the namespace if necessary. */
     public static Var resolve(String namespace, String name) {
-        if (!LOADED.contains(namespace)) {
+        // Reloading tools remove namespaces.
+        if (!LOADED.contains(namespace) || Namespace.find(Symbol.intern(namespace)) == null) {
             require(namespace);
             LOADED.add(namespace);
         }

@@ -15,11 +15,11 @@
   Each node can add types to EDN, see [[types]]; by default the functions here only know the plain ones."
   (:require [clojure.java.io :as io]
             [quorate.impl.codec.abi :as abi]
-            [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.snapshots :as snapshots]
-            [quorate.impl.codec.writer :as writer])
+            [quorate.impl.codec.writer :as writer]
+            [quorate.impl.optional :refer [deferred]])
   (:import (java.io BufferedOutputStream ByteArrayInputStream ByteArrayOutputStream File FileInputStream
                     FileOutputStream InputStream)
            (java.nio ByteBuffer ByteOrder)
@@ -29,6 +29,8 @@
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
+
+(deferred decode-letter 'quorate.impl.codec.dead-letter/decode)
 
 (def ^:const format-edn "EDN text in UTF-8." 1)
 (def ^:const format-bytes "A plain byte array." 2)
@@ -180,7 +182,7 @@
        (= format (long format-bytes)) (java.util.Arrays/copyOfRange bytes (int start) (int to))
        (= format (long format-command)) (decode types bytes (id-end bytes from to) to)
        (= format (long format-numbered)) (decode types bytes (+ from (long numbers-bytes)) to)
-       (= format (long format-dead-letter)) (dead-letter/decode #(decode types %) bytes from to)
+       (= format (long format-dead-letter)) (decode-letter #(decode types %) bytes from to)
        :else (throw (errors/error :raft/corrupt (str "The entry has format " format ", which this version of Quorate "
                                                      "cannot read; use a newer one.")))))))
 

@@ -6,17 +6,20 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.writer :as writer]
-            [quorate.impl.config.client-port :as client-port]
             [quorate.impl.config.conventions :as conventions]
             [quorate.impl.config.from-java :as from-java]
-            [quorate.impl.config.layout :as layout]
             [quorate.impl.config.rules :as rules]
             [quorate.impl.config.settings :as settings :refer [server-name? text?]]
             [quorate.impl.config.suggest :as suggest]
-            [quorate.impl.log-queue :as log-queue])
+            [quorate.impl.log-queue :as log-queue]
+            [quorate.impl.optional :refer [deferred]])
   (:import (java.util List Map)))
 
 (set! *warn-on-reflection* true)
+
+(deferred clients-for-engine 'quorate.impl.config.client-port/for-engine)
+(deferred check-layout! 'quorate.impl.config.layout/check!)
+(deferred layout-for-engine 'quorate.impl.config.layout/for-engine)
 
 (defn refuse!
   "Throws ex-info `:raft/config` for the key `k`."
@@ -26,6 +29,8 @@
 ;; ---------------------------------------------------------------------------------------------------- the keys
 
 (def ^:private rows (settings/rows :node :store))
+
+(def ^:private layout-keys (mapv :key (settings/rows :store)))
 
 (def known
   "All known keys: what the value must be, in words and as a predicate."
@@ -294,8 +299,9 @@
     (check-machine config)
     (check-version config)
     (check-times config)
-    (some-> (:clients config) client-port/for-engine)
-    (layout/check! config (contains? config ::group))
+    (some-> (:clients config) clients-for-engine)
+    (when (some config layout-keys)
+      (check-layout! config (contains? config ::group)))
     (conventions/check! config)
     (with-addresses config names)
     config))
@@ -400,7 +406,7 @@
 
 (defn- for-node [{:keys [this-server transport tls clients], limit :quorate/memory-limit-bytes, :as config}]
   (cond-> (merge (machine-for-engine rows config)
-                 (layout/for-engine config)
+                 (when (some config layout-keys) (layout-for-engine config))
                  {:engine   :node
                   :name     (server-text this-server)
                   :servers  (update-keys (with-addresses config (names config)) server-text)
@@ -410,7 +416,7 @@
     limit               (assoc :memory-limit-bytes limit
                                :fixed-memory-budget (true? (:quorate/fixed-memory-budget? config)))
     tls                 (assoc :tls (update-vals tls absolute))
-    clients             (assoc :clients (client-port/for-engine clients))))
+    clients             (assoc :clients (clients-for-engine clients))))
 
 (defn for-engine
   "The engine's configuration for a [[checked]] one. The echo engine, `:engine :echo`, only takes a name: it answers

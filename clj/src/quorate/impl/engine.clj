@@ -3,24 +3,28 @@
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.split-keys :as split-keys]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.optional :refer [deferred]])
   (:import (java.nio ByteBuffer)
            (quorate.jni Native NativeLibrary QuorateException)))
 
 (set! *warn-on-reflection* true)
 
+;; Only stores and clients get these errors, and they have loaded the namespace.
+(deferred in-words 'quorate.impl.codec.split-keys/in-words)
+(deferred crossing 'quorate.impl.codec.split-keys/crossing)
+
 (defn readable
   "The engine's `message` for the error `code`, with the keys of a denial decoded."
   [code message]
-  (cond-> message (= abi/code-denied code) split-keys/in-words))
+  (cond-> message (= abi/code-denied code) in-words))
 
 (defn- refusal [^QuorateException e]
   (let [code    (.code e)
         message (.getMessage e)
         details (some-> (.details e) wire/utf-8 codec/read-text)]
     (if (:split-key details)
-      (split-keys/crossing (split-keys/in-words message) (:keys details) (:split-key details))
+      (crossing (in-words message) (:keys details) (:split-key details))
       (errors/from-code code (readable code message) details))))
 
 (defmacro ^:private translated [& body]

@@ -18,8 +18,7 @@
   The runtime is an immutable map with atoms and counters for mutable state. It is a record, so that the fields needed
   by each submission and answer are fast; `opening` adds further keys, and features keep their state in it with
   `quorate.impl.per-node`."
-  (:require [quorate.impl.audit :as audit]
-            [quorate.impl.codec :as codec]
+  (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
@@ -32,6 +31,7 @@
             [quorate.impl.machine.results :as results]
             [quorate.impl.node.observers :as observers]
             [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.optional :as optional]
             [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
             [quorate.impl.threads.background :as background]
@@ -494,6 +494,11 @@
 (defn- counter [metric help value]
   (str "# HELP " metric " " help "\n# TYPE " metric " counter\n" metric " " value "\n"))
 
+(defn- audit-totals []
+  (if-let [totals (optional/loaded-var 'quorate.impl.audit/totals)]
+    (totals)
+    {:dropped 0, :suppressed 0}))
+
 (defn metrics
   "The engine's metrics and the `:gauges` of this process, in Prometheus' text format."
   [rt]
@@ -503,7 +508,7 @@
                     "Transactions that wrote nothing and were answered from the cache, because no leader answered."
                     (.get (unconfirmed rt))))
          (when-not (or (:client? rt) (config/group (:config rt)))
-           (let [{:keys [dropped suppressed]} (audit/totals)]
+           (let [{:keys [dropped suppressed]} (audit-totals)]
              (str (counter "quorate_audit_dropped_total" "Audit lines that this process could not write." dropped)
                   (counter "quorate_audit_suppressed_total" "Refusals that this process did not log." suppressed))))
          (for [[[metric help] sample] (sort-by key @(:gauges rt))

@@ -10,8 +10,6 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def target "The target of the engine's log records that hold entries." "audit")
-
 (defn- without-ticket
   "The UUID in a lock's key is the secret part of a ticket."
   [k]

@@ -1,7 +1,6 @@
 (ns quorate.impl.node.closing
   "Closes a node: its last snapshot, its engine, pending requests, and threads."
   (:require [clojure.tools.logging :as log]
-            [quorate.impl.audit :as audit]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.config :as config]
             [quorate.impl.engine :as engine]
@@ -17,6 +16,7 @@
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
             [quorate.impl.node.state-watches :as state-watches]
+            [quorate.impl.optional :as optional]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.interrupts :as interrupts]
@@ -216,7 +216,8 @@
   (close-engine! rt)
   (join-threads! rt)
   (when-not (:client? rt)
-    (interrupts/uninterrupted #(audit/flush! audit-ms)))
+    (when-let [flush! (optional/loaded-var 'quorate.impl.audit/flush!)]
+      (interrupts/uninterrupted #(flush! audit-ms))))
   (user-transport/stop! (:courier rt) join-ms)
   (transfer/stop! rt join-ms)
   (answer-the-rest! rt)

@@ -13,7 +13,7 @@
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.results :as results]
             [quorate.impl.node.answers :as answers]
-            [quorate.impl.node.client-audit :as client-audit]
+            [quorate.impl.optional :refer [deferred]]
             [quorate.impl.threads.backpressure :as backpressure]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.pending :as pending]
@@ -32,6 +32,9 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
+;; Starting a node with a client port loads it, since the events thread must not wait for that.
+(deferred audit! 'quorate.impl.node.client-audit/log!)
+
 (def ^:private ^:const buffer-bytes "The size to which a poll's buffer grows under load." (* 1024 1024))
 (def ^:private ^:const poll-wait-ms "How long one poll waits for a record." 1000)
 (def ^:private ^:const retry-wait-ms "Pause after a failed poll, which prevents a busy loop." 100)
@@ -45,6 +48,8 @@
 (def ^:private ^:const outcomes-wait-ns "Maximum age of a batch for the callbacks thread." 1000000)
 
 (def ^:private ^:const opening-log-ms "How often log lines are fetched while a node opens." 500)
+
+(def ^:private audit-target "The target of the engine's log records that hold entries of the audit log." "audit")
 
 (defn fresh-buffer ^ByteBuffer [handle queue ^long bytes]
   (let [buffer (ByteBuffer/allocateDirect bytes)]
@@ -155,8 +160,8 @@
       (routes! [_ edn]
         (on-routes edn))
       (log! [_ level target message]
-        (if (= client-audit/target target)
-          (client-audit/log! (:name node) level message)
+        (if (= audit-target target)
+          (audit! (:name node) level message)
           (log-queue/offer! lines (count message) (fn [] (engine-log! level target message)))))
       (watch! [_ watch event]
         (on-watch watch event))
