@@ -1,6 +1,5 @@
 (ns quorate.deferred-test
-  "A program that requires only `quorate.raft` can use all of it. Runs in a separate JVM, where nothing else is loaded,
-  and on a thread whose context class loader cannot see Quorate."
+  "A program that requires only `quorate.raft` can use all of it. Runs in a separate JVM, where nothing else is loaded."
   (:require [clojure.edn :as edn]
             [clojure.java.io :as io]
             [clojure.java.shell :as shell]
@@ -11,7 +10,7 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private program
-  "Prints a map. The definitions of `directory` and `address` are prepended."
+  "Prints a map. The definitions of `directory`, `address` and `compiled?` are prepended."
   '[(require '[quorate.raft :as raft])
     (defn loaded []
       (set (for [feature ["codec.keys" "tokens" "audit" "client" "replay.history"]
@@ -43,13 +42,17 @@
           thread (Thread. (fn [] (deliver found (try {:alone (alone), :at-first (loaded), :client (with-client)
                                                       :split-at (partitioned), :past (past), :at-last (loaded)}
                                                      (catch Throwable t {:failure (pr-str t)})))))]
-      (doto thread (.setContextClassLoader (ClassLoader/getPlatformClassLoader)) (.setDaemon true) (.start))
+      ;; Logging works under such a loader only in the classes of dev/lein/compiled_classes.clj.
+      (when compiled?
+        (.setContextClassLoader thread (ClassLoader/getPlatformClassLoader)))
+      (.start thread)
       (prn (deref found 600000 {:failure "It hangs."})))
     (System/exit 0)])
 
 (defn- run-program [directory]
   (let [file  (io/file directory "program.clj")
-        given [(list 'def 'directory (str directory)) (list 'def 'address (first (clusters/free-addresses 1)))]
+        given [(list 'def 'directory (str directory)) (list 'def 'address (first (clusters/free-addresses 1)))
+               (list 'def 'compiled? (some? (io/resource "quorate/raft__init.class")))]
         _     (spit file (apply str (map prn-str (concat given program))))
         said  (apply shell/sh (clusters/java-command "-Dclojure.spec.skip-macros=true"
                                                      "-cp" (System/getProperty "java.class.path")
