@@ -36,31 +36,33 @@
   The `raw-` functions are for servers that store bytes for their clients: keys and values are plain byte arrays. Raw
   and typed keys never collide, because the first byte of each stored key says which kind it is."
   (:refer-clojure :exclude [get])
-  (:require [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.client]
+            [quorate.impl.codec.dead-letter]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.write-options :as write-options]
             [quorate.impl.config :as config]
+            [quorate.impl.config.client-port]
             [quorate.impl.config.from-java :as from-java]
+            [quorate.impl.config.layout]
             [quorate.impl.config.options :as options]
             [quorate.impl.futures :as futures]
+            [quorate.impl.kv.calls :refer [coder-of deadline runtime until]]
+            [quorate.impl.kv.compaction :as compaction]
+            [quorate.impl.kv.cursors :as kv-cursors]
+            [quorate.impl.kv.entries :as kv-entries]
+            [quorate.impl.kv.raw :as kv-raw]
+            [quorate.impl.kv.reads :as reads]
+            [quorate.impl.kv.scans :as kv-scans]
+            [quorate.impl.kv.splits :as splits]
+            [quorate.impl.kv.user-watches :as user-watches]
+            [quorate.impl.kv.writes :as writes]
             [quorate.impl.node :as node]
-            [quorate.impl.node.compaction :as compaction]
-            [quorate.impl.node.coordination :as coordination]
-            [quorate.impl.node.kv-calls :refer [coder-of deadline runtime until]]
-            [quorate.impl.node.kv-cursors :as kv-cursors]
-            [quorate.impl.node.kv-entries :as kv-entries]
-            [quorate.impl.node.kv-raw :as kv-raw]
-            [quorate.impl.node.kv-reads :as reads]
-            [quorate.impl.node.kv-scans :as kv-scans]
-            [quorate.impl.node.kv-watch-start :as kv-watch-start]
-            [quorate.impl.node.kv-watches :as kv-watches]
-            [quorate.impl.node.kv-writes :as writes]
+            [quorate.impl.node.client-audit]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.node.splits :as splits]
-            [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.in-transaction :as in-transaction]
@@ -68,6 +70,9 @@
   (:import (java.util Map)))
 
 (set! *warn-on-reflection* true)
+
+;; The namespaces without an alias are those that `quorate.raft` defers. With them loaded, no thread that uses a store
+;; waits for the require lock, whose holder may be waiting for that thread.
 
 (defrecord-once Store [node own?]
   java.io.Closeable
@@ -435,11 +440,6 @@
 
 ;; ----------------------------------------------------------------------------------------------------- watches
 
-(defstate ^:private user-watches
-  "An atom of the descriptions of the watches that [[watch!]] has started, by number."
-  [_]
-  (atom {}))
-
 (defn cursor
   "Returns a CompletableFuture of a cursor for [[watch!]]: the position of `key` after every write that was acknowledged
   before the call. It is a short, URL-safe string that contains no keys, and is valid on every server and client of the
@@ -485,34 +485,18 @@
   The changes of a prefix over several partitions are in order within each. Then `:oldest` is 0, and `:from-revision`
   throws `:raft/cross-partition` unless it precedes the split: use `:cursor`."
   [store key opts f]
-  (let [{:keys [prefix? from-revision cursor] :or {from-revision 0}} (options/check! `watch! watch-options opts)
-        stored ((if prefix? kv-op/prefix-bytes kv-op/key-bytes) (coder-of store) key)]
-    (when-not (ifn? f)
-      (throw (errors/error :raft/invalid (str "A watch must be a function, not " (pr-str f) "."))))
-    (when (and cursor (pos? (long from-revision)))
-      (throw (errors/error :raft/invalid "Pass either :cursor or :from-revision, not both." {:key :cursor})))
-    (when (and (nil? cursor) (zero? (long from-revision)))
-      (kv-watch-start/catch-up! (runtime store) stored prefix?))
-    (let [coder (coder-of store)
-          watch (if cursor
-                  (kv-cursors/watch! (runtime store) coder (kv-cursors/selection coder key prefix?) cursor f)
-                  (kv-watches/watch! (runtime store) coder key prefix? from-revision f))]
-      (coordination/probe! (runtime store) watch stored prefix?)
-      (swap! (user-watches (runtime store)) assoc watch {:watch watch, :key key, :prefix? (boolean prefix?)})
-      watch)))
+  (user-watches/watch! store key (options/check! `watch! watch-options opts) f))
 
 (defn watches
   "The watches that [[watch!]] has started on this node, oldest first: `[{:watch number :key k :prefix? bool} ...]`."
   [store]
-  (let [rt (runtime store)]
-    (if (node/closed? rt) [] (vec (sort-by :watch (vals @(user-watches rt)))))))
+  (user-watches/listed (runtime store)))
 
 (defn unwatch!
   "Ends the watch with the number returned by [[watch!]]. Returns true, or false if there is none. A running call of its
   function is not interrupted; changes that wait for it are dropped."
   [store watch]
-  (swap! (user-watches (runtime store)) dissoc watch)
-  (kv-watches/unwatch! (runtime store) watch))
+  (user-watches/unwatch! (runtime store) watch))
 
 ;; -------------------------------------------------------------------------------------------------- partitions
 

@@ -16,6 +16,10 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.codec.writer :as writer]
             [quorate.impl.config :as config]
+            [quorate.impl.kv.changes :as changes]
+            [quorate.impl.kv.compaction :as compaction]
+            [quorate.impl.kv.past-keys :as past-keys]
+            [quorate.impl.kv.ranges :as ranges]
             [quorate.impl.locks.leased :as leased]
             [quorate.impl.logs.log :as log]
             [quorate.impl.logs.pages :as pages]
@@ -23,10 +27,7 @@
             [quorate.impl.machine.progress :as progress]
             [quorate.impl.node :as node]
             [quorate.impl.node.backups :as backups]
-            [quorate.impl.node.compaction :as compaction]
-            [quorate.impl.node.kv-changes :as changes]
             [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.node.past-keys :as past-keys]
             [quorate.impl.node.reports :as reports]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.leases :as leases]
@@ -197,7 +198,7 @@
 (defn partition-of
   "The number of the partition that owns the key `k`."
   [node k]
-  (partitions/owner (runtime node) (kv-op/key-bytes (coder node) k)))
+  (ranges/owner (runtime node) (kv-op/key-bytes (coder node) k)))
 
 (defn changes!
   "A future of `{:changes :next :compacted?}` for the keys under `prefix` after the revision or cursor `after`. Waits up

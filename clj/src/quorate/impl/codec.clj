@@ -15,12 +15,11 @@
   Each node can add types to EDN, see [[types]]; by default the functions here only know the plain ones."
   (:require [clojure.java.io :as io]
             [quorate.impl.codec.abi :as abi]
-            [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.snapshots :as snapshots]
-            [quorate.impl.codec.writer :as writer])
+            [quorate.impl.codec.writer :as writer]
+            [quorate.impl.optional :refer [deferred]])
   (:import (java.io BufferedOutputStream ByteArrayInputStream ByteArrayOutputStream File FileInputStream
                     FileOutputStream InputStream)
            (java.nio ByteBuffer ByteOrder)
@@ -30,6 +29,8 @@
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
+
+(deferred decode-letter 'quorate.impl.codec.dead-letter/decode)
 
 (def ^:const format-edn "EDN text in UTF-8." 1)
 (def ^:const format-bytes "A plain byte array." 2)
@@ -59,20 +60,6 @@
   "[[types]] that call `gate` with each value that releases before 0.4.0 could not read, before they write it."
   [{:keys [readers writers]} gate]
   (writer/types readers writers false gate))
-
-(defn gate-key
-  "Passes `k`, a key or prefix that is known to be valid, through the gate of [[gated-types]]."
-  [{:keys [gate]} k]
-  (when gate
-    (some-> (keys/jdk-value k) gate)))
-
-(defn check-key
-  "Returns `k` if it is a key that all members can read. Throws like [[keys/encode]] and the gate of `types`."
-  [types k]
-  ;; Encoding is bounded, so it rejects infinite and deeply nested keys first.
-  (keys/encode 0 k)
-  (gate-key types k)
-  k)
 
 (defn machine-types
   "[[types]] for the values that a state machine gets. A record whose class is missing becomes an UnknownRecord, not a
@@ -195,7 +182,7 @@
        (= format (long format-bytes)) (java.util.Arrays/copyOfRange bytes (int start) (int to))
        (= format (long format-command)) (decode types bytes (id-end bytes from to) to)
        (= format (long format-numbered)) (decode types bytes (+ from (long numbers-bytes)) to)
-       (= format (long format-dead-letter)) (dead-letter/decode #(decode types %) bytes from to)
+       (= format (long format-dead-letter)) (decode-letter #(decode types %) bytes from to)
        :else (throw (errors/error :raft/corrupt (str "The entry has format " format ", which this version of Quorate "
                                                      "cannot read; use a newer one.")))))))
 

@@ -1,15 +1,14 @@
 (ns quorate.impl.node.closing
   "Closes a node: its last snapshot, its engine, pending requests, and threads."
   (:require [clojure.tools.logging :as log]
-            [quorate.impl.audit :as audit]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.config :as config]
+            [quorate.impl.engine :as engine]
             [quorate.impl.fluree.channels :as channels]
             [quorate.impl.fluree.monitor :as monitor]
             [quorate.impl.fluree.registered :as registered]
             [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.machine :as machine]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.machine.transfer :as transfer]
             [quorate.impl.node :as node]
             [quorate.impl.node.commands :as commands]
@@ -17,6 +16,7 @@
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
             [quorate.impl.node.state-watches :as state-watches]
+            [quorate.impl.optional :as optional]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.interrupts :as interrupts]
@@ -64,7 +64,7 @@
   [{:keys [client? handle]} abruptly?]
   (when-not client?
     (runner/guarded "The handover failed."
-      (session/control handle abi/op-hand-over (byte-array [(if abruptly? 0 1)])))))
+      (engine/control handle abi/op-hand-over (byte-array [(if abruptly? 0 1)])))))
 
 (defn- stop-applying! [rt]
   (gate/shut! (:gate rt))
@@ -74,7 +74,7 @@
   ;; No earlier: the handover and the last snapshot need the state machine.
   (stop-applying! rt)
   (try
-    (session/close! (:handle rt))
+    (engine/close! (:handle rt))
     (catch Throwable t
       (log/error t "Closing the engine of" (:name rt) "failed."))))
 
@@ -216,7 +216,8 @@
   (close-engine! rt)
   (join-threads! rt)
   (when-not (:client? rt)
-    (interrupts/uninterrupted #(audit/flush! audit-ms)))
+    (when-let [flush! (optional/loaded-var 'quorate.impl.audit/flush!)]
+      (interrupts/uninterrupted #(flush! audit-ms))))
   (user-transport/stop! (:courier rt) join-ms)
   (transfer/stop! rt join-ms)
   (answer-the-rest! rt)

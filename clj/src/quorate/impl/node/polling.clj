@@ -8,12 +8,12 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.records :as records]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.engine :as engine]
             [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.results :as results]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.node.answers :as answers]
-            [quorate.impl.node.client-audit :as client-audit]
+            [quorate.impl.optional :refer [deferred]]
             [quorate.impl.threads.backpressure :as backpressure]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.pending :as pending]
@@ -32,6 +32,9 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
+;; Starting a node with a client port loads it, since the events thread must not wait for that.
+(deferred audit! 'quorate.impl.node.client-audit/log!)
+
 (def ^:private ^:const buffer-bytes "The size to which a poll's buffer grows under load." (* 1024 1024))
 (def ^:private ^:const poll-wait-ms "How long one poll waits for a record." 1000)
 (def ^:private ^:const retry-wait-ms "Pause after a failed poll, which prevents a busy loop." 100)
@@ -46,9 +49,11 @@
 
 (def ^:private ^:const opening-log-ms "How often log lines are fetched while a node opens." 500)
 
+(def ^:private audit-target "The target of the engine's log records that hold entries of the audit log." "audit")
+
 (defn fresh-buffer ^ByteBuffer [handle queue ^long bytes]
   (let [buffer (ByteBuffer/allocateDirect bytes)]
-    (session/attach! handle queue buffer)
+    (engine/attach! handle queue buffer)
     buffer))
 
 (defn- buffer-if-available
@@ -77,7 +82,7 @@
   [handle queue acknowledged take!]
   (loop [^ByteBuffer buffer (await-buffer handle queue abi/poll-buffer-bytes-min)
          grow-after         (System/nanoTime)]
-    (let [n (long (session/poll! handle queue (acknowledged) poll-wait-ms))]
+    (let [n (long (engine/poll! handle queue (acknowledged) poll-wait-ms))]
       (cond
         (zero? n)  (recur buffer grow-after)
         (= n -1)   nil
@@ -115,7 +120,7 @@
             (if (zero? (long status))
               payload
               (answers/->Failed ticket status
-                                (session/readable status (String. payload java.nio.charset.StandardCharsets/UTF_8))))))
+                                (engine/readable status (String. payload java.nio.charset.StandardCharsets/UTF_8))))))
 
 (defn engine-log! [level ^String target message]
   (log/log (str "quorate.engine." (.replace target "::" "."))
@@ -123,7 +128,7 @@
            nil message))
 
 (defn- log-waiting-lines! []
-  (let [records (session/take-log-lines)]
+  (let [records (engine/take-log-lines)]
     (when (pos? (alength records))
       (records/dispatch-events! (ByteBuffer/wrap records) (alength records)
                                 (reify records/Events
@@ -155,8 +160,8 @@
       (routes! [_ edn]
         (on-routes edn))
       (log! [_ level target message]
-        (if (= client-audit/target target)
-          (client-audit/log! (:name node) level message)
+        (if (= audit-target target)
+          (audit! (:name node) level message)
           (log-queue/offer! lines (count message) (fn [] (engine-log! level target message)))))
       (watch! [_ watch event]
         (on-watch watch event))
@@ -202,7 +207,7 @@
   [{:keys [handle closed? snapshot-error]} op ticket failure]
   (some-> snapshot-error (reset! (some-> failure machine/said)))
   (try
-    (session/control handle op (wire/snapshot-answer ticket (some-> failure machine/said)))
+    (engine/control handle op (wire/snapshot-answer ticket (some-> failure machine/said)))
     (catch Exception e
       (when-not (closed?)
         ;; The engine has timed out, and will ask again.
@@ -340,7 +345,7 @@
   "Takes the server out of service, and discards its records until it closes, so that the library frees the session."
   [{:keys [handle problem ^AtomicLong applied] :as node}]
   (let [cause (swap! problem #(or % internal-error))]
-    (survives! node "apply" #(session/control handle abi/op-stop-applying (wire/utf-8 cause)))
+    (survives! node "apply" #(engine/control handle abi/op-stop-applying (wire/utf-8 cause)))
     (survives! node "apply" #(poll-loop handle abi/queue-apply (fn [] (.get applied)) (fn [_ _])))))
 
 (defn start-applies!

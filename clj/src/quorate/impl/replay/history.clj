@@ -7,9 +7,9 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.engine :as engine]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.archive :as archive]
-            [quorate.impl.machine.session :as session]
             [quorate.impl.replay.versions :as versions])
   (:import (clojure.lang IReduceInit)
            (java.io File)
@@ -77,7 +77,7 @@
   `native/engine/src/node/apply/history.rs` for the format. Each is `[entry machine-version]`."
   [handle from to state]
   (let [request (-> (wire/sink) (wire/u64! from) (wire/u64! to) (wire/blob! state) wire/built)
-        payload (session/control handle abi/op-history request)
+        payload (engine/control handle abi/op-history request)
         in      (wire/buffer payload)
         state   (wire/take-blob in)
         found   (vec (repeatedly (.getInt in) (fn [] (entry payload in))))]
@@ -131,12 +131,20 @@
                         (codec/decode-span types body))}
       (pos? (long version)) (assoc :machine-version version))))
 
-(defn shown-entries
+(defn- shown-entries
   "A reducible of the [[shown]] form of `entries`. Not an eduction, which printers would try to traverse as a seq."
   [types kv? entries]
   (reify IReduceInit
     (reduce [_ f init]
       (reduce #(f %1 (shown types kv? %2)) init entries))))
+
+(defn listed
+  "See `quorate.raft/history`, which has checked the keys of `opts`."
+  [node {:keys [from to] :as opts}]
+  (let [{:keys [config] :as source} (source node (dissoc opts :from :to))
+        types (codec/types config)]
+    (check-range from to)
+    (shown-entries types (= :kv (:machine config)) (entries source from to))))
 
 ;; -------------------------------------------------------------------------------------------------------- states
 
@@ -145,8 +153,8 @@
   if there is none."
   [handle index ^File file]
   (let [path   (.getBytes (.getAbsolutePath file) StandardCharsets/UTF_8)
-        answer (session/control handle abi/op-state-before
-                                (-> (wire/sink) (wire/u64! index) (wire/raw! path) wire/built))]
+        answer (engine/control handle abi/op-state-before
+                               (-> (wire/sink) (wire/u64! index) (wire/raw! path) wire/built))]
     (when (pos? (alength answer))
       (let [in    (wire/buffer answer)
             index (.getLong in)]
@@ -234,3 +242,8 @@
       (throw (errors/error :raft/invalid (str "There is no entry " index " yet; the last one is " reached ".")
                            {:index index, :last reached})))
     m))
+
+(defn state-at
+  "See `quorate.raft/state-at`, which has checked `index` and the keys of `opts`."
+  [node index opts]
+  (machine/current (machine-at (source node opts) index)))

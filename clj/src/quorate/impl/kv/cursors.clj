@@ -1,4 +1,4 @@
-(ns quorate.impl.node.kv-cursors
+(ns quorate.impl.kv.cursors
   "The engine's resumable watches, whose changes are taken in batches, each with the cursor after it. What a cursor
   means, and how it follows splits, is in `native/engine/src/partitions/cursor.rs`.
 
@@ -9,9 +9,10 @@
             [quorate.impl.codec.kv-watch :as watch]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.futures :as futures]
+            [quorate.impl.kv.barriers :as barriers]
+            [quorate.impl.kv.ranges :as ranges]
+            [quorate.impl.kv.watches :as kv-watches]
             [quorate.impl.node :as node]
-            [quorate.impl.node.barriers :as barriers]
-            [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.pending :as pending]
@@ -93,7 +94,7 @@
   ^CompletableFuture [rt {:keys [key prefix?] :as selected} timeout-ms]
   (let [routes (partitions/routes rt)]
     (-> (futures/all (mapv (fn [[_ from]] (node/barrier! rt {:timeout-ms timeout-ms} (barriers/scoped rt from [key])))
-                           (partitions/first-keys rt [key (if prefix? (kv-op/after-prefix key) key)])))
+                           (ranges/first-keys rt [key (if prefix? (kv-op/after-prefix key) key)])))
         ;; A split may have moved some of the keys to a partition that was not asked.
         (futures/then (fn [_] (when-not (identical? routes (partitions/routes rt))
                                 (confirm! rt selected timeout-ms)))))))

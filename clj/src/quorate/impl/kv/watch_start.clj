@@ -1,4 +1,4 @@
-(ns quorate.impl.node.kv-watch-start
+(ns quorate.impl.kv.watch-start
   "Keeps a new watch from delivering the past.
 
   The engine starts a watch after the newest revision that this process has heard of, which may lag behind writes that
@@ -9,8 +9,9 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.engine :as engine]
             [quorate.impl.fluree.user-transport :as user-transport]
-            [quorate.impl.machine.session :as session]
+            [quorate.impl.kv.ranges :as ranges]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.coordination :as coordination]
@@ -23,6 +24,8 @@
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
+
+(def ^:private logger-name "As released, since logging configurations name it." "quorate.impl.node.kv-watch-start")
 
 (def ^:private wait-ms "The longest that a new watch waits for the cluster." 2000)
 
@@ -46,12 +49,13 @@
   [rt k]
   (let [ended       (promise)
         failed!     (fn [reason]
-                      (log/debug "A watch starts from the last known revision:" reason)
+                      (log/log logger-name :debug nil
+                               (print-str "A watch starts from the last known revision:" reason))
                       (deliver ended true))
         [kind body] (request rt k)]
     (try
       (pending/registering (:pending rt)
-                           (session/submit! (:handle rt) kind body read-ms)
+                           (engine/submit! (:handle rt) kind body read-ms)
                            (reify
                              Immediate
                              pending/Waiter
@@ -87,7 +91,7 @@
     (when-not (or (node/closed? rt) (user-transport/sending?) (some #{(Thread/currentThread)} @(:threads rt)))
       (loop []
         (let [routes (partitions/routes rt)
-              reads  (vec (for [[number from] (partitions/first-keys rt key-range)
+              reads  (vec (for [[number from] (ranges/first-keys rt key-range)
                                 :when (worth-asking? rt number)]
                             [number (read! rt from)]))
               late   (into {} (remove (fn [[_ ended]] (await! ended deadline-ns))) reads)]
