@@ -1,5 +1,6 @@
 (ns quorate.ring.json-values
-  "Converts between JSON and the values of JVM programs, for `?format=json`. docs/http-api.md defines the mapping."
+  "Converts between JSON and the values of JVM programs, for `?format=json`.
+  docs/reference/http-details.md defines the mapping."
   (:require [clojure.string :as str]
             [quorate.common.text :refer [lower]]
             [quorate.ring.json :as json]
