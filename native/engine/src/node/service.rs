@@ -71,7 +71,7 @@ const CHANGE_PATIENCE: Duration = Duration::from_secs(60);
 /// Answers other nodes. Holds the core weakly: the transport's tasks must not keep a closed node alive.
 pub struct NodeService {
     core: Weak<Core>,
-    /// Answers [`ReportStatus`]. Injected, because `report` depends on `tasks`.
+    /// Answers [`ReportStatus`]. Injected, because `report` depends on this module.
     report: fn(&Core) -> MemberReport,
 }
 

@@ -4,9 +4,6 @@
 //! - **A backup is not a write.** Its time is stamped into the header as it is read, in bytes that every release
 //!   ignores (`backup-format`). It counts only once its receiver confirms it; members then keep the time beside their
 //!   cluster's id and repeat it through the leader (`last_backup`).
-//! - **An export from a backup shows what a restore would** (`kv::saved`). Each key comes from the group that the
-//!   routes name. Decided transactions are finished by the real state machine, in a temporary store with only their
-//!   keys.
 
 pub mod last_backup;
 pub mod snapshot_export;

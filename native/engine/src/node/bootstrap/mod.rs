@@ -6,14 +6,15 @@
 //! - **A majority waits a few retries for missing servers** before it bootstraps a cluster, so that they become initial
 //!   members too (`startup`).
 //! - **A copied data directory votes only once it is known to lack nothing** (`returning`). The inode of `LOCK`
-//!   identifies a copy, so never replace it. Copies of disk images are detected by other members (`peer_validation`).
+//!   identifies a copy, so never replace it. Copies of disk images are detected by other members
+//!   (`topology::peer_validation`).
 //! - **A restored or recovered cluster gets a new id** (`recovery`), so the old cluster's servers are rejected. Its
 //!   first node never reports itself as empty; otherwise empty servers would bootstrap a cluster with it.
 //! - **A restore writes its marker first and the root snapshot last, and a recovery brackets its markers with
 //!   `recovering`.** A node refuses every state in between (`datadir::unfinished`).
 //! - **A restore never reuses a revision**, so fencing tokens keep increasing. Before it saves its identity, the first
 //!   server installs a snapshot with a clock-derived index and purges its log, so every replica starts from that
-//!   snapshot (`jump`).
+//!   snapshot (`apply::jump`).
 
 pub mod forming;
 pub mod recovery;

@@ -6,7 +6,8 @@
 //! A client's second connection goes to `renewals` instead. `audit` reports the `operations` worth logging.
 //!
 //! Invariants:
-//! - **Every replica caches clients' results**, in memory, so any gateway can answer a retry (`client_results`).
+//! - **Every replica caches clients' results**, in memory, so any gateway can answer a retry
+//!   (`writes::state::client_results`).
 //! - **A gateway serves only within a second of a quorum's confirmation**, and admits a client only after a new one
 //!   (`gateway::lease`). This one rule enforces revocations, keeps reads monotonic across a failover, and sends clients
 //!   away from an isolated server.

@@ -10,7 +10,8 @@
 //! - **A leader that cannot reach a quorum is considered lost after one election timeout**, unless three round trips
 //!   exceed it: then only an election decides. openraft never steps down (`tracker`).
 //! - **A partition returns to its preferred leader on evidence**: that server has stored test entries as fast as a
-//!   quorum (`succession::evidence`). Each time that it loses the leadership again, the wait doubles (`failback`).
+//!   quorum (`succession::evidence`). Each time that it loses the leadership again, the wait doubles
+//!   (`partitions::failback`).
 //! - **Followers acknowledge heartbeats without their disks**, so an acknowledgement does not show that a follower
 //!   works.
 //! - **A leader that cannot do its job steps down** (`step_down`). Without a quorum it falls silent: every path that
@@ -18,8 +19,8 @@
 //!   fit (`fitness`). The `watchdog` judges that outside openraft's core, which blocks on such a disk.
 //! - **A slow leader hands over only after another voter has passed a trial** of disks and links (`bottleneck`,
 //!   `trial`). It then fails the trials of others until it has recovered, so leadership does not go round. A leader
-//!   cannot see that one server's link to it is congested, so that server tells it (`congestion`), unless its log falls
-//!   behind (`replication_lag`).
+//!   cannot see that one server's link to it is congested, so that server tells it (`connectivity::congestion`), unless
+//!   its log falls behind (`replication_lag`).
 //! - **A closing leader hands over first**, for a bounded time, unless no quorum would remain (`handover`).
 //! - **Leadership is never transferred to the leader itself**: openraft would give up its lease (`succession`).
 

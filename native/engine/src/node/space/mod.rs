@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - **A tick enqueues only what the leader has free space for** (`LimitedTick`). The leader charges it to the write
-//!   budget once it is applied (`ticker`).
+//!   budget once it is applied (`writes::ticker`).
 //! - **A leader adds only what a quorum has free space for** (`write_budget`, `room_check`), counting batches in flight
 //!   and changes that are not in the storage yet. A full server is not unfit: disks fill together, and somebody must
 //!   lead the deletes.

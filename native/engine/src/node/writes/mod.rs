@@ -9,8 +9,8 @@
 //!   (`ticker`). Sessions, and deadlines from before cluster version 3, get an extra second. No session expires in the
 //!   first second after an election or an outage, so that it can be renewed first.
 //! - **Ticks bypass the submission window, one at a time**: twice a second, at the next deadline, and without a pause
-//!   under a backlog. What the machine remembers about deadlines (`agenda`) is only a lower bound, and never changes an
-//!   effect.
+//!   under a backlog. What the machine remembers about deadlines (`kv::state::agenda`) is only a lower bound, and
+//!   never changes an effect.
 //! - **Only an unnumbered command may overtake.** A late renewal is repeated as one, which replicas do not deduplicate:
 //!   over a client's second connection (`client::renewals`), then straight to the leader (`writes::renewals`). A
 //!   numbered one would make replicas drop the sender's earlier commands.
