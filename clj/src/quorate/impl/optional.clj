@@ -34,7 +34,8 @@
 (defn own-var
   "[[resolve-var]] for a var of Quorate. Throws if its namespace is missing."
   [sym]
-  (or (resolve-var sym)
+  (or (loaded-var sym)
+      (resolve-var sym)
       (throw (IllegalStateException. (str (namespace sym) " is not on the class path. Use Quorate's whole jar.")))))
 
 (defmacro deferred
