@@ -130,7 +130,10 @@
     (is (logged/line (about queue "\\(attempt 1\\), because its grace period")))))
 
 (deftest a-warning-about-a-slow-job-shows-where-it-hangs-and-becomes-rarer
-  (with-redefs [slow-jobs/check-ms 10, slow-jobs/brief-ms 1000, slow-jobs/slow-ms 1000]
+  ;; Each check reads the job's schedule. When that took longer than the interval, every pending check warned.
+  (with-redefs [slow-jobs/check-ms 10, slow-jobs/brief-ms 1000, slow-jobs/slow-ms 1000
+                slow-jobs/skipping-ticks! (fn [_ _] (.completeOnTimeout (CompletableFuture.) false 100
+                                                                        java.util.concurrent.TimeUnit/MILLISECONDS))]
     (let [queue   (with-job nil)
           finish  (CompletableFuture.)
           pattern (about queue ".* running for (\\d+) s")]

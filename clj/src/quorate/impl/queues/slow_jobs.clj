@@ -17,12 +17,19 @@
 (def ^:private brief-ms "No warning is about a shorter run." 10000)
 (def ^:private slow-ms "A job without a timeout gets a warning after this long." 300000)
 
+(defn- due?
+  "Whether a run of `ran-ms` has lasted twice as long as at the worker's last warning about it."
+  [{:keys [began-ns warned]} ran-ms]
+  (let [warned-ms (if (= began-ns (:began-ns warned)) (long (:ran-ms warned)) 0)]
+    (<= (max (long brief-ms) (* 2 warned-ms)) (long ran-ms))))
+
 (defn- warn!
-  "Logs the stack of `thread`, unless it has moved on. The next warning is due when the run has lasted twice as long."
+  "Logs the stack of `thread`, unless it has moved on, or an overlapping check has warned meanwhile."
   [state ^Thread thread job ran-ms advice]
-  (let [stack (.getStackTrace thread)
-        same? #(identical? job (:job %))]
-    (when (same? (swap! state #(cond-> % (same? %) (assoc :warned {:began-ns (:began-ns %), :ran-ms ran-ms}))))
+  (let [stack    (.getStackTrace thread)
+        warns?   #(and (identical? job (:job %)) (due? % ran-ms))
+        [before] (swap-vals! state #(cond-> % (warns? %) (assoc :warned {:began-ns (:began-ns %), :ran-ms ran-ms})))]
+    (when (warns? before)
       (log-queue/later
        (log/warn (doto (Throwable. (str "The stack of " (.getName thread))) (.setStackTrace stack))
                  (str "The " (job/label job) " has been running for " (quot (long ran-ms) 1000) " s. " advice))))))
@@ -35,12 +42,11 @@
                   (and last-tick (< (- (System/currentTimeMillis) (long ran-ms)) (.toEpochMilli last-tick))))))
 
 (defn- check! [thread {:keys [state within-ms]}]
-  (let [{:keys [job lost began-ns warned]} @state]
+  (let [{:keys [job lost began-ns] :as current} @state]
     (when job
-      (let [ran-ms    (quot (- (System/nanoTime) (long began-ns)) 1000000)
-            warned-ms (if (= began-ns (:began-ns warned)) (long (:ran-ms warned)) 0)
-            warn!     (partial warn! state thread job ran-ms)]
-        (when (<= (max (long brief-ms) (* 2 warned-ms)) ran-ms)
+      (let [ran-ms (quot (- (System/nanoTime) (long began-ns)) 1000000)
+            warn!  (partial warn! state thread job ran-ms)]
+        (when (due? current ran-ms)
           (futures/on-complete!
            (skipping-ticks! job ran-ms)
            (fn [skipping? failure]
