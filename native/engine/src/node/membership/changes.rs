@@ -36,7 +36,7 @@ const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Changes = Vec<ChangeMembers<u64, Member>>;
 
-/// Carries out `change` on the leader. Fails with `NotLeader` and as [`change`]. A change that was begun is
+/// Carries out `change` on the leader. Fails with `NotLeader` and as [`super::change`]. A change that was begun is
 /// finished even when the caller stops waiting: half-way, the cluster needs two majorities.
 pub async fn change_here(core: &Arc<Core>, change: Change, deadline: Instant) -> Result<(), Failure> {
     let raft = core.raft()?;
