@@ -30,21 +30,31 @@ const FAST_ROUNDS: u32 = 3;
 const STAY_MIN: Duration = Duration::from_secs(30);
 const STAY_MAX: Duration = Duration::from_secs(600);
 
-/// How soon a client may next leave a gateway that is merely slow. It outlives the connections.
-pub struct Moves(Cooldown);
+/// A partition that keeps losing its quorum answers any server now and then. So a client that has recently left a
+/// gateway for an unreachable partition does so again only if a candidate answers for this long while the
+/// gateway does not.
+const CONFIRMATION: Duration = PROBE_TIMEOUT.saturating_mul(2);
+
+/// A client's recent moves, which make the next ones rarer. They outlive the connections.
+pub struct Moves {
+    /// How soon it may next leave a gateway that is merely slow.
+    slow: Cooldown,
+    /// When it last left one that could not reach a partition.
+    unreachable: Option<Instant>,
+}
 
 impl Default for Moves {
     fn default() -> Moves {
-        Moves(Cooldown::new(STAY_MIN, STAY_MAX))
+        Moves { slow: Cooldown::new(STAY_MIN, STAY_MAX), unreachable: None }
     }
 }
 
 impl Moves {
     fn moved(&mut self, now: Instant) {
-        if self.0.end().is_some_and(|end| now >= end + STAY_MAX) {
-            self.0.reset();
+        if self.slow.end().is_some_and(|end| now >= end + STAY_MAX) {
+            self.slow.reset();
         }
-        self.0.start(now);
+        self.slow.start(now);
     }
 }
 
@@ -69,13 +79,15 @@ impl Symptom {
 
 /// Returns the address of a better gateway and the reason to move, once the client needs one and there is one.
 pub async fn better_gateway(state: &State, dialer: &Dialer<'_>, moves: &mut Moves) -> (String, String) {
-    let stay_until = moves.0.end().unwrap_or_else(Instant::now);
+    let stay_until = moves.slow.end().unwrap_or_else(Instant::now);
+    let confirm_until = moves.unreachable.map(|moved| moved + STAY_MAX);
     tokio::select! {
         biased;
-        address = search(state, dialer, Symptom::Unreachable) => {
+        address = search(state, dialer, Symptom::Unreachable, confirm_until) => {
+            moves.unreachable = Some(Instant::now());
             (address, state.probes.lock().problem().unwrap_or_default())
         }
-        address = sleep_until(stay_until).then(|()| search(state, dialer, Symptom::Slow)) => {
+        address = sleep_until(stay_until).then(|()| search(state, dialer, Symptom::Slow, None)) => {
             moves.moved(Instant::now());
             let groups = names(state.probes.lock().slow());
             let reason = format!("It is slow for {groups}, and {address} answers much faster.");
@@ -90,7 +102,8 @@ fn names(partitions: u128) -> String {
     numbers(partitions).map(name).collect::<Vec<String>>().join(", ")
 }
 
-async fn search(state: &State, dialer: &Dialer<'_>, symptom: Symptom) -> String {
+/// Before `confirm_until`, a candidate needs a [`CONFIRMATION`].
+async fn search(state: &State, dialer: &Dialer<'_>, symptom: Symptom, confirm_until: Option<Instant>) -> String {
     let mut pause = PAUSE_MIN;
     loop {
         let idle_since = Instant::now();
@@ -104,11 +117,12 @@ async fn search(state: &State, dialer: &Dialer<'_>, symptom: Symptom) -> String 
         // One address may stand for all members.
         let members = state.view.borrow().gateway().map_or(0, |welcome| welcome.description.members.len());
         let addresses = dialer.addresses();
+        let confirmation = if confirm_until > Some(Instant::now()) { CONFIRMATION } else { Duration::ZERO };
         // All at once, so that silent servers do not delay the others.
         let mut trials = FuturesUnordered::new();
         for turn in 0..addresses.len().max(members) {
             let index = turn % addresses.len();
-            let trial = is_better(state, dialer, &addresses[index], symptom);
+            let trial = is_better(state, dialer, &addresses[index], symptom, confirmation);
             trials.push(trial.map(move |better| better.then_some(index)));
         }
         while let Some(found) = trials.next().await {
@@ -131,7 +145,13 @@ fn in_use(state: &State) -> u128 {
 }
 
 /// A candidate must not lose a partition that works here, or the client would go back and forth.
-async fn is_better(state: &State, dialer: &Dialer<'_>, address: &str, symptom: Symptom) -> bool {
+async fn is_better(
+    state: &State,
+    dialer: &Dialer<'_>,
+    address: &str,
+    symptom: Symptom,
+    confirmation: Duration,
+) -> bool {
     let current = state.view.borrow().gateway().map(|welcome| welcome.server.clone());
     let trial = async {
         let mut candidate = dialer.dial(address).await?;
@@ -155,9 +175,16 @@ async fn is_better(state: &State, dialer: &Dialer<'_>, address: &str, symptom: S
         sleep(if reached & symptom.partitions(state) == 0 { Duration::ZERO } else { PAUSE_MIN }).await;
         let affected = symptom.partitions(state);
         let working = asked & !affected & !Symptom::Unreachable.partitions(state);
-        Ok::<_, Failure>(reached & affected != 0 && working & !reached == 0)
+        let mut gained = if working & !reached == 0 { reached & affected } else { 0 };
+        let confirmed_at = Instant::now() + confirmation;
+        while gained != 0 && Instant::now() < confirmed_at {
+            gained = answered(state, &mut candidate, gained, Instant::now() + limit).await?;
+            sleep(PAUSE_MIN).await;
+            gained &= symptom.partitions(state);
+        }
+        Ok::<_, Failure>(gained != 0)
     };
-    match timeout(PROBE_TIMEOUT * 2, trial).await {
+    match timeout(PROBE_TIMEOUT * 2 + confirmation, trial).await {
         Ok(Ok(better)) => return better,
         Ok(Err(failure)) => tracing::debug!("{address} cannot replace the gateway: {failure}"),
         Err(_) => tracing::debug!("{address} cannot replace the gateway: it did not answer in time."),
@@ -206,7 +233,7 @@ mod tests {
         for (idle, stay) in [(0, 30), (5, 60), (0, 120), (0, 240), (599, 480), (0, 600), (0, 600), (600, 30)] {
             now += Duration::from_secs(idle);
             moves.moved(now);
-            assert_eq!(moves.0.end().unwrap() - now, Duration::from_secs(stay));
+            assert_eq!(moves.slow.end().unwrap() - now, Duration::from_secs(stay));
             now += Duration::from_secs(stay);
         }
     }

@@ -130,6 +130,12 @@ fn a_client_leaves_a_gateway_that_stays_behind_but_never_falls_silent() {
     hold(&Plan::new(LIVENESS.start - 1 + 741));
 }
 
+// Two of the partition's three replicas are faulty, so it answers each gateway only now and then.
+#[test]
+fn a_client_keeps_its_gateway_while_a_partition_keeps_losing_its_quorum() {
+    hold(&Plan::new(LIVENESS.start - 1 + 669));
+}
+
 #[test]
 fn a_leader_with_slow_links_is_not_succeeded_by_another() {
     hold(&Plan::new(LIVENESS.start - 1 + 73));
