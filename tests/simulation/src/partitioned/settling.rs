@@ -24,11 +24,16 @@ pub(crate) fn require(holds: bool, missing: impl FnOnce() -> String) -> Reached 
     if holds { Ok(()) } else { Err(missing()) }
 }
 
+/// The engine's shortest probation, in election timeouts. One may begin just as a lasting fault ends, and the partition
+/// returns to its preferred leader only afterwards.
+const PROBATION: u64 = 60;
+
 impl Run<'_> {
     /// See the module.
     pub(crate) fn settle_partitions(&mut self) -> io::Result<()> {
         let (Some(_), Some(store)) = (self.plan.partitioning, self.plan.store) else { return Ok(()) };
-        self.await_that(ORDER_MS, Run::rests)?;
+        let probation_ms = if self.plan.liveness.is_some() { PROBATION * self.plan.election_ms } else { 0 };
+        self.await_within(BOUND_MS + probation_ms, ORDER_MS, Run::rests)?;
         self.everywhere(Operation::PutEphemeral)?;
         // The liveness mode has already outlasted its sessions.
         let outlasted = self.now + if self.plan.liveness.is_some() { 0 } else { store.session_ms * 3 / 2 };
@@ -40,12 +45,17 @@ impl Run<'_> {
         self.await_that(ORDER_MS, |run| run.only_the_running_live())
     }
 
-    pub(crate) fn await_that(
+    pub(crate) fn await_that(&mut self, every_ms: u64, reached: impl FnMut(&mut Self) -> Reached) -> io::Result<()> {
+        self.await_within(BOUND_MS, every_ms, reached)
+    }
+
+    fn await_within(
         &mut self,
+        bound_ms: u64,
         every_ms: u64,
         mut reached: impl FnMut(&mut Self) -> Reached,
     ) -> io::Result<()> {
-        let until = self.now + BOUND_MS;
+        let until = self.now + bound_ms;
         while self.holds()
             && let Err(missing) = reached(self)
         {
