@@ -73,7 +73,7 @@
       (fn [process _]
         (q/put!! queue :exits)
         (is (= 3 (exit-status process)))
-        (is (eventually #(= ["The handler shut the application down."]
+        (is (eventually #(= ["The handler called System.exit."]
                             (listed (q/dead-letters queue) (comp :reason :value)))))))))
 
 (deftest closing-lets-the-jvm-exit

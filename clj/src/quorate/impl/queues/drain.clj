@@ -47,13 +47,16 @@
 
 (defn- fail-exited!
   "A job that has ended the JVM uses its attempt, or it would end one process after the other for ever."
-  [job]
-  (when-let [recorded (job/finish! job (job/retry job nil "The handler shut the application down."))]
-    (log/warn (str "The handler of the " (job/label job) " called System.exit, so this attempt has failed."))
-    (try
-      (interrupts/uninterrupted #(deref recorded record-ms nil))
-      (catch Exception e
-        (log/warn e (str "Failed to record that the " (job/label job) " ended the application."))))))
+  [{:keys [framework?] :as worker}]
+  (let [job    (job-of worker)
+        ;; Both texts are released, and programs can read them in dead letters.
+        reason (if framework? "The handler shut the application down." "The handler called System.exit.")]
+    (when-let [recorded (when job (job/finish! job (job/retry job nil reason)))]
+      (log/warn (str "The handler of the " (job/label job) " called System.exit, so this attempt has failed."))
+      (try
+        (interrupts/uninterrupted #(deref recorded record-ms nil))
+        (catch Exception e
+          (log/warn e (str "Failed to record that the " (job/label job) " ended the application.")))))))
 
 (defn- await-workers!
   "Waits for `ms` at most. Returns the `threads` that are still busy, except those that are ending the JVM."
@@ -63,7 +66,7 @@
       (let [exiting (filterv exits? threads)
             busy    (filterv #(.isAlive ^Thread %) (remove (set exiting) threads))
             left-ms (- ms (quot (- (System/nanoTime) began) 1000000))]
-        (run! fail-exited! (keep (comp job-of by-thread) exiting))
+        (run! fail-exited! (map by-thread exiting))
         (if (and (seq busy) (pos? left-ms))
           (recur (background/await-threads! busy (min left-ms exit-check-ms)))
           busy)))))

@@ -300,7 +300,7 @@
                     (some-> @selector selector/close!))
         run       #(try (work! %) (finally (when (= 0 (swap! alive dec)) (end!))))
         start     (fn [n state]
-                    (let [worker (map->Worker (assoc pool :state state))]
+                    (let [worker (map->Worker (assoc pool :state state :framework? (some? on-drained)))]
                       [(background/start-thread! rt (str "quorate-work-" pool-name "-" n)
                                                  #(run worker)
                                                  (fn [_] (drain/stop! worker))
