@@ -49,9 +49,11 @@
 (defn- closes-after [text]
   (fn [server] (with-open [socket (raw/connect server)] (raw/send! socket text) (closed? socket))))
 
-(defn- closes-the-oldest-connection? [server]
-  (let [sockets (vec (repeatedly 12 #(raw/connect server)))]
-    (try (closed? (first sockets))
+(defn- closes-a-surplus-connection?
+  "Jetty opens connections on several threads, so the first to connect need not be the oldest."
+  [server]
+  (let [sockets (vec (repeatedly 12 #(doto (raw/connect server) (.setSoTimeout 1))))]
+    (try (eventually #(some closed? sockets))
          (finally (run! #(.close ^Socket %) sockets)))))
 
 (defn- drops-a-slow-reader? [server]
@@ -150,7 +152,7 @@
 
      "HTTP_HEADER_BYTES" {:value "1024", :shows? #(= 414 (api/status % (str "GET /" (.repeat "k" 2000))))}
      "HTTP_BODY_BYTES"   {:value "10", :shows? #(= 413 (api/status % "PUT /k" :body "eleven byte"))}
-     "HTTP_CONNECTIONS"  {:value "8", :waits? true, :shows? closes-the-oldest-connection?}
+     "HTTP_CONNECTIONS"  {:value "8", :waits? true, :shows? closes-a-surplus-connection?}
      "HTTP_IDLE_MS"      {:value "100", :waits? true, :shows? (closes-after "")}
      "HTTP_HEADER_MS"    {:value "100", :waits? true, :shows? (closes-after "GET /k HT")}
      "HTTP_BODY_MS"      {:value "100", :waits? true, :shows? (closes-after (raw/head "PUT /k" "Content-Length: 9"))}
