@@ -44,7 +44,8 @@ classpath() {
 
 # cluster_version FOLDER: prints the cluster version of the sources in FOLDER. 0.3.0 calls it LEVEL; 0.2.0 has none.
 cluster_version() {
-    local base=$1/native/engine/src/base
+    local base=$1/native/base/src
+    [ -d "$base" ] || base=$1/native/engine/src/base # up to 0.5.0
     if [ -d "$base" ]; then
         sed -En 's/^pub const (CLUSTER_VERSION|LEVEL): u16 = ([0-9]+);$/\2/p' "$base"/*.rs
     else

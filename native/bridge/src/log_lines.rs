@@ -6,6 +6,7 @@
 //! always written. Lines of other crates count as debug, whatever their level: the engine itself reports what matters
 //! to users.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
 use std::sync::OnceLock;
@@ -180,7 +181,15 @@ impl<S: Subscriber> Layer<S> for Forward {
         // The name of an event is its location in the source.
         let message = if level < DEBUG { REPETITIONS.line(metadata.name(), message) } else { Some(message) };
         let Some(message) = message else { return };
-        LINES.add(level as u8, metadata.target(), message);
+        LINES.add(level as u8, &logger_name(metadata.target()), message);
+    }
+}
+
+/// Names all crates of the engine alike, so that a logging configuration does not depend on where a module lives.
+fn logger_name(target: &str) -> Cow<'_, str> {
+    match target.strip_prefix("quorate_engine_").and_then(|rest| rest.split_once("::")) {
+        Some((_, module)) => format!("quorate_engine::{module}").into(),
+        None => target.into(),
     }
 }
 
@@ -242,6 +251,13 @@ mod tests {
         assert_eq!(found[1..], ["line 3", "line 4"]);
         assert!(lines.is_empty());
         assert_eq!(lines.take(&mut out), 0);
+    }
+
+    #[test]
+    fn the_crates_of_the_engine_share_one_logger() {
+        assert_eq!(logger_name("quorate_engine_store::kv::storage"), "quorate_engine::kv::storage");
+        assert_eq!(logger_name("quorate_engine::node::run"), "quorate_engine::node::run");
+        assert_eq!(logger_name("openraft::core"), "openraft::core");
     }
 
     #[test]

@@ -99,7 +99,7 @@ fn clojure() -> String {
     ];
     let mut out = format!(
         ";; Generated; do not edit. To regenerate:\n;;   {REGENERATE}\n(ns quorate.impl.codec.abi\n  \
-         \"The engine's numbers and limits. They are declared and documented in `native/engine/src`.\")\n"
+         \"The engine's numbers and limits. They are declared and documented in the crates in `native`.\")\n"
     );
     for (source, constants) in sections {
         out += &format!("\n;; {source}\n");
@@ -115,7 +115,7 @@ fn java() -> String {
     let fields: String = java_limits().into_iter().map(field).collect();
     format!(
         "// Generated; do not edit. To regenerate:\n//   {REGENERATE}\npackage quorate.impl;\n\n\
-         /** The engine's limits. They are declared and documented in {{@code native/engine/src/base/limits.rs}}. */\n\
+         /** The engine's limits. They are declared and documented in {{@code native/base/src/limits.rs}}. */\n\
          public final class Limits {{\n{fields}\n    private Limits() {{\n    }}\n}}\n"
     )
 }

@@ -27,14 +27,16 @@ fn sources(dir: &Path) -> Vec<PathBuf> {
 /// The build for Windows is rare, so this notices first. Tests run only on Linux, and may use anything.
 #[test]
 fn only_the_platform_module_names_an_operating_system() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../engine/src");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let is_test = |path: &Path| path.strip_prefix(&root).is_ok_and(|path| path.to_string_lossy().contains("tests"));
     let is_specific = |path: &Path| {
         let source = fs::read_to_string(path).expect("the sources are text");
         let code = source.split("\nmod tests {").next().unwrap_or_default();
         ["os::unix", "os::fd", "os::windows", "rustix", "winapi", "target_os"].iter().any(|name| code.contains(name))
     };
-    let mut found: Vec<_> = sources(&root).into_iter().filter(|path| !is_test(path) && is_specific(path)).collect();
+    let crates = ["base", "store", "raft", "session", "engine"].map(|name| root.join(name).join("src"));
+    let mut found: Vec<_> =
+        crates.iter().flat_map(|dir| sources(dir)).filter(|path| !is_test(path) && is_specific(path)).collect();
     found.sort();
-    assert_eq!(found, ["unix.rs", "windows.rs"].map(|name| root.join("runtime/platform").join(name)));
+    assert_eq!(found, ["unix.rs", "windows.rs"].map(|name| root.join("base/src/runtime/platform").join(name)));
 }

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use crate::hosted::Bounds;
-pub use crate::runtime::chance::{Chance, Entered, Moment, enter, fill_random, is_inline, random_u64, wall_ms};
-pub use crate::runtime::delays::{Delays, Pace, Stage};
-use crate::runtime::disk::Disk;
-use crate::transport::wire::Wire;
+pub use quorate_base::runtime::chance::{Chance, Entered, Moment, enter, fill_random, is_inline, random_u64, wall_ms};
+pub use quorate_base::runtime::delays::{Delays, Pace, Stage};
+use quorate_base::runtime::disk::Disk;
+use quorate_raft::transport::wire::Wire;
 
 /// The environment of a node without its own threads, which runs on its caller's runtime.
 #[derive(Clone)]

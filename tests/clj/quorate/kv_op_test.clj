@@ -1,5 +1,5 @@
 (ns quorate.kv-op-test
-  "The key-value operations byte by byte, as native/engine/src/kv/op.rs has them."
+  "The key-value operations byte by byte, as native/store/src/kv/op.rs has them."
   (:require [clojure.test :refer [deftest is]]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]

@@ -29,9 +29,9 @@
     "Requests of all"        [GATEWAY_READ_BYTES_MAX GATEWAY_WRITE_BYTES_MAX]
     "Buffered"               [CLIENT_RESPONSE_BYTES_MAX]
     "History"                [WATCH_HISTORY_CHANGES WATCH_HISTORY_BYTES]
-    "Split key"              [["node/partitions/split/rules.rs" KEY_BYTES_MAX]]
-    "Last error"             [["kv/commands/queues/details.rs" TEXT_BYTES_MAX]]
-    "Concurrency"            [["kv/commands/queues/options.rs" CONCURRENCY_MAX]]
+    "Split key"              [["engine/src/node/partitions/split/rules.rs" KEY_BYTES_MAX]]
+    "Last error"             [["store/src/kv/commands/queues/details.rs" TEXT_BYTES_MAX]]
+    "Concurrency"            [["store/src/kv/commands/queues/options.rs" CONCURRENCY_MAX]]
     "Unfinished"             [WALKS_MAX quorate.impl.kv.scans/lazy-max]
     "Conditions of a"        [quorate.impl.codec.kv-txn/operations-max]
     "Undelivered"            [quorate.impl.kv.watches/events-max quorate.impl.kv.watches/event-bytes-max]
@@ -53,14 +53,14 @@
 
 (defn- in-engine [file constant]
   (let [pattern     (re-pattern (str "const " constant ": \\w+ = ([\\d_]+)(?: << (\\d+))?;"))
-        [_ n shift] (re-find pattern (slurp (io/file "native/engine/src" file)))]
+        [_ n shift] (re-find pattern (slurp (io/file "native" file)))]
     (assert n (str file " lacks the number " constant))
     (bit-shift-left (long (parse-long (str/replace n "_" ""))) (long (parse-long (or shift "0"))))))
 
 (defn- value [source]
   (cond (vector? source)           (apply in-engine source)
         (qualified-symbol? source) @(requiring-resolve source)
-        :else                      (in-engine "base/limits.rs" source)))
+        :else                      (in-engine "base/src/limits.rs" source)))
 
 (defn- numbers [text]
   (for [[_ n unit] (re-seq #"(\d+(?:,\d{3})*)(?: (KiB|MiB))?" text)]

@@ -1,6 +1,6 @@
 (ns quorate.message-parsing-test
   "Messages are for people, and may be reworded. Code takes what it needs from an error's data; the engine's errors get
-  theirs from `native/engine/src/base/error/details.rs`."
+  theirs from `native/base/src/error/details.rs`."
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is]])
   (:import (clojure.lang LineNumberingPushbackReader LispReader$Resolver)))

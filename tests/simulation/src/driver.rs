@@ -323,7 +323,7 @@ impl<'a> Run<'a> {
             world.note("a task", format_args!("panicked: {}", panic.replace('\n', " ")));
             if panic.contains("openraft") {
                 world.judge.note(Err(Violation::new("progress", format!("the consensus core panicked: {panic}"))));
-            } else if panic.contains("native/engine/") {
+            } else if panic.contains("native/") {
                 world.judge.note(Err(Violation::new("assertions", format!("the engine panicked: {panic}"))));
             }
         }

@@ -60,7 +60,7 @@ public final class Native {
      * the JVM, by its ENTRY.
      *
      * @param handle a session
-     * @param kind the number of a {@code Kind} in {@code native/engine/src/session.rs}
+     * @param kind the number of a {@code Kind} in {@code native/session/src/session.rs}
      * @param body the request, in the format of its kind; copied once, before this returns
      * @param timeoutMs the answer arrives after this many milliseconds at the latest; 0 or more
      * @return the ticket
@@ -101,7 +101,7 @@ public final class Native {
      * Calls an operation that is answered synchronously, from memory unless its description says otherwise.
      *
      * @param handle a session
-     * @param op the number of an {@code Op} in {@code native/engine/src/session.rs}
+     * @param op the number of an {@code Op} in {@code native/session/src/session.rs}
      * @param body the argument of the operation; may be empty
      * @return the answer
      * @throws QuorateException when the operation or its body is wrong, or the session is closed
@@ -122,7 +122,7 @@ public final class Native {
      *
      * @param name the end of its key
      * @param record its value
-     * @return an EDN map in UTF-8; see {@code native/engine/src/access/description.rs}
+     * @return an EDN map in UTF-8; see {@code native/session/src/access/description.rs}
      */
     public static native byte[] describeToken(byte[] name, byte[] record);
 
@@ -130,7 +130,7 @@ public final class Native {
      * Decides whether a token may do something over HTTP. Needs no session.
      *
      * @param record the token, as it would be stored
-     * @param question see {@code native/engine/src/access/questions.rs}
+     * @param question see {@code native/session/src/access/questions.rs}
      * @return whether it may
      */
     public static native boolean authorize(byte[] record, byte[] question);

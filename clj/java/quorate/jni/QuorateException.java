@@ -45,7 +45,7 @@ public final class QuorateException extends RuntimeException {
     /**
      * What the failure is about, so that nobody has to parse the message.
      *
-     * @return an EDN map, see {@code native/engine/src/base/error/details.rs}; null if there are no details
+     * @return an EDN map, see {@code native/base/src/error/details.rs}; null if there are no details
      */
     public String details() {
         return details;

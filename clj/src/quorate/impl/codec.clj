@@ -154,7 +154,7 @@
 
 (defn numbers
   "What the key-value store has put before the appended value in `bytes`: `[taken count bytes weight]`, see
-  `native/engine/src/kv/op.rs`. Nil for other values."
+  `native/store/src/kv/op.rs`. Nil for other values."
   [^bytes bytes]
   (when (and (>= (alength bytes) (long numbers-bytes)) (= (long format-numbered) (long (aget bytes 0))))
     (let [in (.order (ByteBuffer/wrap bytes) ByteOrder/LITTLE_ENDIAN)]

@@ -333,7 +333,7 @@
       (refuse! k (str k " is inherited from the node; remove it from the group's configuration.")))
     (checked (merge (select-keys node inherited)
                     (apply dissoc config :servers only-of-the-node)
-                    ;; The engine puts the data there, see `native/engine/src/datadir.rs`.
+                    ;; The engine puts the data there, see `native/base/src/datadir.rs`.
                     {:log-directory (str (io/file (:log-directory node) (str "group-" text)))
                      ::group        {:node handle, :group text, :servers (group-servers (:servers config))}}))))
 

@@ -1,5 +1,5 @@
 (ns quorate.impl.tokens
-  "Writes a token's record; see `native/engine/src/access/record.rs`. The engine cannot encode keys, so typed grants
+  "Writes a token's record; see `native/session/src/access/record.rs`. The engine cannot encode keys, so typed grants
   become prefixes in hex here. A record holds only strings and booleans, so that all releases can read and list it."
   (:require [clojure.string :as str]
             [quorate.impl.codec :as codec]

@@ -1,5 +1,5 @@
 (ns quorate.spi.tokens
-  "What a front end needs to create tokens, and to ask the engine about them; see `native/engine/src/access`.
+  "What a front end needs to create tokens, and to ask the engine about them; see `native/session/src/access`.
 
   A *grant* is the engine's description of one token: its `:name`, the fields of its record, and the sentences `:allows`
   and `:warnings`. *Grants* is a map from hashes to these. It holds malformed records too, under other keys."

@@ -15,14 +15,13 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
+use quorate_base::machine::{Applied, Committed, Digested, Frozen, Note, StateMachine, Tried, VersionChange};
+use quorate_session::records::{self, ApplyRecord, RecordQueue};
+use quorate_session::session::Polled;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
-
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
-use crate::base::machine::{Applied, Committed, Digested, Frozen, Note, StateMachine, Tried, VersionChange};
-use crate::records::{self, ApplyRecord, RecordQueue};
-use crate::session::Polled;
 
 /// Limits for the commands that the host has not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +111,7 @@ pub fn pair(
 }
 
 impl Host {
-    /// The next records for the host, see [`crate::session::Session::poll`].
+    /// The next records for the host, see [`quorate_session::session::Session::poll`].
     pub fn poll(&self, out: &mut [u8], wait: Duration) -> Polled {
         self.queue.poll(out, wait)
     }

@@ -4,12 +4,13 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use crate::node::apply::applier;
+use quorate_base::runtime::worker::Worker;
+use quorate_session::delivery;
+
 use crate::node::core::{Core, Workers};
 use crate::node::leadership::handover;
 use crate::node::membership::departure::LEAVE_TIMEOUT;
 use crate::node::writes::keepalive;
-use crate::runtime::worker::Worker;
 
 /// How long closing waits for the threads of a node, and before that for those of its groups.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -89,7 +90,7 @@ fn begin(core: &Core) {
     due.extend(core.pending.close());
     due.extend(core.requests.close());
     due.extend(core.due_in_partitions(|pending| pending.close()));
-    applier::deliver(due, core.observer.as_ref());
+    delivery::deliver(due, core.observer.as_ref());
     core.applier.queue.close();
     core.reads.close();
     core.asks.close();

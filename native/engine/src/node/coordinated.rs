@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_base::error::Failure;
+use quorate_base::machine::Outcome;
+use quorate_session::coordination::{Leader, Leaderless, OwnSession, Store};
+use quorate_session::partitions::{ROOT_GROUP, Routes};
+use quorate_session::pending::later;
+use quorate_session::requests::Effect;
+use quorate_session::session::Consistency;
+use quorate_store::kv::WatchSink;
 use tokio::runtime::Handle;
 
-use crate::base::error::Failure;
-use crate::base::machine::Outcome;
-use crate::coordination::{Leader, Leaderless, OwnSession, Store};
-use crate::kv::WatchSink;
 use crate::node::core::Core;
 use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::watching::{self, Watching};
 use crate::node::report::partitions;
-use crate::node::requests::Effect;
-use crate::node::writes::state::pending::later;
-use crate::partitions::{ROOT_GROUP, Routes};
-use crate::session::Consistency;
 
 pub struct Member {
     pub core: Arc<Core>,

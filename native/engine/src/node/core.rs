@@ -6,26 +6,36 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use quorate_base::cluster_id::ClusterId;
+use quorate_base::datadir::DataDir;
+use quorate_base::error::Failure;
+use quorate_base::limits::SHARES_MAX;
+use quorate_base::machine::Outcome;
+use quorate_base::runtime::durable::blocking;
+use quorate_base::runtime::histogram::Histogram;
+use quorate_base::runtime::room::Room;
+use quorate_base::runtime::watch;
+use quorate_base::runtime::worker::Worker;
+use quorate_raft::consensus::log::shared_wal::SharedWal;
+use quorate_raft::consensus::log::{LogOptions, LogStore};
+use quorate_raft::consensus::network::{RaftInbound, Silence};
+use quorate_raft::raft_types::Member;
+use quorate_session::config::NodeConfig;
+use quorate_session::coordination::{Leaderless, OwnSession};
+use quorate_session::delivery;
+use quorate_session::observer::Observer;
+use quorate_session::partitions::Routes;
+use quorate_session::partitions::map::Map;
+use quorate_session::pending::{Due, Pending};
+use quorate_session::requests::Requests;
+use quorate_session::router::Router;
+use quorate_store::kv::KvReader;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::consensus::log::shared_wal::SharedWal;
-use crate::consensus::log::{LogOptions, LogStore};
-use crate::node::apply::placed::other_layout;
-use crate::node::partitions::state::links::{Link, Links};
-use crate::node::peers::{Network, Target};
-
-use crate::base::error::Failure;
-use crate::base::limits::SHARES_MAX;
-use crate::base::machine::Outcome;
-use crate::config::NodeConfig;
-use crate::consensus::network::{RaftInbound, Silence};
-use crate::coordination::{Leaderless, OwnSession};
-use crate::datadir::DataDir;
 use crate::hosted::Host;
-use crate::kv::KvReader;
-use crate::node::apply::applier;
+use crate::node::apply::placed::other_layout;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::apply::shared::Shared;
 use crate::node::apply::snapshots::Snapshots;
@@ -38,28 +48,17 @@ use crate::node::leadership::state::view::{Leader, View};
 use crate::node::machine::state::asks::Asks;
 use crate::node::machine::state::upgrade::Upgrade;
 use crate::node::monitoring::state::event_log::EventLog;
-use crate::node::monitoring::state::observer::Observer;
 use crate::node::monitoring::state::problems::Problems;
 use crate::node::partitions::state::groups::Groups;
-use crate::node::peers::messages::ClusterId;
+use crate::node::partitions::state::links::{Link, Links};
+use crate::node::peers::{Network, Target};
 use crate::node::reads::state::read_queue::ReadQueue;
-use crate::node::requests::Requests;
-use crate::node::router::Router;
 use crate::node::space::state::capacity::Space;
 use crate::node::space::state::reclaiming::Reclaiming;
 use crate::node::space::state::write_budget::WriteBudget;
 use crate::node::topology::state::foreign::ForeignPeers;
 use crate::node::topology::state::memory::Memory;
 use crate::node::writes::state::forwarded::ForwardQueue;
-use crate::node::writes::state::pending::{Due, Pending};
-use crate::partitions::Routes;
-use crate::partitions::map::Map;
-use crate::raft_types::Member;
-use crate::runtime::durable::blocking;
-use crate::runtime::histogram::Histogram;
-use crate::runtime::room::Room;
-use crate::runtime::watch;
-use crate::runtime::worker::Worker;
 use crate::surroundings::Surroundings;
 
 /// This node's identity.
@@ -71,7 +70,7 @@ pub struct Identity {
     pub node: u64,
     /// Counts the starts of the data directory.
     pub incarnation: u64,
-    /// Chosen at random at each start, see [`crate::transport::Life::run`].
+    /// Chosen at random at each start, see [`quorate_raft::transport::Life::run`].
     pub run: u64,
 }
 
@@ -273,7 +272,7 @@ impl Core {
     /// The error for requests that come before the node is ready.
     pub fn not_ready(&self) -> Failure {
         let waiting = self.diagnostics.waiting_for.lock().clone().unwrap_or_else(|| "The node is starting.".into());
-        Failure::new(crate::base::error::Code::Unavailable, waiting)
+        Failure::new(quorate_base::error::Code::Unavailable, waiting)
     }
 
     /// Sets what the node waits for. Logs each change, but repeats no line within a minute.
@@ -291,14 +290,14 @@ impl Core {
     /// Answers a request, unless it was answered before.
     pub fn answer(&self, ticket: u64, outcome: Outcome) {
         if let Some(due) = self.requests.finish(ticket, outcome) {
-            applier::deliver(vec![due], self.observer.as_ref());
+            delivery::deliver(vec![due], self.observer.as_ref());
         }
     }
 
     /// Refuses every command that was not sent yet.
     pub fn refuse_unsent(&self, failure: &Failure) {
         let due = self.pending.refuse_unsent(failure);
-        applier::deliver(due, self.observer.as_ref());
+        delivery::deliver(due, self.observer.as_ref());
     }
 
     /// Opens the log. Fails as [`LogStore::open`].

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
+use quorate_base::error::Code;
+use quorate_base::machine::Outcome;
 use quorate_fixtures::eventually;
+use quorate_raft::consensus::log::traits::panics;
+use quorate_session::config::NodeConfig;
+use quorate_store::kv::op::Txn;
 
-use crate::base::error::Code;
-use crate::base::machine::Outcome;
-use crate::config::NodeConfig;
-use crate::consensus::log::traits::panics;
-use crate::kv::op::Txn;
 use crate::node::{LeaderEvent, Node, Observer, Reply};
 
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -3,18 +3,18 @@
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes};
+use quorate_base::codec::put_bytes;
+use quorate_base::command::{Command, CommandId};
 use quorate_fuzz::{Allowance, Rng, fuzz};
+use quorate_raft::raft_types::Member;
+use quorate_session::config::{NodeConfig, TransportKind};
+use quorate_session::session::{Kind, Op, Queue};
+use quorate_store::kv::op::{Read, Txn};
 
-use crate::base::codec::put_bytes;
-use crate::base::command::{Command, CommandId};
-use crate::config::{NodeConfig, TransportKind};
-use crate::kv::op::{Read, Txn};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::bootstrap::forming::Acceptor;
 use crate::node::peers::messages::{About, Accept, Ballot, Change, Invite, Prepare, Promise, Stage, decode, encode};
 use crate::node::writes::renewals::{Owner, Renewal};
-use crate::raft_types::Member;
-use crate::session::{Kind, Op, Queue};
 
 /// serde allocates at most one mebibyte ahead for each level of nesting, whatever count a message claims.
 const ALLOWED: Allowance = Allowance { fixed: 4 << 20, per_byte: 64 };
@@ -23,7 +23,7 @@ const ALLOWED: Allowance = Allowance { fixed: 4 << 20, per_byte: 64 };
 fn fuzz_messages_between_nodes() {
     let pair = || vec![("a".to_string(), "127.0.0.1:1".to_string()), ("b".to_string(), "127.0.0.1:2".to_string())];
     let member = Member::new("a".into(), "127.0.0.1:1".into());
-    let replica = Member { kind: crate::raft_types::MemberKind::ReadReplica { ttl_ms: 9 }, ..member.clone() };
+    let replica = Member { kind: quorate_raft::raft_types::MemberKind::ReadReplica { ttl_ms: 9 }, ..member.clone() };
     let ballot = Ballot { round: 3, proposer: 9 };
     let about = About {
         name: "a".into(),
@@ -142,7 +142,7 @@ fn fuzz_what_a_host_submits() {
     let (asked, mut answered) = (Instant::now(), false);
     while !answered && asked.elapsed() < patience {
         let polled = session.poll(Queue::Events, &mut out, 0, Duration::from_millis(20));
-        let crate::session::Polled::Bytes(len) = polled else { continue };
+        let quorate_session::session::Polled::Bytes(len) = polled else { continue };
         answered = out[..len]
             .windows(10)
             .any(|window| window[0] == 1 && window[1..9] == ticket.to_le_bytes() && window[9] == 0);

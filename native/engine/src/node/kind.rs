@@ -1,11 +1,12 @@
 //! Ties a data directory to one kind of state machine. Another kind would misread its entries and overwrite its data
 //! with the next snapshot.
 
-use crate::base::error::Failure;
-use crate::base::machine::StateMachine;
-use crate::config::NodeConfig;
-use crate::datadir::DataDir;
-use crate::kv::{KvMachine, KvReader};
+use quorate_base::datadir::DataDir;
+use quorate_base::error::Failure;
+use quorate_base::machine::StateMachine;
+use quorate_session::config::NodeConfig;
+use quorate_store::kv::{KvMachine, KvReader};
+
 use crate::node::apply::bookkeeping::Books;
 use crate::node::topology::machine_check::{HOSTED, HOW_TO_SWITCH, KEY_VALUE};
 
@@ -30,7 +31,7 @@ pub fn check(data: &mut DataDir, machine: &Machine, config: &NodeConfig) -> Resu
         return Err(Failure::invalid("The key-value store has no machine version: leave out :machine-version."));
     }
     let kind = match (machine, &config.machine_name) {
-        _ if config.partitions.is_some() || config.is_partition() => crate::partitions::MACHINE,
+        _ if config.partitions.is_some() || config.is_partition() => quorate_session::partitions::MACHINE,
         (Machine::KeyValue | Machine::KeyValueWithin(_), _) => KEY_VALUE,
         (_, Some(name)) => name,
         (Machine::Hosted, None) => HOSTED,
@@ -45,7 +46,7 @@ pub fn check(data: &mut DataDir, machine: &Machine, config: &NodeConfig) -> Resu
         // A server that was rejected for its partition layout may try again.
         && !(other.starts_with(KEY_VALUE) && kind.starts_with(KEY_VALUE) && data.load_forming()?.is_some())
     {
-        if (other, kind) == (KEY_VALUE, crate::partitions::MACHINE) {
+        if (other, kind) == (KEY_VALUE, quorate_session::partitions::MACHINE) {
             return Err(Failure::invalid(format!(
                 "The data directory {} holds the data of a key-value store that was created without partitions: leave \
                  out :replicas and :split-at, also after a split. Use kv/split! or `quorate split` to partition it.",
@@ -98,9 +99,10 @@ fn by_its_files(data: &DataDir, machine: &Machine) -> Option<&'static str> {
 mod tests {
     use std::fs;
 
+    use quorate_base::datadir::NodeIdentity;
+    use quorate_base::error::Code;
+
     use super::*;
-    use crate::base::error::Code;
-    use crate::datadir::NodeIdentity;
 
     fn named(name: Option<&str>) -> NodeConfig {
         let mut config = NodeConfig::new("a", [("a".to_string(), String::new())].into(), "");

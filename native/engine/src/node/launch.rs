@@ -7,19 +7,37 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use parking_lot::{Mutex, RwLock};
+use quorate_base::datadir::{DataDir, ownership, unfinished};
+use quorate_base::error::Failure;
+use quorate_base::limits::PARTITIONS_MAX;
+use quorate_base::machine::StateMachine;
+use quorate_base::runtime::chance::random_u64;
+use quorate_base::runtime::delays::Pace;
+use quorate_base::runtime::disk::{Disk, OsDisk};
+use quorate_base::runtime::panics::task_failure;
+use quorate_base::runtime::platform;
+use quorate_base::runtime::watch;
+use quorate_base::runtime::worker::Worker;
+use quorate_raft::consensus::log::shared_wal::SharedWal;
+use quorate_raft::consensus::network::Silence;
+use quorate_raft::snapshot::SnapshotDir;
+use quorate_raft::transport::carried::Carried;
+use quorate_raft::transport::either::Either;
+use quorate_raft::transport::relay::Relayed;
+use quorate_raft::transport::tls::Tls;
+use quorate_raft::transport::wire::{LoopbackTcp, Tcp, Wire};
+use quorate_raft::transport::{Identity, Peers, Transport, TransportOptions};
+use quorate_session::config::{NodeConfig, TransportKind};
+use quorate_session::coordination::{Leaderless, OwnSession};
+use quorate_session::delivery;
+use quorate_session::observer::Observer;
+use quorate_session::pending::Pending;
+use quorate_session::requests::Requests;
+use quorate_store::kv::{KvMachine, KvReader, StoreOptions};
 use tokio::runtime::Handle;
 
-use crate::base::error::Failure;
-use crate::base::limits::PARTITIONS_MAX;
-use crate::base::machine::StateMachine;
-use crate::config::{NodeConfig, TransportKind};
-use crate::consensus::log::shared_wal::SharedWal;
-use crate::consensus::network::Silence;
-use crate::coordination::{Leaderless, OwnSession};
-use crate::datadir::{DataDir, ownership, unfinished};
 use crate::hosted::{self, Host};
-use crate::kv::{KvMachine, KvReader, StoreOptions};
-use crate::node::apply::applier::{self, Applier};
+use crate::node::apply::applier::Applier;
 use crate::node::apply::apply_queue::ApplyQueue;
 use crate::node::apply::machine_code::MachineCode;
 use crate::node::apply::placed::Placed;
@@ -33,7 +51,6 @@ use crate::node::kind::{self, Machine};
 use crate::node::leadership::state::health::Health;
 use crate::node::leadership::state::view::View;
 use crate::node::machine::state::asks::Asks;
-use crate::node::monitoring::state::observer::Observer;
 use crate::node::monitoring::state::problems::{Problem, Problems};
 use crate::node::partitions::state::links::Links;
 use crate::node::peers::Network;
@@ -42,7 +59,6 @@ use crate::node::reads::state::read_queue::ReadQueue;
 use crate::node::repair::digest_exchange;
 use crate::node::repair::state::divergence::Divergence;
 use crate::node::report::members;
-use crate::node::requests::Requests;
 use crate::node::run::{self, Parts};
 use crate::node::service::{self, NodeService};
 use crate::node::space::reclaiming::leftovers;
@@ -50,23 +66,8 @@ use crate::node::topology::peer_validation::IncarnationValidator;
 use crate::node::topology::state::foreign::ForeignPeers;
 use crate::node::topology::state::memory::Memory;
 use crate::node::writes::state::forwarded::ForwardQueue;
-use crate::node::writes::state::pending::Pending;
 use crate::node::writes::state::result_cache::ResultCache;
-use crate::runtime::chance::random_u64;
-use crate::runtime::delays::Pace;
-use crate::runtime::disk::{Disk, OsDisk};
-use crate::runtime::panics::task_failure;
-use crate::runtime::platform;
-use crate::runtime::watch;
-use crate::runtime::worker::Worker;
-use crate::snapshot::SnapshotDir;
 use crate::surroundings::Surroundings;
-use crate::transport::carried::Carried;
-use crate::transport::either::Either;
-use crate::transport::relay::Relayed;
-use crate::transport::tls::Tls;
-use crate::transport::wire::{LoopbackTcp, Tcp, Wire};
-use crate::transport::{Identity, Peers, Transport, TransportOptions};
 
 /// Threads that a node may use to wait for disks (snapshots, opening files), and one more for each partition.
 const DISK_THREADS: usize = 4;
@@ -377,7 +378,7 @@ fn wire(config: &NodeConfig, problems: &Arc<Problems>) -> Result<Arc<dyn Wire>, 
 fn carried(name: &str, observer: Arc<dyn Observer>) -> Carried {
     let carrier = move |to: &str, datagram: &[u8]| {
         let mut taken = false;
-        applier::contain("The observer", || taken = observer.datagram(to, datagram));
+        delivery::contain("The observer", || taken = observer.datagram(to, datagram));
         taken
     };
     Carried::new(name, Box::new(carrier))
@@ -480,5 +481,5 @@ fn fail_all(core: &Core) {
     due.extend(core.pending.close());
     due.extend(core.requests.close());
     due.extend(core.due_in_partitions(Pending::close));
-    applier::deliver(due, core.observer.as_ref());
+    delivery::deliver(due, core.observer.as_ref());
 }

@@ -15,7 +15,6 @@ mod coordinated;
 mod core;
 #[cfg(test)]
 mod core_panics;
-pub(crate) mod events;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod fuzz;
@@ -33,8 +32,6 @@ pub(crate) mod peers;
 pub(crate) mod reads;
 mod repair;
 pub(crate) mod report;
-pub(crate) mod requests;
-pub(crate) mod router;
 mod run;
 mod service;
 mod session;
@@ -48,7 +45,6 @@ pub use self::gateway::state::client_port::ClientConnection;
 pub use self::kind::{Around, Machine};
 pub use self::machine::state::upgrade::Blocker;
 pub use self::monitoring::snapshot_transfers::SnapshotTransfer;
-pub use self::monitoring::state::observer::{AuditKind, LeaderEvent, Observer, Role, StateProblem};
 pub use self::partitions::watching::Watching;
 pub use self::repair::state::divergence::Diverged;
 pub use self::report::inspect::{EntryKind, Inspection, LogEntry};
@@ -58,5 +54,6 @@ pub use self::report::status::types::{
 };
 pub use self::session::start;
 pub use self::start::Node;
-pub use self::writes::state::pending::{Fate, Reply};
-pub use crate::runtime::disk::DiskSpace;
+pub use quorate_base::runtime::disk::DiskSpace;
+pub use quorate_session::observer::{AuditKind, LeaderEvent, Observer, Role, StateProblem};
+pub use quorate_session::pending::{Fate, Reply};

@@ -12,17 +12,24 @@ use futures_util::{FutureExt, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::storage::{RaftLogReader, RaftLogStorage};
+use quorate_base::datadir::WAY_OUT;
+use quorate_base::error::{Code, Failure};
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::consensus::log::LogStore;
+use quorate_raft::consensus::network::{Network, RaftInbound};
+use quorate_raft::raft_types::{LogId, Member, MemberKind, Membership};
+use quorate_raft::snapshot::SnapshotDir;
+use quorate_raft::transport::Transport;
+use quorate_session::config::{NodeConfig, TransportKind};
+use quorate_session::delivery;
+use quorate_session::observer::Role;
 use tokio::time::{Instant, timeout};
 
-use crate::base::error::{Code, Failure};
-use crate::base::planted::{self, Defect};
-use crate::config::{NodeConfig, TransportKind};
-use crate::consensus::log::LogStore;
-use crate::consensus::network::{Network, RaftInbound};
-use crate::datadir::WAY_OUT;
 use crate::node::apply::adapter::MachineAdapter;
+use crate::node::apply::conflict;
 use crate::node::apply::raft_node::RaftNode;
-use crate::node::apply::{applier, conflict};
 use crate::node::backup::last_backup;
 use crate::node::bootstrap::{forming, startup};
 use crate::node::connectivity::{congestion, relays};
@@ -36,7 +43,6 @@ use crate::node::machine;
 use crate::node::machine::out_of_service;
 use crate::node::membership::departure::Departure;
 use crate::node::membership::{self, cluster_version, read_replica, removal_check, replica_registry, single_voter};
-use crate::node::monitoring::state::observer::Role;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::monitoring::{event_recorder, resources};
 use crate::node::peers::calls::Join;
@@ -49,11 +55,6 @@ use crate::node::space::reclaiming::{self, fetch, last_resort};
 use crate::node::space::room_check;
 use crate::node::topology::{addresses, clocks, foreign, zones};
 use crate::node::writes::{client_expiry, keepalive, proposer};
-use crate::raft_types::{LogId, Member, MemberKind, Membership};
-use crate::runtime::aligned;
-use crate::runtime::durable::blocking;
-use crate::snapshot::SnapshotDir;
-use crate::transport::Transport;
 
 /// Beyond every deadline.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -211,7 +212,7 @@ fn close_pending(core: &Core) {
     let end = Instant::now() + FOREVER;
     let mut due = core.pending.expire(end, |level| core.missing(level));
     due.extend(core.requests.expire(end, || core.read_timeout()));
-    applier::deliver(due, core.observer.as_ref());
+    delivery::deliver(due, core.observer.as_ref());
 }
 
 /// One life of the consensus core. Returns why it ended.
@@ -518,7 +519,7 @@ async fn watch_deadlines(core: Arc<Core>) {
         let missing = |level| core.check_layout().err().or_else(|| core.missing(level));
         due.extend(core.due_in_partitions(|pending| pending.expire(now, missing)));
         core.diagnostics.events.ran_out_of_time(due.len());
-        applier::deliver(due, core.observer.as_ref());
+        delivery::deliver(due, core.observer.as_ref());
     }
 }
 

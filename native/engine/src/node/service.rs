@@ -1,5 +1,5 @@
 //! What this node answers to others: introductions, forwarded commands, read indexes, membership changes. Consensus
-//! messages go on to [`crate::consensus::network`].
+//! messages go on to [`quorate_raft::consensus::network`].
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -11,12 +11,17 @@ use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::command::Batch;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::Outcome;
+use quorate_raft::consensus::network::{APPEND, TRANSFER, is_consensus_call};
+use quorate_raft::raft_types::MemberKind;
+use quorate_raft::transport::relay::Onward;
+use quorate_raft::transport::{Identity, Life, Peer, PeerValidator, Service};
+use quorate_session::partitions::ROOT_GROUP;
+use quorate_session::partitions::map::CONTROL_NODE;
 use tokio::time::Instant;
 
-use crate::base::command::Batch;
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
-use crate::consensus::network::{APPEND, TRANSFER, is_consensus_call};
 use crate::node::backup::last_backup;
 use crate::node::backup::last_backup::AnnounceBackup;
 use crate::node::bootstrap::forming::{SendAccept, SendPrepare};
@@ -56,11 +61,6 @@ use crate::node::topology::zones::ExchangeZones;
 use crate::node::topology::{clocks, machine_check, zones};
 use crate::node::writes::renewals::{Renew, Renewal};
 use crate::node::writes::{keepalive, renewals};
-use crate::partitions::ROOT_GROUP;
-use crate::partitions::map::CONTROL_NODE;
-use crate::raft_types::MemberKind;
-use crate::transport::relay::Onward;
-use crate::transport::{Identity, Life, Peer, PeerValidator, Service};
 
 /// How long an append stream stays open while the consensus core does not run: the leader opens the next one as soon as it
 /// ends.
@@ -305,7 +305,7 @@ async fn on_disk<C: Call + 'static>(
     handler: fn(&Core, C::Request) -> Result<C::Response, Failure>,
 ) -> Outcome {
     let core = core.clone();
-    crate::runtime::durable::blocking(move || C::answer(body, |request| handler(&core, request))).await
+    quorate_base::runtime::durable::blocking(move || C::answer(body, |request| handler(&core, request))).await
 }
 
 async fn take_forwarded(core: &Arc<Core>, body: Bytes) -> Result<(), Failure> {

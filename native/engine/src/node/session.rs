@@ -5,33 +5,33 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
+use quorate_base::bundle;
+use quorate_base::codec::Reader;
+use quorate_base::command::CommandId;
+use quorate_base::error::{Code, Failure};
+use quorate_base::meter::Phase;
+use quorate_session::config::NodeConfig;
+use quorate_session::coordination::Coordinator;
+use quorate_session::events::{Events, HostWatches};
+use quorate_session::observer::Observer;
+use quorate_session::parameters::parameters;
+use quorate_session::partitions::recovery::Order;
+use quorate_session::pending::{Fate, Reply};
+use quorate_session::requests::{APPLICATION, Effect};
+use quorate_session::session::{Consistency, Kind, Op, Polled, Queue, Session};
 
-use crate::base::bundle;
-use crate::base::codec::Reader;
-use crate::base::command::CommandId;
-use crate::base::error::{Code, Failure};
-use crate::base::meter::Phase;
-use crate::config::NodeConfig;
-use crate::coordination::Coordinator;
 use crate::hosted::host_failure;
 use crate::node::apply::history;
 use crate::node::closing;
-use crate::node::events::{Events, HostWatches};
 use crate::node::history::exports::PastExports;
 use crate::node::history::log::RetainedLog;
-use crate::node::monitoring::state::observer::Observer;
 use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::split::requests::SplitRequest;
 use crate::node::peers::messages::Change;
 use crate::node::reads::state::unread::Consumer;
 use crate::node::reads::tokens;
 use crate::node::report::members;
-use crate::node::report::parameters::parameters;
-use crate::node::requests::{APPLICATION, Effect};
 use crate::node::start::Node;
-use crate::node::writes::state::pending::{Fate, Reply};
-use crate::partitions::recovery::Order;
-use crate::session::{Consistency, Kind, Op, Polled, Queue, Session};
 
 /// A node and its two queues.
 struct NodeSession {

@@ -5,13 +5,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_base::error::Failure;
+use quorate_base::machine::Outcome;
+use quorate_base::runtime::chance::is_inline;
+use quorate_session::config::{MachineKind, NodeConfig};
+use quorate_session::coordination::{Coordinator, Notices};
+use quorate_session::observer::Observer;
+use quorate_session::partitions::group_name;
+use quorate_session::pending::{Fate, Reply, later};
+use quorate_session::requests::Effect;
+use quorate_session::session::Consistency;
+use quorate_session::tickets;
+use quorate_store::kv::WatchSink;
 use tokio::runtime::EnterGuard;
 
-use crate::base::error::Failure;
-use crate::base::machine::Outcome;
-use crate::config::{MachineKind, NodeConfig};
-use crate::coordination::{Coordinator, Notices};
-use crate::kv::WatchSink;
 use crate::node::backup::last_backup;
 use crate::node::closing;
 use crate::node::coordinated::Member;
@@ -22,21 +29,14 @@ use crate::node::launch::{self, Within};
 use crate::node::leadership::handover;
 use crate::node::machine::asking;
 use crate::node::machine::state::asks;
-use crate::node::monitoring::state::observer::Observer;
 use crate::node::partitions::reading::{self, Question};
-use crate::node::partitions::state::links;
 use crate::node::partitions::watching::{self, Watching};
 use crate::node::partitions::{self, writing};
 use crate::node::repair::state::divergence::Diverged;
 use crate::node::report::inspect::{self, Inspection, LogEntry};
 use crate::node::report::metrics;
 use crate::node::report::status::{self, types::Status};
-use crate::node::requests::Effect;
 use crate::node::writes::keepalive;
-use crate::node::writes::state::pending::{Fate, Reply, later};
-use crate::partitions::group_name;
-use crate::runtime::chance::is_inline;
-use crate::session::Consistency;
 use crate::surroundings::Surroundings;
 
 mod administration;
@@ -170,7 +170,7 @@ impl Node {
         })
     }
 
-    /// Reads `operation` (see [`crate::kv::op`]) from the key-value store.
+    /// Reads `operation` (see [`quorate_store::kv::op`]) from the key-value store.
     pub fn read(&self, consistency: Consistency, operation: Bytes, timeout: Duration) -> BoxFuture<'static, Outcome> {
         self.request(timeout, Effect::None, |_, ticket| self.begin_read(ticket, consistency, Question::Read(operation)))
     }
@@ -187,7 +187,7 @@ impl Node {
         reading::catch_up(&self.core);
     }
 
-    /// Starts a watch, see [`crate::kv::KvReader::watch`]. In a partition, past changes come after this has returned, and a watch from
+    /// Starts a watch, see [`quorate_store::kv::KvReader::watch`]. In a partition, past changes come after this has returned, and a watch from
     /// revision 0 begins where this node last heard of it. Also fails with `CrossPartition`: a prefix over several partitions has
     /// neither a revision to begin at nor progress.
     pub fn watch(&self, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> Result<Watching, Failure> {
@@ -254,7 +254,7 @@ impl Node {
     }
 
     /// Answers the question `ticket` of [`Observer::asked`]; an error rejects it. Fails with `Invalid` when nobody waits for
-    /// the answer, with `TooLarge` beyond [`crate::base::limits::ASK_ANSWER_BYTES_MAX`].
+    /// the answer, with `TooLarge` beyond [`quorate_base::limits::ASK_ANSWER_BYTES_MAX`].
     pub fn answer(&self, ticket: u64, outcome: Outcome) -> Result<(), Failure> {
         self.core.asks.answered(ticket, outcome)
     }
@@ -284,7 +284,7 @@ impl Node {
     pub fn outcome(&self, incarnation: u64, sequence: u64) -> Fate {
         match self.core.pending.identity() {
             Some((_, mine)) if mine == incarnation => self.core.router.fate(sequence, |sequence| {
-                let (partition, within) = links::parts_of(sequence);
+                let (partition, within) = tickets::parts_of(sequence);
                 if let Some(link) = self.core.link(partition) {
                     return link.fate(within);
                 }
@@ -343,7 +343,7 @@ impl Node {
     /// The store of this node's replica of partition `number`, if one runs; 0 is the root group. Only for tests: its
     /// reads bypass routing and barriers.
     #[doc(hidden)]
-    pub fn inspect_store(&self, number: u16) -> Option<crate::kv::KvReader> {
+    pub fn inspect_store(&self, number: u16) -> Option<quorate_store::kv::KvReader> {
         match number {
             0 => self.core.reader.clone(),
             _ => self.core.groups.get(&group_name(number))?.reader.clone(),

@@ -12,17 +12,16 @@
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::BACKUP_PIECE_BYTES_MAX;
+use quorate_base::machine::Notes;
+use quorate_base::runtime::pipe::PipeWriter;
+use quorate_raft::raft_types::SnapshotMeta;
+use quorate_raft::snapshot::{OpenSnapshot, Payload, SnapshotDir, SnapshotWriter};
+use quorate_session::partitions::map::Map;
+use quorate_session::partitions::splits::Splits;
+use quorate_session::partitions::{Layout, ROOT_GROUP, Routes};
 use serde::{Deserialize, Serialize};
-
-use super::layout::{Layout, ROOT_GROUP, Routes};
-use super::map::Map;
-use super::splits::Splits;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::BACKUP_PIECE_BYTES_MAX;
-use crate::base::machine::Notes;
-use crate::raft_types::SnapshotMeta;
-use crate::runtime::pipe::PipeWriter;
-use crate::snapshot::{OpenSnapshot, Payload, SnapshotDir, SnapshotWriter};
 
 const LAYOUT_KEY: &[u8] = b"backup of partitions";
 const SPLITS_KEY: &[u8] = b"splits";
@@ -30,7 +29,7 @@ const SPLITS_KEY: &[u8] = b"splits";
 /// A snapshot's metadata.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Head {
-    #[serde(with = "crate::raft_types::encoding")]
+    #[serde(with = "quorate_raft::raft_types::encoding")]
     pub meta: SnapshotMeta,
     pub index: u64,
     pub notes: Notes,
@@ -253,15 +252,16 @@ fn damaged(why: impl std::fmt::Display) -> Failure {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use quorate_fuzz::{Allowance, fuzz};
+    use quorate_raft::snapshot::open_whole;
 
     use super::*;
-    use crate::snapshot::open_whole;
 
     /// The payload of a backup with one part.
     fn packed(dir: &SnapshotDir, mut state: &[u8]) -> Vec<u8> {
         let partitioned = Layout { replicas: 3, borders: vec![b"m".into()], everywhere: Vec::new() };
         let mut writer =
-            Writer::begin(dir, &crate::partitions::placement::first(&partitioned, &["a".into()], &[].into())).unwrap();
+            Writer::begin(dir, &quorate_session::partitions::placement::first(&partitioned, &["a".into()], &[].into()))
+                .unwrap();
         writer.head(&Head { meta: SnapshotMeta::default(), index: 7, notes: vec![(vec![1], vec![2])] }).unwrap();
         while !state.is_empty() {
             writer.piece(&cut_piece(&mut state).unwrap()).unwrap();

@@ -8,19 +8,20 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
+use quorate_base::codec::{Reader, put_bytes};
+use quorate_base::datadir::confirm_copy;
+use quorate_base::edn::Edn;
+use quorate_base::error::Failure;
+use quorate_base::meter::{Meter, Phase};
+use quorate_raft::consensus::log::OfflineLog;
+use quorate_raft::raft_types::Entry;
+use quorate_raft::snapshot::{Older, open_metered};
+use quorate_session::partitions::hex;
+use quorate_session::session::{Kind, Op, Polled, Queue, Session};
+use quorate_store::kv::SavedStore;
 
-use crate::base::codec::{Reader, put_bytes};
-use crate::base::edn::Edn;
-use crate::base::error::Failure;
-use crate::base::meter::{Meter, Phase};
-use crate::consensus::log::OfflineLog;
-use crate::datadir::confirm_copy;
-use crate::kv::SavedStore;
 use crate::node::apply::history::{self, Source};
-use crate::partitions::{backup, hex};
-use crate::raft_types::Entry;
-use crate::session::{Kind, Op, Polled, Queue, Session};
-use crate::snapshot::{Older, open_metered};
+use crate::partitions::backup;
 use crate::stopped::offline::{Offline, Part};
 use crate::stopped::{describe, export, recovery};
 

@@ -2,14 +2,14 @@
 
 use std::fmt::Write;
 
-use crate::base::command::Command;
-use crate::base::error::Failure;
-use crate::base::machine::VersionChange;
-use crate::kv::op::{
+use quorate_base::command::Command;
+use quorate_base::error::Failure;
+use quorate_base::machine::VersionChange;
+use quorate_raft::raft_types::{Entry, Membership, Payload};
+use quorate_store::kv::op::{
     Append, Condition, Due, Guard, JobRef, Life, LimitedTick, LogOp, QueueOp, Settlement, Shortage, SplitOp, TwoPhase,
     Txn, Upkeep, Write as Change,
 };
-use crate::raft_types::{Entry, Membership, Payload};
 
 /// How many characters of a key, value or body are shown.
 const SHOWN_CHARACTERS: usize = 100;

@@ -2,13 +2,15 @@
 
 use std::path::Path;
 
-use crate::base::error::Failure;
-use crate::base::meter::Meter;
-use crate::kv::op::{KeyRange, Span};
-use crate::kv::{OpenPayload, SavedGroup, SavedStore};
+use quorate_base::error::Failure;
+use quorate_base::meter::Meter;
+use quorate_raft::snapshot::open_metered;
+use quorate_session::partitions::{ROOT_GROUP, Routes};
+use quorate_store::kv::op::{KeyRange, Span};
+use quorate_store::kv::{OpenPayload, SavedGroup, SavedStore};
+
 use crate::node::apply::bookkeeping::Books;
-use crate::partitions::{ROOT_GROUP, Routes, backup};
-use crate::snapshot::open_metered;
+use crate::partitions::backup;
 
 /// Checks all of `file` first, so that a damaged backup yields no key. `scratch` is an empty directory. Fails with
 /// `Corrupt`, `Invalid`, `Refused` (a newer format), `Io`.

@@ -4,18 +4,19 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::base::error::{Code, Failure};
-use crate::base::machine::StateMachine;
-use crate::base::meter::{Counter, Meter};
-use crate::consensus::log::OfflineLog;
-use crate::consensus::log::shared_wal;
-use crate::datadir::{self, NodeIdentity, unfinished};
-use crate::kv::{self, KvMachine};
+use quorate_base::datadir::{self, NodeIdentity, unfinished};
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::StateMachine;
+use quorate_base::meter::{Counter, Meter};
+use quorate_base::runtime::platform;
+use quorate_raft::consensus::log::OfflineLog;
+use quorate_raft::consensus::log::shared_wal;
+use quorate_raft::raft_types::LogId;
+use quorate_raft::snapshot::{self, Older};
+use quorate_store::kv::{self, KvMachine};
+
 use crate::node::apply::bookkeeping::Books;
 use crate::node::bootstrap::forming;
-use crate::raft_types::LogId;
-use crate::runtime::platform;
-use crate::snapshot::{self, Older};
 
 const GROUP: &str = "group-0";
 const COPY_BYTES: usize = 1 << 20;
@@ -86,7 +87,7 @@ impl Offline {
     /// Whether this is a part of a store with partitions. Fails with `Corrupt` and with `Io`.
     pub fn is_partitioned(&self) -> Result<bool, Failure> {
         Ok(datadir::stored_in(&self.dir)?
-            .is_some_and(|(_, noted)| noted.machine.as_deref() == Some(crate::partitions::MACHINE)))
+            .is_some_and(|(_, noted)| noted.machine.as_deref() == Some(quorate_session::partitions::MACHINE)))
     }
 
     /// The headers of its snapshots and marks, oldest first. Fails with `Io`.
@@ -157,7 +158,7 @@ impl Offline {
 
     fn is_partition_dir(&self) -> bool {
         let group = self.dir.file_name().and_then(|name| name.to_str()?.strip_prefix("group-"));
-        group.is_some_and(|name| name.starts_with(crate::partitions::GROUP_PREFIX))
+        group.is_some_and(|name| name.starts_with(quorate_session::partitions::GROUP_PREFIX))
     }
 
     fn check_forming(&self, seen: &mut Seen) -> Result<String, Failure> {

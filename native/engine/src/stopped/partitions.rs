@@ -3,14 +3,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::base::error::{Code, Failure};
-use crate::consensus::log::OfflineLog;
-use crate::datadir::{group_dir, ordered_in, stored_in};
+use quorate_base::datadir::{group_dir, ordered_in, stored_in};
+use quorate_base::error::{Code, Failure};
+use quorate_raft::consensus::log::OfflineLog;
+use quorate_raft::raft_types::Payload;
+use quorate_session::partitions::group_name;
+use quorate_session::partitions::map::Map;
+use quorate_session::partitions::splits::Phase;
+
 use crate::node::apply::bookkeeping::Books;
-use crate::partitions::group_name;
-use crate::partitions::map::Map;
-use crate::partitions::splits::Phase;
-use crate::raft_types::Payload;
 use crate::stopped::offline::Offline;
 
 /// The partitions of a store, as one data directory has them.

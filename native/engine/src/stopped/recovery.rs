@@ -7,16 +7,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::BufMut;
+use quorate_base::codec::put_bytes;
+use quorate_base::datadir::{ReplicaDirs, group_dir, groups_in, order_recovery, ordered_in, stored_in, unfinished};
+use quorate_base::error::{Code, Failure};
+use quorate_base::revision;
+use quorate_base::runtime::chance::wall_ms;
+use quorate_base::runtime::disk::OsDisk;
+use quorate_raft::consensus::log::{OfflineLog, shared_wal};
+use quorate_raft::raft_types::Payload;
+use quorate_session::partitions::{GROUP_PREFIX, RECOVERY_WARNING, group_name};
 
-use crate::base::codec::put_bytes;
-use crate::base::error::{Code, Failure};
-use crate::base::revision;
-use crate::consensus::log::{OfflineLog, shared_wal};
-use crate::datadir::{ReplicaDirs, group_dir, groups_in, order_recovery, ordered_in, stored_in, unfinished};
-use crate::partitions::{GROUP_PREFIX, RECOVERY_WARNING, group_name};
-use crate::raft_types::Payload;
-use crate::runtime::chance::wall_ms;
-use crate::runtime::disk::OsDisk;
 use crate::stopped::offline::Offline;
 pub use crate::stopped::partitions::Holdings;
 use crate::stopped::restore::fresh_cluster;
@@ -63,7 +63,7 @@ impl Prospect {
         let identity = identity.ok_or_else(|| {
             Failure::invalid(format!("{} contains no cluster data, so there is nothing to recover.", dir.display()))
         })?;
-        let index = |log_id: Option<crate::raft_types::LogId>| log_id.map_or(0, |log_id| log_id.index);
+        let index = |log_id: Option<quorate_raft::raft_types::LogId>| log_id.map_or(0, |log_id| log_id.index);
         let (first, end) = log.range();
         let mut time_ms = 0;
         for index in (first..end).rev() {

@@ -7,16 +7,18 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use crate::base::error::Failure;
-use crate::base::limits::PARTITIONS_MAX;
-use crate::base::meter::{Counter, Meter};
-use crate::base::revision;
-use crate::datadir::{DataDir, LOCK, group_dir, order_recovery, unfinished};
-use crate::partitions::{backup, group_name};
-use crate::runtime::chance::{fill_random, wall_ms};
-use crate::runtime::disk::{Disk, OsDisk};
-use crate::runtime::room;
-use crate::snapshot::{self, OpenSnapshot, SnapshotDir};
+use quorate_base::datadir::{DataDir, LOCK, group_dir, order_recovery, unfinished};
+use quorate_base::error::Failure;
+use quorate_base::limits::PARTITIONS_MAX;
+use quorate_base::meter::{Counter, Meter};
+use quorate_base::revision;
+use quorate_base::runtime::chance::{fill_random, wall_ms};
+use quorate_base::runtime::disk::{Disk, OsDisk};
+use quorate_base::runtime::room;
+use quorate_raft::snapshot::{self, OpenSnapshot, SnapshotDir};
+use quorate_session::partitions::group_name;
+
+use crate::partitions::backup;
 
 const COPY_BYTES: usize = 1 << 20;
 /// A data directory is opened under some name, even before its node has one.

@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::base::error::Failure;
-use crate::consensus::log::OfflineLog;
-use crate::datadir::group_dir;
-use crate::kv::op::ImportPhase;
-use crate::kv::split_history::SplitHistory;
-use crate::partitions::group_name;
-use crate::partitions::map::Map;
-use crate::raft_types::Payload;
+use quorate_base::datadir::group_dir;
+use quorate_base::error::Failure;
+use quorate_raft::consensus::log::OfflineLog;
+use quorate_raft::raft_types::Payload;
+use quorate_session::partitions::group_name;
+use quorate_session::partitions::map::Map;
+use quorate_store::kv::op::ImportPhase;
+use quorate_store::kv::split_history::SplitHistory;
+
 use crate::stopped::offline::Offline;
 use crate::stopped::partitions::last_map;
 

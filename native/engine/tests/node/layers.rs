@@ -1,17 +1,29 @@
-//! Dependencies between the engine's modules point one way. The compiler allows circles, so this reads the sources.
+//! Dependencies between the engine's modules point one way. The compiler ensures that between crates, but allows cycles
+//! within one, so this reads the sources.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// From the bottom up: each may use only those before it.
-const ENGINE: &str = "base runtime raft_types datadir snapshot kv partitions access config session records hosted \
-                      transport protocol surroundings consensus coordination node client stopped";
+const CRATES: [(&str, &str); 3] = [
+    ("raft", "raft_types snapshot transport consensus"),
+    (
+        "session",
+        "partitions access config session records protocol coordination tickets growth pace observer pending \
+         delivery requests routed_watches parameters router events client",
+    ),
+    ("engine", "partitions hosted surroundings node stopped"),
+];
 const KV: &str = "op lock_keys prefixes record storage state watch commands snapshot reshape split_history reader \
                   remote_watch machine scratch saved";
 /// `state` stands for the `state` folders of all subjects.
-const NODE: &str = "peers state requests apply router core topology monitoring leadership connectivity repair space \
+const NODE: &str = "peers state apply core topology monitoring leadership connectivity repair space \
                     reads writes machine backup partition_service membership bootstrap service history report run \
-                    kind closing launch partitions gateway events coordinated start session";
+                    kind closing launch partitions gateway coordinated start session";
+
+fn native() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
 
 /// The code of a file or a folder, without comments and tests.
 fn code(path: &Path) -> String {
@@ -45,10 +57,10 @@ fn layer_of(path: &str) -> &str {
 /// The layer and the code of each module in `folder`. The state of a node's subject is a layer of its own.
 fn modules(folder: &str) -> Vec<(String, String)> {
     let mut modules = Vec::new();
-    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap() {
+    for entry in fs::read_dir(native().join(folder)).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap().to_owned();
-        if folder == "src/node" && path.join("state").is_dir() {
+        if folder == "engine/src/node" && path.join("state").is_dir() {
             modules.push(("state".to_owned(), code(&path.join("state"))));
         }
         modules.push((name, code(&path)));
@@ -73,9 +85,9 @@ fn upwards(folder: &str, prefix: &str, layers: &str) -> Vec<String> {
 #[test]
 fn modules_use_only_those_below_them() {
     let found = [
-        upwards("src", "crate::", ENGINE),
-        upwards("src/node", "crate::node::", NODE),
-        upwards("src/kv", "crate::kv::", KV),
+        CRATES.map(|(name, layers)| upwards(&format!("{name}/src"), "crate::", layers)).concat(),
+        upwards("engine/src/node", "crate::node::", NODE),
+        upwards("store/src/kv", "crate::kv::", KV),
     ]
     .concat();
     assert!(found.is_empty(), "Move the code down, or give its module a place in this test: {found:#?}");
@@ -83,7 +95,7 @@ fn modules_use_only_those_below_them() {
 
 #[test]
 fn each_storage_engine_is_used_only_by_its_own_module() {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let source = native().join("store/src");
     for (module, usage) in [("sled", "use sled::"), ("sled", "sled::Error"), ("fjall", "use fjall::")] {
         let uses = |path: &Path| code(path).matches(usage).count();
         assert_eq!(uses(&source), uses(&source.join("kv/storage").join(module)), "{usage}");

@@ -1,7 +1,7 @@
 ;; Generated; do not edit. To regenerate:
 ;;   make generate
 (ns quorate.impl.codec.abi
-  "The engine's numbers and limits. They are declared and documented in `native/engine/src`.")
+  "The engine's numbers and limits. They are declared and documented in the crates in `native`.")
 
 ;; Kind in session.rs
 (def ^:const kind-command 1)

@@ -1,5 +1,5 @@
 (ns quorate.impl.codec.job-details
-  "What the engine records beside a job; see `details.rs` and `ordering.rs` in `native/engine/src/kv/commands/queues`.
+  "What the engine records beside a job; see `details.rs` and `ordering.rs` in `native/store/src/kv/commands/queues`.
   Clients can overwrite these keys, so malformed content counts as absent, as it does in the engine."
   (:require [quorate.impl.codec.wire :as wire])
   (:import (java.nio BufferUnderflowException ByteBuffer ByteOrder)))

@@ -1,6 +1,6 @@
 (ns quorate.impl.codec.kv-op
   "What the key-value store's transactions, reads and watches share; their layouts are those of
-  `native/engine/src/kv/op.rs`. A *coder* converts keys and values to bytes: typed values, or plain byte arrays."
+  `native/store/src/kv/op.rs`. A *coder* converts keys and values to bytes: typed values, or plain byte arrays."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]

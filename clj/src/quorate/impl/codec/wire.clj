@@ -1,6 +1,6 @@
 (ns quorate.impl.codec.wire
   "The byte format between JVM and engine: little-endian numbers, `u32` lengths. The layouts are those of
-  `native/engine/src/session.rs`."
+  `native/session/src/session.rs`."
   (:require [quorate.impl.codec.abi :as abi])
   (:import (java.nio ByteBuffer ByteOrder)
            (java.nio.charset StandardCharsets)

@@ -1,6 +1,6 @@
 (ns quorate.impl.kv.cursors
   "The engine's resumable watches, whose changes are taken in batches, each with the cursor after it. What a cursor
-  means, and how it follows splits, is in `native/engine/src/partitions/cursor.rs`.
+  means, and how it follows splits, is in `native/session/src/partitions/cursor.rs`.
 
   A *selection* is `{:key encoded :prefix? bool}`. A *start* is a cursor, a revision, or `:now`."
   (:require [quorate.impl.codec.abi :as abi]

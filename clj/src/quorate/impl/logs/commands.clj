@@ -1,5 +1,5 @@
 (ns quorate.impl.logs.commands
-  "The writes that change a log, for the current cluster version. See `native/engine/src/kv/op.rs` for the layouts."
+  "The writes that change a log, for the current cluster version. See `native/store/src/kv/op.rs` for the layouts."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.logs.compat :as compat]

@@ -1,6 +1,6 @@
 (ns quorate.impl.machine.archive
   "Offline operations on a stopped node's data directory: verify, inspect, recover and restore; and reading a backup.
-  The engine implements them; see `native/engine/src/session.rs` for the wire formats."
+  The engine implements them; see `native/session/src/session.rs` for the wire formats."
   (:require [clojure.java.io :as io]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]

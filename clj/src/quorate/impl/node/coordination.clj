@@ -1,6 +1,6 @@
 (ns quorate.impl.node.coordination
   "Asks the engine about this process's session and leader, and tells it which losses and outages to report. The rules
-  are in `native/engine/src/coordination`. Nothing here blocks."
+  are in `native/session/src/coordination`. Nothing here blocks."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]

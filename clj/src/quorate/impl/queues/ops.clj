@@ -1,5 +1,5 @@
 (ns quorate.impl.queues.ops
-  "Encodes the engine's queue commands; see `native/engine/src/kv/op/queue.rs`, which also says which of them need
+  "Encodes the engine's queue commands; see `native/store/src/kv/op/queue.rs`, which also says which of them need
   cluster version 3 instead of 2. A job's *place* is its key without the prefix of its state."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.instants :as instants]

@@ -1,6 +1,6 @@
 (ns quorate.impl.queues.schedules
   "Recurring jobs. This namespace only stores and lists schedules; the engine enqueues their jobs. See
-  `native/engine/src/kv/op/queue.rs` for the commands, and `kv/commands/queues` for what is stored."
+  `native/store/src/kv/op/queue.rs` for the commands, and `kv/commands/queues` for what is stored."
   (:refer-clojure :exclude [run!])
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]

@@ -4,21 +4,21 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::base::error::Failure;
-use crate::base::limits::LOG_READ_BYTES;
-use crate::consensus::Snapshot;
-use crate::consensus::network::{SnapshotReceiver, SnapshotSink};
+use futures_util::{Stream, StreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{OptionalSend, RaftSnapshotBuilder};
+use quorate_base::error::Failure;
+use quorate_base::limits::LOG_READ_BYTES;
+use quorate_base::runtime::delays::Stage;
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::consensus::Snapshot;
+use quorate_raft::raft_types::{Done, LogId, SnapshotMeta, StoredMembership, TypeConfig};
+use quorate_raft::snapshot::{OpenSnapshot, SnapshotDir, SnapshotFile};
+
 use crate::node::apply::apply_queue::{Work, entry_bytes};
 use crate::node::apply::freezing::{self, Frozen};
 use crate::node::apply::shared::Shared;
 use crate::node::monitoring::state::problems::Problem;
-use crate::raft_types::{Done, LogId, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::runtime::delays::Stage;
-use crate::runtime::durable::blocking;
-use crate::snapshot::{IncomingSnapshot, OpenSnapshot, SnapshotDir, SnapshotFile};
-use futures_util::{Stream, StreamExt};
-use openraft::storage::{EntryResponder, RaftStateMachine};
-use openraft::{OptionalSend, RaftSnapshotBuilder};
 
 /// Hands committed entries to the applying thread, and snapshots to and from the directory.
 pub struct MachineAdapter {
@@ -123,23 +123,6 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 async fn latest(snapshots: &SnapshotDir) -> Result<Option<OpenSnapshot>, Failure> {
     let snapshots = snapshots.clone();
     blocking(move || snapshots.latest()).await
-}
-
-impl SnapshotSink for SnapshotDir {
-    fn begin(&self) -> Result<Box<dyn SnapshotReceiver>, Failure> {
-        Ok(Box::new(self.receive()?))
-    }
-}
-
-impl SnapshotReceiver for IncomingSnapshot {
-    fn write_chunk(&mut self, chunk: &[u8]) -> Result<(), Failure> {
-        IncomingSnapshot::write_chunk(self, chunk)
-    }
-
-    fn finish(self: Box<Self>) -> Result<(SnapshotMeta, SnapshotFile), Failure> {
-        let open = IncomingSnapshot::finish(*self)?;
-        Ok((open.meta, open.file))
-    }
 }
 
 #[cfg(test)]

@@ -4,37 +4,36 @@
 //! together with the bookkeeping, and answers the callers on this node. When the machine fails (because of a full disk, for
 //! example), the thread reports it and reopens the machine or retries; consensus continues meanwhile.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use quorate_base::command::{CommandId, UNNUMBERED};
+use quorate_base::dedup::Verdict;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::REUSED_ITEMS_MAX;
+use quorate_base::machine::{Applied as Answer, Committed, Outcome, StateMachine};
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::delays::Stage;
+use quorate_base::runtime::worker::Worker;
+use quorate_raft::raft_types::{Entry, SnapshotMeta, StoredMembership};
+use quorate_raft::snapshot::{OpenSnapshot, SnapshotDir};
+use quorate_session::delivery::{contain, deliver};
+use quorate_session::pending::{Due, MACHINE_STARTED, MAPPED};
 
-use crate::base::command::{CommandId, UNNUMBERED};
-use crate::base::dedup::Verdict;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::REUSED_ITEMS_MAX;
-use crate::base::machine::{Applied as Answer, Committed, Outcome, StateMachine};
-use crate::base::planted::{self, Defect};
+use self::revival::Revival;
+use self::round::Round;
 use crate::node::apply::apply_queue::{FrozenState, Hold, Replacement, Work};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::machine_code::{InitialState, no_initial_state};
 use crate::node::apply::placed::other_layout;
 use crate::node::apply::shared::{Numbered, Shared};
 use crate::node::apply::until_closed::UntilClosed;
-use crate::node::monitoring::state::observer::Observer;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::repair::state::divergence::BatchClock;
-use crate::node::writes::state::pending::{Due, MACHINE_STARTED, MAPPED, Reply};
 use crate::node::writes::state::result_cache::{self, Decided};
-use crate::raft_types::{Entry, SnapshotMeta, StoredMembership};
-use crate::runtime::delays::Stage;
-use crate::runtime::worker::Worker;
-use crate::snapshot::{OpenSnapshot, SnapshotDir};
-
-use self::revival::Revival;
-use self::round::Round;
 
 /// The commands that callbacks submit are sent after this many callbacks.
 const ANSWERS_AT_ONCE: usize = 256;
@@ -539,33 +538,6 @@ fn no_member() -> Failure {
         Code::Membership,
         "This node is no longer a member of the cluster; the command has no effect. Add the node again, or close it.",
     )
-}
-
-/// Delivers answers. A callback that panics does not affect the others.
-pub fn deliver(due: impl IntoIterator<Item = Due>, observer: &dyn Observer) {
-    let due = due.into_iter();
-    let mut observed = Vec::with_capacity(due.size_hint().0);
-    for (ticket, reply, outcome) in due {
-        match reply {
-            Reply::Observer => {
-                if planted::is(Defect::CompletedTwice) {
-                    observed.push((ticket, outcome.clone()));
-                }
-                observed.push((ticket, outcome));
-            }
-            Reply::Call(call) => contain("A callback", || call(outcome)),
-        }
-    }
-    if !observed.is_empty() {
-        contain("The observer", || observer.completed(observed));
-    }
-}
-
-/// Runs user code. A panic in it is logged and does not end a thread of the node.
-pub fn contain(whose: &str, code: impl FnOnce()) {
-    if catch_unwind(AssertUnwindSafe(code)).is_err() {
-        tracing::error!("{whose} panicked.");
-    }
 }
 
 mod backlog;

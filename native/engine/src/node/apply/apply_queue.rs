@@ -5,15 +5,14 @@
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
+use quorate_base::error::Failure;
+use quorate_base::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
+use quorate_base::machine::{Frozen, Tried, VersionChange};
+use quorate_base::memory::{self, Claim, ENTRIES};
+use quorate_base::runtime::stopwatch::Stopwatch;
+use quorate_raft::raft_types::{Entry, SnapshotMeta};
+use quorate_raft::snapshot::OpenSnapshot;
 use tokio::sync::{Notify, oneshot};
-
-use crate::base::error::Failure;
-use crate::base::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
-use crate::base::machine::{Frozen, Tried, VersionChange};
-use crate::base::memory::{self, Claim, ENTRIES};
-use crate::raft_types::{Entry, SnapshotMeta};
-use crate::runtime::stopwatch::Stopwatch;
-use crate::snapshot::OpenSnapshot;
 
 /// A consistent view and what goes into its snapshot's header.
 pub struct FrozenState {

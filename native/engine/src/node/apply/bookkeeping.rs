@@ -3,23 +3,23 @@
 //!
 //! A durable machine stores it as notes beside its data; a snapshot carries it in its header.
 
+use quorate_base::cluster_version::CLUSTER_VERSION;
+use quorate_base::command::{Command, UNNUMBERED, UNNUMBERED_VERSION};
+use quorate_base::dedup::{SessionTable, Verdict, Window};
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::{Note, Notes, VersionChange};
+use quorate_base::pipelined::{PIPELINED_VERSION, Pipelined};
+use quorate_base::planted::{self, Defect};
+use quorate_base::registrations::Registrations;
+use quorate_raft::raft_types::encoding::{Encoded, Encoding};
+use quorate_raft::raft_types::{LogId, Membership, StoredMembership};
+use quorate_session::partitions::map::{CONTROL_NODE, Control, Map, Users};
+use quorate_session::partitions::splits::Splits;
+use quorate_store::kv::op::Upkeep;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::base::cluster_version::CLUSTER_VERSION;
-use crate::base::command::{Command, UNNUMBERED, UNNUMBERED_VERSION};
-use crate::base::dedup::{SessionTable, Verdict, Window};
-use crate::base::error::{Code, Failure};
-use crate::base::machine::{Note, Notes, VersionChange};
-use crate::base::pipelined::{PIPELINED_VERSION, Pipelined};
-use crate::base::planted::{self, Defect};
-use crate::base::registrations::Registrations;
-use crate::kv::op::Upkeep;
 use crate::node::apply::placed::Placed;
-use crate::partitions::map::{CONTROL_NODE, Control, Map, Users};
-use crate::partitions::splits::Splits;
-use crate::raft_types::encoding::{Encoded, Encoding};
-use crate::raft_types::{LogId, Membership, StoredMembership};
 
 const APPLIED_KEY: &[u8] = b"applied";
 const MEMBERSHIP_KEY: &[u8] = b"membership";
@@ -41,7 +41,7 @@ const LINEAGE_MAX: usize = 16;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
     /// The last Raft entry applied.
-    #[serde(with = "crate::raft_types::encoding")]
+    #[serde(with = "quorate_raft::raft_types::encoding")]
     pub log_id: Option<LogId>,
     /// The user-visible index: commands that took effect.
     pub index: u64,
@@ -349,11 +349,13 @@ fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::base::command::CommandId;
-    use crate::raft_types::{LeaderId, Member};
-    use bytes::Bytes;
     use std::collections::{BTreeMap, BTreeSet};
+
+    use bytes::Bytes;
+    use quorate_base::command::CommandId;
+    use quorate_raft::raft_types::{LeaderId, Member};
+
+    use super::*;
 
     fn log_id(index: u64) -> LogId {
         LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index }
@@ -466,12 +468,12 @@ mod tests {
         let mut books = Books::default();
         books.raise(UNNUMBERED_VERSION).unwrap();
         books.enter_membership(log_id(1), members(&[1]));
-        books.admit(&crate::base::registrations::Control::Register.command(7));
+        books.admit(&quorate_base::registrations::Control::Register.command(7));
         let body = Upkeep::Renew { last_ms: 1 }.encode();
         let mut admit = |node, incarnation, sequence| {
             books.admit(&Command { id: CommandId { node, incarnation, sequence }, low_water: 0, body: body.clone() })
         };
-        for (node, incarnation) in [(1, 2), (7, crate::base::command::CLIENT_INCARNATIONS + 1)] {
+        for (node, incarnation) in [(1, 2), (7, quorate_base::command::CLIENT_INCARNATIONS + 1)] {
             for sequence in [1, UNNUMBERED, UNNUMBERED, 2] {
                 assert_eq!(admit(node, incarnation, sequence), Verdict::New);
             }

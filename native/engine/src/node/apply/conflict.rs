@@ -6,11 +6,10 @@
 //! Nothing is lost: the state has what was committed.
 
 use openraft::storage::{RaftLogReader, RaftLogStorage};
-
-use crate::base::error::{Code, Failure};
-use crate::consensus::log::LogStore;
-use crate::datadir::WAY_OUT;
-use crate::raft_types::LogId;
+use quorate_base::datadir::WAY_OUT;
+use quorate_base::error::{Code, Failure};
+use quorate_raft::consensus::log::LogStore;
+use quorate_raft::raft_types::LogId;
 
 /// Returns `applied`, the last entry of the state, if it is missing in the log although it was not purged. Fails with `Corrupt`
 /// when the log has another committed entry in its place, and with `Io`.

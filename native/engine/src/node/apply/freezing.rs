@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
+use quorate_base::error::Failure;
+use quorate_base::limits::SNAPSHOT_CHUNK_BYTES;
+use quorate_base::meter::{Counter, Meter};
+use quorate_base::runtime::delays::{Pace, Stage};
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::snapshot::{OpenSnapshot, SnapshotDir};
 use tokio::sync::oneshot;
 
-use crate::base::error::Failure;
-use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
-use crate::base::meter::{Counter, Meter};
 use crate::node::apply::apply_queue::{ApplyQueue, FrozenState, Work};
 use crate::node::apply::shared::Shared;
 use crate::node::apply::until_closed::UntilClosed;
-use crate::runtime::delays::{Pace, Stage};
-use crate::runtime::durable::blocking;
-use crate::snapshot::{OpenSnapshot, SnapshotDir};
 
 /// A view of the state that the applying thread will provide.
 pub struct Frozen {

@@ -17,15 +17,15 @@ use std::io;
 use std::path::Path;
 
 use bytes::{BufMut, Bytes};
+use quorate_base::codec::{Reader, put_bytes};
+use quorate_base::command::Decoded;
+use quorate_base::dedup::Verdict;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::Committed;
+use quorate_raft::raft_types::{Entry, Payload};
+use quorate_raft::snapshot::Older;
 
-use crate::base::codec::{Reader, put_bytes};
-use crate::base::command::Decoded;
-use crate::base::dedup::Verdict;
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Committed;
 use crate::node::apply::bookkeeping::Books;
-use crate::raft_types::{Entry, Payload};
-use crate::snapshot::Older;
 
 /// A page ends with the first log entry that brings it to this size.
 const PAGE_BYTES: usize = 1 << 20;

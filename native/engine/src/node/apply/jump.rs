@@ -8,25 +8,25 @@ use std::io;
 use std::sync::Arc;
 
 use openraft::storage::{RaftLogReader, RaftLogStorage};
+use quorate_base::error::{Code, Failure};
+use quorate_base::planted::{self, Defect};
+use quorate_base::revision;
+use quorate_base::runtime::chance::wall_ms;
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::consensus::log::LogStore;
+use quorate_raft::raft_types::{Entry, LogId, Payload, SnapshotMeta};
+use quorate_raft::snapshot::{OpenSnapshot, SnapshotDir};
+use quorate_session::partitions::Piece;
+use quorate_session::partitions::map::Map;
+use quorate_session::partitions::splits::Phase;
+use quorate_store::kv;
+use quorate_store::kv::op::KeyRange;
 
-use crate::base::error::{Code, Failure};
-use crate::base::planted::{self, Defect};
-use crate::base::revision;
-use crate::consensus::log::LogStore;
-use crate::kv;
-use crate::kv::op::KeyRange;
 use crate::node::apply::apply_queue::Work;
 use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::freezing;
 use crate::node::apply::shared::Shared;
 use crate::node::apply::until_closed::UntilClosed;
-use crate::partitions::Piece;
-use crate::partitions::map::Map;
-use crate::partitions::splits::Phase;
-use crate::raft_types::{Entry, LogId, Payload, SnapshotMeta};
-use crate::runtime::chance::wall_ms;
-use crate::runtime::durable::blocking;
-use crate::snapshot::{OpenSnapshot, SnapshotDir};
 
 /// What is being recovered.
 #[derive(Clone)]

@@ -1,10 +1,10 @@
 //! What the applying thread needs to know about the code of an application's state machine.
 
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
+use quorate_session::config::NodeConfig;
 use tokio::sync::{Notify, oneshot};
 
-use crate::base::error::{Code, Failure};
-use crate::config::NodeConfig;
 use crate::node::apply::apply_queue::FrozenState;
 
 /// Whether a reducer has the state to which the cluster's first command applies.

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::base::error::Failure;
-use crate::kv::op::Txn;
-use crate::partitions::map::{Control, Map, Partition, Users};
-use crate::partitions::splits::Splits;
-use crate::partitions::{ROOT_GROUP, Routes};
+use quorate_base::error::Failure;
+use quorate_session::partitions::map::{Control, Map, Partition, Users};
+use quorate_session::partitions::splits::Splits;
+use quorate_session::partitions::{ROOT_GROUP, Routes};
+use quorate_store::kv::op::Txn;
 
 /// The map and the permitted clients. Both are absent in an unpartitioned store.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -84,8 +83,9 @@ pub fn other_layout() -> Failure {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use quorate_session::partitions::{Layout, placement};
+
     use super::*;
-    use crate::partitions::{Layout, placement};
 
     #[test]
     fn a_map_never_hides_keys_of_the_own_group() {

@@ -6,11 +6,11 @@ use openraft::Raft;
 use openraft::async_runtime::WatchReceiver;
 use openraft::async_runtime::watch::RecvError;
 use openraft::metrics::RaftServerMetrics;
+use quorate_base::runtime::watch::{self, Receiver, Ref, Sender};
+use quorate_raft::raft_types::TypeConfig;
+use quorate_raft::raft_types::runtime::CoreWatch;
 
 use super::adapter::MachineAdapter;
-use crate::raft_types::TypeConfig;
-use crate::raft_types::runtime::CoreWatch;
-use crate::runtime::watch::{self, Receiver, Ref, Sender};
 
 type Metrics = RaftServerMetrics<TypeConfig>;
 

@@ -6,25 +6,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
+use quorate_base::runtime::delays::Pace;
+use quorate_base::runtime::watch;
+use quorate_raft::consensus::log::LogStore;
+use quorate_raft::raft_types::{Entry, LogId, StoredMembership};
+use quorate_raft::snapshot::OpenSnapshot;
+use quorate_session::observer::Observer;
+use quorate_session::pending::Pending;
 
-use crate::consensus::log::LogStore;
 use crate::node::apply::apply_queue::ApplyQueue;
 use crate::node::apply::machine_code::{InitialState, MachineCode};
 use crate::node::apply::placed::Placed;
 use crate::node::backup::state::lineage::Lineage;
 use crate::node::machine::state::service::Service;
-use crate::node::monitoring::state::observer::Observer;
 use crate::node::monitoring::state::problems::{Problem, Problems};
 use crate::node::partitions::state::links::Links;
 use crate::node::repair::state::divergence::Divergence;
 use crate::node::writes::state::client_results::ClientResults;
-use crate::node::writes::state::pending::Pending;
 use crate::node::writes::state::renewals::Renewals;
 use crate::node::writes::state::result_cache::ResultCache;
-use crate::raft_types::{Entry, LogId, StoredMembership};
-use crate::runtime::delays::Pace;
-use crate::runtime::watch;
-use crate::snapshot::OpenSnapshot;
 
 /// How far this node has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

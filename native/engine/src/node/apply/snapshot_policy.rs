@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
+use quorate_session::config::{NodeConfig, SNAPSHOT_COMMANDS};
 use tokio::time::Instant;
 
-use crate::config::{NodeConfig, SNAPSHOT_COMMANDS};
 use crate::node::apply::shared::Progress;
 
 /// This much log justifies a snapshot of a smaller state, however few the commands.

@@ -7,15 +7,19 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::LOG_KEEP_BYTES_MAX;
+use quorate_base::meter::{Meter, Phase};
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::durable::blocking;
+use quorate_base::runtime::{aligned, watch};
+use quorate_raft::consensus::log::LogStore;
+use quorate_raft::raft_types::LogId;
+use quorate_raft::snapshot::{OpenSnapshot, SnapshotDir};
+use quorate_session::config::NodeConfig;
 use tokio::sync::{MutexGuard, Notify};
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
-use crate::base::limits::LOG_KEEP_BYTES_MAX;
-use crate::base::meter::{Meter, Phase};
-use crate::base::planted::{self, Defect};
-use crate::config::NodeConfig;
-use crate::consensus::log::LogStore;
 use crate::node::apply::apply_queue::{FrozenState, Work};
 use crate::node::apply::freezing;
 use crate::node::apply::machine_code::no_initial_state;
@@ -23,10 +27,6 @@ use crate::node::apply::raft_node::RaftNode;
 use crate::node::apply::shared::{Progress, Shared};
 use crate::node::apply::snapshot_policy::{Shrinkage, is_due};
 use crate::node::monitoring::state::problems::Problem;
-use crate::raft_types::LogId;
-use crate::runtime::durable::blocking;
-use crate::runtime::{aligned, watch};
-use crate::snapshot::{OpenSnapshot, SnapshotDir};
 
 /// The wait after the first failure; doubles with each further one, up to the longest.
 const RETRY_FIRST: Duration = Duration::from_secs(1);

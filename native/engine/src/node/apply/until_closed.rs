@@ -3,7 +3,8 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use crate::base::error::Failure;
+use quorate_base::error::Failure;
+
 use crate::node::apply::apply_queue::ApplyQueue;
 
 /// Reads or writes until the node closes; then it fails, so that nothing keeps a closed node's directory in use.

@@ -7,18 +7,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::datadir::BackupRecord;
+use quorate_base::error::Failure;
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::chance::wall_ms;
+use quorate_base::runtime::disk::{Disk, OsDisk};
+use quorate_base::runtime::durable::blocking;
 use tokio::time::timeout_at;
 
-use crate::base::error::Failure;
-use crate::datadir::BackupRecord;
 use crate::node::core::Core;
 use crate::node::peers::members::Contact;
 use crate::node::peers::{Call, Kind, members};
 use crate::node::topology::machine_check::STATE_MACHINE;
-use crate::runtime::aligned;
-use crate::runtime::chance::wall_ms;
-use crate::runtime::disk::{Disk, OsDisk};
-use crate::runtime::durable::blocking;
 
 /// How often the time is repeated, for members that were away.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -5,12 +5,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::ReadPolicy;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::Outcome;
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::chance::random_u64;
+use quorate_base::runtime::durable::blocking;
+use quorate_base::runtime::pipe::{PipeWriter, pipe};
+use quorate_base::runtime::room::Room;
+use quorate_raft::snapshot::OpenSnapshot;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
-use crate::base::planted::{self, Defect};
 use crate::node::apply::apply_queue::FrozenState;
 use crate::node::apply::freezing;
 use crate::node::backup::state::exports::{Export, Exports, View};
@@ -18,11 +23,6 @@ use crate::node::core::Core;
 use crate::node::peers::messages::encode;
 use crate::node::reads;
 use crate::partitions::backup::{self, Head};
-use crate::runtime::chance::random_u64;
-use crate::runtime::durable::blocking;
-use crate::runtime::pipe::{PipeWriter, pipe};
-use crate::runtime::room::Room;
-use crate::snapshot::OpenSnapshot;
 
 /// What a group's leader does for a point-in-time backup, in this order.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -201,7 +201,7 @@ mod tests {
         let config = NodeConfig::new("a", [("a".into(), String::new())].into(), root.path());
         let node = Node::start(config, Arc::new(Silent)).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let put = crate::kv::op::Txn::put("k", "v").encode().unwrap();
+        let put = quorate_store::kv::op::Txn::put("k", "v").encode().unwrap();
         runtime.block_on(node.write(put.into(), std::time::Duration::from_secs(30))).unwrap();
         let exported = |node_id: u64| {
             let diverged = Diverged { node: node_id, server: "a".into(), from: 0, to: 1, certain: true };

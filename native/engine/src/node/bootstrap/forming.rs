@@ -9,15 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::cluster_id::ClusterId;
+use quorate_base::datadir::DataDir;
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::chance::fill_random;
 use serde::{Deserialize, Serialize};
 
-use crate::base::error::{Code, Failure};
-use crate::datadir::DataDir;
 use crate::node::core::Core;
 use crate::node::peers::ids::hash;
-use crate::node::peers::messages::{Accept, Ballot, ClusterId, Prepare, Promise, decode, encode};
+use crate::node::peers::messages::{Accept, Ballot, Prepare, Promise, decode, encode};
 use crate::node::peers::{Call, Kind, Target};
-use crate::runtime::chance::fill_random;
 
 /// How long one phase waits for answers.
 const PHASE_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -267,7 +268,8 @@ mod tests {
     fn a_node_with_an_identity_agrees_to_nothing_more() {
         let root = tempfile::tempdir().unwrap();
         let mut data = DataDir::open(root.path(), "a").unwrap();
-        let identity = crate::datadir::NodeIdentity { cluster: [1; 16], node: 7, name: "a".into(), incarnation: 1 };
+        let identity =
+            quorate_base::datadir::NodeIdentity { cluster: [1; 16], node: 7, name: "a".into(), incarnation: 1 };
         expect_empty_log(&mut data).unwrap();
         data.save_identity(&identity).unwrap();
         let refused = Acceptor::step(&Mutex::new(data), &servers(&["a"]), |acceptor| acceptor.promise(ballot(9, 9)));

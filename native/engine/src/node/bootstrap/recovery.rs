@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::error::{Code, Failure};
-use crate::base::planted::{self, Defect};
-use crate::datadir::{NodeIdentity, ordered_revision};
+use quorate_base::cluster_id;
+use quorate_base::cluster_id::ClusterId;
+use quorate_base::datadir::{NodeIdentity, ordered_revision};
+use quorate_base::error::{Code, Failure};
+use quorate_base::planted::{self, Defect};
+use quorate_raft::raft_types::LogId;
+use quorate_session::partitions::splits::Splits;
+
 use crate::node::apply::jump::{self, Subject};
 use crate::node::bootstrap::{startup, survivor};
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
-use crate::node::peers::ids;
-use crate::node::peers::messages::ClusterId;
-use crate::partitions::splits::Splits;
-use crate::raft_types::LogId;
 
 /// The wait after a failed jump; grows with each attempt, up to [`ATTEMPTS`] times this.
 const RETRY: Duration = Duration::from_secs(1);
@@ -38,7 +39,7 @@ pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
         bump_revision(core, last, &subject).await?;
         tracing::warn!(
             "Bootstrapping cluster {} with the data in {}, up to entry {} of term {}.",
-            ids::short(&cluster),
+            cluster_id::short(&cluster),
             core.config.data_dir.display(),
             last.index,
             last.leader_id.term

@@ -13,18 +13,18 @@ mod verdict;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::datadir::NodeIdentity;
+use quorate_base::error::{Code, Failure};
+use quorate_base::planted::{self, Defect};
+use quorate_session::partitions::GROUP_PREFIX;
 use tokio::time::{Instant, sleep};
 
 use self::evidence::{Answer, Former};
 use self::verdict::{Doubt, Verdict};
-use crate::base::error::{Code, Failure};
-use crate::base::planted::{self, Defect};
-use crate::datadir::NodeIdentity;
 use crate::node::bootstrap::{startup, survivor};
 use crate::node::core::Core;
 use crate::node::membership::removal_check::removed_error;
 use crate::node::monitoring::state::problems::Problem;
-use crate::partitions::GROUP_PREFIX;
 
 /// How long a missing proof is waited for when there is a way to continue without it. Longer than the backoff of a
 /// connection, so that one failed attempt does not cost a server its id.

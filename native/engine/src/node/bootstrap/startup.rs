@@ -4,22 +4,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::cluster_id::ClusterId;
+use quorate_base::cluster_id::short;
+use quorate_base::datadir::{DataDir, NodeIdentity};
+use quorate_base::error::{Code, Failure};
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::chance::{random_u64, wall_ms};
+use quorate_raft::raft_types::Member;
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
-use crate::base::planted::{self, Defect};
-use crate::datadir::{DataDir, NodeIdentity};
 use crate::node::bootstrap::{forming, recovery, returning};
 use crate::node::core::{Core, Identity};
 use crate::node::membership::replica_registry;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::peers::calls::Introduce;
-use crate::node::peers::ids::short;
-use crate::node::peers::messages::{About, ClusterId, Stage};
+use crate::node::peers::messages::{About, Stage};
 use crate::node::peers::{Target, ids};
 use crate::node::topology::machine_check;
-use crate::raft_types::Member;
-use crate::runtime::chance::{random_u64, wall_ms};
 
 /// How long a node waits for another to introduce itself.
 const ABOUT_TIMEOUT: Duration = Duration::from_millis(1_000);

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
+use quorate_base::error::{Code, Failure};
+use quorate_raft::consensus::log::LogStore;
+use quorate_raft::raft_types::{Candidate, Entry, LeaderId, LogId, Member, Membership, Payload, TypeConfig, Vote};
 
-use crate::base::error::{Code, Failure};
-use crate::consensus::log::LogStore;
 use crate::node::apply::conflict;
 use crate::node::core::Core;
-use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Member, Membership, Payload, TypeConfig, Vote};
 
 /// Makes `me` the only voter; `others`, by their former ids, stay members until they join again. Returns the last entry
 /// that the log had. Fails with `Corrupt`, `Io`.

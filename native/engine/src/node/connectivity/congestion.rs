@@ -10,22 +10,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_base::error::Failure;
+use quorate_base::limits::TRIAL_BYTES_MAX;
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::cooldown::Cooldown;
+use quorate_base::runtime::samples::Samples;
+use quorate_raft::transport::Peers;
+use quorate_raft::transport::relay::Traffic;
 use tokio::time::{Instant, timeout};
 
-use crate::base::error::Failure;
-use crate::base::limits::TRIAL_BYTES_MAX;
-use crate::base::planted::{self, Defect};
 use crate::node::connectivity::relays;
 use crate::node::core::Core;
 use crate::node::leadership::{trial, watchdog};
 use crate::node::peers::calls::Ping;
 use crate::node::peers::messages::{Congestion, Trial};
 use crate::node::peers::{Call, Kind, Target, ask_via};
-use crate::runtime::aligned;
-use crate::runtime::cooldown::Cooldown;
-use crate::runtime::samples::Samples;
-use crate::transport::Peers;
-use crate::transport::relay::Traffic;
 
 /// Each link is sampled twice per period, and this many samples are kept.
 const SAMPLES: usize = 6;

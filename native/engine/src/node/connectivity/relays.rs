@@ -12,18 +12,18 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::{Code, Failure};
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::aligned;
+use quorate_raft::raft_types::Member;
+use quorate_raft::transport::Peer;
+use quorate_raft::transport::relay::{Onward, Relay};
 use tokio::time::{Instant, sleep};
 
-use crate::base::error::{Code, Failure};
-use crate::base::planted::{self, Defect};
 use crate::node::core::Core;
 use crate::node::leadership::{check_quorum, quorum, watchdog};
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::topology::addresses;
-use crate::raft_types::Member;
-use crate::runtime::aligned;
-use crate::transport::Peer;
-use crate::transport::relay::{Onward, Relay};
 
 /// The first cluster version whose servers relay. Older ones would log a warning for each request.
 const VERSION: u16 = 3;

@@ -9,16 +9,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::edn::Edn;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::Outcome;
+use quorate_session::delivery::contain;
+use quorate_session::observer::{AuditKind, Observer};
+use quorate_session::protocol::{Executed, Hello};
+use quorate_store::kv::op::{Decision, Read, TwoPhase, Txn, TxnId, TxnOutcome, Verdict, Written, unpack};
 
 use super::operations::{self, Operation, Target};
-use crate::base::edn::Edn;
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
-use crate::kv::op::{Decision, Read, TwoPhase, Txn, TxnId, TxnOutcome, Verdict, Written, unpack};
-use crate::node::apply::applier::contain;
 use crate::node::core::Core;
-use crate::node::monitoring::state::observer::{AuditKind, Observer};
-use crate::protocol::{Executed, Hello};
 
 const NAME_CHARS_MAX: usize = 100;
 const REASON_CHARS_MAX: usize = 1_000;

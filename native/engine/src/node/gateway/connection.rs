@@ -8,6 +8,12 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::{
+    CLIENT_BATCHES_IN_FLIGHT_MAX, CLIENT_READS_MAX, CLIENT_RESPONSE_BYTES_MAX, CLIENT_WATCH_BYTES_MAX,
+};
+use quorate_base::planted::{self, Defect};
+use quorate_session::protocol::{Description, Inbound, Outbound, PING, Request, Response, Roster, Write};
 
 use super::budget::Allowance;
 use super::context::{Caller, Gateway};
@@ -16,12 +22,6 @@ use super::outbox::Outbox;
 use super::reads::Reads;
 use super::watches::Watches;
 use super::writes::{self, Destination};
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{
-    CLIENT_BATCHES_IN_FLIGHT_MAX, CLIENT_READS_MAX, CLIENT_RESPONSE_BYTES_MAX, CLIENT_WATCH_BYTES_MAX,
-};
-use crate::base::planted::{self, Defect};
-use crate::protocol::{Description, Inbound, Outbound, PING, Request, Response, Roster, Write};
 
 /// The client is sent away after this many heartbeats without a leader. The lease covers only the root group.
 const LEADERLESS_HEARTBEATS_MAX: u32 = 3;

@@ -4,6 +4,12 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either, select};
+use quorate_base::error::Failure;
+use quorate_base::runtime::watch;
+use quorate_raft::transport::warnings::Warnings;
+use quorate_session::access::Rights;
+use quorate_session::config::ClientPort;
+use quorate_session::protocol::{Description, Options, Roster};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -14,13 +20,7 @@ use super::directory::Directory;
 use super::outbox::Outbox;
 use super::renewals::Connections;
 use super::users::Users;
-use crate::access::Rights;
-use crate::base::error::Failure;
-use crate::config::ClientPort;
 use crate::node::core::Core;
-use crate::protocol::{Description, Options, Roster};
-use crate::runtime::watch;
-use crate::transport::warnings::Warnings;
 
 /// The state of one client port.
 pub struct Gateway {

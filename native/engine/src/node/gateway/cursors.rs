@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::{CLIENT_CURSORS_MAX, GATEWAY_CURSORS_MAX};
+use quorate_base::machine::Outcome;
+use quorate_session::pending::Reply;
+use quorate_session::requests::Effect;
+use quorate_session::session::Consistency;
+use quorate_store::kv::op::{Read, WalkAnswer};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::users::Users;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{CLIENT_CURSORS_MAX, GATEWAY_CURSORS_MAX};
-use crate::base::machine::Outcome;
-use crate::kv::op::{Read, WalkAnswer};
 use crate::node::core::Core;
 use crate::node::partitions::reading::{self, Question};
-use crate::node::requests::Effect;
-use crate::node::writes::state::pending::Reply;
-use crate::session::Consistency;
 
 /// At a limit, a cursor that has been idle for this long makes room.
 const IDLE: Duration = Duration::from_secs(60);

@@ -7,6 +7,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use quorate_base::runtime::panics::task_failure;
+use quorate_session::protocol::Advertised;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -14,8 +16,6 @@ use tokio::time::{Instant, sleep};
 use crate::node::core::Core;
 use crate::node::peers::calls::ClientAddress;
 use crate::node::peers::members::{self, Contact};
-use crate::protocol::Advertised;
-use crate::runtime::panics::task_failure;
 
 /// A member is asked again after this long, since it may have restarted with other settings.
 const FRESH: Duration = Duration::from_secs(10);

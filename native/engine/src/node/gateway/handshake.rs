@@ -4,15 +4,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use quorate_base::error::{Code, Failure};
+use quorate_session::access::{Rights, Tokens, client_id};
+use quorate_session::partitions::{GROUP_PREFIX, Routes};
+use quorate_session::protocol::{Hello, Options, REQUIRED_CLUSTER_VERSION, Welcome};
+
 use super::audit::Trail;
 use super::context::{Caller, Gateway};
 use super::lease;
 use super::operations::Target;
-use crate::access::{Rights, Tokens, client_id};
-use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
-use crate::partitions::{GROUP_PREFIX, Routes};
-use crate::protocol::{Hello, Options, REQUIRED_CLUSTER_VERSION, Welcome};
 
 /// A client's credentials, which are checked again whenever the tokens change.
 pub struct Credentials {

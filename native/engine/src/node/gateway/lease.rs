@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::FutureExt;
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::chance::Moment;
+use quorate_session::access::{Confirmation, Tokens};
 use tokio::time::timeout;
 
 use super::context::Gateway;
-use crate::access::{Confirmation, Tokens};
-use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::reads::tokens;
 use crate::node::topology::foreign;
-use crate::runtime::chance::Moment;
 
 /// The tokens that apply to requests received before this call. Fails as [`fresh`].
 pub async fn current(core: &Core) -> Result<Arc<Tokens>, Failure> {

@@ -6,6 +6,22 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::{
+    CLIENT_HANDSHAKES_MAX, CLIENT_REQUEST_BYTES_MAX, GATEWAY_CURSORS_MAX, GATEWAY_READ_BYTES_MAX,
+    GATEWAY_RESPONSE_BYTES_MAX, GATEWAY_WATCH_BYTES_MAX, GATEWAY_WRITE_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX,
+};
+use quorate_base::runtime::chance::wall_ms;
+use quorate_base::runtime::panics::task_failure;
+use quorate_base::runtime::watch;
+use quorate_base::runtime::worker::Worker;
+use quorate_raft::transport::server::cannot_listen;
+use quorate_raft::transport::tls::Tls;
+use quorate_raft::transport::warnings::Warnings;
+use quorate_raft::transport::wire::{Duplex, Listener, LoopbackTcp, Tcp, Wire};
+use quorate_session::access::Tokens;
+use quorate_session::config::ClientPort;
+use quorate_session::protocol::{self, HEARTBEAT, Opening, VERSION_MIN};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
@@ -16,25 +32,9 @@ use super::context::{Caller, Gateway};
 use super::directory::Directory;
 use super::users::Users;
 use super::{connection, handshake, renewals};
-use crate::access::Tokens;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{
-    CLIENT_HANDSHAKES_MAX, CLIENT_REQUEST_BYTES_MAX, GATEWAY_CURSORS_MAX, GATEWAY_READ_BYTES_MAX,
-    GATEWAY_RESPONSE_BYTES_MAX, GATEWAY_WATCH_BYTES_MAX, GATEWAY_WRITE_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX,
-};
-use crate::config::ClientPort;
 use crate::node::core::Core;
 use crate::node::gateway::state::client_port::{ClientConnection, ClientPortState};
 use crate::node::monitoring::state::problems::Problem;
-use crate::protocol::{self, HEARTBEAT, Opening, VERSION_MIN};
-use crate::runtime::chance::wall_ms;
-use crate::runtime::panics::task_failure;
-use crate::runtime::watch;
-use crate::runtime::worker::Worker;
-use crate::transport::server::cannot_listen;
-use crate::transport::tls::Tls;
-use crate::transport::warnings::Warnings;
-use crate::transport::wire::{Duplex, Listener, LoopbackTcp, Tcp, Wire};
 
 /// How much of a client's name the status shows.
 const NAME_CHARS_MAX: usize = 100;

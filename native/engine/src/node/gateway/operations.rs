@@ -2,12 +2,11 @@
 //! cannot go unclassified. An operation that HTTP has too goes by its id in the OpenAPI description.
 
 use bytes::Bytes;
-
-use crate::base::edn::Edn;
-use crate::base::limits::SCAN_BYTES_MAX;
-use crate::kv::op::{Append, LogOp, QueueOp, Read, ScanAnswer, Settlement, Write};
-use crate::node::monitoring::state::observer::AuditKind;
-use crate::partitions::{end_of, hex};
+use quorate_base::edn::Edn;
+use quorate_base::limits::SCAN_BYTES_MAX;
+use quorate_session::observer::AuditKind;
+use quorate_session::partitions::{end_of, hex};
+use quorate_store::kv::op::{Append, LogOp, QueueOp, Read, ScanAnswer, Settlement, Write};
 
 /// A transaction's branch with so many writes is summarized. So many deletes, or values in a page, are a bulk
 /// operation. The HTTP server has the same numbers; `quorate.audit-test` compares the two ports.
@@ -16,7 +15,7 @@ const MANY: usize = 100;
 const BULK_WRITES: usize = 1_000;
 const KEY_BYTES_SHOWN: usize = 256;
 
-/// The prefix of all keys of queues and logs; see [`crate::kv::layout`].
+/// The prefix of all keys of queues and logs; see [`quorate_store::kv::layout`].
 const QUEUES: &[u8] = b"\x01\x30\x21\x02quorate.queues\0";
 /// The prefix of the keys that the library itself lists, such as those of locks and queues.
 const INTERNAL: &[u8] = b"\x01\x30\x21\x02quorate.";

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_session::protocol::Response;
+use quorate_store::kv::op::Event;
 use tokio::sync::Notify;
 
 use super::budget::Share;
 use super::users::Users;
-use crate::kv::op::Event;
 use crate::node::reads::state::unread::Consumer;
-use crate::protocol::Response;
 
 /// What a queued event costs in addition to its bytes.
 const EVENT_OVERHEAD: usize = 64;

@@ -8,6 +8,15 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::TIMEOUT_MAX;
+use quorate_base::machine::Outcome;
+use quorate_session::pending::Reply;
+use quorate_session::protocol::{Query, Response};
+use quorate_session::requests::Effect;
+use quorate_session::router::reads::partitions_of;
+use quorate_session::session::Consistency;
+use quorate_store::kv::op::{Read, check_prefix};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -15,16 +24,7 @@ use super::budget::{Allowance, Held};
 use super::context::{Caller, Gateway};
 use super::cursors::{self, Cursors};
 use super::outbox::Outbox;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::TIMEOUT_MAX;
-use crate::base::machine::Outcome;
-use crate::kv::op::{Read, check_prefix};
 use crate::node::partitions::reading::{self, Question};
-use crate::node::requests::Effect;
-use crate::node::router::reads::partitions_of;
-use crate::node::writes::state::pending::Reply;
-use crate::protocol::{Query, Response};
-use crate::session::Consistency;
 
 /// Listings of one connection that run at a time, besides one for each [`Lane`]. Their pages are filtered before they
 /// count towards its budget.

@@ -8,24 +8,24 @@ use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::{RENEWAL_KEY_BYTES_MAX, RENEWAL_KEYS_MAX};
+use quorate_base::machine::Outcome;
+use quorate_session::coordination::LOCKS;
+use quorate_session::coordination::keepalive::TIMEOUT;
+use quorate_session::pending::Reply;
+use quorate_session::protocol::{Inbound, Outbound, PING, Renew, RenewalResponse, Renewed, Welcome};
+use quorate_session::requests::Effect;
+use quorate_session::session::Consistency;
+use quorate_store::kv::op::{GetAnswer, Read};
 use tokio::sync::oneshot;
 
 use super::context::{Caller, Gateway};
 use super::handshake::Credentials;
 use super::writes::check_session_ttl;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{RENEWAL_KEY_BYTES_MAX, RENEWAL_KEYS_MAX};
-use crate::base::machine::Outcome;
-use crate::coordination::LOCKS;
-use crate::coordination::keepalive::TIMEOUT;
-use crate::kv::op::{GetAnswer, Read};
 use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::writing;
-use crate::node::requests::Effect;
 use crate::node::writes::renewals::{self, Owner};
-use crate::node::writes::state::pending::Reply;
-use crate::protocol::{Inbound, Outbound, PING, Renew, RenewalResponse, Renewed, Welcome};
-use crate::session::Consistency;
 
 /// The connections for renewals, at most one for each client. Dropping a sender ends its connection.
 #[derive(Default)]

@@ -8,20 +8,20 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::select_all;
+use quorate_base::error::Failure;
+use quorate_base::limits::SEND_QUEUE_BYTES;
+use quorate_base::runtime::watch;
+use quorate_session::access::Rights;
+use quorate_session::partitions::Routes;
+use quorate_session::protocol::{Changes, Outbound, Response, Subscription, too_many_watches};
+use quorate_store::kv::op::{Event, check_prefix};
+use quorate_store::kv::remote_watch::RemoteWatches;
+use quorate_store::kv::{Watch, WatchSink};
 
 use super::budget::Share;
 use super::context::Caller;
 use super::operations::Target;
 use super::outbox::Outbox;
-use crate::access::Rights;
-use crate::base::error::Failure;
-use crate::base::limits::SEND_QUEUE_BYTES;
-use crate::kv::op::{Event, check_prefix};
-use crate::kv::remote_watch::RemoteWatches;
-use crate::kv::{Watch, WatchSink};
-use crate::partitions::Routes;
-use crate::protocol::{Changes, Outbound, Response, Subscription, too_many_watches};
-use crate::runtime::watch;
 
 struct Sink {
     rights: Arc<Rights>,

@@ -6,25 +6,25 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use quorate_base::command::UNNUMBERED;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::{BATCH_COMMANDS_MAX, CLIENT_SESSION_MS_MAX};
+use quorate_base::pipelined::{PIPELINED_VERSION, Pipelined};
+use quorate_session::observer::AuditKind;
+use quorate_session::partitions::Routes;
+use quorate_session::pending::check_size;
+use quorate_session::protocol::{Commands, Executed, Response, Write, Written};
+use quorate_store::kv::op::{Decide, GetAnswer, KeyRange, Prepare, Read, TwoPhase, Txn, TxnId, Upkeep};
 use tokio::time::{sleep, timeout};
 
 use super::audit::Batch;
 use super::context::{Caller, Gateway};
 use super::outbox::Outbox;
-use crate::base::command::UNNUMBERED;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{BATCH_COMMANDS_MAX, CLIENT_SESSION_MS_MAX};
-use crate::base::pipelined::{PIPELINED_VERSION, Pipelined};
-use crate::kv::op::{Decide, GetAnswer, KeyRange, Prepare, Read, TwoPhase, Txn, TxnId, Upkeep};
 use crate::node::core::Core;
-use crate::node::monitoring::state::observer::AuditKind;
 use crate::node::partition_service::Request;
 use crate::node::partitions::{calls, watching};
 use crate::node::peers::messages::decode;
 use crate::node::writes::client_commands;
-use crate::node::writes::state::pending::check_size;
-use crate::partitions::Routes;
-use crate::protocol::{Commands, Executed, Response, Write, Written};
 
 /// Slows down a client whose writes are refused for lack of room, since each refusal takes a few bytes of the log.
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(50);

@@ -1,4 +1,4 @@
-//! Serves the keys of a former state, see [`crate::session::Op::ExportAt`].
+//! Serves the keys of a former state, see [`quorate_session::session::Op::ExportAt`].
 //!
 //! Every request names its state, so a receiver holds nothing here and can continue on any server. The rebuilt state is
 //! only a cache. There is one at a time, which bounds memory and disk space; requests for another wait their turn.
@@ -10,15 +10,15 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::codec::Reader;
+use quorate_base::error::{Code, Failure};
+use quorate_base::meter::{Meter, Phase};
+use quorate_base::runtime::durable::wait_at_most;
+use quorate_base::runtime::panics;
 
-use crate::base::codec::Reader;
-use crate::base::error::{Code, Failure};
-use crate::base::meter::{Meter, Phase};
 use crate::node::core::Core;
 use crate::node::history::replay::{At, Rebuilt, Replay, no_room};
 use crate::node::history::retention::spare_bytes;
-use crate::runtime::durable::wait_at_most;
-use crate::runtime::panics;
 
 /// How long a request waits for its state before it reports the progress.
 const PATIENCE: Duration = Duration::from_millis(500);

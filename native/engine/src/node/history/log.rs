@@ -3,14 +3,14 @@
 use std::time::UNIX_EPOCH;
 
 use chrono::DateTime;
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::chance::wall_ms;
+use quorate_raft::consensus::log::LogStore;
+use quorate_raft::raft_types::{Entry, Payload};
+use quorate_raft::snapshot::{Older, OpenSnapshot, SnapshotDir};
 
-use crate::base::error::{Code, Failure};
-use crate::consensus::log::LogStore;
 use crate::node::apply::history::Source;
 use crate::node::core::{Core, OldestState};
-use crate::raft_types::{Entry, Payload};
-use crate::runtime::chance::wall_ms;
-use crate::snapshot::{Older, OpenSnapshot, SnapshotDir};
 
 /// The most log entries that are read at once.
 const ENTRIES: u64 = 4096;

@@ -2,17 +2,18 @@
 
 use std::io::{self, Read};
 
-use crate::base::error::{Code, Failure};
-use crate::base::meter::Meter;
-use crate::kv::ScratchStore;
+use quorate_base::error::{Code, Failure};
+use quorate_base::meter::Meter;
+use quorate_base::runtime::chance::wall_ms;
+use quorate_raft::snapshot::{OpenSnapshot, Scratch};
+use quorate_store::kv::ScratchStore;
+
 use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::history::{Source, commands_of};
 use crate::node::core::{Core, OldestState};
 use crate::node::history::log::{Base, RetainedLog, shown, time_of};
 use crate::node::history::retention::spare_bytes;
 use crate::node::history::times::Search;
-use crate::runtime::chance::wall_ms;
-use crate::snapshot::{OpenSnapshot, Scratch};
 
 /// Names a former state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,17 +6,17 @@
 use std::future::pending;
 use std::time::Duration;
 
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::chance::wall_ms;
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::raft_types::LogId;
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
 use crate::node::apply::history::Source;
 use crate::node::core::Core;
 use crate::node::history::log::{Base, RetainedLog};
 use crate::node::monitoring::state::problems::Problem;
-use crate::raft_types::LogId;
-use crate::runtime::aligned;
-use crate::runtime::chance::wall_ms;
-use crate::runtime::durable::blocking;
 
 const LOOK: Duration = Duration::from_millis(250);
 /// How long it takes until deleted files show in the free space.

@@ -15,11 +15,15 @@ use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::TRIAL_BYTES_MAX;
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::cooldown::Cooldown;
+use quorate_base::runtime::samples::Samples;
+use quorate_raft::transport::relay::Traffic;
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
-use crate::base::limits::TRIAL_BYTES_MAX;
-use crate::base::planted::{self, Defect};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::quorum::Voters;
@@ -28,10 +32,6 @@ use crate::node::leadership::succession::{self, Reason};
 use crate::node::leadership::{check_quorum, trial, watchdog};
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::peers::messages::Trial;
-use crate::runtime::aligned;
-use crate::runtime::cooldown::Cooldown;
-use crate::runtime::samples::Samples;
-use crate::transport::relay::Traffic;
 
 /// The leader takes two samples per period and keeps this many. It is slow if half of them are.
 const SAMPLES: usize = 20;

@@ -6,16 +6,16 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::Code;
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::watch::Sender;
 use tokio::time::Instant;
 
-use crate::base::error::Code;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::quorum::{POLLS_PER_TIMEOUT, Voters};
 use crate::node::peers::Target;
 use crate::node::peers::calls::{ReadIndex, ReadIndexRequest};
-use crate::runtime::aligned;
-use crate::runtime::watch::Sender;
 
 /// Checks per election timeout.
 const QUESTIONS: u32 = 4;

@@ -19,18 +19,18 @@ use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::InstantOf;
 use openraft::{Instant as _, ServerState};
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::chance::random_u64;
+use quorate_raft::raft_types::TypeConfig;
+use quorate_raft::transport::PeerStats;
+use quorate_session::config::TransportKind;
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
-use crate::config::TransportKind;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::monitoring::state::event_log::Kind;
 use crate::node::monitoring::state::problems::Problem;
-use crate::raft_types::TypeConfig;
-use crate::runtime::aligned;
-use crate::runtime::chance::random_u64;
-use crate::transport::PeerStats;
 
 /// Checks in one election timeout, while there is no leader.
 const LOOKS: u32 = 8;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use quorate_base::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 
-use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::leadership::quorum::Voters;
 use crate::node::leadership::state::health::{Fitness, Grade};

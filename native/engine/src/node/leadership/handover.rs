@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_base::error::{Code, Failure};
 use tokio::time::{sleep, timeout};
 
-use crate::base::error::{Code, Failure};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::fitness;

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::runtime::aligned;
 
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
-use crate::runtime::aligned;
 
 /// Runs until dropped. A consensus core that stops is reported elsewhere.
 pub async fn run(core: &Core, raft: &RaftNode) {

@@ -9,9 +9,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::Code;
+use quorate_base::runtime::aligned;
 use tokio::time::Instant;
 
-use crate::base::error::Code;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::state::loss::Loss;
@@ -20,7 +21,6 @@ use crate::node::monitoring::state::event_log::Kind;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::peers::Target;
 use crate::node::peers::calls::Ping;
-use crate::runtime::aligned;
 
 /// Checks in one election timeout.
 pub const POLLS_PER_TIMEOUT: u32 = 8;

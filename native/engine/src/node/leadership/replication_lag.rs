@@ -10,10 +10,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::TRIAL_BYTES_MAX;
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::cooldown::Cooldown;
+use quorate_base::runtime::samples::Samples;
+use quorate_raft::transport::relay::Traffic;
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
-use crate::base::limits::TRIAL_BYTES_MAX;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::quorum::{self, Voters};
@@ -22,10 +26,6 @@ use crate::node::monitoring::state::problems::Problem;
 use crate::node::peers::Target;
 use crate::node::peers::calls::RunTrial;
 use crate::node::peers::messages::{Congestion, Trial};
-use crate::runtime::aligned;
-use crate::runtime::cooldown::Cooldown;
-use crate::runtime::samples::Samples;
-use crate::transport::relay::Traffic;
 
 /// The link to a voter that is this far behind is tested.
 const SUSPECT_PERIODS: u32 = 3;

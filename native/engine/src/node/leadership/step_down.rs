@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::aligned;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::base::planted::{self, Defect};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::check_quorum::{self, led_term};
@@ -19,7 +20,6 @@ use crate::node::leadership::fitness;
 use crate::node::leadership::quorum::Voters;
 use crate::node::leadership::state::health::Grade;
 use crate::node::leadership::succession::{self, Reason, SILENCE_TIMEOUTS};
-use crate::runtime::aligned;
 
 /// A leader that has removed itself stays this long, so that the others learn that the change is committed.
 const REMOVAL_GRACE: Duration = Duration::from_millis(150);

@@ -9,20 +9,20 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use openraft::type_config::alias::InstantOf;
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::watch;
+use quorate_raft::raft_types::{Member, StoredMembership, TypeConfig};
+use quorate_session::delivery;
+use quorate_session::observer::{LeaderEvent, Role};
 use tokio::time::Instant;
 
-use crate::node::apply::applier;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::check_quorum;
 use crate::node::leadership::quorum::{self, POLLS_PER_TIMEOUT};
 use crate::node::leadership::state::view::{Leader, View};
 use crate::node::monitoring::event_recorder;
-use crate::node::monitoring::state::observer::{LeaderEvent, Role};
 use crate::node::monitoring::state::problems::Problem;
-use crate::raft_types::{Member, StoredMembership, TypeConfig};
-use crate::runtime::aligned;
-use crate::runtime::watch;
 
 /// A missing majority is detected only if this many round trips fit into an election timeout.
 const ROUND_TRIPS_FOR_SIGNS: u32 = 3;
@@ -207,7 +207,7 @@ fn publish_one(core: &Core, view: View) {
     if let Some(event) = event {
         event_recorder::tell(core, &event);
         *core.diagnostics.last_election.lock() = Some((event.cause, event.term, Instant::now()));
-        applier::contain("The observer", || core.observer.leader(&event));
+        delivery::contain("The observer", || core.observer.leader(&event));
     }
 }
 

@@ -8,10 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::TRIAL_BYTES_MAX;
+use quorate_raft::transport::relay::Traffic;
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
-use crate::base::limits::TRIAL_BYTES_MAX;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::quorum::Voters;
@@ -19,7 +20,6 @@ use crate::node::leadership::state::health::Grade;
 use crate::node::leadership::{fitness, watchdog};
 use crate::node::peers::messages::Trial;
 use crate::node::peers::{Call, Kind, Pool, Raw, Target};
-use crate::transport::relay::Traffic;
 
 /// The others must be this many times as fast.
 pub const MARGIN: u32 = 4;

@@ -7,16 +7,16 @@
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::aligned;
 use tokio::time::{Duration, timeout};
 
-use crate::base::planted::{self, Defect};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::quorum::Voters;
 use crate::node::leadership::{check_quorum, watchdog};
 use crate::node::peers::calls::Ping;
 use crate::node::peers::{Call, Kind, Target};
-use crate::runtime::aligned;
 
 /// An unanswered call counts against the leader for this many periods, see [`watchdog::period`].
 const COMPLAINT_PERIODS: u32 = 2;

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::aligned;
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::leadership::state::health::Fitness;
 use crate::node::monitoring::state::problems::Problem;
-use crate::runtime::aligned;
 
 /// An operation that takes this many election timeouts is stalled.
 const STALL_TIMEOUTS: u32 = 3;

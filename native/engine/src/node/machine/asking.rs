@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::codec::Reader;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::Outcome;
 use tokio::time::Instant;
 
-use crate::base::codec::Reader;
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
 use crate::node::core::Core;
 use crate::node::machine::state::asks;
 use crate::node::peers::members::Contact;

@@ -8,17 +8,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::error::Failure;
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::snapshot::OpenSnapshot;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::base::error::Failure;
 use crate::node::apply::apply_queue::{Hold, Replacement, Work};
 use crate::node::apply::machine_code::{InitialState, Save};
 use crate::node::apply::shared::Progress;
 use crate::node::core::Core;
 use crate::node::repair::rebuild;
-use crate::runtime::durable::blocking;
-use crate::snapshot::OpenSnapshot;
 
 /// How long the other members get to send their state, before they are asked again.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);

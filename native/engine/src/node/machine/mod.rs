@@ -35,16 +35,16 @@ pub mod versions;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::error::Failure;
+use quorate_base::machine::{Outcome, VersionChange};
+use quorate_base::machine_version::REQUIRED_CLUSTER_VERSION;
+use quorate_raft::raft_types::Member;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::base::error::Failure;
-use crate::base::machine::{Outcome, VersionChange};
-use crate::base::machine_version::REQUIRED_CLUSTER_VERSION;
 use crate::node::core::Core;
 use crate::node::peers::messages::{decode, encode};
 use crate::node::peers::{Call, Kind, Raw};
-use crate::raft_types::Member;
 
 /// Asks about a server's state machine. The type of the response depends on the question.
 pub struct AskMachine;

@@ -8,19 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::{Code, Failure};
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::consensus::{Snapshot, network};
+use quorate_raft::raft_types::Member;
+use quorate_raft::snapshot::OpenSnapshot;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Question, ask};
-use crate::base::error::{Code, Failure};
-use crate::base::planted::{self, Defect};
-use crate::consensus::{Snapshot, network};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
-use crate::raft_types::Member;
-use crate::runtime::durable::blocking;
-use crate::snapshot::OpenSnapshot;
 
 /// A server that was invited a moment ago needs some time to open its log.
 const START_TIMEOUT: Duration = Duration::from_secs(10);

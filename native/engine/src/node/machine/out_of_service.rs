@@ -1,10 +1,11 @@
 //! Reports that a replica has gone out of service or has returned, and fails the commands that it cannot answer.
 
-use crate::base::error::{Code, Failure};
-use crate::node::apply::applier;
+use quorate_base::error::{Code, Failure};
+use quorate_session::delivery;
+use quorate_session::observer::StateProblem;
+
 use crate::node::core::Core;
 use crate::node::monitoring::state::event_log::Kind;
-use crate::node::monitoring::state::observer::StateProblem;
 
 impl Core {
     /// Fails with `Unavailable` if clients are better served elsewhere.
@@ -39,7 +40,7 @@ fn announce(core: &Core, refusal: Option<&Failure>) {
         return tracing::info!("{group}{name}: {text}");
     }
     tracing::error!("{group}{name}: {text}");
-    applier::contain("The observer", || core.observer.state_problem(StateProblem::OutOfService, text));
+    delivery::contain("The observer", || core.observer.state_problem(StateProblem::OutOfService, text));
 }
 
 /// While this replica is out of service, fails the commands that it would have to answer. The proposer sends none of
@@ -49,5 +50,5 @@ pub fn fail_commands(core: &Core) {
     let unknown = format!("The command was sent and may still take effect, but its result is unknown. {refusal}");
     let mut due = core.pending.abandon_sent(&Failure::new(Code::Timeout, unknown));
     due.extend(core.pending.refuse_all_unsent(&refusal));
-    applier::deliver(due, core.observer.as_ref());
+    delivery::deliver(due, core.observer.as_ref());
 }

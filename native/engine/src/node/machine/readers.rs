@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use quorate_base::error::Failure;
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::raft_types::Member;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Question, ask};
-use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::machine::state::upgrade::Readers;
 use crate::node::peers::messages::{decode, encode};
-use crate::raft_types::Member;
-use crate::runtime::durable::blocking;
 
 /// How long an answer counts. A voter's readers change when it is restarted.
 const ANSWER_TTL: Duration = Duration::from_secs(1);

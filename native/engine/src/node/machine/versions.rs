@@ -13,15 +13,18 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::VersionChange;
+use quorate_base::machine_version::REQUIRED_CLUSTER_VERSION;
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::chance::wall_ms;
+use quorate_session::pending::MACHINE_STARTED;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use super::{Question, ask};
-use crate::base::error::{Code, Failure};
-use crate::base::machine::VersionChange;
-use crate::base::machine_version::REQUIRED_CLUSTER_VERSION;
-use crate::base::planted::{self, Defect};
 use crate::node::apply::apply_queue::Work;
 use crate::node::apply::machine_code::no_initial_state;
 use crate::node::apply::raft_node::RaftNode;
@@ -29,9 +32,6 @@ use crate::node::apply::shared::Progress;
 use crate::node::core::Core;
 use crate::node::machine::state::upgrade::{Blocker, Readiness};
 use crate::node::monitoring::state::problems::Problem;
-use crate::node::writes::state::pending::MACHINE_STARTED;
-use crate::runtime::aligned;
-use crate::runtime::chance::wall_ms;
 
 /// How often the members are asked while an upgrade is pending.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::{Code, Failure};
+use quorate_raft::raft_types::LogId;
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::leadership::state::loss::Loss;
 use crate::node::leadership::state::view::Leader;
@@ -14,7 +15,6 @@ use crate::node::membership::{change_here, no_such_member};
 use crate::node::peers::Target;
 use crate::node::peers::calls::ChangeMembership;
 use crate::node::peers::messages::Change;
-use crate::raft_types::LogId;
 
 /// After this many election timeouts without a majority, changes are refused: no election takes that long.
 const NO_QUORUM_TIMEOUTS: u32 = 4;

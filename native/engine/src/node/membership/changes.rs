@@ -9,12 +9,13 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, ForwardReason, RaftError};
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::MEMBERS_MAX;
+use quorate_raft::raft_types::{Member, MemberKind, Membership, TypeConfig};
 use tokio::time::Instant;
 
 use super::waits::{add_learner, bounded, catch_up, commit};
 use super::{misnamed, replica_registry};
-use crate::base::error::{Code, Failure};
-use crate::base::limits::MEMBERS_MAX;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::succession::{self, Reason};
@@ -26,7 +27,6 @@ use crate::node::peers::Target;
 use crate::node::peers::calls::Introduce;
 use crate::node::peers::messages::{About, Change, Invite, Stage};
 use crate::node::writes::keepalive;
-use crate::raft_types::{Member, MemberKind, Membership, TypeConfig};
 
 /// How long a member is given to introduce itself.
 const ABOUT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -446,11 +446,11 @@ fn refused(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Failur
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::machine::Outcome;
     use quorate_fixtures::{eventually, free_address};
 
     use super::*;
     use crate::NodeConfig;
-    use crate::base::machine::Outcome;
     use crate::node::leadership::state::view::Leader;
     use crate::node::{LeaderEvent, Node, Observer};
 

@@ -18,22 +18,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::cluster_version::CLUSTER_VERSION;
+use quorate_base::command::Batch;
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::chance::wall_ms;
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::raft_types::Member;
+use quorate_session::pending::{FLAGS, MACHINE_STARTED, MAPPED};
+use quorate_store::kv::op::{LimitedTick, SplitOp, TwoPhase, Txn, Upkeep};
 use tokio::time::Instant;
 
-use crate::base::cluster_version::CLUSTER_VERSION;
-use crate::base::command::Batch;
-use crate::base::error::{Code, Failure};
-use crate::kv::op::{LimitedTick, SplitOp, TwoPhase, Txn, Upkeep};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::state::view::Leader;
 use crate::node::peers::Target;
 use crate::node::peers::calls::Ping;
-use crate::node::writes::state::pending::{FLAGS, MACHINE_STARTED, MAPPED};
-use crate::raft_types::Member;
-use crate::runtime::aligned;
-use crate::runtime::chance::wall_ms;
-use crate::runtime::durable::blocking;
 
 /// How often the members' cluster versions are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
+use quorate_base::runtime::aligned;
+use quorate_raft::raft_types::{Member, MemberKind, Membership};
 
 use super::changes::{about, as_learner, continue_change, is_half_way, join, kind_for, membership, set_kind};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::state::view::Leader;
-use crate::raft_types::{Member, MemberKind, Membership};
-use crate::runtime::aligned;
 
 /// How often a leader looks for a change that was left half-way.
 const HALF_WAY_LOOK: Duration = Duration::from_secs(1);

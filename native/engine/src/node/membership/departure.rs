@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorate_base::error::Failure;
+use quorate_raft::raft_types::Membership;
 use tokio::time::timeout;
 
 use super::changes::{about, membership};
 use super::read_replica;
-use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::peers::Target;
 use crate::node::peers::calls::Join;
 use crate::node::peers::messages::{Change, Stage};
-use crate::raft_types::Membership;
 
 /// How long leaving may delay a read replica's close.
 pub const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_base::error::Failure;
 use tokio::time::Instant;
 
-use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::membership::{change, no_such_member};
 use crate::node::peers::messages::Change;

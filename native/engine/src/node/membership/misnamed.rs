@@ -2,12 +2,13 @@
 //!
 //! A majority bootstraps the cluster with all configured names. One that no server bears is a voter that never votes.
 
-use crate::base::error::{Code, Failure};
+use quorate_base::error::{Code, Failure};
+use quorate_raft::raft_types::{Member, Membership};
+
 use crate::node::core::Core;
 use crate::node::monitoring::state::event_log::Kind;
 use crate::node::peers::ids;
 use crate::node::topology::addresses;
-use crate::raft_types::{Member, Membership};
 
 /// Checks a server that asks to join under a new name while a bootstrapped voter has never answered this leader. Fails
 /// with `Membership` if that voter's address leads to it. Otherwise it may really be an additional server, so this

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
+use quorate_base::error::{Code, Failure};
+use quorate_raft::raft_types::{Member, MemberKind, Membership};
+use quorate_session::delivery;
+use quorate_session::pending::Pending;
 use tokio::time::sleep;
 
 use super::changes::{membership, no_such_member, probe_timeout};
-use crate::base::error::{Code, Failure};
-use crate::node::apply::applier;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::peers::Target;
 use crate::node::peers::calls::Join;
 use crate::node::peers::messages::Change;
-use crate::node::writes::state::pending::Pending;
-use crate::raft_types::{Member, MemberKind, Membership};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -84,7 +84,7 @@ fn abandon_sent(core: &Core) {
     };
     let mut due = abandon(&core.pending);
     due.extend(core.due_in_partitions(abandon));
-    applier::deliver(due, core.observer.as_ref());
+    delivery::deliver(due, core.observer.as_ref());
 }
 
 fn report(core: &Core, outcome: Result<(), Failure>) {

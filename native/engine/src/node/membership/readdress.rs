@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use quorate_raft::raft_types::Member;
 use tokio::time::{Instant, sleep};
 
 use crate::node::apply::raft_node::RaftNode;
@@ -12,7 +13,6 @@ use crate::node::membership;
 use crate::node::peers::Target;
 use crate::node::peers::calls::Join;
 use crate::node::peers::messages::Change;
-use crate::raft_types::Member;
 
 /// How long a node with a new address waits for each server that it tells.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::aligned;
+use quorate_session::partitions::GROUP_PREFIX;
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::tracker;
@@ -16,8 +18,6 @@ use crate::node::monitoring::state::problems::Problem;
 use crate::node::peers::Target;
 use crate::node::peers::calls::Introduce;
 use crate::node::peers::messages::{About, Stage};
-use crate::partitions::GROUP_PREFIX;
-use crate::runtime::aligned;
 
 /// How often to check.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -147,8 +147,9 @@ fn excluding(me: u64, answers: &[About]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_raft::raft_types::Member;
+
     use super::*;
-    use crate::raft_types::Member;
 
     fn said(node: u64, members: &[u64]) -> About {
         let member = |id: &u64| (*id, Member::new(format!("s{id}"), String::new()));

@@ -7,13 +7,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use openraft::ChangeMembers;
 use openraft::storage::RaftLogReader;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::MEMBERS_MAX;
+use quorate_raft::raft_types::{LogId, Member, MemberKind};
 use tokio::time::{Instant, sleep};
 
 use super::changes::{
     answers_as, change_here, check_settled, continue_change, membership, no_such_member, probe_timeout, set_kind,
 };
-use crate::base::error::{Code, Failure};
-use crate::base::limits::MEMBERS_MAX;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::machine::newcomers;
@@ -21,7 +22,6 @@ use crate::node::membership::calls::ProbeReadReplica;
 use crate::node::partition_service;
 use crate::node::peers::Target;
 use crate::node::peers::messages::Change;
-use crate::raft_types::{LogId, Member, MemberKind};
 
 /// Read replicas are refused from this many members on, so that voters can still be added and replaced.
 const ADMISSION_LIMIT: usize = MEMBERS_MAX - 4;

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftLogReader;
+use quorate_base::error::{Code, Failure};
+use quorate_raft::raft_types::{MemberKind, StoredMembership};
 
-use crate::base::error::{Code, Failure};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
-use crate::raft_types::{MemberKind, StoredMembership};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A joining server has no vote for a while either, so this many checks in a row must agree.

@@ -5,13 +5,13 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
+use quorate_base::error::{Code, Failure};
+use quorate_raft::raft_types::{Member, TypeConfig};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::base::error::{Code, Failure};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::membership::change_requests::late;
-use crate::raft_types::{Member, TypeConfig};
 
 /// How long a commit or a leadership transfer is waited for.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering;
 
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::{Code, Failure};
+use quorate_raft::raft_types::LogId;
+use quorate_session::pending::Due;
+use quorate_session::requests::no_quorum;
 
-use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
-use crate::node::requests::no_quorum;
-use crate::node::writes::state::pending::Due;
-use crate::raft_types::LogId;
 
 fn next_index(log_id: Option<LogId>) -> u64 {
     log_id.map_or(0, |log_id| log_id.index + 1)

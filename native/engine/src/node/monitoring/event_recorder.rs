@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::runtime::aligned;
+use quorate_session::observer::{LeaderEvent, Role};
 
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::monitoring::snapshot_transfers::Sending;
 use crate::node::monitoring::state::event_log::Kind;
-use crate::node::monitoring::state::observer::{LeaderEvent, Role};
 use crate::node::monitoring::state::problems::Problem;
-use crate::runtime::aligned;
 
 /// How often the node is sampled.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

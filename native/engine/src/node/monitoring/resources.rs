@@ -3,20 +3,20 @@
 use std::future::pending;
 use std::sync::Arc;
 
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::LOG_CACHE_BYTES;
+use quorate_base::memory::{self, ENTRIES};
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::chance::wall_ms;
+use quorate_base::runtime::disk::{Disk, OsDisk};
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::transport::validity::Validity;
+use quorate_raft::transport::wire::Wire;
 use tokio::time::{Duration, Instant, sleep, timeout_at};
 
-use crate::base::error::{Code, Failure};
-use crate::base::limits::LOG_CACHE_BYTES;
-use crate::base::memory::{self, ENTRIES};
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::space::state::capacity::{Assessment, STORAGE_FACTOR, Sample, counted_once};
-use crate::runtime::aligned;
-use crate::runtime::chance::wall_ms;
-use crate::runtime::disk::{Disk, OsDisk};
-use crate::runtime::durable::blocking;
-use crate::transport::validity::Validity;
-use crate::transport::wire::Wire;
 
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(1);
 const DISK_INTERVAL: Duration = Duration::from_secs(5);

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Weak;
 use std::time::Duration;
 
+use quorate_base::machine::Outcome;
 use tokio::time::{Instant, timeout};
 
-use crate::base::machine::Outcome;
 use crate::node::core::Core;
 use crate::node::monitoring::state::event_log::Kind;
 

@@ -11,35 +11,36 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::cluster_id::ClusterId;
+use quorate_base::command::{Batch, Command, CommandId};
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::BATCH_COMMANDS_MAX;
+use quorate_base::machine::Outcome;
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::chance::wall_ms;
+use quorate_session::partitions::map::{CONTROL_NODE, Control};
+use quorate_session::partitions::{Layout, ROOT_GROUP, group_name};
+use quorate_session::pending::Reply;
+use quorate_session::protocol::Write;
+use quorate_session::requests::{APPLICATION, Effect};
+use quorate_session::session::Consistency;
+use quorate_store::kv::remote_watch::Wanted;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::base::command::{Batch, Command, CommandId};
-use crate::base::error::{Code, Failure};
-use crate::base::limits::BATCH_COMMANDS_MAX;
-use crate::base::machine::Outcome;
-use crate::base::planted::{self, Defect};
-use crate::kv::remote_watch::Wanted;
 use crate::node::apply::placed::other_layout;
 use crate::node::backup::snapshot_export;
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::partitions::state::links::{Links, Report};
-use crate::node::peers::messages::{ClusterId, decode, encode};
+use crate::node::peers::messages::{decode, encode};
 use crate::node::peers::{Call, Kind, Raw, Target};
 use crate::node::reads;
 use crate::node::reads::state::read_queue::Then;
 use crate::node::reads::state::unread;
-use crate::node::requests::{APPLICATION, Effect};
 use crate::node::writes::client_commands;
-use crate::node::writes::state::pending::Reply;
 use crate::node::writes::state::result_cache;
-use crate::partitions::map::{CONTROL_NODE, Control};
-use crate::partitions::{Layout, ROOT_GROUP, group_name};
-use crate::protocol::Write;
-use crate::runtime::chance::wall_ms;
-use crate::session::Consistency;
 
 /// A replica is ready if its apply lag is at most this many entries.
 pub const READY_ENTRIES: u64 = 64;
@@ -66,7 +67,7 @@ pub enum Request {
     Leads(u16),
     /// → an [`Executed`] for each command, once they are applied.
     Execute(u16, Batch),
-    /// → [`Changes`](crate::kv::remote_watch::Changes) and seals, as soon as there are changes, or after a heartbeat.
+    /// → [`Changes`](quorate_store::kv::remote_watch::Changes) and seals, as soon as there are changes, or after a heartbeat.
     Changes(u16, Wanted),
     /// → the replica's run and the answer. A local read may go to any replica.
     Read(u16, Reading),
@@ -78,7 +79,7 @@ pub enum Request {
     /// cannot decode this request, and so cannot commit commands that it does not understand.
     /// Only the named group executes it: after a recovery, the partition no longer recognises all duplicates.
     ExecuteV2(u16, Option<ClusterId>, Batch),
-    /// The write of the client with this id, checked by its gateway → [`Written`](crate::protocol::Written).
+    /// The write of the client with this id, checked by its gateway → [`Written`](quorate_session::protocol::Written).
     Client(u16, u64, Write),
     /// A step for the export with this id → see [`snapshot_export::step`].
     Backup(u16, u64, snapshot_export::Step),

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::ReadPolicy;
+use quorate_base::error::Failure;
+use quorate_base::machine::Outcome;
+use quorate_base::runtime::durable::blocking;
+use quorate_session::partitions::group_name;
 use tokio::time::timeout;
 
-use crate::base::error::Failure;
-use crate::base::machine::Outcome;
 use crate::node::core::Core;
 use crate::node::partitions::state::split_report::SplitReport;
 use crate::node::reads;
-use crate::partitions::group_name;
-use crate::runtime::durable::blocking;
 
 /// A linearizable read that bypasses the reading thread, where it would delay the application's reads.
 pub async fn query(replica: &Arc<Core>, query: Bytes) -> Outcome {

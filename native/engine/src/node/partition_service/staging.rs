@@ -4,23 +4,24 @@
 use std::io::Read;
 use std::path::Path;
 
+use quorate_base::cluster_id::ClusterId;
+use quorate_base::datadir::ReplicaDirs;
+use quorate_base::error::{Code, Failure};
+use quorate_base::revision;
+use quorate_base::runtime::chance::wall_ms;
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::consensus::log::OfflineLog;
+use quorate_raft::raft_types::{LeaderId, LogId, SnapshotMeta};
+use quorate_raft::snapshot::{SnapshotDir, open_whole};
+use quorate_session::partitions::{Routes, Survivor, group_name};
+use quorate_store::kv;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use crate::base::error::{Code, Failure};
-use crate::base::revision;
-use crate::consensus::log::OfflineLog;
-use crate::datadir::ReplicaDirs;
-use crate::kv;
 use crate::node::apply::bookkeeping::Books;
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
-use crate::node::peers::messages::ClusterId;
-use crate::partitions::{Routes, Survivor, backup, group_name};
-use crate::raft_types::{LeaderId, LogId, SnapshotMeta};
-use crate::runtime::chance::wall_ms;
-use crate::runtime::durable::blocking;
-use crate::snapshot::{SnapshotDir, open_whole};
+use crate::partitions::backup;
 
 /// The group that a recovery creates.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use quorate_base::error::{Code, Failure};
+use quorate_session::partitions::map::{Control, Map, Partition};
+use quorate_session::partitions::placement::{self, Health};
 use tokio::time::{Instant, sleep};
 
 use super::{calls, survey};
-use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::membership;
 use crate::node::membership::leaving;
@@ -15,8 +17,6 @@ use crate::node::monitoring::state::problems::Problem;
 use crate::node::partitions::state::links::Links;
 use crate::node::peers::messages::Change;
 use crate::node::space::reclaiming::members;
-use crate::partitions::map::{Control, Map, Partition};
-use crate::partitions::placement::{self, Health};
 
 /// Applies a membership `change`. A server is drained before it is removed; adding it again cancels the drain. Fails as
 /// [`membership::change`].

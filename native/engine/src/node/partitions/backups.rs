@@ -12,14 +12,20 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes};
 use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
+use quorate_base::codec::Reader;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::Outcome;
+use quorate_base::meter::Counter;
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::chance::random_u64;
+use quorate_base::runtime::durable::blocking;
+use quorate_base::runtime::pipe::{PipeWriter, pipe};
+use quorate_raft::snapshot::SnapshotWriter;
+use quorate_session::partitions::ROOT_GROUP;
+use quorate_session::partitions::map::Map;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::calls;
-use crate::base::codec::Reader;
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
-use crate::base::meter::Counter;
-use crate::base::planted::{self, Defect};
 use crate::node::apply::apply_queue::FrozenState;
 use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::freezing;
@@ -28,13 +34,7 @@ use crate::node::backup::state::exports::{Export as Kept, IDLE};
 use crate::node::core::Core;
 use crate::node::partition_service::Request;
 use crate::node::peers::messages::decode;
-use crate::partitions::ROOT_GROUP;
 use crate::partitions::backup::{self, Head};
-use crate::partitions::map::Map;
-use crate::runtime::chance::random_u64;
-use crate::runtime::durable::blocking;
-use crate::runtime::pipe::{PipeWriter, pipe};
-use crate::snapshot::SnapshotWriter;
 
 /// How long a group may be without a leader before the backup fails.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,7 +46,7 @@ const PAUSES_MS: [u16; 12] = [1_000, 1_000, 2_000, 2_000, 3_000, 3_000, 4_000, 4
 /// The index and the file of a backup.
 type Saved = (u64, PathBuf);
 
-/// Answers the open request `ticket` as [`crate::session::Kind::Backup`] says, unless it times out.
+/// Answers the open request `ticket` as [`quorate_session::session::Kind::Backup`] says, unless it times out.
 pub async fn serve(core: Arc<Core>, ticket: u64, may_stream: bool) {
     let Some(deadline) = core.requests.deadline(ticket) else { return };
     let stream = Stream { ticket, pipe: Mutex::default() };
@@ -99,7 +99,7 @@ async fn stream_undivided(core: &Core) -> Outcome {
     Ok(streamed(index, id))
 }
 
-/// Serves [`crate::session::Op::ReadBackup`]. Blocks.
+/// Serves [`quorate_session::session::Op::ReadBackup`]. Blocks.
 pub fn read(core: &Core, body: Bytes) -> Result<Vec<u8>, Failure> {
     let exports = &core.applier.links.exports;
     let mut body = Reader::new(body);

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::ReadPolicy;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::Outcome;
+use quorate_session::partitions::map::{Control, Map};
 use tokio::time::{sleep, timeout};
 
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
 use crate::node::backup::snapshot_export::Step;
 use crate::node::core::Core;
 use crate::node::partition_service::{self, AskPartitions, Request};
@@ -18,7 +19,6 @@ use crate::node::partitions::state::links::Link;
 use crate::node::peers::messages::decode;
 use crate::node::peers::{Raw, Target, ask_via, members};
 use crate::node::reads;
-use crate::partitions::map::{Control, Map};
 
 /// The pause after a call that failed.
 pub const RETRY: Duration = Duration::from_millis(20);
@@ -29,7 +29,7 @@ pub fn address(core: &Core, server: &str) -> Result<String, Failure> {
     address.ok_or_else(|| Failure::new(Code::Unavailable, format!("There is no member {server:?} to ask.")))
 }
 
-/// Asks `server`, which may be this one. Fails as [`crate::transport::Peers::call`].
+/// Asks `server`, which may be this one. Fails as [`quorate_raft::transport::Peers::call`].
 pub async fn call(core: &Arc<Core>, server: &str, request: Request, within: Duration) -> Outcome {
     if server == core.config.name {
         return timeout(within, partition_service::answer(core, request)).await.map_err(|_| Failure::not_leader())?;

@@ -7,9 +7,8 @@
 
 use std::time::Duration;
 
+use quorate_base::runtime::cooldown::Cooldown;
 use tokio::time::Instant;
-
-use crate::runtime::cooldown::Cooldown;
 
 /// The wait after the second loss, in periods.
 const HOLD_MIN: u32 = 4;

@@ -1,4 +1,4 @@
-//! Runs a partitioned key-value store ([`crate::partitions`]). Each is a named group on some of the servers.
+//! Runs a partitioned key-value store ([`quorate_session::partitions`]). Each is a named group on some of the servers.
 //!
 //! Every node is a client of all partitions, through their leaders: `writing`, `reading`, `scan`, `watching`,
 //! `backups`. It starts and deletes its local `replicas` to match the map. A partition's leader aligns its membership
@@ -27,9 +27,9 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorate_base::error::Failure;
 use tokio::runtime::Handle;
 
-use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::partitions::state::links::{Link, Links};

@@ -7,17 +7,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
+use quorate_base::codec::Reader;
+use quorate_base::command::CLIENT_INCARNATIONS;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::READS_MAX;
+use quorate_base::machine::Outcome;
+use quorate_base::planted::{self, Defect};
+use quorate_session::partitions::map::user;
+use quorate_session::partitions::{ROOT_GROUP, Routes, end_of, group_name};
+use quorate_session::requests::APPLICATION;
+use quorate_session::session::Consistency;
+use quorate_store::kv::op::{Barrier, CountAnswer, Read, ScanAnswer, revision_read, scoped_revision_read, with_splits};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{calls, scan, watching};
-use crate::base::codec::Reader;
-use crate::base::command::CLIENT_INCARNATIONS;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::READS_MAX;
-use crate::base::machine::Outcome;
-use crate::base::planted::{self, Defect};
-use crate::kv::op::{Barrier, CountAnswer, Read, ScanAnswer, revision_read, scoped_revision_read, with_splits};
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::partition_service::{self, Reading, Request};
@@ -27,10 +31,6 @@ use crate::node::reads;
 use crate::node::reads::state::read_queue::{Then, Waiting};
 use crate::node::reads::state::unread;
 use crate::node::report::partitions::is_down;
-use crate::node::requests::APPLICATION;
-use crate::partitions::map::user;
-use crate::partitions::{ROOT_GROUP, Routes, end_of, group_name};
-use crate::session::Consistency;
 
 /// The longest pause before a read of locked keys is repeated.
 const LOCKED_PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -55,7 +55,7 @@ pub struct Answer {
 
 /// What a caller wants to know.
 pub enum Question {
-    /// An operation of [`crate::kv::op`].
+    /// An operation of [`quorate_store::kv::op`].
     Read(Bytes),
     /// An encoded [`Barrier`]: the revision of the partition with its key. Without a key: that of the root group, after
     /// all partitions were asked.

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
+use quorate_base::error::Failure;
+use quorate_session::partitions::map::{Control, Map};
+use quorate_session::partitions::placement::{self, Health, Servers, Zones};
 use tokio::time::{Instant, sleep};
 
 use super::{calls, survey};
-use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::membership;
 use crate::node::partitions::state::links::Links;
 use crate::node::peers::messages::Change;
 use crate::node::topology::zones;
-use crate::partitions::map::{Control, Map};
-use crate::partitions::placement::{self, Health, Servers, Zones};
 
 /// Runs until dropped.
 pub async fn run(core: &Arc<Core>, links: &Links) {

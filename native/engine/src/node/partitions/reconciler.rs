@@ -6,11 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::Failure;
+use quorate_base::runtime::aligned;
+use quorate_raft::raft_types::{Member, StoredMembership};
+use quorate_session::partitions::group_name;
+use quorate_session::partitions::map::{Control, Partition, Users, user};
 use tokio::time::{Instant, timeout};
 
 use super::calls;
 use super::failback::Failback;
-use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::leadership::succession::{self, Reason};
 use crate::node::leadership::watchdog;
@@ -20,10 +24,6 @@ use crate::node::partitions::state::links::{Links, Report};
 use crate::node::peers::messages::Change;
 use crate::node::report::partitions::reports;
 use crate::node::topology::zones;
-use crate::partitions::group_name;
-use crate::partitions::map::{Control, Partition, Users, user};
-use crate::raft_types::{Member, StoredMembership};
-use crate::runtime::aligned;
 
 /// How long to wait for a membership change before rereading the map. The change itself continues.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);

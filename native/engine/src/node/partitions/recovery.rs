@@ -9,20 +9,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
+use quorate_base::cluster_id::ClusterId;
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::chance::fill_random;
+use quorate_base::runtime::durable::blocking;
+use quorate_session::partitions::map::{Control, Map, Partition};
+use quorate_session::partitions::placement::Health;
+use quorate_session::partitions::recovery::Order;
+use quorate_session::partitions::{RECOVERY_WARNING, RecoverFrom, Survivor, Survivors};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{calls, survey};
-use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::partition_service::Request;
 use crate::node::partition_service::staging::{self, NewGroup, Source};
-use crate::node::peers::messages::{ClusterId, decode};
-use crate::partitions::map::{Control, Map, Partition};
-use crate::partitions::placement::Health;
-use crate::partitions::recovery::Order;
-use crate::partitions::{RECOVERY_WARNING, RecoverFrom, Survivor, Survivors};
-use crate::runtime::chance::fill_random;
-use crate::runtime::durable::blocking;
+use crate::node::peers::messages::decode;
 
 /// Exceeds the commands that an unpublished child can still get while it is being replaced.
 const REVISION_MARGIN: u64 = 10_000;

@@ -8,28 +8,28 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::cluster_id::ClusterId;
+use quorate_base::datadir::{self, group_dir};
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::Outcome;
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::durable::blocking;
+use quorate_session::config::NodeConfig;
+use quorate_session::observer::{LeaderEvent, Observer};
+use quorate_session::partitions::group_name;
+use quorate_session::partitions::map::{Control, Partition};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use super::{calls, recovery};
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
-use crate::base::planted::{self, Defect};
-use crate::config::NodeConfig;
-use crate::datadir::{self, group_dir};
 use crate::node::closing;
 use crate::node::core::Core;
 use crate::node::kind::Machine;
 use crate::node::launch::{self, Within};
-use crate::node::monitoring::state::observer::{LeaderEvent, Observer};
 use crate::node::partition_service::Request;
 use crate::node::partition_service::staging::{self, damage};
 use crate::node::partitions::state::links::Links;
-use crate::node::peers::messages::ClusterId;
-use crate::partitions::group_name;
-use crate::partitions::map::{Control, Partition};
-use crate::runtime::aligned;
-use crate::runtime::durable::blocking;
 
 /// The longest that a stored replica waits for the root group after a restart.
 const MAP_WAIT_MAX: Duration = Duration::from_secs(4);

@@ -10,21 +10,21 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::Outcome;
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::chance::random_u64;
+use quorate_session::partitions::ROOT_GROUP;
+use quorate_session::protocol::{Commands, Write, Written};
+use quorate_session::router::REQUIRED_VERSION;
+use quorate_store::kv::op::{TwoPhase, TxnId, Verdict, unpack};
 use tokio::time::{Instant, sleep_until};
 
 use super::calls;
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
-use crate::base::planted::{self, Defect};
-use crate::kv::op::{TwoPhase, TxnId, Verdict, unpack};
 use crate::node::core::Core;
 use crate::node::partition_service;
-use crate::node::router::REQUIRED_VERSION;
 use crate::node::writes::client_commands;
-use crate::partitions::ROOT_GROUP;
-use crate::protocol::{Commands, Write, Written};
-use crate::runtime::aligned;
-use crate::runtime::chance::random_u64;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The least time that a coordinator gets.

@@ -1,18 +1,18 @@
 //! Cross-partition scans: partitions are read in turn, each as a consistent view on one replica.
 
 use bytes::Bytes;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::TOURS_MAX;
+use quorate_base::machine::Outcome;
+use quorate_session::partitions::{ROOT_GROUP, Routes};
+use quorate_session::requests::FIRST_TICKET;
+use quorate_session::session::Consistency;
+use quorate_store::kv::op::{Read, WalkAnswer};
 
 use super::calls;
 use super::reading::{Answer, ReadContext};
-use crate::base::error::{Code, Failure};
-use crate::base::limits::TOURS_MAX;
-use crate::base::machine::Outcome;
-use crate::kv::op::{Read, WalkAnswer};
 use crate::node::partition_service::walk_lost;
 use crate::node::partitions::state::links::{OpenCursor, Scan};
-use crate::node::requests::FIRST_TICKET;
-use crate::partitions::{ROOT_GROUP, Routes};
-use crate::session::Consistency;
 
 /// The first page of a scan of `from..to`.
 pub async fn begin(context: &ReadContext<'_>, from: &[u8], to: &[u8], descending: bool) -> Outcome {

@@ -7,18 +7,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorate_base::error::Failure;
+use quorate_session::partitions::placement::{Health, Servers};
+use quorate_session::partitions::splits;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::calls;
-use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::partition_service::Request;
 use crate::node::partitions::state::links::{Heard, Links, Report};
 use crate::node::partitions::state::split_report::SplitReport;
 use crate::node::peers::messages::decode;
 use crate::node::report::partitions::{is_fresh, leader};
-use crate::partitions::placement::{Health, Servers};
-use crate::partitions::splits;
 
 /// Asks each server twice in an election timeout, unless it has yet to answer. Runs until dropped.
 pub async fn run(core: &Arc<Core>, links: &Links) {

@@ -6,16 +6,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorate_base::error::{Code, Failure};
+use quorate_session::routed_watches::{Standing, Subscriptions, WatchSource};
+use quorate_store::kv::remote_watch::{Changes, Wanted};
+use quorate_store::kv::{SealedRange, Watch, WatchSink};
 use tokio::time::{sleep, timeout};
 
 use super::calls;
-use crate::base::error::{Code, Failure};
-use crate::kv::remote_watch::{Changes, Wanted};
-use crate::kv::{SealedRange, Watch, WatchSink};
 use crate::node::core::Core;
 use crate::node::partition_service::Request;
 use crate::node::partitions::state::links::{Link, Links};
-use crate::node::partitions::state::routed_watches::{Standing, Subscriptions, WatchSource};
 use crate::node::peers::messages::decode;
 
 /// A watch, for [`crate::node::Node::unwatch`].

@@ -8,27 +8,27 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use quorate_base::command::{Batch, BatchBuilder};
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
+use quorate_session::coordination::keepalive::{Keepalive, more_than};
+use quorate_session::delivery;
+use quorate_session::partitions::map::user;
+use quorate_session::partitions::{ROOT_GROUP, Routes};
+use quorate_session::pending::{MAPPED, Pending, Reply};
+use quorate_session::router::{REQUIRED_VERSION, Sender};
+use quorate_store::kv::op::Txn;
 use tokio::time::{Instant, sleep};
 
 use super::{calls, watching};
-use crate::base::command::{Batch, BatchBuilder};
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
-use crate::coordination::keepalive::{Keepalive, more_than};
-use crate::kv::op::Txn;
-use crate::node::apply::applier;
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::partition_service::{self, Executed, Request};
 use crate::node::partitions::state::links::{Link, Links};
 use crate::node::peers::messages::decode;
-use crate::node::router::{REQUIRED_VERSION, Sender};
 use crate::node::topology::foreign;
 use crate::node::writes::keepalive;
 use crate::node::writes::renewals::{self, Owner, Renewal};
-use crate::node::writes::state::pending::{MAPPED, Pending, Reply};
-use crate::partitions::map::user;
-use crate::partitions::{ROOT_GROUP, Routes};
 
 /// Accepts a command for the key-value store, and returns its ticket. Fails as [`crate::node::Node::submit`].
 pub fn submit(core: &Core, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
@@ -118,17 +118,17 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
         // Commands that found no leader were never sent, and their callers learn that.
         let leader = calls::leader(link).await;
         if let Some(failure) = foreign::refusal(core) {
-            applier::deliver(link.pending.refuse_unsent(&failure), core.observer.as_ref());
+            delivery::deliver(link.pending.refuse_unsent(&failure), core.observer.as_ref());
         }
         let current = core.map().and_then(|map| map.partition(link.number)?.cluster);
         // A recovered partition may have forgotten a command whose effect a split has carried elsewhere.
         if std::mem::replace(&mut group, current).is_some_and(|former| Some(former) != current) {
             let message = "The partition was recovered, so the command may or may not have taken effect. Read the data \
                            to find out.";
-            applier::deliver(link.pending.abandon_sent(&Failure::new(Code::Timeout, message)), core.observer.as_ref());
+            delivery::deliver(link.pending.abandon_sent(&Failure::new(Code::Timeout, message)), core.observer.as_ref());
         }
         let next = async {
-            applier::deliver(link.pending.refuse_growth(), core.observer.as_ref());
+            delivery::deliver(link.pending.refuse_growth(), core.observer.as_ref());
             let mut batch = BatchBuilder::default();
             match link.pending.take(BATCH_COMMANDS_MAX, BATCH_BYTES_MAX, Instant::now(), &mut batch) {
                 Some(_) => send(core, link, &leader, group, batch.finish(0, 0)).await.map(|()| true),
@@ -163,7 +163,7 @@ async fn send(
     watching::advance_read_floor(core, link, executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0)).await;
     let failure = |(code, message)| Failure::new(Code::of(code).unwrap_or(Code::Internal), message);
     let outcomes = executed.into_iter().map(|(sequence, index, result)| (sequence, index, result.map_err(failure)));
-    applier::deliver(link.pending.resolve(outcomes), core.observer.as_ref());
+    delivery::deliver(link.pending.resolve(outcomes), core.observer.as_ref());
     Ok(())
 }
 

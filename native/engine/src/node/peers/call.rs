@@ -1,12 +1,12 @@
 //! What defines a call, and how its messages are encoded.
 
 use bytes::Bytes;
+use quorate_base::error::Failure;
+use quorate_base::machine::Outcome;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Kind;
-use crate::base::error::Failure;
-use crate::base::machine::Outcome;
 use crate::node::peers::messages;
 
 /// A request that one member sends to another, and its response.

@@ -1,10 +1,10 @@
 //! The calls that several subjects use.
 
 use bytes::Bytes;
+use quorate_base::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 
 use super::{Body, Call, Kind, Pool, Raw};
-use crate::base::error::{Code, Failure};
 use crate::node::peers::messages::{About, Change, Trial};
 
 /// Asks a server who it is.

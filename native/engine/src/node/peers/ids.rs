@@ -1,11 +1,4 @@
-//! How clusters and their founders are identified.
-
-use super::messages::ClusterId;
-
-/// The beginning of a cluster id, enough for a person to tell two apart.
-pub fn short(cluster: &ClusterId) -> String {
-    cluster.iter().take(4).map(|byte| format!("{byte:02x}")).collect()
-}
+//! How the founders of a cluster are identified.
 
 /// The raft id of a founding member: FNV-1a of its name, never 0.
 pub fn hash(name: &str) -> u64 {

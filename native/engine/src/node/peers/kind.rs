@@ -1,7 +1,7 @@
 //! The number of each call on the wire, and the release that introduced it.
 
-use crate::base::error::Failure;
-use crate::base::numbered::numbered;
+use quorate_base::error::Failure;
+use quorate_base::numbered::numbered;
 
 numbered! {
     "call of kind",
@@ -94,9 +94,10 @@ impl Kind {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::cluster_version::CLUSTER_VERSION;
+    use quorate_raft::consensus::network::is_consensus_call;
+
     use super::*;
-    use crate::base::cluster_version::CLUSTER_VERSION;
-    use crate::consensus::network::is_consensus_call;
 
     #[test]
     fn released_calls_keep_their_numbers_and_releases() {

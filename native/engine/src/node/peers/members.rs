@@ -3,9 +3,10 @@
 //! The caller chooses the membership: the committed one (`Shared::membership`), which is known even while the
 //! consensus core is stopped, or Raft's latest, which includes a change that may still be undone.
 
+use quorate_raft::raft_types::{Member, StoredMembership};
+use quorate_session::config::NodeConfig;
+
 use super::Target;
-use crate::config::NodeConfig;
-use crate::raft_types::{Member, StoredMembership};
 
 /// A member, and how this node reaches it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::cluster_id::ClusterId;
+use quorate_base::error::{Code, Failure};
+use quorate_raft::raft_types::{LogId, Member, StoredMembership};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-
-use crate::base::error::{Code, Failure};
-use crate::raft_types::{LogId, Member, StoredMembership};
-
-/// Identifies a cluster; chosen at random when the cluster is founded.
-pub type ClusterId = [u8; 16];
 
 /// What a quorum's disks and links must achieve, see `leadership::trial`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,7 +91,7 @@ pub struct Facts {
     /// The newest start that it has seen of each other member.
     pub seen: BTreeMap<u64, u64>,
     /// Its last membership, committed or not.
-    #[serde(with = "crate::raft_types::encoding")]
+    #[serde(with = "quorate_raft::raft_types::encoding")]
     pub membership: StoredMembership,
 }
 
@@ -201,7 +198,7 @@ pub enum Change {
         /// Fail unless it is still a member.
         if_member: bool,
         /// The last entry that it has applied.
-        #[serde(with = "crate::raft_types::encoding")]
+        #[serde(with = "quorate_raft::raft_types::encoding")]
         applied: Option<LogId>,
     },
     /// Remove the member if it is a read replica that no longer runs.

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, JoinAll, join_all};
+use quorate_base::error::{Code, Failure};
+use quorate_raft::transport::Peers;
+use quorate_raft::transport::carried::Carried;
+use quorate_raft::transport::relay::Relayed;
 
 use super::{Body, Call, Pool};
-use crate::base::error::{Code, Failure};
-use crate::transport::Peers;
-use crate::transport::carried::Carried;
-use crate::transport::relay::Relayed;
 
 /// The receiver of a call.
 #[derive(Clone, Copy, Debug)]

@@ -9,20 +9,20 @@ use std::time::Duration;
 use bytes::BufMut;
 use futures_util::FutureExt;
 use openraft::ReadPolicy;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine_version::BARRIER_KEY;
+use quorate_base::planted::{self, Defect};
+use quorate_session::session::Consistency;
+use quorate_store::kv::op::Barrier;
 use tokio::time::timeout;
 
 use super::rounds;
-use crate::base::error::{Code, Failure};
-use crate::base::machine_version::BARRIER_KEY;
-use crate::base::planted::{self, Defect};
-use crate::kv::op::Barrier;
 use crate::node::core::Core;
 use crate::node::leadership::state::view::Leader;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::peers::Target;
 use crate::node::peers::calls::{LogIndex, ReadIndex, ReadIndexRequest};
 use crate::node::reads::state::read_queue::{Then, Waiting};
-use crate::session::Consistency;
 
 /// The wait before a failed barrier or read is tried again.
 pub(super) const RETRY: Duration = Duration::from_millis(20);

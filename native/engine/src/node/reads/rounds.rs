@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use openraft::vote::RaftLeaderId;
 use openraft::{ReadPolicy, ServerState};
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::chance::Moment;
+use quorate_raft::consensus::network::{HEAD_START, LeaderState, confirm, hands_over};
+use quorate_raft::raft_types::{LeaderId, LogId};
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
-use crate::consensus::network::{HEAD_START, LeaderState, confirm, hands_over};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::state::lease::LeaderLease;
-use crate::raft_types::{LeaderId, LogId};
-use crate::runtime::chance::Moment;
 
 /// Under load, rounds are a third of the cost of reads. So in between, they ask only the majority that answered first.
 const ASK_ALL_INTERVAL: Duration = Duration::from_millis(20);
@@ -106,8 +106,9 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
 
+    use quorate_base::runtime::chance::{Chance, enter};
+
     use super::*;
-    use crate::runtime::chance::{Chance, enter};
 
     /// A machine that was suspended for so many ms.
     struct Sleeper(AtomicU64);

@@ -1,4 +1,4 @@
-//! Renews the lease on the tokens (see [`crate::access`]), and answers the host's requests about them. A node whose
+//! Renews the lease on the tokens (see [`quorate_session::access`]), and answers the host's requests about them. A node whose
 //! tokens nobody asks for does nothing here.
 
 use std::sync::Arc;
@@ -7,22 +7,22 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
 use openraft::ReadPolicy;
+use quorate_base::codec::Reader;
+use quorate_base::error::Failure;
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::chance::Moment;
+use quorate_session::access::{Confirmation, RENEWAL, TOKENS_PREFIX, Tokens};
+use quorate_session::pending::Reply;
+use quorate_session::requests::Effect;
+use quorate_session::session::Consistency;
+use quorate_store::kv::op::{Read, ScanAnswer, ScanEntry};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::access::{Confirmation, RENEWAL, TOKENS_PREFIX, Tokens};
-use crate::base::codec::Reader;
-use crate::base::error::Failure;
-use crate::base::planted::{self, Defect};
-use crate::kv::op::{Read, ScanAnswer, ScanEntry};
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::reads;
 use crate::node::reads::state::read_queue::{Then, Waiting};
-use crate::node::requests::Effect;
-use crate::node::writes::state::pending::Reply;
-use crate::runtime::chance::Moment;
-use crate::session::Consistency;
 
 const RETRY: Duration = Duration::from_millis(50);
 
@@ -109,7 +109,7 @@ async fn read_stored(core: &Core) -> Result<Vec<ScanEntry>, Failure> {
     Ok(stored)
 }
 
-/// See [`crate::session::Kind::ConfirmTokens`].
+/// See [`quorate_session::session::Kind::ConfirmTokens`].
 pub fn confirm(core: &Core, ticket: u64) {
     let lease = &core.clients.lease;
     if lease.current().is_some() {
@@ -136,7 +136,7 @@ fn answer_host(core: &Core) {
     lease.waiting.lock().append(&mut waiting);
 }
 
-/// See [`crate::session::Op::Tokens`].
+/// See [`quorate_session::session::Op::Tokens`].
 pub fn list(core: &Core, body: Bytes) -> Result<Vec<u8>, Failure> {
     let lease = &core.clients.lease;
     let mut reader = Reader::new(body);
@@ -152,7 +152,7 @@ pub fn list(core: &Core, body: Bytes) -> Result<Vec<u8>, Failure> {
     Ok(out)
 }
 
-/// See [`crate::session::Op::Authorize`].
+/// See [`quorate_session::session::Op::Authorize`].
 pub fn authorize(core: &Core, body: Bytes) -> Result<Vec<u8>, Failure> {
     let mut reader = Reader::new(body);
     let hash = reader.bytes()?;

@@ -6,22 +6,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::chance::is_inline;
+use quorate_base::runtime::delays::Stage;
+use quorate_base::runtime::worker::{Worker, pause};
+use quorate_session::delivery::deliver;
+use quorate_session::pending::Due;
+use quorate_store::kv::op::{Read, open_envelope};
+use quorate_store::kv::{Counting, KvReader};
 use tokio::time::Instant;
 
 use super::barriers::{RETRY, reroute};
-use crate::base::error::{Code, Failure};
-use crate::kv::op::{Read, open_envelope};
-use crate::kv::{Counting, KvReader};
-use crate::node::apply::applier::deliver;
 use crate::node::core::Core;
 use crate::node::reads::state::read_lanes::Lane;
 use crate::node::reads::state::read_queue::{Then, Waiting};
 use crate::node::reads::state::unread::{self, Charge};
 use crate::node::space::reclaiming::fetch;
-use crate::node::writes::state::pending::Due;
-use crate::runtime::chance::is_inline;
-use crate::runtime::delays::Stage;
-use crate::runtime::worker::{Worker, pause};
 
 /// Answers wait for the gets that are queued behind them, up to this number and this long.
 const ANSWERS_MAX: usize = 64;

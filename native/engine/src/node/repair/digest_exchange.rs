@@ -7,16 +7,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::raft_types::StoredMembership;
+use quorate_session::delivery;
+use quorate_session::observer::StateProblem;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
-use crate::node::apply::applier;
 use crate::node::apply::apply_queue::Work;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::apply::shared::Progress;
 use crate::node::core::Core;
-use crate::node::monitoring::state::observer::StateProblem;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::peers::calls::Ping;
 use crate::node::peers::messages::encode;
@@ -24,9 +27,6 @@ use crate::node::peers::{Body, Call, Kind, Target, members};
 use crate::node::repair::rebuild;
 use crate::node::repair::state::divergence::{Diverged, Range, Report};
 use crate::node::topology::machine_check;
-use crate::raft_types::StoredMembership;
-use crate::runtime::aligned;
-use crate::runtime::durable::blocking;
 
 /// How often to check whether there is work; new digests are sent at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -258,7 +258,7 @@ fn report(core: &Core, former: &[Diverged], diverged: &[Diverged]) {
     let message = sentence(mine, remedy(core));
     core.problems.set(Problem::Diverged, Failure::new(Code::StateMachine, message.clone()));
     if former.iter().all(|one| one.node != me) {
-        applier::contain("The observer", || core.observer.state_problem(StateProblem::Diverged, &message));
+        delivery::contain("The observer", || core.observer.state_problem(StateProblem::Diverged, &message));
     }
 }
 

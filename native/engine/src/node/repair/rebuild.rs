@@ -11,11 +11,15 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::chance::random_u64;
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::raft_types::Member;
+use quorate_raft::snapshot::OpenSnapshot;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::base::error::{Code, Failure};
 use crate::node::apply::apply_queue::{Hold, Replacement, Work};
 use crate::node::apply::machine_code::no_initial_state;
 use crate::node::core::Core;
@@ -23,10 +27,6 @@ use crate::node::leadership::succession::{self, Reason};
 use crate::node::peers::{Call, Kind, Pool, Raw, Target};
 use crate::node::repair::digest_exchange::{peer_version, state_replaced};
 use crate::node::repair::state::divergence::Expected;
-use crate::raft_types::Member;
-use crate::runtime::chance::random_u64;
-use crate::runtime::durable::blocking;
-use crate::snapshot::OpenSnapshot;
 
 /// How long a leadership transfer may take.
 const HAND_OVER: Duration = Duration::from_secs(10);

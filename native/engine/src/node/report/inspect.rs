@@ -5,13 +5,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::cluster_id::ClusterId;
+use quorate_base::error::Failure;
+use quorate_raft::raft_types::encoding::Encoding;
+use quorate_raft::raft_types::{Entry, LogId, Member};
+use quorate_session::observer::Role;
 
-use crate::base::error::Failure;
 use crate::node::core::Core;
-use crate::node::monitoring::state::observer::Role;
-use crate::node::peers::messages::{ClusterId, encode};
-use crate::raft_types::encoding::Encoding;
-use crate::raft_types::{Entry, LogId, Member};
+use crate::node::peers::messages::encode;
 
 /// A node's consensus state at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +71,7 @@ pub struct LogEntry {
     pub log_id: LogId,
     /// Its kind.
     pub kind: EntryKind,
-    /// Its content: the batch of commands ([`crate::base::command::Batch`]), or the encoded membership.
+    /// Its content: the batch of commands ([`quorate_base::command::Batch`]), or the encoded membership.
     pub content: Bytes,
 }
 

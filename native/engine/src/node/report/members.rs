@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::edn::Edn;
-use crate::base::error::{Code, Failure};
+use quorate_base::edn::Edn;
+use quorate_base::error::{Code, Failure};
+
 use crate::node::core::Core;
 use crate::node::peers::calls::{MemberReport, ReportStatus};
 use crate::node::report::status;
@@ -13,7 +14,7 @@ use crate::node::service;
 const URL_BYTES_MAX: usize = 2048;
 const CALL_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// Parses the body of [`crate::session::Op::Advertise`]. Fails with `Invalid`.
+/// Parses the body of [`quorate_session::session::Op::Advertise`]. Fails with `Invalid`.
 pub fn parse_url(body: &[u8]) -> Result<Option<String>, Failure> {
     let url = std::str::from_utf8(body).ok().filter(|url| url.len() <= URL_BYTES_MAX).ok_or_else(|| {
         Failure::invalid(format!("The advertised URL must be at most {URL_BYTES_MAX} bytes of UTF-8."))
@@ -27,7 +28,7 @@ pub fn local(core: &Core) -> MemberReport {
     MemberReport { url, status: status::status(core).to_string() }
 }
 
-/// Completes `ticket` as [`crate::session::Kind::MemberReports`] describes.
+/// Completes `ticket` as [`quorate_session::session::Kind::MemberReports`] describes.
 pub async fn collect(core: Arc<Core>, ticket: u64) {
     let about = service::about(&core);
     let others = Vec::from_iter(about.members.iter().filter(|(id, _)| *id != about.node));

@@ -4,19 +4,19 @@ use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::memory;
+use quorate_base::runtime::chance::wall_ms;
+use quorate_session::observer::Role;
 
-use crate::base::memory;
 use crate::node::backup::last_backup;
 use crate::node::core::Core;
 use crate::node::leadership::{quorum, watchdog};
 use crate::node::monitoring::resources;
-use crate::node::monitoring::state::observer::Role;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::report::families::Families;
 use crate::node::report::usage::usage;
 use crate::node::report::{partitions, splits};
 use crate::node::topology::zones;
-use crate::runtime::chance::wall_ms;
 
 /// All metrics; times in seconds, sizes in bytes, as Prometheus wants it. A node's text has those of its groups, too, with a label.
 pub fn text(core: &Core) -> String {
@@ -265,7 +265,8 @@ fn consensus(core: &Core, out: &mut String) {
     let Some(running) = core.running.read().clone() else { return };
     let data = running.raft.data_metrics();
     let data = data.borrow_watched();
-    let number = |log_id: &Option<crate::raft_types::LogId>| log_id.as_ref().map_or(0.0, |log_id| log_id.index as f64);
+    let number =
+        |log_id: &Option<quorate_raft::raft_types::LogId>| log_id.as_ref().map_or(0.0, |log_id| log_id.index as f64);
     gauge(out, "quorate_last_log_index", "Index of the newest log entry.", number(&data.last_log));
     gauge(out, "quorate_committed_log_index", "Index of the newest committed entry.", number(&data.cluster_committed));
     gauge(out, "quorate_purged_log_index", "Index of the newest purged entry.", number(&data.purged));

@@ -4,7 +4,6 @@ mod families;
 pub mod inspect;
 pub mod members;
 pub mod metrics;
-pub mod parameters;
 pub mod partitions;
 pub mod splits;
 pub mod status;

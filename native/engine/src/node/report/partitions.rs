@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_session::partitions::{PartitionStatus, group_name};
+
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::partitions::state::links::{Heard, Link, Links, Report};
-use crate::partitions::{PartitionStatus, group_name};
 
 /// Whether a server has answered lately.
 pub fn is_fresh(core: &Core, heard: &Heard) -> bool {

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use quorate_session::partitions::splits::Phase;
+use quorate_session::partitions::{ROOT_GROUP, group_name};
+
 use crate::node::core::Core;
 use crate::node::partitions::state::split_report::SplitReport;
 use crate::node::report::partitions::{is_fresh, leader};
-use crate::partitions::splits::Phase;
-use crate::partitions::{ROOT_GROUP, SplitStatus, group_name};
+use crate::partitions::SplitStatus;
 
 /// What `pick` finds in the reports of the servers that answer.
 fn reported<T>(core: &Core, pick: impl Fn(&SplitReport) -> Option<T>) -> Vec<T> {

@@ -8,27 +8,27 @@ use std::time::Duration;
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftDataMetrics;
+use quorate_base::cluster_id::short;
+use quorate_base::edn::{Edn, vector};
+use quorate_base::runtime::chance::wall_ms;
+use quorate_raft::raft_types::TypeConfig;
+use quorate_session::observer::Role;
+use quorate_session::partitions::{GROUP_PREFIX, group_name};
 
 use self::types::{
     CertificateStatus, ClientPortStatus, Election, ForeignPeer, LocalReplica, LogStatus, MachineVersionStatus,
     MemberStatus, PlacedPartition, Placement, QuotaStatus, Status,
 };
-use crate::base::edn::{Edn, vector};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::backup::last_backup;
 use crate::node::core::Core;
 use crate::node::leadership::state::view::Leader;
 use crate::node::leadership::{quorum, watchdog};
-use crate::node::monitoring::state::observer::{LeaderEvent, Role};
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::monitoring::{resources, snapshot_transfers};
-use crate::node::peers::ids::short;
 use crate::node::report::usage::usage;
 use crate::node::report::{partitions, splits};
 use crate::node::topology::{foreign, zones};
-use crate::partitions::{GROUP_PREFIX, group_name};
-use crate::raft_types::TypeConfig;
-use crate::runtime::chance::wall_ms;
 
 /// How many client connections the status lists.
 const CONNECTIONS_LISTED: usize = 100;
@@ -265,24 +265,4 @@ pub fn events(core: &Core) -> String {
             .text("text", &event.text)
             .end()
     }))
-}
-
-/// A leader event as an EDN map.
-pub fn leader_event(server: &str, event: &LeaderEvent) -> String {
-    let kind = match (event.old_role, event.new_role) {
-        (old, new) if old == new => "leader-change",
-        (_, Role::Leader) => "become-leader",
-        (_, Role::Follower | Role::Learner) => "become-follower",
-        _ => "role-change",
-    };
-    Edn::map()
-        .keyword("event", kind)
-        .keyword("cause", event.cause)
-        .text_or_nil("old-leader", event.old_leader.as_deref())
-        .text_or_nil("new-leader", event.new_leader.as_deref())
-        .text("server", server)
-        .raw("term", event.term)
-        .keyword("old-role", event.old_role.name())
-        .keyword("role", event.new_role.name())
-        .end()
 }

@@ -1,6 +1,7 @@
 //! The size of a store on this server.
 
-use crate::kv::Usage;
+use quorate_store::kv::Usage;
+
 use crate::node::core::Core;
 
 /// The sum over the store's local replicas. `None` for other machines, and for a partition, which its root includes.

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
-use crate::base::meter::Phase;
-use crate::datadir;
+use quorate_base::datadir;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::Outcome;
+use quorate_base::meter::Phase;
+use quorate_base::runtime::durable::blocking;
+use quorate_session::partitions::group_name;
+
 use crate::node::apply::snapshots::Compacting;
 use crate::node::core::Core;
 use crate::node::space::reclaiming::steps::{self, PURGE_TIMEOUT, wait_until};
-use crate::partitions::group_name;
-use crate::runtime::durable::blocking;
 
 /// How long to wait for a node that is still starting.
 const START_TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,19 +10,19 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX};
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::aligned;
+use quorate_store::kv::op::Shortage;
 use tokio::time::{sleep, sleep_until, timeout};
 
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX};
-use crate::base::planted::{self, Defect};
-use crate::kv::op::Shortage;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::quorum::Voters;
 use crate::node::peers::{Call, Kind, Target};
 use crate::node::space::state::capacity::{Assessment, Room};
 use crate::node::space::state::write_budget::{Limit, WriteBudget};
-use crate::runtime::aligned;
 
 /// How often to ask while this server is running out of room, or a voter does not answer.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -5,21 +5,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use quorate_base::error::Failure;
+use quorate_base::machine::Outcome;
+use quorate_base::meter::Phase;
+use quorate_session::partitions::recovery::Order;
+use quorate_session::partitions::{PartitionStatus, RecoverFrom, SplitOptions, Survivors};
+use quorate_session::requests::Effect;
 
 use super::Node;
-use crate::base::error::Failure;
-use crate::base::machine::Outcome;
-use crate::base::meter::Phase;
 use crate::node::core::Core;
 use crate::node::partitions::split::requests::{self, SplitRequest};
 use crate::node::partitions::{admin, backups, recovery};
 use crate::node::peers::messages::{Change, decode, encode};
 use crate::node::repair::rebuild;
 use crate::node::report::members;
-use crate::node::requests::Effect;
 use crate::node::space::compaction;
-use crate::partitions::recovery::Order;
-use crate::partitions::{PartitionStatus, RecoverFrom, SplitOptions, SplitStatus, Survivors};
+use crate::partitions::SplitStatus;
 
 impl Node {
     /// The partitions of the store; none if it is not divided.
@@ -153,7 +154,7 @@ impl Node {
     }
 
     /// Gives partition `number`, which has permanently lost its quorum, a new group with the data `from`; see
-    /// [`crate::partitions::RECOVERY_WARNING`]. Its revisions continue above `revision`, or above one derived from the
+    /// [`quorate_session::partitions::RECOVERY_WARNING`]. Its revisions continue above `revision`, or above one derived from the
     /// clock. Returns the former [`Node::survivors`] once it has a leader. Also fails with `Invalid` if it has a leader
     /// or no such survivor, with `Corrupt`, `Io`, and with `Timeout`, after which the recovery may go on.
     pub fn recover_partition(

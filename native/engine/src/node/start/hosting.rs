@@ -5,16 +5,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use quorate_base::command::CommandId;
+use quorate_base::error::Failure;
+use quorate_base::machine::Outcome;
+use quorate_session::pending::{Reply, later};
+use quorate_session::requests::Effect;
+use quorate_session::session::Polled;
 
 use super::Node;
-use crate::base::command::CommandId;
-use crate::base::error::Failure;
-use crate::base::machine::Outcome;
 use crate::hosted::Host;
 use crate::node::machine::readers;
-use crate::node::requests::Effect;
-use crate::node::writes::state::pending::{Reply, later};
-use crate::session::Polled;
 
 impl Node {
     fn host(&self) -> Result<&Host, Failure> {
@@ -25,7 +25,7 @@ impl Node {
     /// For the host of a hosted machine: polls its records and reports how far it has applied, see [`Session::poll`].
     /// Returns `Closed` if the machine is not hosted.
     ///
-    /// [`Session::poll`]: crate::session::Session::poll
+    /// [`Session::poll`]: quorate_session::session::Session::poll
     pub fn poll_host(&self, out: &mut [u8], acknowledged: u64, wait: Duration) -> Polled {
         let Some(host) = &self.core.host else { return Polled::Closed };
         let _clock = self.clock();

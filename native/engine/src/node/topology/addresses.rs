@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::runtime::aligned;
+use quorate_raft::raft_types::{Member, StoredMembership};
 use tokio::time::timeout_at;
 
 use crate::node::apply::raft_node::RaftNode;
@@ -15,8 +17,6 @@ use crate::node::core::Core;
 use crate::node::peers::calls::Introduce;
 use crate::node::peers::messages::About;
 use crate::node::peers::{Target, ask_via};
-use crate::raft_types::{Member, StoredMembership};
-use crate::runtime::aligned;
 
 /// How long a server has to answer a probe.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -6,15 +6,15 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_base::error::Failure;
+use quorate_base::runtime::aligned;
+use quorate_base::runtime::chance::wall_ms;
 use tokio::time::Instant;
 
-use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::peers::members::Contact;
 use crate::node::peers::{Call, Kind, members};
-use crate::runtime::aligned;
-use crate::runtime::chance::wall_ms;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Clocks that are synchronized at all differ by far less.

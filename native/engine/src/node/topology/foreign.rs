@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::cluster_id::ClusterId;
+use quorate_base::cluster_id::short;
+use quorate_base::error::{Code, Failure};
 use tokio::time::{Instant, sleep};
 
-use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
-use crate::node::peers::ids::short;
-use crate::node::peers::messages::ClusterId;
 use crate::node::topology::addresses::probe;
 use crate::node::topology::state::foreign::ForeignPeer;
 

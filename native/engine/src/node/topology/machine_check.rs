@@ -3,11 +3,12 @@
 //! Only newcomers are refused. Releases before 0.5.0 did not check, so members may differ already; disconnecting them
 //! could cost the cluster its quorum in the middle of an upgrade. A peer that names no state machine is accepted.
 
-use crate::base::error::{Code, Failure};
-use crate::config::REDUCER;
+use quorate_base::error::{Code, Failure};
+use quorate_raft::transport::{MachineType, Peer};
+use quorate_session::config::REDUCER;
+
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
-use crate::transport::{MachineType, Peer};
 
 /// The name of the key-value store.
 pub const KEY_VALUE: &str = "key-value store";

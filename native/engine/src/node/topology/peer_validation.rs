@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::datadir::{self, Comparison, Incarnation};
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::disk::{Disk, OsDisk};
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::transport::{Peer, PeerValidator};
 
-use crate::base::error::{Code, Failure};
-use crate::datadir::{self, Comparison, Incarnation};
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::topology::machine_check;
-use crate::runtime::disk::{Disk, OsDisk};
-use crate::runtime::durable::blocking;
-use crate::transport::{Peer, PeerValidator};
 
 /// How long a hanging disk may delay a handshake.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);

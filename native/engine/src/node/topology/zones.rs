@@ -6,15 +6,15 @@
 use std::collections::BTreeSet;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use quorate_base::error::Failure;
+use quorate_session::config::check_zone;
+use quorate_session::partitions::placement::{Health, Servers, Zones};
+use quorate_session::partitions::zones::{self, ZoneStatus};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::base::error::Failure;
-use crate::config::check_zone;
 use crate::node::core::Core;
 use crate::node::peers::members::Contact;
 use crate::node::peers::{Call, Kind, Target, members};
-use crate::partitions::placement::{Health, Servers, Zones};
-use crate::partitions::zones::{self, ZoneStatus};
 
 /// Asks each server twice in an election timeout, unless it has yet to answer. Runs until dropped.
 pub async fn run(core: &Core) {

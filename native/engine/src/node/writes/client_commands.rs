@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ReadPolicy;
+use quorate_base::command::{CLIENT_INCARNATIONS, Command, CommandId};
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::REGISTRATIONS_MAX;
+use quorate_base::pipelined::{PIPELINED_VERSION, Pipelined};
+use quorate_base::registrations::Control;
+use quorate_session::protocol::{Commands, REQUIRED_CLUSTER_VERSION, Write, Written};
 use tokio::time::{sleep, timeout};
 
-use crate::base::command::{CLIENT_INCARNATIONS, Command, CommandId};
-use crate::base::error::{Code, Failure};
-use crate::base::limits::REGISTRATIONS_MAX;
-use crate::base::pipelined::{PIPELINED_VERSION, Pipelined};
-use crate::base::registrations::Control;
 use crate::node::core::Core;
 use crate::node::reads;
 use crate::node::writes::state::client_results::{Lookup, fit_response};
-use crate::protocol::{Commands, REQUIRED_CLUSTER_VERSION, Write, Written};
 
 /// The pause before a failed proposal is repeated.
 const RETRY: Duration = Duration::from_millis(20);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use quorate_base::registrations::{Control, IDLE_EPOCHS};
 use tokio::time::timeout;
 
-use crate::base::registrations::{Control, IDLE_EPOCHS};
 use crate::node::core::Core;
 use crate::node::writes::client_commands;
 

@@ -7,21 +7,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::ReadPolicy;
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::Outcome;
+use quorate_base::runtime::watch;
+use quorate_session::coordination::keepalive::Keepalive;
+use quorate_session::partitions::ROOT_GROUP;
+use quorate_session::pending::{Pending, Reply};
+use quorate_store::kv::Lives;
+use quorate_store::kv::op::{QueueOp, Txn, Upkeep, Write};
 use tokio::time::{Instant, sleep};
 
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
-use crate::coordination::keepalive::Keepalive;
-use crate::kv::Lives;
-use crate::kv::op::{QueueOp, Txn, Upkeep, Write};
 use crate::node::core::Core;
 use crate::node::leadership::state::view::{Leader, View};
 use crate::node::reads;
 use crate::node::writes::renewals::{self, Owner};
-use crate::node::writes::state::pending::{Pending, Reply};
 use crate::node::writes::ticker::{self, TICK};
-use crate::partitions::ROOT_GROUP;
-use crate::runtime::watch;
 
 /// The longest time between two ticks that counts.
 const TICK_MAX: Duration = Duration::from_secs(1);

@@ -20,7 +20,6 @@
 pub mod client_commands;
 pub mod client_expiry;
 pub mod keepalive;
-pub mod pace;
 pub mod proposer;
 pub mod renewals;
 mod send_order;

@@ -11,13 +11,15 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::impls::ProgressResponder;
+use quorate_base::command::BatchBuilder;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
+use quorate_base::runtime::chance::{random_u64, wall_ms};
+use quorate_session::delivery;
+use quorate_session::pace::Pace;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::base::command::BatchBuilder;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
-use crate::node::apply::applier;
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::state::view::{Leader, View};
@@ -25,11 +27,9 @@ use crate::node::monitoring::state::problems::Problem;
 use crate::node::peers::calls::Forward;
 use crate::node::peers::{Call, Raw, Target, ask_via};
 use crate::node::topology::foreign;
-use crate::node::writes::pace::Pace;
 use crate::node::writes::send_order::{SendOrder, Sent};
 use crate::node::writes::state::forwarded::ForwardQueue;
 use crate::node::writes::ticker::Ticker;
-use crate::runtime::chance::{random_u64, wall_ms};
 
 /// Commands without an answer are sent again after this many election timeouts.
 const STALE_ELECTIONS: u32 = 4;
@@ -123,7 +123,7 @@ impl Proposer {
             self.core.clients.relayed.refuse_all(&failure);
             return self.core.refuse_unsent(&failure);
         }
-        applier::deliver(self.core.pending.refuse_growth(), self.core.observer.as_ref());
+        delivery::deliver(self.core.pending.refuse_growth(), self.core.observer.as_ref());
         match &view.leader {
             Some(Leader::Me) => self.propose(view.term).await,
             Some(Leader::Other { id, address, .. }) => {

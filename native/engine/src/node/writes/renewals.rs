@@ -4,21 +4,21 @@
 //! is idempotent, so it needs no number. The leader answers it, since the caller's own replica may be far behind.
 
 use bytes::{Buf, Bytes};
+use quorate_base::command::{Command, CommandId, UNNUMBERED, UNNUMBERED_VERSION};
+use quorate_base::error::{Code, Failure};
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::chance::random_u64;
+use quorate_session::coordination::keepalive::TIMEOUT;
+use quorate_session::partitions::ROOT_GROUP;
+use quorate_session::pending::Pending;
+use quorate_store::kv::op::Upkeep;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::base::command::{Command, CommandId, UNNUMBERED, UNNUMBERED_VERSION};
-use crate::base::error::{Code, Failure};
-use crate::base::planted::{self, Defect};
-use crate::coordination::keepalive::TIMEOUT;
-use crate::kv::op::Upkeep;
 use crate::node::core::Core;
 use crate::node::leadership::state::view::Leader;
 use crate::node::peers::{Call, Kind, Target};
 use crate::node::topology::foreign;
-use crate::node::writes::state::pending::Pending;
-use crate::partitions::ROOT_GROUP;
-use crate::runtime::chance::random_u64;
 
 /// The process that a session belongs to.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

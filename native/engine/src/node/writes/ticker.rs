@@ -8,17 +8,17 @@ use std::future::pending;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use quorate_base::command::{BatchBuilder, CommandId};
+use quorate_base::error::Failure;
+use quorate_base::runtime::chance::wall_ms;
+use quorate_base::runtime::watch;
+use quorate_session::partitions::map::CONTROL_NODE;
+use quorate_store::kv::op::{LimitedTick, Upkeep};
+use quorate_store::kv::{Lives, NextTick};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
-use crate::base::command::{BatchBuilder, CommandId};
-use crate::base::error::Failure;
-use crate::kv::op::{LimitedTick, Upkeep};
-use crate::kv::{Lives, NextTick};
 use crate::node::core::Core;
-use crate::partitions::map::CONTROL_NODE;
-use crate::runtime::chance::wall_ms;
-use crate::runtime::watch;
 
 /// The first cluster version with stamps.
 const STAMPED_VERSION: u16 = 3;

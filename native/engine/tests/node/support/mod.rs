@@ -1,8 +1,10 @@
 //! A cluster of real nodes in one process: real ports on loopback, real disks in a temporary directory.
 #![allow(dead_code, clippy::unwrap_used)]
 
+#[path = "../../../../raft/tests/support/certificates.rs"]
 pub mod certificates;
 pub mod fleet;
+#[path = "../../../../raft/tests/support/hooked_disk.rs"]
 pub mod hooked_disk;
 pub mod host;
 pub mod inbox;

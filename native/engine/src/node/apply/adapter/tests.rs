@@ -6,22 +6,22 @@ use std::time::Duration;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use parking_lot::Mutex;
+use quorate_base::machine::{Outcome, StateMachine};
+use quorate_base::runtime::delays::Pace;
+use quorate_base::runtime::watch;
+use quorate_base::runtime::worker::Worker;
+use quorate_raft::consensus::log::{LogOptions, LogStore};
+use quorate_session::pending::Pending;
+use quorate_store::kv::KvMachine;
 use tempfile::TempDir;
 
 use super::*;
-use crate::base::machine::{Outcome, StateMachine};
-use crate::consensus::log::{LogOptions, LogStore};
 use crate::hosted::{self, Bounds, Host};
-use crate::kv::KvMachine;
 use crate::node::apply::applier::Applier;
 use crate::node::apply::apply_queue::ApplyQueue;
 use crate::node::apply::shared::Progress;
 use crate::node::monitoring::state::problems::Problems;
-use crate::node::writes::state::pending::Pending;
 use crate::node::{LeaderEvent, Observer};
-use crate::runtime::delays::Pace;
-use crate::runtime::watch;
-use crate::runtime::worker::Worker;
 
 struct Nobody;
 
@@ -125,7 +125,9 @@ fn serve_files(host: Arc<Host>) {
     std::thread::spawn(move || {
         let mut buffer = vec![0; 1 << 16];
         loop {
-            let crate::session::Polled::Bytes(bytes) = host.poll(&mut buffer, std::time::Duration::from_secs(5)) else {
+            let quorate_session::session::Polled::Bytes(bytes) =
+                host.poll(&mut buffer, std::time::Duration::from_secs(5))
+            else {
                 return;
             };
             let mut rest = &buffer[..bytes];

@@ -3,14 +3,14 @@
 use std::sync::atomic::Ordering;
 
 use openraft::storage::RaftLogReader;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::BATCH_BYTES_MAX;
+use quorate_raft::consensus::log::LogStore;
+use quorate_raft::raft_types::Entry;
 
 use super::Applier;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::BATCH_BYTES_MAX;
-use crate::consensus::log::LogStore;
 use crate::node::apply::apply_queue::entry_bytes;
 use crate::node::monitoring::state::problems::Problem;
-use crate::raft_types::Entry;
 
 /// Entries read back from the log at once.
 const RANGE_ENTRIES: u64 = 256;

@@ -3,13 +3,14 @@
 use std::io::Read;
 use std::time::Duration;
 
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::{Applied as Answer, Committed, Frozen, Note, Notes, Reviver, StateMachine};
+use quorate_base::runtime::worker::pause;
+use quorate_raft::snapshot::SnapshotDir;
+
 use super::Applier;
-use crate::base::error::{Code, Failure};
-use crate::base::machine::{Applied as Answer, Committed, Frozen, Note, Notes, Reviver, StateMachine};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::monitoring::state::problems::Problem;
-use crate::runtime::worker::pause;
-use crate::snapshot::SnapshotDir;
 
 /// The wait before the first retry; doubles with each further one, up to a limit.
 const RETRY: Duration = Duration::from_millis(500);
@@ -90,7 +91,7 @@ impl Applier {
         if self.shared.queue.is_closed() || failure.code == Code::Closed {
             return None;
         }
-        if *failure != crate::kv::Discard::failure() {
+        if *failure != quorate_store::kv::Discard::failure() {
             tracing::error!("The state machine failed while {doing}: {failure}");
         }
         self.shared.problems.set(Problem::Machine, failure.clone());

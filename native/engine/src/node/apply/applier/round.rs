@@ -1,9 +1,10 @@
 //! The commands that one call of the state machine applies, and those that were dropped among them.
 
-use crate::base::command::{Command, CommandId};
-use crate::base::dedup::Verdict;
-use crate::base::machine::{Applied as Answer, Committed, Outcome};
-use crate::base::planted::{self, Defect};
+use quorate_base::command::{Command, CommandId};
+use quorate_base::dedup::Verdict;
+use quorate_base::machine::{Applied as Answer, Committed, Outcome};
+use quorate_base::planted::{self, Defect};
+
 use crate::node::apply::bookkeeping::Books;
 use crate::node::writes::state::client_results::Admitted;
 

@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use quorate_fixtures::eventually;
-
 use bytes::Bytes;
 use openraft::storage::RaftLogStorageExt;
 use parking_lot::Mutex;
+use quorate_base::command::{Batch, Command};
+use quorate_base::limits::APPLY_WINDOW_COMMANDS;
+use quorate_base::machine::{Frozen, Note, Notes, Outcome, Reviver};
+use quorate_base::runtime::delays::Pace;
+use quorate_base::runtime::watch;
+use quorate_fixtures::eventually;
+use quorate_raft::consensus::log::{LogOptions, LogStore};
+use quorate_raft::raft_types::{LeaderId, LogId, Member, Membership};
+use quorate_raft::snapshot::SnapshotDir;
+use quorate_session::observer::LeaderEvent;
+use quorate_session::observer::Observer;
 use tokio::sync::{mpsc, oneshot};
 
 use super::*;
-use crate::base::command::{Batch, Command};
-use crate::base::limits::APPLY_WINDOW_COMMANDS;
-use crate::base::machine::{Frozen, Note, Notes, Outcome, Reviver};
-use crate::consensus::log::{LogOptions, LogStore};
 use crate::node::apply::shared::Progress;
-use crate::node::monitoring::state::observer::LeaderEvent;
-use crate::raft_types::{LeaderId, LogId, Member, Membership};
-use crate::runtime::delays::Pace;
-use crate::runtime::watch;
-use crate::snapshot::SnapshotDir;
 
 struct Silent;
 
@@ -363,7 +363,7 @@ fn what_neither_log_nor_snapshot_has_is_handed_over_again_once_a_core_starts() {
     let root = tempfile::tempdir().unwrap();
     let directory = SnapshotDir::open(root.path()).unwrap();
     let log_dir = root.path().join("log");
-    let log = LogStore::open(&log_dir, crate::consensus::log::LogOptions::sized("test", 0, 1 << 20)).unwrap();
+    let log = LogStore::open(&log_dir, quorate_raft::consensus::log::LogOptions::sized("test", 0, 1 << 20)).unwrap();
     let machine = Forgetful::default();
     let memory = machine.0.clone();
     let shared = shared();

@@ -1,15 +1,15 @@
 //! How the applying thread changes the effective machine version, and stops before a version that its code lacks.
 
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::{Tried, VersionChange};
+use quorate_base::planted::{self, Defect};
+use quorate_raft::raft_types::{Entry, Payload};
 use tokio::sync::oneshot;
 
 use super::Applier;
 use super::round::Round;
-use crate::base::error::{Code, Failure};
-use crate::base::machine::{Tried, VersionChange};
-use crate::base::planted::{self, Defect};
 use crate::node::apply::history::commands_of;
 use crate::node::apply::machine_code::{InitialState, Save};
-use crate::raft_types::{Entry, Payload};
 
 impl Applier {
     /// The change of version that `entry` brings about, if any.

@@ -6,11 +6,11 @@ use std::io::Read;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::{LOANS_MAX, PARTITIONS_MAX};
+use quorate_base::machine::Frozen;
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{LOANS_MAX, PARTITIONS_MAX};
-use crate::base::machine::Frozen;
 use crate::node::backup::state::gate::Pause;
 use crate::partitions::backup::Head;
 

@@ -4,10 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::runtime::watch;
+use quorate_session::pending::Pending;
 use tokio::sync::oneshot;
-
-use crate::node::writes::state::pending::Pending;
-use crate::runtime::watch;
 
 /// Counts the current pauses.
 pub struct Gate(Arc<watch::Sender<usize>>);

@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use parking_lot::Mutex;
+use quorate_base::datadir::BackupRecord;
 use tokio::sync::Notify;
-
-use crate::datadir::BackupRecord;
 
 /// The record in memory and on disk.
 pub struct LastBackup {

@@ -1,8 +1,7 @@
 //! The clusters that a node's data has belonged to. Snapshots record them, so a restored cluster knows its origin.
 
 use parking_lot::Mutex;
-
-use crate::node::peers::messages::ClusterId;
+use quorate_base::cluster_id::ClusterId;
 
 /// What the applying thread and the rest of a node tell each other about that.
 #[derive(Default)]

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::storage::RaftLogReader;
+use quorate_base::datadir::NodeIdentity;
+use quorate_base::error::{Code, Failure};
+use quorate_raft::consensus::log::LogStore;
+use quorate_raft::raft_types::{LogId, Membership, Payload, StoredMembership};
 
-use crate::base::error::{Code, Failure};
-use crate::consensus::log::LogStore;
-use crate::datadir::NodeIdentity;
 use crate::node::apply::conflict;
 use crate::node::core::Core;
 use crate::node::peers::messages::{About, CopyState, Facts, Remembered, Stage, decode, encode};
 use crate::node::peers::{Body, Call, Kind, Pool, Target};
 use crate::node::topology::addresses::{self, PROBE_TIMEOUT};
-use crate::raft_types::{LogId, Membership, Payload, StoredMembership};
 
 /// Entries read at a time in the search for the last membership.
 const SCAN_ENTRIES: u64 = 64;

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use quorate_base::datadir::NodeIdentity;
+use quorate_raft::raft_types::{LeaderId, LogId, Member, Membership, StoredMembership};
+
 use super::evidence::{Answer, Former};
 use super::verdict::Doubt::{OnlyReplica, Outdated, Silent, Twin, Unclean, Unlisted, Unreliable};
 use super::verdict::Verdict::{Rejoin, Removed, Resume, Wait};
 use super::verdict::decide;
-use crate::datadir::NodeIdentity;
 use crate::node::peers::messages::{CopyState, Facts, Remembered, decode, encode};
-use crate::raft_types::{LeaderId, LogId, Member, Membership, StoredMembership};
 
 fn members(index: u64, voters: &[&[u64]], learners: &[u64]) -> StoredMembership {
     let member = |id: &u64| (*id, Member::new(format!("s{id}"), String::new()));

@@ -6,8 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_raft::raft_types::StoredMembership;
+
 use super::evidence::{Answer, Former};
-use crate::raft_types::StoredMembership;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::watch;
+use quorate_base::runtime::worker::Worker;
+use quorate_raft::transport::wire::Wire;
+use quorate_session::access::TokenLease;
+use quorate_session::config::NodeConfig;
 
-use crate::access::TokenLease;
-use crate::base::error::{Code, Failure};
-use crate::config::NodeConfig;
 use crate::node::writes::state::forwarded::ForwardQueue;
-use crate::runtime::watch;
-use crate::runtime::worker::Worker;
-use crate::transport::wire::Wire;
 
 /// An authenticated connection, for the status.
 #[derive(Clone, Debug)]

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
 use crate::node::peers::messages::Congestion;
 
 /// How well a replica could lead. Sent to other servers, so the order is fixed.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::raft_types::LeaderId;
-use crate::runtime::chance::Moment;
+use quorate_base::runtime::chance::Moment;
+use quorate_raft::raft_types::LeaderId;
 
 /// The part of the voters' promise that a leader relies on, in quarters: clocks run at different speeds.
 const TRUSTED_QUARTERS: u32 = 3;

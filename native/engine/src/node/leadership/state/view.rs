@@ -1,6 +1,6 @@
 //! What a node knows about the leader.
 
-use crate::node::monitoring::state::observer::Role;
+use quorate_session::observer::Role;
 
 /// The current leader.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::error::{Code, Failure};
+use quorate_base::planted::{self, Defect};
 use tokio::time::{Instant, timeout};
 
 use super::Reason;
-use crate::base::error::{Code, Failure};
-use crate::base::planted::{self, Defect};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::state::health::{Bottleneck, Grade};

@@ -17,7 +17,8 @@ use tokio::time::{sleep, timeout};
 
 use self::choice::{Choice, Voter};
 pub use self::reason::Reason;
-use crate::base::error::{Code, Failure};
+use quorate_base::error::{Code, Failure};
+
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::check_quorum::{self, led_term};

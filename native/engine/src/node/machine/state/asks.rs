@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::{ASK_ANSWER_BYTES_MAX, ASK_QUESTION_BYTES_MAX, ASKS_MAX};
+use quorate_base::machine::Outcome;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
-
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{ASK_ANSWER_BYTES_MAX, ASK_QUESTION_BYTES_MAX, ASKS_MAX};
-use crate::base::machine::Outcome;
 
 struct State {
     next: u64,

@@ -3,8 +3,8 @@
 //! Such a replica refuses barriers, submissions and clients, and leads only if no other can. It still votes, stores the
 //! log and answers local reads.
 
-use crate::base::error::{Code, Failure};
-use crate::runtime::watch;
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::watch;
 
 /// Why a replica is out of service; none while it serves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

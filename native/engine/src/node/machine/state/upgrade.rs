@@ -6,10 +6,9 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::machine::VersionChange;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-
-use crate::base::machine::VersionChange;
 
 /// The shortest time between two dry runs of a migration.
 const DRY_RUN_INTERVAL_MIN: Duration = Duration::from_secs(10);

@@ -5,16 +5,16 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::cluster_version::CLUSTER_VERSION;
+use quorate_base::error::Code;
+use quorate_base::machine::Outcome;
 use quorate_fixtures::{await_value, free_address};
+use quorate_session::config::NodeConfig;
+use quorate_session::session::Consistency;
+use quorate_store::kv::op::{GetAnswer, Read, Txn};
 use tempfile::TempDir;
 
-use crate::base::cluster_version::CLUSTER_VERSION;
-use crate::base::error::Code;
-use crate::base::machine::Outcome;
-use crate::config::NodeConfig;
-use crate::kv::op::{GetAnswer, Read, Txn};
 use crate::node::{LeaderEvent, Node, Observer};
-use crate::session::Consistency;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

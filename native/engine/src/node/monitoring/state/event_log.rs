@@ -5,10 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::limits::JOURNAL_EVENTS_MAX;
+use quorate_base::runtime::chance::wall_ms;
 use tokio::time::Instant;
-
-use crate::base::limits::JOURNAL_EVENTS_MAX;
-use crate::runtime::chance::wall_ms;
 
 /// How far back to search for the cause of an event.
 const AROUND: Duration = Duration::from_secs(5);

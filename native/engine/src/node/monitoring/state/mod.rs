@@ -1,5 +1,4 @@
 //! The data of `monitoring` that a node shares between its tasks and threads.
 
 pub mod event_log;
-pub mod observer;
 pub mod problems;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::PROBLEMS_KEPT_MAX;
+use quorate_base::runtime::repetitions::Repetitions;
 use tokio::time::Instant;
 
-use crate::base::error::{Code, Failure};
-use crate::base::limits::PROBLEMS_KEPT_MAX;
 use crate::node::leadership::state::loss::Loss;
-use crate::runtime::repetitions::Repetitions;
 
 /// The part of a node that has a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

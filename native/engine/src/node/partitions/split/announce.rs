@@ -1,9 +1,10 @@
 //! Records splits in this server's log and event log.
 
+use quorate_session::partitions::splits::Splits;
+use quorate_session::partitions::{ROOT_GROUP, hex};
+
 use crate::node::core::Core;
 use crate::node::monitoring::state::event_log::Kind;
-use crate::partitions::splits::Splits;
-use crate::partitions::{ROOT_GROUP, hex};
 
 /// Runs until dropped.
 pub async fn run(core: &Core) {

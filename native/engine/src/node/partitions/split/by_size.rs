@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_base::error::{Code, Failure};
+use quorate_session::partitions::splits::REQUIRED_VERSION;
+use quorate_session::partitions::{Routes, end_of, hex, split_keys};
+use quorate_store::kv::op::{Read, ScanAnswer, SpanSize, SplitQuery, with_splits};
 use tokio::time::{Instant, sleep};
 
 use super::groups::{Group, span};
 use super::{requests, rules};
-use crate::base::error::{Code, Failure};
-use crate::kv::op::{Read, ScanAnswer, SpanSize, SplitQuery, with_splits};
 use crate::node::core::Core;
 use crate::node::monitoring::state::event_log::Kind;
 use crate::node::partition_service;
 use crate::node::partition_service::splits;
-use crate::partitions::splits::REQUIRED_VERSION;
-use crate::partitions::{Routes, end_of, hex, split_keys};
 
 /// Looking for a split key reads the whole partition, so it is repeated this seldom unless something has changed.
 const RETRY_AFTER: Duration = Duration::from_secs(600);

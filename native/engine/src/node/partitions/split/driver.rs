@@ -6,22 +6,22 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use quorate_base::command::CLIENT_INCARNATIONS;
+use quorate_base::error::{Code, Failure};
+use quorate_base::planted::{self, Defect};
+use quorate_session::partitions::map::{Control, Map};
+use quorate_session::partitions::splits::{Phase, Plan, Step};
+use quorate_session::partitions::{ROOT_GROUP, placement};
+use quorate_store::kv::op::{Export, ImportPhase, ImportState, Opening, SplitOp, SplitQuery};
 use tokio::time::{sleep, timeout};
 
 use super::groups::{Group, span};
 use super::{memory, plans, rules};
-use crate::base::command::CLIENT_INCARNATIONS;
-use crate::base::error::{Code, Failure};
-use crate::base::planted::{self, Defect};
-use crate::kv::op::{Export, ImportPhase, ImportState, Opening, SplitOp, SplitQuery};
 use crate::node::core::Core;
 use crate::node::partition_service;
 use crate::node::partitions::state::split_report::SplitProgress;
 use crate::node::partitions::{calls, recovery, survey};
 use crate::node::topology::zones;
-use crate::partitions::map::{Control, Map};
-use crate::partitions::splits::{Phase, Plan, Step};
-use crate::partitions::{ROOT_GROUP, placement};
 
 /// If writes outpace the copy for this many pages, the seal stops them.
 const CATCH_UP_PAGES: usize = 20;

@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::Outcome;
+use quorate_session::partitions::Piece;
+use quorate_session::partitions::splits::REQUIRED_VERSION;
+use quorate_store::kv::op::{KeyRange, Span, SpanSize, SplitOp, SplitQuery, unpack};
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
-use crate::kv::op::{KeyRange, Span, SpanSize, SplitOp, SplitQuery, unpack};
 use crate::node::core::Core;
 use crate::node::partition_service::{Request, splits};
 use crate::node::partitions::calls;
-use crate::partitions::Piece;
-use crate::partitions::splits::REQUIRED_VERSION;
 
 /// Generous, because a page can be as large as the largest value, and starting over never helps on a slow network.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use quorate_base::error::Failure;
+use quorate_base::memory;
+use quorate_session::partitions::ROOT_GROUP;
+use quorate_session::partitions::map::{Control, Map};
+use quorate_session::partitions::splits::{Phase, Plan, Step};
+use quorate_store::kv::{self, KvReader};
 use tokio::time::sleep;
 
 use super::groups::{Group, span};
 use super::plans;
-use crate::base::error::Failure;
-use crate::base::memory;
-use crate::kv::{self, KvReader};
 use crate::node::core::Core;
 use crate::node::partition_service;
 use crate::node::partitions::calls;
-use crate::partitions::ROOT_GROUP;
-use crate::partitions::map::{Control, Map};
-use crate::partitions::splits::{Phase, Plan, Step};
 
 /// About as many keys as arrive before a follower's next check has stopped the copy.
 const FOLLOWER_MARGIN_KEYS: u64 = 250_000;

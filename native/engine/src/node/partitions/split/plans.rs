@@ -3,9 +3,10 @@
 use std::future::pending;
 use std::sync::Arc;
 
+use quorate_session::partitions::map::Map;
+use quorate_session::partitions::splits::Plan;
+
 use crate::node::core::Core;
-use crate::partitions::map::Map;
-use crate::partitions::splits::Plan;
 
 /// Repeats `work` for the current plan, and drops it when that changes. Runs until dropped.
 pub async fn follow<Work: Future<Output = ()>>(core: &Core, work: impl Fn(Plan, Arc<Map>) -> Work) {

@@ -3,22 +3,22 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_base::codec::Reader;
+use quorate_base::error::{Code, Failure};
+use quorate_base::machine::Outcome;
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::chance::wall_ms;
+use quorate_session::access::TOKENS_PREFIX;
+use quorate_session::partitions::map::{Control, Map};
+use quorate_session::partitions::placement::{self, Servers};
+use quorate_session::partitions::splits::{Begin, Phase, REQUIRED_VERSION, Step};
+use quorate_session::partitions::{SplitOptions, hex};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::rules;
-use crate::access::TOKENS_PREFIX;
-use crate::base::codec::Reader;
-use crate::base::error::{Code, Failure};
-use crate::base::machine::Outcome;
-use crate::base::planted::{self, Defect};
 use crate::node::core::Core;
 use crate::node::partitions::calls;
 use crate::node::topology::zones;
-use crate::partitions::map::{Control, Map};
-use crate::partitions::placement::{self, Servers};
-use crate::partitions::splits::{Begin, Phase, REQUIRED_VERSION, Step};
-use crate::partitions::{SplitOptions, hex};
-use crate::runtime::chance::wall_ms;
 
 /// See [`crate::node::Node::split`] and the methods after it.
 pub enum SplitRequest {
@@ -28,7 +28,7 @@ pub enum SplitRequest {
 }
 
 impl SplitRequest {
-    /// From the body of [`crate::session::Kind::Split`].
+    /// From the body of [`quorate_session::session::Kind::Split`].
     pub fn decode(body: Bytes) -> Result<SplitRequest, Failure> {
         let mut reader = Reader::new(body);
         let request = match reader.u8()? {

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::PARTITIONS_MAX;
+use quorate_session::partitions::map::Map;
+use quorate_session::partitions::placement::{Health, Servers};
+use quorate_session::partitions::{Routes, hex, split_keys};
+use quorate_store::kv::op::SplitQuery;
 
 use super::groups::{Group, span};
-use crate::base::error::{Code, Failure};
-use crate::base::limits::PARTITIONS_MAX;
-use crate::kv::op::SplitQuery;
 use crate::node::core::Core;
 use crate::node::partition_service::Request;
 use crate::node::partitions::calls;
 use crate::node::peers::messages::decode;
-use crate::partitions::map::Map;
-use crate::partitions::placement::{Health, Servers};
-use crate::partitions::{Routes, hex, split_keys};
 
 /// Every server and client holds all split keys.
 pub const KEY_BYTES_MAX: usize = 256;

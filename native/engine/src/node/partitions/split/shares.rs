@@ -1,12 +1,12 @@
 //! Shrinks the caches of running replicas as splits add partitions.
 
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::aligned;
+use quorate_session::partitions::group_name;
 use tokio::sync::oneshot;
 
-use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::monitoring::resources::limit_log_cache;
-use crate::partitions::group_name;
-use crate::runtime::aligned;
 
 /// Runs until dropped.
 pub async fn run(core: &Core) {

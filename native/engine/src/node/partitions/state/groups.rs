@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-
-use crate::base::error::{Code, Failure};
-use crate::base::limits::GROUPS_MAX;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::GROUPS_MAX;
 
 /// The groups of a node, which does not keep them alive. `T` is what runs.
 pub struct Groups<T>(Mutex<Known<T>>);

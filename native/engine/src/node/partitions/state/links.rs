@@ -6,32 +6,20 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::limits::PARTITIONS_MAX;
+use quorate_base::runtime::watch;
+use quorate_session::partitions::map::Map;
+use quorate_session::partitions::{Layout, Routes};
+use quorate_session::pending::{Fate, Pending};
+use quorate_session::routed_watches::RoutedWatches;
+use quorate_session::tickets::ticket_of;
+use quorate_store::kv::remote_watch::RemoteWatches;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::base::limits::PARTITIONS_MAX;
-use crate::kv::remote_watch::RemoteWatches;
 use crate::node::backup::state::exports::Exports;
-use crate::node::partitions::state::routed_watches::RoutedWatches;
 use crate::node::partitions::state::split_report::SplitReport;
 use crate::node::writes::state::batch_limit::BatchLimit;
-use crate::node::writes::state::pending::{Fate, Pending};
-use crate::partitions::map::Map;
-use crate::partitions::{Layout, Routes};
-use crate::runtime::watch;
-
-/// The ticket of a command has the number of its partition from this bit on.
-const PARTITION_AT: u32 = 48;
-
-/// The number of the partition and the sequence number in the `ticket` of a command.
-pub fn parts_of(ticket: u64) -> (u16, u64) {
-    ((ticket >> PARTITION_AT) as u16, ticket & ((1 << PARTITION_AT) - 1))
-}
-
-/// The inverse of [`parts_of`].
-pub fn ticket_of(partition: u16, sequence: u64) -> u64 {
-    u64::from(partition) << PARTITION_AT | sequence
-}
 
 /// The client state for one partition.
 #[derive(Default)]
@@ -109,7 +97,7 @@ pub struct Heard {
 pub struct OpenCursor {
     pub partition: u16,
     pub server: String,
-    /// See [`crate::transport::Life::run`]: after a restart the number of the walk may be another's.
+    /// See [`quorate_raft::transport::Life::run`]: after a restart the number of the walk may be another's.
     pub run: u64,
     pub walk: u64,
 }
@@ -121,7 +109,7 @@ pub struct Scan {
     /// The keys that remain after `present`: `from..to`.
     pub rest: Option<(Bytes, Bytes)>,
     pub descending: bool,
-    pub consistency: crate::session::Consistency,
+    pub consistency: quorate_session::session::Consistency,
 }
 
 /// The additional state of a node with a partitioned store.

@@ -2,5 +2,4 @@
 
 pub mod groups;
 pub mod links;
-pub mod routed_watches;
 pub mod split_report;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
 use parking_lot::Mutex;
+use quorate_base::error::Failure;
+use quorate_base::limits::READS_MAX;
 use tokio::sync::Notify;
 
-use crate::base::error::Failure;
-use crate::base::limits::READS_MAX;
 use crate::node::reads::state::read_queue::overloaded;
 
 /// Reads that are served in order of arrival.
@@ -108,8 +108,9 @@ impl<T> State<T> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use quorate_base::error::Code;
+
     use super::*;
-    use crate::base::error::Code;
 
     #[tokio::test]
     async fn lanes_take_turns_and_keep_their_order() {

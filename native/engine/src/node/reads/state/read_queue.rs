@@ -4,16 +4,16 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::READS_MAX;
+use quorate_session::session::Consistency;
+use quorate_store::kv::Counting;
+use quorate_store::kv::op::{Read, open_envelope};
 use tokio::sync::{Notify, oneshot};
 
-use crate::base::error::{Code, Failure};
-use crate::base::limits::READS_MAX;
-use crate::kv::Counting;
-use crate::kv::op::{Read, open_envelope};
 use crate::node::leadership::state::lease::LeaderLease;
 use crate::node::reads::state::read_lanes::{Lane, ReadLanes};
 use crate::node::reads::state::unread::{Charge, Consumers};
-use crate::session::Consistency;
 
 /// What to do after the barrier.
 #[derive(Debug)]

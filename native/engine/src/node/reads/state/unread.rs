@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_base::error::{Code, Failure};
+use quorate_base::memory;
+use quorate_store::kv::op::{Read, open_envelope};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout_at};
-
-use crate::base::error::{Code, Failure};
-use crate::base::memory;
-use crate::kv::op::{Read, open_envelope};
 
 /// Responses up to this size are only limited in number.
 const SMALL_BYTES: usize = 64 << 10;

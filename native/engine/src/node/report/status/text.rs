@@ -2,11 +2,13 @@
 
 use std::fmt;
 
+use quorate_base::edn::{Edn, vector};
+use quorate_raft::consensus::log::LogStats;
+use quorate_session::partitions::{ZoneStatus, hex};
+use quorate_store::kv::Usage;
+
 use super::types::{ClientPortStatus, MachineVersionStatus, MemberStatus, PlacedPartition, Status};
-use crate::base::edn::{Edn, vector};
-use crate::consensus::log::LogStats;
-use crate::kv::Usage;
-use crate::partitions::{SplitStatus, ZoneStatus, hex};
+use crate::partitions::SplitStatus;
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

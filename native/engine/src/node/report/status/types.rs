@@ -4,17 +4,19 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::consensus::log::LogStats;
-use crate::kv::Usage;
+use quorate_base::runtime::disk::DiskSpace;
+use quorate_raft::consensus::log::LogStats;
+use quorate_raft::transport::PeerStats;
+use quorate_session::observer::Role;
+use quorate_session::partitions::{PartitionStatus, ZoneStatus};
+use quorate_store::kv::Usage;
+
 use crate::node::core::OldestState;
 use crate::node::gateway::state::client_port::ClientConnection;
 use crate::node::machine::state::upgrade::Blocker;
 use crate::node::monitoring::snapshot_transfers::SnapshotTransfer;
-use crate::node::monitoring::state::observer::Role;
 use crate::node::repair::state::divergence::Diverged;
-use crate::partitions::{PartitionStatus, SplitStatus, ZoneStatus};
-use crate::runtime::disk::DiskSpace;
-use crate::transport::PeerStats;
+use crate::partitions::SplitStatus;
 
 /// A node's role, progress and problems. It is displayed as the EDN map of [`crate::node::Node::status`].
 #[derive(Clone, Debug, Default)]

@@ -9,25 +9,25 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use openraft::storage::RaftLogStorage;
+use quorate_base::datadir::{WAY_OUT, fetch_marker};
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::chance::is_inline;
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::consensus::log::LogStore;
+use quorate_raft::raft_types::encoding::{Encoded, Encoding};
+use quorate_raft::raft_types::{LogId, Member, StoredMembership, Vote};
+use quorate_store::kv::KvReader;
 use tokio::time::Instant;
 
 use super::footprint::{Footprint, directory};
 use super::last_resort::{Busy, COPY_TIMEOUT, delete_log, discard, incomplete, open_log};
 use super::members::{self, Report};
 use super::{leftovers, steps};
-use crate::base::error::{Code, Failure};
-use crate::consensus::log::LogStore;
-use crate::datadir::{WAY_OUT, fetch_marker};
-use crate::kv::KvReader;
 use crate::node::apply::apply_queue::Work;
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::peers::messages::{decode, encode};
 use crate::node::repair::rebuild;
-use crate::raft_types::encoding::{Encoded, Encoding};
-use crate::raft_types::{LogId, Member, StoredMembership, Vote};
-use crate::runtime::chance::is_inline;
-use crate::runtime::durable::blocking;
 
 /// The member to take a snapshot from.
 struct Offer {

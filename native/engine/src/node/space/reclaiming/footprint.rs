@@ -3,13 +3,15 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use crate::base::error::Failure;
-use crate::base::storage::Storage;
-use crate::consensus::log;
+use quorate_base::datadir;
+use quorate_base::error::Failure;
+use quorate_base::runtime::durable::blocking;
+use quorate_base::runtime::room::Room;
+use quorate_base::storage::Storage;
+use quorate_raft::consensus::log;
+use quorate_store::kv;
+
 use crate::node::core::Core;
-use crate::runtime::durable::blocking;
-use crate::runtime::room::Room;
-use crate::{datadir, kv};
 
 /// What a snapshot adds to each record, with its share of the chunks' headers.
 const RECORD_BYTES: u64 = 9;

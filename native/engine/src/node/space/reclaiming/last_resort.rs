@@ -10,15 +10,18 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::storage::RaftLogStorage;
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::chance::random_u64;
+use quorate_base::runtime::durable::blocking;
+use quorate_raft::consensus::log::{LogStore, delete_spare_files};
+use quorate_raft::raft_types::{LogId, Member};
+use quorate_store::kv::{Discard, KvReader};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::{Instant, sleep};
 
 use super::footprint::{Footprint, directory};
 use super::members::Report;
 use super::{fetch, leftovers, members, steps};
-use crate::base::error::{Code, Failure};
-use crate::consensus::log::{LogStore, delete_spare_files};
-use crate::kv::{Discard, KvReader};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::conflict;
 use crate::node::core::Core;
@@ -26,9 +29,6 @@ use crate::node::leadership::quorum::Voters;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::repair::rebuild;
 use crate::node::space::state::reclaiming::LastResort;
-use crate::raft_types::{LogId, Member};
-use crate::runtime::chance::random_u64;
-use crate::runtime::durable::blocking;
 
 const POLL: Duration = Duration::from_millis(50);
 /// How long the applying thread may take to finish its work, or to let go of the store.

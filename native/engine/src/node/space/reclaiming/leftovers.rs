@@ -3,16 +3,18 @@
 
 use std::path::Path;
 
+use quorate_base::datadir;
+use quorate_base::error::Failure;
+use quorate_base::meter::Meter;
+use quorate_base::runtime::durable::blocking;
+use quorate_base::runtime::room::Room;
+use quorate_raft::consensus::log::{self, OfflineLog};
+use quorate_raft::raft_types::LogId;
+use quorate_raft::snapshot::{self, SnapshotDir};
+use quorate_store::kv;
+
 use super::footprint::directory;
-use crate::base::error::Failure;
-use crate::base::meter::Meter;
-use crate::consensus::log::{self, OfflineLog};
 use crate::node::core::Core;
-use crate::raft_types::LogId;
-use crate::runtime::durable::blocking;
-use crate::runtime::room::Room;
-use crate::snapshot::{self, SnapshotDir};
-use crate::{datadir, kv};
 
 /// Makes room in the locked data directory `node` if a start would have none. Its groups must not be running.
 pub fn remove_before_start(node: &Path) {

@@ -2,16 +2,16 @@
 
 use std::sync::atomic::Ordering;
 
+use quorate_base::error::Failure;
+use quorate_base::runtime::chance::is_inline;
+use quorate_raft::raft_types::{Member, StoredMembership};
+use quorate_session::partitions::group_name;
+use quorate_store::kv::KvReader;
 use serde::{Deserialize, Serialize};
 
 use super::footprint::live_bytes;
-use crate::base::error::Failure;
-use crate::kv::KvReader;
 use crate::node::core::Core;
 use crate::node::peers::{Call, Kind};
-use crate::partitions::group_name;
-use crate::raft_types::{Member, StoredMembership};
-use crate::runtime::chance::is_inline;
 
 /// Asks a member how much data it has, and whether it is out of service to free disk space.
 pub struct AskUsage;

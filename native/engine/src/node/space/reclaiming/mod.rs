@@ -15,15 +15,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use quorate_base::error::{Code, Failure};
+use quorate_base::runtime::aligned;
+use quorate_raft::raft_types::LogId;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::footprint::{Footprint, live_bytes};
-use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::space::state::reclaiming::LastResort;
-use crate::raft_types::LogId;
-use crate::runtime::aligned;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// After a failure, the wait is this multiple of the time that the attempt took, within these bounds.

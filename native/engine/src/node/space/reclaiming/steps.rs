@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use quorate_base::error::{Code, Failure};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::footprint::Footprint;
 use super::last_resort;
-use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::space::state::reclaiming::LastResort;
@@ -77,7 +77,7 @@ async fn take_snapshot(core: &Arc<Core>, found: &Footprint) -> Result<(), Failur
     last_resort::order(core, LastResort::Snapshot).await
 }
 
-/// Rewrites the store, unless it has neither room nor anything to gain. Fails as [`crate::kv::KvReader::compact`].
+/// Rewrites the store, unless it has neither room nor anything to gain. Fails as [`quorate_store::kv::KvReader::compact`].
 pub async fn compact_store(core: &Arc<Core>) -> Result<(), Failure> {
     let Some(store) = &core.reader else { return Ok(()) };
     let found = measure(core, Footprint::fits_store).await?;

@@ -2,15 +2,14 @@
 //!
 //! All groups of a node share one [`Space`]. It never influences applying; see [`super::write_budget`] for its effect.
 
+use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::disk::DiskSpace;
+use quorate_base::runtime::watch;
+use quorate_session::config::NodeConfig;
+use quorate_store::kv::SplitUsage;
+use quorate_store::kv::op::Shortage;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
-
-use crate::base::planted::{self, Defect};
-use crate::config::NodeConfig;
-use crate::kv::SplitUsage;
-use crate::kv::op::Shortage;
-use crate::runtime::disk::DiskSpace;
-use crate::runtime::watch;
 
 /// The disk space that a byte of data may take in the storage engine, with its journal.
 pub const STORAGE_FACTOR: u64 = 3;

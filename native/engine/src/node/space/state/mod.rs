@@ -1,6 +1,5 @@
 //! The data of `space` that a node shares between its tasks and threads.
 
 pub mod capacity;
-pub mod growth;
 pub mod reclaiming;
 pub mod write_budget;

@@ -3,9 +3,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
+use quorate_base::error::Failure;
 use tokio::sync::{Notify, oneshot};
-
-use crate::base::error::Failure;
 
 /// A way to free space that deletes before it writes, and so needs the consensus core stopped.
 pub enum LastResort {

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use quorate_base::command::BatchBuilder;
+use quorate_base::error::Failure;
+use quorate_base::limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX, QUEUE_WORK_BYTES_MAX};
+use quorate_base::planted::{self, Defect};
+use quorate_session::growth::adds_data;
+use quorate_store::kv::op::Shortage;
 use tokio::sync::Notify;
 
 use super::capacity::Room;
-use super::growth::adds_data;
-use crate::base::command::BatchBuilder;
-use crate::base::error::Failure;
-use crate::base::limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX, QUEUE_WORK_BYTES_MAX};
-use crate::base::planted::{self, Defect};
-use crate::kv::op::Shortage;
 
 /// What a command costs besides its body: its header in the log, and a record's in the store.
 const COMMAND_BYTES: u64 = 32;

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use quorate_base::cluster_id::ClusterId;
+use quorate_base::runtime::watch;
 use tokio::time::Instant;
-
-use crate::node::peers::messages::ClusterId;
-use crate::runtime::watch;
 
 /// A configured server that answered as a member of another cluster.
 #[derive(Clone, Debug)]

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use quorate_base::cluster_id::ClusterId;
+use quorate_base::datadir::Incarnations;
 
-use crate::datadir::Incarnations;
-use crate::node::peers::messages::{ClusterId, Facts};
+use crate::node::peers::messages::Facts;
 
 /// The state that peer validation and copy detection share.
 #[derive(Default)]

@@ -8,10 +8,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::limits::PARTITIONS_MAX;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
-
-use crate::base::limits::PARTITIONS_MAX;
 
 /// Enough to keep the network, the disk and the CPU busy at the same time.
 const LIMIT_MIN: usize = 6;

@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
+use quorate_base::command::CommandId;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::{BATCH_COMMANDS_MAX, CLIENT_RESULT_BYTES_MAX, KEPT_OUTCOME_BYTES_MAX};
+use quorate_base::machine::Outcome;
+use quorate_base::registrations::{Counters, Registration, Registrations};
+use quorate_session::protocol::{Executed, result_lost};
 use tokio::sync::Notify;
-
-use crate::base::command::CommandId;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{BATCH_COMMANDS_MAX, CLIENT_RESULT_BYTES_MAX, KEPT_OUTCOME_BYTES_MAX};
-use crate::base::machine::Outcome;
-use crate::base::registrations::{Counters, Registration, Registrations};
-use crate::protocol::{Executed, result_lost};
 
 /// The results of one client. They can take two responses, because several batches may be in flight.
 const CLIENT_BYTES_MAX: usize = 2 * KEPT_OUTCOME_BYTES_MAX;
@@ -272,10 +271,10 @@ fn size(outcome: &Outcome) -> usize {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use quorate_base::command::Command;
+    use quorate_base::registrations::Control;
 
     use super::*;
-    use crate::base::command::Command;
-    use crate::base::registrations::Control;
 
     /// Registers `node` and admits its first command, at a log index equal to its id.
     fn first_command(results: &ClientResults, registrations: &mut Registrations, node: u64) -> CommandId {

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use quorate_base::command::Command;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 use tokio::sync::oneshot;
-
-use crate::base::command::Command;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 
 /// Commands that another node forwarded, and where their result goes.
 pub struct Forwarded {
@@ -128,8 +127,9 @@ impl ForwardQueue {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use quorate_base::command::CommandId;
+
     use super::*;
-    use crate::base::command::CommandId;
 
     fn group(node: u64, count: usize) -> Vec<Command> {
         vec![Command { id: CommandId { node, incarnation: 1, sequence: 1 }, low_water: 1, body: "x".into() }; count]

@@ -3,6 +3,5 @@
 pub mod batch_limit;
 pub mod client_results;
 pub mod forwarded;
-pub mod pending;
 pub mod renewals;
 pub mod result_cache;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use quorate_base::command::CommandId;
+use quorate_base::limits::{PARTITIONS_MAX, RENEWAL_CALLS_MAX};
+use quorate_base::machine::{Committed, Outcome};
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::base::command::CommandId;
-use crate::base::limits::{PARTITIONS_MAX, RENEWAL_CALLS_MAX};
-use crate::base::machine::{Committed, Outcome};
 use crate::node::writes::state::forwarded::ForwardQueue;
 
 /// Shared by the proposer, the applying thread and those who wait.

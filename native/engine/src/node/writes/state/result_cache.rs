@@ -4,11 +4,10 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-
-use crate::base::command::CommandId;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::KEPT_OUTCOME_BYTES_MAX;
-use crate::base::machine::Outcome;
+use quorate_base::command::CommandId;
+use quorate_base::error::{Code, Failure};
+use quorate_base::limits::KEPT_OUTCOME_BYTES_MAX;
+use quorate_base::machine::Outcome;
 
 /// The index of a command, 0 if it is not known or there is none, and its outcome.
 pub type Decided = (u64, Outcome);

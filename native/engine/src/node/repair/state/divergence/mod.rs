@@ -19,13 +19,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::Mutex;
+use quorate_raft::snapshot::OpenSnapshot;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::own::Own;
 use self::table::Table;
-use crate::snapshot::OpenSnapshot;
 
 pub use self::own::BatchClock;
 pub use self::table::Range;

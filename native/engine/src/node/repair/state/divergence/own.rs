@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::machine::Digested;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{DIGESTS_KEPT, Digest, Report};
-use crate::base::machine::Digested;
 
 const PERIOD_MS: u64 = 10_000;
 const PERIOD_DOUBLINGS_MAX: u32 = 16;

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use crate::kv::Usage;
+use quorate_base::runtime::disk::DiskSpace;
+use quorate_raft::transport::PeerStats;
+use quorate_session::partitions::PartitionStatus;
+use quorate_store::kv::Usage;
+
+use super::LogStats;
 use crate::node::gateway::state::client_port::ClientConnection;
 use crate::node::repair::state::divergence::Diverged;
 use crate::node::report::status::types::*;
 use crate::node::{Role, SnapshotTransfer};
-use crate::partitions::{PartitionStatus, SplitStatus};
-use crate::runtime::disk::DiskSpace;
-use crate::transport::PeerStats;
-
-use super::LogStats;
+use crate::partitions::SplitStatus;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 

@@ -1,0 +1,70 @@
+//! The append stream to one node: opened at first use, kept, and reopened after a failure.
+
+use quorate_base::error::Failure;
+use tokio::time::Duration;
+
+use super::hold::Hold;
+use super::silence::Silence;
+use super::stream::{Opening, Stream};
+use crate::transport::Peers;
+
+/// Initial and maximum pause after a node could not be reached.
+pub(super) const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
+
+/// State that is kept from one `stream_append` to the next.
+#[derive(Default)]
+pub(super) struct Appends {
+    /// The open stream.
+    pub(super) stream: Option<Stream>,
+    /// Statistics about holding requests back.
+    pub(super) hold: Hold,
+    /// How long a request without entries waits to be merged into one with entries.
+    pub(super) hold_for: Duration,
+    /// Passed from a stream that has stalled to the next one.
+    pub(super) stalls: u32,
+    pub(super) silence: Silence,
+    opening: Option<Opening>,
+    /// Consecutive attempts that gave no stream, or one without any answer.
+    useless_openings: u32,
+}
+
+impl Appends {
+    pub(super) fn new(hold_for: Duration, silence: Silence) -> Appends {
+        Appends { hold_for, silence, ..Appends::default() }
+    }
+
+    /// Ensures that a stream to node `target` at `address` is open.
+    pub(super) async fn open(
+        &mut self,
+        peers: &Peers,
+        address: &str,
+        target: u64,
+        patience: Duration,
+    ) -> Result<(), Failure> {
+        self.silence.pass().await?;
+        if self.stream.as_mut().is_some_and(|stream| stream.renew(patience)) {
+            return Ok(());
+        }
+        if self.stream.take().is_some_and(|stream| stream.useful) {
+            self.useless_openings = 0;
+        }
+        let (first, longest) = BACKOFF;
+        let pause = match self.useless_openings {
+            0 => Duration::ZERO,
+            failures => (first * 2_u32.saturating_pow(failures - 1)).min(longest),
+        };
+        let open = || Opening::new(peers, address, target, patience, pause);
+        let opened = self.opening.get_or_insert_with(open).done(self.stalls).await;
+        self.opening = None;
+        // Counts as useless until the peer answers on it.
+        self.useless_openings = self.useless_openings.saturating_add(1).min(8);
+        self.stream = Some(opened?);
+        Ok(())
+    }
+
+    /// Records that the peer has answered.
+    pub(super) fn answered(&mut self) {
+        self.stalls = 0;
+        self.useless_openings = 0;
+    }
+}
