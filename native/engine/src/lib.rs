@@ -4,7 +4,7 @@
 //! core (openraft), and answers submissions with the result of its *own* application of the entry. A
 //! [`client::Client`] uses a cluster without being a member.
 //!
-//! Programs use the items on this page; `tests/node/public` keeps them stable. Start with [`node::Node`] and
+//! Programs use the items on this page; `tests/public` keeps them stable. Start with [`node::Node`] and
 //! `examples/counter`. This crate implements the member, and re-exports the rest from `quorate-base`, `quorate-store`,
 //! `quorate-raft` and `quorate-session`, which programs should not name.
 //!

@@ -43,7 +43,6 @@ mod moves;
 mod ordering;
 mod out_of_service;
 mod partitions;
-mod public;
 mod quotas;
 mod read_replicas;
 mod read_rounds;
