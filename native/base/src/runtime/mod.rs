@@ -1,6 +1,7 @@
 //! What the other modules run on: threads, panics, clocks, random numbers, a watch channel, the disk, durable files.
 
 pub mod aligned;
+pub mod backoff;
 pub mod chance;
 pub mod coarse;
 pub mod cooldown;

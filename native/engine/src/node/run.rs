@@ -16,6 +16,7 @@ use quorate_base::datadir::WAY_OUT;
 use quorate_base::error::{Code, Failure};
 use quorate_base::planted::{self, Defect};
 use quorate_base::runtime::aligned;
+use quorate_base::runtime::backoff::Backoff;
 use quorate_base::runtime::durable::blocking;
 use quorate_raft::consensus::log::LogStore;
 use quorate_raft::consensus::network::{Network, RaftInbound};
@@ -62,8 +63,7 @@ const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 const DEADLINES: Duration = Duration::from_millis(10);
 /// Before a consensus core that stopped by itself is started again; doubles, up to the longest, with each further time that it
 /// did not last for [`LASTED`]: a node whose disk is full must not disturb the others by standing for election again and again.
-const RESTART: Duration = Duration::from_secs(1);
-const RESTART_LONGEST: Duration = Duration::from_secs(8);
+const RESTART: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(8) };
 const LASTED: Duration = Duration::from_secs(30);
 /// How long a node waits for the answer when it asks to join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -151,7 +151,7 @@ async fn live(core: Arc<Core>, parts: &Parts) {
             tracing::error!("{}{line}", core.config.of_group());
         }
         core.problems.set(Problem::Bootstrap, failure);
-        tokio::time::sleep(RESTART).await;
+        tokio::time::sleep(RESTART.first).await;
     }
     loop {
         // Without its data, a replica must neither vote nor lead.
@@ -178,7 +178,7 @@ async fn live(core: Arc<Core>, parts: &Parts) {
 
 /// A consensus core that stops by itself is started again.
 async fn keep_serving(core: &Arc<Core>, parts: &Parts) {
-    let mut wait = RESTART;
+    let mut failures = 0;
     loop {
         let begun = Instant::now();
         match serve(core, parts).await {
@@ -200,10 +200,10 @@ async fn keep_serving(core: &Arc<Core>, parts: &Parts) {
         }
         stop(core).await;
         if begun.elapsed() >= LASTED {
-            wait = RESTART;
+            failures = 0;
         }
-        tokio::time::sleep(wait).await;
-        wait = (wait * 2).min(RESTART_LONGEST);
+        failures += 1;
+        tokio::time::sleep(RESTART.after(failures)).await;
     }
 }
 

@@ -8,7 +8,6 @@
 
 pub mod address;
 mod append;
-pub mod backoff;
 pub mod carried;
 mod dialer;
 pub mod either;
@@ -33,6 +32,10 @@ pub mod validity;
 pub mod warnings;
 pub mod wire;
 
+use std::time::Duration;
+
+use quorate_base::runtime::backoff::Backoff;
+
 pub use append::{AppendReceiver, AppendSender};
 pub use handshake::{Identity, Life, MachineType, PROTOCOL_MAX, PROTOCOL_MIN, Peer, Purpose};
 pub use peer_validator::{AcceptAll, PeerValidator};
@@ -45,3 +48,6 @@ pub use slot::PeerStats;
 /// Calls of a kind below this are introductions, which are also served to nodes that have not joined the cluster yet;
 /// all others are only for members of the same cluster.
 pub const MEMBER_CALLS_FROM: u8 = 16;
+
+/// Between attempts to connect, for members and clients.
+pub const RECONNECT: Backoff = Backoff { first: Duration::from_millis(20), longest: Duration::from_secs(1) };

@@ -11,7 +11,7 @@ use quorate_base::runtime::panics::task_failure;
 use tokio::time::{Duration, Instant};
 
 use super::MEMBER_CALLS_FROM;
-use super::backoff::backoff;
+use super::RECONNECT;
 use super::dialer::Dialer;
 use super::handshake::{Host, Life, MachineType, Purpose};
 use super::link::Link;
@@ -294,5 +294,5 @@ fn down(state: &mut State, reason: &str) {
     state.end_probe();
     state.failures = state.failures.saturating_add(1);
     state.last_error = Some(reason.to_owned());
-    state.calls = Calls::Down { until: Instant::now() + backoff(state.failures) };
+    state.calls = Calls::Down { until: Instant::now() + RECONNECT.jittered(state.failures) };
 }

@@ -9,7 +9,7 @@ use futures_util::{FutureExt, StreamExt};
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::FRAME_BYTES_MAX;
 use quorate_base::runtime::chance::random_u64;
-use quorate_raft::transport::backoff::backoff;
+use quorate_raft::transport::RECONNECT;
 use quorate_raft::transport::frame::failure_in;
 use quorate_raft::transport::wire::Wire;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -149,7 +149,7 @@ impl<'a> Dialer<'a> {
                 return Err(Failure::new(code, summary(&rejections)));
             }
             failures = failures.saturating_add(1);
-            next = Instant::now() + backoff(failures.div_ceil(count)) / count;
+            next = Instant::now() + RECONNECT.jittered(failures.div_ceil(count)) / count;
         }
     }
 

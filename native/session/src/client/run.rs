@@ -11,7 +11,7 @@ use futures_util::{FutureExt, StreamExt};
 use quorate_base::command::UNNUMBERED_VERSION;
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::TIMEOUT_MAX;
-use quorate_raft::transport::backoff::backoff;
+use quorate_raft::transport::RECONNECT;
 use quorate_raft::transport::wire::Wire;
 use quorate_store::kv::op::Upkeep;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -96,7 +96,7 @@ async fn stay_connected(state: &State, wire: Arc<dyn Wire>) -> Result<(), Failur
         tracing::info!("{problem}");
         state.announce("disconnected", |view| (view.connected, view.problem) = (false, Some(problem)));
         failures = if began.elapsed() < STABLE { failures.saturating_add(1) } else { 1 };
-        sleep(backoff(failures)).await;
+        sleep(RECONNECT.jittered(failures)).await;
     }
 }
 

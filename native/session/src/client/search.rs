@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use quorate_base::error::Failure;
+use quorate_base::runtime::backoff::Backoff;
 use quorate_base::runtime::cooldown::Cooldown;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
@@ -17,9 +18,8 @@ use super::state::State;
 use crate::partitions::ROOT_GROUP;
 use crate::protocol::{Request, Response, Write};
 
-/// The pause after a search without a result doubles from the first of these to the second.
-const PAUSE_MIN: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// After a search without a result.
+const PAUSE: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(30) };
 /// A candidate must be this many times as fast as a slow gateway.
 const MARGIN: u32 = 3;
 /// It must be so this many times in a row. One probe may be lucky, and find a busy server between two batches.
@@ -104,15 +104,15 @@ fn names(partitions: u128) -> String {
 
 /// Before `confirm_until`, a candidate needs a [`CONFIRMATION`].
 async fn search(state: &State, dialer: &Dialer<'_>, symptom: Symptom, confirm_until: Option<Instant>) -> String {
-    let mut pause = PAUSE_MIN;
+    let mut searches = 1;
     loop {
         let idle_since = Instant::now();
         while symptom.partitions(state) == 0 {
             state.probed.notified().await;
         }
         // The symptoms of an overloaded cluster come and go, and all its clients have them.
-        if idle_since.elapsed() > pause {
-            pause = PAUSE_MIN;
+        if idle_since.elapsed() > PAUSE.after(searches) {
+            searches = 1;
         }
         // One address may stand for all members.
         let members = state.view.borrow().gateway().map_or(0, |welcome| welcome.description.members.len());
@@ -130,8 +130,8 @@ async fn search(state: &State, dialer: &Dialer<'_>, symptom: Symptom, confirm_un
                 return addresses[index].clone();
             }
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        sleep(PAUSE.after(searches)).await;
+        searches += 1;
     }
 }
 
@@ -172,14 +172,14 @@ async fn is_better(
             }
         }
         // Looked up again, because a partition that has just elected a leader is no reason to move.
-        sleep(if reached & symptom.partitions(state) == 0 { Duration::ZERO } else { PAUSE_MIN }).await;
+        sleep(if reached & symptom.partitions(state) == 0 { Duration::ZERO } else { PAUSE.first }).await;
         let affected = symptom.partitions(state);
         let working = asked & !affected & !Symptom::Unreachable.partitions(state);
         let mut gained = if working & !reached == 0 { reached & affected } else { 0 };
         let confirmed_at = Instant::now() + confirmation;
         while gained != 0 && Instant::now() < confirmed_at {
             gained = answered(state, &mut candidate, gained, Instant::now() + limit).await?;
-            sleep(PAUSE_MIN).await;
+            sleep(PAUSE.first).await;
             gained &= symptom.partitions(state);
         }
         Ok::<_, Failure>(gained != 0)

@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use quorate_base::error::Failure;
 use quorate_base::runtime::durable::blocking;
 use quorate_base::runtime::watch;
-use quorate_raft::transport::backoff::backoff;
+use quorate_raft::transport::RECONNECT;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -167,7 +167,7 @@ impl Token {
                     self.supply(Err(&late));
                 }
             }
-            sleep(backoff(reads) * 2).await;
+            sleep(RECONNECT.jittered(reads) * 2).await;
         }
     }
 }

@@ -11,6 +11,7 @@ use quorate_base::error::{Code, Failure};
 use quorate_base::limits::LOG_KEEP_BYTES_MAX;
 use quorate_base::meter::{Meter, Phase};
 use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::backoff::Backoff;
 use quorate_base::runtime::durable::blocking;
 use quorate_base::runtime::{aligned, watch};
 use quorate_raft::consensus::log::LogStore;
@@ -28,9 +29,8 @@ use crate::node::apply::shared::{Progress, Shared};
 use crate::node::apply::snapshot_policy::{Shrinkage, is_due};
 use crate::node::monitoring::state::problems::Problem;
 
-/// The wait after the first failure; doubles with each further one, up to the longest.
-const RETRY_FIRST: Duration = Duration::from_secs(1);
-const RETRY_LONGEST: Duration = Duration::from_secs(60);
+/// The wait after a snapshot has failed.
+const RETRY: Backoff = Backoff { first: Duration::from_secs(1), longest: Duration::from_secs(60) };
 /// Entries are purged at least this long after they were applied.
 const PURGE_MARGIN: Duration = Duration::from_secs(1);
 /// How much of the log to keep behind a snapshot, in multiples of the snapshot's size: a member that lags further gets the
@@ -197,7 +197,8 @@ impl Snapshots {
         if !self.possible {
             return std::future::pending().await;
         }
-        let (mut retry, mut not_before) = (RETRY_FIRST, Instant::now());
+        let mut failures = 0;
+        let mut not_before = Instant::now();
         // From before a restart of the consensus core.
         let mut failed = self.shared.problems.has(Problem::Snapshot);
         let begun = *self.shared.progress.borrow();
@@ -214,16 +215,17 @@ impl Snapshots {
             if !due && failed {
                 // Another member sent one before this node could take its own.
                 self.shared.problems.clear(Problem::Snapshot);
-                (failed, retry) = (false, RETRY_FIRST);
+                (failed, failures) = (false, 0);
             }
             if !due || Instant::now() < not_before {
                 continue;
             }
             let Ok(snapshot) = self.newest(&raft).await.map(|open| open.meta.last_log_id) else {
-                (failed, not_before, retry) = (true, Instant::now() + retry, (retry * 2).min(RETRY_LONGEST));
+                failures += 1;
+                (failed, not_before) = (true, Instant::now() + RETRY.after(failures));
                 continue;
             };
-            (failed, retry, growth) = (false, RETRY_FIRST, Growth { snapshot, logged, before_start: 0 });
+            (failed, failures, growth) = (false, 0, Growth { snapshot, logged, before_start: 0 });
             if shrunk {
                 shrinkage.reclaimed(&progress);
                 self.reclaim_log(snapshot, false);

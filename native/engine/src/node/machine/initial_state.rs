@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::error::Failure;
+use quorate_base::runtime::backoff::Backoff;
 use quorate_base::runtime::durable::blocking;
 use quorate_raft::snapshot::OpenSnapshot;
 use tokio::sync::oneshot;
@@ -22,9 +23,8 @@ use crate::node::repair::rebuild;
 
 /// How long the other members get to send their state, before they are asked again.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY: Duration = Duration::from_millis(100);
-/// The pause between requests doubles up to this, since each may make a member try to write a snapshot.
-const RETRY_MAX: Duration = Duration::from_secs(2);
+/// The pause between requests grows, since each may make a member try to write a snapshot.
+const RETRY: Backoff = Backoff { first: Duration::from_millis(100), longest: Duration::from_secs(2) };
 
 /// Runs until dropped.
 pub async fn run(core: &Arc<Core>) {
@@ -41,19 +41,20 @@ async fn save(core: &Core) {
 
 async fn fetch_whenever_missing(core: &Core) {
     let mut progress = core.applier.progress.subscribe();
-    let mut pause = RETRY;
+    let mut attempts = 0;
     while core.applier.service.stopped().is_none() {
         let Ok(now) = progress.wait_for(|now| now.initial_state.is_missing()).await.map(|now| *now) else { return };
+        attempts += 1;
+        let pause = RETRY.after(attempts);
         match fetch(core, now.next_log_index).await {
             Ok(Some(snapshot)) => install(core, snapshot).await,
             Ok(None) if now.initial_state == InitialState::Needed => give_up(core, &now),
             // The cluster is about to start again, at a higher version.
             Ok(None) => {}
-            Err(failure) if pause == RETRY_MAX => report(core, &now, &failure),
+            Err(failure) if pause == RETRY.longest => report(core, &now, &failure),
             Err(failure) => tracing::debug!("Asking for the cluster's initial state again: {failure}"),
         }
         sleep(pause).await;
-        pause = RETRY_MAX.min(pause * 2);
     }
 }
 
@@ -69,7 +70,7 @@ async fn fetch(core: &Core, next: u64) -> Result<Option<OpenSnapshot>, Failure> 
     };
     // openraft must not see a snapshot of entries that it has not committed yet.
     while core.applier.last_queued() < snapshot.meta.last_log_id {
-        sleep(RETRY).await;
+        sleep(RETRY.first).await;
     }
     let directory = core.snapshots.directory();
     blocking(move || directory.adopt(snapshot)).await.map(Some)

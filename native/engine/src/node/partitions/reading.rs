@@ -13,6 +13,7 @@ use quorate_base::error::{Code, Failure};
 use quorate_base::limits::READS_MAX;
 use quorate_base::machine::Outcome;
 use quorate_base::planted::{self, Defect};
+use quorate_base::runtime::backoff::Backoff;
 use quorate_session::partitions::map::user;
 use quorate_session::partitions::{ROOT_GROUP, Routes, end_of, group_name};
 use quorate_session::requests::APPLICATION;
@@ -32,8 +33,8 @@ use crate::node::reads::state::read_queue::{Then, Waiting};
 use crate::node::reads::state::unread;
 use crate::node::report::partitions::is_down;
 
-/// The longest pause before a read of locked keys is repeated.
-const LOCKED_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Before a read of locked keys is repeated.
+const LOCKED_PAUSE: Backoff = Backoff { first: calls::RETRY, longest: Duration::from_millis(500) };
 
 /// One request of a caller.
 pub struct ReadContext<'a> {
@@ -362,7 +363,7 @@ impl ReadContext<'_> {
     }
 
     async fn ask_leader(&self, link: &Link, read: &[u8], least: u64) -> Result<Answer, Failure> {
-        let mut pause = calls::RETRY;
+        let mut refusals = 0;
         loop {
             // Reads that wait for a dead partition must leave room for those of the others.
             let is_crowded = self.core.requests.len() > READS_MAX / 4;
@@ -377,8 +378,8 @@ impl ReadContext<'_> {
             match calls::call_leader(self.core, link, &leader, request, self.left()).await {
                 Err(failure) if calls::is_retryable(&failure) => sleep(calls::RETRY).await,
                 Err(Failure { code: Code::Busy, .. }) if self.left() > calls::RETRY * 5 => {
-                    sleep(pause.min(self.left() / 2)).await;
-                    pause = (pause * 2).min(LOCKED_PAUSE_MAX);
+                    refusals += 1;
+                    sleep(LOCKED_PAUSE.after(refusals).min(self.left() / 2)).await;
                 }
                 answer => return Answer::of(&leader, &answer?),
             }

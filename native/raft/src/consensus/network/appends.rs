@@ -1,6 +1,7 @@
 //! The append stream to one node: opened at first use, kept, and reopened after a failure.
 
 use quorate_base::error::Failure;
+use quorate_base::runtime::backoff::Backoff;
 use tokio::time::Duration;
 
 use super::hold::Hold;
@@ -8,8 +9,8 @@ use super::silence::Silence;
 use super::stream::{Opening, Stream};
 use crate::transport::Peers;
 
-/// Initial and maximum pause after a node could not be reached.
-pub(super) const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
+/// The pause after a node could not be reached.
+pub(super) const BACKOFF: Backoff = Backoff { first: Duration::from_millis(50), longest: Duration::from_millis(500) };
 
 /// State that is kept from one `stream_append` to the next.
 #[derive(Default)]
@@ -48,16 +49,15 @@ impl Appends {
         if self.stream.take().is_some_and(|stream| stream.useful) {
             self.useless_openings = 0;
         }
-        let (first, longest) = BACKOFF;
         let pause = match self.useless_openings {
             0 => Duration::ZERO,
-            failures => (first * 2_u32.saturating_pow(failures - 1)).min(longest),
+            failures => BACKOFF.after(failures),
         };
         let open = || Opening::new(peers, address, target, patience, pause);
         let opened = self.opening.get_or_insert_with(open).done(self.stalls).await;
         self.opening = None;
         // Counts as useless until the peer answers on it.
-        self.useless_openings = self.useless_openings.saturating_add(1).min(8);
+        self.useless_openings = self.useless_openings.saturating_add(1);
         self.stream = Some(opened?);
         Ok(())
     }

@@ -232,8 +232,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        let (first, longest) = BACKOFF;
-        Some(Backoff::new(std::iter::successors(Some(first), move |last| Some((*last * 2).min(longest)))))
+        Some(Backoff::new((1..=u32::MAX).map(|failures| BACKOFF.after(failures))))
     }
 }
 

@@ -38,7 +38,7 @@ impl Silence {
     /// Like [`Silence::check`], but pauses before it fails, because openraft may retry at once.
     pub(super) async fn pass(&self) -> Result<(), Failure> {
         if self.check().is_err() {
-            tokio::time::sleep(BACKOFF.0).await;
+            tokio::time::sleep(BACKOFF.first).await;
         }
         self.check()
     }

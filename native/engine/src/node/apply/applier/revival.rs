@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_base::error::{Code, Failure};
 use quorate_base::machine::{Applied as Answer, Committed, Frozen, Note, Notes, Reviver, StateMachine};
+use quorate_base::runtime::backoff::Backoff;
 use quorate_base::runtime::worker::pause;
 use quorate_raft::snapshot::SnapshotDir;
 
@@ -12,9 +13,8 @@ use super::Applier;
 use crate::node::apply::bookkeeping::Books;
 use crate::node::monitoring::state::problems::Problem;
 
-/// The wait before the first retry; doubles with each further one, up to a limit.
-const RETRY: Duration = Duration::from_millis(500);
-const RETRY_DOUBLINGS_MAX: u32 = 4;
+/// Between attempts to rebuild the state.
+const RETRY: Backoff = Backoff { first: Duration::from_millis(500), longest: Duration::from_secs(8) };
 
 /// What is needed to reopen a failed machine.
 pub(super) struct Revival {
@@ -102,7 +102,7 @@ impl Applier {
                  class or a reader, restart it with corrected code."
             )));
         }
-        pause(RETRY * (1 << self.failures.min(RETRY_DOUBLINGS_MAX))).await;
+        pause(RETRY.after(self.failures + 1)).await;
         self.failures += 1;
         Some(())
     }
