@@ -159,7 +159,7 @@ pub fn is_too_large_to_keep(bytes: usize) -> bool {
     budget().is_some_and(|budget| bytes > budget / 1_024)
 }
 
-/// An equal share of `pool` for each [`Claim`].
+/// An equal share of `pool` for each [`Reservation`].
 #[doc(hidden)]
 pub fn fair_share(pool: usize) -> usize {
     POOLS[pool].size().map_or(usize::MAX, |size| size / POOLS[pool].claims.load(Relaxed).max(1))
@@ -184,11 +184,11 @@ impl Pool {
 /// What one cache holds of a pool.
 #[derive(Debug)]
 #[doc(hidden)]
-pub struct Claim<const POOL: usize> {
+pub struct Reservation<const POOL: usize> {
     bytes: usize,
 }
 
-impl<const POOL: usize> Claim<POOL> {
+impl<const POOL: usize> Reservation<POOL> {
     /// Records the present size of the cache.
     #[doc(hidden)]
     pub fn hold(&mut self, bytes: usize) {
@@ -210,7 +210,7 @@ impl<const POOL: usize> Claim<POOL> {
         self.left_by_others().max(fair_share(POOL))
     }
 
-    /// Its [allowance](Claim::allowance), or more while the process has room below its limit.
+    /// Its [allowance](Reservation::allowance), or more while the process has room below its limit.
     #[doc(hidden)]
     pub fn allowance_with_borrowing(&self) -> usize {
         match CEILING.load(Relaxed) {
@@ -225,7 +225,7 @@ impl<const POOL: usize> Claim<POOL> {
     }
 }
 
-impl Claim<ENGINES> {
+impl Reservation<ENGINES> {
     /// Up to `wanted` bytes for one of so many `shares` of a store. An open engine cannot shrink, so it leaves at least
     /// half of what is free to those that come later, such as its own copy during a compaction.
     #[doc(hidden)]
@@ -237,14 +237,14 @@ impl Claim<ENGINES> {
     }
 }
 
-impl<const POOL: usize> Default for Claim<POOL> {
+impl<const POOL: usize> Default for Reservation<POOL> {
     fn default() -> Self {
         POOLS[POOL].claims.fetch_add(1, Relaxed);
-        Claim { bytes: 0 }
+        Reservation { bytes: 0 }
     }
 }
 
-impl<const POOL: usize> Drop for Claim<POOL> {
+impl<const POOL: usize> Drop for Reservation<POOL> {
     fn drop(&mut self) {
         self.hold(0);
         POOLS[POOL].claims.fetch_sub(1, Relaxed);

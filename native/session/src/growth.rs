@@ -19,7 +19,7 @@ const ESSENTIAL: [&[u8]; 5] = [
     b"\x01\x30\x21\x02quorate.queues\0options\0",
 ];
 
-/// Whether the command `body` of a key-value store is refused for lack of room. Ticks, renewals, the end of a prepared
+/// Whether the command `body` of a key-value store is refused for lack of space. Ticks, renewals, the end of a prepared
 /// transaction and the steps of a split never are. A tick carries a limit instead: see
 /// [`LimitedTick`](quorate_store::kv::op::LimitedTick).
 pub fn adds_data(body: &Bytes) -> bool {

@@ -12,19 +12,19 @@ use std::time::Duration;
 use std::{iter, mem, ptr};
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{Notify, oneshot};
-use tokio::time::Instant;
-
-use self::no_space::NoSpace;
-use self::routed::Routing;
-pub use self::routed::{Origin, Routed};
 use quorate_base::command::{BatchBuilder, CommandId};
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{ENTRY_BYTES_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 use quorate_base::machine::Outcome;
 use quorate_base::runtime::coarse;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use self::no_space::NoSpace;
+pub use self::reply::{Due, Fate, Reply, later};
+use self::routed::Routing;
+pub use self::routed::{Origin, Routed};
 
 /// Slots between the oldest unanswered submission and the newest; answered ones in between count too.
 const SPAN_MAX: usize = 4 * IN_FLIGHT_MAX;
@@ -34,40 +34,6 @@ const FREED_AT_ONCE: usize = 64;
 
 /// Index of a command whose result a snapshot hides; user-visible indexes begin at 1.
 const INDEX_UNKNOWN: u64 = 0;
-
-/// Where an outcome goes.
-pub enum Reply {
-    /// The node's observer, by ticket.
-    Observer,
-    /// A closure, called once on an engine thread: it must not block.
-    Call(Box<dyn FnOnce(Outcome) + Send>),
-}
-
-/// What became of a submission, as [`Pending::outcome`] tells it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
-    /// Too old to know, hidden by a snapshot, or never submitted.
-    Unknown,
-    /// Not applied here yet; it may still be.
-    Pending,
-    /// It took effect at this user-visible index.
-    Applied(u64),
-    /// It will never take effect: the cluster has moved past it.
-    Discarded,
-}
-
-impl Fate {
-    /// The response to [`crate::session::Op::Outcome`].
-    #[doc(hidden)]
-    pub fn encode(self) -> Vec<u8> {
-        match self {
-            Fate::Unknown => vec![0],
-            Fate::Pending => vec![1],
-            Fate::Applied(index) => [&[2], &index.to_le_bytes()[..]].concat(),
-            Fate::Discarded => vec![3],
-        }
-    }
-}
 
 /// A flag in a command's cluster version: the command also waits for the partition map. See [`Pending::reach`].
 pub const MAPPED: u16 = 1 << 15;
@@ -147,9 +113,6 @@ impl Drop for Gathering<'_> {
     }
 }
 
-/// An answer that left the window, to be delivered after its lock is released.
-pub type Due = (u64, Reply, Outcome);
-
 impl Default for Pending {
     fn default() -> Pending {
         let window = Window {
@@ -171,17 +134,6 @@ impl Default for Pending {
         };
         Pending { identity: OnceLock::new(), tickets: 0, window: Mutex::new(window), wake: Notify::new() }
     }
-}
-
-/// The outcome of the request that `submit` makes.
-pub fn later(submit: impl FnOnce(Reply) -> Result<u64, Failure>) -> BoxFuture<'static, Outcome> {
-    let (reply, answer) = oneshot::channel();
-    // The caller may have dropped the future.
-    let submitted = submit(Reply::Call(Box::new(move |outcome| drop(reply.send(outcome)))));
-    Box::pin(async move {
-        submitted?;
-        answer.await.map_err(|_| Failure::closed())?
-    })
 }
 
 impl Pending {
@@ -325,14 +277,14 @@ impl Pending {
         let mut window = self.window.lock();
         let low_water = window.base;
         let from = window.next_send.max(low_water);
-        let (end, taken, size) = window.fitting(from, count, bytes);
-        window.next_send = end;
+        let fit = window.fitting(from, count, bytes);
+        window.next_send = fit.end;
         window.untold = false;
         window.check_invariants();
-        batch.reserve(taken, size);
+        batch.reserve(fit.commands, fit.bytes);
         let mut first = None;
         let level = window.level;
-        for sequence in from..end {
+        for sequence in from..fit.end {
             if let Some(slot) = window.slot(sequence).filter(|slot| slot.is_sendable(level)) {
                 slot.sent_at = Some(now);
                 batch.push(&CommandId { node, incarnation, sequence }, low_water, &slot.body);
@@ -598,6 +550,7 @@ fn overdue(sent: bool) -> Failure {
 }
 
 mod no_space;
+mod reply;
 mod routed;
 #[cfg(test)]
 mod tests;

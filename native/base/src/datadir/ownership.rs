@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use super::{GROUP, LOCK};
 use crate::error::{Code, Failure};
-use crate::runtime::platform;
+use crate::runtime::platform::{self, ForeignOwner};
 
 /// Adds the cause and the remedy to an `Io` failure, if a part of `dir` belongs to a user who keeps this process out.
 pub fn explain(dir: &Path, failure: Failure) -> Failure {
     let foreign = |path: PathBuf| platform::locked_out_of(&path).map(|users| (path, users));
     let found = (failure.code == Code::Io).then(|| parts(dir).into_iter().find_map(foreign)).flatten();
-    let Some((path, (owner, user))) = found else { return failure };
+    let Some((path, ForeignOwner { owner, user })) = found else { return failure };
     let message = format!(
         "{}. {} belongs to user {owner}, but this process runs as user {user}. Run chown -R {user} {} as root, and \
          run restore and recover as the server's user.",

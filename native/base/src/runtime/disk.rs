@@ -155,7 +155,7 @@ impl Disk for OsDisk {
 
     /// Some network and user-space file systems report no size.
     fn space(&self, dir: &Path) -> io::Result<Option<DiskSpace>> {
-        let (free, total) = platform::space(dir)?;
+        let DiskSpace { free_bytes: free, total_bytes: total } = platform::space(dir)?;
         let space = DiskSpace { free_bytes: free.min(i64::MAX as u64), total_bytes: total.min(i64::MAX as u64) };
         Ok(Some(space).filter(|space| space.total_bytes > 0))
     }

@@ -19,11 +19,11 @@ use crate::runtime::platform;
 /// existed: a log is lost if its directory is gone after a power cut. Fails with the operating system's error.
 pub fn make_dir(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.create_dir(dir)?;
-    let (device, _) = platform::identity(dir)?;
+    let device = platform::identity(dir)?.device;
     for above in dir.ancestors().skip(1).take(3) {
         let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
         // Beyond the mount point nothing was created, and the file system may not support fsync.
-        if platform::identity(above).is_ok_and(|(other, _)| other != device) {
+        if platform::identity(above).is_ok_and(|other| other.device != device) {
             break;
         }
         match disk.sync_dir(above) {

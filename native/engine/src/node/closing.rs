@@ -8,7 +8,7 @@ use quorate_base::runtime::worker::Worker;
 use quorate_session::delivery;
 
 use crate::node::core::{Core, Workers};
-use crate::node::leadership::handover;
+use crate::node::leadership::graceful_shutdown;
 use crate::node::membership::departure::LEAVE_TIMEOUT;
 use crate::node::writes::keepalive;
 
@@ -50,7 +50,7 @@ pub fn close(core: &Arc<Core>) {
     }
 }
 
-/// Runs the [`handover`] unless it was waived, and waits for its end.
+/// Runs the [`graceful_shutdown`] unless it was waived, and waits for its end.
 pub fn hand_over(core: &Arc<Core>) {
     let waived = core.shutdown.handover_waived.lock();
     if !*waived {
@@ -61,13 +61,13 @@ pub fn hand_over(core: &Arc<Core>) {
 fn run_handover(core: &Arc<Core>) {
     let Some(runtime) = core.shutdown.runtime.get().filter(|_| !core.is_closing()) else { return };
     let (running, ended) = mpsc::sync_channel::<()>(0);
-    let work = handover::run(core.clone());
+    let work = graceful_shutdown::run(core.clone());
     let task = runtime.spawn(async move {
         work.await;
         drop(running);
     });
     // The core thread may be stuck.
-    if ended.recv_timeout(handover::time_limit(core)) == Err(mpsc::RecvTimeoutError::Timeout) {
+    if ended.recv_timeout(graceful_shutdown::time_limit(core)) == Err(mpsc::RecvTimeoutError::Timeout) {
         task.abort();
     }
 }

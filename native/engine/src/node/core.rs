@@ -12,8 +12,8 @@ use quorate_base::error::Failure;
 use quorate_base::limits::SHARES_MAX;
 use quorate_base::machine::Outcome;
 use quorate_base::runtime::durable::blocking;
+use quorate_base::runtime::free_space::VolumeSpace;
 use quorate_base::runtime::histogram::Histogram;
-use quorate_base::runtime::room::Room;
 use quorate_base::runtime::watch;
 use quorate_base::runtime::worker::Worker;
 use quorate_raft::consensus::log::shared_wal::SharedWal;
@@ -311,8 +311,8 @@ impl Core {
         // So they would after a crash, when the store or the snapshot has yet to be written again.
         let progress = *self.applier.progress.borrow();
         let unwritten = progress.data_bytes.map_or(0, |bytes| bytes.abs_diff(progress.snapshot_bytes));
-        let left = move |room: Room| Room { free: room.free.saturating_sub(unwritten), ..room };
-        let fit = move |options: LogOptions| options.fitted(Room::at(&volume).map(left));
+        let left = move |room: VolumeSpace| VolumeSpace { free: room.free.saturating_sub(unwritten), ..room };
+        let fit = move |options: LogOptions| options.fitted(VolumeSpace::at(&volume).map(left));
         if self.config.group.is_some() {
             let shares = self.reader.as_ref().map_or(1, KvReader::shares);
             // Its files are seldom synced, so it does not matter that they grow.

@@ -47,10 +47,10 @@ use crate::node::backup::state::last_backup::LastBackup;
 use crate::node::bootstrap::{forming, startup};
 use crate::node::core::{Core, Diagnostics, Identity as Known, Shutdown, Workers};
 use crate::node::gateway::state::client_port::ClientPortState;
-use crate::node::kind::{self, Machine};
 use crate::node::leadership::state::health::Health;
 use crate::node::leadership::state::view::View;
 use crate::node::machine::state::asks::Asks;
+use crate::node::machine_kind::{self, Machine};
 use crate::node::monitoring::state::problems::{Problem, Problems};
 use crate::node::partitions::state::links::Links;
 use crate::node::peers::Network;
@@ -166,7 +166,7 @@ fn open_parts(
     }
     let mut data = DataDir::open_on(disk.clone(), &config.data_dir, &config.name)?;
     unfinished::check_recovery(&config.data_dir)?;
-    kind::check(&mut data, &machine, &config)?;
+    machine_kind::check(&mut data, &machine, &config)?;
     if config.group.is_none() {
         leftovers::remove_before_start(&config.data_dir);
     }
@@ -180,10 +180,10 @@ fn open_parts(
     }
     let bounds = surroundings.as_ref().map(|around| around.host_bounds).unwrap_or_default();
     let (machine, sides) = open_machine(machine, &data, &config, bounds, shares)?;
-    sides.reader.iter().for_each(|store| store.wait_for_room_in(&config.data_dir));
+    sides.reader.iter().for_each(|store| store.wait_for_space_in(&config.data_dir));
     let (applier, shared) = open_applier(machine, &snapshots, &identity, observer, pace, &config)?;
     if data.recovery().is_some() {
-        kind::check_restored(applier.books(), &config)?;
+        machine_kind::check_restored(applier.books(), &config)?;
     }
     *shared.lineage.own.lock() = data.identity().map(|stored| stored.cluster);
     let core = assemble(config, data, identity, shared, sides, snapshots.clone(), within)?;

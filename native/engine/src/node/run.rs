@@ -52,8 +52,8 @@ use crate::node::peers::{Target, ids};
 use crate::node::reads;
 use crate::node::reads::tokens;
 use crate::node::repair::digest_exchange;
+use crate::node::space::headroom_check;
 use crate::node::space::reclaiming::{self, fetch, last_resort};
-use crate::node::space::room_check;
 use crate::node::topology::{addresses, clocks, foreign, zones};
 use crate::node::writes::{client_expiry, keepalive, proposer};
 
@@ -255,7 +255,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(bottleneck::run(core, raft).boxed(), "The speed check ended."),
         ends(replication_lag::run(core, raft).boxed(), "The replication check ended."),
         ends(step_down::without_quorum(core, raft).boxed(), "The quorum check ended."),
-        ends(room_check::run(core, raft).boxed(), "The check for disk space ended."),
+        ends(headroom_check::run(core, raft).boxed(), "The check for disk space ended."),
         ends(step_down::without_vote(core, raft).boxed(), "The check of the leader's vote ended."),
     ])
 }

@@ -52,9 +52,9 @@ use crate::node::reads;
 use crate::node::repair::digest_exchange::ExchangeDigests;
 use crate::node::repair::rebuild::GiveState;
 use crate::node::repair::{digest_exchange, rebuild};
+use crate::node::space::headroom_check::FreeSpace;
 use crate::node::space::reclaiming::members::AskUsage;
-use crate::node::space::room_check::FreeSpace;
-use crate::node::space::{reclaiming, room_check};
+use crate::node::space::{headroom_check, reclaiming};
 use crate::node::topology::clocks::ReadClock;
 use crate::node::topology::peer_validation::IncarnationValidator;
 use crate::node::topology::zones::ExchangeZones;
@@ -221,7 +221,7 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: Kind, body: Bytes, report: f
         Kind::Zone => ExchangeZones::answer(body, |zone| zones::answer(core, &from.name, zone)),
         Kind::Ask => AskHost::answer_async(body, |question| asking::receive(core, &from.name, question)).await,
         Kind::Machine => AskMachine::answer(body, |question| machine::answer(core, question).map(Raw)),
-        Kind::FreeSpace => FreeSpace::answer_async(body, |()| room_check::answer(core)).await,
+        Kind::FreeSpace => FreeSpace::answer_async(body, |()| headroom_check::answer(core)).await,
         Kind::Reclaiming => AskUsage::answer(body, |()| Ok(reclaiming::members::report(core))),
         Kind::LastBackup => AnnounceBackup::answer(body, |time_ms| last_backup::answer(core, time_ms)),
         Kind::Digests => ExchangeDigests::answer(body, |digests| digest_exchange::hear(core, from.node, &digests)),

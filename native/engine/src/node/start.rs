@@ -24,11 +24,11 @@ use crate::node::closing;
 use crate::node::coordinated::Member;
 use crate::node::core::Core;
 use crate::node::gateway;
-use crate::node::kind::Machine;
 use crate::node::launch::{self, Within};
-use crate::node::leadership::handover;
+use crate::node::leadership::graceful_shutdown;
 use crate::node::machine::asking;
 use crate::node::machine::state::asks;
+use crate::node::machine_kind::Machine;
 use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::watching::{self, Watching};
 use crate::node::partitions::{self, writing};
@@ -379,7 +379,7 @@ impl Node {
     /// Transfers the leadership of this node and its groups within four election timeouts (2 to 6 s), then waits up
     /// to a second for the requests in flight. [`Node::close`] does this itself, except for an inline node.
     pub fn hand_over(&self) -> BoxFuture<'static, Outcome> {
-        let task = self.handle.spawn(Box::pin(handover::run(self.core.clone())) as BoxFuture<'static, ()>);
+        let task = self.handle.spawn(Box::pin(graceful_shutdown::run(self.core.clone())) as BoxFuture<'static, ()>);
         Box::pin(async move { task.await.map(|()| Bytes::new()).map_err(|_| Failure::closed()) })
     }
 

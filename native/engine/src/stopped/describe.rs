@@ -60,8 +60,8 @@ fn members(membership: &Membership) -> String {
 }
 
 fn body(command: &Command, store: bool) -> String {
-    if store && let Some(LimitedTick { term, elapsed_ms, room_bytes }) = LimitedTick::decode(&command.body) {
-        return format!("{elapsed_ms} ms passed in term {term}; schedules may add {room_bytes} bytes");
+    if store && let Some(LimitedTick { term, elapsed_ms, headroom_bytes }) = LimitedTick::decode(&command.body) {
+        return format!("{elapsed_ms} ms passed in term {term}; schedules may add {headroom_bytes} bytes");
     }
     if store && let Some(upkeep) = Upkeep::decode(&command.body) {
         return match upkeep {

@@ -14,7 +14,7 @@ use quorate_base::meter::{Counter, Meter};
 use quorate_base::revision;
 use quorate_base::runtime::chance::{fill_random, wall_ms};
 use quorate_base::runtime::disk::{Disk, OsDisk};
-use quorate_base::runtime::room;
+use quorate_base::runtime::free_space;
 use quorate_raft::snapshot::{self, OpenSnapshot, SnapshotDir};
 use quorate_session::partitions::group_name;
 
@@ -80,7 +80,7 @@ fn check_target(dir: &Path) -> Result<(), Failure> {
 }
 
 fn check_room(dir: &Path, backup_bytes: u64) -> Result<(), Failure> {
-    room::check(dir, backup_bytes, "Restoring this backup").map_err(|lack| {
+    free_space::check(dir, backup_bytes, "Restoring this backup").map_err(|lack| {
         let more = (COPIES_AT_START * backup_bytes).div_ceil(1 << 20);
         let message = format!("{lack} The server then needs about {more} MiB more, for its store and a snapshot.");
         Failure::new(lack.code, message)

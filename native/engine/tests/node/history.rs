@@ -209,7 +209,7 @@ fn history_expires_and_errors_name_the_oldest_state() {
 }
 
 #[test]
-fn a_short_disk_costs_the_history_and_has_no_room_for_an_export() {
+fn a_short_disk_costs_the_history_and_has_no_space_for_an_export() {
     let root = tempfile::tempdir().unwrap();
     let config = NodeConfig { keep_history: 1_000, ..config(root.path()) };
     let [.., third] = three_snapshots(&Server::start(config.clone()));
@@ -262,7 +262,7 @@ impl Hooks for Free {
 }
 
 #[test]
-fn a_disk_without_room_for_an_export_costs_the_oldest_history_first() {
+fn a_disk_without_space_for_an_export_costs_the_oldest_history_first() {
     simulate(async {
         let root = tempfile::tempdir().unwrap();
         let free = Arc::new(AtomicU64::new(1 << 40));

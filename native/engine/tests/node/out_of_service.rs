@@ -86,7 +86,7 @@ fn reads_wait_for_a_stopped_core_and_then_name_the_cause() {
 }
 
 #[test]
-fn a_store_that_waits_for_room_is_reported_as_full_and_fails_its_reads() {
+fn a_store_that_waits_for_space_is_reported_as_full_and_fails_its_reads() {
     let Some(volume) = SmallVolume::new(256) else { return };
     let mut cluster = Cluster::new(&["a", "b", "c"]);
     ["a", "b"].into_iter().for_each(|name| cluster.start(name));
@@ -112,7 +112,7 @@ fn a_store_that_waits_for_room_is_reported_as_full_and_fails_its_reads() {
 
 /// That report also makes the replica reclaim space for the snapshot.
 #[test]
-fn a_small_snapshot_that_does_not_fit_is_reported_as_a_lack_of_room() {
+fn a_small_snapshot_that_does_not_fit_is_reported_as_a_lack_of_space() {
     let Some(volume) = SmallVolume::new(24) else { return };
     let mut incoming = SnapshotDir::open(&volume.path.join("snapshots")).unwrap().receive().unwrap();
     volume.fill("filler");

@@ -118,7 +118,7 @@ fn deletes_give_space_back_in_partitions() {
 }
 
 #[test]
-fn deletes_give_space_back_although_the_store_has_no_room_for_them() {
+fn deletes_give_space_back_although_the_store_has_no_space_for_them() {
     for storage in ENGINES {
         let Some(volume) = SmallVolume::new(80) else { return };
         let mut cluster = Cluster::new(&["a"]);
@@ -193,7 +193,7 @@ fn a_disk_that_another_program_has_filled_stays_readable_and_recovers() {
         start(&mut cluster, "a", storage, &volume);
         put_all(&cluster, "a", 0..40);
         let node = cluster.node("a");
-        // The store writes a second after a change, and has no room then.
+        // The store writes a second after a change, and has no space then.
         volume.fill("filler");
         let refused = block_on(node.snapshot(LONG)).unwrap_err();
         assert!(refused.code == Code::Io && refused.message.contains("add at least"), "{refused}");
@@ -243,7 +243,7 @@ fn a_small_disk_recovers(storage: Storage, mib: u64, tune: fn(&mut NodeConfig)) 
     }
     (0..20).for_each(|number| cluster.sees("c", &key(number), &value(number)));
     assert_eq!(set_aside(&volume.path.join("data")), 0);
-    // Its report can be a second old, and the leaders have another second to learn that it has room.
+    // Its report can be a second old, and the leaders have another second to learn that it has space.
     let mut last_problem = Instant::now();
     eventually(small, "room for writes", || {
         if small.report().problem.is_some() {
@@ -270,7 +270,7 @@ fn a_small_disk_recovers_with_partitions() {
     a_small_disk_recovers(Storage::Sled, 32, configure_partitions);
 }
 
-/// Release 0.4.0 set its store aside when the disk was full, and then had no room for a new one.
+/// Release 0.4.0 set its store aside when the disk was full, and then had no space for a new one.
 #[test]
 fn a_store_that_was_set_aside_makes_way_unless_it_may_be_the_last_copy() {
     let Some(volume) = SmallVolume::new(24) else { return };
@@ -295,7 +295,7 @@ fn a_store_that_was_set_aside_makes_way_unless_it_may_be_the_last_copy() {
 
 /// sled took the index snapshot that it could not finish for damage at its next start.
 #[test]
-fn a_store_that_is_opened_without_room_is_not_damaged() {
+fn a_store_that_is_opened_without_space_is_not_damaged() {
     for storage in ENGINES {
         let Some(volume) = SmallVolume::new(24) else { return };
         let mut cluster = Cluster::new(&["a"]);
@@ -316,7 +316,7 @@ fn a_store_that_is_opened_without_room_is_not_damaged() {
 }
 
 #[test]
-fn a_split_without_room_for_its_copy_is_abandoned() {
+fn a_split_without_space_for_its_copy_is_abandoned() {
     let mut cluster = Cluster::start_all(&["a"]);
     put_all(&cluster, "a", 0..3);
     cluster.stop("a");
@@ -331,7 +331,7 @@ fn a_split_without_room_for_its_copy_is_abandoned() {
 }
 
 #[test]
-fn a_partition_is_not_moved_to_a_server_without_room() {
+fn a_partition_is_not_moved_to_a_server_without_space() {
     let cluster = Cluster::start_tuned(&["a", "b"], |config| {
         config.partitions = Some(Layout { replicas: 1, borders: Vec::new(), everywhere: Vec::new() });
         config.disk_reserve_bytes = (config.name == "b").then_some(1 << 60);

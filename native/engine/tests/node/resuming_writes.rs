@@ -79,7 +79,7 @@ async fn assert_steady_writes_succeed(fleet: &Fleet) {
 
 /// The stopped server's call failed at once, and the limit then came from what c had said while it was full.
 #[test]
-fn a_server_that_has_room_again_can_stand_in_for_one_that_stops() {
+fn a_server_that_has_space_again_can_stand_in_for_one_that_stops() {
     for leader in NAMES {
         run(leader, [PLENTY, PLENTY, RESERVE], async |fleet, [_, _, c]| {
             c.set(SOME);
@@ -90,7 +90,7 @@ fn a_server_that_has_room_again_can_stand_in_for_one_that_stops() {
     }
 }
 
-/// A voter with a few bytes of room was not asked again until another write had been refused.
+/// A voter with a few bytes of space was not asked again until another write had been refused.
 #[test]
 fn the_first_write_succeeds_after_nearly_full_disks_were_enlarged() {
     let too_little = RESERVE + 2 * VALUE_BYTES as u64;
@@ -103,7 +103,7 @@ fn the_first_write_succeeds_after_nearly_full_disks_were_enlarged() {
     });
 }
 
-/// The first write leaves too little room for the second, but does not use enough to make the leader ask again.
+/// The first write leaves too little space for the second, but does not use enough to make the leader ask again.
 #[test]
 fn a_large_write_succeeds_after_the_disks_were_enlarged() {
     let room_for_12_mib = RESERVE + (48 << 20);
@@ -117,7 +117,7 @@ fn a_large_write_succeeds_after_the_disks_were_enlarged() {
 
 /// Followers kept a limit for five seconds, and enforced it once they were elected.
 #[test]
-fn a_new_leader_knows_that_there_is_room_again() {
+fn a_new_leader_knows_that_there_is_space_again() {
     run("b", [RESERVE; 3], async |fleet, [a, _, c]| {
         assert_eq!(put(fleet).await, Err(Code::NoSpace));
         a.set(SOME);

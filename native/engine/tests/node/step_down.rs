@@ -1,4 +1,4 @@
-//! A leader that cannot do its job makes way while the fault lasts, and no other leader does.
+//! A leader that cannot do its job steps down while the fault lasts, and no other leader does.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -17,7 +17,7 @@ use quorate_base::meter::Meter;
 use quorate_base::planted::{self, Defect};
 use quorate_base::runtime::disk::{Disk, OsDisk};
 use quorate_base::runtime::durable::make_dir;
-use quorate_base::runtime::room;
+use quorate_base::runtime::free_space;
 
 use super::scratch::{Scratch, remove_tree};
 use super::temporary::{Temporary, remove};
@@ -218,9 +218,9 @@ impl SnapshotDir {
         disk.sync_dir(path).map_err(failed)
     }
 
-    /// Fails with `Io` unless `bytes` more fit on the disk; see [`room::check`].
+    /// Fails with `Io` unless `bytes` more fit on the disk; see [`free_space::check`].
     pub fn check_room(&self, bytes: u64, doing: &str) -> Result<(), Failure> {
-        room::check(&self.inner.path, bytes, doing)
+        free_space::check(&self.inner.path, bytes, doing)
     }
 
     /// [`SnapshotDir::check_room`] for the next `bytes` of an incoming snapshot.

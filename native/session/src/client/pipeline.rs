@@ -18,6 +18,13 @@ use crate::protocol::Written;
 /// "not sent", which is more useful than an unknown outcome.
 const STALLED: Duration = Duration::from_millis(500);
 
+/// The limits of the next batch.
+#[derive(Clone, Copy, Debug)]
+pub struct Capacity {
+    pub commands: usize,
+    pub bytes: usize,
+}
+
 /// A batch that waits for its response.
 pub struct Flight {
     pub response: oneshot::Receiver<Result<Written, Failure>>,
@@ -48,11 +55,11 @@ impl Pipeline {
     }
 
     /// How many commands and bytes may follow the batches in flight now, if any.
-    pub fn room(&mut self) -> Option<(usize, usize)> {
+    pub fn capacity(&mut self) -> Option<Capacity> {
         let (commands, bytes) = self.flights.iter().fold((0, 0), |sum, one| (sum.0 + one.commands, sum.1 + one.bytes));
         let flows = self.is_healthy && self.flights.front().is_some_and(|oldest| oldest.began.elapsed() < STALLED);
         let fits = commands < BATCH_COMMANDS_MAX && bytes < BATCH_BYTES_MAX;
         (flows && fits && self.pace.may_go(self.flights.len()))
-            .then(|| (BATCH_COMMANDS_MAX - commands, BATCH_BYTES_MAX - bytes))
+            .then(|| Capacity { commands: BATCH_COMMANDS_MAX - commands, bytes: BATCH_BYTES_MAX - bytes })
     }
 }

@@ -85,8 +85,8 @@ async fn stay_connected(state: &State, wire: Arc<dyn Wire>) -> Result<(), Failur
                 Err(failure) => (failure, None),
             },
             () = state.token.replaced() => (Failure::new(Code::Denied, "It has a new token."), None),
-            (address, problem) = better_gateway(state, &dialer, &mut moves) => {
-                (Failure::new(Code::Unavailable, problem), Some(address))
+            better = better_gateway(state, &dialer, &mut moves) => {
+                (Failure::new(Code::Unavailable, better.reason), Some(better.address))
             }
         };
         if let Some(address) = better {

@@ -77,21 +77,28 @@ impl Symptom {
     }
 }
 
-/// Returns the address of a better gateway and the reason to move, once the client needs one and there is one.
-pub async fn better_gateway(state: &State, dialer: &Dialer<'_>, moves: &mut Moves) -> (String, String) {
+/// A gateway to move to.
+pub struct Better {
+    pub address: String,
+    /// What is wrong with the current one.
+    pub reason: String,
+}
+
+/// Returns once the client needs a better gateway and there is one.
+pub async fn better_gateway(state: &State, dialer: &Dialer<'_>, moves: &mut Moves) -> Better {
     let stay_until = moves.slow.end().unwrap_or_else(Instant::now);
     let confirm_until = moves.unreachable.map(|moved| moved + STAY_MAX);
     tokio::select! {
         biased;
         address = search(state, dialer, Symptom::Unreachable, confirm_until) => {
             moves.unreachable = Some(Instant::now());
-            (address, state.probes.lock().problem().unwrap_or_default())
+            Better { address, reason: state.probes.lock().problem().unwrap_or_default() }
         }
         address = sleep_until(stay_until).then(|()| search(state, dialer, Symptom::Slow, None)) => {
             moves.moved(Instant::now());
             let groups = names(state.probes.lock().slow());
             let reason = format!("It is slow for {groups}, and {address} answers much faster.");
-            (address, reason)
+            Better { address, reason }
         }
     }
 }

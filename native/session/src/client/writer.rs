@@ -17,7 +17,7 @@ use quorate_base::runtime::chance::Moment;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::pipeline::{Flight, Pipeline};
+use super::pipeline::{Capacity, Flight, Pipeline};
 use super::state::{State, Window};
 use crate::partitions::ROOT_GROUP;
 use crate::protocol::{Commands, Description, Executed, VERSION_MIN, Write, Written};
@@ -91,7 +91,7 @@ impl Writer<'_> {
             if !planted::is(Defect::PipelineSkipsResend) || self.window.pending.next_unsent_bytes().is_none() {
                 self.window.pending.rewind(0);
             }
-            self.send(pipeline, incarnation, (BATCH_COMMANDS_MAX, BATCH_BYTES_MAX))?;
+            self.send(pipeline, incarnation, Capacity { commands: BATCH_COMMANDS_MAX, bytes: BATCH_BYTES_MAX })?;
         }
         let response = loop {
             self.send_pipelined(pipeline)?;
@@ -156,19 +156,19 @@ impl Writer<'_> {
         if self.version > VERSION_MIN
             && self.state.view.borrow().gateway().is_some_and(|welcome| accepts(&welcome.description))
             && let Some(incarnation) = self.fresh_registration()
-            && let Some(room) = pipeline.room().filter(|(_, bytes)| next_bytes <= *bytes)
+            && let Some(capacity) = pipeline.capacity().filter(|capacity| next_bytes <= capacity.bytes)
         {
-            self.send(pipeline, incarnation, room)?;
+            self.send(pipeline, incarnation, capacity)?;
         }
         Ok(())
     }
 
-    /// Sends the next commands, as far as they fit into `room`.
-    fn send(&self, pipeline: &mut Pipeline, incarnation: u64, room: (usize, usize)) -> Result<(), Failure> {
+    /// Sends the next commands, as far as they fit into `capacity`.
+    fn send(&self, pipeline: &mut Pipeline, incarnation: u64, capacity: Capacity) -> Result<(), Failure> {
         let pending = &self.window.pending;
         let mut batch = BatchBuilder::default();
         self.state.answer(pending.refuse_growth());
-        if pending.take(room.0, room.1, Instant::now(), &mut batch).is_none() {
+        if pending.take(capacity.commands, capacity.bytes, Instant::now(), &mut batch).is_none() {
             return Ok(());
         }
         pipeline.pace.gone(&batch);

@@ -19,6 +19,7 @@ use quorate_store::kv::op::{Event, Read, ScanAnswer};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::Usage;
 use super::store::Context;
 use super::wait_queues::{Claim, WaitQueues};
 use crate::session::Consistency;
@@ -105,9 +106,10 @@ impl Locks {
     }
 
     /// The number of trackers, of their users, and of the keys in their queues.
-    pub fn usage(&self) -> (usize, usize, usize) {
+    pub fn usage(&self) -> Usage {
         let Registry { trackers, users } = &*self.registry.lock();
-        (trackers.len(), users.len(), trackers.values().map(|tracker| tracker.state.lock().queues.len()).sum())
+        let lock_keys = trackers.values().map(|tracker| tracker.state.lock().queues.len()).sum();
+        Usage { trackers: trackers.len(), lock_users: users.len(), lock_keys, ..Usage::default() }
     }
 
     fn tracker_for(

@@ -133,9 +133,9 @@ impl Coordinator {
 
     /// What it holds in memory.
     pub fn usage(&self) -> Usage {
-        let (trackers, lock_users, lock_keys) = self.locks.usage();
+        let Usage { trackers, lock_users, lock_keys, .. } = self.locks.usage();
         let ephemeral_keys = self.ephemerals.len();
-        let (probed_watches, watches_in_outage) = self.outages.usage();
+        let Usage { probed_watches, watches_in_outage, .. } = self.outages.usage();
         Usage { trackers, lock_users, lock_keys, ephemeral_keys, probed_watches, watches_in_outage }
     }
 

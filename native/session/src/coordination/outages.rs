@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use quorate_base::error::{Code, Failure};
 
 use super::Notice;
+use super::Usage;
 use super::store::Context;
 use crate::partitions::{Piece, ROOT_GROUP, Routes, end_of};
 use crate::session::Consistency;
@@ -49,9 +50,10 @@ impl Outages {
     }
 
     /// The number of watches, and of those that are in an outage.
-    pub fn usage(&self) -> (usize, usize) {
+    pub fn usage(&self) -> Usage {
         let watches = &self.state.lock().watches;
-        (watches.len(), watches.values().filter(|watch| !watch.reported.is_empty()).count())
+        let watches_in_outage = watches.values().filter(|watch| !watch.reported.is_empty()).count();
+        Usage { probed_watches: watches.len(), watches_in_outage, ..Usage::default() }
     }
 
     pub fn add(self: &Arc<Self>, id: u64, exact: bool, from: Bytes, timeout: Duration) {

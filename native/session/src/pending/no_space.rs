@@ -1,4 +1,4 @@
-//! Refuses writes locally for a moment after the leader has refused one for lack of room.
+//! Refuses writes locally for a moment after the leader has refused one for lack of space.
 //!
 //! Each refusal by the leader takes a few bytes of its log, so a writer that keeps retrying would use up the reserve.
 //! Only commands that were never sent are refused here: an earlier copy of any other may have been applied.
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{Due, Pending, Window};
 use crate::growth::adds_data;
 
-/// This long after a refusal, one write is sent to find out whether there is room again.
+/// This long after a refusal, one write is sent to find out whether there is space again.
 const PROBE_AFTER: Duration = Duration::from_millis(250);
 /// This long after it, the refusal is forgotten.
 const FORGET_AFTER: Duration = Duration::from_millis(500);
@@ -26,7 +26,7 @@ pub(super) struct NoSpace {
 }
 
 impl Window {
-    /// Notes the `outcome` of a command, and returns whether it was refused for lack of room.
+    /// Notes the `outcome` of a command, and returns whether it was refused for lack of space.
     pub(super) fn note_room(&mut self, sequence: u64, outcome: &Outcome) -> bool {
         if let Err(failure @ Failure { code: Code::NoSpace, .. }) = outcome {
             self.no_space = Some(NoSpace { failure: failure.clone(), at: Instant::now(), probe: None });
@@ -38,7 +38,7 @@ impl Window {
 }
 
 impl Pending {
-    /// Removes the unsent commands that the leader would refuse for lack of room, and returns their answers.
+    /// Removes the unsent commands that the leader would refuse for lack of space, and returns their answers.
     pub fn refuse_growth(&self) -> Vec<Due> {
         let mut window = self.window.lock();
         let Some(mut last) = window.no_space.take().filter(|last| last.at.elapsed() < FORGET_AFTER) else {

@@ -5,6 +5,15 @@ use quorate_base::limits::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 
 use super::{FLAGS, INDEX_UNKNOWN, SPAN_MAX, Slot, Window};
 
+/// The commands for one batch.
+pub(super) struct Fit {
+    /// The sequence number after their range.
+    pub end: u64,
+    pub commands: usize,
+    /// Of their bodies.
+    pub bytes: usize,
+}
+
 impl Window {
     pub(super) fn has_room(&self, count: usize, bytes: usize) -> bool {
         self.count + count <= IN_FLIGHT_MAX
@@ -31,9 +40,8 @@ impl Window {
         self.slots.get_mut(offset)?.as_mut()
     }
 
-    /// How many commands from `from` on fit into a batch of `count` commands and `bytes` of bodies: the end of their
-    /// range, their number, and the bytes of their bodies.
-    pub(super) fn fitting(&self, from: u64, count: usize, bytes: usize) -> (u64, usize, usize) {
+    /// How many commands from `from` on fit into a batch of `count` commands and `bytes` of bodies.
+    pub(super) fn fitting(&self, from: u64, count: usize, bytes: usize) -> Fit {
         let mut end = from;
         let mut taken = 0;
         let mut size = 0;
@@ -50,7 +58,7 @@ impl Window {
             }
             end += 1;
         }
-        (end, taken, size)
+        Fit { end, commands: taken, bytes: size }
     }
 
     pub(super) fn enumerate(&self) -> impl Iterator<Item = (u64, &Slot)> {

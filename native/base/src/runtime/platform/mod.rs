@@ -15,3 +15,21 @@ mod windows;
 pub use unix::*;
 #[cfg(windows)]
 pub use windows::*;
+
+/// Identifies a file or directory, whatever its path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileIdentity {
+    /// The file system.
+    pub device: u64,
+    /// The file within it.
+    pub inode: u64,
+}
+
+/// The user ids behind a denied access.
+#[derive(Clone, Copy, Debug)]
+pub struct ForeignOwner {
+    /// The file's owner.
+    pub owner: u32,
+    /// This process's user.
+    pub user: u32,
+}

@@ -12,6 +12,9 @@ use memmap2::MmapMut;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::net::{TcpSocket, TcpStream};
 
+use super::{FileIdentity, ForeignOwner};
+use crate::runtime::disk::DiskSpace;
+
 /// What a node has to say about running on this system.
 pub const CAVEAT: Option<&str> = None;
 
@@ -21,8 +24,8 @@ pub fn inode(file: &File) -> io::Result<u64> {
 }
 
 /// The device and the inode of the file or directory at `path`.
-pub fn identity(path: &Path) -> io::Result<(u64, u64)> {
-    path.metadata().map(|file| (file.dev(), file.ino()))
+pub fn identity(path: &Path) -> io::Result<FileIdentity> {
+    path.metadata().map(|file| FileIdentity { device: file.dev(), inode: file.ino() })
 }
 
 /// The space that a file takes on the disk.
@@ -31,9 +34,12 @@ pub fn allocated_bytes(file: &Metadata) -> u64 {
 }
 
 /// The available and the total bytes of the file system that holds `dir`.
-pub fn space(dir: &Path) -> io::Result<(u64, u64)> {
+pub fn space(dir: &Path) -> io::Result<DiskSpace> {
     let stats = rustix::fs::statvfs(dir)?;
-    Ok((stats.f_bavail.saturating_mul(stats.f_frsize), stats.f_blocks.saturating_mul(stats.f_frsize)))
+    Ok(DiskSpace {
+        free_bytes: stats.f_bavail.saturating_mul(stats.f_frsize),
+        total_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
+    })
 }
 
 /// How many more files that file system can hold. Those without a limit, such as btrfs, report a total of 0.
@@ -43,11 +49,11 @@ pub fn free_inodes(dir: &Path) -> io::Result<Option<u64>> {
 }
 
 /// The owner of `path` and this process's user, if they differ and the process may not read and write it.
-pub fn locked_out_of(path: &Path) -> Option<(u32, u32)> {
+pub fn locked_out_of(path: &Path) -> Option<ForeignOwner> {
     let owner = path.metadata().ok()?.uid();
     let user = rustix::process::geteuid().as_raw();
     let access = rustix::fs::access(path, rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK);
-    (owner != user && access == Err(rustix::io::Errno::ACCESS)).then_some((owner, user))
+    (owner != user && access == Err(rustix::io::Errno::ACCESS)).then_some(ForeignOwner { owner, user })
 }
 
 /// The system's error for a full disk.

@@ -13,6 +13,9 @@ use memmap2::MmapMut;
 use tokio::net::{TcpSocket, TcpStream};
 use winapi_util::{Handle, file::information};
 
+use super::{FileIdentity, ForeignOwner};
+use crate::runtime::disk::DiskSpace;
+
 pub const CAVEAT: Option<&str> = Some(
     "On Windows, Quorate's servers are for development only: a power cut may lose acknowledged writes. Run production \
      servers on Linux.",
@@ -71,9 +74,9 @@ pub fn inode(file: &File) -> io::Result<u64> {
     Ok(information(file)?.file_index())
 }
 
-pub fn identity(path: &Path) -> io::Result<(u64, u64)> {
+pub fn identity(path: &Path) -> io::Result<FileIdentity> {
     let file = information(Handle::from_path_any(path)?)?;
-    Ok((file.volume_serial_number(), file.file_index()))
+    Ok(FileIdentity { device: file.volume_serial_number(), inode: file.file_index() })
 }
 
 /// NTFS leaves no holes in a file unless it is asked to.
@@ -81,8 +84,8 @@ pub fn allocated_bytes(file: &Metadata) -> u64 {
     file.len()
 }
 
-pub fn space(dir: &Path) -> io::Result<(u64, u64)> {
-    Ok((fs2::available_space(dir)?, fs2::total_space(dir)?))
+pub fn space(dir: &Path) -> io::Result<DiskSpace> {
+    Ok(DiskSpace { free_bytes: fs2::available_space(dir)?, total_bytes: fs2::total_space(dir)? })
 }
 
 pub fn free_inodes(_dir: &Path) -> io::Result<Option<u64>> {
@@ -90,7 +93,7 @@ pub fn free_inodes(_dir: &Path) -> io::Result<Option<u64>> {
 }
 
 /// Files inherit their permissions from their directory, whoever creates them.
-pub fn locked_out_of(_path: &Path) -> Option<(u32, u32)> {
+pub fn locked_out_of(_path: &Path) -> Option<ForeignOwner> {
     None
 }
 

@@ -321,7 +321,7 @@ impl Applier {
     /// that can make some.
     fn refuse_to_cover(&self) {
         if self.shared.covering.load(Ordering::Acquire)
-            && let Some(lack) = self.shared.problems.of(Problem::Room)
+            && let Some(lack) = self.shared.problems.of(Problem::Headroom)
         {
             self.shared.queue.refuse_freezes(&lack);
         }

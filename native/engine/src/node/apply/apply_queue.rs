@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use quorate_base::error::Failure;
 use quorate_base::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
 use quorate_base::machine::{Frozen, Tried, VersionChange};
-use quorate_base::memory::{self, Claim, ENTRIES};
+use quorate_base::memory::{self, ENTRIES, Reservation};
 use quorate_base::runtime::stopwatch::Stopwatch;
 use quorate_raft::raft_types::{Entry, SnapshotMeta};
 use quorate_raft::snapshot::OpenSnapshot;
@@ -76,7 +76,7 @@ pub struct ApplyQueue {
     state: Mutex<State>,
     filled: Notify,
     /// Counts this replica among those that share the pool.
-    _claim: Claim<ENTRIES>,
+    _claim: Reservation<ENTRIES>,
     /// Times the thread's calls of the machine and the log. Not callbacks, which a JVM pause may block, and not the
     /// installation of a snapshot, which takes long on a healthy disk too.
     pub busy: Stopwatch,

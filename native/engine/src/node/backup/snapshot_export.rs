@@ -10,8 +10,8 @@ use quorate_base::machine::Outcome;
 use quorate_base::planted::{self, Defect};
 use quorate_base::runtime::chance::random_u64;
 use quorate_base::runtime::durable::blocking;
+use quorate_base::runtime::free_space::VolumeSpace;
 use quorate_base::runtime::pipe::{PipeWriter, pipe};
-use quorate_base::runtime::room::Room;
 use quorate_raft::snapshot::OpenSnapshot;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -57,7 +57,7 @@ pub async fn step(exports: &Exports, group: Result<Arc<Core>, Failure>, id: u64,
         Step::Write => {
             let group = group?;
             let view = exports.take_view(id, group.identity.read().run)?;
-            if lacks_room(&group).await? {
+            if lacks_space(&group).await? {
                 let View { head, state, .. } = *view;
                 keep_piped(exports, id, move |mut pipe| state.write_to(&mut pipe))?;
                 return encode(&head);
@@ -130,7 +130,7 @@ pub async fn begin(exports: &Exports, group: Arc<Core>) -> Outcome {
 
 /// Whether the files of a backup would make this server short of space. It then streams from its stores instead,
 /// which keeps their frozen views for as long as the receiver takes.
-pub async fn lacks_room(core: &Core) -> Result<bool, Failure> {
+pub async fn lacks_space(core: &Core) -> Result<bool, Failure> {
     let bytes = match core.space.assessment() {
         // The snapshots of all groups, and the file that joins them.
         Some(latest) if core.links().is_some() || core.config.is_partition() => 2 * latest.sample.data_bytes,
@@ -138,7 +138,7 @@ pub async fn lacks_room(core: &Core) -> Result<bool, Failure> {
     };
     let dir = core.config.data_dir.clone();
     let reserve = core.space.reserve_bytes();
-    blocking(move || Ok(Room::at(&dir).is_some_and(|room| !room.fits(bytes + reserve)))).await
+    blocking(move || Ok(VolumeSpace::at(&dir).is_some_and(|room| !room.fits(bytes + reserve)))).await
 }
 
 /// Keeps what `write` produces as export `id`. Its thread ends with the export. Fails with `Io`, `Overloaded`.

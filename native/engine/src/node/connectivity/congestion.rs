@@ -58,16 +58,21 @@ struct Onset {
 }
 
 /// Decides from the samples of a link whether it is congested.
-struct Link {
+struct Detector {
     period: Duration,
     samples: Samples<Sample, SAMPLES>,
     onset: Option<Onset>,
     cooldown: Cooldown,
 }
 
-impl Link {
-    fn new(period: Duration) -> Link {
-        Link { period, samples: Samples::default(), onset: None, cooldown: Cooldown::new(period, period * PAUSE_MAX) }
+impl Detector {
+    fn new(period: Duration) -> Detector {
+        Detector {
+            period,
+            samples: Samples::default(),
+            onset: None,
+            cooldown: Cooldown::new(period, period * PAUSE_MAX),
+        }
     }
 
     /// Adds `sample`. Returns the trial that would prove this link the bottleneck, if one is due.
@@ -111,7 +116,7 @@ pub async fn run(core: &Core) {
     }
     let period = watchdog::period(core);
     let wire = &core.network.wire;
-    let mut links = BTreeMap::<u64, Link>::new();
+    let mut links = BTreeMap::<u64, Detector>::new();
     loop {
         let late = aligned::tick_lateness(period / 2).await > period.mul_f64(LATE_SHARE);
         let others = others(core);
@@ -123,7 +128,7 @@ pub async fn run(core: &Core) {
             let delays = delays.map(|(pool, _)| (pool.delay(address), pool));
             let Some((delay, pool)) = delays.max_by_key(|(delay, _)| *delay) else { continue };
             let sample = Sample { at: Instant::now(), delay, opened: wire.traffic(address), accepted: wire.accepted() };
-            let link = links.entry(*id).or_insert_with(|| Link::new(period));
+            let link = links.entry(*id).or_insert_with(|| Detector::new(period));
             suspects.extend(link.add(sample).map(|trial| (*id, pool, trial)));
         }
         let is_fast = |id| links.get(&id).is_none_or(|link| link.is_fast());
@@ -213,7 +218,7 @@ mod tests {
     /// The trials that samples with these delays lead to, while `bytes` are sent and received per period.
     fn trials(delays_ms: &[u64], bytes: u64) -> Vec<(usize, Trial)> {
         let begun = Instant::now();
-        let mut link = Link::new(PERIOD);
+        let mut link = Detector::new(PERIOD);
         let mut trials = Vec::new();
         for (number, delay) in delays_ms.iter().enumerate() {
             let at = begun + PERIOD / 2 * number as u32;

@@ -3,7 +3,7 @@
 //! A leader's quorum intersects every connected majority, so some voter reaches both the leader and each server of that
 //! majority. One hop is therefore enough. Each server decides for the connections that it opens, for all its groups.
 //!
-//! A leader without a quorum asks for no relay. It makes way instead (`step_down`).
+//! A leader without a quorum asks for no relay. It steps down instead (`step_down`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

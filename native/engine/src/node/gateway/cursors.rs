@@ -32,10 +32,10 @@ pub struct Cursors {
     quota: Arc<Semaphore>,
     all: Arc<Users<Cursors>>,
     /// By the client's id.
-    open: Mutex<BTreeMap<u64, Cursor>>,
+    open: Mutex<BTreeMap<u64, OpenCursor>>,
 }
 
-struct Cursor {
+struct OpenCursor {
     /// The node's id.
     walk: u64,
     used: Instant,
@@ -77,7 +77,7 @@ impl Cursors {
             );
             return Err(Failure::new(Code::Overloaded, message));
         };
-        open.insert(id, Cursor { walk, used: Instant::now(), permit });
+        open.insert(id, OpenCursor { walk, used: Instant::now(), permit });
         Ok(())
     }
 
@@ -103,7 +103,7 @@ impl Cursors {
     }
 
     fn close_idle_for(&self, time: Duration) {
-        let idle = |(id, cursor): (&u64, &Cursor)| (cursor.used.elapsed() >= time).then_some(*id);
+        let idle = |(id, cursor): (&u64, &OpenCursor)| (cursor.used.elapsed() >= time).then_some(*id);
         let ids: Vec<u64> = self.open.lock().iter().filter_map(idle).collect();
         ids.into_iter().for_each(|id| self.close(id));
     }

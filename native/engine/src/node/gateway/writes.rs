@@ -26,7 +26,7 @@ use crate::node::partitions::{calls, watching};
 use crate::node::peers::messages::decode;
 use crate::node::writes::client_commands;
 
-/// Slows down a client whose writes are refused for lack of room, since each refusal takes a few bytes of the log.
+/// Slows down a client whose writes are refused for lack of space, since each refusal takes a few bytes of the log.
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The partition of a write.

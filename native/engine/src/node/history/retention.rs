@@ -106,7 +106,7 @@ impl Retention {
 
     /// Reports, before anyone needs it, that an export of the latest state would not fit.
     fn check_export(&self, core: &Core) {
-        // Temporary files say nothing about the room that an export would find.
+        // Temporary files say nothing about the space that an export would find.
         let Some(latest) = core.space.assessment().filter(|latest| !latest.sample.compacting) else { return };
         let own_bytes = core.applier.progress.borrow().data_bytes.unwrap_or(latest.sample.data_bytes);
         let copy = copy_bytes(own_bytes.max(self.bases.last().map_or(0, |base| base.bytes)));

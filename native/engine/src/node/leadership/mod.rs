@@ -21,14 +21,14 @@
 //!   `trial`). It then fails the trials of others until it has recovered, so leadership does not go round. A leader
 //!   cannot see that one server's link to it is congested, so that server tells it (`connectivity::congestion`), unless
 //!   its log falls behind (`replication_lag`).
-//! - **A closing leader hands over first**, for a bounded time, unless no quorum would remain (`handover`).
+//! - **A closing leader hands over first**, for a bounded time, unless no quorum would remain (`graceful_shutdown`).
 //! - **Leadership is never transferred to the leader itself**: openraft would give up its lease (`succession`).
 
 pub mod bottleneck;
 pub mod check_quorum;
 pub mod elections;
 pub mod fitness;
-pub mod handover;
+pub mod graceful_shutdown;
 pub mod heartbeats;
 pub mod quorum;
 pub mod replication_lag;

@@ -1,4 +1,4 @@
-//! Makes way for another leader when this one cannot do its job.
+//! Transfers the leadership when this leader cannot do its job.
 //!
 //! A leader that is unfit, out of service, stuck or no longer a voter transfers its leadership (`succession`).
 //!

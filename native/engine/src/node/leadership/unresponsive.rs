@@ -30,7 +30,7 @@ pub async fn run(core: &Core, raft: &RaftNode) {
     loop {
         check_quorum::until(raft, || followed(core, raft).is_some()).await;
         aligned::tick(period / 2).await;
-        let Some((term, leader, address)) = followed(core, raft) else { continue };
+        let Some(Followed { term, leader, address }) = followed(core, raft) else { continue };
         let mut unanswered = peers.unanswered(period * COMPLAINT_PERIODS);
         unanswered.extend(core.network.forwarding.unanswered(period * COMPLAINT_PERIODS));
         if !unanswered.contains(&address) || planted::is(Defect::SlowLeaderPersists) {
@@ -43,7 +43,7 @@ pub async fn run(core: &Core, raft: &RaftNode) {
             continue;
         }
         core.health.complain(term, period * COMPLAINT_PERIODS);
-        let is_replaced = || followed(core, raft).is_none_or(|(now, ..)| now != term);
+        let is_replaced = || followed(core, raft).is_none_or(|now| now.term != term);
         if quorum_agrees(core, raft, term, leader).await && !is_replaced() {
             core.health.complain(term, period * IGNORE_PERIODS);
             core.health.ignore(leader, period * IGNORE_PERIODS);
@@ -62,15 +62,22 @@ impl Call for IsUnresponsive {
     type Response = bool;
 }
 
-/// Term, id and address of another node that leads, if this one votes.
-fn followed(core: &Core, raft: &RaftNode) -> Option<(u64, u64, String)> {
+struct Followed {
+    term: u64,
+    leader: u64,
+    address: String,
+}
+
+/// Another node that leads, if this one votes.
+fn followed(core: &Core, raft: &RaftNode) -> Option<Followed> {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
     let votes = metrics.membership_config.voter_ids().any(|id| id == metrics.id);
     let leader = metrics.current_leader.filter(|leader| votes && *leader != metrics.id)?;
     let member = metrics.membership_config.get_node(&leader)?;
     let stored = || core.config.reach(&member.name, &member.address).to_owned();
-    Some((metrics.vote.leader_id.term, leader, core.network.peers.route(leader).unwrap_or_else(stored)))
+    let address = core.network.peers.route(leader).unwrap_or_else(stored);
+    Some(Followed { term: metrics.vote.leader_id.term, leader, address })
 }
 
 /// Whether a quorum, including this node, gets no answers from the `leader` of `term`.

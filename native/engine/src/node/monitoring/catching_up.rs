@@ -84,7 +84,7 @@ impl Core {
     }
 
     /// Why a barrier would not pass on this server. Remote clients then move on. If its consensus core keeps failing,
-    /// or its store has no room while other servers are fit, a request is still retried until its own timeout.
+    /// or its store has no space while other servers are fit, a request is still retried until its own timeout.
     pub fn out_of_service(&self) -> Option<Failure> {
         if let Some(refusal) = self.applier.service.refusal() {
             return Some(refusal);

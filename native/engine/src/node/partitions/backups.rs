@@ -1,4 +1,4 @@
-//! Writes the [`backup`] of a partitioned store, and streams that of any store whose disk has no room for a file.
+//! Writes the [`backup`] of a partitioned store, and streams that of any store whose disk has no space for a file.
 //!
 //! Every group's leader pauses its proposals and freezes a view. Once all have answered, each confirms that nothing
 //! newer has been committed, and resumes. If all confirm, all views were current between the two rounds; otherwise the
@@ -80,9 +80,9 @@ fn streamed(index: u64, id: u64) -> Bytes {
     [&index.to_le_bytes()[..], &[0], &id.to_le_bytes()].concat().into()
 }
 
-/// Streams the snapshot of a store without partitions, if it has no room for one.
+/// Streams the snapshot of a store without partitions, if it has no space for one.
 async fn stream_undivided(core: &Core) -> Outcome {
-    if core.reader.is_none() || !snapshot_export::lacks_room(core).await? {
+    if core.reader.is_none() || !snapshot_export::lacks_space(core).await? {
         return Ok(Bytes::new());
     }
     let FrozenState { meta, index, notes, view } = freezing::begin(&core.applier).view().await?;
@@ -128,7 +128,7 @@ async fn save(core: &Arc<Core>, deadline: Instant, stream: Option<&Stream>) -> O
     let _one_at_a_time = links.saving.try_lock().map_err(busy)?;
     let mut job = Job { core, deadline, counter: core.snapshots.backup.begin("backup", 0), stream: None };
     let mut saved = job.one_by_one().await?;
-    if saved.is_none() && (stream.is_none() || !snapshot_export::lacks_room(core).await?) {
+    if saved.is_none() && (stream.is_none() || !snapshot_export::lacks_space(core).await?) {
         saved = match job.at_one_moment().await {
             // The other servers may have far more data than this one.
             Err(failure) if failure.code == Code::Io && stream.is_some() => None,

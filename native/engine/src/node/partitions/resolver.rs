@@ -19,6 +19,7 @@ use quorate_session::partitions::ROOT_GROUP;
 use quorate_session::protocol::{Commands, Write, Written};
 use quorate_session::router::REQUIRED_VERSION;
 use quorate_store::kv::op::{TwoPhase, TxnId, Verdict, unpack};
+use quorate_store::kv::{CommittedTxn, PreparedTxn};
 use tokio::time::{Instant, sleep_until};
 
 use super::calls;
@@ -86,8 +87,9 @@ fn leftovers(core: &Arc<Core>, group: u16) -> Vec<(TxnId, Leftover)> {
     let Some(reader) = replica.as_ref().filter(|replica| replica.leads()).and_then(|led| led.reader.as_ref()) else {
         return Vec::new();
     };
-    let intent = |(id, decider, epoch, extension_ms)| (id, Leftover::Intent { decider, epoch, extension_ms });
-    let commit = |(id, verdict, participants)| (id, Leftover::Commit { verdict, participants });
+    let intent =
+        |PreparedTxn { id, decider, epoch, extension_ms }| (id, Leftover::Intent { decider, epoch, extension_ms });
+    let commit = |CommittedTxn { id, verdict, participants }| (id, Leftover::Commit { verdict, participants });
     reader.intents().into_iter().map(intent).chain(reader.commits().into_iter().map(commit)).collect()
 }
 

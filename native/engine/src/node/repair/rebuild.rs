@@ -172,7 +172,7 @@ pub async fn step_down_if_diverged(core: &Arc<Core>) {
 }
 
 /// Transfers the leadership, if possible, before this node stops its consensus core.
-pub async fn make_way(core: &Arc<Core>) {
+pub async fn resign(core: &Arc<Core>) {
     if let Ok(donors) = donors(core)
         && let Err(failure) = hand_over_leadership(core, Reason::Reclaiming, &donors, Instant::now() + HAND_OVER).await
     {

@@ -89,8 +89,8 @@ impl Ticker {
         let elapsed_ms = last.map_or(0, |last| stamp_ms - last.stamp_ms);
         let id = CommandId { node: CONTROL_NODE, incarnation: term, sequence: random >> 1 };
         let has_limits = core.applier.progress.borrow().level >= LimitedTick::VERSION;
-        let tick = match core.write_budget.room_for_tick().filter(|_| has_limits) {
-            Some(room_bytes) => LimitedTick { term, elapsed_ms, room_bytes }.encode(),
+        let tick = match core.write_budget.headroom_for_tick().filter(|_| has_limits) {
+            Some(headroom_bytes) => LimitedTick { term, elapsed_ms, headroom_bytes }.encode(),
             None => Upkeep::Tick { term, elapsed_ms }.encode(),
         };
         batch.push(&id, 0, &tick);

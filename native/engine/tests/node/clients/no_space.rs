@@ -1,4 +1,4 @@
-//! Writes that add data are refused while no majority has room for them, and everything else goes on.
+//! Writes that add data are refused while no majority has space for them, and everything else goes on.
 
 use futures_util::future::join_all;
 use quorate_engine::coordination::lock_key;
@@ -87,7 +87,7 @@ fn a_full_store_refuses_only_growth_and_resumes_after_deletes() {
 }
 
 #[test]
-fn a_server_without_room_stops_writes_only_if_the_majority_needs_it() {
+fn a_server_without_space_stops_writes_only_if_the_majority_needs_it() {
     run(
         |_| {},
         async |fleet| {

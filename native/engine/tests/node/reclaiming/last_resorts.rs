@@ -74,7 +74,7 @@ fn is_rebuilt(volume: &SmallVolume, before: u64) -> bool {
     (6 * MIB..before - MIB / 2).contains(&state_bytes(volume))
 }
 
-/// Waits for an automatic compaction to make way.
+/// Waits for an automatic compaction to finish.
 fn compact(node: &Node) -> Result<(), Failure> {
     let mut outcome = Ok(());
     eventually(node, "a compaction", || {
@@ -296,7 +296,7 @@ fn a_replica_deletes_only_what_a_quorum_has_and_then_waits_for_its_snapshot_acro
     cluster.stop("c");
     cluster.start("b");
     block(&snapshots[1]);
-    // The leader refuses it until it has learned of the room on `b`.
+    // The leader refuses it until it has learned of the space on `b`.
     eventually(cluster.node("b"), "a write", || cluster.put("b", "newer", "v").is_ok());
     start(&mut cluster, "c", Storage::Fjall, &volume);
     eventually(cluster.node("c"), "the purge", || log_bytes() < 5 * MIB);

@@ -1,7 +1,7 @@
 //! Options and statistics of a log store.
 
 use quorate_base::limits::LOG_CACHE_BYTES;
-use quorate_base::runtime::room::Room;
+use quorate_base::runtime::free_space::VolumeSpace;
 
 /// Default of `NodeConfig::log_bytes`.
 pub const LOG_BYTES: u64 = 256 << 20;
@@ -57,7 +57,7 @@ impl LogOptions {
 
     /// This layout for a disk with `room`. A tiny one gets smaller files, because only whole files are given back, and
     /// a nearly full one gets no spare files.
-    pub fn fitted(self, room: Option<Room>) -> LogOptions {
+    pub fn fitted(self, room: Option<VolumeSpace>) -> LogOptions {
         let Some(room) = room else { return self };
         let tiny = LogOptions::sized("", 0, room.total / 4);
         let prefill_bytes = self.prefill_bytes.min(tiny.prefill_bytes);

@@ -25,7 +25,7 @@ use super::on_disk::{OnDisk, system_error};
 use super::options::{LogOptions, LogStats};
 use super::reader::{self, Engine, Request};
 use super::state::{Operation, Shared, corrupt};
-use super::sync_monitor::SyncMonitor;
+use super::sync_monitor::{SyncMonitor, Syncs};
 use super::writer::Writer;
 use super::{scan, state};
 use crate::raft_types::{Entry, LogId, Vote};
@@ -153,7 +153,8 @@ impl LogStore {
 
     /// Statistics since the store was opened.
     pub fn stats(&self) -> LogStats {
-        let (syncs, sync_last_us, sync_mean_us, sync_max_us) = self.inner.seen.syncs();
+        let Syncs { count: syncs, last_us: sync_last_us, mean_us: sync_mean_us, max_us: sync_max_us } =
+            self.inner.seen.syncs();
         let (sync_recent_us, sync_pending_us) =
             (self.inner.seen.recent_median(), self.pending_sync().as_micros() as u64);
         let state = self.inner.shared.state.lock();

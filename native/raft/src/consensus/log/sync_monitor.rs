@@ -19,6 +19,15 @@ use quorate_base::runtime::histogram::Histogram;
 /// How many syncs count as recent.
 const RECENT_SYNCS: usize = 15;
 
+/// How many syncs there were, and how long they took.
+#[derive(Clone, Copy, Debug)]
+pub struct Syncs {
+    pub count: u64,
+    pub last_us: u64,
+    pub mean_us: u64,
+    pub max_us: u64,
+}
+
 /// Sync statistics and the first sync failure of one log.
 #[derive(Debug, Default)]
 pub(super) struct SyncMonitor {
@@ -42,11 +51,16 @@ impl SyncMonitor {
         self.current.load(Ordering::Relaxed)
     }
 
-    /// Count, last, mean and longest duration of syncs, in microseconds.
-    pub fn syncs(&self) -> (u64, u64, u64, u64) {
+    /// The syncs so far.
+    pub fn syncs(&self) -> Syncs {
         let syncs = self.syncs.load(Ordering::Relaxed);
         let mean = self.total_us.load(Ordering::Relaxed) / syncs.max(1);
-        (syncs, self.last_us.load(Ordering::Relaxed), mean, self.max_us.load(Ordering::Relaxed))
+        Syncs {
+            count: syncs,
+            last_us: self.last_us.load(Ordering::Relaxed),
+            mean_us: mean,
+            max_us: self.max_us.load(Ordering::Relaxed),
+        }
     }
 
     /// The median of the last syncs, in microseconds. Unlike the mean, it forgets a stall.

@@ -180,7 +180,7 @@ impl Writer {
             match operation {
                 Operation::Append { records, tail, .. } => {
                     let Some(first) = records.first() else { continue };
-                    self.make_way(first.index, tail.index);
+                    self.resign(first.index, tail.index);
                     self.batch.add_entries::<Record>(self.group, records).map_err(|error| self.failed(error))?;
                     self.marks.append(first.index, *tail);
                     if let Some(last) = self.plants.leave_behind(&mut self.batch, self.group, tail.index) {
@@ -209,7 +209,7 @@ impl Writer {
     }
 
     /// raft-engine accepts only entries that overwrite or extend what it has; other entries there are dropped first.
-    fn make_way(&mut self, first: u64, last: u64) {
+    fn resign(&mut self, first: u64, last: u64) {
         match self.span {
             Some((from, to)) if first < from || first > to + 1 => {
                 self.compact(to + 1);

@@ -46,8 +46,8 @@ pub fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut Outcom
     if let Some(upkeep) = Upkeep::decode(&command.body) {
         let outcome = expiry::execute(overlay, &upkeep, command)?;
         if matches!(upkeep, Upkeep::Tick { .. }) {
-            let room_bytes = LimitedTick::decode(&command.body).map_or(u64::MAX, |tick| tick.room_bytes);
-            let fired = queues::on_tick(&mut Step::new(overlay, command, 0), room_bytes)?;
+            let headroom_bytes = LimitedTick::decode(&command.body).map_or(u64::MAX, |tick| tick.headroom_bytes);
+            let fired = queues::on_tick(&mut Step::new(overlay, command, 0), headroom_bytes)?;
             expiry::plan_next_tick(overlay, command, fired.backlog)?;
             overlay.coordination.agenda.next.added_bytes = fired.added_bytes;
         }

@@ -6,7 +6,7 @@
 use std::hash::{BuildHasher, RandomState};
 
 use quorate_base::limits::SUMMARY_CACHE_BYTES;
-use quorate_base::memory::{Claim, ENGINES};
+use quorate_base::memory::{ENGINES, Reservation};
 
 use crate::kv::record::Record;
 use crate::kv::record::mark::Mark;
@@ -56,7 +56,7 @@ pub struct Summaries {
     sets: Vec<[Way; WAYS]>,
     used: usize,
     hashers: [RandomState; 2],
-    claim: Claim<ENGINES>,
+    claim: Reservation<ENGINES>,
 }
 
 impl Summaries {

@@ -5,7 +5,7 @@ use std::io;
 
 use quorate_base::error::{Code, Failure};
 use quorate_base::machine::Note;
-use quorate_base::runtime::room;
+use quorate_base::runtime::free_space;
 
 use super::KvMachine;
 use crate::kv::op::check_key;
@@ -13,7 +13,7 @@ use crate::kv::record::{EXPIRY, Meta, key_in};
 use crate::kv::snapshot::{Loaded, PayloadReader};
 use crate::kv::state::layers::Layers;
 use crate::kv::state::shared::Mode;
-use crate::kv::storage::{Store, room_for};
+use crate::kv::storage::{Store, space_needed};
 
 /// A larger store is deleted before the snapshot is loaded, so that the disk need not hold both.
 const KEPT_BYTES_MAX: u64 = 16 << 20;
@@ -76,8 +76,8 @@ impl KvMachine {
             let key = key_in(space, &key);
             meta.enter(&key, &stored);
             if meta.bytes >= checked + CHECKED_BYTES {
-                let bytes = room_for(store.storage(), meta.bytes - std::mem::replace(&mut checked, meta.bytes));
-                room::check(&self.dir, bytes, "Loading the next part of a snapshot")
+                let bytes = space_needed(store.storage(), meta.bytes - std::mem::replace(&mut checked, meta.bytes));
+                free_space::check(&self.dir, bytes, "Loading the next part of a snapshot")
                     .inspect_err(|lack| *self.shared.lack_of_room.lock() = Some(lack.clone()))?;
             }
             draft.push((key.into(), Some(stored.into())))?;

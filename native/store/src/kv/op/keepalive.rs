@@ -4,7 +4,7 @@
 //! command := 2 u8 · term u64 · elapsed_ms u64   (tick: the leader of `term` measured this time since its last one)
 //!          | 3 u8 · last_ms u64                 (renew the session of the sender, and end its earlier ones)
 //!          | 4 u8                               (end the session of the sender, and its earlier ones)
-//!          | 8 u8 · term u64 · elapsed_ms u64 · room_bytes u64               (a [`LimitedTick`])
+//!          | 8 u8 · term u64 · elapsed_ms u64 · headroom_bytes u64               (a [`LimitedTick`])
 //! ```
 //!
 //! The outcome of a renewal is the revision at which the session began, `u64`, or 0 if there is none; the others' is
@@ -42,7 +42,7 @@ pub struct LimitedTick {
     /// See [`Upkeep::Tick`].
     pub elapsed_ms: u64,
     /// The most that the jobs which it enqueues may add up to.
-    pub room_bytes: u64,
+    pub headroom_bytes: u64,
 }
 
 impl LimitedTick {
@@ -53,17 +53,17 @@ impl LimitedTick {
     /// The command's bytes.
     pub fn encode(&self) -> Bytes {
         let mut out = vec![LimitedTick::TAG];
-        [self.term, self.elapsed_ms, self.room_bytes].into_iter().for_each(|field| out.put_u64_le(field));
+        [self.term, self.elapsed_ms, self.headroom_bytes].into_iter().for_each(|field| out.put_u64_le(field));
         out.into()
     }
 
     /// The command, if `body` is one.
     pub fn decode(body: &[u8]) -> Option<LimitedTick> {
-        let (&[term, elapsed_ms, room_bytes], []) = body.strip_prefix(&[LimitedTick::TAG])?.as_chunks() else {
+        let (&[term, elapsed_ms, headroom_bytes], []) = body.strip_prefix(&[LimitedTick::TAG])?.as_chunks() else {
             return None;
         };
         let number = u64::from_le_bytes;
-        Some(LimitedTick { term: number(term), elapsed_ms: number(elapsed_ms), room_bytes: number(room_bytes) })
+        Some(LimitedTick { term: number(term), elapsed_ms: number(elapsed_ms), headroom_bytes: number(headroom_bytes) })
     }
 }
 
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_limited_tick_is_a_tick() {
-        let tick = LimitedTick { term: 3, elapsed_ms: 500, room_bytes: 7 };
+        let tick = LimitedTick { term: 3, elapsed_ms: 500, headroom_bytes: 7 };
         let body = tick.encode();
         assert_eq!(LimitedTick::decode(&body), Some(tick));
         assert_eq!(Upkeep::decode(&body), Some(Upkeep::Tick { term: 3, elapsed_ms: 500 }));

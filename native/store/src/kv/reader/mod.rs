@@ -3,7 +3,7 @@
 mod counts;
 mod cursors;
 mod export;
-mod room;
+mod low_disk;
 mod splits;
 mod transactions;
 mod watches;
@@ -19,6 +19,7 @@ use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
 use quorate_base::planted::{self, Defect};
 use quorate_base::runtime::watch;
+pub use transactions::{CommittedTxn, PreparedTxn};
 
 use crate::kv::commands::execute::entry;
 use crate::kv::commands::expiry::{self, Lives};

@@ -4,22 +4,56 @@ use futures_util::future::{BoxFuture, FutureExt};
 use tokio::time::Instant;
 
 use super::KvReader;
-use crate::kv::op::{Routed, TxnId, Verdict};
+use crate::kv::op::{Prepare, Routed, TxnId, Verdict};
 use crate::kv::state::coordination::Unsettled;
+
+/// A transaction that is prepared in this store, and not yet finished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PreparedTxn {
+    /// Its id.
+    pub id: TxnId,
+    /// The partition that decides it.
+    pub decider: u16,
+    /// The decider's abort epoch.
+    pub epoch: u64,
+    /// How much longer than usual it may stay prepared.
+    pub extension_ms: u16,
+}
+
+/// A transaction that this store has committed as its decider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommittedTxn {
+    /// Its id.
+    pub id: TxnId,
+    /// The branch that was taken.
+    pub verdict: Verdict,
+    /// The partitions that must finish it.
+    pub participants: Vec<u16>,
+}
 
 #[doc(hidden)]
 impl KvReader {
-    /// The prepared transactions, each with its decider, abort epoch and extension in milliseconds.
-    pub fn intents(&self) -> Vec<(TxnId, u16, u64, u16)> {
+    /// The prepared transactions.
+    pub fn intents(&self) -> Vec<PreparedTxn> {
         let unsettled = self.unsettled.borrow();
         let prepared = unsettled.intents.values().map(|intent| &intent.stored.prepare);
-        prepared.map(|prepare| (prepare.id, prepare.decider, prepare.epoch, prepare.extension_ms)).collect()
+        prepared
+            .map(|&Prepare { id, decider, epoch, extension_ms, .. }| PreparedTxn { id, decider, epoch, extension_ms })
+            .collect()
     }
 
-    /// The commit records, each with its verdict and participants.
-    pub fn commits(&self) -> Vec<(TxnId, Verdict, Vec<u16>)> {
+    /// The commit records.
+    pub fn commits(&self) -> Vec<CommittedTxn> {
         let unsettled = self.unsettled.borrow();
-        unsettled.commits.values().map(|commit| (commit.id, commit.verdict, commit.participants.clone())).collect()
+        unsettled
+            .commits
+            .values()
+            .map(|commit| CommittedTxn {
+                id: commit.id,
+                verdict: commit.verdict,
+                participants: commit.participants.clone(),
+            })
+            .collect()
     }
 
     /// Completes when the present intents that may write what `operation` reads are finished, and their changes are

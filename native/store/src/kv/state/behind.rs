@@ -14,8 +14,8 @@ use parking_lot::{Condvar, MappedMutexGuard, Mutex, MutexGuard};
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{COMPACTION_REQUESTS_MAX, UNWRITTEN_SMALL_BYTES_MAX};
 use quorate_base::machine::Alarm;
+use quorate_base::runtime::free_space::VolumeSpace;
 use quorate_base::runtime::panics::{self, Panic};
-use quorate_base::runtime::room::Room;
 
 use super::checks::{self, Checks};
 use super::compaction::{self, Compacted, Compactor};
@@ -113,7 +113,7 @@ pub fn guarded_read<T>(
 
 /// An engine that meets a full disk must be reopened, and serves no reads meanwhile. Half of the spare is the store's,
 /// since it must be able to take deletes.
-fn check_room(layer: &Layer, room: Room) -> Result<(), Failure> {
+fn check_room(layer: &Layer, room: VolumeSpace) -> Result<(), Failure> {
     let doing = "No space left on the disk: storing the latest changes";
     room.after_deleting(room.spare() / 2).check(2 * layer.bytes() as u64, doing)
 }
@@ -472,7 +472,7 @@ impl Behind {
     /// Seals, writes and settles one layer; false when there was none, or no room for it.
     fn write_layer(&self, Open { store, compactor }: &mut Open) -> Result<bool, Failure> {
         let sealed = self.seal();
-        let room = sealed.as_ref().and(self.shared.volume.get()).and_then(|dir| Room::at(dir));
+        let room = sealed.as_ref().and(self.shared.volume.get()).and_then(|dir| VolumeSpace::at(dir));
         let lack = sealed.as_ref().zip(room).and_then(|(layer, room)| check_room(layer, room).err());
         let layer = sealed.filter(|_| lack.is_none());
         self.state.lock().retry = lack.as_ref().map(|_| Instant::now() + ROOM_POLL);
@@ -494,7 +494,7 @@ impl Behind {
     }
 
     /// Layers are large only while the disk has plenty of `room`. Stores that share a node share that size.
-    fn size_layers(&self, room: Option<Room>) {
+    fn size_layers(&self, room: Option<VolumeSpace>) {
         let bytes = room.map_or(u64::MAX, |room| room.free / ROOM_SHARE).min(UNWRITTEN_SMALL_BYTES_MAX as u64);
         self.shared.visible.write().layers.allow((bytes / self.shared.shares()) as usize);
     }

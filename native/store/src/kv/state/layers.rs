@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_base::limits::{UNWRITTEN_BYTES_MAX, UNWRITTEN_KEYS_MAX, UNWRITTEN_SMALL_BYTES_MAX};
-use quorate_base::memory::{Claim, UNWRITTEN};
+use quorate_base::memory::{Reservation, UNWRITTEN};
 
 use super::slots::Slots;
 use crate::kv::record::{DATA, Meta, SharedBytes};
@@ -41,7 +41,7 @@ pub struct Layer {
     large_bytes: usize,
     /// Set by each call, so that the fill never changes without the writer being told.
     bytes_max: usize,
-    claim: Claim<UNWRITTEN>,
+    claim: Reservation<UNWRITTEN>,
     /// Writes of users' keys that a later one has replaced.
     spared: u32,
     /// Once it is sealed: how many of its changes the storage has.

@@ -9,8 +9,8 @@ use std::{io, mem};
 use parking_lot::Mutex;
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{UNDO_BYTES_MAX, UNDO_TOTAL_BYTES_MAX};
-use quorate_base::memory::{self, Claim, UNDO};
-use quorate_base::runtime::room;
+use quorate_base::memory::{self, Reservation, UNDO};
+use quorate_base::runtime::free_space;
 
 use super::undo_file::{Former, Run, UndoFile};
 use crate::kv::record::{DATA, SharedBytes};
@@ -48,7 +48,7 @@ struct UndoLog {
     bytes: usize,
     held: usize,
     file: Option<UndoFile>,
-    claim: Claim<UNDO>,
+    claim: Reservation<UNDO>,
     lost: Option<Failure>,
 }
 
@@ -81,7 +81,7 @@ impl UndoLog {
     /// use it.
     fn account(&mut self, dir: &Path) -> Result<(), Failure> {
         if self.held > RUN_BYTES_MIN.max(self.claim.allowance_with_borrowing()) && memory::is_exceeded() {
-            room::check(dir, self.held as u64, SAVING)?;
+            free_space::check(dir, self.held as u64, SAVING)?;
             let (records, order) = (mem::take(&mut self.before).into_iter(), self.order);
             let run = self.file(dir).and_then(|file| match order {
                 Order::Ascending => file.write_run(records),
@@ -150,7 +150,7 @@ fn held_size(key: &[u8], former: &Former) -> usize {
 
 /// Whether `bytes` fit on the disk without taking the log's room. If not, they stay in memory while the budget lasts.
 fn may_spill(dir: &Path, bytes: usize) -> Result<bool, Failure> {
-    match room::check(dir, bytes as u64, SAVING) {
+    match free_space::check(dir, bytes as u64, SAVING) {
         Err(_) if bytes <= memory::unused() => Ok(false),
         checked => checked.map(|()| true),
     }

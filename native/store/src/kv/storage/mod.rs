@@ -21,5 +21,5 @@ pub use directory::{Closing, storage_of};
 pub use interface::{Change, Check, Entries, Order, Reader, Snapshot, Stored};
 pub use recover::StoreOptions;
 pub use removal::{remove as remove_store, remove_unused, set_aside_from};
-pub use rewrite::{Progress, check_memory, memory_for, room_for};
+pub use rewrite::{Progress, check_memory, memory_for, space_needed};
 pub use store::{Step, Store};

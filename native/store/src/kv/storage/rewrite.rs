@@ -7,7 +7,7 @@
 
 use quorate_base::error::{Code, Failure};
 use quorate_base::memory;
-use quorate_base::runtime::room;
+use quorate_base::runtime::free_space;
 use quorate_base::storage::Storage;
 
 use super::directory::Location;
@@ -33,7 +33,7 @@ pub struct Rewrite {
 }
 
 impl Rewrite {
-    /// Fails with `Io`, also if the disk has no room for the state `meta`, and as [`check_memory`] does.
+    /// Fails with `Io`, also if the disk has no space for the state `meta`, and as [`check_memory`] does.
     pub fn begin(target: Location, shares: u64, meta: &Meta) -> Result<Rewrite, Failure> {
         check_room(&target, meta.bytes)?;
         check_memory(memory_for(target.storage, meta.entries.count, 0))?;
@@ -66,7 +66,7 @@ impl Rewrite {
 }
 
 /// The most disk space that a new generation takes for `bytes` of records.
-pub fn room_for(storage: Storage, bytes: u64) -> u64 {
+pub fn space_needed(storage: Storage, bytes: u64) -> u64 {
     match storage {
         Storage::Sled => 3 * bytes,
         Storage::Fjall => 3 * bytes / 2,
@@ -81,7 +81,7 @@ pub fn memory_for(storage: Storage, added: u64, deleted: u64) -> u64 {
     }
 }
 
-/// Fails with `Overloaded` unless the process's memory limit has room for the `bytes` that a copy needs.
+/// Fails with `Overloaded` unless the process's memory limit has space for the `bytes` that a copy needs.
 pub fn check_memory(bytes: u64) -> Result<(), Failure> {
     let missing = bytes.saturating_sub(memory::left_of_limit() as u64);
     if missing == 0 {
@@ -98,7 +98,7 @@ pub fn check_memory(bytes: u64) -> Result<(), Failure> {
 /// Fails unless `bytes` of records fit on the disk: filling it would stop the server.
 fn check_room(target: &Location, bytes: u64) -> Result<(), Failure> {
     let doing = format!("Rewriting the store in {}", target.root.display());
-    room::check(&target.root, room_for(target.storage, bytes), doing).map_err(|lack| {
+    free_space::check(&target.root, space_needed(target.storage, bytes), doing).map_err(|lack| {
         Failure::new(lack.code, format!("{lack} The store is unchanged. Free some space and try again."))
     })
 }

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use quorate_base::error::{Code, Failure};
-use quorate_base::runtime::room;
+use quorate_base::runtime::free_space;
 use quorate_base::storage::Storage;
 
 use super::directory::Location;
 use super::generation::{Draft, Finished};
-use super::rewrite::room_for;
+use super::rewrite::space_needed;
 use super::sled::oversized;
 use super::verify::Tally;
 use crate::kv::record::Meta;
@@ -38,7 +38,7 @@ pub fn copy_if_oversized(source: &Location, target: Location, shares: u64) -> Re
 }
 
 fn copy(source: &Location, target: Location, shares: u64) -> Result<Finished, Failure> {
-    let needed = room_for(target.storage, STEP_BYTES);
+    let needed = space_needed(target.storage, STEP_BYTES);
     let mut checked = 0;
     let mut draft = Draft::create(target, shares)?;
     let mut tally = Tally::default();
@@ -49,7 +49,7 @@ fn copy(source: &Location, target: Location, shares: u64) -> Result<Finished, Fa
             reported = Instant::now();
         }
         if tally.bytes() >= checked {
-            room::check(&source.root, needed, "The next step")?;
+            free_space::check(&source.root, needed, "The next step")?;
             checked = tally.bytes() + STEP_BYTES;
         }
         tally.add(&key, &stored)?;

@@ -94,7 +94,8 @@ fn a_verdict_is_final() {
     assert_eq!(decide(decider, Decide { failed_elsewhere: true, ..request(4, epoch, part()) }), Ok(Verdict::Else));
     assert_eq!(decider.step::<Decision>(TwoPhase::Decide(request(5, epoch, Txn::add("a", 1)))), Err(Code::NoNumber));
     assert_eq!(decider.keys(), "a else");
-    assert_eq!(decider.reader().commits(), [(id(1), Verdict::Then, vec![2]), (id(4), Verdict::Else, vec![2])]);
+    let committed = |number, verdict| crate::kv::CommittedTxn { id: id(number), verdict, participants: vec![2] };
+    assert_eq!(decider.reader().commits(), [committed(1, Verdict::Then), committed(4, Verdict::Else)]);
     decider.step::<()>(TwoPhase::Forget { ids: vec![id(1), id(4)] }).unwrap();
     assert_eq!((decider.reader().commits().len(), decider.count_records(COMMIT)), (0, 0));
 }

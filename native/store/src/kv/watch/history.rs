@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use quorate_base::limits::{WATCH_HISTORY_BYTES, WATCH_HISTORY_CHANGES};
-use quorate_base::memory::{Claim, HISTORY};
+use quorate_base::memory::{HISTORY, Reservation};
 
 use crate::kv::op::Event;
 use crate::kv::record::Record;
@@ -58,7 +58,7 @@ pub struct History {
     current: u64,
     changes_max: usize,
     bytes_max: usize,
-    claim: Claim<HISTORY>,
+    claim: Reservation<HISTORY>,
 }
 
 impl History {

@@ -52,7 +52,7 @@ impl Run<'_> {
         let timeout_ms = if race == CommitRace::LostDecision { SHORT_MS } else { 2 * LONG_MS };
         let prepared = self.prepare_transfer(coordinator, participant, timeout_ms)?;
         if matches!(race, CommitRace::LostDecision | CommitRace::LostFinish | CommitRace::ParticipantRestarts) {
-            self.await_store(decider, 1, |store| store.commits().iter().any(|commit| Some(commit.0) == prepared))?;
+            self.await_store(decider, 1, |store| store.commits().iter().any(|commit| Some(commit.id) == prepared))?;
             self.start_work(decider, |teller| async move { teller.report(teller.read_in_turn().await) });
         }
         match race {
@@ -154,8 +154,8 @@ impl Run<'_> {
         let read = Read::Get { key: keys::account(HIGH) }.encode();
         let mut prepared = None;
         self.await_store(participant, 2, |store| {
-            let own = store.intents().into_iter().rfind(|(id, decider, ..)| Some(id.owner) == owner && *decider == 1);
-            prepared = own.map(|intent| intent.0);
+            let own = store.intents().into_iter().rfind(|it| Some(it.id.owner) == owner && it.decider == 1);
+            prepared = own.map(|intent| intent.id);
             prepared.is_some() && store.intents_blocking(&read).is_some()
         })?;
         Ok(prepared)

@@ -29,7 +29,7 @@ pub struct View {
     pub pause: Option<Pause>,
 }
 
-/// The payload of a file, or a pipe if the disk has no room for one. Reading blocks.
+/// The payload of a file, or a pipe if the disk has no space for one. Reading blocks.
 pub type Stream = Box<dyn Read + Send>;
 
 /// One group's part of a backup.

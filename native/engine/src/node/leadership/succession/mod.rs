@@ -113,7 +113,7 @@ pub async fn transfer(core: &Core, raft: &RaftNode, reason: Reason, successor: u
         return elected.await;
     }
     announce(core, raft, reason, successor, term);
-    let make_way = async {
+    let transfer = async {
         let election_timeout = Duration::from_millis(core.config.election_timeout_ms);
         // A core that is blocked or has stopped sends no heartbeats either, so an election follows anyway.
         drop(timeout(election_timeout, raft.trigger().transfer_leader(successor)).await);
@@ -124,7 +124,7 @@ pub async fn transfer(core: &Core, raft: &RaftNode, reason: Reason, successor: u
     };
     tokio::select! {
         biased;
-        never = make_way => never,
+        never = transfer => never,
         view = elected => view,
     }
 }

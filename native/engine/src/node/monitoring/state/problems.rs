@@ -58,7 +58,7 @@ pub enum Problem {
     /// This leader has a quorum, but its commits take many election timeouts.
     Replication,
     /// The store, a snapshot or a compaction has no room on the disk.
-    Room,
+    Headroom,
     /// This server has reached its disk reserve or its quota.
     Space,
     /// The file system can hold few more files, or none.

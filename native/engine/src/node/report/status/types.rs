@@ -124,7 +124,7 @@ pub struct Status {
     pub disk: Option<DiskSpace>,
     /// Its use of its quota, if it has one.
     pub quota: Option<QuotaStatus>,
-    /// It has no room for more data, so writes that add some are refused unless a majority of the others has.
+    /// It has no space for more data, so writes that add some are refused unless a majority of the others has.
     pub out_of_space: bool,
     /// Its TLS certificates.
     pub certificates: Vec<CertificateStatus>,
@@ -132,7 +132,7 @@ pub struct Status {
     pub last_backup_ms: Option<u64>,
     /// How far back its history reaches, if it has a retention time.
     pub history: Option<OldestState>,
-    /// False if the disk has no room for an export of that history.
+    /// False if the disk has no space for an export of that history.
     pub history_exportable: bool,
 }
 

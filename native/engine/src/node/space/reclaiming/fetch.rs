@@ -1,4 +1,4 @@
-//! The last resort of a replica that has no room for what is committed: it takes another member's snapshot.
+//! The last resort of a replica that has no space for what is committed: it takes another member's snapshot.
 //!
 //! The snapshot arrives in place of the store if it fits there. Otherwise the replica also deletes its own snapshot and
 //! its committed entries, but only those that a quorum of the other voters has applied. Its log keeps the vote and the
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::footprint::{Footprint, directory};
 use super::last_resort::{Busy, COPY_TIMEOUT, delete_log, discard, incomplete, open_log};
-use super::members::{self, Report};
+use super::members::{self, MemberReport, Report};
 use super::{leftovers, steps};
 use crate::node::apply::apply_queue::Work;
 use crate::node::core::Core;
@@ -42,20 +42,20 @@ impl Offer {
     /// `None` unless a member that is in service has applied the entries below `next`.
     async fn best(core: &Core, membership: &StoredMembership, next: u64) -> Option<Offer> {
         let mut reports = members::ask_among(core, membership).await;
-        reports.retain(|(_, _, report)| report.serving && !report.busy && report.applied >= next);
+        reports.retain(|MemberReport { report, .. }| report.serving && !report.busy && report.applied >= next);
         let reached_by_majority = |voters: &BTreeSet<u64>| {
             let mut applied =
-                Vec::from_iter(reports.iter().filter(|one| voters.contains(&one.0)).map(|one| one.2.applied));
+                Vec::from_iter(reports.iter().filter(|one| voters.contains(&one.id)).map(|one| one.report.applied));
             applied.sort_unstable();
             applied.into_iter().nth_back(voters.len() / 2).unwrap_or(0)
         };
         let replicated = membership.membership().get_joint_config().iter().map(reached_by_majority).min().unwrap_or(0);
-        let (id, member, report) =
-            reports.into_iter().max_by_key(|(_, _, report)| (report.has_room(), report.applied))?;
+        let MemberReport { id, member, report } =
+            reports.into_iter().max_by_key(|other| (other.report.has_room(), other.report.applied))?;
         Some(Offer { id, member, report, replicated })
     }
 
-    /// Whether this replica may delete all its data for the snapshot, and then has room for it.
+    /// Whether this replica may delete all its data for the snapshot, and then has space for it.
     fn may_replace_all(&self, core: &Core, found: &Footprint) -> bool {
         let is_replicated = self.replicated >= after(core.applier.last_queued()).max(1);
         let is_safe = is_replicated && self.report.has_room() && !core.config.pins_history();

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use quorate_base::datadir;
 use quorate_base::error::Failure;
 use quorate_base::runtime::durable::blocking;
-use quorate_base::runtime::room::Room;
+use quorate_base::runtime::free_space::VolumeSpace;
 use quorate_base::storage::Storage;
 use quorate_raft::consensus::log;
 use quorate_store::kv;
@@ -32,7 +32,7 @@ pub fn live_bytes(core: &Core) -> u64 {
 /// A replica's use of its disk, in bytes.
 pub struct Footprint {
     /// `None` if it is unknown, as in a simulation: then everything is tried, but no last resort.
-    pub room: Option<Room>,
+    pub room: Option<VolumeSpace>,
     /// See [`live_bytes`].
     pub live: u64,
     /// Smaller gains are not worth any work.
@@ -50,7 +50,7 @@ impl Footprint {
     pub async fn of(core: &Core) -> Result<Footprint, Failure> {
         let directory = directory(core);
         let measured = blocking(move || {
-            let room = Room::at(&directory);
+            let room = VolumeSpace::at(&directory);
             let store = room.map_or(Ok(0), |_| datadir::allocated_in(&directory.join("state")))?;
             Ok((room, log::closed_bytes(&directory.join("log"))?, store))
         });
@@ -82,7 +82,7 @@ impl Footprint {
     pub fn store_gain(&self) -> u64 {
         let deleted = self.peak.saturating_sub(self.live) as f64 / self.peak.max(1) as f64;
         let of_deletes = ((self.store as f64 * deleted) as u64).min(self.store.saturating_sub(self.live));
-        of_deletes.max(self.store.saturating_sub(kv::room_for(self.storage, self.live)))
+        of_deletes.max(self.store.saturating_sub(kv::space_needed(self.storage, self.live)))
     }
 
     /// Whether a new snapshot fits beside the current one.
@@ -92,7 +92,7 @@ impl Footprint {
 
     /// Whether a copy of the store fits beside it.
     pub fn fits_store(&self) -> bool {
-        self.room.is_none_or(|room| room.fits(kv::room_for(self.storage, self.live)))
+        self.room.is_none_or(|room| room.fits(kv::space_needed(self.storage, self.live)))
     }
 
     /// Fails with `Io` unless a new snapshot fits once `freed` bytes are deleted.
@@ -104,7 +104,7 @@ impl Footprint {
     /// Fails with `Io` unless a snapshot of `bytes` and its store fit in place of everything.
     pub fn check_replacement(&self, bytes: u64) -> Result<(), Failure> {
         let freed = self.store + self.history;
-        let needed = bytes + kv::room_for(self.storage, bytes);
+        let needed = bytes + kv::space_needed(self.storage, bytes);
         let doing = "Even in place of this replica's own files, another member's state";
         self.room.map_or(Ok(()), |room| room.after_deleting(freed).check(needed, doing))
     }

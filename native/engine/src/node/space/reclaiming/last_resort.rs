@@ -14,13 +14,13 @@ use quorate_base::error::{Code, Failure};
 use quorate_base::runtime::chance::random_u64;
 use quorate_base::runtime::durable::blocking;
 use quorate_raft::consensus::log::{LogStore, delete_spare_files};
-use quorate_raft::raft_types::{LogId, Member};
+use quorate_raft::raft_types::LogId;
 use quorate_store::kv::{Discard, KvReader};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::{Instant, sleep};
 
 use super::footprint::{Footprint, directory};
-use super::members::Report;
+use super::members::MemberReport;
 use super::{fetch, leftovers, members, steps};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::conflict;
@@ -46,7 +46,7 @@ pub async fn order(core: &Arc<Core>, what: LastResort) -> Result<(), Failure> {
         return Err(Failure::new(Code::Unavailable, "A backup is reading the store, which is rebuilt after that."));
     }
     let _busy = take_turn(core).await?;
-    rebuild::make_way(core).await;
+    rebuild::resign(core).await;
     let mut outcome = core.reclaiming.order(what);
     let outcome = loop {
         match outcome.try_recv() {
@@ -87,7 +87,7 @@ async fn take_turn(core: &Core) -> Result<Busy<'_>, Failure> {
             return Err(Failure::new(Code::Overloaded, message));
         };
         let reports = members::ask(core).await;
-        if begun.elapsed() > TURN_TIMEOUT || reports.iter().all(|(_, _, report)| !report.busy) {
+        if begun.elapsed() > TURN_TIMEOUT || reports.iter().all(|other| !other.report.busy) {
             return check_dispensable(core, &reports).map(|()| busy);
         }
         drop(busy);
@@ -97,10 +97,10 @@ async fn take_turn(core: &Core) -> Result<Busy<'_>, Failure> {
 }
 
 /// Fails with `Unavailable` if a pause would cost a quorum that the group keeps while all its voters are up.
-fn check_dispensable(core: &Core, reports: &[(u64, Member, Report)]) -> Result<(), Failure> {
+fn check_dispensable(core: &Core, reports: &[MemberReport]) -> Result<(), Failure> {
     let Some(raft) = core.raft().ok().filter(|_| !steps::is_stuck(core)) else { return Ok(()) };
     let voters = Voters::of(core, &raft);
-    let serves = |id| reports.iter().any(|one| one.0 == id && one.2.serving);
+    let serves = |id| reports.iter().any(|one| one.id == id && one.report.serving);
     if voters.addresses().all(|(id, _)| serves(id)) || voters.surplus(serves).is_some() {
         return Ok(());
     }
@@ -179,7 +179,7 @@ pub(super) async fn discard(core: &Core, store: &KvReader) -> Result<Arc<Discard
         sleep(POLL).await;
     }
     core.reclaiming.peak.store(0, Ordering::Relaxed);
-    core.problems.clear(Problem::Room);
+    core.problems.clear(Problem::Headroom);
     Ok(discard)
 }
 

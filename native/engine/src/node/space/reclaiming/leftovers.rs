@@ -7,7 +7,7 @@ use quorate_base::datadir;
 use quorate_base::error::Failure;
 use quorate_base::meter::Meter;
 use quorate_base::runtime::durable::blocking;
-use quorate_base::runtime::room::Room;
+use quorate_base::runtime::free_space::VolumeSpace;
 use quorate_raft::consensus::log::{self, OfflineLog};
 use quorate_raft::raft_types::LogId;
 use quorate_raft::snapshot::{self, SnapshotDir};
@@ -18,7 +18,7 @@ use crate::node::core::Core;
 
 /// Makes room in the locked data directory `node` if a start would have none. Its groups must not be running.
 pub fn remove_before_start(node: &Path) {
-    if !Room::at(node).is_some_and(Room::is_exhausted) {
+    if !VolumeSpace::at(node).is_some_and(VolumeSpace::is_exhausted) {
         return;
     }
     let groups = datadir::groups_in(node).unwrap_or_default().into_iter().map(|name| datadir::group_dir(node, &name));

@@ -60,13 +60,13 @@ pub fn report(core: &Core) -> Report {
     }
 }
 
-/// Fails with `Invalid` if one of `servers` is known to have no room for a snapshot and a store of partition `number`.
+/// Fails with `Invalid` if one of `servers` is known to have no space for a snapshot and a store of partition `number`.
 pub async fn check_move(core: &Core, number: u16, servers: &[String]) -> Result<(), Failure> {
     // A simulated disk holds no store.
     if is_inline() {
         return Ok(());
     }
-    let others = ask(core).await.into_iter().map(|(_, member, report)| (member.name, report));
+    let others = ask(core).await.into_iter().map(|other| (other.member.name, other.report));
     let reports: Vec<_> = others.chain([(core.config.name.clone(), report(core))]).collect();
     let name = group_name(number);
     let size = |report: &Report| report.groups.iter().find(|(group, _)| *group == name).map(|(_, bytes)| *bytes);
@@ -84,17 +84,28 @@ pub async fn check_move(core: &Core, number: u16, servers: &[String]) -> Result<
     Ok(())
 }
 
-/// The reports of those that answer, with their ids. Releases before 0.5.0 do not.
-pub async fn ask(core: &Core) -> Vec<(u64, Member, Report)> {
+/// Another member's response.
+pub struct MemberReport {
+    pub id: u64,
+    pub member: Member,
+    pub report: Report,
+}
+
+/// The reports of those that answer. Releases before 0.5.0 do not.
+pub async fn ask(core: &Core) -> Vec<MemberReport> {
     let members = core.applier.membership();
     ask_among(core, &members).await
 }
 
 /// [`ask`] with the given `members`.
-pub async fn ask_among(core: &Core, members: &StoredMembership) -> Vec<(u64, Member, Report)> {
+pub async fn ask_among(core: &Core, members: &StoredMembership) -> Vec<MemberReport> {
     let me = core.identity.read().node;
     let others = Vec::from_iter(members.nodes().filter(|(id, _)| **id != me));
     let targets = Vec::from_iter(others.iter().map(|(id, member)| core.target(**id, member)));
     let responses = core.network.ask_all::<AskUsage>(targets, &(), core.call_timeout()).await;
-    others.into_iter().zip(responses).filter_map(|((id, member), it)| Some((*id, member.clone(), it.ok()?))).collect()
+    others
+        .into_iter()
+        .zip(responses)
+        .filter_map(|((id, member), it)| Some(MemberReport { id: *id, member: member.clone(), report: it.ok()? }))
+        .collect()
 }

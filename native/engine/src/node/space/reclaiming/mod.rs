@@ -1,7 +1,7 @@
 //! Gives disk space back while a server is short of it.
 //!
-//! Each step frees room for the next: the log behind the snapshot, then the snapshot and the rest of the log, then the
-//! store. A step that has no room for its new copy deletes the old one first ([`last_resort`]).
+//! Each step frees space for the next: the log behind the snapshot, then the snapshot and the rest of the log, then the
+//! store. A step that has no space for its new copy deletes the old one first ([`last_resort`]).
 
 pub mod fetch;
 mod footprint;
@@ -29,7 +29,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// After a failure, the wait is this multiple of the time that the attempt took, within these bounds.
 const RETRY_FACTOR: u32 = 4;
 const RETRY: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(120));
-/// How long a group waits for its turn. The one before it may be waiting for room itself.
+/// How long a group waits for its turn. The one before it may be waiting for space itself.
 const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often to look for stores that were set aside.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
@@ -139,7 +139,7 @@ impl Reclaimer {
     }
 }
 
-/// Reports what has no room. A replica that is stuck for lack of it cannot even log the deletes that would help, so it
+/// Reports what has no space. A replica that is stuck for lack of it cannot even log the deletes that would help, so it
 /// takes another member's state once that fits.
 async fn watch(core: &Arc<Core>) {
     let mut stuck_since = None;
@@ -154,8 +154,8 @@ async fn watch(core: &Arc<Core>) {
         // Only this says how much the others must delete.
         let lack = unfetched.clone().filter(|failure| stuck && failure.code == Code::Io).or(lack);
         match lack.or_else(|| core.reclaiming.obstacle.lock().clone().filter(|_| core.space.is_short())) {
-            Some(failure) => core.problems.set(Problem::Room, failure),
-            None => core.problems.clear(Problem::Room),
+            Some(failure) => core.problems.set(Problem::Headroom, failure),
+            None => core.problems.clear(Problem::Headroom),
         }
         let begun = Instant::now();
         // The core of a full server keeps restarting, and looks healthy in between.

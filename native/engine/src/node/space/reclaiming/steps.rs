@@ -23,12 +23,12 @@ pub fn is_down(core: &Core) -> bool {
     core.space.is_short() && core.problems.of(Problem::Consensus).is_some_and(|failure| failure.code == Code::Io)
 }
 
-/// Whether the log or the store has no room for what it must write.
+/// Whether the log or the store has no space for what it must write.
 pub fn is_stuck(core: &Core) -> bool {
     is_down(core) || core.reader.as_ref().is_some_and(|store| store.lack_of_room().is_some())
 }
 
-/// Whether the consensus core runs, or would if it had room.
+/// Whether the consensus core runs, or would if it had space.
 pub fn has_started(core: &Core) -> bool {
     core.raft().is_ok() || is_down(core)
 }
@@ -40,7 +40,7 @@ pub async fn purge_log(core: &Core) -> Result<(), Failure> {
     wait_until(core, PURGE_TIMEOUT, || !core.snapshots.is_reclaiming() || core.raft().is_err()).await
 }
 
-/// Takes a snapshot and starts to purge the log behind it, unless it has neither room nor anything to gain. Fails as a
+/// Takes a snapshot and starts to purge the log behind it, unless it has neither space nor anything to gain. Fails as a
 /// snapshot does.
 pub async fn renew_snapshot(core: &Arc<Core>) -> Result<(), Failure> {
     let found = measure(core, Footprint::fits_snapshot).await?;
@@ -77,7 +77,7 @@ async fn take_snapshot(core: &Arc<Core>, found: &Footprint) -> Result<(), Failur
     last_resort::order(core, LastResort::Snapshot).await
 }
 
-/// Rewrites the store, unless it has neither room nor anything to gain. Fails as [`quorate_store::kv::KvReader::compact`].
+/// Rewrites the store, unless it has neither space nor anything to gain. Fails as [`quorate_store::kv::KvReader::compact`].
 pub async fn compact_store(core: &Arc<Core>) -> Result<(), Failure> {
     let Some(store) = &core.reader else { return Ok(()) };
     let found = measure(core, Footprint::fits_store).await?;

@@ -63,18 +63,18 @@ pub fn counted_once(stores: &[SplitUsage]) -> u64 {
 
 /// What a server tells the leaders of its groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Room {
+pub struct Headroom {
     /// It can take commands of this size in total.
     pub bytes: u64,
     /// What it runs out of after them.
     pub shortage: Shortage,
-    /// A group should ask again after this much, because all groups use the same room.
+    /// A group should ask again after this much, because all groups use the same space.
     pub recheck_bytes: u64,
 }
 
-impl Room {
-    /// The room of a server that has no known limit.
-    pub const UNLIMITED: Room = Room { bytes: u64::MAX, shortage: Shortage::Disk, recheck_bytes: u64::MAX };
+impl Headroom {
+    /// The space of a server that has no known limit.
+    pub const UNLIMITED: Headroom = Headroom { bytes: u64::MAX, shortage: Shortage::Disk, recheck_bytes: u64::MAX };
 }
 
 /// A [`Sample`], compared with the server's settings.
@@ -93,7 +93,7 @@ pub struct Assessment {
     /// See [`Space::spare_bytes`].
     spare_bytes: u64,
     /// What the server can still take.
-    pub room: Room,
+    pub room: Headroom,
     /// The reserve was reached, and the missing bytes have not been freed since.
     disk_full: bool,
     /// The last sample without a compaction.
@@ -111,7 +111,7 @@ impl Assessment {
             excess_bytes,
             short: false,
             spare_bytes: u64::MAX,
-            room: Room::UNLIMITED,
+            room: Headroom::UNLIMITED,
             disk_full: before.is_some_and(|before| before.disk_full),
             idle: before.filter(|_| sample.compacting).map_or(sample, |before| before.idle),
         };
@@ -249,7 +249,7 @@ mod tests {
         Sample { disk, data_bytes: data_mib * MIB, counted_bytes: data_mib * MIB, stores: 1, ..Sample::default() }
     }
 
-    /// Whether the server has room after each of `samples`.
+    /// Whether the server has space after each of `samples`.
     fn has_room<const N: usize>(config: &NodeConfig, samples: [Sample; N]) -> [bool; N] {
         let mut last = None;
         samples.map(|sample| {

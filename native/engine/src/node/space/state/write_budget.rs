@@ -1,6 +1,6 @@
-//! How much a store's leader may still add to its log: as much as a quorum has room for.
+//! How much a store's leader may still add to its log: as much as a quorum has space for.
 //!
-//! Sizes are positions in the stream of all that this node has proposed. A voter's room counts from what was committed
+//! Sizes are positions in the stream of all that this node has proposed. A voter's space counts from what was committed
 //! when it was asked, so batches in flight are paid for although no disk shows them yet.
 
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use quorate_session::growth::adds_data;
 use quorate_store::kv::op::Shortage;
 use tokio::sync::Notify;
 
-use super::capacity::Room;
+use super::capacity::Headroom;
 
 /// What a command costs besides its body: its header in the log, and a record's in the store.
 const COMMAND_BYTES: u64 = 32;
@@ -40,7 +40,7 @@ impl Limit {
     pub const NONE: Limit = Limit { end: u64::MAX, shortage: Shortage::Disk, recheck_at: u64::MAX };
 
     /// The limit of a voter that had `room` at `position`.
-    pub fn new(position: u64, room: Room) -> Limit {
+    pub fn new(position: u64, room: Headroom) -> Limit {
         let end = position.saturating_add(room.bytes);
         let recheck_at = position.saturating_add(room.recheck_bytes);
         Limit { end, shortage: room.shortage, recheck_at }
@@ -49,7 +49,7 @@ impl Limit {
 
 /// The budget of one group.
 pub struct WriteBudget {
-    /// Set by `space::room_check`.
+    /// Set by `space::headroom_check`.
     pub limit: Mutex<Limit>,
     proposed: AtomicU64,
     /// All that is no longer in flight.
@@ -80,7 +80,7 @@ impl Drop for Charge {
 }
 
 impl WriteBudget {
-    /// The position from which a voter's room counts, if it is asked now.
+    /// The position from which a voter's space counts, if it is asked now.
     pub fn position(&self) -> u64 {
         self.settled.load(Ordering::Relaxed)
     }
@@ -92,7 +92,7 @@ impl WriteBudget {
 
     /// How much the schedules may add in the next tick; `None` for as much as is due. Only a new sample can tell
     /// whether the quota is reached, so a tick passes the position for that by no more than a batch could.
-    pub fn room_for_tick(&self) -> Option<u64> {
+    pub fn headroom_for_tick(&self) -> Option<u64> {
         let limit = *self.limit.lock();
         let until = |position: u64| position.saturating_sub(self.proposed.load(Ordering::Relaxed));
         let room = until(limit.end).min(until(limit.recheck_at).max(JOB_BYTES_MAX));

@@ -98,14 +98,14 @@ impl ForwardQueue {
     }
 
     /// Removes the next group, if it fits into the room that is left.
-    pub fn pop(&self, room_commands: usize, room_bytes: usize) -> Option<Forwarded> {
+    pub fn pop(&self, room_commands: usize, headroom_bytes: usize) -> Option<Forwarded> {
         let mut inbox = self.0.lock();
         loop {
             let (&place, first) = inbox.waiting.first_key_value()?;
             let (count, bytes) = (first.commands.len(), bytes_of(&first.commands));
             // Its sender has given up and will resend. Proposing both copies would feed an overload.
             let abandoned = first.reply.is_closed();
-            if !abandoned && (count > room_commands || bytes > room_bytes) {
+            if !abandoned && (count > room_commands || bytes > headroom_bytes) {
                 return None;
             }
             let next = inbox.remove(place)?;

@@ -176,16 +176,16 @@ pub struct Round {
     pub added_bytes: u64,
 }
 
-/// A schedule whose job does not fit into what is left of `room_bytes` stays due.
-pub fn fire_due(step: &mut Step, room_bytes: u64) -> Result<Round, Failure> {
+/// A schedule whose job does not fit into what is left of `headroom_bytes` stays due.
+pub fn fire_due(step: &mut Step, headroom_bytes: u64) -> Result<Round, Failure> {
     follow_correction(step)?;
     let mut round = Round::default();
-    if room_bytes == 0 {
+    if headroom_bytes == 0 {
         return Ok(round);
     }
     let mut waiting = 0;
     let mut waiting_bytes = 0;
-    let mut lacks_room = false;
+    let mut lacks_space = false;
     // Half of the budget is left for retention.
     let max = step.budget.removals / 2;
     let due = Timer::Schedule.due(step.overlay, step.command.time_ms, max)?;
@@ -195,7 +195,7 @@ pub fn fire_due(step: &mut Step, room_bytes: u64) -> Result<Round, Failure> {
             round.backlog = true;
             break;
         }
-        match fire(step, &key, room_bytes, &mut round.added_bytes)? {
+        match fire(step, &key, headroom_bytes, &mut round.added_bytes)? {
             Fired::Enqueued(schedule) => schedule.write(step, &key, schedule.next)?,
             Fired::Blocked(schedule) => {
                 waiting += 1;
@@ -206,12 +206,12 @@ pub fn fire_due(step: &mut Step, room_bytes: u64) -> Result<Round, Failure> {
                 }
             }
             // Postponing it would write its value again.
-            Fired::NoRoom => lacks_room = true,
+            Fired::NoRoom => lacks_space = true,
             Fired::Ended => step.delete(&key).map(drop)?,
         }
     }
     // An immediate tick would only find the same schedules waiting.
-    round.backlog &= !lacks_room;
+    round.backlog &= !lacks_space;
     Ok(round)
 }
 
@@ -226,14 +226,14 @@ enum Fired {
     Ended,
 }
 
-/// Enqueues one job for all ticks that are due, unless that would take `added_bytes` beyond `room_bytes`.
-fn fire(step: &mut Step, key: &[u8], room_bytes: u64, added_bytes: &mut u64) -> Result<Fired, Failure> {
+/// Enqueues one job for all ticks that are due, unless that would take `added_bytes` beyond `headroom_bytes`.
+fn fire(step: &mut Step, key: &[u8], headroom_bytes: u64, added_bytes: &mut u64) -> Result<Fired, Failure> {
     let Some(schedule) = Stored::read(step, key)? else { return Ok(Fired::Ended) };
     let Some((name, id)) = layout::split_schedule(key, schedule.name_bytes as usize) else { return Ok(Fired::Ended) };
     let Some(recurrence) = schedule.ticks() else { return Ok(Fired::Ended) };
     step.budget.spend(schedule.value.len());
     let job_bytes = (schedule.value.len() + 2 * key.len() + JOB_OVERHEAD_BYTES) as u64;
-    if *added_bytes + job_bytes > room_bytes {
+    if *added_bytes + job_bytes > headroom_bytes {
         return Ok(Fired::NoRoom);
     }
     step.position = step.extra_position();

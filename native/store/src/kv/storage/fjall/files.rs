@@ -9,7 +9,7 @@ use fjall::config::{PartitioningPolicy, PinningPolicy};
 use fjall::{Database, Error, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, LsmError};
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{FJALL_CACHE_BYTES, FJALL_MEMTABLE_BYTES, FJALL_OPEN_FILES_MAX};
-use quorate_base::memory::{self, Claim, ENGINES};
+use quorate_base::memory::{self, ENGINES, Reservation};
 use quorate_base::runtime::platform;
 
 use super::integrity;
@@ -26,13 +26,13 @@ const MEMORY_BYTES: u64 = FJALL_CACHE_BYTES + 8 * FJALL_MEMTABLE_BYTES;
 
 /// One database's part of the memory budget.
 pub struct Memory {
-    claim: Claim<ENGINES>,
+    claim: Reservation<ENGINES>,
     shares: u64,
 }
 
 impl Memory {
     pub fn new(shares: u64) -> Memory {
-        Memory { claim: Claim::for_engine(MEMORY_BYTES / shares.min(SHARES_MAX), shares), shares }
+        Memory { claim: Reservation::for_engine(MEMORY_BYTES / shares.min(SHARES_MAX), shares), shares }
     }
 
     /// The size of a memtable. The files record the one without a budget, which may be lifted later.

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use quorate_base::limits::SLED_CACHE_BYTES;
-use quorate_base::memory::{self, Claim, ENGINES};
+use quorate_base::memory::{self, ENGINES, Reservation};
 use sled::Db;
 
 const SHARDS: usize = 256;
@@ -25,7 +25,7 @@ const UNTOUCHED_BYTES: isize = 6 << 20;
 
 /// One database's part of the memory budget.
 pub struct Cache {
-    claim: Claim<ENGINES>,
+    claim: Reservation<ENGINES>,
     /// The estimated size of the pages that were accessed since the last completed batch.
     accessed: AtomicUsize,
 }
@@ -33,7 +33,7 @@ pub struct Cache {
 impl Cache {
     pub fn new(shares: u64) -> Cache {
         memory::record(-UNTOUCHED_BYTES);
-        Cache { claim: Claim::for_engine(EXPANSION * SLED_CACHE_BYTES / shares, shares), accessed: 0.into() }
+        Cache { claim: Reservation::for_engine(EXPANSION * SLED_CACHE_BYTES / shares, shares), accessed: 0.into() }
     }
 
     /// The capacity to give to sled.

@@ -26,7 +26,7 @@ use crate::kv::record::SharedBytes;
 use crate::kv::storage::interface::{Entries, Order, Reader, Snapshot, Stored};
 
 /// The databases that this process never drops, by [`identity`].
-static KEPT: Mutex<Vec<Option<(u64, u64)>>> = Mutex::new(Vec::new());
+static KEPT: Mutex<Vec<Option<platform::FileIdentity>>> = Mutex::new(Vec::new());
 
 /// A [`Failure`] with the action (`doing`) during which sled reported `error`. It quotes none of sled's free text,
 /// which could contain keys and values.
@@ -62,7 +62,7 @@ fn io_code(error: &io::Error) -> Code {
 }
 
 /// The device and inode of the main file in `dir`. Its path is reused when a store is set aside.
-fn identity(dir: &Path) -> Option<(u64, u64)> {
+fn identity(dir: &Path) -> Option<platform::FileIdentity> {
     platform::identity(&dir.join("db")).ok()
 }
 

@@ -65,8 +65,8 @@ fn a_limited_tick_enqueues_the_jobs_that_fit_and_the_others_wait() {
         store.write(on_queue(MAIL, QueueOp::Schedule(schedule)));
     }
     store.time_ms = 35_000;
-    let jobs = [0, 900, 2_000, 2_000, 2_000, 20_000].map(|room_bytes| {
-        store.run(9, 1, LimitedTick { term: 1, elapsed_ms: 0, room_bytes }.encode()).unwrap();
+    let jobs = [0, 900, 2_000, 2_000, 2_000, 20_000].map(|headroom_bytes| {
+        store.run(9, 1, LimitedTick { term: 1, elapsed_ms: 0, headroom_bytes }.encode()).unwrap();
         store.ready().len()
     });
     assert_eq!(jobs, [0, 0, 1, 2, 2, 3]);

@@ -13,10 +13,10 @@ use crate::kv::record::NOTE;
 use crate::kv::state::shared::{Discard, Mode};
 
 impl KvReader {
-    /// From now on, a store without room keeps its changes in memory and stays readable, instead of failing. Applying
+    /// From now on, a store without space keeps its changes in memory and stays readable, instead of failing. Applying
     /// then answers [`quorate_base::machine::Applied::Full`] when the memory is used up.
     #[doc(hidden)]
-    pub fn wait_for_room_in(&self, dir: &Path) {
+    pub fn wait_for_space_in(&self, dir: &Path) {
         self.shared.volume.get_or_init(|| dir.to_owned());
     }
 
@@ -46,7 +46,7 @@ impl KvReader {
         self.shared.visible.try_read().is_some_and(|visible| matches!(visible.mode, Mode::Ready))
     }
 
-    /// Makes as much durable as the disk has room for, verifies that state, and returns its notes. `read` gets the
+    /// Makes as much durable as the disk has space for, verifies that state, and returns its notes. `read` gets the
     /// size of each record. Blocks. Fails with `Corrupt`, `Io`, `Unavailable`, `Closed`, and as `read` does.
     #[doc(hidden)]
     pub fn verify_durable(&self, mut read: impl FnMut(usize) -> Result<(), Failure>) -> Result<Notes, Failure> {

@@ -1,4 +1,4 @@
-//! Keeps snapshots, compactions and the store from filling the disk: the log must always have room for deletes.
+//! Keeps snapshots, compactions and the store from filling the disk: the log must always have space for deletes.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -13,19 +13,19 @@ const SPARE_SHARE: u64 = 32;
 
 /// The space of a file system at one moment.
 #[derive(Clone, Copy, Debug)]
-pub struct Room {
+pub struct VolumeSpace {
     /// Bytes that unprivileged processes can use.
     pub free: u64,
     /// The capacity in bytes.
     pub total: u64,
 }
 
-impl Room {
+impl VolumeSpace {
     /// Measures the file system of `path`, which may block. `None` if it reports no size, and in a simulation, whose
     /// runs must not depend on the real disk.
-    pub fn at(path: &Path) -> Option<Room> {
+    pub fn at(path: &Path) -> Option<VolumeSpace> {
         let space = (!is_inline()).then(|| OsDisk.space(path).ok().flatten())??;
-        Some(Room { free: space.free_bytes, total: space.total_bytes })
+        Some(VolumeSpace { free: space.free_bytes, total: space.total_bytes })
     }
 
     /// The bytes that only the log may use.
@@ -33,14 +33,14 @@ impl Room {
         SPARE_BYTES.min(self.total / SPARE_SHARE)
     }
 
-    /// Whether nothing but the log has room.
+    /// Whether nothing but the log has space.
     pub fn is_exhausted(self) -> bool {
         self.free < self.spare()
     }
 
-    /// The room after `bytes` have been deleted.
-    pub fn after_deleting(self, bytes: u64) -> Room {
-        Room { free: self.free + bytes, ..self }
+    /// The space after `bytes` have been deleted.
+    pub fn after_deleting(self, bytes: u64) -> VolumeSpace {
+        VolumeSpace { free: self.free + bytes, ..self }
     }
 
     /// Whether `bytes` fit without touching the spare.
@@ -48,7 +48,7 @@ impl Room {
         self.free >= bytes + self.spare()
     }
 
-    /// Fails with `Io` unless `bytes` [fit](Room::fits); the message begins with `doing`.
+    /// Fails with `Io` unless `bytes` [fit](VolumeSpace::fits); the message begins with `doing`.
     pub fn check(self, bytes: u64, doing: impl Display) -> Result<(), Failure> {
         if self.fits(bytes) {
             return Ok(());
@@ -64,7 +64,7 @@ impl Room {
     }
 }
 
-/// [`Room::check`] for the file system of `path`; it passes if that cannot be measured.
+/// [`VolumeSpace::check`] for the file system of `path`; it passes if that cannot be measured.
 pub fn check(path: &Path, bytes: u64, doing: impl Display) -> Result<(), Failure> {
-    Room::at(path).map_or(Ok(()), |room| room.check(bytes, doing))
+    VolumeSpace::at(path).map_or(Ok(()), |room| room.check(bytes, doing))
 }

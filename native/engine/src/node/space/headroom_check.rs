@@ -1,8 +1,8 @@
-//! Asks a store's voters how much room they have, and limits its leader to what a quorum can take.
+//! Asks a store's voters how much space they have, and limits its leader to what a quorum can take.
 //!
-//! A voter that does not answer has no room, since the others must then log every write. A follower asks too while it
-//! is running out of room itself, so that it knows the limit from the moment it is elected. Its question makes the
-//! leader ask in turn, so a cluster with plenty of room sends nothing until its writes have used half of it.
+//! A voter that does not answer has no space, since the others must then log every write. A follower asks too while it
+//! is running out of space itself, so that it knows the limit from the moment it is elected. Its question makes the
+//! leader ask in turn, so a cluster with plenty of space sends nothing until its writes have used half of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -21,14 +21,14 @@ use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::quorum::Voters;
 use crate::node::peers::{Call, Kind, Target};
-use crate::node::space::state::capacity::{Assessment, Room};
+use crate::node::space::state::capacity::{Assessment, Headroom};
 use crate::node::space::state::write_budget::{Limit, WriteBudget};
 
-/// How often to ask while this server is running out of room, or a voter does not answer.
+/// How often to ask while this server is running out of space, or a voter does not answer.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The same while a voter is nearly full, so that writes resume within a second of it having room again.
+/// The same while a voter is nearly full, so that writes resume within a second of it having space again.
 const INTERVAL_NEARLY_FULL: Duration = Duration::from_millis(500);
-/// Writes can use half of a voter's room before it is asked again, and the rest must fit the largest batch.
+/// Writes can use half of a voter's space before it is asked again, and the rest must fit the largest batch.
 const NEARLY_FULL_BYTES: u64 = 2 * (ENTRY_BYTES_MAX + BATCH_BYTES_MAX) as u64;
 /// The least time between two rounds.
 const GAP: Duration = Duration::from_millis(5);
@@ -42,25 +42,25 @@ pub struct FreeSpace;
 impl Call for FreeSpace {
     const KIND: Kind = Kind::FreeSpace;
     type Request = ();
-    type Response = Room;
+    type Response = Headroom;
 }
 
 /// Answers [`FreeSpace`].
-pub async fn answer(core: &Core) -> Result<Room, Failure> {
+pub async fn answer(core: &Core) -> Result<Headroom, Failure> {
     if core.leads() {
         core.write_budget.recheck.notify_one();
     }
     measure(core).await
 }
 
-async fn measure(core: &Core) -> Result<Room, Failure> {
+async fn measure(core: &Core) -> Result<Headroom, Failure> {
     let mut latest = core.space.latest.subscribe();
     if latest.borrow_and_update().is_some() {
         core.space.wanted.notify_one();
         let silent = |_| Failure::new(Code::Unavailable, "The free disk space cannot be read.");
         timeout(core.call_timeout(), latest.changed()).await.map_err(silent)?.map_err(|_| Failure::closed())?;
     }
-    Ok(core.space.assessment().map_or(Room::UNLIMITED, |latest| latest.room))
+    Ok(core.space.assessment().map_or(Headroom::UNLIMITED, |latest| latest.room))
 }
 
 fn is_running_out(latest: &Option<Assessment>) -> bool {
@@ -125,7 +125,7 @@ pub async fn run(core: &Core, raft: &RaftNode) {
     }
 }
 
-/// A voter does not announce that it has room again. Even if the quorum does not need it now, its last answer decides
+/// A voter does not announce that it has space again. Even if the quorum does not need it now, its last answer decides
 /// as soon as another voter stops. The current limit counts too, since it outlasts the answers while no quorum is up.
 fn is_any_nearly_full(budget: &WriteBudget, answers: &Answers) -> bool {
     let current = *budget.limit.lock();
