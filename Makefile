@@ -3,7 +3,7 @@
 .DEFAULT_GOAL := help
 LONG_TEST = QUORATE_TEST_SECONDS=7200 dev/test.sh only
 # The selection of dev/test/rust.sh. Any other enables different features, and compiles the engine again.
-WORKSPACE = --locked --profile checks --workspace --features quorate-bridge/echo
+WORKSPACE = --locked --profile checks --workspace --features quorate-bridge/echo,quorate-engine/like-tests
 # $(call program,NAME,BINARIES): builds the BINARIES of the package quorate-NAME, and names the program to run.
 program = cargo build $(if $(PROFILE),--locked --profile $(PROFILE) -p quorate-$1,$(WORKSPACE) --test dependencies) \
     $(addprefix --bin ,$2) && $(or $(CARGO_TARGET_DIR),target)/$(or $(PROFILE),checks)/$1

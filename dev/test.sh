@@ -59,9 +59,10 @@ quick() {
     build dev/deps.sh
     # For a part of its time, the Rust compiler uses one processor only.
     start build_classes
-    build build_rust
+    build build_named_rust
+    # shellcheck disable=SC2046  # a list of options
+    build list_rust_tests $(rust_targets) >"$run/rust"
     build await
-    list_rust_tests --tests >"$run/rust"
     phase "Testing"
     start_jvms 3
     rust_tests 2 <"$run/rust"

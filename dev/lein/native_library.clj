@@ -86,6 +86,12 @@
   (main/abort (str "The native library must be built, but cargo is not on the PATH. Install Rust, or put a library at "
                    (library-path root) ".")))
 
+(defn- features-of
+  "With the profile of the tests, also their features, so that `make test` does not compile the engine again."
+  [project]
+  (cond-> (vec (:cargo-features project))
+    (= "checks" (profile)) (conj "quorate-engine/like-tests")))
+
 (defn- start-cargo ^Process [root features]
   (try
     (-> (ProcessBuilder. ^java.util.List
@@ -119,5 +125,5 @@
     (if-let [^File library (given)]
       (when-not (.isFile library)
         (main/abort (str "QUORATE_LIBRARY names " library ", which does not exist. Unset it to build the library.")))
-      (when-not (up-to-date? root (:cargo-features project) stamp)
-        (build! root (:cargo-features project) stamp)))))
+      (when-not (up-to-date? root (features-of project) stamp)
+        (build! root (features-of project) stamp)))))

@@ -1,8 +1,9 @@
 # shellcheck shell=bash disable=SC2154  # dev/test.sh sets $run, $tier and $limit_s
 # Builds Rust's tests, and runs each in a process of its own, which gives it a duration and a time limit.
 
-# Always the whole workspace: other selections enable other features of the dependencies, and compile everything again.
-cargo_options=(--locked --profile "$QUORATE_PROFILE" --workspace --features quorate-bridge/echo)
+# Other features would compile everything again. tests/dependencies.rs of the bridge checks that these selections agree.
+cargo_options=(--locked --profile "$QUORATE_PROFILE" --workspace --features "quorate-bridge/echo,quorate-engine/like-tests")
+[ "$tier" != quick ] || cargo_options+=(--exclude quorate-bench --exclude quorate-crash --exclude quorate-example-counter)
 
 use_built_library() {
     QUORATE_LIBRARY=$(realpath -- "${CARGO_TARGET_DIR:-target}/$QUORATE_PROFILE/libquorate.so")
@@ -11,6 +12,13 @@ use_built_library() {
 }
 
 build_rust() { cargo build "${cargo_options[@]}" --lib --bins --tests --example next-ticks && use_built_library; }
+
+# Only the test programs that the rules name.
+build_named_rust() {
+    # shellcheck disable=SC2046  # a list of options
+    cargo build "${cargo_options[@]}" --lib --bin check-history --example next-ticks $(rust_targets | grep -vx -e --lib) &&
+        use_built_library
+}
 
 # What the JVM needs. The small test makes Cargo enable the same features as for `build_rust`.
 build_library() {
