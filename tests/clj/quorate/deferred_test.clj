@@ -45,8 +45,10 @@
       ;; Logging works under such a loader only in the classes of dev/lein/compiled_classes.clj.
       (when compiled?
         (.setContextClassLoader thread (ClassLoader/getPlatformClassLoader)))
-      (.start thread)
-      (prn (deref found 600000 {:failure "It hangs."})))
+      ;; As in a namespace that waits for another thread while `requiring-resolve` loads it.
+      (locking clojure.lang.RT/REQUIRE_LOCK
+        (.start thread)
+        (prn (deref found 600000 {:failure "It hangs."}))))
     (System/exit 0)])
 
 (defn- run-program [directory]

@@ -15,14 +15,28 @@ import java.util.concurrent.ConcurrentHashMap;
 public final class Vars {
     /** Fully loaded namespaces. They need no lock, which a thread waiting for one of our callbacks may be holding. */
     private static final Set<String> LOADED = ConcurrentHashMap.newKeySet();
+    /** Held for every load here, and taken after Clojure's require lock. Its holder never runs a program's code. */
+    private static final Object OWN_LOCK = new Object();
 
     private Vars() {}
 
     /** Returns a var, after starting Clojure and loading the namespace if necessary. */
     public static Var resolve(String namespace, String name) {
+        return resolve(namespace, name, true);
+    }
+
+    /**
+     * Like {@link #resolve}, but without Clojure's require lock: the namespace of a program may hold that while it
+     * loads, and wait for this thread.
+     */
+    public static Var resolveDeferred(String namespace, String name) {
+        return resolve(namespace, name, false);
+    }
+
+    private static Var resolve(String namespace, String name, boolean withRequireLock) {
         // Reloading tools remove namespaces.
         if (!LOADED.contains(namespace) || Namespace.find(Symbol.intern(namespace)) == null) {
-            require(namespace);
+            require(namespace, withRequireLock && !Thread.holdsLock(OWN_LOCK));
             LOADED.add(namespace);
         }
         Var found = Var.find(Symbol.intern(namespace, name));
@@ -33,7 +47,7 @@ public final class Vars {
         return found;
     }
 
-    private static void require(String namespace) {
+    private static void require(String namespace, boolean withRequireLock) {
         Thread thread = Thread.currentThread();
         ClassLoader previous = thread.getContextClassLoader();
         ClassLoader own = Vars.class.getClassLoader();
@@ -47,18 +61,24 @@ public final class Vars {
                 // Initializing RT has loaded it.
                 return;
             }
-            synchronized (lock) {
-                Var.pushThreadBindings(RT.map(Compiler.LOADER, own));
-                try {
-                    RT.var("clojure.core", "require").invoke(Symbol.intern(namespace));
-                } finally {
-                    Var.popThreadBindings();
-                }
+            synchronized (withRequireLock ? lock : OWN_LOCK) {
+                load(namespace, own);
             }
         } finally {
             thread.setContextClassLoader(previous);
             if (interrupted) {
                 thread.interrupt();
+            }
+        }
+    }
+
+    private static void load(String namespace, ClassLoader loader) {
+        synchronized (OWN_LOCK) {
+            Var.pushThreadBindings(RT.map(Compiler.LOADER, loader));
+            try {
+                RT.var("clojure.core", "require").invoke(Symbol.intern(namespace));
+            } finally {
+                Var.popThreadBindings();
             }
         }
     }

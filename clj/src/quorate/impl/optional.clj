@@ -32,9 +32,12 @@
       (visible? (RT/baseLoader) lib) (locking RT/REQUIRE_LOCK (requiring-resolve sym)))))
 
 (defn own-var
-  "[[resolve-var]] for a var of Quorate. Throws if its namespace is missing."
+  "[[resolve-var]] for a var of Quorate. Throws if its namespace is missing. Never waits for a thread that is loading a
+  namespace of the program."
   [sym]
   (or (loaded-var sym)
+      (when (visible? own-loader (namespace sym))
+        (Vars/resolveDeferred (namespace sym) (name sym)))
       (resolve-var sym)
       (throw (IllegalStateException. (str (namespace sym) " is not on the class path. Use Quorate's whole jar.")))))
 
