@@ -38,6 +38,7 @@ fn clojure_limits() -> Constants {
         CRON_TRANSITIONS_MAX,
         DECLARED_MAX,
         ENTRY_BYTES_MAX,
+        FRAME_BYTES_MAX,
         HANDSHAKE_FRAME_BYTES_MAX,
         IN_FLIGHT_MAX,
         KEY_BYTES_MAX,
@@ -45,6 +46,7 @@ fn clojure_limits() -> Constants {
         POLL_BUFFER_BYTES_MIN,
         SCAN_ENTRIES_MAX,
         SESSION_MS,
+        SNAPSHOT_CHUNK_BYTES,
         TOKEN_LEASE_MS,
         WATCHES_MAX
     )
@@ -94,8 +96,8 @@ fn clojure() -> String {
         ("Resource in access/questions.rs", variants!("resource", Resource)),
         ("NoticeKind in coordination/notice.rs", variants!("notice", NoticeKind)),
         ("Contact in coordination/contact.rs", variants!("contact", Contact)),
-        ("base/limits.rs", clojure_limits()),
-        ("Code in base/error.rs", variants!("code", Code)),
+        ("limits.rs", clojure_limits()),
+        ("Code in error.rs", variants!("code", Code)),
     ];
     let mut out = format!(
         ";; Generated; do not edit. To regenerate:\n;;   {REGENERATE}\n(ns quorate.impl.codec.abi\n  \

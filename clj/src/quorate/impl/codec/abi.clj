@@ -132,13 +132,14 @@
 (def ^:const contact-failover 2)
 (def ^:const contact-outage 3)
 
-;; base/limits.rs
+;; limits.rs
 (def ^:const asks-max 64)
 (def ^:const ask-answer-bytes-max 67107840)
 (def ^:const client-session-ms-max 300000)
 (def ^:const cron-transitions-max 512)
 (def ^:const declared-max 4096)
 (def ^:const entry-bytes-max 8388608)
+(def ^:const frame-bytes-max 67108864)
 (def ^:const handshake-frame-bytes-max 4096)
 (def ^:const in-flight-max 65536)
 (def ^:const key-bytes-max 65536)
@@ -146,11 +147,12 @@
 (def ^:const poll-buffer-bytes-min 16384)
 (def ^:const scan-entries-max 4096)
 (def ^:const session-ms 10000)
+(def ^:const snapshot-chunk-bytes 262144)
 (def ^:const token-lease-ms 1000)
 (def ^:const watches-max 16384)
 (def ^:const timeout-ms-max 86400000)
 
-;; Code in base/error.rs
+;; Code in error.rs
 (def ^:const code-closed 1)
 (def ^:const code-invalid 2)
 (def ^:const code-overloaded 3)

@@ -4,7 +4,8 @@
 
   A backup is a snapshot whose header ends with a *stamp*, `time_ms u64 · \"taken at\"`. Every release ignores that. It
   is added when the snapshot is read, because an idle cluster serves the same snapshot for days."
-  (:require [quorate.impl.codec.errors :as errors])
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.errors :as errors])
   (:import (clojure.lang ExceptionInfo SeqEnumeration)
            (java.io ByteArrayInputStream EOFException FilterInputStream InputStream SequenceInputStream)
            (java.nio ByteBuffer ByteOrder)
@@ -22,8 +23,7 @@
 (def ^:private ^:const version 1)
 (def ^:private ^:const fixed-bytes "The magic, the version and the header's length." 16)
 (def ^:private ^:const stamp-bytes 16)
-(def ^:private ^:const header-bytes-max "The largest frame in which members can send it." (* 64 1024 1024))
-(def ^:private ^:const chunk-bytes-max (* 256 1024))
+(def ^:private ^:const header-bytes-max "The largest frame in which members can send it." abi/frame-bytes-max)
 
 (defn- buffer ^ByteBuffer [size]
   (.order (ByteBuffer/allocate (int size)) ByteOrder/LITTLE_ENDIAN))
@@ -69,7 +69,7 @@
   ^ByteBuffer [in number]
   (let [head   (extended (buffer 0) in 8)
         length (.getInt head 0)
-        _      (when-not (<= 0 length chunk-bytes-max) (throw (damaged "a chunk has an impossible length")))
+        _      (when-not (<= 0 length abi/snapshot-chunk-bytes) (throw (damaged "a chunk has an impossible length")))
         chunk  (extended head in (if (zero? length) 8 length))
         sum    (doto (CRC32.)
                  (.update (.array (-> (buffer 12) (.putLong (long number)) (.putInt length))))
