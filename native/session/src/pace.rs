@@ -26,11 +26,13 @@ pub struct Pace {
     in_flight_max: usize,
 }
 
-impl Pace {
-    pub fn new() -> Pace {
+impl Default for Pace {
+    fn default() -> Pace {
         Pace::with_limit(PROPOSALS_IN_FLIGHT_MAX)
     }
+}
 
+impl Pace {
     /// For a sender that may have so many batches in flight.
     pub fn with_limit(in_flight_max: usize) -> Pace {
         Pace { next: Instant::now(), held: false, in_flight_max }
@@ -80,7 +82,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn commands_gather_while_a_batch_is_in_flight_but_not_for_long() {
-        let mut pace = Pace::new();
+        let mut pace = Pace::default();
         assert!(pace.may_go(0));
         pace.gone(&batch(1, 10));
         assert!(!pace.may_go(1));
@@ -96,7 +98,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_a_large_batch_left_goes_at_once_and_nothing_beyond_the_limit() {
-        let mut pace = Pace::new();
+        let mut pace = Pace::default();
         for large in [batch(LARGE_COMMANDS as u64, 1), batch(1, LARGE_BYTES)] {
             pace.gone(&batch(1, 10));
             assert!(!pace.may_go(1));

@@ -156,6 +156,7 @@ impl Requests {
     }
 
     /// Requests without an answer.
+    #[allow(clippy::len_without_is_empty)]
     pub fn len(&self) -> usize {
         self.0.lock().open.len()
     }

@@ -10,5 +10,6 @@ pub fn parts_of(ticket: u64) -> (u16, u64) {
 
 /// The inverse of [`parts_of`].
 pub fn ticket_of(partition: u16, sequence: u64) -> u64 {
+    debug_assert!(sequence >> PARTITION_AT == 0, "the sequence number {sequence} does not fit into a ticket");
     u64::from(partition) << PARTITION_AT | sequence
 }

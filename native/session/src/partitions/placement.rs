@@ -30,6 +30,7 @@ type Move = (u16, Vec<String>);
 
 /// The first map of a store on `servers`, of which there is at least one.
 pub fn first(layout: &Layout, servers: &[String], zones: &Zones) -> Map {
+    debug_assert!(!servers.is_empty(), "a store has no servers");
     let mut in_turn = servers.iter().cloned().cycle();
     let replicas = layout.replicas.min(servers.len());
     let partition = |_| Partition { servers: in_turn.by_ref().take(replicas).collect(), ..Partition::default() };

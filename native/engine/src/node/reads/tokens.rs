@@ -25,10 +25,12 @@ use crate::node::reads;
 use crate::node::reads::state::read_queue::{Then, Waiting};
 
 const RETRY: Duration = Duration::from_millis(50);
+/// Short election timeouts must not make a round fail on a busy server.
+const PATIENCE_MIN: Duration = Duration::from_secs(2);
 
 /// How long one step of a round may take.
 pub fn patience(core: &Core) -> Duration {
-    core.call_timeout().max(Duration::from_secs(2))
+    core.call_timeout().max(PATIENCE_MIN)
 }
 
 /// Renews the lease on demand, and regularly while clients are connected. Runs until dropped.

@@ -73,7 +73,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
     let (flights, order) = (FuturesUnordered::new(), SendOrder::default());
     let ticker = Ticker::new(&core);
     let mut proposer =
-        Proposer { ticker, sources, renewed: false, core, raft, flights, pace: Pace::new(), order, seed };
+        Proposer { ticker, sources, renewed: false, core, raft, flights, pace: Pace::default(), order, seed };
     let mut leadership = proposer.core.leadership.subscribe();
     let mut office = (0, None);
     let mut tick = tokio::time::interval(Duration::from_millis(proposer.core.config.heartbeat_ms));

@@ -84,6 +84,7 @@ pub async fn is_due(core: &Core) -> Result<bool, Failure> {
 
 /// The consensus core must be stopped. The caller closes the log afterwards, and then checks [`is_unfinished`].
 pub(super) async fn carry_out(core: &Core, store: &KvReader) -> Result<(), Failure> {
+    debug_assert!(core.raft().is_err(), "the consensus core is running");
     let membership = core.applier.membership();
     let applied = core.applier.progress.borrow().next_log_index;
     let offer = Offer::best(core, &membership, applied).await.ok_or_else(no_offer)?;
@@ -121,6 +122,7 @@ pub fn is_marked(core: &Core) -> bool {
 
 /// Tries once more to get that snapshot. The consensus core must be stopped, and the caller closes the log afterwards.
 pub async fn resume(core: &Arc<Core>) -> Result<(), Failure> {
+    debug_assert!(core.raft().is_err(), "the consensus core is running");
     let replica = directory(core);
     let marker = blocking(move || match leftovers::has_gap(&replica)? {
         true => fetch_marker::read(&replica),

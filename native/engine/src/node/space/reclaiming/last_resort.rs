@@ -5,6 +5,7 @@
 //! core is stopped meanwhile, so the members of a group take turns. Votes, and entries that are not known to be
 //! committed, are never deleted. Only a [`fetch`] may delete both copies.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -37,6 +38,8 @@ const APPLIER_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const COPY_TIMEOUT: Duration = Duration::from_secs(6 * 3_600);
 /// How long to wait for other members' last resorts.
 const TURN_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// A random pause after two members have announced themselves at once, so that one goes first the next time.
+const BACKOFF_MS: Range<u64> = 200..1_200;
 
 /// Has `what` carried out when no other member is out of service for the same reason, and waits until this one is back.
 pub async fn order(core: &Arc<Core>, what: LastResort) -> Result<(), Failure> {
@@ -91,7 +94,7 @@ async fn take_turn(core: &Core) -> Result<Busy<'_>, Failure> {
             return check_dispensable(core, &reports).map(|()| busy);
         }
         drop(busy);
-        sleep(Duration::from_millis(200 + random_u64()? % 1_000)).await;
+        sleep(Duration::from_millis(BACKOFF_MS.start + random_u64()? % (BACKOFF_MS.end - BACKOFF_MS.start))).await;
     }
     Err(Failure::closed())
 }
@@ -111,6 +114,7 @@ fn check_dispensable(core: &Core, reports: &[MemberReport]) -> Result<(), Failur
 
 /// Carries `what` out. The consensus core must be stopped, and the caller closes the log afterwards.
 pub async fn carry_out(core: &Arc<Core>, what: LastResort) -> Result<(), Failure> {
+    debug_assert!(core.raft().is_err(), "the consensus core is running");
     let Some(store) = &core.reader else { return Ok(()) };
     let announce = |doing: &str| {
         tracing::warn!("{}The disk is nearly full, so this replica pauses and {doing}.", core.config.of_group());

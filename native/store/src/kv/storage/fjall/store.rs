@@ -82,6 +82,7 @@ impl Engine for Fjall {
     }
 
     fn write(&mut self, changes: &[Change], meta: &Meta, _pause: Pause) -> Result<(), Failure> {
+        debug_assert!(changes.is_sorted_by(|one, next| one.0 < next.0), "the changes are not sorted, or repeat a key");
         self.batches += 1;
         let meta = Meta { batches: self.batches, ..*meta };
         self.change(changes, |Tree { db, records, .. }| {
