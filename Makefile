@@ -95,7 +95,7 @@ memory: deps    # load, kill, restart and serve stores of four times the memory 
 churn: deps    # create and delete queues, atoms and clients, and check that memory stays flat: COUNT=100000
 	@JVM_OPTS="-Xms256m -Xmx256m -XX:+AlwaysPreTouch -XX:TieredStopAtLevel=1" lein run -m quorate.churn $(or $(COUNT),100000)
 	@QUORATE_CLIENT_CHURN=$(or $(COUNT),100000) cargo test $(WORKSPACE) --test node short_lived_clients
-bench-side-by-side bench-publish bench-drop-in bench-coordination bench-clients bench-store bench-ycsb bench-partitions bench-report:
+bench-side-by-side bench-publish bench-store bench-partitions:
 	@PARTS=$(@:bench-%=%) $(BENCHMARK)
 profile: deps    # optional, before `make jar` or `make dist`: record a profile for profile-guided optimization (20 minutes)
 	@dev/profile.sh
