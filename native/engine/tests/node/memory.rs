@@ -310,6 +310,8 @@ fn on_a_full_disk_a_walk_keeps_changed_values_in_memory_while_the_budget_lasts()
         return;
     }
     let mut store = Store::open(&volume.path.join("state"), BTreeMap::new());
+    // As a node does. Otherwise the store fails when it tries to write the deletes, a second after the first.
+    store.reader.wait_for_space_in(&volume.path);
     (0..40).for_each(|n| store.write(format!("k{n:02}"), Some(300_000)));
     store.flush();
     let before = store.expected.clone();
