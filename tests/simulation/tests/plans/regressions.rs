@@ -105,7 +105,7 @@ fn a_handover_to_a_member_out_of_reach_ends() {
 /// One of four founders had lost its disk, so the other three all had to vote. A message took up to 33 ms each way, and the
 /// election timeout was 60 ms. openraft waits for votes for the shortest time between two elections, 36 ms. Only 30 of 1,501
 /// rounds of pre-votes led to an election, and none was won in 30 s. Therefore votes have a whole election timeout, and a node
-/// that lost a round leaves the others more time (`node::elections`). Such a network is slower than supported (the election
+/// that lost a round leaves the others more time (`node::leadership::elections`). Such a network is slower than supported (the election
 /// timeout must be twice the round trip), and the status says so. Seeds 2792 and 5115. The leader seldom has a lease
 /// there, so one attempt a second did not finish the replacement of a server (`membership::continue_change`).
 #[test]
