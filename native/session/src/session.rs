@@ -215,8 +215,8 @@ numbered! {
         /// Makes the directory, which must be empty, one from which a new cluster is founded: the path of a backup,
         /// optionally `0 u8 · revision u64` → `index u64`.
         Restore = 20,
-        /// Confirms that the directory is an up-to-date copy, see [`quorate_base::datadir::confirm_copy`]. Empty body → `copy
-        /// u8`.
+        /// Confirms that the directory is an up-to-date copy, see [`quorate_base::datadir::confirm_copy`]. Empty body →
+        /// `copy u8`.
         ConfirmCopy = 23,
         /// Reads a backup's keys, in order: `scratch text · prefix bytes` starts a scan and an empty body continues it
         /// → `more u8 · (key bytes · value bytes · expiry bytes)*`, possibly with no entry. The expiry is that of

@@ -109,8 +109,8 @@ impl Wire for LoopbackTcp {
     }
 }
 
-/// The loopback addresses to which `address` resolves. Fails with a [`quorate_base::error::Failure`] of `Refused` when there is
-/// none.
+/// The loopback addresses to which `address` resolves. Fails with a [`quorate_base::error::Failure`] of `Refused` when
+/// there is none.
 async fn loopback_of(address: &str) -> io::Result<Vec<SocketAddr>> {
     let near: Vec<SocketAddr> =
         resolve(address).await?.into_iter().filter(|resolved| resolved.ip().is_loopback()).collect();

@@ -10,9 +10,9 @@
 //! - **A client's command takes effect only under the registration that it was first sent with.** After that has
 //!   expired, it fails as unknown and is never renumbered (`registrations`, `client::writer`).
 //! - **A batch begins with the oldest unanswered command, or has no effect without the batch before it**
-//!   (`quorate_base::pipelined`). So one sequence number per client detects duplicates, and no command is passed over while its
-//!   client waits for it. After a gap, an error or a reconnect, the client resends from its oldest command, with one
-//!   batch in flight.
+//!   (`quorate_base::pipelined`). So one sequence number per client detects duplicates, and no command is passed over
+//!   while its client waits for it. After a gap, an error or a reconnect, the client resends from its oldest command,
+//!   with one batch in flight.
 //! - **All batches in flight together are no larger than one may be** (`client::pipeline`). Each carries the client's
 //!   real low-water mark, so the cache keeps every result that a resend may ask for.
 //! - **A client leaves its gateway for a partition's sake only if another reaches more** of those that it uses

@@ -89,8 +89,8 @@ pub async fn run(
     chosen: Option<u64>,
     subject: &Subject,
 ) -> Result<u64, Failure> {
-    let handed = shared.last_queued();
-    if let Some(installed) = handed.filter(|handed| *handed > last) {
+    let queued = shared.last_queued();
+    if let Some(installed) = queued.filter(|queued| *queued > last) {
         // Only the purge of an earlier attempt failed.
         purge_durably(log, installed).await.map_err(|error| Failure::io("Writing the log", &error))?;
         return Ok(shared.progress.borrow().index);
@@ -142,13 +142,13 @@ async fn state_at(
     if let Some(snapshot) = newest.filter(|snapshot| snapshot.meta.last_log_id == Some(last)) {
         return Ok(snapshot);
     }
-    let handed = shared.last_queued();
-    if log.extent().purged > handed {
+    let queued = shared.last_queued();
+    if log.extent().purged > queued {
         let message = "Entries are missing between the newest snapshot and the log, so the state cannot be rebuilt. \
                        Recover from another server, or restore a backup.";
         return Err(Failure::new(Code::Corrupt, message));
     }
-    shared.queue.push(Work::Range(handed.map_or(0, |handed| handed.index + 1), last.index));
+    shared.queue.push(Work::Range(queued.map_or(0, |queued| queued.index + 1), last.index));
     let state = freezing::finish(&mut freezing::begin(shared), directory).await?;
     if state.meta.last_log_id != Some(last) {
         return Err(Failure::new(Code::StateMachine, "The state machine has not applied the whole log."));

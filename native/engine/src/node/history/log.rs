@@ -41,11 +41,11 @@ impl RetainedLog {
     /// What the node behind `core` has now. Fails with `Unavailable` while there is no log.
     pub fn of(core: &Core) -> Result<RetainedLog, Failure> {
         let log = core.applier.log.lock().clone().ok_or_else(|| core.not_ready())?;
-        // A machine in the host answers before the progress says that it has the entry. What was handed over is
+        // A machine in the host answers before the progress says that it has the entry. What was queued is
         // committed.
-        let handed = core.applier.last_queued().map_or(0, |last| last.index + 1);
+        let queued = core.applier.last_queued().map_or(0, |last| last.index + 1);
         let logged = log.extent().last.map_or(0, |last| last.index + 1);
-        let ends = core.applier.progress.borrow().next_log_index.max(handed.min(logged));
+        let ends = core.applier.progress.borrow().next_log_index.max(queued.min(logged));
         Ok(RetainedLog { log, snapshots: core.snapshots.directory(), ends })
     }
 

@@ -54,12 +54,12 @@ impl Core {
 
     /// The last entry that the cluster is known to have committed, and the last one in this node's log.
     fn log_ends(&self) -> (Option<LogId>, Option<LogId>) {
-        let handed = self.applier.last_queued();
+        let queued = self.applier.last_queued();
         let Some(metrics) = self.running.read().as_ref().map(|running| running.raft.data_metrics()) else {
-            return (handed, None);
+            return (queued, None);
         };
         let metrics = metrics.borrow_watched();
-        (metrics.cluster_committed.max(handed), metrics.last_log)
+        (metrics.cluster_committed.max(queued), metrics.last_log)
     }
 
     /// A sentence that says what this node is busy with, while it has not applied all that it knows to be committed.

@@ -67,7 +67,8 @@ pub enum Request {
     Leads(u16),
     /// → an [`Executed`] for each command, once they are applied.
     Execute(u16, Batch),
-    /// → [`Changes`](quorate_store::kv::remote_watch::Changes) and seals, as soon as there are changes, or after a heartbeat.
+    /// → [`Changes`](quorate_store::kv::remote_watch::Changes) and seals, as soon as there are changes, or after a
+    /// heartbeat.
     Changes(u16, Wanted),
     /// → the replica's run and the answer. A local read may go to any replica.
     Read(u16, Reading),

@@ -1,5 +1,5 @@
-//! Renews the lease on the tokens (see [`quorate_session::access`]), and answers the host's requests about them. A node whose
-//! tokens nobody asks for does nothing here.
+//! Renews the lease on the tokens (see [`quorate_session::access`]), and answers the host's requests about them. A node
+//! whose tokens nobody asks for does nothing here.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -3,9 +3,9 @@
 //! Invariants:
 //! - **A tick enqueues only what the leader has free space for** (`LimitedTick`). The leader charges it to the write
 //!   budget once it is applied (`writes::ticker`).
-//! - **A leader adds only what a quorum has free space for** (`write_budget`, `headroom_check`), counting batches in flight
-//!   and changes that are not in the storage yet. A full server is not unfit: disks fill together, and somebody must
-//!   lead the deletes.
+//! - **A leader adds only what a quorum has free space for** (`write_budget`, `headroom_check`), counting batches in
+//!   flight and changes that are not in the storage yet. A full server is not unfit: disks fill together, and somebody
+//!   must lead the deletes.
 //! - **Only the log may fill the disk** (`runtime::free_space`). The store keeps its layers in memory rather than meet
 //!   ENOSPC, so it stays readable.
 //! - **A last resort verifies one copy before it deletes the other** (`reclaiming::last_resort`), with the core

@@ -154,9 +154,9 @@ impl Node {
     }
 
     /// Gives partition `number`, which has permanently lost its quorum, a new group with the data `from`; see
-    /// [`quorate_session::partitions::RECOVERY_WARNING`]. Its revisions continue above `revision`, or above one derived from the
-    /// clock. Returns the former [`Node::survivors`] once it has a leader. Also fails with `Invalid` if it has a leader
-    /// or no such survivor, with `Corrupt`, `Io`, and with `Timeout`, after which the recovery may go on.
+    /// [`quorate_session::partitions::RECOVERY_WARNING`]. Its revisions continue above `revision`, or above one derived
+    /// from the clock. Returns the former [`Node::survivors`] once it has a leader. Also fails with `Invalid` if it has
+    /// a leader or no such survivor, with `Corrupt`, `Io`, and with `Timeout`, after which the recovery may go on.
     pub fn recover_partition(
         &self,
         number: u16,

@@ -72,7 +72,7 @@ impl Applier {
     }
 
     /// A reopened machine may lack entries that neither log nor snapshot has: other members committed them, and the
-    /// disk failed before this node had stored them. This resets what was handed over, so that the starting core gets
+    /// disk failed before this node had stored them. This resets what was queued, so that the starting core gets
     /// it from the leader again. False when no core is starting.
     fn step_back(&mut self) -> bool {
         if !self.shared.covering.load(Ordering::Acquire) {

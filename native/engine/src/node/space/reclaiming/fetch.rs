@@ -154,8 +154,8 @@ async fn replace_all(core: &Core, offer: Offer) -> Result<(), Failure> {
     let mut log = open_log(core).await?;
     let committed = log.read_committed().await.map_err(|error| Failure::io("Reading the log", &error))?;
     let purged = log.extent().purged;
-    let handed = core.applier.last_queued();
-    let replicated = [committed, handed].into_iter().flatten().filter(|entry| entry.index < offer.replicated).max();
+    let queued = core.applier.last_queued();
+    let replicated = [committed, queued].into_iter().flatten().filter(|entry| entry.index < offer.replicated).max();
     if let Some(upto) = replicated.max(purged) {
         delete_log(&mut log, upto).await?;
         let snapshots = core.snapshots.directory();

@@ -141,8 +141,8 @@ pub async fn carry_out(core: &Arc<Core>, what: LastResort) -> Result<(), Failure
 /// could not write, so the new snapshot is taken after them. After a crash, the next start takes it.
 async fn replace_snapshot(core: &Arc<Core>, store: &KvReader) -> Result<(), Failure> {
     let mut log = open_log(core).await?;
-    let handed = core.applier.last_queued().map_or(0, |last| last.index + 1);
-    let is_idle = || core.applier.progress.borrow().next_log_index >= handed || store.lack_of_room().is_some();
+    let queued = core.applier.last_queued().map_or(0, |last| last.index + 1);
+    let is_idle = || core.applier.progress.borrow().next_log_index >= queued || store.lack_of_room().is_some();
     steps::wait_until(core, APPLIER_TIMEOUT, is_idle).await?;
     let reader = store.clone();
     let owner = core.clone();

@@ -77,7 +77,8 @@ async fn take_snapshot(core: &Arc<Core>, found: &Footprint) -> Result<(), Failur
     last_resort::order(core, LastResort::Snapshot).await
 }
 
-/// Rewrites the store, unless it has neither space nor anything to gain. Fails as [`quorate_store::kv::KvReader::compact`].
+/// Rewrites the store, unless it has neither space nor anything to gain. Fails as
+/// [`quorate_store::kv::KvReader::compact`].
 pub async fn compact_store(core: &Arc<Core>) -> Result<(), Failure> {
     let Some(store) = &core.reader else { return Ok(()) };
     let found = measure(core, Footprint::fits_store).await?;

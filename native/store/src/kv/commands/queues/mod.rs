@@ -94,8 +94,8 @@ pub fn log(step: &mut Step, name: &[u8], op: &LogOp) -> Result<Written, Abort> {
     }
 }
 
-/// Enqueues the recurring jobs that are due and fit into `headroom_bytes`, and trims logs. Only commands of cluster version
-/// 2 set the timers for this, so a tick has the same effect on all members of a mixed cluster.
+/// Enqueues the recurring jobs that are due and fit into `headroom_bytes`, and trims logs. Only commands of cluster
+/// version 2 set the timers for this, so a tick has the same effect on all members of a mixed cluster.
 pub fn on_tick(step: &mut Step, headroom_bytes: u64) -> Result<schedules::Round, Failure> {
     let round = schedules::fire_due(step, headroom_bytes)?;
     retention::trim_due(step)?;
