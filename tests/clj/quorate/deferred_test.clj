@@ -5,7 +5,8 @@
             [clojure.java.shell :as shell]
             [clojure.string :as str]
             [clojure.test :refer [deftest is]]
-            [quorate.clusters :as clusters]))
+            [quorate.clusters :as clusters :refer [eventually]])
+  (:import (quorate.impl Vars)))
 
 (set! *warn-on-reflection* true)
 
@@ -45,6 +46,8 @@
       ;; Logging works under such a loader only in the classes of dev/lein/compiled_classes.clj.
       (when compiled?
         (.setContextClassLoader thread (ClassLoader/getPlatformClassLoader)))
+      ;; Other libraries are still loaded under the lock.
+      (require 'clojure.core.async)
       ;; As in a namespace that waits for another thread while `requiring-resolve` loads it.
       (locking clojure.lang.RT/REQUIRE_LOCK
         (.start thread)
@@ -70,3 +73,15 @@
           :past     [[1] 1]
           :at-last  #{"codec.keys" "tokens" "audit" "client" "replay.history"}}
          (clusters/with-directory run-program))))
+
+(deftest a-first-use-waits-for-a-thread-that-is-loading-the-namespace
+  (let [lib    (gensym "quorate.loading")
+        ;; The `ns` form already marks its namespace as loaded.
+        _      (binding [*ns* *ns*] (eval (list 'ns lib)))
+        found  (promise)
+        thread (doto (Thread. #(deliver found (try (Vars/resolveDeferred (str lib) "f") (catch Exception e e))))
+                 .start)]
+    (try (is (eventually #(#{Thread$State/TIMED_WAITING Thread$State/TERMINATED} (.getState thread))))
+         (let [defined (intern lib 'f inc)]
+           (is (= defined (deref found 60000 :hangs))))
+         (finally (remove-ns lib)))))

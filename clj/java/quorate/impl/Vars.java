@@ -7,6 +7,8 @@ import clojure.lang.Symbol;
 import clojure.lang.Var;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
 
 /**
  * Loads namespaces safely from any thread. {@code requiring-resolve} is not enough: it searches the thread's context
@@ -17,26 +19,17 @@ public final class Vars {
     private static final Set<String> LOADED = ConcurrentHashMap.newKeySet();
     /** Held for every load here, and taken after Clojure's require lock. Its holder never runs a program's code. */
     private static final Object OWN_LOCK = new Object();
+    /** Enough to compile a feature's namespaces from source on a busy machine. */
+    private static final long OTHER_LOAD_TIMEOUT_NS = TimeUnit.SECONDS.toNanos(60);
+    private static final long OTHER_LOAD_POLL_NS = TimeUnit.MILLISECONDS.toNanos(5);
 
     private Vars() {}
 
     /** Returns a var, after starting Clojure and loading the namespace if necessary. */
     public static Var resolve(String namespace, String name) {
-        return resolve(namespace, name, true);
-    }
-
-    /**
-     * Like {@link #resolve}, but without Clojure's require lock: the namespace of a program may hold that while it
-     * loads, and wait for this thread.
-     */
-    public static Var resolveDeferred(String namespace, String name) {
-        return resolve(namespace, name, false);
-    }
-
-    private static Var resolve(String namespace, String name, boolean withRequireLock) {
         // Reloading tools remove namespaces.
         if (!LOADED.contains(namespace) || Namespace.find(Symbol.intern(namespace)) == null) {
-            require(namespace, withRequireLock && !Thread.holdsLock(OWN_LOCK));
+            require(namespace);
             LOADED.add(namespace);
         }
         Var found = Var.find(Symbol.intern(namespace, name));
@@ -45,6 +38,29 @@ public final class Vars {
                     namespace + "/" + name + " is not defined. Check that all Quorate jars have the same version.");
         }
         return found;
+    }
+
+    /**
+     * Like {@link #resolve}, but without Clojure's require lock: the namespace of a program may hold that while it
+     * loads, and wait for this thread.
+     */
+    public static Var resolveDeferred(String namespace, String name) {
+        require(namespace, false);
+        // require returns at once if another thread has begun to load the namespace.
+        long began = System.nanoTime();
+        while (System.nanoTime() - began < OTHER_LOAD_TIMEOUT_NS) {
+            Var found = Var.find(Symbol.intern(namespace, name));
+            if (found != null && found.isBound()) {
+                return found;
+            }
+            LockSupport.parkNanos(OTHER_LOAD_POLL_NS);
+        }
+        throw new IllegalStateException(namespace + "/" + name + " is not defined. Check that all Quorate jars have "
+                + "the same version, and that no other thread failed to load this namespace.");
+    }
+
+    private static void require(String namespace) {
+        require(namespace, !Thread.holdsLock(OWN_LOCK));
     }
 
     private static void require(String namespace, boolean withRequireLock) {
