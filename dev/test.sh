@@ -60,8 +60,7 @@ quick() {
     # For a part of its time, the Rust compiler uses one processor only.
     start build_classes
     build build_named_rust
-    # shellcheck disable=SC2046  # a list of options
-    build list_rust_tests $(rust_targets) >"$run/rust"
+    build list_named_rust_tests
     build await
     phase "Testing"
     start_jvms 3
@@ -96,8 +95,7 @@ one_after_another() {
 only() {
     build dev/deps.sh
     if wants rust; then
-        # shellcheck disable=SC2046  # a list of options
-        build list_rust_tests $(rust_targets) >"$run/rust"
+        build list_named_rust_tests
         rust_tests 4 <"$run/rust"
     fi
     if wants 'quorate|clients'; then

@@ -55,6 +55,12 @@ list_rust_tests() {
         done | select_tests
 }
 
+# Builds the test programs that the rules name, and lists their tests in $run/rust.
+list_named_rust_tests() {
+    # shellcheck disable=SC2046  # a list of options
+    list_rust_tests $(rust_targets) >"$run/rust"
+}
+
 rust_test() {
     local name directory program path began=${EPOCHREALTIME/./} log status ms reason
     IFS=$'\t' read -r name directory program path <<<"$1"
