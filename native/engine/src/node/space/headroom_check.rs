@@ -136,12 +136,13 @@ fn is_any_nearly_full(budget: &WriteBudget, answers: &Answers) -> bool {
 /// Asks the voter `id`, which is this node if it has no `address`.
 async fn ask(core: &Core, id: u64, address: Option<String>) -> (u64, Option<Limit>) {
     let position = core.write_budget.position();
-    let room = match address {
+    let headroom = match address {
         None => measure(core).await,
         Some(address) => core.network.ask::<FreeSpace>(Target::member(id, &address), (), core.call_timeout()).await,
     };
-    let room = room.inspect_err(|failure| tracing::trace!("A voter did not say how much room it has: {failure}"));
-    (id, room.ok().map(|room| Limit::new(position, room)))
+    let headroom =
+        headroom.inspect_err(|failure| tracing::trace!("A voter did not say how much space it has: {failure}"));
+    (id, headroom.ok().map(|headroom| Limit::new(position, headroom)))
 }
 
 /// The highest limit that a quorum reaches; `None` if no quorum answers. Voters count as unlimited until their first

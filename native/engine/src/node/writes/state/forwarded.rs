@@ -97,15 +97,15 @@ impl ForwardQueue {
         Ok(answer)
     }
 
-    /// Removes the next group, if it fits into the room that is left.
-    pub fn pop(&self, room_commands: usize, headroom_bytes: usize) -> Option<Forwarded> {
+    /// Removes the next group, if it fits into what is left of a batch.
+    pub fn pop(&self, commands_left: usize, bytes_left: usize) -> Option<Forwarded> {
         let mut inbox = self.0.lock();
         loop {
             let (&place, first) = inbox.waiting.first_key_value()?;
             let (count, bytes) = (first.commands.len(), bytes_of(&first.commands));
             // Its sender has given up and will resend. Proposing both copies would feed an overload.
             let abandoned = first.reply.is_closed();
-            if !abandoned && (count > room_commands || bytes > headroom_bytes) {
+            if !abandoned && (count > commands_left || bytes > bytes_left) {
                 return None;
             }
             let next = inbox.remove(place)?;
