@@ -471,7 +471,10 @@ impl Pending {
         }
         for sequence in late {
             if let Some(slot) = window.remove(sequence) {
-                let failure = missing(slot.level).unwrap_or_else(|| overdue(slot.sent_at.is_some()));
+                let is_sent = slot.sent_at.is_some();
+                // The reason says that the command was not sent, and can return after it was.
+                let reason = if is_sent { None } else { missing(slot.level) };
+                let failure = reason.unwrap_or_else(|| overdue(is_sent));
                 due.push(self.due(sequence, slot, Err(failure)));
             }
         }

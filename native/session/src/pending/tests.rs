@@ -236,6 +236,18 @@ fn a_bundle_gets_consecutive_numbers_and_each_command_its_own_deadline() {
     assert_eq!(late.iter().map(|due| due.0).collect::<Vec<_>>(), [3]);
 }
 
+/// A server that lost the initial state after it had sent a command said that the command had no effect.
+#[test]
+fn a_command_that_was_sent_times_out_whatever_holds_back_the_others() {
+    let pending = pending();
+    submit(&pending, b"sent");
+    assert_eq!(take(&pending, 9, 99).len(), 1);
+    submit(&pending, b"unsent");
+    let late = pending.expire(Instant::now() + 2 * LONG, |_| Some(Failure::new(Code::Unavailable, "Not sent.")));
+    let codes: Vec<Code> = late.into_iter().map(|(_, _, outcome)| outcome.unwrap_err().code).collect();
+    assert_eq!(codes, [Code::Timeout, Code::Unavailable]);
+}
+
 #[test]
 fn a_bundle_is_accepted_whole_or_not_at_all() {
     let pending = pending();
