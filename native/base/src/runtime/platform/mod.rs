@@ -9,6 +9,7 @@
 #[cfg(unix)]
 mod unix;
 #[cfg(windows)]
+#[allow(missing_docs)]
 mod windows;
 
 #[cfg(unix)]
