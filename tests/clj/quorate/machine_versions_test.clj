@@ -263,13 +263,14 @@
         (let [node (deploy! "a" (assoc v2 :initial-state {:balance 700, :steps []}))]
           (raft/submit!! node 1 patient)
           (is (= {:balance 800, :steps []} (current node)))))))
-  (testing "an upgrade before the first entry does not migrate"
-    (with-cluster 1 v1
-      (fn [_ deploy!]
+  (testing "an upgrade before the first entry migrates the stored initial state"
+    (with-cluster 1 (assoc-in v1 [:initial-state :balance] 3)
+      (fn [cluster deploy!]
+        (current (qt/node cluster "a"))
         (let [node (deploy! "a" (assoc v2 :initial-state {:balance 700, :steps []}))]
           (raft/await-machine-version node 2 patient)
           (raft/submit!! node 1 patient)
-          (is (= {:balance 800, :steps []} (current node)))))))
+          (is (= {:balance 400, :steps [2]} (current node)))))))
   (testing "a founder with newer code gets the others' state"
     (with-open [cluster (clusters/start 3 #(if (= "a" %) (assoc v2 :initial-state {:balance 700, :steps []}) v1))]
       (raft/submit!! (qt/node cluster "a") 1 patient)

@@ -1,10 +1,12 @@
 //! Causes the faults of a plan, and ends them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_engine::machine::Outcome;
+use quorate_engine::node::Inspection;
 use quorate_linear::rng::Rng;
 
 use crate::agenda::Act;
@@ -186,6 +188,16 @@ impl Run<'_> {
             && self.agenda.present.contains(&host)
             && self.partitions_are_whole()
             && self.bootstrap_can_spare(host)
+            && !self.replaces_a_voter()
+    }
+
+    /// Whether a server votes under two ids. The change is half-way then, and still needs a majority of the old voters.
+    fn replaces_a_voter(&self) -> bool {
+        let has_namesakes = |seen: Inspection| {
+            let mut names = BTreeSet::new();
+            !seen.members.into_iter().filter(|(.., votes)| *votes).all(|(_, member, _)| names.insert(member.name))
+        };
+        self.hosts.iter().filter_map(|host| host.with(|life| life.node.inspect())).any(has_namesakes)
     }
 
     /// A server that missed the bootstrap has no vote until it is admitted, like one that has lost its disk.

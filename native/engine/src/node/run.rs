@@ -245,6 +245,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(replica_registry::expire(core, raft).boxed(), "Read replica expiry ended."),
         ends(cluster_version::run(core, raft.clone()).boxed(), "The cluster version monitor ended."),
         ends(machine::versions::run(core, raft).boxed(), "The machine version monitor ended."),
+        ends(machine::initial_state::release_submissions(core, raft).boxed(), "The wait for the initial state ended."),
         ends(addresses::route(core, raft).boxed(), "Member discovery stopped unexpectedly."),
         ends(single_voter::watch(core, raft).boxed(), "The voter check stopped unexpectedly."),
         ends(event_recorder::run(core, raft).boxed(), "The event recorder ended."),

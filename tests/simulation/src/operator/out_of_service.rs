@@ -78,7 +78,10 @@ impl Run<'_> {
                 if let Some(State::Registers(registers)) = run.hosts[host].life.as_ref().map(|life| &life.state) {
                     registers.lock().corrupt();
                 }
-                run.await_writes(&[host])?;
+                // It may go out of service before it has acknowledged a write of its own.
+                let mut others = run.servers();
+                others.retain(|other| *other != host);
+                run.await_writes(&others)?;
                 run.clients.rest_until(run.now + QUIET_MS);
             }
             let diverged = run.hosts[host].with(|life| life.node.diverged()).unwrap_or_default();

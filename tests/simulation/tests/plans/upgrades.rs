@@ -75,6 +75,18 @@ fn founders_may_be_upgraded_before_any_has_a_snapshot() {
 }
 
 #[test]
+fn a_new_cluster_survives_the_loss_of_the_only_founder_with_the_first_version() {
+    for seed in [200_000_292, 200_000_426, 200_000_772, 200_000_984] {
+        hold("only-holder", &Plan::new(seed), &[]);
+    }
+}
+
+#[test]
+fn a_server_that_was_no_member_during_the_dry_run_takes_a_snapshot_at_the_raise() {
+    hold("missed-dry-run", &Plan::new(200_000_256), &["raised from no version"]);
+}
+
+#[test]
 fn a_founder_with_newer_code_waits_for_a_member_whose_snapshot_has_failed() {
     hold("failed-snapshot", &Plan::new(200_000_024), &[]);
 }

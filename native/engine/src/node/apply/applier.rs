@@ -21,7 +21,7 @@ use quorate_base::runtime::worker::Worker;
 use quorate_raft::raft_types::{Entry, SnapshotMeta, StoredMembership};
 use quorate_raft::snapshot::{OpenSnapshot, SnapshotDir};
 use quorate_session::delivery::{contain, deliver};
-use quorate_session::pending::{Due, MACHINE_STARTED, MAPPED};
+use quorate_session::pending::{Due, MAPPED};
 
 use self::revival::Revival;
 use self::round::Round;
@@ -504,16 +504,13 @@ impl Applier {
         });
         let (next, level) = (self.next_log_index(), self.books.level());
         let (mut raised, data_bytes) = (false, self.machine.data_bytes());
-        let mut started = false;
         self.shared.progress.send_modify(|progress| {
             // A reopened machine may be behind for a while, but published progress never goes back.
             if next >= progress.next_log_index {
-                let had_started = progress.has_started();
                 progress.next_log_index = next;
                 progress.index = self.books.applied.index;
                 progress.machine_version = self.machine_version;
                 progress.initial_state = self.initial_state;
-                started = !had_started && progress.has_started();
                 progress.data_bytes = data_bytes;
                 raised = level > progress.level;
                 progress.level = level;
@@ -522,9 +519,6 @@ impl Applier {
         });
         if raised {
             self.shared.pending.reach(level);
-        }
-        if started {
-            self.shared.pending.reach(MACHINE_STARTED);
         }
     }
 

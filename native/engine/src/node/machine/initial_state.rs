@@ -2,21 +2,30 @@
 //!
 //! A reducer's initial state comes from its code, so it has that code's version. Founders with the version at which the
 //! cluster starts write theirs to a snapshot. Those with newer code, as in a rolling upgrade, fetch one of these.
-//! No server submits a command before it has the snapshot. If all are upgraded before any has it, the cluster is
-//! therefore still empty, and starts again at their version.
+//! No server submits a command before it and a majority have the snapshot, so losing a minority's disks cannot leave
+//! commands without their state. If all are upgraded before any has it, the cluster is still empty, and starts again at
+//! their version.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use openraft::async_runtime::WatchReceiver;
 use quorate_base::error::Failure;
 use quorate_base::runtime::backoff::Backoff;
 use quorate_base::runtime::durable::blocking;
 use quorate_raft::snapshot::OpenSnapshot;
+use quorate_session::pending::MACHINE_STARTED;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::{Question, ask};
 use crate::node::apply::apply_queue::{Hold, Replacement, Work};
 use crate::node::apply::machine_code::{InitialState, Save};
+use crate::node::apply::raft_node::RaftNode;
 use crate::node::apply::shared::Progress;
 use crate::node::core::Core;
 use crate::node::repair::rebuild;
@@ -25,10 +34,53 @@ use crate::node::repair::rebuild;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between requests grows, since each may make a member try to write a snapshot.
 const RETRY: Backoff = Backoff { first: Duration::from_millis(100), longest: Duration::from_secs(2) };
+/// The founders write their snapshots at about the same time, and the first command waits for them.
+const MAJORITY_POLL: Backoff = Backoff { first: Duration::from_millis(5), longest: Duration::from_millis(500) };
 
 /// Runs until dropped.
 pub async fn run(core: &Arc<Core>) {
     futures_util::future::join(save(core), fetch_whenever_missing(core)).await;
+}
+
+/// Whether a server that [has started](Progress::has_started) must still wait for a majority to do the same. A command
+/// proves that its sender has waited.
+pub(super) fn awaits_majority(core: &Core, progress: &Progress) -> bool {
+    core.config.has_initial_state() && progress.index == 0 && !core.upgrade.majority_has_started.load(Ordering::Relaxed)
+}
+
+/// Sends the commands that wait for the cluster's state, once that is safe. Runs until dropped.
+pub async fn release_submissions(core: &Arc<Core>, raft: &RaftNode) {
+    let mut progress = core.applier.progress.subscribe();
+    let mut attempts = 0;
+    while core.config.machine_version > 0
+        && let Ok(now) = progress.wait_for(Progress::has_started).await.map(|now| *now)
+    {
+        if !awaits_majority(core, &now) || majority_has_started(core, raft).await {
+            core.upgrade.majority_has_started.store(true, Ordering::Relaxed);
+            core.pending.reach(MACHINE_STARTED);
+            break;
+        }
+        attempts += 1;
+        let _first_command =
+            timeout(MAJORITY_POLL.after(attempts), progress.wait_for(|now| now.index > 0)).await.is_ok();
+    }
+    std::future::pending().await
+}
+
+/// During a membership change, it takes a majority of both the old and the new voters.
+async fn majority_has_started(core: &Arc<Core>, raft: &RaftNode) -> bool {
+    let membership = raft.server_metrics().borrow_watched().membership_config.clone();
+    let question = |(id, member)| async move { (id, ask::<bool>(core, id, member, Question::Started).await) };
+    let mut answers: FuturesUnordered<_> = membership.nodes().map(|(id, member)| (*id, member)).map(question).collect();
+    let mut started = BTreeSet::new();
+    while let Some((id, answer)) = answers.next().await {
+        started.extend((answer == Ok(Some(true))).then_some(id));
+        let is_majority = |voters: &BTreeSet<u64>| 2 * voters.intersection(&started).count() > voters.len();
+        if membership.membership().get_joint_config().iter().all(is_majority) {
+            return true;
+        }
+    }
+    false
 }
 
 async fn save(core: &Core) {

@@ -15,9 +15,10 @@
 //!   initial state that is already the new one.
 //! - **Only a snapshot says what a reducer's log was applied to**, since its initial state comes from its code. With a
 //!   version, each replica takes one before the first command or the first raise. A founder with newer code than the
-//!   cluster starts with fetches one instead (`machine::initial_state`). No server submits before it has one, so a
-//!   cluster in which nobody has it is still empty, and can start again at a higher version. The leader sends one to a
-//!   newcomer before it adds it, and gives it a vote once it is loaded (`machine::newcomers`).
+//!   cluster starts with fetches one instead (`machine::initial_state`). No server submits before a majority has
+//!   one, so it is as durable as the commands, and a cluster in which nobody has it is still empty and can start again
+//!   at a higher version. The leader sends one to a newcomer before it adds it, and gives it a vote once it is loaded
+//!   (`machine::newcomers`).
 //! - **A replica that is out of service answers no barrier, submission or client** (`machine::state::service`). It
 //!   still votes and stores the log, and as the leader it still proposes the others' commands, so it never costs a
 //!   quorum.
@@ -68,6 +69,8 @@ pub enum Question {
     Readers,
     /// → the first log index that it has not applied, an `Option<u64>`; `None` while it is out of service.
     Applied,
+    /// → whether it has the cluster's initial state or a later one, a `bool`.
+    Started,
 }
 
 /// Whether this node answers [`AskMachine`]. Tests let a node claim the cluster version of a release that does not.
@@ -83,6 +86,7 @@ pub fn answer(core: &Arc<Core>, question: Question) -> Outcome {
         Question::Newcomer => encode(&newcomers::introduce(core)),
         Question::Readers => encode(&core.config.machine_readers),
         Question::Applied => encode(&newcomers::applied(core)),
+        Question::Started => encode(&core.applier.progress.borrow().has_started()),
     }
 }
 

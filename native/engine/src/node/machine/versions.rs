@@ -4,7 +4,7 @@
 //! the lowest of them. Once every member has also migrated a copy of its state to it, the leader logs the change. Until
 //! then any server can be rolled back, and the status names the members that are not ready.
 //!
-//! A cluster without commands starts at that version without migrating, and its submissions wait until it has.
+//! A cluster without a state starts at that version without migrating, and its submissions wait until it has.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::{Question, ask};
+use super::{Question, ask, initial_state};
 use crate::node::apply::apply_queue::Work;
 use crate::node::apply::machine_code::no_initial_state;
 use crate::node::apply::raft_node::RaftNode;
@@ -60,7 +60,8 @@ impl Core {
             return None;
         }
         let progress = *self.applier.progress.borrow();
-        if progress.has_started() || progress.is_empty() && self.upgrade.starts_unversioned.load(Ordering::Relaxed) {
+        let is_unversioned = progress.is_empty() && self.upgrade.starts_unversioned.load(Ordering::Relaxed);
+        if is_unversioned || progress.has_started() && !initial_state::awaits_majority(self, &progress) {
             return None;
         }
         if let Some(problem) = self.problems.of(Problem::Machine) {
@@ -68,6 +69,10 @@ impl Core {
         }
         let cause = if progress.initial_state.is_missing() {
             no_initial_state().message
+        } else if progress.has_started() {
+            "A new cluster accepts commands once a majority of its servers has stored the initial state. Start the \
+             missing servers, or see the logs of the others."
+                .into()
         } else {
             "This server does not know the cluster's machine version yet. A new cluster chooses it once it has heard \
              from all of its servers."
@@ -146,15 +151,28 @@ async fn next_change(core: &Arc<Core>, raft: &RaftNode) -> Option<VersionChange>
         blockers.push(Blocker { server: server.clone(), reason });
     }
     let progress = *core.applier.progress.borrow();
-    let change = VersionChange { from: progress.machine_version, to: lowest, migrate: progress.index > 0 };
-    let mut is_ready = change.to > change.from && progress.level >= REQUIRED_CLUSTER_VERSION && !versions.is_empty();
-    if is_ready {
+    let from = progress.machine_version;
+    let mut ready = None;
+    if lowest > from && progress.level >= REQUIRED_CLUSTER_VERSION && !versions.is_empty() {
+        let change = VersionChange { from, to: lowest, migrate: may_have_state(core, raft, &progress).await };
         let unready = unready_members(core, raft, change).await;
-        is_ready = unready.is_empty();
+        ready = unready.is_empty().then_some(change);
         blockers.extend(unready);
     }
     publish(core, blockers);
-    is_ready.then_some(change)
+    ready
+}
+
+/// Whether the cluster may have a state to migrate. A stored initial state counts: commands for it may be on their way,
+/// and must not end up behind an entry that discards it.
+async fn may_have_state(core: &Arc<Core>, raft: &RaftNode, progress: &Progress) -> bool {
+    if progress.index > 0 {
+        return true;
+    }
+    if progress.is_empty() || !core.config.has_initial_state() {
+        return false;
+    }
+    ask_all::<bool>(core, raft, Question::Started).await.iter().any(|member| member.answer != Ok(Some(false)))
 }
 
 async fn unready_members(core: &Arc<Core>, raft: &RaftNode, change: VersionChange) -> Vec<Blocker> {
@@ -211,12 +229,14 @@ pub(super) fn prepare(core: &Arc<Core>, change: VersionChange) -> Readiness {
     if change.to > core.config.machine_version {
         return Readiness::Behind;
     }
-    let effective = core.applier.progress.borrow().machine_version;
+    let progress = *core.applier.progress.borrow();
+    let effective = progress.machine_version;
     if !change.migrate || effective > change.from || planted::is(Defect::MigrationNotTried) {
         // There is nothing to migrate, or the asker is behind and its entry would have no effect.
         return Readiness::Ready;
     }
-    if effective < change.from || core.applier.progress.borrow().index == 0 {
+    let has_state = progress.index > 0 || core.config.has_initial_state() && progress.has_started();
+    if effective < change.from || !has_state {
         return Readiness::Behind;
     }
     let mut dry_runs = core.upgrade.dry_runs.lock();

@@ -240,15 +240,15 @@ async fn join_replacing(
         let message = format!("The address {} already belongs to the server {:?}.", member.address, other.name);
         return Err(Failure::new(Code::Membership, message));
     }
+    let who = format!("{} ({id:x})", member.name);
     if present.get_node(&id).is_none() {
         if present.nodes().count() >= MEMBERS_MAX {
             return Err(Failure::new(Code::Membership, format!("A cluster has at most {MEMBERS_MAX} members.")));
         }
         partition_service::check_newcomer(core, &member.name, core.config.reach(&member.name, &member.address)).await?;
-        newcomers::admit(core, raft, id, &member).await?;
-        let who = format!("{} ({id:x}) at {}", member.name, member.address);
+        newcomers::admit(core, raft, id, &member).await.inspect_err(|failure| log_unfinished(core, &who, failure))?;
         add_learner(raft, id, Member { kind, ..member.clone() }).await?.map_err(refused)?;
-        tracing::info!("Adding {who} to the cluster.");
+        tracing::info!("Adding {who} at {} to the cluster.", member.address);
     }
     let outdated = present.get_node(&id).filter(|known| match known.kind {
         MemberKind::Regular => kind != MemberKind::Regular,
@@ -271,24 +271,20 @@ async fn join_replacing(
         }
         promote(raft, id, voter, namesakes().map(|(former, _)| *former).chain(replaced).collect(), changes).await
     };
-    let outcome = finish.await;
-    log_join(core, &format!("{} ({id:x})", member.name), voter, &outcome);
-    outcome
+    finish.await.inspect_err(|failure| log_unfinished(core, &who, failure))?;
+    let role = if voter { "voter" } else { "learner" };
+    tracing::info!("{}{who} has caught up and is a {role}.", core.config.of_group());
+    Ok(())
 }
 
-/// The server that asked may be gone, so the answer alone could reach nobody.
-fn log_join(core: &Core, who: &str, voter: bool, outcome: &Result<(), Failure>) {
+/// The server that asked may be gone, or still be retrying, so the answer alone could reach nobody.
+fn log_unfinished(core: &Core, who: &str, failure: &Failure) {
     let group = core.config.of_group();
-    match outcome {
-        Ok(()) => tracing::info!("{group}{who} has caught up and is a {}.", if voter { "voter" } else { "learner" }),
-        Err(failure) => {
-            if let Some(line) = core.problems.said.line("join", format!("{who} has not finished joining: {failure}")) {
-                match failure.code {
-                    // The request is retried.
-                    Code::NotLeader | Code::Unavailable => tracing::info!("{group}{line}"),
-                    _ => tracing::warn!("{group}{line}"),
-                }
-            }
+    if let Some(line) = core.problems.said.line("join", format!("{who} has not finished joining: {failure}")) {
+        match failure.code {
+            // The request is retried.
+            Code::NotLeader | Code::Unavailable => tracing::info!("{group}{line}"),
+            _ => tracing::warn!("{group}{line}"),
         }
     }
 }

@@ -31,8 +31,9 @@ pub async fn finish_changes(core: Arc<Core>, raft: RaftNode) {
             record_learners(&core, &raft).await;
             continue;
         }
-        let Ok(_one_at_a_time) = core.changing.clone().try_lock_owned() else { continue };
-        if !is_half_way(&raft) {
+        // It waits for its turn, since a newcomer that keeps asking for its vote holds the lock most of the time.
+        let _one_at_a_time = core.changing.lock().await;
+        if !core.leads() || !is_half_way(&raft) {
             continue;
         }
         if !told {

@@ -37,8 +37,13 @@ impl Applier {
             return false;
         }
         let starts_from_code = !change.migrate && self.shared.code.has_initial_state;
-        if starts_from_code && self.shared.progress.borrow().snapshot_log_id.is_some() {
+        let has_snapshot = self.shared.progress.borrow().snapshot_log_id.is_some();
+        if starts_from_code && has_snapshot {
             self.machine.reset();
+        }
+        // The dry run takes a snapshot, but this server may not have been a member then.
+        if change.migrate && self.shared.code.has_initial_state && !has_snapshot {
+            self.keep_initial_state().await;
         }
         if !self.tell_machine(change).await {
             return false;
@@ -118,8 +123,8 @@ impl Applier {
         ));
     }
 
-    /// Waits until the initial state is in a snapshot, or has turned out not to fit into one. From then on, code with
-    /// another initial state no longer changes what the log is applied to.
+    /// Waits until the state is in a snapshot, or has turned out not to fit into one. From then on, code with another
+    /// initial state no longer changes what the log is applied to.
     async fn keep_initial_state(&mut self) {
         let state = match self.freeze() {
             Ok(state) => state,

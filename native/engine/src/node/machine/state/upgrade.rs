@@ -99,6 +99,8 @@ pub struct Upgrade {
     pub blockers: Mutex<Vec<Blocker>>,
     /// Set once a member has reported version 0. An empty cluster then starts without a version.
     pub starts_unversioned: AtomicBool,
+    /// Set once a majority of the voters is known to have the initial state.
+    pub majority_has_started: AtomicBool,
     /// Those of this server.
     pub dry_runs: Mutex<DryRuns>,
     /// By Raft id.
