@@ -10,6 +10,9 @@
 mod macros;
 
 mod base;
+mod config;
 mod first_release;
 mod kv;
 mod node;
+mod partitions;
+mod session;
