@@ -48,12 +48,21 @@ public final class Vars {
         require(namespace, false);
         // require returns at once if another thread has begun to load the namespace.
         long began = System.nanoTime();
-        while (System.nanoTime() - began < OTHER_LOAD_TIMEOUT_NS) {
-            Var found = Var.find(Symbol.intern(namespace, name));
-            if (found != null && found.isBound()) {
-                return found;
+        boolean interrupted = false;
+        try {
+            while (System.nanoTime() - began < OTHER_LOAD_TIMEOUT_NS) {
+                Var found = Var.find(Symbol.intern(namespace, name));
+                if (found != null && found.isBound()) {
+                    return found;
+                }
+                // An interrupted thread would not park.
+                interrupted |= Thread.interrupted();
+                LockSupport.parkNanos(OTHER_LOAD_POLL_NS);
             }
-            LockSupport.parkNanos(OTHER_LOAD_POLL_NS);
+        } finally {
+            if (interrupted) {
+                Thread.currentThread().interrupt();
+            }
         }
         throw new IllegalStateException(namespace + "/" + name + " is not defined. Check that all Quorate jars have "
                 + "the same version, and that no other thread failed to load this namespace.");
