@@ -270,7 +270,10 @@
         (let [node (deploy! "a" (assoc v2 :initial-state {:balance 700, :steps []}))]
           (raft/await-machine-version node 2 patient)
           (raft/submit!! node 1 patient)
-          (is (= {:balance 400, :steps [2]} (current node)))))))
+          (is (= {:balance 400, :steps [2]} (current node)))
+          (raft/submit!! node 1 patient)
+          @(raft/snapshot! node)
+          (is (= {:balance 400, :steps [2]} (raft/state-at node 1)) "a later snapshot does not replace the first")))))
   (testing "a founder with newer code gets the others' state"
     (with-open [cluster (clusters/start 3 #(if (= "a" %) (assoc v2 :initial-state {:balance 700, :steps []}) v1))]
       (raft/submit!! (qt/node cluster "a") 1 patient)

@@ -2,7 +2,7 @@
 //!
 //! Of older ones only the header stays, as a *mark*: with its bookkeeping the log can be read from there on
 //! (`node::apply::history`). With [`SnapshotDir::keeping`] and [`SnapshotDir::retain`] some stay whole, to
-//! show former states.
+//! show former states. So does the state before the first command, which newer code may be unable to recreate.
 
 use std::fs::{self, File};
 use std::io;
@@ -82,6 +82,8 @@ struct Kept {
     older: Vec<Older>,
     /// The [`OpenSnapshot::next_log_index`] from which they keep their states.
     whole_from: u64,
+    /// The state before the first command, if it would otherwise be reduced to a mark.
+    initial: Option<Older>,
     /// See [`Inner::purgeable`].
     purgeable: u64,
 }
@@ -309,10 +311,11 @@ impl SnapshotDir {
             whole_from = 0;
         }
         let mut whole = older.split_off(older.partition_point(|older| older.head.next_log_index() < whole_from));
+        let initial = older.iter().rfind(|older| older.head.index == 0).filter(|older| right && older.whole).cloned();
         thin(&mut older);
         thin(&mut whole);
         older.append(&mut whole);
-        Ok(Kept { older, whole_from, purgeable })
+        Ok(Kept { older, whole_from, initial, purgeable })
     }
 
     /// Deletes what is neither `current` nor [`SnapshotDir::kept`].
@@ -328,7 +331,8 @@ impl SnapshotDir {
         for path in all {
             let older = kept.older.iter().find(|older| older.head.file.path == path);
             let stays = |older: &Older| !older.whole || older.head.next_log_index() >= kept.whole_from;
-            if path == current || older.is_some_and(stays) {
+            let is_initial = kept.initial.as_ref().is_some_and(|initial| initial.head.file.path == path);
+            if path == current || is_initial || older.is_some_and(stays) {
                 continue;
             }
             if let Some(older) = older

@@ -328,6 +328,17 @@ fn of_older_snapshots_a_mark_stays_as_long_as_the_log_goes_on_from_there() {
 }
 
 #[test]
+fn the_state_before_the_first_command_stays_as_long_as_the_log_goes_on_from_there() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = SnapshotDir::open(root.path()).unwrap();
+    (0..=2).for_each(|index| drop(take(&dir, index, &content(9))));
+    assert_eq!(left(&dir), [(0, true), (10, false), (20, true)]);
+    dir.log_begins(2);
+    drop(take(&dir, 3, &content(9)));
+    assert_eq!(left(&dir), [(10, false), (20, false), (30, true)]);
+}
+
+#[test]
 fn with_history_to_keep_there_is_a_whole_snapshot_before_it_and_the_log_from_there() {
     let root = tempfile::tempdir().unwrap();
     let dir = SnapshotDir::open(root.path()).unwrap().keeping(100);

@@ -57,8 +57,8 @@ impl Progress {
         self.index == 0 && self.machine_version == 0
     }
 
-    /// Whether a machine with a version has the cluster's state. An initial state is in a snapshot by then, so it no
-    /// longer depends on code that may be replaced.
+    /// Whether a machine with a version has the cluster's state. An initial state is in a snapshot by then, unless
+    /// writing that has failed, so it no longer depends on code that may be replaced.
     pub fn has_started(&self) -> bool {
         !self.is_empty() && self.initial_state == InitialState::Present
     }

@@ -17,10 +17,11 @@ use openraft::async_runtime::WatchReceiver;
 use quorate_base::error::Failure;
 use quorate_base::runtime::backoff::Backoff;
 use quorate_base::runtime::durable::blocking;
+use quorate_raft::raft_types::{Member, Membership};
 use quorate_raft::snapshot::OpenSnapshot;
 use quorate_session::pending::MACHINE_STARTED;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::{Question, ask};
 use crate::node::apply::apply_queue::{Hold, Replacement, Work};
@@ -51,36 +52,54 @@ pub(super) fn awaits_majority(core: &Core, progress: &Progress) -> bool {
 /// Sends the commands that wait for the cluster's state, once that is safe. Runs until dropped.
 pub async fn release_submissions(core: &Arc<Core>, raft: &RaftNode) {
     let mut progress = core.applier.progress.subscribe();
-    let mut attempts = 0;
-    while core.config.machine_version > 0
-        && let Ok(now) = progress.wait_for(Progress::has_started).await.map(|now| *now)
-    {
-        if !awaits_majority(core, &now) || majority_has_started(core, raft).await {
-            core.upgrade.majority_has_started.store(true, Ordering::Relaxed);
-            core.pending.reach(MACHINE_STARTED);
-            break;
+    if core.config.machine_version > 0 && progress.wait_for(Progress::has_started).await.is_ok() {
+        tokio::select! {
+            biased;
+            _ = progress.wait_for(|now| !awaits_majority(core, now)) => {}
+            () = until_majority_has_started(core, raft) => {}
         }
-        attempts += 1;
-        let _first_command =
-            timeout(MAJORITY_POLL.after(attempts), progress.wait_for(|now| now.index > 0)).await.is_ok();
+        core.upgrade.majority_has_started.store(true, Ordering::Relaxed);
+        core.pending.reach(MACHINE_STARTED);
     }
     std::future::pending().await
 }
 
-/// During a membership change, it takes a majority of both the old and the new voters.
-async fn majority_has_started(core: &Arc<Core>, raft: &RaftNode) -> bool {
-    let membership = raft.server_metrics().borrow_watched().membership_config.clone();
-    let question = |(id, member)| async move { (id, ask::<bool>(core, id, member, Question::Started).await) };
-    let mut answers: FuturesUnordered<_> = membership.nodes().map(|(id, member)| (*id, member)).map(question).collect();
-    let mut started = BTreeSet::new();
-    while let Some((id, answer)) = answers.next().await {
-        started.extend((answer == Ok(Some(true))).then_some(id));
-        let is_majority = |voters: &BTreeSet<u64>| 2 * voters.intersection(&started).count() > voters.len();
-        if membership.membership().get_joint_config().iter().all(is_majority) {
-            return true;
+async fn until_majority_has_started(core: &Arc<Core>, raft: &RaftNode) {
+    let mut metrics = raft.server_metrics();
+    loop {
+        let membership = metrics.borrow_and_update().membership_config.clone();
+        tokio::select! {
+            biased;
+            () = until_majority_of(core, membership.membership()) => return,
+            Ok(()) = metrics.changed() => {}
         }
     }
-    false
+}
+
+/// During a membership change, it takes a majority of both the old and the new voters.
+async fn until_majority_of(core: &Arc<Core>, membership: &Membership) {
+    let voters = membership.voter_ids().filter_map(|id| Some((id, membership.get_node(&id)?)));
+    let mut answers: FuturesUnordered<_> = voters.map(|(id, member)| until_started(core, id, member)).collect();
+    let mut started = BTreeSet::new();
+    while let Some(id) = answers.next().await {
+        started.insert(id);
+        let is_majority = |voters: &BTreeSet<u64>| 2 * voters.intersection(&started).count() > voters.len();
+        if membership.get_joint_config().iter().all(is_majority) {
+            return;
+        }
+    }
+    // This server knows no voters yet.
+    std::future::pending().await
+}
+
+/// Returns `id` once that member has the state.
+async fn until_started(core: &Arc<Core>, id: u64, member: &Member) -> u64 {
+    let mut attempts = 0;
+    while ask(core, id, member, Question::Started).await != Ok(Some(true)) {
+        attempts += 1;
+        sleep(MAJORITY_POLL.after(attempts)).await;
+    }
+    id
 }
 
 async fn save(core: &Core) {

@@ -231,6 +231,11 @@ pub(super) fn prepare(core: &Arc<Core>, change: VersionChange) -> Readiness {
     }
     let progress = *core.applier.progress.borrow();
     let effective = progress.machine_version;
+    // A server that is still loading its snapshot has denied having a state.
+    let discards_state = !change.migrate && change.from > 0 && core.config.has_initial_state();
+    if discards_state && (effective < change.from || effective == change.from && progress.has_started()) {
+        return Readiness::Behind;
+    }
     if !change.migrate || effective > change.from || planted::is(Defect::MigrationNotTried) {
         // There is nothing to migrate, or the asker is behind and its entry would have no effect.
         return Readiness::Ready;
