@@ -44,7 +44,7 @@ async fn close_and_lose_snapshots(fleet: &mut Fleet, names: &str) {
 
 /// Without a snapshot, they used to go out of service, or to wait for the wiped server, which could not join.
 #[test]
-fn a_cluster_that_is_upgraded_before_its_first_command_starts_again_at_the_new_version() {
+fn an_upgrade_before_the_first_command_migrates_a_stored_initial_state_and_otherwise_starts_again() {
     for (has_snapshots, is_wiped) in [(true, false), (false, false), (false, true)] {
         run(async |fleet| {
             fleet.deploy("abc", Release { initial: 5, ..version(1) }).await;
@@ -61,9 +61,26 @@ fn a_cluster_that_is_upgraded_before_its_first_command_starts_again_at_the_new_v
             fleet.deploy("ab", Release { initial: 700, ..version(3) }).await;
             fleet.deploy("c", Release { initial: 80, ..version(2) }).await;
             fleet.await_version(2).await;
-            assert_eq!((fleet.add("a").await, fleet.add("c").await), (81, 82));
+            let initial = if has_snapshots { 50 } else { 80 };
+            assert_eq!((fleet.add("a").await, fleet.add("c").await), (initial + 1, initial + 2));
         });
     }
+}
+
+#[test]
+fn no_command_or_barrier_passes_while_only_a_minority_has_the_initial_state() {
+    run(async |fleet| {
+        fleet.deploy("ab", Release { initial: 700, ..version(2) }).await;
+        fleet.deploy("c", Release { initial: 5, failing_snapshots: u32::MAX, ..version(1) }).await;
+        fleet.await_version(1).await;
+        let refusals =
+            [fleet.try_add("c").await.map(drop), fleet.node("c").barrier(Linearizable, TIMEOUT).await.map(drop)];
+        for refusal in refusals.map(Result::unwrap_err) {
+            assert!(refusal.message.contains("a majority of its servers has stored the initial state"), "{refusal}");
+        }
+        fleet.deploy("c", Release { initial: 5, ..version(1) }).await;
+        assert_eq!((fleet.add("c").await, fleet.add("a").await), (6, 7));
+    });
 }
 
 #[test]
