@@ -298,7 +298,7 @@ fn remembered(core: &Core, node: u64) -> Recalled {
     Recalled::WithFacts(remembered, running.or_else(|| core.memory.of_copy.lock().clone()))
 }
 
-/// Answers a call whose handler writes to the disk.
+/// Answers a call whose handler blocks on the disk.
 async fn on_disk<C: Call + 'static>(
     core: &Arc<Core>,
     body: Bytes,

@@ -230,6 +230,7 @@ impl Fleet {
         pass(1).await;
     }
 
+    /// Compares only names, so a founder that missed the bootstrap may still be joining under a new id.
     pub async fn await_members(&self, expected: &str) {
         await_node(self.node("a"), |node| members(node) == expected).await;
     }
