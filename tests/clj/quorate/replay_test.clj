@@ -203,6 +203,21 @@
            (.write raw 2))
          (is (= :raft/refused (error-of (replay/run file adding))) "of a newer release"))))))
 
+(deftest the-last-state-is-compared-however-long-hashing-takes
+  (clusters/with-directory
+   (fn [directory]
+     (let [file  (str (io/file directory "recording"))
+           large (zipmap (range 10 50000) (range))
+           other (fn [state entry ctx]
+                   (cond-> (adding state entry ctx) (= 3 (:index ctx)) (update 0 assoc :new 1)))]
+       (with-node (config (str (io/file directory "node")) {:initial-state large})
+         (fn [node]
+           (fill! node 1 3)
+           (replay/record! node file)))
+       (is (= {:ok? true, :entries 3} (replay/run file adding)))
+       (is (= {:ok? false, :differs :state, :index 3}
+              (select-keys (replay/run file other) [:ok? :differs :index])))))))
+
 (deftest a-result-has-the-same-hash-in-every-process
   (let [rules (recording/rules {})]
     (is (= (hash ["java.lang.Exception" "java.lang.Error"]) (digests/result-hash rules (Exception. "why" (Error.)))))

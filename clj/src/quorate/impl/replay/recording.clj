@@ -12,7 +12,8 @@
 
   The format is 1, or 6, like the data format that brought them, if there are machine versions.
 
-  Numbers are big-endian. State hashes are skipped when they would take longer than applying the entries."
+  Numbers are big-endian. State hashes are skipped when they would take longer than applying the entries, except for
+  the first and the last entry."
   (:require [clojure.java.io :as io]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
@@ -63,7 +64,9 @@
 
 ;; ------------------------------------------------------------------------------------------------------- writing
 
-(defn- write-item! [^DataOutputStream out ^Entry e result-hash state-hash]
+(defn- write-item!
+  "Writes an entry's item, up to the part that [[write-state-hash!]] adds."
+  [^DataOutputStream out ^Entry e result-hash]
   (let [^Span body (.-body e)
         size       (- (.to body) (.from body))]
     (.writeByte out item-entry)
@@ -71,10 +74,12 @@
           [(.-index e) (.-term e) (.-time_ms e) (.-seed e) (.-node e) (.-incarnation e) (.-sequence e)])
     (.writeInt out size)
     (.write out ^bytes (.bytes body) (.from body) size)
-    (.writeLong out (long result-hash))
-    (.writeByte out (if state-hash 1 0))
-    (when state-hash
-      (.writeLong out (long state-hash)))))
+    (.writeLong out (long result-hash))))
+
+(defn- write-state-hash! [^DataOutputStream out state-hash]
+  (.writeByte out (if state-hash 1 0))
+  (when state-hash
+    (.writeLong out (long state-hash))))
 
 (defn- write-version! [^DataOutputStream out item version]
   (.writeByte out (int item))
@@ -96,17 +101,22 @@
   (write-state! out types (machine/current m))
   (when (pos? (long (machine/version m)))
     (write-version! out item-first-version (machine/version m)))
-  (let [paced (pacer)
-        found (reduce (fn [[n _] [^Entry e version]]
-                        (when (not= version (machine/version m))
-                          (versions/prepare! m rules (.-index e) version)
-                          (write-version! out item-version version))
-                        (let [result (machine/step! m e)]
-                          (write-item! out e (digests/result-hash (assoc rules :version version) result)
-                                       (paced (fn [] (digests/state-hash (machine/current m) writers version))))
-                          [(inc (long n)) (.-index e)]))
-                      [0 nil]
-                      entries)]
+  (let [paced      (pacer)
+        state-hash (fn [] (digests/state-hash (machine/current m) writers (machine/version m)))
+        found      (reduce (fn [[n previous] [^Entry e version]]
+                             ;; Only now is it known that the previous entry was not the last.
+                             (when previous
+                               (write-state-hash! out (paced state-hash)))
+                             (when (not= version (machine/version m))
+                               (versions/prepare! m rules (.-index e) version)
+                               (write-version! out item-version version))
+                             (let [result (machine/step! m e)]
+                               (write-item! out e (digests/result-hash (assoc rules :version version) result))
+                               [(inc (long n)) (.-index e)]))
+                           [0 nil]
+                           entries)]
+    (when (second found)
+      (write-state-hash! out (state-hash)))
     (.writeByte out 0)
     found))
 
