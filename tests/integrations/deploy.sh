@@ -86,7 +86,8 @@ send PUT "${url[new-1]}/products/nails" '{"name":"nails","stock":0,"supplier":"A
 send PUT "${url[old-2]}/products/nails" '{"name":"Nails","stock":0}'
 
 touch "$logs/rounds"
-route old-1 old-2 new-1
+# Waiting workers take turns, so with three deliveries in a round, the new instance could get every pallet.
+route old-1 old-2 new-1 new-1
 start load load
 more_load
 more_ticks
