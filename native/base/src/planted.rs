@@ -245,6 +245,8 @@ pub enum Defect {
     MigrationNotTried = 123,
     /// A reducer that joins replays the log from its own initial state.
     NewcomerReplaysLog = 124,
+    /// A server's own replica of a partition answers a linearizable get without a barrier.
+    ReplicaGetUnconfirmed = 125,
 }
 
 #[cfg(feature = "planted")]

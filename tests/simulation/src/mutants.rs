@@ -141,6 +141,7 @@ pub const ALL: &[Mutant] = &[
     Mutant { number: 122, name: "submissions precede the first machine version", focus: Focus::Upgrades },
     Mutant { number: 123, name: "the version rises without a dry run", focus: Focus::Upgrades },
     Mutant { number: 124, name: "a newcomer replays the log from its own initial state", focus: Focus::Upgrades },
+    Mutant { number: 125, name: "a gateway's replica answers a get without a barrier", focus: Focus::Partitions },
     Mutant { number: 130, name: "schedules enqueue jobs without room", focus: Focus::Space },
     Mutant { number: 131, name: "a split's copy counts towards the quota", focus: Focus::Space },
     Mutant { number: 132, name: "a partition returns to a slow server", focus: Focus::Liveness },

@@ -46,6 +46,7 @@ use crate::node::membership::departure::Departure;
 use crate::node::membership::{self, cluster_version, read_replica, removal_check, replica_registry, single_voter};
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::monitoring::{event_recorder, resources};
+use crate::node::partitions::replica_gets;
 use crate::node::peers::calls::Join;
 use crate::node::peers::messages::Change;
 use crate::node::peers::{Target, ids};
@@ -270,6 +271,7 @@ async fn start_raft(core: &Arc<Core>, parts: &Parts) -> Result<RaftNode, Failure
         TransportKind::Host => Network::by_name(peers, me),
     };
     let network = if core.config.is_partition() { network.with_lazy_commits() } else { network };
+    let network = network.hurried_by(core.reads.awaited_commit.clone());
     let (network, told) = (network.silenced_by(core.silence.clone()), Arc::downgrade(core));
     let network =
         network.telling(Arc::new(move |who| told.upgrade().iter().for_each(|core| event_recorder::forgot(core, who))));
@@ -521,6 +523,7 @@ async fn watch_deadlines(core: Arc<Core>) {
         due.extend(core.due_in_partitions(|pending| pending.expire(now, missing)));
         core.diagnostics.events.ran_out_of_time(due.len());
         delivery::deliver(due, core.observer.as_ref());
+        replica_gets::expire(&core, now);
     }
 }
 

@@ -284,7 +284,9 @@ async fn read_index(core: &Arc<Core>, request: ReadIndexRequest) -> Result<LogIn
         return Err(Failure::not_leader());
     }
     let policy = if request.by_lease { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };
-    reads::confirm(core, policy).await.map(LogIndex)
+    let index = reads::confirm(core, policy).await?;
+    core.reads.awaited_commit.raise(index);
+    Ok(LogIndex(index))
 }
 
 /// There are no facts until this node has read its log.

@@ -49,6 +49,7 @@ mod read_rounds;
 mod reclaiming;
 mod recovery;
 mod relays;
+mod replica_gets;
 mod restore;
 mod resuming_writes;
 mod revisions;

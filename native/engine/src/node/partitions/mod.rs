@@ -1,7 +1,9 @@
 //! Runs a partitioned key-value store ([`quorate_session::partitions`]). Each is a named group on some of the servers.
 //!
 //! Every node is a client of all partitions, through their leaders: `writing`, `reading`, `scan`, `watching`,
-//! `backups`. It starts and deletes its local `replicas` to match the map. A partition's leader aligns its membership
+//! `backups`. Only gets can go to its own replica instead (`replica_gets`).
+//!
+//! A node starts and deletes its local `replicas` to match the map. A partition's leader aligns its membership
 //! with the map (`reconciler`). The cluster's leader updates the map (`rebalancer`) from server reports (`survey`) and
 //! operator requests (`admin`).
 
@@ -13,6 +15,7 @@ pub mod reading;
 mod rebalancer;
 mod reconciler;
 pub mod recovery;
+pub mod replica_gets;
 mod replicas;
 mod resolver;
 mod scan;

@@ -15,13 +15,13 @@ use quorate_base::machine::Outcome;
 use quorate_base::planted::{self, Defect};
 use quorate_base::runtime::backoff::Backoff;
 use quorate_session::partitions::map::user;
-use quorate_session::partitions::{ROOT_GROUP, Routes, end_of, group_name};
-use quorate_session::requests::APPLICATION;
+use quorate_session::partitions::{ROOT_GROUP, Routes, end_of};
 use quorate_session::session::Consistency;
 use quorate_store::kv::op::{Barrier, CountAnswer, Read, ScanAnswer, revision_read, scoped_revision_read, with_splits};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::replica_gets::{Found, ReplicaGet, is_here, user_of};
 use super::{calls, scan, watching};
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
@@ -66,10 +66,35 @@ pub enum Question {
 /// Answers the open request `ticket` from the node's own state, or from the partitions. `handle` is the core's runtime.
 pub fn begin(core: &Arc<Core>, handle: &Handle, ticket: u64, consistency: Consistency, question: Question) {
     match question {
-        _ if core.is_partitioned() => drop(handle.spawn(serve(core.clone(), ticket, consistency, question).boxed())),
+        _ if core.is_partitioned() => begin_in_partitions(core, handle, ticket, consistency, question),
         Question::Read(operation) => reads::submit(core, ticket, consistency, Then::Unrouted(operation)),
         Question::Revision(key) => reads::submit(core, ticket, consistency, Then::Index(key)),
     }
+}
+
+fn begin_in_partitions(core: &Arc<Core>, handle: &Handle, ticket: u64, consistency: Consistency, question: Question) {
+    if let Question::Read(operation) = &question
+        && let Some(get) = ReplicaGet::prepare(core, consistency, operation)
+    {
+        let core = core.clone();
+        let handle = handle.clone();
+        let question = Question::Read(operation.clone());
+        let submitted = get.submit(ticket, move |found| match found {
+            Some(found) if try_show(&core, &found) => core.answer(ticket, Ok(found.body)),
+            found => drop(handle.spawn(serve(core, ticket, consistency, question, found).boxed())),
+        });
+        if submitted.is_ok() {
+            return;
+        }
+    }
+    handle.spawn(serve(core.clone(), ticket, consistency, question, None).boxed());
+}
+
+/// Like [`ReadContext::show`], but returns false where that, or the memory budget, would make the caller wait.
+fn try_show(core: &Core, found: &Found) -> bool {
+    let link = core.applier.links.to(found.partition);
+    !unread::needs_charge(&found.body)
+        && link.is_some_and(|link| watching::try_advance_read_floor(core, link, found.revision))
 }
 
 /// Routes the reads that began in an undivided store and ran into its first split. Runs until dropped.
@@ -80,7 +105,7 @@ pub async fn reroute(core: &Arc<Core>) {
                 Then::Index(key) => Question::Revision(key),
                 Then::Read(operation) | Then::Unrouted(operation) => Question::Read(operation),
             };
-            tokio::spawn(serve(core.clone(), ticket, consistency, question).boxed());
+            tokio::spawn(serve(core.clone(), ticket, consistency, question, None).boxed());
         }
     }
 }
@@ -115,14 +140,8 @@ pub fn try_local(core: &Core, operation: &[u8]) -> Option<Vec<u8>> {
     Some(answer)
 }
 
-fn is_here(core: &Core, owner: u16) -> bool {
-    let map = core.map();
-    let me = &core.config.name;
-    map.is_some_and(|map| map.partition(owner).is_some_and(|one| one.is_on(me) && !one.joining.contains(me)))
-        && core.groups.get(&group_name(owner)).is_none_or(|replica| !replica.applier.service.is_out())
-}
-
-async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question: Question) {
+/// Answers `ticket`, with what this server's replica has `found` if that is given.
+async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question: Question, mut found: Option<Found>) {
     let Some(deadline) = core.requests.deadline(ticket) else { return };
     let links = &core.applier.links;
     let answer = async {
@@ -132,9 +151,10 @@ async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question:
         loop {
             let routes = &links.routes();
             let context = ReadContext { core: &core, links, routes, ticket, consistency, deadline };
-            let outcome = match &question {
-                Question::Read(operation) => context.read(Read::decode(operation)?).await,
-                Question::Revision(barrier) => context.revision(&Barrier::decode(barrier)).await,
+            let outcome = match (found.take(), &question) {
+                (Some(found), _) => Ok(context.show(found).await),
+                (None, Question::Read(operation)) => context.read(Read::decode(operation)?).await,
+                (None, Question::Revision(barrier)) => context.revision(&Barrier::decode(barrier)).await,
             };
             match outcome {
                 Err(failure) if failure.code == Code::Moved => context.newer_routes().await?,
@@ -287,10 +307,8 @@ impl ReadContext<'_> {
         }
     }
 
-    /// Tells this server's application from those of the others.
     fn user(&self) -> u64 {
-        let user = self.core.requests.user(self.ticket).filter(|user| *user != APPLICATION);
-        user.unwrap_or_else(|| self.core.identity.read().node)
+        user_of(self.core, self.ticket)
     }
 
     fn left(&self) -> Duration {
@@ -354,6 +372,14 @@ impl ReadContext<'_> {
         }
         *link.catch_up_failed.lock() = (!passed).then(Instant::now);
         passed
+    }
+
+    /// Waits until the caller may see what was `found`.
+    async fn show(&self, found: Found) -> Bytes {
+        if let Some(link) = self.links.to(found.partition) {
+            watching::advance_read_floor(self.core, link, found.revision).await;
+        }
+        found.body
     }
 
     async fn ask_and_show(&self, link: &Link, read: &[u8], least: u64) -> Result<Answer, Failure> {

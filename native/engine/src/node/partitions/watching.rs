@@ -140,6 +140,18 @@ pub async fn advance_read_floor(core: &Core, link: &Link, revision: u64) {
     drop(watches.wait_for(|watches| watches.has(revision, newest)).await);
 }
 
+/// Like [`advance_read_floor`], but returns false instead of waiting.
+pub fn try_advance_read_floor(core: &Core, link: &Link, revision: u64) -> bool {
+    link.advance_read_floor(revision);
+    let routes = core.routes();
+    if routes.origin(link.number).is_some() && core.applier.links.watches.borrow().is_expected_in(&routes, link.number)
+    {
+        return false;
+    }
+    let watches = link.watches.borrow();
+    watches.has(revision, watches.newest())
+}
+
 /// Waits until one request covers all current watches. An earlier request would deliver a transaction to only some of
 /// them.
 pub async fn in_step(core: &Core, link: &Link) {

@@ -4,7 +4,7 @@ use quorate_base::error::Failure;
 use quorate_base::runtime::backoff::Backoff;
 use tokio::time::Duration;
 
-use super::hold::Hold;
+use super::hold::{AwaitedCommit, Hold};
 use super::silence::Silence;
 use super::stream::{Opening, Stream};
 use crate::transport::Peers;
@@ -21,6 +21,10 @@ pub(super) struct Appends {
     pub(super) hold: Hold,
     /// How long a request without entries waits to be merged into one with entries.
     pub(super) hold_for: Duration,
+    /// Ends a hold early.
+    pub(super) awaited: AwaitedCommit,
+    /// The commit index in the last request that was sent.
+    pub(super) sent_commit: Option<u64>,
     /// Passed from a stream that has stalled to the next one.
     pub(super) stalls: u32,
     pub(super) silence: Silence,
@@ -30,8 +34,8 @@ pub(super) struct Appends {
 }
 
 impl Appends {
-    pub(super) fn new(hold_for: Duration, silence: Silence) -> Appends {
-        Appends { hold_for, silence, ..Appends::default() }
+    pub(super) fn new(hold_for: Duration, awaited: AwaitedCommit, silence: Silence) -> Appends {
+        Appends { hold_for, awaited, silence, ..Appends::default() }
     }
 
     /// Ensures that a stream to node `target` at `address` is open.

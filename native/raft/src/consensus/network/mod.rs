@@ -32,6 +32,7 @@ use openraft::network::RaftNetworkFactory;
 pub use acknowledged::Forgot;
 pub use client::{Client, send_snapshot};
 pub use confirm::{HEAD_START, LeaderState, confirm, hands_over};
+pub use hold::AwaitedCommit;
 pub use inbound::RaftInbound;
 pub use receive::{SnapshotReceiver, SnapshotSink};
 pub use silence::Silence;
@@ -63,13 +64,22 @@ pub struct Network {
     by_name: bool,
     forgot: Forgot,
     hold: Duration,
+    awaited: AwaitedCommit,
     silence: Silence,
 }
 
 impl Network {
     /// For node `me`, over the connections of `peers`.
     pub fn new(peers: Peers, me: u64) -> Network {
-        Network { peers, me, by_name: false, forgot: Arc::new(|_| {}), hold: hold::BRIEF, silence: Silence::default() }
+        Network {
+            peers,
+            me,
+            by_name: false,
+            forgot: Arc::new(|_| {}),
+            hold: hold::BRIEF,
+            awaited: AwaitedCommit::default(),
+            silence: Silence::default(),
+        }
     }
 
     /// Like [`Network::new`], but uses a member's name as its address, whatever the membership says.
@@ -83,9 +93,14 @@ impl Network {
     }
 
     /// The same, but the commit index waits longer to be piggybacked on entries. This suits a partition: its entries
-    /// are further apart, and no caller waits for its followers.
+    /// are further apart, and no write waits for its followers.
     pub fn with_lazy_commits(self) -> Network {
         Network { hold: hold::LONG, ..self }
+    }
+
+    /// The same, but sends the commit index at once if it is `awaited`.
+    pub fn hurried_by(self, awaited: AwaitedCommit) -> Network {
+        Network { awaited, ..self }
     }
 
     /// The same, but sends no appends and snapshots during `silence`.
@@ -96,7 +111,7 @@ impl Network {
     fn client(&self, target: u64, node: &Member, heartbeats: bool) -> Client {
         let address = if self.by_name { &node.name } else { &node.address };
         let acknowledged = Acknowledged::new(node.name.clone(), self.forgot.clone(), heartbeats);
-        let appends = Appends::new(self.hold, self.silence.clone());
+        let appends = Appends::new(self.hold, self.awaited.clone(), self.silence.clone());
         Client::new(self.peers.clone(), self.me, target, address.clone(), acknowledged, appends, heartbeats)
     }
 }

@@ -80,7 +80,9 @@ impl<'a, S: Requests<Item = Request> + Unpin> Pipeline<'a, S> {
             if self.input.is_none() && self.held.is_none() && self.ready.is_empty() && stream.pending() == 0 {
                 return None;
             }
-            match event(stream, self.input.as_mut(), self.held.as_ref(), &mut self.alarm, self.patience).await {
+            let awaited = self.appends.awaited.exceeds(self.appends.sent_commit);
+            let held = self.held.as_ref();
+            match event(stream, self.input.as_mut(), held, awaited, &mut self.alarm, self.patience).await {
                 Event::Turned(Ok(None)) => {}
                 Event::Turned(Ok(Some(answer))) => return Some(self.answered(answer)),
                 Event::Turned(Err(failure)) => return Some(self.fail(&failure, broken)),
@@ -107,6 +109,7 @@ impl<'a, S: Requests<Item = Request> + Unpin> Pipeline<'a, S> {
             && let Some(request) = self.ready.pop_front()
         {
             stream.push(&request)?;
+            self.appends.sent_commit = request.leader_commit.map(|committed| committed.index);
             if let Some(last) = request.entries.last()
                 && planted::is(Defect::CommitWithoutQuorum)
             {
@@ -168,6 +171,7 @@ async fn event<S: Requests<Item = Request> + Unpin>(
     stream: &mut Stream,
     input: Option<&mut S>,
     held: Option<&Held>,
+    awaited: impl Future<Output = ()>,
     alarm: &mut Alarm,
     patience: Duration,
 ) -> Event {
@@ -178,6 +182,7 @@ async fn event<S: Requests<Item = Request> + Unpin>(
         biased;
         turned = stream.turn() => Event::Turned(turned),
         request = next(input), if room => Event::Request(request),
+        () = awaited, if due.is_some() => Event::Due,
         () = alarm.at(first) => if first == due { Event::Due } else { Event::Stalled },
     }
 }

@@ -38,12 +38,22 @@ pub struct Link {
     pub caught_up: AtomicU64,
     /// When the barrier for `caught_up` last failed.
     pub catch_up_failed: Mutex<Option<Instant>>,
+    /// Set while gets avoid this node's replica.
+    pub replica_failure: Mutex<Option<ReplicaFailure>>,
     /// This node's watches.
     pub watches: watch::Sender<RemoteWatches>,
     /// The newest of them that the current request for changes covers.
     pub covered: watch::Sender<u64>,
     /// Counts the commands that wrote ephemeral keys.
     pub session_writes: watch::Sender<u64>,
+}
+
+/// A node's own replica has failed to answer a get in time.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplicaFailure {
+    pub at: Instant,
+    /// The revision that the replica had then.
+    pub revision: u64,
 }
 
 impl Link {

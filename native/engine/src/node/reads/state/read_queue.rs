@@ -6,6 +6,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::READS_MAX;
+use quorate_raft::consensus::network::AwaitedCommit;
 use quorate_session::session::Consistency;
 use quorate_store::kv::Counting;
 use quorate_store::kv::op::{Read, open_envelope};
@@ -65,6 +66,8 @@ pub struct ReadQueue {
     askers: Mutex<Vec<Asker>>,
     asked: Notify,
     lease: Mutex<Option<LeaderLease>>,
+    /// On the leader: what the followers' reads are waiting for.
+    pub awaited_commit: AwaitedCommit,
     /// Set by the reading thread once it has found the store loaded.
     pub started: AtomicBool,
 }
