@@ -65,7 +65,7 @@ pub const PEERS_MAX: usize = 1_024;
 pub const APPENDS_IN_FLIGHT_MAX: usize = 256;
 /// Bytes of entries in one append request on the wire; a single larger entry is sent alone.
 pub const APPEND_BYTES_MAX: usize = 16 << 20;
-/// Bytes of recent log entries kept in memory for replication.
+/// Bytes of recent log entries kept in memory for replication. Small entries take only a quarter of that.
 pub const LOG_CACHE_BYTES: usize = 32 << 20;
 /// Operations that wait for the log's writer. Their size is limited by what openraft has in flight.
 pub const LOG_QUEUE_OPERATIONS: usize = 4_096;

@@ -15,8 +15,8 @@ use super::error::Failure;
 
 /// The smallest budget that is accepted.
 pub const BUDGET_BYTES_MIN: u64 = 96 << 20;
-/// The tables for histograms that sled and openraft allocate once in each process, although neither uses them.
-const FIXED_BYTES: usize = 52 << 20;
+/// What the libraries allocate once in each process. Most of it is sled's unused histograms.
+const FIXED_BYTES: usize = 24 << 20;
 
 /// The pool of the storage engines' caches.
 #[doc(hidden)]

@@ -20,6 +20,11 @@ use super::marks::Marks;
 use super::record;
 use crate::raft_types::{Entry, LogId, TypeConfig, Vote};
 
+/// A healthy follower is behind by fewer entries than this, so they may take the whole cache if they are large.
+const REPLICATING_ENTRIES: usize = 256;
+/// Older entries only spare a lagging follower some reads from the disk. They stay within this fraction of the cache.
+const OLDER_ENTRIES_SHARE: usize = 4;
+
 /// One operation for the writer to make durable.
 pub(super) enum Operation {
     Append { records: Vec<eraftpb::Entry>, tail: LogId, done: IOFlushed<TypeConfig> },
@@ -163,11 +168,14 @@ impl State {
     /// Records that `operations` more are in the files: their entries may leave memory.
     pub fn finished(&mut self, operations: u64) {
         self.finished += operations;
-        while self.cache_bytes > self.cache_bytes_max
-            && self.cache.front().is_some_and(|cached| cached.operation <= self.finished)
-        {
+        while self.cache_is_too_large() && self.cache.front().is_some_and(|cached| cached.operation <= self.finished) {
             self.cache_bytes -= self.cache.pop_front().map_or(0, |cached| cached.bytes);
         }
+    }
+
+    fn cache_is_too_large(&self) -> bool {
+        let share = if self.cache.len() > REPLICATING_ENTRIES { OLDER_ENTRIES_SHARE } else { 1 };
+        self.cache_bytes > self.cache_bytes_max / share
     }
 
     /// The newest committed position, if the files hold exactly that entry once `operations` more are written and the

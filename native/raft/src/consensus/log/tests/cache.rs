@@ -168,3 +168,18 @@ async fn entries_that_are_purged_while_being_read_are_no_damage() {
     soon(reading).await.unwrap();
     assert_eq!(store.health(), None);
 }
+
+#[test]
+fn small_entries_take_a_quarter_of_the_cache_and_large_ones_all_of_it() {
+    let cached_kib = |entry_bytes: usize| {
+        let mut state = super::super::state::State::default();
+        state.limit_cache(4 << 20);
+        let count = ((16 << 20) / entry_bytes) as u64;
+        state.append((0..count).map(|index| entry(1, index, entry_bytes)).collect()).unwrap();
+        state.finished(1);
+        let on_disk = state.plan(0, count, usize::MAX).cold.unwrap().1;
+        (count - on_disk) as usize * entry_bytes / 1024
+    };
+    assert!((900..=1_024).contains(&cached_kib(1 << 10)), "{}", cached_kib(1 << 10));
+    assert!((3_900..=4_096).contains(&cached_kib(64 << 10)), "{}", cached_kib(64 << 10));
+}
