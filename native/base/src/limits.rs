@@ -160,12 +160,12 @@ pub const KEPT_DATABASES_MAX: usize = 8;
 pub const SEALED_BYTES_MAX: u64 = 1 << 30;
 /// Changed keys that the key-value store collects in memory before it writes them to sled; as many again may be in
 /// the process of being written. At the limit, applying waits.
-pub const UNWRITTEN_KEYS_MAX: usize = 196_608;
+pub const UNWRITTEN_KEYS_MAX: usize = 393_216;
 /// Bytes of such changes, including overhead; one call may exceed it.
 pub const UNWRITTEN_BYTES_MAX: usize = 16 << 20;
 /// The same for small entries, if the memory budget and the disk allow. The more of them are collected, the more are
 /// overwritten before they are stored, and the more share a page.
-pub const UNWRITTEN_SMALL_BYTES_MAX: usize = 48 << 20;
+pub const UNWRITTEN_SMALL_BYTES_MAX: usize = 96 << 20;
 /// Bytes of blocks that fjall keeps in its cache.
 pub const FJALL_CACHE_BYTES: u64 = 64 << 20;
 /// Bytes of changes that fjall collects in memory before it writes them as a table.

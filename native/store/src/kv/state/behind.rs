@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, MappedMutexGuard, Mutex, MutexGuard};
 use quorate_base::error::{Code, Failure};
-use quorate_base::limits::{COMPACTION_REQUESTS_MAX, UNWRITTEN_SMALL_BYTES_MAX};
+use quorate_base::limits::COMPACTION_REQUESTS_MAX;
 use quorate_base::machine::Alarm;
 use quorate_base::runtime::free_space::VolumeSpace;
 use quorate_base::runtime::panics::{self, Panic};
@@ -481,7 +481,7 @@ impl Behind {
             self.news.notify_all();
             return Ok(false);
         };
-        self.size_layers(room);
+        self.size_layers(store, room);
         store.write(&layer.changes(), &layer.meta, &mut |took, changes| {
             layer.note_written(changes);
             self.shared.parts_written.fetch_add(1, Ordering::Relaxed);
@@ -494,8 +494,8 @@ impl Behind {
     }
 
     /// Layers are large only while the disk has plenty of `room`. Stores that share a node share that size.
-    fn size_layers(&self, room: Option<VolumeSpace>) {
-        let bytes = room.map_or(u64::MAX, |room| room.free / ROOM_SHARE).min(UNWRITTEN_SMALL_BYTES_MAX as u64);
+    fn size_layers(&self, store: &Store, room: Option<VolumeSpace>) {
+        let bytes = room.map_or(u64::MAX, |room| room.free / ROOM_SHARE).min(store.layer_bytes() as u64);
         self.shared.visible.write().layers.allow((bytes / self.shared.shares()) as usize);
     }
 

@@ -287,13 +287,13 @@ mod tests {
             layers.fresh.bytes >> 20
         };
         layers.allow(usize::MAX);
-        assert_eq!(fill_up(&mut layers), 48);
+        assert_eq!(fill_up(&mut layers), 96);
         let sealed = layers.seal().unwrap();
         assert_eq!(fill_up(&mut layers), 16);
         sealed.note_written(sealed.slots.len() / 2);
-        assert_eq!(fill_up(&mut layers), 32);
+        assert_eq!(fill_up(&mut layers), 56);
         layers.settle(&sealed);
-        assert_eq!(fill_up(&mut layers), 48);
+        assert_eq!(fill_up(&mut layers), 96);
     }
 
     #[test]

@@ -48,6 +48,9 @@ pub trait Engine: Send {
     /// engine calls `pause` after each part.
     fn write(&mut self, changes: &[Change], meta: &Meta, pause: Pause) -> Result<(), Failure>;
 
+    /// How much memory a layer of small entries is worth to this engine.
+    fn layer_bytes(&self) -> usize;
+
     /// Adds `changes` to a store that is being built, which is discarded after a crash.
     fn load(&mut self, changes: &[Change]) -> Result<(), Failure>;
 

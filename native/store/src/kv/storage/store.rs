@@ -95,6 +95,11 @@ impl Store {
         quorate_base::datadir::bytes_in(&self.current.location().root)
     }
 
+    /// See [`super::interface::Engine::layer_bytes`].
+    pub fn layer_bytes(&self) -> usize {
+        self.current.engine.layer_bytes()
+    }
+
     /// See [`super::interface::Engine::write`].
     pub fn write(&mut self, changes: &[Change], meta: &Meta, pause: Pause) -> Result<(), Failure> {
         if let Some(Ok(rewrite)) = &mut self.rewrite

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use fjall::{AbstractTree, PersistMode};
 use quorate_base::error::{Code, Failure};
+use quorate_base::limits::UNWRITTEN_SMALL_BYTES_MAX;
 
 use super::files::{self, L0_TABLES, Memory, failure};
 use super::reader::Tree;
@@ -97,6 +98,11 @@ impl Engine for Fjall {
             integrity::mark(&mut batch, records, meta.batches);
             batch.commit()
         })
+    }
+
+    /// fjall only appends a layer, so a larger one would gain little, and its memtable holds another copy.
+    fn layer_bytes(&self) -> usize {
+        UNWRITTEN_SMALL_BYTES_MAX / 2
     }
 
     fn load(&mut self, changes: &[Change]) -> Result<(), Failure> {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use quorate_base::error::{Code, Failure};
+use quorate_base::limits::UNWRITTEN_SMALL_BYTES_MAX;
 use quorate_base::runtime::platform::{open_to_sync, sync_dir};
 
 use super::cache::Cache;
@@ -67,6 +68,11 @@ impl Engine for Sled {
         self.end_layer(meta)?;
         // Enough to keep up with overwrites, but a mass deletion must not hold up the next layer for long.
         self.reclaim(bytes as u64 + 2 * FILE_BYTES)
+    }
+
+    /// Beyond its cache, sled reads a page for each that a layer changes, so larger layers cost less per change.
+    fn layer_bytes(&self) -> usize {
+        UNWRITTEN_SMALL_BYTES_MAX
     }
 
     fn load(&mut self, changes: &[Change]) -> Result<(), Failure> {
