@@ -180,10 +180,16 @@
     (str "History on " (safe-line name) ": since revision " oldest-revision ", "
          (time-and-age (+ (long oldest-ms) 999)) (when (false? exportable) ", but no room to export it") ".")))
 
+(defn- storage-lines
+  "One line for each advice about the storage engine, however many servers give it."
+  [members]
+  (for [[advice all] (dissoc (group-by (comp :advice :storage :status) members) nil)]
+    (str "\n" (safe-line (str/join ", " (map :name all))) ": " (safe-line advice))))
+
 (defn cluster
-  "[[members]], and the zones, partitions, unconfigured logs, history and last backup if there are any."
+  "[[members]], and the advice, zones, partitions, unconfigured logs, history and last backup if there are any."
   [{:keys [zones partitions split unsplittable unconfigured-logs last-backup-ms] :as content}]
-  (cond-> (members content)
+  (cond-> (concat (members content) (storage-lines (:members content)))
     last-backup-ms    (concat [(str "\nLast backup: " (time-and-age last-backup-ms) ".")])
     :always           (concat (some->> (seq (history-lines (:members content))) (cons "")))
     zones             (concat (zone-lines zones))

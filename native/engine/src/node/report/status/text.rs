@@ -8,6 +8,7 @@ use quorate_session::partitions::{ZoneStatus, hex};
 use quorate_store::kv::Usage;
 
 use super::types::{ClientPortStatus, MachineVersionStatus, MemberStatus, PlacedPartition, Status};
+use crate::node::report::usage::storage_advice;
 use crate::partitions::SplitStatus;
 
 impl fmt::Display for Status {
@@ -241,6 +242,7 @@ fn storage(usage: Usage) -> Edn {
         .raw("disk-bytes", usage.disk_bytes)
         .raw("compactions", usage.compactions)
         .map_or_nil("compaction", compaction)
+        .with(storage_advice(&usage), |edn, advice| edn.text("advice", advice))
 }
 
 #[cfg(test)]
