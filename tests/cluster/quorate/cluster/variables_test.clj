@@ -91,7 +91,7 @@
 (defn- rows
   "For each variable: a `:value`, other variables to set `:with` it, and whether a server `:shows?` its effect. It must
   not show that without the variable, which is checked unless that would only wait: `:waits?`. That server also gets
-  the variables in `:off`. `:alone?` servers may have no quorum."
+  the variables in `:off`. `:alone?` servers may have no quorum if they have a CLUSTER."
   [{:keys [folder port peer nobody tls other-tls]}]
   (let [secure   {"TLS_CERT" (:cert tls), "TLS_KEY" (:key tls), "TLS_CA" (:ca tls)}
         deserted {"CLUSTER" nobody}]
@@ -103,7 +103,8 @@
      "CLIENT_PORT"   {:value port, :shows? (fn [_] (listens? "127.0.0.1" port))}
      "CLIENT_LISTEN" {:value "127.0.0.2", :with {"CLIENT_PORT" port}, :shows? (fn [_] (listens? "127.0.0.2" port))}
      "DATA_DIR"      {:value (str folder "/chosen"), :shows? (fn [_] (seq (.list (io/file folder "chosen"))))}
-     "CLUSTER"       {:value nobody, :alone? true, :shows? #(= 503 (api/status % "GET /_health"))}
+     "CLUSTER"       {:value nobody, :alone? true
+                      :shows? #(and (= 503 (api/status % "GET /_health")) (nil? (:leader (status %))))}
      "JOIN"          {:value "true", :with deserted, :alone? true, :shows? (refused #"none of .* answered")}
      "READ_REPLICA"  {:value "true", :with {"CLUSTER" peer}, :off deserted, :alone? true
                       :shows? #(and (:running %) (some (every-pred :read-replica (comp not :voter))
@@ -193,7 +194,7 @@
                           {:running (main/start (config-of env)), :url (str "http://127.0.0.1:" (env "PORT"))
                            :engine  @engine})
                         (catch ExceptionInfo e {:refusal (ex-message e)}))]
-    (try (when (and (:running server) (not alone?))
+    (try (when (and (:running server) (not (and alone? (env "CLUSTER"))))
            (is (eventually #(let [{:keys [leader partitions]} (status server)]
                               (and leader (every? :leader partitions))))))
          (f server)
