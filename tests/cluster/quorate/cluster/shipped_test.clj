@@ -87,6 +87,31 @@
         (.setLastModified (io/file folder "lib/quorate-server.jar") 1000000)
         (is (shared?) "a replaced jar gets a new archive")))))
 
+(deftest the-launchers-jvm-options-yield-to-the-users
+  (nodes/with-folder
+    (fn [folder]
+      (archive! folder)
+      (let [file     (doto (io/file folder "options") (spit "-XX:+UseParallelGC -Xms64m"))
+            ;; The flags that the JVM ends up with.
+            flags    (fn [variable options & command]
+                       (let [printing (str variable "=" options " -XX:+PrintCommandLineFlags")
+                             result   (apply shell/sh "env" "-u" "JAVA_TOOL_OPTIONS" "QUORATE_CACHE=" printing
+                                             (str folder "/bin/quorate") command)]
+                         (is (= 0 (:exit result)) (pr-str printing result))
+                         (set (re-seq #"(?<=-XX:)\S+" (str (:out result) (:err result))))))
+            gradual  "G1ExpandByPercentOfAvailable=0"
+            heap     #(str "InitialHeapSize=" (* % 1024 1024))
+            serving  #(flags %1 %2 "serve" "--help")]
+        (is (every? (serving "JAVA_OPTS" "-Xmx256m") [gradual (heap 32)]))
+        (is (every? (serving "JAVA_TOOL_OPTIONS" "-Xms64m") [gradual (heap 64)]))
+        (doseq [[variable options size] [["JAVA_OPTS" "-XX:+UseParallelGC" 32]
+                                         ["JAVA_TOOL_OPTIONS" "-XX:+UseParallelGC -Xms64m" 64]
+                                         ["JDK_JAVA_OPTIONS" (str "@" file) 64]
+                                         ["_JAVA_OPTIONS" "-XX:+UseParallelGC" 32]]
+                :let [found (serving variable options)]]
+          (is (and (every? found ["+UseParallelGC" (heap size)]) (not (found gradual))) (pr-str variable found)))
+        (is ((flags "JAVA_TOOL_OPTIONS" "-XX:+UseG1GC" "version") "+UseG1GC") "a client command")))))
+
 (deftest systemd-accepts-the-unit
   (nodes/with-folder
     (fn [folder]
