@@ -358,8 +358,8 @@
       :fsync                                {:count :entries :bytes :last-us :mean-us :max-us :recent-us :pending-us}
       :voters :failure-tolerance            the number of voters, and how many more may fail (nil on a follower)
       :zone :zones                          with zones: its own; {:survives? :critical :advice :voters [{:name :zone}]}
-      :storage                              of a store: {:engine :keys :data-bytes :disk-bytes :compactions :compaction},
-                                            and :advice once another engine would be faster
+      :storage                              of a store: {:engine :keys :data-bytes :disk-bytes :compactions :compaction}
+                                            and, in it, :advice once another engine would be faster
       :disk                                 {:free-bytes :total-bytes} of the data directory's file system
       :certificates                         with TLS: [{:kind :file :expires-ms :expiring} ...]
       :last-backup-ms                       when the cluster's last backup was taken, if it has one

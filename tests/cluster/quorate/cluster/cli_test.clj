@@ -112,6 +112,11 @@
                                            {:name server, :url "u", :reachable true, :status status})})]
     (is (= ["VOTES" "yes" "no" "-"] (map #(nth (str/split % #" +") 3) lines)))))
 
+(deftest the-status-gives-each-advice-about-storage-once
+  (let [member (fn [server advice] {:name server, :reachable true, :status {:storage {:advice advice}}})
+        lines  (tables/cluster {:members [(member "a" "Switch.") (member "b" nil) (member "c" "Switch.")]})]
+    (is (= ["\na, c: Switch."] (drop 4 lines)))))
+
 (deftest commands-do-what-the-help-says-and-their-status-tells-how-it-went
   (nodes/with-folder
     (fn [folder]

@@ -6,7 +6,7 @@ use crate::Storage;
 use crate::node::core::Core;
 
 /// From this size on, fjall is clearly faster than sled in `make bench PARTS=sizes`.
-const FJALL_WINS_KEYS: u64 = 500_000;
+const FJALL_WINS_KEYS: u64 = 300_000;
 
 /// The sum over the store's local replicas. `None` for other machines, and for a partition, which its root includes.
 pub fn usage(core: &Core) -> Option<Usage> {
@@ -19,8 +19,8 @@ pub fn usage(core: &Core) -> Option<Usage> {
 /// What to tell the operator of a store that has outgrown its storage engine. It is no problem, and raises no alert.
 pub fn storage_advice(usage: &Usage) -> Option<&'static str> {
     (usage.storage == Storage::Sled && usage.keys >= FJALL_WINS_KEYS).then_some(
-        "With this many keys, the fjall storage engine is faster than sled. To switch, restart one server at a time with \
-         QUORATE_STORAGE=fjall or :storage :fjall; see docs/storage.md.",
+        "With this many keys, the fjall storage engine is faster than sled. To switch, restart one server at a time \
+         with QUORATE_STORAGE=fjall or :storage :fjall; see docs/storage.md.",
     )
 }
 
