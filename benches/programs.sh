@@ -42,3 +42,12 @@ build_release() {
     [ -n "$release_classpath" ] || release_classpath=$(cd "$old" &&
         CARGO_TARGET_DIR=$old/target QUORATE_LIBRARY=$release_library lein server-classes | tail -n 1)
 }
+
+# Builds the release that bench.launcher compares with, unless the variables name its library and class path.
+build_baseline() {
+    local release=0.5.0
+    build_release $release "${QUORATE_RELEASED_LIBRARY:-}" "${QUORATE_RELEASED_CLASSPATH:-}"
+    export QUORATE_RELEASED_LIBRARY=$release_library QUORATE_RELEASED_CLASSPATH=$release_classpath
+    export QUORATE_RELEASED_SCRIPT=$PWD/target/quorate-$release.sh
+    git show "$(commit_of $release):bin/quorate" >"$QUORATE_RELEASED_SCRIPT"
+}

@@ -31,7 +31,4 @@ if measured valkey && [ -z "${VALKEY_SERVER:-}" ]; then
     }
 fi
 
-if measured 0.4.0; then
-    build_release 0.4.0 "${QUORATE_RELEASED_LIBRARY:-}" "${QUORATE_RELEASED_CLASSPATH:-}"
-    export QUORATE_RELEASED_LIBRARY=$release_library QUORATE_RELEASED_CLASSPATH=$release_classpath
-fi
+! measured 0.5.0 || build_baseline

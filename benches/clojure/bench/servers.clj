@@ -2,6 +2,7 @@
   "Runs the standalone servers of Quorate, etcd, NATS or Valkey on loopback. Each syncs a write before it acknowledges
   it."
   (:require [bench.harness :as harness]
+            [bench.launcher :as launcher]
             [bench.process :as process]
             [clojure.java.io :as io]
             [clojure.string :as str])
@@ -33,7 +34,8 @@
   (str "http://" (:host server "127.0.0.1") ":" (port-key server)))
 
 (defn- quorate-command [{:keys [dir host client http jvm build launcher] :as server} all]
-  (concat (process/java jvm build) ["quorate.cli.Main" "serve" "--port" http "--client-port" client "--data-dir" dir]
+  (concat (launcher/command (or build (launcher/this-build)) jvm)
+          ["serve" "--port" http "--client-port" client "--data-dir" dir]
           (when launcher ["--host" host])
           (when (next all) ["--cluster" (str/join "," (map #(url :http %) (remove #{server} all)))])))
 
@@ -129,7 +131,7 @@
 (defn start!
   "Starts `size` servers of `system`, with additional `arguments`, and waits for their leader. Returns the processes,
   each with its `:dir`, its `:client` port and that `:address`, and for Quorate its `:http` port. Servers of Quorate and
-  etcd can run on `hosts` from `bench.outages.hosts`. `build` has the `:classpath` and `:library` of another Quorate."
+  etcd can run on `hosts` from `bench.outages.hosts`. `build` is another Quorate, as in `bench.launcher`."
   [system & {:keys [size environment jvm build arguments hosts], :or {size 3, jvm process/heap}}]
   (let [[command role] (systems system)
         parent (harness/temporary-directory)

@@ -27,7 +27,9 @@
   (doto (SocketChannel/open (InetSocketAddress. "127.0.0.1" (int http)))
     (.write (ByteBuffer/wrap (.getBytes request)))))
 
-(defn- await-answers [channels]
+(defn await-answers
+  "Waits until each of `channels` has something to read."
+  [channels]
   (with-open [selector (Selector/open)]
     (doseq [^SocketChannel channel channels]
       (.configureBlocking channel false)
@@ -43,6 +45,18 @@
           (.selectNow selector)
           (recur (- left n)))))))
 
+(defn start-waiting
+  "`n` connections that wait for the next [[change!]]."
+  [server n]
+  (let [revision (second (re-find #"\"next\":(\d+)" (slurp (str "http://127.0.0.1:" (:http server) "/_changes"))))
+        request  (str "GET /_changes?prefix=watched&wait=20&after=" revision " HTTP/1.1\r\nHost: localhost\r\n\r\n")]
+    (vec (repeatedly n #(connect server request)))))
+
+(defn change! [server]
+  (let [request "PUT /watched HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nv"]
+    (with-open [^SocketChannel channel (connect server request)]
+      (await-answers [channel]))))
+
 (defn measure! [{:keys [idle watchers]}]
   (let [[server] (servers/start! :quorate :size 1, :jvm ["-Xmx1g"]
                                  :environment {"HTTP_CONNECTIONS" (* 2 (max idle watchers)), "HTTP_IDLE_MS" 600000})]
@@ -51,11 +65,9 @@
     (let [connections (vec (repeatedly idle #(connect server "")))]
       (memory! server (str idle " idle connections"))
       (run! #(.close ^SocketChannel %) connections))
-    (let [revision (second (re-find #"\"next\":(\d+)" (slurp (str "http://127.0.0.1:" (:http server) "/_changes"))))
-          request  (str "GET /_changes?prefix=watched&wait=20&after=" revision " HTTP/1.1\r\nHost: localhost\r\n\r\n")
-          clients  (vec (repeatedly watchers #(connect server request)))]
+    (let [clients (start-waiting server watchers)]
       (Thread/sleep 3000)
       (memory! server (str watchers " waiting clients"))
-      (await-answers [(connect server "PUT /watched HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nv")])
+      (change! server)
       (harness/row! {:system "quorate http", :variant (str "a change reaches " watchers " clients")
                      :seconds (harness/seconds #(await-answers clients))}))))

@@ -32,6 +32,7 @@ type queue interface {
 
 const (
 	backlogPerWorker = 4
+	mixedPuts        = 5  // percent of the mixed workload
 	bucketsPerE      = 50 // latency resolution: 2%
 )
 
@@ -104,7 +105,7 @@ func run(ctx context.Context, clients []store, workload string, n, keyCount int)
 		}
 		for workload != "fill" && ctx.Err() == nil {
 			i, began := rand.IntN(keyCount), time.Since(epoch)
-			if workload != "get" {
+			if workload != "get" && (workload != "mixed" || rand.IntN(100) < mixedPuts) {
 				s.put(key(i), payload(i))
 			} else if !bytes.Equal(s.get(key(i)), payload(i)) {
 				log.Fatal("Wrong value for ", key(i))

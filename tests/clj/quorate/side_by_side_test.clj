@@ -7,7 +7,8 @@
            (java.util Arrays Random)))
 
 ;; The benchmarks are not on the class path of the tests.
-(doseq [file ["harness" "side_by_side/figures" "side_by_side/link" "side_by_side/plot" "side_by_side/publish"]
+(doseq [file ["harness" "side_by_side/figures" "side_by_side/link" "side_by_side/plot" "side_by_side/size_plot"
+              "side_by_side/publish"]
         :let [namespace (symbol (str "bench." (str/escape file {\/ \., \_ \-})))]]
   (load-file (str "benches/clojure/bench/" file ".clj"))
   (dosync (alter @#'clojure.core/*loaded-libs* conj namespace)))
@@ -15,6 +16,7 @@
 (alias 'harness 'bench.harness)
 (alias 'figures 'bench.side-by-side.figures)
 (alias 'link 'bench.side-by-side.link)
+(alias 'size-plot 'bench.side-by-side.size-plot)
 (alias 'publish 'bench.side-by-side.publish)
 
 (defn- row [system variant round rate & {:as others}]
@@ -40,9 +42,27 @@
                                         (row "valkey" "put-64" 1 22000, :more {:server_mib 42})
                                         (row "quorate" "jobs-8" 1 900)
                                         (row "nats" "jobs-8" 1 800)]))]
-    (is (table "| Puts, 64 in flight | 21,000 (2.50) |  |  | **22,000** (2.50) |"))
-    (is (table "| Jobs, 8 workers | **900** (2.50) |  | 800 (2.50) |  |"))
-    (is (table "| A server's memory | 340 MiB |  |  | **42** MiB |"))))
+    (is (table "| Puts, 64 in flight | 21,000 (2.50) |  |  |  | **22,000** (2.50) |"))
+    (is (table "| Jobs, 8 workers | **900** (2.50) |  |  | 800 (2.50) |  |"))
+    (is (table "| A server's memory | 340 MiB |  |  |  | **42** MiB |"))))
+
+(deftest new-entry-is-compared-for-each-load
+  (let [rows [(row "quorate clojure" "bytes" 1 900, :n 1) (row "quorate clojure" "bytes" 1 66000, :n 64)
+              (row "quorate clojure" "edn" 1 800, :n 1) (row "quorate clojure" "edn" 1 30000, :n 64)
+              (row "MicroRaft" "bytes" 1 1000, :n 1) (row "MicroRaft" "bytes" 1 60000, :n 64)]
+        has? (fn [text start] (some #(str/starts-with? % start) (lines text)))]
+    (is (has? (figures/new-entry-headline rows) "| `new-entry`, bytes | 900 / **66,000** | **1,000** / 60,000 |"))
+    (is (has? (figures/new-entry-headline rows) "| `new-entry`, EDN maps | 800 / 30,000 | bytes only |"))
+    (is (has? (figures/new-entry-ratios rows) "| MicroRaft, with bytes | 0.90 | 1.10 |"))
+    (is (has? (figures/new-entry-ratios rows) "| MicroRaft, with EDN maps | 0.80 | 0.50 |"))))
+
+(deftest each-size-has-a-line-and-a-point-for-each-engine
+  (let [rows (for [[size sled fjall] [[10000 500 400] [1000000 100 300]]
+                   [system rate]     {"quorate" sled, "fjall" fjall}]
+               (row system "put-1024" 1 rate, :more {:keys size, :server_mib 7}))]
+    (is (= ["| 10,000 | 500 | 400 |  |  | 7 | 7 |" "| 1,000,000 | 100 | 300 |  |  | 7 | 7 |"]
+           (drop 2 (str/split-lines (figures/sizes-table rows)))))
+    (is (= ["0,0 360,176" "0,44 360,88"] (map second (re-seq #"points=\"([^\"]+)" (size-plot/svg rows)))))))
 
 (deftest the-docs-have-a-place-for-each-table
   (doseq [[file section] [["README.md" "headline"] ["docs/benchmark-results.md" "ratios"]

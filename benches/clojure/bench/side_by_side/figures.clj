@@ -5,26 +5,37 @@
 
 (def titles
   "The cases, in the order of the tables."
-  (array-map "put-1"      "Puts, 1 in flight"
-             "put-64"     "Puts, 64 in flight"
-             "put-1024"   "Puts, 1,024 in flight"
-             "threads-64" "Puts, 64 blocking threads"
-             "clients-64" "Puts, 64 separate clients"
-             "far-put-1"  "Puts, 1 thread, 20 ms away"
-             "far-put-16" "Puts, 16 threads, 20 ms away"
-             "million"    "Puts, 1,024 in flight, a million keys"
-             "get-64"     "Gets, 64 in flight"
-             "jobs-8"     "Jobs, 8 workers"
-             "jobs-64"    "Jobs, 64 workers"
-             "far-jobs-8" "Jobs, 8 workers, 20 ms away"))
+  (array-map "put-1"          "Puts, 1 in flight"
+             "put-64"         "Puts, 64 in flight"
+             "put-1024"       "Puts, 1,024 in flight"
+             "threads-64"     "Puts, 64 blocking threads"
+             "clients-64"     "Puts, 64 separate clients"
+             "far-put-1"      "Puts, 1 thread, 20 ms away"
+             "far-put-16"     "Puts, 16 threads, 20 ms away"
+             "get-64"         "Gets, 64 in flight"
+             "mixed-64"       "95% gets, 64 in flight"
+             "jobs-8"         "Jobs, 8 workers"
+             "jobs-64"        "Jobs, 64 workers"
+             "far-jobs-8"     "Jobs, 8 workers, 20 ms away"
+             "small-put-64"   "Puts, a tenth of the keys"
+             "small-get-64"   "Gets, a tenth of the keys"
+             "small-mixed-64" "95% gets, a tenth of the keys"))
 
-(def headline-cases (remove #{"threads-64" "far-put-1" "million"} (keys titles)))
+(def headline-cases
+  (remove #(or (#{"threads-64" "far-put-1"} %) (str/starts-with? % "small-")) (keys titles)))
 
-(def headline-systems ["quorate" "etcd" "nats" "valkey"])
+(def size-cases "Those that `bench.sizes` measures." ["put-1024" "mixed-64"])
+
+(def storage-systems ["quorate" "fjall"])
+
+(def headline-systems (conj storage-systems "etcd" "nats" "valkey"))
 
 (def system-titles
-  (array-map "quorate" "Quorate", "etcd" "etcd", "nats" "NATS", "valkey" "Valkey", "0.4.0" "Quorate 0.4.0"
-             "4-partitions" "Quorate, 4 partitions", "fjall" "Quorate, fjall"))
+  (array-map "quorate" "Quorate, sled", "fjall" "Quorate, fjall", "etcd" "etcd", "nats" "NATS", "valkey" "Valkey"
+             "0.5.0" "Quorate 0.5.0", "4-partitions" "Quorate, 4 partitions"
+             "0.5.0-4-partitions" "Quorate 0.5.0, 4 partitions"))
+
+(def libraries "The columns for `bench.new-entry`." ["quorate clojure" "MicroRaft" "Aeron Cluster" "SOFAJRaft"])
 
 (defn spread
   "The `:median`, `:least` and `:most` of `values`; nil without any."
@@ -57,8 +68,8 @@
   ([title variant other f]
    {:title title, :of [["quorate" variant] [other variant]], :value #(/ (f %1) (f %2))}))
 
-(defn- partitioned [title variant]
-  (assoc (versus title variant nil) :of [["4-partitions" variant] ["quorate" variant]]))
+(defn- between [title variant system other]
+  (assoc (versus title variant other) :of [[system variant] [other variant]]))
 
 (def ^:private comparisons
   [(versus "Puts ÷ etcd, 16 threads, 20 ms away" "far-put-16" "etcd")
@@ -71,12 +82,19 @@
    (versus "Puts ÷ pipelined Valkey, 1,024 in flight" "put-1024" "valkey")
    (versus "Puts ÷ etcd, 64 in flight" "put-64" "etcd")
    (versus "Linearizable gets ÷ etcd, 64 in flight" "get-64" "etcd")
-   (versus "Puts ÷ 0.4.0, 64 in flight" "put-64" "0.4.0")
-   (versus "Puts ÷ 0.4.0, a million keys" "million" "0.4.0")
-   (versus "A server's memory ÷ 0.4.0's" "put-64" "0.4.0" server-mib)
-   (versus "A server's memory ÷ 0.4.0's, a million keys" "million" "0.4.0" server-mib)
-   (partitioned "Puts, four partitions ÷ one log, 64 in flight" "put-64")
-   (partitioned "Gets, four partitions ÷ one log, 64 in flight" "get-64")])
+   (versus "95% gets ÷ etcd, 64 in flight" "mixed-64" "etcd")
+   (between "Puts, fjall ÷ sled, 1,024 in flight" "put-1024" "fjall" "quorate")
+   (between "95% gets, fjall ÷ sled" "mixed-64" "fjall" "quorate")
+   (versus "Puts ÷ 0.5.0, 64 in flight" "put-64" "0.5.0")
+   (versus "Puts ÷ 0.5.0, 1,024 in flight" "put-1024" "0.5.0")
+   (versus "95% gets ÷ 0.5.0" "mixed-64" "0.5.0")
+   (versus "Jobs ÷ 0.5.0, 64 workers" "jobs-64" "0.5.0")
+   (versus "The servers' CPU time for a lone put ÷ 0.5.0's" "put-1" "0.5.0" (comp :server_cpu_us :more))
+   (versus "A server's memory ÷ 0.5.0's" "put-64" "0.5.0" server-mib)
+   (between "Puts, four partitions ÷ one log" "small-put-64" "4-partitions" "quorate")
+   (between "Gets, four partitions ÷ one log" "small-get-64" "4-partitions" "quorate")
+   (between "Gets on four partitions ÷ 0.5.0" "small-get-64" "4-partitions" "0.5.0-4-partitions")
+   (between "95% gets on four partitions ÷ 0.5.0" "small-mixed-64" "4-partitions" "0.5.0-4-partitions")])
 
 (defn ratios
   "The `:title` and `:value` of each ratio that the `rows` of one round allow."
@@ -96,10 +114,11 @@
   (cond-> (number median) (not= (number least) (number most)) (str " (" (number least) "–" (number most) ")")))
 
 (def ^:private guarantees
-  [["A write is synced on" "a majority" "a majority" "a majority; not the default" "2 of 3; not the default"]
-   ["Reads" "linearizable" "linearizable" "may be stale" "not checked against a failover"]
-   ["Failover" "Raft" "Raft" "Raft" "none in this setup"]
-   ["Workers prefetch jobs" "no" "" "yes" "yes"]])
+  [["A write is synced on" "a majority" "a majority" "a majority" "a majority; not the default"
+    "2 of 3; not the default"]
+   ["Reads" "linearizable" "linearizable" "linearizable" "may be stale" "not checked against a failover"]
+   ["Failover" "Raft" "Raft" "Raft" "Raft" "none in this setup"]
+   ["Workers prefetch jobs" "no" "no" "" "yes" "yes"]])
 
 (defn- compared
   "A cell for each of the headline's systems, in which the `best` median of `f` is bold."
@@ -117,7 +136,7 @@
   [rows]
   (let [title (fn [system]
                 (let [version (some #(when (= system (:system %)) (:version (:more %))) rows)]
-                  (str/trim (str (system-titles system) " " version))))]
+                  (str/trim (str (system-titles system) " " (when-not (some #{system} storage-systems) version)))))]
     (table (cons "Per second (p99 in ms)" (map title headline-systems))
            (concat (for [variant headline-cases]
                      (cons (titles variant)
@@ -145,3 +164,54 @@
            (concat [title name (with-range (of :ops_per_s)) (with-range (of p99-ms))]
                    (for [k [:server_cpu_us :client_cpu_us :server_mib :client_mib :snapshots]]
                      (number (:median (of (comp k :more)))))))))
+
+(defn- loads
+  "The numbers of entries in flight that `rows` of `bench.new-entry` have."
+  [rows]
+  (sort (set (map :n rows))))
+
+(defn new-entry-headline
+  "The README's table for the `rows` of `bench.new-entry`. The other libraries only replicate bytes."
+  [rows]
+  (let [median (fn [system variant n] (:median (figure (filter #(= n (:n %)) rows) system variant :ops_per_s)))
+        best   (fn [n] (reduce max 0 (keep #(median % "bytes" n) libraries)))
+        rate   (fn [system variant n]
+                 (let [value (median system variant n)
+                       text  (some-> value Math/rint number)]
+                   (if (= value (best n)) (str "**" text "**") text)))
+        cell   (fn [variant system]
+                 (if (median system variant (first (loads rows)))
+                   (str/join " / " (map #(rate system variant %) (loads rows)))
+                   "bytes only"))]
+    (table (list* (str "Entries per second, with " (str/join " / " (map number (loads rows))) " in flight")
+                  "Quorate" (rest libraries))
+           (for [[variant title] [["bytes" "`new-entry`, bytes"] ["edn" "`new-entry`, EDN maps"]]]
+             (cons title (map #(cell variant %) libraries))))))
+
+(defn new-entry-ratios
+  "The ratios within each round of `bench.new-entry`."
+  [rows]
+  (let [rates (into {} (map (juxt (juxt :system :variant :n :round) :ops_per_s)) rows)
+        ratio (fn [variant other n round]
+                (let [own    (rates [(first libraries) variant n round])
+                      theirs (rates [other "bytes" n round])]
+                  (when (and own theirs) (double (/ own theirs)))))]
+    (table (cons "`new-entry` ÷" (map #(str (number %) " in flight") (loads rows)))
+           (for [[variant title] [["bytes" "with bytes"] ["edn" "with EDN maps"]]
+                 other           (rest libraries)]
+             (cons (str other ", " title)
+                   (for [n (loads rows)]
+                     (some-> (spread (keep #(ratio variant other n %) (set (map :round rows)))) with-range)))))))
+
+(def size (comp :keys :more))
+
+(defn sizes-table
+  "The rates and the memory in the `rows` of `bench.sizes`, with a line for each size."
+  [rows]
+  (let [columns (concat (for [variant size-cases] [(titles variant) variant :ops_per_s])
+                        [["Server's MiB" (first size-cases) server-mib]])]
+    (table (cons "Keys" (for [[title] columns, engine ["sled" "fjall"]] (str title ": " engine)))
+           (for [[total own] (sort-by key (group-by size rows))]
+             (cons (number total)
+                   (for [[_ variant f] columns, system storage-systems]
+                     (some-> (figure own system variant f) :median Math/rint number)))))))

@@ -18,6 +18,8 @@
 
 (def ^:private poll-ms "How often to look for new snapshots." 500)
 
+(def ^:private snapshot-seconds-max 1800)
+
 (defn cpu-us
   "The CPU time of `processes`, including children that have ended, such as Valkey's rewrites."
   [processes]
@@ -41,22 +43,27 @@
         bucket (count (take-while #(< % rank) (reductions + counts)))]
     (Math/exp (/ (+ bucket 0.5) buckets-per-e))))
 
-(defn- count-new
-  "Waits for `seconds`. Returns the number of new elements that the set `(f)` has had meanwhile."
-  [f seconds]
-  (let [end    (+ (System/nanoTime) (* 1e9 seconds))
-        before (f)]
+(defn- await-window
+  "Waits for `seconds`, and then for a new one of the `(snapshots)` if there must be a `snapshot?`. Returns the number
+  of new ones."
+  [{:keys [seconds snapshot?]} snapshots]
+  (let [began  (System/nanoTime)
+        before (snapshots)]
     (loop [seen before]
-      (let [left-ms (long (/ (- end (System/nanoTime)) 1e6))]
-        (if (pos? left-ms)
-          (do (Thread/sleep (long (min poll-ms left-ms)))
-              (recur (set/union seen (f))))
-          (- (count seen) (count before)))))))
+      (let [elapsed (/ (- (System/nanoTime) began) 1e9)
+            taken   (- (count seen) (count before))
+            left-ms (long (* 1000 (- seconds elapsed)))]
+        (when (< (max seconds snapshot-seconds-max) (- elapsed 1))
+          (throw (ex-info (str "No snapshot was taken in " snapshot-seconds-max " seconds.") {})))
+        (if (or (pos? left-ms) (and snapshot? (zero? taken)))
+          (do (Thread/sleep (long (if (pos? left-ms) (min poll-ms left-ms) poll-ms)))
+              (recur (set/union seen (snapshots))))
+          taken)))))
 
-(defn- window [client cluster seconds snapshots]
+(defn- observe [client cluster window snapshots]
   (let [sample             (fn [] [(process/ask! client "read") (System/nanoTime) (cpu-us cluster) (cpu-us [client])])
         [_ & before]       (sample)
-        taken              (count-new snapshots seconds)
+        taken              (await-window window snapshots)
         [counts & after]   (sample)
         [nanos theirs own] (map - after before)
         total              (reduce + counts)
@@ -69,12 +76,12 @@
                :server_mib    (apply max (map resident cluster)), :client_mib (resident client)}}))
 
 (defn measure!
-  "Runs `load` on `cluster` for `seconds`, and returns the figures of a row. `(snapshots)` lists those of a server."
-  [client load cluster seconds snapshots]
+  "Runs `load` on `cluster` for the `:lead-in-seconds` of `window`. Then measures it for its `:seconds`, and for longer
+  if they have yet to include a `:snapshot?`. Returns the figures of a row. `(snapshots)` lists those of a server."
+  [client load cluster window snapshots]
   (start! client load)
-  ;; Over the delayed link, a pool needs several round trips to open its connections.
-  (Thread/sleep (if (:far? load) 1000 500))
-  (let [row (harness/with-noise #(window client cluster seconds snapshots))]
+  (Thread/sleep (long (* 1000 (:lead-in-seconds window))))
+  (let [row (harness/with-noise #(observe client cluster window snapshots))]
     (process/ask! client "stop")
     (run! process/check-alive! cluster)
     row))

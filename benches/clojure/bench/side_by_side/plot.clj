@@ -3,16 +3,27 @@
   (:require [bench.side-by-side.figures :as figures]
             [clojure.string :as str]))
 
-(def ^:private colours {"quorate" "#0072b2", "etcd" "#d55e00", "nats" "#009e73", "valkey" "#cc79a7"})
+(def colours
+  {"quorate" "#0072b2", "fjall" "#56b4e9", "etcd" "#d55e00", "nats" "#009e73", "valkey" "#cc79a7"})
 
-(def ^:private panel-width 440)
-(def ^:private panel-height 112)
-(def ^:private bars-left 64)
+(def ^:private panel-width 480)
+(def ^:private panel-height 131)
+(def ^:private bars-left 100)
 (def ^:private longest-bar 215)
 
-(defn- element [tag attributes & content]
+(defn element [tag attributes & content]
   (str "<" tag (str/join (for [[k v] (sort attributes)] (str " " (name k) "=\"" v "\""))) ">"
        (str/join content) "</" tag ">"))
+
+(defn document
+  "An SVG image of `size`, with a `title` above its `panels`."
+  [size title panels]
+  (str (element "svg" (assoc size :xmlns "http://www.w3.org/2000/svg", :font-family "sans-serif", :font-size 13
+                             :viewBox (str "0 0 " (:width size) " " (:height size)), :fill "#222")
+                (element "rect" (assoc size :fill "white"))
+                (element "text" {:x 16, :y 24, :font-size 15} title)
+                (str/join (map #(str "\n" %) panels)))
+       "\n"))
 
 (defn- bar [line scale {:keys [system median least most note]}]
   (let [y (+ 24 (* 19 line))
@@ -44,10 +55,5 @@
                              ["A server's memory (less is better)"
                               (bars "put-64" figures/server-mib (constantly "MiB"))]))
         size   {:width (+ 16 (* 2 panel-width)), :height (+ 44 (* panel-height (quot (inc (count panels)) 2)))}]
-    (str (element "svg" (assoc size :xmlns "http://www.w3.org/2000/svg", :font-family "sans-serif", :font-size 13
-                               :viewBox (str "0 0 " (:width size) " " (:height size)), :fill "#222")
-                  (element "rect" (assoc size :fill "white"))
-                  (element "text" {:x 16, :y 24, :font-size 15}
-                           "Operations per second. Bars are medians, and lines span the rounds. Scales differ.")
-                  (str/join (map-indexed #(str "\n" (panel %1 %2)) panels)))
-         "\n")))
+    (document size "Operations per second. Bars are medians, and lines span the rounds. Scales differ."
+              (map-indexed panel panels))))

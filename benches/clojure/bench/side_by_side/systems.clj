@@ -1,6 +1,7 @@
 (ns bench.side-by-side.systems
   "The systems of `bench.side-by-side`: how to start their servers and their client processes."
   (:require [bench.harness :as harness]
+            [bench.launcher :as launcher]
             [bench.process :as process]
             [bench.servers :as servers]
             [clojure.java.io :as io]
@@ -9,7 +10,7 @@
 
 (set! *warn-on-reflection* true)
 
-(def names ["quorate" "0.4.0" "etcd" "nats" "valkey" "4-partitions" "fjall"])
+(def names ["quorate" "fjall" "0.5.0" "etcd" "nats" "valkey" "4-partitions" "0.5.0-4-partitions"])
 
 (def ^:private peers {"etcd" :etcd, "nats" :nats, "valkey" :valkey})
 
@@ -24,28 +25,19 @@
 (defn able? [system workload]
   (not= ["etcd" "jobs"] [system workload]))
 
-(defn longest-share
-  "The longest case as a share of `--seconds`. etcd and NATS put off no work for long, so half is enough for them."
-  [system]
-  (if (#{"etcd" "nats"} system) 1/2 1))
-
 (defn build
-  "The `:classpath` and `:library` of a Quorate; nil for the other systems."
+  "The build of a Quorate, as in `bench.launcher`; nil for the other systems."
   [system]
-  (let [released #(or (System/getenv %) (throw (ex-info (str % " is not set. Use make bench-side-by-side.") {})))]
-    (cond (peers system)     nil
-          (= "0.4.0" system) {:classpath (released "QUORATE_RELEASED_CLASSPATH")
-                              :library   (released "QUORATE_RELEASED_LIBRARY")}
-          :else              {:classpath (System/getProperty "java.class.path")
-                              :library   (System/getProperty "quorate.library")})))
+  (cond (peers system)                              nil
+        (str/starts-with? system launcher/baseline) (launcher/baseline-build)
+        :else                                       (launcher/this-build)))
 
 (defn- quorate-arguments [system total]
   (concat ["--election-timeout-ms" election-timeout-ms]
-          (case system
-            "fjall"        ["--storage" "fjall"]
-            ;; The clients' keys are k10000000 and up.
-            "4-partitions" ["--split-at" (str/join "," (for [i [1 2 3]] (str "k" (+ 10000000 (quot (* i total) 4)))))]
-            nil)))
+          (when (= "fjall" system) ["--storage" "fjall"])
+          ;; The clients' keys are k10000000 and up.
+          (when (str/ends-with? system "4-partitions")
+            ["--split-at" (str/join "," (for [i [1 2 3]] (str "k" (+ 10000000 (quot (* i total) 4)))))])))
 
 (defn start!
   "Starts three servers, for `total` keys."

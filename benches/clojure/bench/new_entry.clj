@@ -1,0 +1,13 @@
+(ns bench.new-entry
+  "The README's rows for `quorate.raft/new-entry`: `bench.peers` with only those systems and loads."
+  (:require [bench.peers :as peers]
+            [clojure.string :as str]))
+
+(def defaults
+  {:systems ["clojure" "edn" "microraft" "aeron" "jraft"], :n [1 64 1024], :rounds 3, :seconds 3, :warm-first 8
+   :turns   1})
+
+(def quick peers/quick)
+
+(defn measure! [options]
+  (peers/measure! (-> options (update :systems #(str/join "," %)) (assoc :no-syncs true))))
