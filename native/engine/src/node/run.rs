@@ -46,7 +46,6 @@ use crate::node::membership::departure::Departure;
 use crate::node::membership::{self, cluster_version, read_replica, removal_check, replica_registry, single_voter};
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::monitoring::{event_recorder, resources};
-use crate::node::partitions::replica_gets;
 use crate::node::peers::calls::Join;
 use crate::node::peers::messages::Change;
 use crate::node::peers::{Target, ids};
@@ -523,7 +522,18 @@ async fn watch_deadlines(core: Arc<Core>) {
         due.extend(core.due_in_partitions(|pending| pending.expire(now, missing)));
         core.diagnostics.events.ran_out_of_time(due.len());
         delivery::deliver(due, core.observer.as_ref());
-        replica_gets::expire(&core, now);
+        expire_at_replicas(&core, now);
+    }
+}
+
+/// A get that this server's replica has not answered in time goes to the leader. The replica's own timer is too coarse
+/// for that.
+fn expire_at_replicas(core: &Core, now: Instant) {
+    if core.requests.len() == 0 || !core.is_partitioned() {
+        return;
+    }
+    for replica in core.groups.all().iter().filter(|group| group.config.is_partition()) {
+        delivery::deliver(replica.requests.expire(now, || replica.read_timeout()), replica.observer.as_ref());
     }
 }
 

@@ -15,7 +15,7 @@ pub mod reading;
 mod rebalancer;
 mod reconciler;
 pub mod recovery;
-pub mod replica_gets;
+mod replica_gets;
 mod replicas;
 mod resolver;
 mod scan;

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use quorate_base::error::{Code, Failure};
 use quorate_base::machine::Outcome;
 use quorate_base::planted::{self, Defect};
-use quorate_session::delivery::deliver;
 use quorate_session::partitions::group_name;
 use quorate_session::pending::Reply;
 use quorate_session::requests::{APPLICATION, Effect};
@@ -126,16 +125,6 @@ fn has_recovered(core: &Core, link: &Link, replica: &Core) -> bool {
         !is_stuck && failure.at.elapsed() >= core.call_timeout()
     });
     failure.is_none()
-}
-
-/// Fails the gets that replicas have not answered in time. Their own timers are too coarse for that.
-pub fn expire(core: &Core, now: Instant) {
-    if core.requests.len() == 0 || !core.is_partitioned() {
-        return;
-    }
-    for replica in core.groups.all().iter().filter(|group| group.config.is_partition()) {
-        deliver(replica.requests.expire(now, || replica.read_timeout()), replica.observer.as_ref());
-    }
 }
 
 /// Whether the map gives this server a complete replica of `partition`, and that replica is in service.

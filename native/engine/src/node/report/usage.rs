@@ -1,8 +1,8 @@
 //! The size of a store on this server.
 
+use quorate_base::storage::Storage;
 use quorate_store::kv::Usage;
 
-use crate::Storage;
 use crate::node::core::Core;
 
 /// From this size on, fjall is clearly faster than sled in `make bench PARTS=sizes`.
