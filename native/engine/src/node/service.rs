@@ -40,6 +40,7 @@ use crate::node::machine::{AskMachine, asking};
 use crate::node::membership;
 use crate::node::membership::calls::{EndSession, MarkLearner, ProbeReadReplica, SendInvite};
 use crate::node::monitoring::snapshot_transfers;
+use crate::node::monitoring::state::problems::Problem;
 use crate::node::partition_service;
 use crate::node::partition_service::AskPartitions;
 use crate::node::peers::calls::{
@@ -280,7 +281,9 @@ async fn renew(core: &Arc<Core>, renewal: Renewal) -> Result<u64, Failure> {
 }
 
 async fn read_index(core: &Arc<Core>, request: ReadIndexRequest) -> Result<LogIndex, Failure> {
-    if !core.leads() {
+    // The map of a removed server is frozen, so its replica may lead a group that a recovery has replaced.
+    let is_removed = core.parent.upgrade().is_some_and(|server| server.problems.has(Problem::TakenOut));
+    if !core.leads() || (is_removed && core.config.is_partition()) {
         return Err(Failure::not_leader());
     }
     let policy = if request.by_lease { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };

@@ -210,17 +210,23 @@ fn a_quorum_of_the_old_group_stops_serving_when_it_reaches_the_cluster() {
             let known_leader = || fleet.node("d").partitions().remove(0).leader;
             until(|| known_leader().is_some()).await;
             let (leader, follower) = if known_leader().as_deref() == Some("d") { ("d", "e") } else { ("e", "d") };
+            let get = |name| {
+                let operation = Read::Get { key: "k".into() }.encode().into();
+                fleet.node(name).read(Consistency::Linearizable, operation, LONG / 12)
+            };
+            // Time for the follower's replica to begin answering gets itself.
+            pause(5_000).await;
 
             fleet.network.heal();
             fleet.network.separate(follower, &["a", "b", "c"]);
             if removed {
                 until(|| mentions(&fleet.node(leader).report(), "was removed")).await;
-                let get = Read::Get { key: "k".into() }.encode().into();
-                assert_refused(fleet.node(leader).read(Consistency::Linearizable, get, LONG).await, "was removed");
+                assert_refused(get(leader).await, "was removed");
                 assert_refused(put(leader, "refused").await, "was removed");
             } else {
                 until(|| fleet.dir(leader).join("former-partition-1-1").exists()).await;
             }
+            get(follower).await.unwrap_err();
             put(follower, "refused").await.unwrap_err();
             assert_eq!(fleet.get("k").await, None);
         });
