@@ -138,6 +138,10 @@ fn sample(core: &Arc<Core>) -> Result<Sample, Failure> {
 
 fn publish(core: &Core, sample: Sample) {
     let new = Assessment::new(&core.config, sample, core.space.assessment().as_ref());
+    let groups = core.groups.all();
+    for store in groups.iter().flat_map(|group| &group.reader).chain(&core.reader) {
+        store.set_disk_reserve(new.reserve_bytes);
+    }
     match new.problem(&core.config) {
         Some(problem) => core.problems.update(Problem::Space, Failure::new(Code::NoSpace, problem)),
         None => core.problems.clear(Problem::Space),

@@ -30,7 +30,7 @@ const STOP_PATIENCE: Duration = Duration::from_secs(3);
 /// So many keys take a small part of that to write.
 const QUICK_LAYER_KEYS: usize = 32_768;
 
-/// A layer grows beyond the usual size only up to this fraction of the free disk space.
+/// A layer grows beyond the usual size only up to this fraction of the free disk space outside the reserve.
 const ROOM_SHARE: u64 = 32;
 /// How often a layer that has no room on the disk is tried again.
 const ROOM_POLL: Duration = Duration::from_millis(200);
@@ -495,7 +495,9 @@ impl Behind {
 
     /// Layers are large only while the disk has plenty of `room`. Stores that share a node share that size.
     fn size_layers(&self, store: &Store, room: Option<VolumeSpace>) {
-        let bytes = room.map_or(u64::MAX, |room| room.free / ROOM_SHARE).min(store.layer_bytes() as u64);
+        let reserve = self.shared.reserve_bytes.load(Ordering::Relaxed);
+        let usable = room.map_or(u64::MAX, |room| room.free.saturating_sub(reserve));
+        let bytes = (usable / ROOM_SHARE).min(store.layer_bytes() as u64);
         self.shared.visible.write().layers.allow((bytes / self.shared.shares()) as usize);
     }
 

@@ -176,6 +176,8 @@ pub struct Shared {
     pub shares: AtomicU64,
     /// A directory on the store's disk, if its writer waits for room there.
     pub volume: OnceLock<PathBuf>,
+    /// See [`crate::kv::KvReader::set_disk_reserve`].
+    pub reserve_bytes: AtomicU64,
     /// See [`crate::kv::KvReader::lack_of_room`].
     pub lack_of_room: Mutex<Option<Failure>>,
     /// See [`crate::kv::KvReader::parts_written`].
@@ -197,6 +199,7 @@ impl Shared {
             split_usage: Mutex::default(),
             shares: shares.into(),
             volume,
+            reserve_bytes: AtomicU64::new(0),
             lack_of_room,
             parts_written: AtomicU64::new(0),
             discard,

@@ -15,7 +15,7 @@ use super::support::*;
 use crate::kv::op::{Read, Txn};
 use crate::kv::record::{META, Meta};
 use crate::kv::state::behind::Drive;
-use crate::kv::state::layers::Layer;
+use crate::kv::state::layers::{Fill, Layer};
 use crate::kv::storage::Check;
 use crate::kv::storage::Closing;
 use crate::kv::{KvMachine, KvReader};
@@ -288,6 +288,23 @@ fn closing_leaves_a_large_last_layer_to_the_log_if_the_writer_was_busy() {
     drop(behind);
     let (_machine, reader) = open(dir.path());
     assert_eq!((reader.revision(), reader.entries()), (2, 2));
+}
+
+#[test]
+fn layers_grow_only_with_the_disk_space_outside_the_reserve() {
+    let fill_with_reserve = |reserve| {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut machine, reader) = KvMachine::open_driven(dir.path(), options(), Check::Quick, Drive::ByHand).unwrap();
+        reader.wait_for_space_in(dir.path());
+        reader.set_disk_reserve(reserve);
+        put(&mut machine, 1, "first", "v");
+        machine.checkpoint().unwrap();
+        let puts = (0..UNWRITTEN_BYTES_MAX / 1_000).map(|n| Txn::put(n.to_string(), "v".repeat(900)));
+        apply(&mut machine, 2, &Vec::from_iter(puts));
+        machine.shared.visible.read().layers.fill()
+    };
+    assert_eq!(fill_with_reserve(0), Fill::Some);
+    assert_eq!(fill_with_reserve(u64::MAX), Fill::Full);
 }
 
 /// Reads wait for an unavailable store, but fail at once on a broken one, which HTTP reports as an internal error.
