@@ -110,6 +110,8 @@
                                          ["_JAVA_OPTIONS" "-XX:+UseParallelGC" 32]]
                 :let [found (serving variable options)]]
           (is (and (every? found ["+UseParallelGC" (heap size)]) (not (found gradual))) (pr-str variable found)))
+        (is ((serving "JAVA_OPTS" "-Xmx30m") (str "MaxHeapSize=" (* 30 1024 1024))))
+        (is ((flags "JAVA_TOOL_OPTIONS" "-XX:-UseG1GC" "version") "+UseSerialGC"))
         (is ((flags "JAVA_TOOL_OPTIONS" "-XX:+UseG1GC" "version") "+UseG1GC") "a client command")))))
 
 (deftest systemd-accepts-the-unit
