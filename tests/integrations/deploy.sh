@@ -32,8 +32,9 @@ deploy() {
 }
 
 # Each round sends an order and a delivery to every instance in $logs/routes. A request that fails ends the test.
+# The count of pieces begins with the pallet that was sent before.
 load() {
-    local orders=0 pieces=0 address unit size
+    local orders=0 pieces=1000 address unit size
     while [ -s "$logs/routes" ]; do
         while read -r address unit size; do
             send PUT "$address/orders/$((++orders))" '{"address":"1 Main Street"}'
@@ -80,18 +81,22 @@ deploy old-1 "$old_jar" --shop.stocktake-period=1s
 deploy old-2 "$old_jar" --shop.stocktake-period=1s
 send PUT "${url[old-1]}/products/nails" '{"name":"nails","stock":0}'
 
+# A job that only the new version can decode. Once that runs, it may win every job, since the last winner polls first.
+send POST "$queues/deliveries?format=json" '{"productId":"nails","quantity":1,"unit":"PALLET"}'
+eventually grep -qs PALLET "$logs"/old-{1,2}.log
+send POST "$queues/deliveries/pause" # Until the product is complete, since a PUT replaces its stock.
+
 # The first new instance leaves the ticks to the old ones.
 deploy new-1 "$new_jar" --shop.stocktake-period=-
 send PUT "${url[new-1]}/products/nails" '{"name":"nails","stock":0,"supplier":"Acme"}'
 send PUT "${url[old-2]}/products/nails" '{"name":"Nails","stock":0}'
+send POST "$queues/deliveries/resume"
 
 touch "$logs/rounds"
-# Waiting workers take turns, so with three deliveries in a round, the new instance could get every pallet.
-route old-1 old-2 new-1 new-1
+route old-1 old-2 new-1
 start load load
 more_load
 more_ticks
-eventually grep -qs PALLET "$logs"/old-{1,2}.log # An old instance has met a job that it cannot decode.
 route new-1
 more_load
 
