@@ -22,9 +22,9 @@ http          yes   14  bench.http
 pauses        yes    7  bench.pauses
 peers         yes   45  bench.peers
 coordination  yes   14  bench.coordination
-new-entry     no    20  bench.new-entry
-side-by-side  no   120  bench.side-by-side
-sizes         no   120  bench.sizes
+new-entry     no    40  bench.new-entry
+side-by-side  no   180  bench.side-by-side
+sizes         no   180  bench.sizes
 footprint     no    20  bench.footprint
 idle-clients  no     7  bench.idle-clients
 store         no   180  bench.store

@@ -4,10 +4,11 @@
             [clojure.string :as str]))
 
 (def defaults
-  {:systems ["clojure" "edn" "microraft" "aeron" "jraft"], :n [1 64 1024], :rounds 3, :seconds 3, :warm-first 8
-   :turns   1})
+  {:systems ["clojure" "edn" "microraft" "aeron" "jraft"], :n [1 64 1024], :rounds 3, :seconds 3, :turns 1
+   ;; Three JVMs share the cores, and the other libraries have more code to compile than Quorate.
+   :warm-first 20})
 
 (def quick peers/quick)
 
 (defn measure! [options]
-  (peers/measure! (-> options (update :systems #(str/join "," %)) (assoc :no-syncs true))))
+  (peers/measure! (update options :systems #(str/join "," %))))

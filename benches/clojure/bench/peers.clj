@@ -110,9 +110,8 @@
       (refuse! "--turns must be odd, so that one turn is the median."))
     (when (and (< 1 turns) (next chosen) (some :polls? chosen))
       (refuse! "Aeron polls while it is idle and would slow the others in their turns. Leave it out with SYSTEMS."))
-    (doseq [round (when-not only-syncs (range 1 (inc rounds)))
-            group (if (< 1 turns) [chosen] (map vector chosen))]
+    (doseq [[round group] (harness/turns (if only-syncs 0 rounds) (if (< 1 turns) [chosen] (map vector chosen)))]
       (harness/attempt! (str/join ", " (map :name group)) #(compare! group round options)))
-    (doseq [system (when-not no-syncs (remove :same-log? chosen))
+    (doseq [system (when-not no-syncs (cond->> chosen (some (comp #{"quorate"} :system) chosen) (remove :same-log?)))
             n      (if quick [1] [1 64])]
       (harness/attempt! (str (:name system) ", counting syncs") #(count-syncs! system n (if quick 1 3))))))

@@ -155,11 +155,12 @@
   (/ (.toNanos ^Duration (.get (.totalCpuDuration (.info (handle started))))) 1e3))
 
 (defn memory
-  "The resident memory of a process, or of `:self`, now and at its peak."
+  "The resident memory of a process, or of `:self`: now, at its peak, and now without mapped files."
   [started]
   (let [status (Files/readString (.toPath (io/file "/proc" (str (pid started)) "status")))
         mib    #(quot (parse-long (second (re-find % status))) 1024)]
-    {:memory_mib (mib #"VmRSS:\s+(\d+)"), :most_mib (mib #"VmHWM:\s+(\d+)")}))
+    {:memory_mib (mib #"VmRSS:\s+(\d+)"), :most_mib (mib #"VmHWM:\s+(\d+)")
+     :anonymous_mib (mib #"RssAnon:\s+(\d+)")}))
 
 (defn threads
   "For each thread of a process, the contents of its `files` in /proc. Leaves out threads that end meanwhile."

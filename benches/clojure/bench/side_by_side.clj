@@ -24,14 +24,16 @@
 
 (def cases
   "In the order in which they run on a cluster. `:systems` are measured by default, for a `:share` of `--seconds`, or
-  until their next snapshot if that is later and the case needs a `:snapshot?`. `put-64` is first, so that every system
-  has done the same when its memory is read."
-  [{:name "put-64", :workload "put", :n 64, :share 1, :snapshot? true, :systems (conj stores "0.5.0")}
-   {:name "put-1024", :workload "put", :n 1024, :share 1, :snapshot? true, :systems (conj stores "0.5.0")}
+  until their next snapshot if that is later and the case needs a `:snapshot?`. A `:heavy?` case writes faster than the
+  storage may keep up. `put-64` is first, so that every system has done the same when its memory is read."
+  [{:name    "put-64", :workload "put", :n 64, :share 1, :heavy? true, :snapshot? true
+    :systems (conj stores "0.5.0")}
+   {:name    "put-1024", :workload "put", :n 1024, :share 1, :heavy? true, :snapshot? true
+    :systems (conj stores "0.5.0")}
+   {:name "clients-64", :workload "put-blocking", :n 64, :clients 64, :share 1, :heavy? true, :systems stores}
+   {:name "threads-64", :workload "put-blocking", :n 64, :share 1, :heavy? true, :systems ["quorate"]}
    {:name "mixed-64", :workload "mixed", :n 64, :share 1, :systems (conj stores "0.5.0")}
    {:name "get-64", :workload "get", :n 64, :share 1/4, :systems (conj stores "0.5.0")}
-   {:name "threads-64", :workload "put-blocking", :n 64, :share 3/20, :systems ["quorate"]}
-   {:name "clients-64", :workload "put-blocking", :n 64, :clients 64, :share 1/4, :systems stores}
    {:name "put-1", :workload "put", :n 1, :share 1/4, :systems (conj stores "0.5.0")}
    {:name "jobs-64", :workload "jobs", :n 64, :share 1/5, :systems (conj queues "0.5.0")}
    {:name "jobs-8", :workload "jobs", :n 8, :share 1/5, :systems queues}
@@ -40,7 +42,7 @@
    {:name "far-jobs-8", :workload "jobs", :n 8, :far? true, :share 1/8, :systems queues}
    {:name "small-get-64", :workload "get", :n 64, :times-keys 1/10, :share 1/4, :systems partitioned}
    {:name "small-mixed-64", :workload "mixed", :n 64, :times-keys 1/10, :share 1/4, :systems partitioned}
-   {:name "small-put-64", :workload "put", :n 64, :times-keys 1/10, :share 1, :systems partitioned}])
+   {:name "small-put-64", :workload "put", :n 64, :times-keys 1/10, :share 1, :heavy? true, :systems partitioned}])
 
 (def defaults {:systems nil, :only (mapv :name cases), :rounds 3, :seconds 20, :keys 1000000, :warm-up 4})
 
@@ -74,11 +76,10 @@
 (defn- window
   "How long a case is measured, as `bench.side-by-side.load/measure!` takes it. A heavy case first runs for half as long
   unmeasured, so that it does not begin with empty write buffers and end with full ones."
-  [{:keys [share snapshot? far?]} {:keys [seconds quick]}]
-  (let [heavy? (and snapshot? (not quick))]
-    {:seconds         (max 1 (* seconds share)), :snapshot? heavy?
-     ;; Over the delayed link, a pool needs several round trips to open its connections.
-     :lead-in-seconds (cond heavy? (/ seconds 2), far? 1, :else 1/2)}))
+  [{:keys [share heavy? snapshot? far?]} {:keys [seconds quick]}]
+  {:seconds         (max 1 (* seconds share)), :snapshot? (and snapshot? (not quick))
+   ;; Over the delayed link, a pool needs several round trips to open its connections.
+   :lead-in-seconds (cond heavy? (/ seconds 2), far? 1, :else 1/2)})
 
 (defn- settle!
   "Waits until the servers have been idle for `quiet-ms`, to keep their background work out of the next case. Gives up
@@ -100,8 +101,8 @@
         load    (cond-> direct far? (update :ports (partial mapv #(link/open! % round-trip-ms))))
         client  (or (:client turn) (systems/start-client! system each))]
     (warm-up! direct)
-    (if (and (:after-heavy? each) (systems/build system) (not (:quick options)))
-      (settle! cluster deferred-flush-ms (* 5 deferred-flush-ms))
+    (if (and (:after-heavy? each) (not (:quick options)))
+      (settle! cluster (if (systems/build system) deferred-flush-ms settle-poll-ms) (* 5 deferred-flush-ms))
       (settle! cluster settle-poll-ms 3000))
     (-> (load/measure! client load cluster (window each options) #(systems/snapshots system (first ordered)))
         (assoc :system system, :variant name, :n n)
@@ -129,7 +130,7 @@
                                     0))
     (mapv (fn [previous each]
             (-> (harness/scoped #(case! (assoc turn :cluster cluster)
-                                        (assoc each :after-heavy? (and (:snapshot? previous) (not (:snapshot? each))))
+                                        (assoc each :after-heavy? (and (:heavy? previous) (not (:heavy? each))))
                                         warm-up! options))
                 (assoc :round round)
                 (assoc-in [:more :version] version)

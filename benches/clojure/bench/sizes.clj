@@ -11,9 +11,19 @@
 
 (def quick {:keys [1000 3000], :seconds 1, :warm-up 1})
 
+(def ^:private snapshot-keys-max
+  "Beyond this size, snapshots are many minutes apart, and the rate until the next one would depend on where in that
+  cycle the case begins."
+  1000000)
+
+(defn- cases [size]
+  (for [each  side-by-side/cases
+        :when (some #{(:name each)} figures/size-cases)]
+    (cond-> each
+      (and (:snapshot? each) (< snapshot-keys-max size)) (assoc :snapshot? false, :share 3))))
+
 (defn measure! [{:keys [systems out], :or {out "target/bench"}, sizes :keys, :as options}]
-  (let [cases (filter (comp (set figures/size-cases) :name) side-by-side/cases)]
-    (side-by-side/run-turns! (for [size sizes, system systems] {:system system, :keys size, :cases cases})
-                             options
-                             (constantly nil))
-    (println (publish/write-sizes! out))))
+  (side-by-side/run-turns! (for [size sizes, system systems] {:system system, :keys size, :cases (cases size)})
+                           options
+                           (constantly nil))
+  (println (publish/write-sizes! out)))

@@ -85,11 +85,12 @@ func (j jetStream) work(ctx context.Context, workers int, handle func([]byte)) {
 	})
 }
 
-// With a pipeline, concurrent calls share one round trip and one WAITAOF, as they share a batch in Quorate's client.
+// With pipelines, concurrent calls share one round trip and one WAITAOF, as they share a batch in Quorate's client.
+// Reads have their own, so that they never wait for a WAITAOF.
 // Without, each call takes a pooled connection, which is faster over a slow link: no call waits for another's reply.
 type valkey struct {
 	*redis.Client
-	pipeline chan call
+	reads, writes chan call
 }
 
 type call struct {
@@ -110,18 +111,24 @@ func connectValkey(address string, pipelined bool) valkey {
 	options := redis.Options{Addr: address, PoolSize: 2048, Protocol: 2, ReadTimeout: time.Minute}
 	v := valkey{Client: redis.NewClient(&options)}
 	if pipelined {
-		v.pipeline = make(chan call, 8192)
-		go func() {
-			for first := range v.pipeline {
-				batch := []call{first}
-				for len(v.pipeline) > 0 {
-					batch = append(batch, <-v.pipeline)
-				}
-				v.send(batch...)
-			}
-		}()
+		v.reads = v.startPipeline()
+		v.writes = v.startPipeline()
 	}
 	return v
+}
+
+func (v valkey) startPipeline() chan call {
+	calls := make(chan call, 8192)
+	go func() {
+		for first := range calls {
+			batch := []call{first}
+			for len(calls) > 0 {
+				batch = append(batch, <-calls)
+			}
+			v.send(batch...)
+		}
+	}()
+	return calls
 }
 
 func (v valkey) send(batch ...call) {
@@ -143,10 +150,13 @@ func (v valkey) send(batch ...call) {
 
 func (v valkey) do(durable bool, add func(redis.Pipeliner)) {
 	c := call{durable, add, make(chan struct{})}
-	if v.pipeline != nil {
-		v.pipeline <- c
-	} else {
+	switch {
+	case v.writes == nil:
 		v.send(c)
+	case durable:
+		v.writes <- c
+	default:
+		v.reads <- c
 	}
 	<-c.done
 }

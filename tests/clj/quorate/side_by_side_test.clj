@@ -44,7 +44,7 @@
                                         (row "nats" "jobs-8" 1 800)]))]
     (is (table "| Puts, 64 in flight | 21,000 (2.50) |  |  |  | **22,000** (2.50) |"))
     (is (table "| Jobs, 8 workers | **900** (2.50) |  |  | 800 (2.50) |  |"))
-    (is (table "| A server's memory | 340 MiB |  |  |  | **42** MiB |"))))
+    (is (table "| A server's memory, without mapped files | 340 MiB |  |  |  | **42** MiB |"))))
 
 (deftest new-entry-is-compared-for-each-load
   (let [rows [(row "quorate clojure" "bytes" 1 900, :n 1) (row "quorate clojure" "bytes" 1 66000, :n 64)
@@ -52,7 +52,7 @@
               (row "MicroRaft" "bytes" 1 1000, :n 1) (row "MicroRaft" "bytes" 1 60000, :n 64)]
         has? (fn [text start] (some #(str/starts-with? % start) (lines text)))]
     (is (has? (figures/new-entry-headline rows) "| `new-entry`, bytes | 900 / **66,000** | **1,000** / 60,000 |"))
-    (is (has? (figures/new-entry-headline rows) "| `new-entry`, EDN maps | 800 / 30,000 | bytes only |"))
+    (is (has? (figures/new-entry-headline rows) "| `new-entry`, EDN maps | 800 / 30,000 | not measured |"))
     (is (has? (figures/new-entry-ratios rows) "| MicroRaft, with bytes | 0.90 | 1.10 |"))
     (is (has? (figures/new-entry-ratios rows) "| MicroRaft, with EDN maps | 0.80 | 0.50 |"))))
 
@@ -64,9 +64,19 @@
            (drop 2 (str/split-lines (figures/sizes-table rows)))))
     (is (= ["0,0 360,176" "0,44 360,88"] (map second (re-seq #"points=\"([^\"]+)" (size-plot/svg rows)))))))
 
+(deftest an-incomplete-or-disturbed-run-is-not-published
+  (let [rows   (for [system ["quorate" "etcd"], round [1 2]] (row system "put-1" round 5, :more {:keys 10}))
+        wanted [{:system "etcd", :variant "put-1", :keys 10}]
+        with   #(cons (assoc-in (first rows) [:more %1] %2) (rest rows))]
+    (is (empty? (publish/flaws rows wanted)))
+    (is (= ["etcd put-1 10 is missing"] (publish/flaws (take 2 rows) wanted)))
+    (is (= ["etcd put-1 10 has 1 of 2 rounds"] (publish/flaws (take 3 rows) wanted)))
+    (is (= ["quorate put-1 10 had a change of leader"] (publish/flaws (with :leader_changed true) wanted)))
+    (is (= ["quorate put-1 10 lost too much CPU time to the hypervisor"] (publish/flaws (with :stolen 0.3) wanted)))))
+
 (deftest the-docs-have-a-place-for-each-table
-  (doseq [[file section] [["README.md" "headline"] ["docs/benchmark-results.md" "ratios"]
-                          ["docs/benchmark-results.md" "details"]]
+  (doseq [[file sections] publish/places
+          section         sections
           :let [replaced #(publish/replace-section %1 section %2)
                 before   (slurp file)]]
     (is (str/includes? (replaced before "a new table") "\na new table\n"))

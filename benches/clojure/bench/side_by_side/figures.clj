@@ -142,7 +142,8 @@
                      (cons (titles variant)
                            (compared rows variant :ops_per_s max
                                      #(str " (" (number (:median (figure rows % variant p99-ms))) ")"))))
-                   [(cons "A server's memory" (compared rows "put-64" server-mib min (constantly " MiB")))]
+                   [(cons "A server's memory, without mapped files"
+                          (compared rows "put-64" server-mib min (constantly " MiB")))]
                    guarantees))))
 
 (defn ratio-table [rows]
@@ -171,7 +172,7 @@
   (sort (set (map :n rows))))
 
 (defn new-entry-headline
-  "The README's table for the `rows` of `bench.new-entry`. The other libraries only replicate bytes."
+  "The README's table for the `rows` of `bench.new-entry`. The other libraries are measured only with bytes."
   [rows]
   (let [median (fn [system variant n] (:median (figure (filter #(= n (:n %)) rows) system variant :ops_per_s)))
         best   (fn [n] (reduce max 0 (keep #(median % "bytes" n) libraries)))
@@ -182,7 +183,7 @@
         cell   (fn [variant system]
                  (if (median system variant (first (loads rows)))
                    (str/join " / " (map #(rate system variant %) (loads rows)))
-                   "bytes only"))]
+                   "not measured"))]
     (table (list* (str "Entries per second, with " (str/join " / " (map number (loads rows))) " in flight")
                   "Quorate" (rest libraries))
            (for [[variant title] [["bytes" "`new-entry`, bytes"] ["edn" "`new-entry`, EDN maps"]]]

@@ -67,7 +67,8 @@
         [counts & after]   (sample)
         [nanos theirs own] (map - after before)
         total              (reduce + counts)
-        resident           (comp :memory_mib process/memory)]
+        ;; etcd maps its database, while the others read theirs through the page cache, which no process is charged for.
+        resident           (comp :anonymous_mib process/memory)]
     (when (zero? total)
       (process/fail! client "completed no operation."))
     {:seconds (/ nanos 1e9), :ops_per_s (/ (* 1e9 total) nanos)

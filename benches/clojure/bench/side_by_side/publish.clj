@@ -59,26 +59,63 @@
         [from to]   (map #(or (str/index-of document %) (refuse! "The line " % " is missing.")) [begin end])]
     (str (subs document 0 from) begin "\n\n" text "\n\n" (subs document to))))
 
+(def ^:private stolen-max "With more of the CPU time taken by the hypervisor, a figure means little." 0.2)
+
+(defn flaws
+  "Why the `rows` of one part must not be published. Each of `wanted` names a row that must exist, by some of
+  `:system`, `:variant`, `:n` and `:keys`."
+  [rows wanted]
+  (let [subject (fn [row] (assoc (select-keys row [:system :variant :n]) :keys (figures/size row)))
+        label   #(str/join " " (keep % [:system :variant :n :keys]))
+        rounds  (frequencies (map subject rows))
+        most    (reduce max 0 (vals rounds))]
+    (concat (for [each wanted, :when (not-any? #(= each (select-keys % (keys each))) (keys rounds))]
+              (str (label each) " is missing"))
+            (for [[each n] rounds, :when (< n most)]
+              (str (label each) " has " n " of " most " rounds"))
+            (for [row rows, :when (:leader_changed (:more row))]
+              (str (label (subject row)) " had a change of leader"))
+            (for [row rows, :when (<= stolen-max (:stolen (:more row) 0))]
+              (str (label (subject row)) " lost too much CPU time to the hypervisor")))))
+
+(def ^:private wanted-stores
+  (for [system figures/headline-systems, variant figures/headline-cases
+        :when  (not (and (= "etcd" system) (str/includes? variant "jobs")))]
+    {:system system, :variant variant, :keys 1000000}))
+
+(def ^:private wanted-entries
+  (for [[system variant] (cons [(first figures/libraries) "edn"] (map #(vector % "bytes") figures/libraries))
+        n                [1 64 1024]]
+    {:system system, :variant variant, :n n}))
+
+(defn- wanted-sizes [rows]
+  (for [size    (into #{10000 10000000} (map figures/size) rows)
+        system  figures/storage-systems
+        variant figures/size-cases]
+    {:system system, :variant variant, :keys size}))
+
+(def places
+  "The generated sections of each page."
+  {"README.md"                 ["new-entry headline" "headline"]
+   "docs/benchmark-results.md" ["new-entry" "ratios" "details" "sizes"]})
+
 (defn- publish! [out]
   (let [{:keys [rows] :as results} (read-rows out "side-by-side")
         entries (:rows (read-rows out "new-entry"))
-        sizes   (:rows (read-rows out "sizes"))
-        missing (concat (remove (set (map :variant rows)) figures/headline-cases)
-                        (remove (set (map :system rows)) figures/headline-systems)
-                        (remove (set (map :system entries)) figures/libraries)
-                        (remove (set (map figures/size sizes)) [10000 10000000]))]
-    (when (seq missing)
-      (refuse! "The run in " out " lacks " (str/join ", " missing) ". Publish a full run."))
-    (when-not (every? #{100000 1000000} (map figures/size rows))
-      (refuse! "The run in " out " did not use a million keys, which the docs describe. Publish a full run."))
-    (doseq [[section text] (assoc (sections results)
-                                  "new-entry headline" (figures/new-entry-headline entries)
-                                  "new-entry" (figures/new-entry-ratios entries)
-                                  "sizes" (figures/sizes-table sizes))
-            :let [file (if (str/ends-with? section "headline") "README.md" "docs/benchmark-results.md")]]
-      (spit file (replace-section (slurp file) section text)))
-    (spit "docs/images/side-by-side.svg" (plot/svg rows))
-    (spit "docs/images/sizes.svg" (size-plot/svg sizes))
+        sizes   (:rows (read-rows out "sizes"))]
+    (when-let [found (seq (concat (flaws rows wanted-stores) (flaws entries wanted-entries)
+                                  (flaws sizes (wanted-sizes sizes))))]
+      (refuse! "The run in " out " cannot be published: " (str/join "; " found) ". Repeat these with KEEP=1."))
+    (let [texts (assoc (sections results)
+                       "new-entry headline" (figures/new-entry-headline entries)
+                       "new-entry" (figures/new-entry-ratios entries)
+                       "sizes" (str "![The table as a plot](images/sizes.svg)\n\n" (figures/sizes-table sizes)))
+          ;; Nothing is written unless everything can be.
+          files (into {"docs/images/side-by-side.svg" (plot/svg rows), "docs/images/sizes.svg" (size-plot/svg sizes)}
+                      (for [[file names] places]
+                        [file (reduce #(replace-section %1 %2 (texts %2)) (slurp file) names)]))]
+      (doseq [[file text] files]
+        (spit file text)))
     (println "Updated README.md, docs/benchmark-results.md and the plots in docs/images.")))
 
 (defn -main [out]

@@ -17,8 +17,8 @@ import org.agrona.concurrent.BackoffIdleStrategy;
 import org.agrona.concurrent.IdleStrategy;
 
 /**
- * Aeron Cluster: media driver, archive, consensus module, service and client in one process. The archive forces file and
- * metadata before it reports a position (file sync level 2), and the consensus module counts only reported positions.
+ * Aeron Cluster: media driver, archive, consensus module, service and client in one process. The archive forces the
+ * data before it reports a position (file sync level 1), and the consensus module counts only reported positions.
  */
 final class AeronPeer implements Peer {
     /** Size of fragments and datagrams, in bytes, so that many commands fit into a datagram. */
@@ -31,8 +31,8 @@ final class AeronPeer implements Peer {
     /** Size of the log's buffers and of the archive's files. */
     private static final String TERM_LENGTH = Options.setting("AERON_TERM", String.valueOf(16 * 1024 * 1024));
     private static final String SEGMENT_LENGTH = Options.setting("AERON_SEGMENT", String.valueOf(16 * 1024 * 1024));
-    /** 2: force data and metadata. Its default, 0, forces nothing. */
-    private static final int SYNC = Integer.parseInt(Options.setting("AERON_SYNC", "2"));
+    /** 1 is fdatasync, as the other systems use, and 2 is fsync. Aeron's default, 0, forces nothing. */
+    private static final int SYNC = Integer.parseInt(Options.setting("AERON_SYNC", "1"));
     private static final boolean SHARED = Options.setting("AERON_DRIVER", "shared").equals("shared");
     private static final boolean ARCHIVE_SHARED = Options.setting("AERON_ARCHIVE", "shared").equals("shared");
     /** The idle strategy of all threads: spins, yields, shortest and longest park in nanoseconds. */
