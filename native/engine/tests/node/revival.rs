@@ -75,7 +75,7 @@ impl StateMachine for Frail {
     fn install(&mut self, _: u64, payload: &mut dyn io::Read, notes: &[(Vec<u8>, Vec<u8>)]) -> Result<(), Failure> {
         let mut data = Vec::new();
         payload.read_to_end(&mut data).map_err(|error| Failure::io("Reading", &error))?;
-        let numbers = data.chunks_exact(8).map(|eight| u64::from_le_bytes(eight.try_into().unwrap()));
+        let numbers = data.as_chunks::<8>().0.iter().copied().map(u64::from_le_bytes);
         self.0.lock().present = State { applied: numbers.collect(), notes: notes.iter().cloned().collect() };
         Ok(())
     }

@@ -206,7 +206,7 @@ impl Filesystem for Served {
         reply.attr(&TTL, &self.attributes(inode));
     }
 
-    fn open(&self, _req: &Request, _inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _req: &Request, _inode: INodeNo, _flags: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
         reply.opened(FileHandle(1), FopenFlags::empty());
     }
 

@@ -66,8 +66,8 @@ pub fn state_before(source: &dyn Source, request: Bytes) -> Result<Vec<u8>, Fail
     let index = reader.u64()?;
     let path = reader.take(reader.remaining())?;
     let path = Path::new(std::str::from_utf8(&path).map_err(|_| Failure::invalid("The path is not UTF-8."))?);
-    let states = source.older()?.into_iter().filter(|older| older.whole && older.head.index <= index);
-    let Some(Older { head, .. }) = states.last() else { return Ok(Vec::new()) };
+    let latest = source.older()?.into_iter().rfind(|older| older.whole && older.head.index <= index);
+    let Some(Older { head, .. }) = latest else { return Ok(Vec::new()) };
     let failed = |error: io::Error| Failure::io(format!("Writing {}", path.display()), &error);
     io::copy(&mut head.payload()?, &mut File::create(path).map_err(failed)?).map_err(failed)?;
     let mut answer = head.index.to_le_bytes().to_vec();

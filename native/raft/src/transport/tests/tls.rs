@@ -13,8 +13,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::tls::certificates::Authority;
 use super::*;
-use crate::transport::tls::Tls;
-use crate::transport::tls::TlsFiles;
+use crate::transport::tls::{Tls, TlsFiles, crypto};
 use crate::transport::wire::{LoopbackTcp, Tcp, Wire};
 
 /// The integration tests' own.
@@ -127,7 +126,7 @@ async fn nothing_is_readable_on_the_network() {
 fn client(ca: &Path, files: Option<&TlsFiles>) -> TlsConnector {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crypto::provider();
     let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots);
     let config = match files {
@@ -185,7 +184,7 @@ async fn who_has_no_certificate_of_the_ca_gets_not_one_byte_of_the_protocol() {
 
 /// A server of TLS with the certificate in `files` that takes anybody; yields what it could read.
 async fn rogue(files: &TlsFiles) -> (String, tokio::task::JoinHandle<usize>) {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crypto::provider();
     let config = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let chain = vec![CertificateDer::from_pem_file(&files.cert).unwrap()];
     let key = rustls::pki_types::PrivateKeyDer::from_pem_file(&files.key).unwrap();

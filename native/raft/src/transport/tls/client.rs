@@ -9,7 +9,6 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_base::error::{Code, Failure};
 use rustls::client::{ResolvesClientCert, Resumption};
-use rustls::crypto::ring;
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, SignatureScheme};
@@ -17,7 +16,7 @@ use tokio_rustls::TlsConnector;
 
 use super::material::read_roots;
 use super::stream::duplex;
-use super::{host_of, sentence};
+use super::{crypto, host_of, sentence};
 use crate::transport::wire::{Duplex, Listener, Wire, connect_tcp};
 
 /// Connects to client ports. Errors that retrying cannot fix wrap a [`Failure`] of `Refused`.
@@ -66,7 +65,7 @@ impl ResolvesClientCert for NoCertificate {
 }
 
 fn connector(roots: Arc<RootCertStore>, certificate: Arc<NoCertificate>) -> io::Result<TlsConnector> {
-    let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ClientConfig::builder_with_provider(crypto::provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?
         .with_root_certificates(roots)

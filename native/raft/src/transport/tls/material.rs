@@ -8,14 +8,14 @@ use std::sync::Arc;
 use quorate_base::error::Failure;
 use quorate_base::limits::TLS_FILE_BYTES_MAX;
 use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use super::trust::{Defects, Trust};
-use super::{pem, x509};
+use super::{crypto, pem, x509};
 use crate::transport::tls::TlsFiles;
 use crate::transport::validity::Validity;
 
@@ -73,7 +73,7 @@ impl Material {
     pub(super) fn build(texts: Texts, files: &TlsFiles) -> Result<Material, Failure> {
         let chain = certificates(&texts.cert, &files.cert)?;
         let roots = Arc::new(roots(&texts.ca, &files.ca)?);
-        let provider = Arc::new(ring::default_provider());
+        let provider = crypto::provider();
         let client = client(&provider, roots.clone(), chain.clone(), key(&texts.key, &files.key)?);
         let client = client.map_err(|error| unusable(files, &error))?;
         let listener = |roots| {

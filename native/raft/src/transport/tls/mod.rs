@@ -16,6 +16,7 @@
 //! On the client port only the server has a certificate: see [`Tls::for_clients`] and [`ClientTls`].
 
 mod client;
+pub(super) mod crypto;
 mod files;
 mod handshakes;
 mod material;

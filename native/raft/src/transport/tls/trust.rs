@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{Error, RootCertStore};
 
-use super::sentence;
+use super::{crypto, sentence};
 use crate::transport::validity::{CertificateKind, Validity};
 
 /// A chain, and the CAs that should have signed it.
@@ -46,14 +45,14 @@ impl Trust {
 
     fn verify_server(&self, now: UnixTime) -> Result<(), Error> {
         let (leaf, issuers) = self.chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-        let algorithms = ring::default_provider().signature_verification_algorithms.all;
+        let algorithms = crypto::provider().signature_verification_algorithms.all;
         let leaf = ParsedCertificate::try_from(leaf)?;
         verify_server_cert_signed_by_trust_anchor(&leaf, &self.roots, issuers, now, algorithms)
     }
 
     fn verify_client(&self, now: UnixTime) -> Result<(), Error> {
         let (leaf, issuers) = self.chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-        let builder = WebPkiClientVerifier::builder_with_provider(self.roots.clone(), ring::default_provider().into());
+        let builder = WebPkiClientVerifier::builder_with_provider(self.roots.clone(), crypto::provider());
         let verifier = builder.build().map_err(|error| Error::General(error.to_string()))?;
         verifier.verify_client_cert(leaf, issuers, now).map(drop)
     }

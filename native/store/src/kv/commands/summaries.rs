@@ -150,7 +150,7 @@ mod tests {
             for n in 0..keys {
                 cache.fit(64);
                 cache.update(&n.to_le_bytes(), Some(summary(n)));
-                cache.update(&n.to_le_bytes(), Some(summary(n)).filter(|_| !deleted));
+                cache.update(&n.to_le_bytes(), (!deleted).then(|| summary(n)));
             }
             cache.claim.bytes()
         };

@@ -84,7 +84,7 @@ struct Turn(Arc<AtomicUsize>);
 impl Turn {
     fn take(running: &Arc<AtomicUsize>) -> Result<Turn, Failure> {
         let more = |now: usize| (now < COUNTS_MAX).then_some(now + 1);
-        match running.fetch_update(Ordering::AcqRel, Ordering::Acquire, more) {
+        match running.try_update(Ordering::AcqRel, Ordering::Acquire, more) {
             Ok(_) => Ok(Turn(running.clone())),
             Err(_) => Err(Failure::new(Code::Overloaded, format!("{COUNTS_MAX} counts are running; try again."))),
         }

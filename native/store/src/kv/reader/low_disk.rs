@@ -20,8 +20,8 @@ impl KvReader {
         self.shared.volume.get_or_init(|| dir.to_owned());
     }
 
-    /// Tells the store how much of the free space the server keeps in reserve. Changes in memory count against the rest,
-    /// so the store buffers fewer of them when that is little.
+    /// Tells the store how much of the free space the server keeps in reserve. Changes in memory count against the
+    /// rest, so the store buffers fewer of them when that is little.
     #[doc(hidden)]
     pub fn set_disk_reserve(&self, bytes: u64) {
         self.shared.reserve_bytes.store(bytes, Ordering::Relaxed);

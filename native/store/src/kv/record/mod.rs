@@ -157,14 +157,12 @@ pub fn fingerprint(key: &[u8], stored: &[u8]) -> u64 {
 }
 
 fn absorb(mut hash: u64, data: &[u8]) -> u64 {
-    let mut words = data.chunks_exact(8);
-    for word in &mut words {
-        let mut eight = [0; 8];
-        eight.copy_from_slice(word);
-        hash = fold(hash ^ u64::from_le_bytes(eight));
+    let (words, rest) = data.as_chunks::<8>();
+    for word in words {
+        hash = fold(hash ^ u64::from_le_bytes(*word));
     }
     let mut tail = [0; 8];
-    tail[..words.remainder().len()].copy_from_slice(words.remainder());
+    tail[..rest.len()].copy_from_slice(rest);
     fold(hash ^ u64::from_le_bytes(tail))
 }
 

@@ -40,7 +40,7 @@ impl Hooks for Limited {
 
     fn write_at(&self, file: &dyn DiskFile, _path: &Path, offset: u64, bytes: &[u8]) -> io::Result<usize> {
         assert_eq!((offset as usize | bytes.len() | bytes.as_ptr().addr()) % BLOCK_BYTES, 0, "not aligned");
-        let taken = self.room.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |room| room.checked_sub(bytes.len()));
+        let taken = self.room.try_update(Ordering::SeqCst, Ordering::SeqCst, |room| room.checked_sub(bytes.len()));
         taken.map_err(|_| Errno::INVAL)?;
         file.write_at(offset, bytes)
     }

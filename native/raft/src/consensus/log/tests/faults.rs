@@ -35,7 +35,7 @@ struct Failing(Arc<Plan>);
 
 /// Whether `count` was above 0; counts it down.
 fn is_due(count: &AtomicU32) -> bool {
-    count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1)).is_ok()
+    count.try_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1)).is_ok()
 }
 
 impl Hooks for Failing {

@@ -215,7 +215,8 @@ impl Values {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             saved => saved.and_then(|saved| fs::remove_file(&path).map(|()| saved))?,
         };
-        let pairs = saved.chunks_exact(16).map(|mut pair| (pair.get_u64_le(), pair.get_u64_le()));
+        let (pairs, _) = saved.as_chunks::<16>();
+        let pairs = pairs.iter().map(|pair| pair.as_slice()).map(|mut pair| (pair.get_u64_le(), pair.get_u64_le()));
         let saved: BTreeMap<u64, u64> = pairs.collect();
         let valid = sealed && saved.keys().eq(self.usage.keys());
         for (number, usage) in &mut self.usage {
