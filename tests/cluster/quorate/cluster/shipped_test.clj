@@ -111,6 +111,12 @@
                 :let [found (serving variable options)]]
           (is (and (every? found ["+UseParallelGC" (heap size)]) (not (found gradual))) (pr-str variable found)))
         (is ((serving "JAVA_OPTS" "-Xmx30m") (str "MaxHeapSize=" (* 30 1024 1024))))
+        (is ((serving "JAVA_OPTS" "-XX:MinHeapFreeRatio=20") (heap 32)) "a ratio is not a size")
+        (doseq [[variable options flag] [["JAVA_TOOL_OPTIONS" "-Xms512m" (heap 512)]
+                                         ["JDK_JAVA_OPTIONS" "-Xms1g -Xmx1g" (heap 1024)]
+                                         ["JAVA_TOOL_OPTIONS" "-Xmx1g" (str "MaxHeapSize=" (* 1024 1024 1024))]
+                                         ["JAVA_TOOL_OPTIONS" "-Xss1m" (str "MaxHeapSize=" (* 384 1024 1024))]]]
+          (is ((flags variable options "version") flag) (str "a client command with " options)))
         (is ((flags "JAVA_TOOL_OPTIONS" "-XX:-UseG1GC" "version") "+UseSerialGC"))
         (is ((flags "JAVA_TOOL_OPTIONS" "-XX:+UseG1GC" "version") "+UseG1GC") "a client command")))))
 
