@@ -38,12 +38,15 @@
                 (.formatMessage ^Formatter this record)
                 (or (trace (.getThrown record)) "")))))
 
+(defn- plain [^ConsoleHandler handler]
+  (doto handler
+    (.setEncoding "UTF-8")
+    (.setFormatter (line))))
+
 (defn- plain-lines []
   (doseq [handler (.getHandlers (Logger/getLogger ""))
           :when (instance? ConsoleHandler handler)]
-    (doto ^ConsoleHandler handler
-      (.setEncoding "UTF-8")
-      (.setFormatter (line)))))
+    (plain handler)))
 
 (def ^:private flush-ms "How long a stopping process waits for its last lines." 2000)
 
@@ -65,6 +68,24 @@
       (log-queue/offer! log-queue/shared (count (.getMessage record)) #(.publish handler record)))
     (flush [])
     (close [] (log-queue/flush! log-queue/shared flush-ms))))
+
+(def ^:private own-logger
+  "The parent of Quorate's loggers. Without a reference, it would be collected together with its handlers."
+  (delay (Logger/getLogger "quorate")))
+
+(defn keep-log-during-shutdown
+  "Sends Quorate's lines to stderr once the JVM begins to exit. java.util.logging then closes and removes all handlers,
+  although the server has yet to drain its requests and close its store."
+  []
+  (let [^Logger logger @own-logger
+        console        (queued (plain (ConsoleHandler.)))]
+    (.addHandler logger (proxy [Handler] []
+                          (publish [_])
+                          (flush [])
+                          (close []
+                            ;; The root logger may not have lost its handlers yet.
+                            (.setUseParentHandlers logger false)
+                            (.addHandler logger console))))))
 
 (defonce ^:private direct-handlers (atom []))
 

@@ -134,7 +134,7 @@
     (kv-store/close @store)))
 
 (defn- stop-in-time
-  "`stop` for the shutdown hook: waits for a bounded time. Prints, because the JVM is already closing the log."
+  "`stop` for the shutdown hook: waits for a bounded time."
   [{:keys [delay-ms drain-ms] :as running}]
   (logging/print-in-time *out* "Quorate is stopping.")
   (let [stopping (doto (Thread. ^Runnable #(stop running) "quorate-stop")
@@ -202,6 +202,7 @@
   [given]
   (text/write-utf-8!)
   (logging/keep-audit-log)
+  (logging/keep-log-during-shutdown)
   (shorten-dns-cache!)
   (let [running (try (start-with (given))
                      (catch Throwable thrown

@@ -25,6 +25,17 @@
             (is (= "over a stop" (:text (http/fetch once-more "/kept"))))
             (is (= "over kill -9" (:text (http/fetch once-more "/killed"))))))))))
 
+(deftest a-stopping-server-keeps-its-log
+  (nodes/with-folder
+    (fn [folder]
+      (let [ports   (clusters/server-ports 3)
+            servers (nodes/wait-formed (apply nodes/start (map #(nodes/variables folder ports %) ports)))
+            port    (process/await! "a leader" 60 servers #(nodes/leader-port (first servers)))
+            leader  (first (filter #(= (str port) (str (:port %))) servers))]
+        (process/terminate leader)
+        (is (= 1 (count (re-seq #"INFO quorate\.engine\S+: .* transferred leadership" (process/err-text leader))))
+            (process/report leader))))))
+
 (deftest a-single-server-gives-its-data-to-a-cluster
   (nodes/with-folder
     (fn [folder]
