@@ -49,13 +49,10 @@ bundle: deps    # build a signed bundle for Maven Central, and upload nothing; s
 	@dev/bundle.sh
 test-versions:    # run the quick JVM tests on JDK 17 and 25, with Clojure 1.11 and 1.12
 	@dev/deps.sh ci && tests/versions/run.sh long
-oldest-rust:    # build all Rust code with exactly the rust-version of Cargo.toml: CHECK=1 generates no code
-	@dev/oldest-rust.sh $(if $(CHECK),check,build)
 dependencies:    # report newer versions of the crates and jars, and security advisories for the crates (cargo-audit)
 	@dev/dependencies.sh
-test-integrations: SHELL = bash
-test-integrations:    # test the Spring Boot starter and the ShedLock provider on JDK 25, with virtual threads
-	@dev/deps.sh ci && . dev/jdks.sh && JAVA_HOME=$$(find_jdk QUORATE_NEWEST_JDK $$newest_java) tests/integrations/run.sh
+test-integrations:    # test the Spring Boot starter and the ShedLock provider
+	@dev/deps.sh ci && tests/integrations/run.sh
 test-clients:    # run the kv, data, lock, queue, log and model tests through clients: ON="embedded partitioned server"
 	@dev/test.sh only $(addprefix clients/,$(or $(ON),embedded partitioned server))
 test-released:    # run the tests and examples of earlier releases against the current jars: RELEASE="0.4.0 0.5.0" ONLY=regex

@@ -5,23 +5,23 @@
 
 ;; What the ring server and the loader need; programs that use the library do not get it.
 (def programs
-  '[[com.fasterxml.jackson.core/jackson-core "2.21.9"] ; reads JSON strictly
+  '[[com.fasterxml.jackson.core/jackson-core "2.23.1"] ; reads JSON strictly
     [org.webjars.npm/uplot "1.6.30"] ; the console's plots
     ;; quorate.load's connections. java.net.http needs too much CPU for a load generator.
-    [org.apache.httpcomponents.core5/httpcore5 "5.4.4"]
+    [org.apache.httpcomponents.core5/httpcore5 "5.5.1"]
     ;; quorate.load's: text as bytes, latencies, command line, Zipf's distribution.
     [commons-io "2.22.0"]
     [org.apache.commons/commons-csv "1.14.1"]
     [org.hdrhistogram/HdrHistogram "2.2.2"]
-    [org.clojure/tools.cli "1.1.230"]
-    [org.apache.commons/commons-rng-sampling "1.6"]])
+    [org.clojure/tools.cli "1.4.256"]
+    [org.apache.commons/commons-rng-sampling "1.7"]])
 
-(def core-async '[org.clojure/core.async "1.6.681"])
+(def core-async '[org.clojure/core.async "1.9.865"])
 
-(def jetty '[[org.eclipse.jetty/jetty-server "12.1.15"]])
+(def jetty '[[org.eclipse.jetty/jetty-server "12.1.16"]])
 
 ;; Only the standalone server chooses where Jetty logs. Applications bring their own SLF4J provider.
-(def standalone '[[org.slf4j/slf4j-jdk14 "2.0.17"]])
+(def standalone '[[org.slf4j/slf4j-jdk14 "2.0.20"]])
 
 ;; The classes are the same for all tasks, so they are compiled without further profiles, such as :repl.
 (def compile-classes ["with-profile" "default,compiled" "compiled-classes"])
@@ -35,7 +35,7 @@
                    [["debian" {:url "file:///usr/share/maven-repo" :checksum :ignore}]]
                    [])
   :dependencies [[org.clojure/clojure "1.11.4"]
-                 [org.clojure/tools.logging "1.3.0"]]
+                 [org.clojure/tools.logging "1.3.1"]]
 
   :source-paths ["clj/src"]
   :java-source-paths ["clj/java"]
@@ -45,6 +45,7 @@
   :target-path "target/lein"
   ;; What `lein uberjar` builds on its way. The task `published` makes the library's jar.
   :jar-name "with-everything-%s.jar"
+  ;; Building needs JDK 25, but applications on Java 17 with Clojure 1.11 must keep working.
   :javac-options ["--release" "17" "-Xlint:all,-path"]
   :prep-tasks ["native-library" "javac" "compile"]
   ;; Replaces Leiningen's own options: those would stop the compiler at its first tier.
@@ -82,7 +83,7 @@
                                                   [ring/ring-servlet "1.8.2"]]}]
              :dev {:source-paths ["clj/fluree" "examples/orders/src" "examples/kv-fluree/src" "examples/kv-reducer/src"
                                   "examples/branches/src"]
-                   :dependencies [[org.clojure/test.check "1.1.1"] ~core-async]}
+                   :dependencies [[org.clojure/test.check "1.1.3"] ~core-async]}
              ;; For the JUnit extension; programs that use the library do not get JUnit.
              :provided {:java-source-paths ["clj/junit"]
                         :dependencies [[org.junit.jupiter/junit-jupiter-api "5.11.4"]]}
@@ -100,9 +101,9 @@
                     :dependencies [[org.junit.jupiter/junit-jupiter-engine "5.11.4"]
                                    [org.junit.platform/junit-platform-launcher "1.11.4"]
                                    ;; Its cron parser, which needs nothing but spring-core, is the reference for ours.
-                                   [org.springframework/spring-context "6.2.11"
+                                   [org.springframework/spring-context "7.1.1"
                                     :exclusions [org.springframework/spring-aop org.springframework/spring-beans
-                                                 org.springframework/spring-expression org.springframework/spring-jcl
+                                                 org.springframework/spring-expression commons-logging
                                                  io.micrometer/micrometer-observation]]]}
              ;; For `make dist`: one jar with everything, all of it compiled.
              ;; An uberjar leaves out what comes from the profile :default.

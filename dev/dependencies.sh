@@ -28,7 +28,7 @@ jars() {
             done
         echo '</dependencies></project>'
     } >"$work/pom.xml"
-    mvn -B -f "$work/pom.xml" org.codehaus.mojo:versions-maven-plugin:2.18.0:display-dependency-updates \
+    mvn -B -f "$work/pom.xml" org.codehaus.mojo:versions-maven-plugin:2.26.0:display-dependency-updates \
         '-Dmaven.version.ignore=(?i).*(alpha|beta|rc|-M)[.-]?[0-9]*,[0-9]{8}.*' \
         -Dversions.outputLineWidth=120 >"$work/log" 2>&1 ||
         { not_checked "newer jars"; return; }

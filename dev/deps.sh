@@ -4,8 +4,8 @@
 set -euo pipefail
 
 purpose=${1:-}
-rust_min=90     # of 1.x
-java_min=17
+rust_min=100    # of 1.x
+java_min=25
 maven_repo=/usr/share/maven-repo
 
 fail() { printf '%s\n' "$*" >&2; exit 1; }
@@ -15,7 +15,7 @@ check_toolchains() {
     local minor
     minor=$(rustc --version | sed -n 's/^rustc 1\.\([0-9]*\)\..*/\1/p')
     [ "${minor:-0}" -ge $rust_min ] || fail "Rust 1.$rust_min or newer is needed; this is $(rustc --version)."
-    command -v javac >/dev/null || fail "A JDK is missing: install JDK $java_min or newer (Debian: openjdk-$java_min-jdk-headless)."
+    command -v javac >/dev/null || fail "A JDK is missing: install JDK $java_min or newer, such as Temurin."
     local feature
     feature=$(javac -version 2>&1 | sed -n 's/^javac \([0-9]*\).*/\1/p')
     [ "${feature:-0}" -ge $java_min ] || fail "JDK $java_min or newer is needed; this is $(javac -version 2>&1)."
@@ -41,7 +41,6 @@ missing_packages() {
     command -v npm >/dev/null || echo npm
     command -v openssl >/dev/null || echo openssl
     command -v shellcheck >/dev/null || echo shellcheck
-    command -v mypy >/dev/null || echo mypy
     # For I/O errors and clock jumps in the crash tests.
     command -v strace >/dev/null || echo strace
     command -v faketime >/dev/null || echo faketime
@@ -79,20 +78,15 @@ install() {
 # The console's linter, which Debian lacks. CI requires it; clj-kondo is optional.
 install_biome() {
     if PATH=$PATH:target/biome/bin command -v biome >/dev/null; then return; fi
-    local version=2.4.10
-    if command -v micromamba >/dev/null; then
-        micromamba create --quiet --yes --prefix "$PWD/target/biome" --channel conda-forge biome=$version && return
-    elif command -v npm >/dev/null; then
-        npm install --silent --global --prefix "$PWD/target/biome" @biomejs/biome@$version && return
-    fi
-    fail "Could not install biome $version with micromamba or npm. Put it on the PATH."
+    local version=2.6.12
+    npm install --silent --global --prefix "$PWD/target/biome" @biomejs/biome@$version ||
+        fail "Could not install biome $version with npm. Put it on the PATH."
 }
 
 # Checks the hosted workflows.
 install_actionlint() {
     if PATH=$PATH:target/actionlint/bin command -v actionlint >/dev/null; then return; fi
-    # Later releases need a newer Go than the 1.19 of Debian 12.
-    local version=1.7.7
+    local version=1.7.12
     if command -v micromamba >/dev/null; then
         micromamba create --quiet --yes --prefix "$PWD/target/actionlint" --channel conda-forge actionlint=$version && return
     else
@@ -102,14 +96,14 @@ install_actionlint() {
 }
 
 # For tests/versions.
-install_newest_jdk() {
+install_oldest_jdk() {
     # shellcheck source=dev/jdks.sh
     . "$(dirname "$0")/jdks.sh"
-    [ -z "$(find_jdk QUORATE_NEWEST_JDK $newest_java)" ] || return 0
+    [ -z "$(find_jdk QUORATE_OLDEST_JDK $oldest_java)" ] || return 0
     if command -v micromamba >/dev/null; then
-        micromamba create --quiet --yes --prefix "$PWD/target/jdk-$newest_java" --channel conda-forge openjdk=$newest_java && return
+        micromamba create --quiet --yes --prefix "$PWD/target/jdk-$oldest_java" --channel conda-forge openjdk=$oldest_java && return
     fi
-    fail "Could not install JDK $newest_java with micromamba. Install it, and name its home directory in QUORATE_NEWEST_JDK."
+    fail "Could not install JDK $oldest_java with micromamba. Install it, and name its home directory in QUORATE_OLDEST_JDK."
 }
 
 # extract PACKAGE PATH: puts one program of a Debian package in target/PROGRAM. Installing it would start a server.
@@ -137,8 +131,15 @@ install_promtool() {
 
 # Checks the console's type annotations.
 install_typescript() {
-    [ -x target/typescript/bin/tsc ] || npm install --silent --global --prefix "$PWD/target/typescript" typescript@5.9.3 ||
+    [ -x target/typescript/bin/tsc ] || npm install --silent --global --prefix "$PWD/target/typescript" typescript@7.1.2 ||
         fail "Could not install TypeScript with npm."
+}
+
+# Debian's is too old for the Python of .python-version.
+install_mypy() {
+    [ -x target/mypy/bin/mypy ] ||
+        { python3 -m venv --clear target/mypy && target/mypy/bin/pip install --quiet --disable-pip-version-check mypy==2.5.0; } ||
+        fail "Could not install mypy with pip."
 }
 
 check_toolchains
@@ -152,7 +153,8 @@ fi
 [ "$purpose" = ci ] || exit 0
 install_actionlint
 install_biome
-install_newest_jdk
+install_mypy
+install_oldest_jdk
 install_promtool
 install_typescript
 extract nginx usr/sbin/nginx

@@ -35,7 +35,6 @@ http test-console
 $(releases | awk '{ print "upgrades upgrade FROM=" $1 }')
 upgrades test-released
 dependencies dependencies
-versions oldest-rust
 versions test-versions
 versions test-integrations
 packages jar

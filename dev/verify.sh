@@ -8,7 +8,8 @@ export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
 # shellcheck source=dev/short-jvms.sh
 . dev/short-jvms.sh
 export JAVA_TOOL_OPTIONS=$short_jvm
-PATH=$PWD/target/typescript/bin:$PATH:$PWD/target/biome/bin:$PWD/target/actionlint/bin # see dev/deps.sh
+# See dev/deps.sh.
+PATH=$PWD/target/typescript/bin:$PWD/target/mypy/bin:$PATH:$PWD/target/biome/bin:$PWD/target/actionlint/bin
 failed=()
 classes=$(mktemp -d)
 trap 'rm -rf "$classes"' EXIT

@@ -20,18 +20,21 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     env:
-      # The image has no locale, so JDK 17 would read sources and file names as ASCII.
+      # The image has no locale, so the JDK would read file names as ASCII.
       LANG: C.UTF-8
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
-      - name: Install the toolchains
-        run: |
-          apt-get update
-          apt-get install -y --no-install-recommends openjdk-17-jdk-headless python3-venv
-          dev/deps.sh
+      - uses: actions/setup-java@be666c2fcd27ec809703dec50e508c2fdc7f6654 # v5.2.0
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with:
+          python-version-file: .python-version
+      - run: dev/deps.sh
       - run: dev/dist.sh
         env:
           PLATFORMS: macos-aarch64 macos-x86_64 windows-x86_64

@@ -26,7 +26,7 @@
 
 (defn- native-library! []
   (when (str/blank? (System/getenv "QUORATE_LIBRARY"))
-    (println "Building Quorate's native library with Rust 1.90 or newer. The first build takes 10 to 20 minutes;"
+    (println "Building Quorate's native library with Rust 1.100 or newer. The first build takes 10 to 20 minutes;"
              "set QUORATE_LIBRARY=FILE to use a prebuilt one."))
   (when-not (zero? (-> (ProcessBuilder. ["dev/native-resources.sh"]) .inheritIO .start .waitFor))
     (fail! (str "Quorate's native library could not be built; see above. Install Rust (https://rustup.rs), or set"

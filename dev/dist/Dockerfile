@@ -2,8 +2,8 @@
 # The server listens on the container's own loopback, which no published port reaches. To try it from this machine:
 #   docker run -v quorate:/data -p 127.0.0.1:3000:3000 quorate serve --name a --listen 0.0.0.0 --insecure
 # For a cluster with TLS, see compose.yaml and kubernetes.yaml.
-FROM debian:bookworm-slim
-RUN apt-get update && apt-get install -y --no-install-recommends openjdk-17-jre-headless curl \
+FROM debian:trixie-slim
+RUN apt-get update && apt-get install -y --no-install-recommends openjdk-25-jre-headless curl \
  && rm -rf /var/lib/apt/lists/* && groupadd --gid 1000 quorate && useradd --create-home --uid 1000 --gid 1000 quorate \
  && install -d -m 0700 -o quorate /data
 COPY bin /opt/quorate/bin

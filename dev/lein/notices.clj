@@ -9,7 +9,7 @@
 (defn notices
   "Write the licence notices of the `native` library or the `server` jar to target/jar-resources."
   [project part]
-  (pomegranate/add-dependencies :coordinates '[[org.clojure/data.json "2.5.1" :exclusions [org.clojure/clojure]]]
+  (pomegranate/add-dependencies :coordinates '[[org.clojure/data.json "2.5.2" :exclusions [org.clojure/clojure]]]
                                 :repositories (map classpath/add-repo-auth (:repositories project))
                                 :mirrors (:mirrors project)
                                 :local-repo (:local-repo project))

@@ -131,7 +131,7 @@ stock_ring() {
 }
 
 java_logs_by_slf4j() {
-    java_program "$(lein update-in :dependencies conj '[org.slf4j/slf4j-simple "2.0.17"]' -- classpath | tr : '\n' | grep -E '/slf4j-(api|simple)' | tr '\n' :)"
+    java_program "$(lein update-in :dependencies conj '[org.slf4j/slf4j-simple "2.0.20"]' -- classpath | tr : '\n' | grep -E '/slf4j-(api|simple)' | tr '\n' :)"
     grep -E '^\[.*\] INFO quorate.engine.* - .* cluster' "$work/said"
 }
 

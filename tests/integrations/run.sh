@@ -63,16 +63,16 @@ java_of_the_manual() {
     grep -v '^import ' <<<"$code"
 }
 
-# starter BOOT-VERSION JSON-STARTER
+# starter BOOT-VERSION JSON-STARTER SHEDLOCK-VERSION
 starter() {
     in_a_copy_of tests/integrations/starter
     java_of_the_manual >src/test/java/manual/Manual.java
     [[ $1 != 3.* ]] || sed -i 's/LockRegistry<?>/LockRegistry/' src/test/java/manual/Manual.java
-    tests_pass "$(own_tests)" -Dboot.version="$1" -Djson.starter="$2" -Dmanual="$root/docs"
+    tests_pass "$(own_tests)" -Dboot.version="$1" -Djson.starter="$2" -Dshedlock.version="$3" -Dmanual="$root/docs"
 }
 
 # write_classpath FILE MAVEN-ARGUMENT...: that of the project in the current folder.
-write_classpath() { maven org.apache.maven.plugins:maven-dependency-plugin:3.6.1:build-classpath -Dmdep.outputFile="$1" "${@:2}"; }
+write_classpath() { maven org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath -Dmdep.outputFile="$1" "${@:2}"; }
 
 # released_apis BOOT-VERSION JSON-STARTER
 released_apis() {
@@ -105,8 +105,8 @@ second_version() {
 }
 
 check "the provider passes ShedLock's suite, and survives lost answers and outages" shedlock
-check "the starter works with Spring Boot 3" starter 3.5.16 spring-boot-starter-json
-check "the starter works with Spring Boot 4" starter 4.2.0 spring-boot-starter-jackson
+check "the starter works with Spring Boot 3" starter 3.5.16 spring-boot-starter-json 6.6.1
+check "the starter works with Spring Boot 4" starter 4.2.1 spring-boot-starter-jackson 7.12.0
 check "the released types and properties of the starter and the provider are unchanged" \
     released_apis 3.5.16 spring-boot-starter-json
 check "with the starter alone, a locked, scheduled job runs once per tick through a failover" \

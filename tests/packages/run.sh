@@ -224,7 +224,7 @@ END
 
 ## Where the library must be copied out of the jar
 
-classpath() { echo "$jar:$(find "$m2/org/clojure" -name 'clojure-1.11.4.jar' -o -name 'tools.logging-1.3.0.jar' -o -name '*spec*-0.3.218.jar' \
+classpath() { echo "$jar:$(find "$m2/org/clojure" -name 'clojure-1.11.4.jar' -o -name 'tools.logging-1.3.1.jar' -o -name '*spec*-0.3.218.jar' \
     -o -name 'core.specs.alpha-0.2.62.jar' | tr '\n' ':')"; }
 
 jlink_image() {

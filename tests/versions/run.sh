@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Runs JVM tests against the compiled classes on the oldest and the newest supported JDK and Clojure.
-#   tests/versions/run.sh [short]   the tests in short.txt, on the newest JDK with the newest Clojure
+#   tests/versions/run.sh [short]   the tests in short.txt, on the oldest JDK with the newest Clojure
 #   tests/versions/run.sh long      the JVM tests in tests/quick.txt, on all four combinations
-# Both also run VirtualThreads.java. QUORATE_OLDEST_JDK and QUORATE_NEWEST_JDK name the JDKs' home directories; by default they are
-# looked for among the installed ones. The last line is "N passed, N failed".
+# Both also run VirtualThreads.java and links.clj. QUORATE_OLDEST_JDK and QUORATE_NEWEST_JDK name the JDKs' home
+# directories; by default they are looked for among the installed ones. The last line is "N passed, N failed".
 # shellcheck disable=SC2317  # `check` calls functions
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -14,7 +14,7 @@ case $form in
     long) rules=tests/quick.txt ;;
     *) echo "Usage: $0 [short|long]" >&2 && exit 2 ;;
 esac
-oldest_clojure=1.11.4 newest_clojure=1.12.3
+oldest_clojure=1.11.4 newest_clojure=1.12.8
 
 export QUORATE_PROFILE=${QUORATE_PROFILE:-checks} LC_ALL=C.UTF-8
 tier=quick limit_s=${QUORATE_TEST_SECONDS:-900}
@@ -90,6 +90,13 @@ virtual_threads() {
         -Dquorate.library="$QUORATE_LIBRARY" -cp "$servers:$work/virtual" VirtualThreads "$limit_s"
 }
 
+# links JDK
+links() {
+    use "$1" "$oldest_clojure"
+    # shellcheck disable=SC2086  # a list of options
+    java $short_jvm -cp "$servers:tests/versions" clojure.main -m links
+}
+
 # on JDK CLOJURE...
 on() {
     local jdk=$1 clojure
@@ -110,18 +117,17 @@ build_classes
 
 if [ "$form" = long ]; then clojures=("$oldest_clojure" "$newest_clojure"); else clojures=("$newest_clojure"); fi
 if [ -n "$newest" ]; then
-    on "$newest" "${clojures[@]}"
+    [ "$form" = short ] || on "$newest" "${clojures[@]}"
     for version in "${clojures[@]}"; do
         check "virtual threads block without a deadlock with Clojure $version" virtual_threads "$newest" "$version"
     done
 else
     echo "SKIP JDK $newest_java is not installed; name it in QUORATE_NEWEST_JDK"
 fi
-if [ "$form" = long ] || [ -z "$newest" ]; then
-    if [ -n "$oldest" ]; then
-        on "$oldest" "${clojures[@]}"
-    else
-        echo "SKIP JDK $oldest_java is not installed; name it in QUORATE_OLDEST_JDK"
-    fi
+if [ -n "$oldest" ]; then
+    check "the classes use nothing that JDK $oldest_java lacks" links "$oldest"
+    on "$oldest" "${clojures[@]}"
+else
+    echo "SKIP JDK $oldest_java is not installed; name it in QUORATE_OLDEST_JDK"
 fi
 summary
