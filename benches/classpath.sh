@@ -8,7 +8,7 @@ for part in "$@"; do
     pom=benches/$part/pom.xml resolved=$PWD/target/$part.classpath
     [ -f "$pom" ] || continue
     [ "$resolved" -nt "$pom" ] ||
-        mvn -q -B -f "$pom" org.apache.maven.plugins:maven-dependency-plugin:3.6.1:build-classpath \
+        mvn -q -B -f "$pom" org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath \
             -Dmdep.outputFile="$resolved" -Dmdep.regenerateFile=true >&2
     classpath+=:$(cat "$resolved")
 done

@@ -15,7 +15,7 @@ fi
 ! measured etcd || build_etcd
 
 if measured nats && [ -z "${NATS_SERVER:-}" ]; then
-    nats_version=v2.15.3
+    nats_version=v2.15.4
     export NATS_SERVER=$programs/nats-$nats_version/nats-server
     [ -x "$NATS_SERVER" ] || GOBIN=${NATS_SERVER%/*} go install "github.com/nats-io/nats-server/v2@$nats_version"
 fi
