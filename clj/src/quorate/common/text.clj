@@ -2,7 +2,7 @@
   "Text functions that do not depend on the locale and charset of the JVM: in a Turkish locale, `If-Match` in lower case
   is not `if-match`, and a service without LANG writes question marks for non-ASCII characters."
   (:require [clojure.string :as str])
-  (:import (java.io FileDescriptor FileOutputStream OutputStreamWriter PrintStream PrintWriter)
+  (:import (java.io BufferedOutputStream FileDescriptor FileOutputStream OutputStreamWriter PrintStream PrintWriter)
            (java.nio.charset StandardCharsets)
            (java.util Locale)))
 
@@ -33,12 +33,18 @@
 (defn- stream ^PrintStream [descriptor]
   (PrintStream. (FileOutputStream. ^FileDescriptor descriptor) true StandardCharsets/UTF_8))
 
+(def ^:private stdout-buffer-bytes
+  "Up to this much is written in one piece, which `quorate export` relies on. An OutputStreamWriter's own buffer can be
+  as small as 512 bytes."
+  8192)
+
 (defn write-utf-8!
   "Makes this process write stdout and stderr in UTF-8. Call it when a program starts."
   []
-  (let [out (stream FileDescriptor/out)
-        err (stream FileDescriptor/err)]
+  (let [out      (stream FileDescriptor/out)
+        err      (stream FileDescriptor/err)
+        buffered (BufferedOutputStream. out (int stdout-buffer-bytes))]
     (System/setOut out)
     (System/setErr err)
-    (alter-var-root #'*out* (constantly (OutputStreamWriter. out StandardCharsets/UTF_8)))
+    (alter-var-root #'*out* (constantly (OutputStreamWriter. buffered StandardCharsets/UTF_8)))
     (alter-var-root #'*err* (constantly (PrintWriter. (OutputStreamWriter. err StandardCharsets/UTF_8) true)))))
