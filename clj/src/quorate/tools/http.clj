@@ -11,7 +11,6 @@
            (java.nio.charset StandardCharsets)
            (org.apache.hc.core5.http ClassicHttpResponse HttpException)
            (org.apache.hc.core5.http.config Http1Config)
-           (org.apache.hc.core5.http.io.entity ByteArrayEntity)
            (org.apache.hc.core5.http.message BasicClassicHttpRequest)))
 
 (set! *warn-on-reflection* true)
@@ -41,7 +40,7 @@
             :when v]
       (.setHeader request k v))
     (when body
-      (.setEntity request (ByteArrayEntity. body nil)))
+      (.setEntity request (wire/body body 0 (alength body))))
     request))
 
 (defn- exchange ^ClassicHttpResponse [socket request]
