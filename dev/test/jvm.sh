@@ -36,7 +36,8 @@ jvm() {
         -Djava.util.logging.config.file="$PWD/clj/resources/quorate/logging.properties" \
         -Dclojure.tools.logging.factory=clojure.tools.logging.impl/jul-factory \
         -Dquorate.library="$QUORATE_LIBRARY" -Dquorate.server.options="$short_jvm" -Dquorate.server.classpath="$servers" \
-        ${archive:+"-Dquorate.server.archive=$archive" "-XX:SharedArchiveFile=$archive"} \
+        --enable-native-access=ALL-UNNAMED \
+        ${archive:+"-Dquorate.server.archive=$archive" "-XX:SharedArchiveFile=$archive" '-Xlog:cds*=off'} \
         -cp "${servers:+$servers:}$classpath:$PWD/tests/cluster" \
         clojure.main -m quorate.test-runner "$run" "$tier" "$limit_s" "$1" 2>&1 </dev/null | tee "$log" >>$copy ||
         tail -n 40 "$log" | record_failure "jvm-$1/ended-early"

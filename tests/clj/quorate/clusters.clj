@@ -138,7 +138,8 @@
   "The command for a JVM with the options of this one, such as the library and a quick start, and with `arguments`."
   ^java.util.List [& arguments]
   (-> [(str (System/getProperty "java.home") "/bin/java")]
-      (into (filter #(re-find #"^-(Dquorate|XX:)" %)) (.getInputArguments (ManagementFactory/getRuntimeMXBean)))
+      (into (filter #(re-find #"^-(Dquorate|XX:|Xlog:|-enable-native-access)" %))
+            (.getInputArguments (ManagementFactory/getRuntimeMXBean)))
       (into arguments)))
 
 (defn delete-tree [path]
