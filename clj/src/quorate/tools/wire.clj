@@ -3,20 +3,45 @@
   (:import (java.io IOException OutputStream)
            (java.net Socket)
            (java.nio.charset StandardCharsets)
-           (org.apache.hc.core5.http ClassicHttpRequest ClassicHttpResponse HttpEntity)
+           (org.apache.hc.core5.http ClassicHttpRequest ClassicHttpResponse HttpEntity HttpRequest)
            (org.apache.hc.core5.http.config Http1Config)
            (org.apache.hc.core5.http.impl.io DefaultBHttpClientConnection)
+           (org.apache.hc.core5.http.io HttpMessageWriter HttpMessageWriterFactory)
            (org.apache.hc.core5.http.io.entity EntityTemplate)
-           (org.apache.hc.core5.http.message MessageSupport)
-           (org.apache.hc.core5.io IOCallback)))
+           (org.apache.hc.core5.http.message BasicLineFormatter MessageSupport RequestLine)
+           (org.apache.hc.core5.io IOCallback)
+           (org.apache.hc.core5.util CharArrayBuffer)))
 
 (set! *warn-on-reflection* true)
+
+(def ^:private ^String crlf "\r\n")
+
+(def ^:private ^:const usual-head-chars 256)
+
+(defn- head
+  "The request line and the headers of `request`, one byte for each character."
+  ^bytes [^HttpRequest request]
+  (let [text (CharArrayBuffer. (int usual-head-chars))]
+    (.formatRequestLine BasicLineFormatter/INSTANCE text (RequestLine. request))
+    (.append text crlf)
+    (doseq [header (.getHeaders request)]
+      (.formatHeader BasicLineFormatter/INSTANCE text header)
+      (.append text crlf))
+    (.append text crlf)
+    (.getBytes (.toString text) StandardCharsets/ISO_8859_1)))
+
+(def ^:private head-writers
+  "HttpCore's own writer replaces the bytes 0x80 to 0x9F, which UTF-8 needs, with question marks."
+  (reify HttpMessageWriterFactory
+    (create [_]
+      (reify HttpMessageWriter
+        (write [_ request buffer stream]
+          (.write buffer (head request) stream))))))
 
 (defn open
   "An HTTP connection on `socket`. Each character of a header is sent as one byte; see `quorate.common.header-text`."
   ^DefaultBHttpClientConnection [^Socket socket ^Http1Config config]
-  ;; Without an encoder, HttpCore replaces the bytes 0x80 to 0x9F, which UTF-8 needs, with question marks.
-  (doto (DefaultBHttpClientConnection. config nil (.newEncoder StandardCharsets/ISO_8859_1))
+  (doto (DefaultBHttpClientConnection. config nil nil nil nil head-writers nil)
     (.bind socket)))
 
 (defn body
