@@ -5,9 +5,10 @@
   (:require [clojure.java.io :as io]
             [clojure.string :as str])
   (:import (clojure.asm Type)
-           (java.io DataInputStream File)
+           (java.io DataInputStream File InputStream)
            (java.lang.invoke MethodHandle VarHandle)
-           (java.lang.reflect Constructor Field Method)))
+           (java.lang.reflect Constructor Field Method)
+           (java.util.zip ZipEntry ZipFile)))
 
 (defn- read-constant
   "The next entry of a constant pool (JVMS 4.4), as a tag and its operands."
@@ -21,8 +22,8 @@
       (5 6)              [tag (.readLong in)]
       15                 [tag (.readUnsignedByte in) (.readUnsignedShort in)])))
 
-(defn- constant-pool [file]
-  (with-open [in (DataInputStream. (io/input-stream file))]
+(defn- constant-pool [^InputStream class-file]
+  (with-open [in (DataInputStream. (io/input-stream class-file))]
     (.skipNBytes in 8)
     (let [size (.readUnsignedShort in)]
       (loop [pool [nil]]
@@ -33,10 +34,9 @@
           pool)))))
 
 (defn- references
-  "What `file` uses of the JDK, as [class] and [class name descriptor]."
-  [file]
-  (let [pool (constant-pool file)
-        text #(second (pool %))]
+  "What the class with this constant `pool` uses of the JDK, as [class] and [class name descriptor]."
+  [pool]
+  (let [text #(second (pool %))]
     (->> (for [[tag first-index second-index] pool
                :when (#{7 9 10 11} tag)]
            (if (= 7 tag)
@@ -64,13 +64,27 @@
              (contains? #{MethodHandle VarHandle} found)))
        (catch ClassNotFoundException _ false)))
 
+(defn- own-classes
+  "The name and the references of each of Quorate's classes in `jar`."
+  [^String jar]
+  (with-open [zip (ZipFile. jar)]
+    (vec (for [^ZipEntry entry (enumeration-seq (.entries zip))
+               :when (re-matches #"quorate/.*\.class" (.getName entry))]
+           [(.getName entry) (vec (references (constant-pool (.getInputStream zip entry))))]))))
+
+(defn- inherited?
+  "A proxy overrides every method of its superclass in the JDK that compiled it, and only that override calls it."
+  [file [_ member]]
+  (and (str/includes? file "/proxy$") member (not= "<init>" member)))
+
 (defn -main []
-  (let [files   (->> (str/split (System/getProperty "java.class.path") (re-pattern File/pathSeparator))
-                     (mapcat #(file-seq (io/file % "quorate")))
-                     (filter #(str/ends-with? % ".class")))
+  (let [classes (->> (str/split (System/getProperty "java.class.path") (re-pattern File/pathSeparator))
+                     (filter #(str/ends-with? % ".jar"))
+                     (mapcat own-classes))
         links?  (memoize links?)
-        missing (for [file files, reference (references file) :when (not (links? reference))]
-                  (str (.getName ^File file) " needs " (str/join " " reference)))]
-    (assert (seq files) "No compiled classes are on the class path.")
+        missing (for [[file used] classes, reference used
+                      :when (not (or (links? reference) (inherited? file reference)))]
+                  (str file " needs " (str/join " " reference)))]
+    (assert (seq classes) "No jar on the class path has Quorate's classes.")
     (run! println missing)
     (System/exit (if (seq missing) 1 0))))
