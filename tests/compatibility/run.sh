@@ -42,6 +42,8 @@ stock_ring=$(dependencies stock-ring)
 mkdir -p "$work/runner/quorate"
 cp -r tests/clj/quorate/compatibility "$work/runner/quorate"
 
+# The released tests check what their servers print, and JDK 24 and later warn without this.
+short_jvm+=" --enable-native-access=ALL-UNNAMED"
 # shellcheck disable=SC2206  # a list of options
 java=(java $short_jvm -Dclojure.spec.skip-macros=true)
 

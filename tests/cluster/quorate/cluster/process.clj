@@ -26,11 +26,12 @@
 
 (def java
   "The command for a JVM that starts quickly, if its class path begins with [[classpath]]."
-  (cond-> (into [(str (System/getProperty "java.home") "/bin/java") "-Xmx512m"] (re-seq #"\S+" options))
+  (cond-> (into [(str (System/getProperty "java.home") "/bin/java") "-Xmx512m" "--enable-native-access=ALL-UNNAMED"]
+                (re-seq #"\S+" options))
     archive (conj (str "-XX:SharedArchiveFile=" archive) "-Xlog:cds*=off")))
 
 (defn java-with-library []
-  (conj java "--enable-native-access=ALL-UNNAMED" (str "-Dquorate.library=" (System/getProperty "quorate.library"))))
+  (conj java (str "-Dquorate.library=" (System/getProperty "quorate.library"))))
 
 (defn- command
   "Without an archive, the classes may be those of an earlier release, which has only `quorate.ring.main`."
