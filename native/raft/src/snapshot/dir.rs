@@ -56,7 +56,7 @@ struct Inner {
     log_begins: AtomicU64,
     state: Mutex<State>,
     meter: Meter,
-    /// Why, and when, an incoming snapshot was last abandoned for lack of room.
+    /// Why, and when, a snapshot that the replica needs was last abandoned for lack of room.
     lack: Mutex<Option<(Failure, Instant)>>,
 }
 
@@ -225,13 +225,17 @@ impl SnapshotDir {
         free_space::check(&self.inner.path, bytes, doing)
     }
 
-    /// [`SnapshotDir::check_room`] for the next `bytes` of an incoming snapshot.
-    pub(super) fn check_room_to_receive(&self, bytes: u64) -> Result<(), Failure> {
-        let checked = self.check_room(bytes, "Receiving the next part of a snapshot");
-        checked.inspect_err(|lack| *self.inner.lack.lock() = Some((lack.clone(), Instant::now())))
+    /// [`SnapshotDir::check_room`] for a snapshot without which the replica is stuck.
+    pub fn require_room(&self, bytes: u64, doing: &str) -> Result<(), Failure> {
+        self.check_room(bytes, doing).inspect_err(|lack| *self.inner.lack.lock() = Some((lack.clone(), Instant::now())))
     }
 
-    /// The failure of an incoming snapshot that has lately had no room.
+    /// [`SnapshotDir::require_room`] for the next `bytes` of an incoming snapshot.
+    pub(super) fn check_room_to_receive(&self, bytes: u64) -> Result<(), Failure> {
+        self.require_room(bytes, "Receiving the next part of a snapshot")
+    }
+
+    /// The recent failure of [`SnapshotDir::require_room`], if any.
     pub fn lack_of_room(&self) -> Option<Failure> {
         self.inner.lack.lock().clone().filter(|(_, at)| at.elapsed() < LACK_MEMORY).map(|(lack, _)| lack)
     }

@@ -152,7 +152,14 @@ impl Snapshots {
         tracing::warn!("No snapshot covers the entries before the start of the log; taking one from the state.");
         self.shared.covering.store(true, Ordering::Release);
         let _covering = Covering(&self.shared);
-        if self.write().await?.meta.last_log_id < begins {
+        let written = self.write().await;
+        if written.as_ref().is_err_and(|failure| failure.code == Code::Io) {
+            // Tells a lack of space, which another member's state may cure, from a failing disk.
+            let directory = self.directory.clone();
+            let bytes = self.shared.progress.borrow().data_bytes.unwrap_or(0);
+            blocking(move || directory.require_room(bytes, "A snapshot")).await?;
+        }
+        if written?.meta.last_log_id < begins {
             let what = "The reopened state machine lacks entries that left the log; the other members will send them.";
             return Err(Failure::new(Code::Unavailable, what));
         }

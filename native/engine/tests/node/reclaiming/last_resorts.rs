@@ -315,3 +315,27 @@ fn a_replica_deletes_only_what_a_quorum_has_and_then_waits_for_its_snapshot_acro
     assert_eq!((id(node), cluster.get("c", "newer").unwrap().as_deref()), (before, Some("v")));
     (0..20).for_each(|number| cluster.sees("c", &key(number), &value(number)));
 }
+
+/// As after a replacement of snapshot and log whose space was taken by another partition, or by another program.
+#[test]
+fn a_replica_without_room_for_its_missing_snapshot_takes_another_members() {
+    let Some(volume) = SmallVolume::new(80) else { return };
+    let mut cluster = Cluster::new(&["a", "b", "c"]);
+    ["a", "b"].into_iter().for_each(|name| cluster.start(name));
+    start(&mut cluster, "c", Storage::Sled, &volume);
+    cluster.settle();
+    put_all(&cluster, "a", 0..240);
+    cluster.sees("c", &key(239), &value(239));
+    compact(cluster.node("c")).unwrap();
+    cluster.stop("c");
+    delete(cluster.node("a"), 20..240);
+    cluster.put("a", "after", "v").unwrap();
+    cluster.sees("b", "after", "v");
+    files(&replica(&volume).join("snapshots"), "snap").iter().for_each(|file| fs::remove_file(file).unwrap());
+    // Less than the snapshot needs, but so much more than the reserve that the server is not short of space.
+    leave_free(&volume, 14 * MIB);
+    let node = Node::start(config(&cluster, "c", &volume, 1), Arc::new(Events::default())).unwrap();
+    cluster.nodes.insert("c".into(), node);
+    eventually(cluster.node("c"), "the report", || mentions(&cluster.node("c").report(), "A snapshot needs"));
+    recovers(&cluster, &volume);
+}

@@ -18,9 +18,10 @@ use crate::node::space::state::reclaiming::LastResort;
 pub const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(50);
 
-/// Whether the consensus core has stopped because the disk is full.
+/// Whether the consensus core has stopped because the disk is full, or has no room for the snapshot that it needs.
 pub fn is_down(core: &Core) -> bool {
-    core.space.is_short() && core.problems.of(Problem::Consensus).is_some_and(|failure| failure.code == Code::Io)
+    let lacks_space = core.space.is_short() || core.snapshots.directory().lack_of_room().is_some();
+    lacks_space && core.problems.of(Problem::Consensus).is_some_and(|failure| failure.code == Code::Io)
 }
 
 /// Whether the log or the store has no space for what it must write.
