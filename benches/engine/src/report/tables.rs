@@ -85,7 +85,7 @@ pub fn report(found: &Found, pictures: &[Picture]) -> String {
     out
 }
 
-/// The machine, and engine and Clojure API compared with the peers: the content of `docs/benchmark-results.md`.
+/// The machine, and engine and Clojure API compared with the peers.
 pub fn summary(rows: &[Row]) -> String {
     let peers = groups(rows, "peers");
     [facts(rows, &OF_ONE_RUN), rates(&peers), over_peers(&peers)].concat()
