@@ -7,10 +7,8 @@ cd "$(dirname "$0")/.."
 # shellcheck source=dev/profiled.sh
 . dev/profiled.sh
 
-# rustup's, or Debian's of the same LLVM, which dev/platforms/tools.sh may have fetched.
-llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
-debian=$PWD/target/platforms/rust/usr/lib
-merge=$(PATH=$(rustc --print sysroot)/lib/rustlib/$host/bin:$debian/llvm-$llvm/bin command -v llvm-profdata) ||
+# The toolchain's own, because the format of the counts changes with LLVM's version.
+merge=$(PATH=$(rustc --print sysroot)/lib/rustlib/$host/bin command -v llvm-profdata) ||
     { echo "No compiler profile can be recorded without llvm-profdata: rustup component add llvm-tools" >&2; exit 2; }
 counts=$PWD/target/counted/counts
 built=$PWD/target/counted/$host/release
@@ -32,5 +30,5 @@ PARTS=reads dev/bench.sh --quick
 PARTS=clojure dev/bench.sh --quick --only bytes,edn,kv
 
 # --sparse leaves out functions that never ran. Otherwise the compiler would optimise them for size.
-LD_LIBRARY_PATH=$debian/x86_64-linux-gnu "$merge" merge --sparse -o "$profdata" "$counts"
+"$merge" merge --sparse -o "$profdata" "$counts"
 ls -l "$profdata"

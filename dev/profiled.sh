@@ -11,6 +11,9 @@ by_profile=(--config "target.$host.rustflags=['''-Cprofile-use=$profdata''', '-C
 # fits FOLDER: whether the profile has names of the engine that was last built there. The compiler says nothing if it has none.
 fits() {
     local engine='' library
-    for library in "$1"/deps/libquorate_engine-*.rlib; do [ "$engine" -nt "$library" ] || engine=$library; done
-    LC_ALL=C grep -aqFf <(LC_ALL=C grep -aoE '_ZN14quorate_engine[0-9A-Za-z_]+17h[0-9a-f]{16}E' "$profdata") "$engine"
+    for library in "$1"/build/quorate-engine/*/out/libquorate_engine-*.rlib; do
+        [ "$engine" -nt "$library" ] || engine=$library
+    done
+    # Every mangled name has the crate's hash, which is what differs between such builds.
+    LC_ALL=C grep -aqFf <(LC_ALL=C grep -aoE 'Cs[0-9A-Za-z]{1,11}_14quorate_engine' "$profdata" | sort -u) "$engine"
 }
