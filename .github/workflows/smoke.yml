@@ -35,6 +35,8 @@ jobs:
         with:
           python-version-file: .python-version
       - run: dev/deps.sh
+      - run: >-
+          rustup target add aarch64-unknown-linux-gnu aarch64-apple-darwin x86_64-apple-darwin x86_64-pc-windows-gnu
       - run: dev/dist.sh
         env:
           PLATFORMS: macos-aarch64 macos-x86_64 windows-x86_64

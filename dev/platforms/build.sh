@@ -25,10 +25,16 @@ PATH=$tools/python/bin:$PATH
 
 has_standard_library() { [ -d "$(rustc --print target-libdir --target "$1")" ]; }
 
+options=(--config "profile.$profile.debug=0" --config "profile.$profile.strip='none'")
+
 # Your own Rust if it can build for the target, otherwise Debian's.
 choose_rust() {
     export CARGO_TARGET_DIR=$tools/target-own-${1##*-}
     has_standard_library "$1" && return
+    echo "Building for $1 with Debian's $("$tools/rust/bin/rustc" --version | cut -d' ' -f1-2)." \
+        "To use your own Rust, as a release should, run: rustup target add $1" >&2
+    # Debian's lags behind the version that Cargo.toml requires. If it lacks a feature that we use, compilation fails.
+    options+=(--ignore-rust-version)
     # Set in the shims of rustup, whose cargo would take its own compiler.
     unset RUSTUP_TOOLCHAIN
     PATH=$tools/rust/bin:$PATH
@@ -38,7 +44,6 @@ choose_rust() {
 # The linker strips the library, not rustc: for macOS that would call a program afterwards, and only the linker's signature is known to fit.
 link=(-Cstrip=none -Clink-arg=-s "-Lframework=$PWD/dev/platforms/frameworks")
 build() { # target, Cargo's arguments...
-    local options=(--config "profile.$profile.debug=0" --config "profile.$profile.strip='none'")
     # Other targets gain nothing by these options, and Cargo would build them again once there is a profile.
     [ "${1%%.*}/$profile" != "$host/release" ] || [ ! -f "$profdata" ] || options=("${alike[@]}" "${by_profile[@]}")
     cargo-zigbuild rustc --locked --profile "$profile" "${options[@]}" \

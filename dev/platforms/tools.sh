@@ -29,7 +29,7 @@ from_debian() {
     [ -x "$rust/bin/rustc" ] && return
     [ "$(dpkg --print-architecture 2>/dev/null)" = amd64 ] || fail "Your Rust lacks the standard library of some platforms, and only on Debian" \
         "for amd64 can it be fetched for you. Run: rustup target add {x86_64,aarch64}-{unknown-linux-gnu,apple-darwin} x86_64-pc-windows-gnu"
-    unpack "$rust" "install --download-only rustc-web cargo-web rust-web-src llvm-22" "download libstd-rust-web-dev:arm64"
+    unpack "$rust" "install --download-only rustc-web cargo-web rust-web-src" "download libstd-rust-web-dev:arm64"
     mkdir -p "$rust/bin"
     for tool in cargo rustc; do
         printf '#!/bin/sh\nLD_LIBRARY_PATH="%s" exec "%s" "$@"\n' "$rust/usr/lib/x86_64-linux-gnu" "$rust/usr/bin/$tool" >"$rust/bin/$tool"

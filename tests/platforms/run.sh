@@ -35,12 +35,12 @@ with_musl() { # processor
     "${emulator[@]}" "$tools/qemu/lib/ld-musl-$1.so.1" "$loads" "$natives/linux-$1/libquorate.so"
 }
 
-# Comes with Debian's Rust.
-llvm=$tools/rust/usr/lib/llvm-22/bin
+unpack "$tools/llvm" "install --download-only --reinstall llvm-22"
+llvm=$tools/llvm/usr/lib/llvm-22/bin
 
 # Whether macOS's library exports what Linux's does and needs only the system's libraries. Apple's processors also run nothing without a signature.
 like_linux() { # processor
-    export LD_LIBRARY_PATH=$tools/rust/usr/lib/x86_64-linux-gnu
+    export LD_LIBRARY_PATH=$tools/llvm/usr/lib/x86_64-linux-gnu
     "$llvm/llvm-nm" --dynamic --defined-only "$natives/linux-x86_64/libquorate.so" | grep -o 'Java_.*' | sort >"$work/exports"
     "$llvm/llvm-objdump" --macho --exports-trie "$natives/macos-$1/libquorate.dylib" | grep -o 'Java_.*' | sort | diff - "$work/exports"
     "$llvm/llvm-otool" -L "$natives/macos-$1/libquorate.dylib" >"$work/needed"
@@ -81,7 +81,7 @@ done
 for processor in aarch64 x86_64; do
     check "musl loads the library for $processor" with_musl $processor
     check "the library for $processor needs only glibc 2.17" needs_only_glibc_2_17 $processor
-    [ ! -d "$llvm" ] || check "macOS's library for $processor has the form that it needs" like_linux $processor
+    check "macOS's library for $processor has the form that it needs" like_linux $processor
 done
 check "Windows, under Wine" tests/platforms/windows/run.sh
 summary
