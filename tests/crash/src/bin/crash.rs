@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Parser, Subcommand, ValueEnum, value_parser};
@@ -100,7 +102,7 @@ enum Test {
 }
 
 fn main() -> ExitCode {
-    match run(Options::parse()) {
+    match run_to_completion(Options::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(failure) => {
@@ -110,13 +112,23 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(Options { test, dir: base, seed }: Options) -> Result<bool, Failure> {
+/// Fails if a signal interrupted a run that had found nothing, since it has not shown what was asked for.
+fn run_to_completion(options: Options) -> Result<bool, Failure> {
+    let stop = workdir::stop_flag()?;
+    let passed = run(options, stop.clone())?;
+    if passed && stop.load(Ordering::Relaxed) {
+        return Err(Failure::invalid("A signal interrupted the run, so it has no result. Run it again."));
+    }
+    Ok(passed)
+}
+
+fn run(Options { test, dir: base, seed }: Options, stop: Arc<AtomicBool>) -> Result<bool, Failure> {
     let me = std::env::current_exe().map_err(|error| Failure::io("Finding this program", &error))?;
     let program = me.with_file_name("crash-node");
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     let seed = seed.unwrap_or(now.as_secs());
     println!("seed {seed}");
-    let (tally, stop) = (base.join("tally.jsonl"), workdir::stop_flag()?);
+    let tally = base.join("tally.jsonl");
     match test {
         Test::Powercut { cycles, level, partitions } => {
             if let Some(why) = disk::missing(level) {
