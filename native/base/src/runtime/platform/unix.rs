@@ -100,6 +100,7 @@ pub fn bypass_cache(options: &mut OpenOptions) -> io::Result<&mut OpenOptions> {
     Ok(options.custom_flags(rustix::fs::OFlags::DIRECT.bits().cast_signed()))
 }
 
+/// Fails with `Unsupported`: only Linux bypasses the page cache.
 #[cfg(not(target_os = "linux"))]
 pub fn bypass_cache(_: &mut OpenOptions) -> io::Result<&mut OpenOptions> {
     Err(io::ErrorKind::Unsupported.into())
@@ -114,6 +115,7 @@ pub fn preallocate(file: &File, offset: u64, len: u64) -> io::Result<bool> {
     }
 }
 
+/// Returns false: only Linux reserves space.
 #[cfg(not(target_os = "linux"))]
 pub fn preallocate(_: &File, _offset: u64, _len: u64) -> io::Result<bool> {
     Ok(false)
@@ -125,6 +127,7 @@ pub fn use_huge_pages(map: &MmapMut) -> io::Result<()> {
     map.advise(memmap2::Advice::HugePage)
 }
 
+/// Does nothing: only Linux is asked for huge pages.
 #[cfg(not(target_os = "linux"))]
 pub fn use_huge_pages(_: &MmapMut) -> io::Result<()> {
     Ok(())
