@@ -21,6 +21,8 @@ const OVERHEAD_BYTES: usize = 192;
 const SMALL_BYTES_MAX: usize = 1 << 10;
 /// Each layer costs several syncs, so no memory budget makes it smaller than this.
 const LAYER_BYTES_MIN: usize = 256 << 10;
+/// See [`Fill::High`].
+const HIGH_SHARE: f64 = 0.75;
 
 /// How long a layer that is not nearly full collects changes, so that repeated writes of a key become one.
 const GATHERING: Duration = Duration::from_secs(1);
@@ -84,19 +86,28 @@ impl Layer {
         }
     }
 
-    fn fill(&self, bytes_max: usize) -> Fill {
-        let reached = |quarters: usize| {
-            self.slots.len() >= UNWRITTEN_KEYS_MAX / 4 * quarters
-                || self.bytes >= bytes_max / 4 * quarters
-                || self.large_bytes >= UNWRITTEN_BYTES_MAX / 4 * quarters
-        };
+    /// The share of its bytes that small entries take, times the share of its changes that the storage lacks.
+    fn backlog(&self) -> f64 {
+        let unwritten = self.slots.len().saturating_sub(self.written.load(Ordering::Relaxed));
+        ratio(self.bytes - self.large_bytes, self.bytes) * ratio(unwritten, self.slots.len())
+    }
+
+    /// How full it is if it may use only this `share` of each limit.
+    fn fill(&self, share: f64) -> Fill {
+        let used = ratio(self.slots.len(), UNWRITTEN_KEYS_MAX)
+            .max(ratio(self.bytes, self.bytes_max))
+            .max(ratio(self.large_bytes, UNWRITTEN_BYTES_MAX));
         match self.calls {
             0 => Fill::Empty,
-            _ if reached(4) => Fill::Full,
-            _ if reached(3) => Fill::High,
+            _ if used >= share => Fill::Full,
+            _ if used >= share * HIGH_SHARE => Fill::High,
             _ => Fill::Some,
         }
     }
+}
+
+fn ratio(part: usize, whole: usize) -> f64 {
+    part as f64 / whole.max(1) as f64
 }
 
 fn slot_bytes(key: usize, stored: &Option<SharedBytes>) -> usize {
@@ -124,15 +135,13 @@ pub struct Layers {
 }
 
 impl Layers {
-    /// Beyond the usual size, the fresh layer grows only as fast as the sealed one is written. Writes that outpace the
-    /// storage are then slowed evenly, instead of stopping for as long as a large layer takes.
+    /// Where layers may exceed the usual size, the fresh one grows only as fast as the sealed one is written. Writes
+    /// that outpace the storage are then slowed evenly, instead of stopping for as long as a large layer takes. This
+    /// must hold for whichever limit they reach first. A layer of large entries stays small, and holds nothing back.
     pub fn fill(&self) -> Fill {
-        let extra = self.fresh.bytes_max.saturating_sub(UNWRITTEN_BYTES_MAX);
-        let withheld = self.sealed.as_ref().map_or(0, |sealed| {
-            let all = sealed.slots.len().max(1);
-            extra / all * all.saturating_sub(sealed.written.load(Ordering::Relaxed))
-        });
-        self.fresh.fill(self.fresh.bytes_max - withheld)
+        let extra = ratio(self.fresh.bytes_max.saturating_sub(UNWRITTEN_BYTES_MAX), self.fresh.bytes_max);
+        let backlog = self.sealed.as_deref().map_or(0.0, Layer::backlog);
+        self.fresh.fill(1.0 - extra * backlog)
     }
 
     /// The size of the changes that are not in the storage yet.
@@ -276,24 +285,64 @@ mod tests {
         assert_eq!(layers.fill(), Fill::Some);
     }
 
+    /// Writes new keys until the fresh layer is full: values of `bytes`, or else deletes. Returns their number.
+    fn fill_up(layers: &mut Layers, bytes: Option<usize>) -> usize {
+        let value = bytes.map(|bytes| SharedBytes::from(vec![0; bytes]));
+        let before = layers.keys();
+        while layers.fill() != Fill::Full {
+            let key = SharedBytes::from(&layers.keys().to_be_bytes()[..]);
+            layers.enter([(key, value.clone())], &[], meta(1));
+        }
+        layers.keys() - before
+    }
+
+    fn without_size_limit() -> Layers {
+        let mut layers = Layers::default();
+        layers.allow(usize::MAX);
+        layers
+    }
+
     #[test]
     fn a_large_layer_grows_only_as_fast_as_the_sealed_one_is_written() {
-        let (mut layers, mut keys) = (Layers::default(), 0..);
-        let mut fill_up = |layers: &mut Layers| {
-            while layers.fill() != Fill::Full {
-                let key = SharedBytes::from(format!("{:08}", keys.next().unwrap()).as_str());
-                layers.enter([(key, Some(SharedBytes::from(vec![0; 824])))], &[], meta(1));
-            }
+        let mut layers = without_size_limit();
+        let mebibytes = |layers: &mut Layers| {
+            fill_up(layers, Some(824));
             layers.fresh.bytes >> 20
         };
-        layers.allow(usize::MAX);
-        assert_eq!(fill_up(&mut layers), 96);
+        assert_eq!(mebibytes(&mut layers), 96);
         let sealed = layers.seal().unwrap();
-        assert_eq!(fill_up(&mut layers), 16);
+        assert_eq!(mebibytes(&mut layers), 16);
         sealed.note_written(sealed.slots.len() / 2);
-        assert_eq!(fill_up(&mut layers), 56);
+        assert_eq!(mebibytes(&mut layers), 56);
         layers.settle(&sealed);
-        assert_eq!(fill_up(&mut layers), 96);
+        assert_eq!(mebibytes(&mut layers), 96);
+    }
+
+    #[test]
+    fn writes_of_any_size_keep_going_while_a_large_layer_is_written() {
+        const STEPS: usize = 20;
+        // These reach the limit on keys, on bytes, and on the bytes of large entries.
+        for bytes in [None, Some(824), Some(1 << 10), Some(64 << 10)] {
+            let mut layers = without_size_limit();
+            fill_up(&mut layers, Some(824));
+            let sealed = layers.seal().unwrap();
+            fill_up(&mut layers, bytes);
+            let step = |_| {
+                sealed.note_written(sealed.slots.len() / STEPS);
+                fill_up(&mut layers, bytes)
+            };
+            let admitted = Vec::from_iter((0..STEPS).map(step));
+            let even = |count: &usize| *count > 0 && count.abs_diff(admitted[0]) <= 1;
+            assert!(admitted.iter().all(even), "{bytes:?}: {admitted:?}");
+        }
+    }
+
+    #[test]
+    fn a_layer_of_large_entries_does_not_slow_the_next() {
+        let mut layers = without_size_limit();
+        let first = fill_up(&mut layers, Some(1 << 20));
+        layers.seal().unwrap();
+        assert_eq!(fill_up(&mut layers, Some(1 << 20)), first);
     }
 
     #[test]
