@@ -44,7 +44,12 @@
                                         (row "nats" "jobs-8" 1 800)]))]
     (is (table "| Puts, 64 in flight | 21,000 (2.50) |  |  |  | **22,000** (2.50) |"))
     (is (table "| Jobs, 8 workers | **900** (2.50) |  |  | 800 (2.50) |  |"))
-    (is (table "| A server's memory, without mapped files | 340 MiB |  |  |  | **42** MiB |"))))
+    (is (table "| A server's largest memory, without mapped files | 340 MiB |  |  | 100 MiB | **42** MiB |"))))
+
+(deftest the-headline-shows-the-memory-of-the-case-that-takes-most
+  (let [rows (for [[variant mib] {"put-64" 300, "get-64" 400, "small-put-64" 500}]
+               (row "quorate" variant 1 900, :more {:server_mib mib}))]
+    (is (str/includes? (figures/headline rows) "without mapped files | **400** MiB |"))))
 
 (deftest new-entry-is-compared-for-each-load
   (let [rows [(row "quorate clojure" "bytes" 1 900, :n 1) (row "quorate clojure" "bytes" 1 66000, :n 64)

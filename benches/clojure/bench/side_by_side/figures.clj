@@ -121,15 +121,20 @@
    ["Workers prefetch jobs" "no" "no" "" "yes" "yes"]])
 
 (defn- compared
-  "A cell for each of the headline's systems, in which the `best` median of `f` is bold."
-  [rows variant f best note]
-  (let [medians (map #(:median (figure rows % variant f)) headline-systems)
+  "A cell for each of the headline's systems, in which the `best` of their `(median system)` is bold."
+  [median best note]
+  (let [medians (map median headline-systems)
         winner  (some->> (remove nil? medians) seq (apply best))]
     (map (fn [system median]
            (when median
              (str (if (= winner median) (str "**" (number (Math/rint median)) "**") (number (Math/rint median)))
                   (note system))))
          headline-systems medians)))
+
+(defn- largest-memory
+  "A server's median memory after the case of the headline in which that is largest; nil without any."
+  [rows system]
+  (:most (spread (keep #(:median (figure rows system % server-mib)) headline-cases))))
 
 (defn headline
   "The README's table."
@@ -140,10 +145,10 @@
     (table (cons "Per second (p99 in ms)" (map title headline-systems))
            (concat (for [variant headline-cases]
                      (cons (titles variant)
-                           (compared rows variant :ops_per_s max
+                           (compared #(:median (figure rows % variant :ops_per_s)) max
                                      #(str " (" (number (:median (figure rows % variant p99-ms))) ")"))))
-                   [(cons "A server's memory, without mapped files"
-                          (compared rows "put-64" server-mib min (constantly " MiB")))]
+                   [(cons "A server's largest memory, without mapped files"
+                          (compared #(largest-memory rows %) min (constantly " MiB")))]
                    guarantees))))
 
 (defn ratio-table [rows]
