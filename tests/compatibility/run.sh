@@ -84,6 +84,8 @@ for release; do
         # The OpenAPI tests are skipped unless they find their tools here.
         mkdir -p target
         ln -s "$root/target/openapi" target/
+        # This test builds the command of its own JVM, which must not warn either.
+        sed -i 's/"-Xcheck:jni"/"--enable-native-access=ALL-UNNAMED" &/' tests/clj/quorate/examples_test.clj
         # Java programs are compiled against their own release, and must then run on the new jars as they are.
         mapfile -t api < <(sources clj/java clj/junit)
         mapfile -t programs < <(sources tests/java tests/packages examples/java examples/bank)
