@@ -160,7 +160,9 @@
                    state (try ((nth [vec set #(zipmap (range) %) #(zipmap % (range)) #(HashSet. ^Collection %)]
                                     (mod seed 5))
                                parts)
-                              (catch ClassCastException _ parts))
+                              ;; Comparing a map to a sorted one throws if its keys are of another type, or nil.
+                              (catch ClassCastException _ parts)
+                              (catch NullPointerException _ parts))
                    bytes (unchecked types state)
                    open  #(ByteArrayInputStream. bytes)]]
     (is (= (some? (failure (snapshots/read-value types (open))))
