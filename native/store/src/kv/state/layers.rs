@@ -23,6 +23,9 @@ const SMALL_BYTES_MAX: usize = 1 << 10;
 const LAYER_BYTES_MIN: usize = 256 << 10;
 /// See [`Fill::High`].
 const HIGH_SHARE: f64 = 0.75;
+/// While an oversized layer is written, the next may exceed its limit on large entries by this share of the excess. It
+/// is below one, so that layers of large entries shrink back to the usual size.
+const CARRIED_SHARE: f64 = 0.5;
 
 /// How long a layer that is not nearly full collects changes, so that repeated writes of a key become one.
 const GATHERING: Duration = Duration::from_secs(1);
@@ -86,24 +89,27 @@ impl Layer {
         }
     }
 
-    /// The share of its bytes that small entries take, times the share of its changes that the storage lacks.
+    /// The share of its changes that the storage lacks.
     fn backlog(&self) -> f64 {
-        let unwritten = self.slots.len().saturating_sub(self.written.load(Ordering::Relaxed));
-        ratio(self.bytes - self.large_bytes, self.bytes) * ratio(unwritten, self.slots.len())
+        ratio(self.slots.len().saturating_sub(self.written.load(Ordering::Relaxed)), self.slots.len())
     }
 
-    /// How full it is if it may use only this `share` of each limit.
-    fn fill(&self, share: f64) -> Fill {
-        let used = ratio(self.slots.len(), UNWRITTEN_KEYS_MAX)
-            .max(ratio(self.bytes, self.bytes_max))
-            .max(ratio(self.large_bytes, UNWRITTEN_BYTES_MAX));
+    /// How full it is if it may use only this `share` of its limits on keys and bytes, and hold `large_bytes_max`.
+    fn fill(&self, share: f64, large_bytes_max: usize) -> Fill {
+        let of_share = ratio(self.slots.len(), UNWRITTEN_KEYS_MAX).max(ratio(self.bytes, self.bytes_max)) / share;
+        let used = of_share.max(ratio(self.large_bytes, large_bytes_max));
         match self.calls {
             0 => Fill::Empty,
-            _ if used >= share => Fill::Full,
-            _ if used >= share * HIGH_SHARE => Fill::High,
+            _ if used >= 1.0 => Fill::Full,
+            _ if used >= HIGH_SHARE => Fill::High,
             _ => Fill::Some,
         }
     }
+}
+
+/// The part of `bytes` beyond the usual size of a layer.
+fn excess(bytes: usize) -> usize {
+    bytes.saturating_sub(UNWRITTEN_BYTES_MAX)
 }
 
 fn ratio(part: usize, whole: usize) -> f64 {
@@ -135,13 +141,15 @@ pub struct Layers {
 }
 
 impl Layers {
-    /// Where layers may exceed the usual size, the fresh one grows only as fast as the sealed one is written. Writes
-    /// that outpace the storage are then slowed evenly, instead of stopping for as long as a large layer takes. This
-    /// must hold for whichever limit they reach first. A layer of large entries stays small, and holds nothing back.
+    /// The fresh layer starts at the usual size, and grows beyond it only as fast as the sealed one is written. Writes
+    /// that outpace the storage are then slowed evenly, instead of stopping for as long as an oversized layer takes.
+    /// This must hold for whichever limit they reach first.
     pub fn fill(&self) -> Fill {
-        let extra = ratio(self.fresh.bytes_max.saturating_sub(UNWRITTEN_BYTES_MAX), self.fresh.bytes_max);
-        let backlog = self.sealed.as_deref().map_or(0.0, Layer::backlog);
-        self.fresh.fill(1.0 - extra * backlog)
+        let Some(sealed) = &self.sealed else { return self.fresh.fill(1.0, UNWRITTEN_BYTES_MAX) };
+        let backlog = sealed.backlog();
+        let withheld = ratio(excess(self.fresh.bytes_max), self.fresh.bytes_max) * backlog;
+        let carried = excess(sealed.bytes) as f64 * CARRIED_SHARE * (1.0 - backlog);
+        self.fresh.fill(1.0 - withheld, UNWRITTEN_BYTES_MAX + carried as usize)
     }
 
     /// The size of the changes that are not in the storage yet.
@@ -335,6 +343,30 @@ mod tests {
             let even = |count: &usize| *count > 0 && count.abs_diff(admitted[0]) <= 1;
             assert!(admitted.iter().all(even), "{bytes:?}: {admitted:?}");
         }
+    }
+
+    #[test]
+    fn a_few_large_values_do_not_stop_writes_while_a_large_layer_is_written() {
+        let mut layers = without_size_limit();
+        fill_up(&mut layers, Some(824));
+        layers.seal().unwrap();
+        let value = SharedBytes::from(vec![0; 7 << 20]);
+        layers.enter(["a", "b"].map(|key| (SharedBytes::from(key), Some(value.clone()))), &[], meta(1));
+        assert_ne!(layers.fill(), Fill::Full);
+    }
+
+    #[test]
+    fn layers_of_large_entries_shrink_back_to_the_usual_size() {
+        let mut layers = without_size_limit();
+        fill_up(&mut layers, Some(824));
+        let next_mebibytes = |_| {
+            let sealed = layers.seal().unwrap();
+            sealed.note_written(sealed.slots.len());
+            fill_up(&mut layers, Some(4 << 10));
+            layers.settle(&sealed);
+            layers.fresh.bytes >> 20
+        };
+        assert_eq!(Vec::from_iter((0..7).map(next_mebibytes)), [56, 36, 26, 21, 18, 17, 16]);
     }
 
     #[test]
