@@ -26,3 +26,12 @@ fn seeds_with_queues_hold_and_reach_every_case() {
     }
     panic!("no seed reached {missing:?}");
 }
+
+/// A successor was already due when it began to wait for its ordering key. The clock then went back by a day, and the
+/// model expected the delay to apply again.
+#[test]
+fn a_successor_that_was_due_stays_due_when_the_clock_goes_back() {
+    let plan = Plan::new(700_000_717);
+    let report = runner::run_one(&plan, &runner::base(), "due-successor").unwrap();
+    assert_eq!(report.violation, None, "{plan}");
+}

@@ -245,7 +245,8 @@ impl QueueModel {
             let next = Job { rule: "a successor is not lost", ..Job::new(new) };
             if !job.key.is_empty() && new.key == job.key {
                 seen.cases.push("successor kept its turn");
-                self.jobs.insert(arrival.clone(), Job { status: Status::Blocked(new.due), ..next });
+                let status = Status::Blocked(while_waiting(new.due, seen));
+                self.jobs.insert(arrival.clone(), Job { status, ..next });
             } else {
                 seen.cases.push("successor started");
                 self.add(seen, self.back(seen, arrival), next, new.due);

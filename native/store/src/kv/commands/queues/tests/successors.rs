@@ -43,6 +43,19 @@ fn a_successor_survives_retries_crashes_and_dead_letters() {
 }
 
 #[test]
+fn a_successor_that_was_due_when_its_job_ended_stays_due_if_the_clock_goes_back() {
+    let (_dir, mut store) = stamped();
+    store.offer_all([with_key("k", job("a")), with_key("k", job("b"))]);
+    let held = store.next("a");
+    store.offer(Enqueue { due: Due::After(500), ..with_key("k", following("next")) });
+    store.time_ms += 500;
+    store.write(held.settle(Settlement::Done));
+    store.time_ms -= 60_000;
+    assert_eq!(store.work(), ["b", "next"]);
+    store.assert_drained();
+}
+
+#[test]
 fn a_successor_keeps_its_turn_in_its_key_and_joins_the_back_of_another() {
     for (key, order) in [("k", ["k1", "next", "k2"]), ("m", ["m1", "m2", "next"])] {
         let (_dir, mut store) = stamped();
