@@ -131,10 +131,10 @@
                   (note system))))
          headline-systems medians)))
 
-(defn- largest-memory
-  "A server's median memory after the case of the headline in which that is largest; nil without any."
+(defn largest-memory
+  "The spread of a server's memory after the case of the headline with the largest median; nil without any."
   [rows system]
-  (:most (spread (keep #(:median (figure rows system % server-mib)) headline-cases))))
+  (last (sort-by :median (keep #(figure rows system % server-mib) headline-cases))))
 
 (defn headline
   "The README's table."
@@ -148,7 +148,7 @@
                            (compared #(:median (figure rows % variant :ops_per_s)) max
                                      #(str " (" (number (:median (figure rows % variant p99-ms))) ")"))))
                    [(cons "A server's largest memory, without mapped files"
-                          (compared #(largest-memory rows %) min (constantly " MiB")))]
+                          (compared #(:median (largest-memory rows %)) min (constantly " MiB")))]
                    guarantees))))
 
 (defn ratio-table [rows]

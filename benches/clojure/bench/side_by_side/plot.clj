@@ -43,17 +43,18 @@
              (str/join (map-indexed #(bar %1 scale %2) bars)))))
 
 (defn svg [rows]
-  (let [bars   (fn [variant f note]
+  (let [bars   (fn [spread-of note]
                  (for [system figures/headline-systems
-                       :let   [spread (figures/figure rows system variant f)]
+                       :let   [spread (spread-of system)]
                        :when  spread]
                    (assoc spread :system system, :note (note system))))
         p99    #(str "p99 " (figures/number (:median (figures/figure rows %2 %1 figures/p99-ms))) " ms")
+        rates  (fn [variant]
+                 [(figures/titles variant) (bars #(figures/figure rows % variant :ops_per_s) (partial p99 variant))])
         panels (filter (comp seq second)
-                       (conj (mapv #(vector (figures/titles %) (bars % :ops_per_s (partial p99 %)))
-                                   figures/headline-cases)
-                             ["A server's memory (less is better)"
-                              (bars "put-64" figures/server-mib (constantly "MiB"))]))
+                       (conj (mapv rates figures/headline-cases)
+                             ["A server's largest memory (less is better)"
+                              (bars #(figures/largest-memory rows %) (constantly "MiB"))]))
         size   {:width (+ 16 (* 2 panel-width)), :height (+ 44 (* panel-height (quot (inc (count panels)) 2)))}]
     (document size "Operations per second. Bars are medians, and lines span the rounds. Scales differ."
               (map-indexed panel panels))))
