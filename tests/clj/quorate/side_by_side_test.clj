@@ -16,6 +16,7 @@
 (alias 'harness 'bench.harness)
 (alias 'figures 'bench.side-by-side.figures)
 (alias 'link 'bench.side-by-side.link)
+(alias 'plot 'bench.side-by-side.plot)
 (alias 'size-plot 'bench.side-by-side.size-plot)
 (alias 'publish 'bench.side-by-side.publish)
 
@@ -46,10 +47,11 @@
     (is (table "| Jobs, 8 workers | **900** (2.50) |  |  | 800 (2.50) |  |"))
     (is (table "| A server's largest memory, without mapped files | 340 MiB |  |  | 100 MiB | **42** MiB |"))))
 
-(deftest the-headline-shows-the-memory-of-the-case-that-takes-most
+(deftest the-headline-and-its-chart-show-the-memory-of-the-case-that-takes-most
   (let [rows (for [[variant mib] {"put-64" 300, "get-64" 400, "small-put-64" 500}]
                (row "quorate" variant 1 900, :more {:server_mib mib}))]
-    (is (str/includes? (figures/headline rows) "without mapped files | **400** MiB |"))))
+    (is (str/includes? (figures/headline rows) "without mapped files | **400** MiB |"))
+    (is (= ["400"] (map second (re-seq #">(\d+)<tspan[^>]*>MiB<" (plot/svg rows)))))))
 
 (deftest new-entry-is-compared-for-each-load
   (let [rows [(row "quorate clojure" "bytes" 1 900, :n 1) (row "quorate clojure" "bytes" 1 66000, :n 64)
