@@ -37,7 +37,7 @@
   :dependencies [[org.clojure/clojure "1.11.4"]
                  [org.clojure/tools.logging "1.3.1"]]
 
-  :source-paths ["clj/src"]
+  :source-paths ["clj/src" "clj/server"]
   :java-source-paths ["clj/java"]
   :resource-paths ["clj/resources"]
   :test-paths ["tests/clj"]

@@ -50,7 +50,8 @@ engine_without_jni() {
 
 clojure_warnings() {
     # A quarter faster without clojure.spec, which checks the sources when they are compiled for the tests.
-    java -Dclojure.spec.skip-macros=true -cp "$classes:$classpath:tests/cluster" clojure.main dev/warnings.clj clj/src clj/fluree clj/dev dev/deps tests
+    java -Dclojure.spec.skip-macros=true -cp "$classes:$classpath:tests/cluster" clojure.main dev/warnings.clj \
+        clj/src clj/server clj/fluree clj/dev dev/deps tests
 }
 
 # Leaves the classes that clojure_warnings needs.

@@ -37,8 +37,8 @@
 (defn- compile! [project]
   (let [project    (-> (dissoc project :prep-tasks) ; this task is one of them
                        (update :jvm-opts concat ["-XX:TieredStopAtLevel=1"]))
-        namespaces (sort (bultitude/namespaces-on-classpath :classpath [(io/file (:root project) "clj/src")]
-                                                            :ignore-unreadable? false))]
+        roots      (map #(io/file (:root project) %) ["clj/src" "clj/server"])
+        namespaces (sort (bultitude/namespaces-on-classpath :classpath roots :ignore-unreadable? false))]
     (main/apply-task "javac" project [])
     ;; Unlike `compile`, this loads each namespace only once.
     (eval/eval-in-project project `(do ~plain-calls

@@ -50,7 +50,7 @@
         ;; No sources beside the classes: Clojure would recompile them wherever a repackaged jar loses its
         ;; timestamps, as in a Spring Boot fat jar.
         compiled    (cons (:compile-path project) (:resource-paths project))
-        sources     (cons (io/file root "clj/src") (:java-source-paths project))]
+        sources     (list* (io/file root "clj/src") (io/file root "clj/server") (:java-source-paths project))]
     [{:name         "quorate"
       :description  (:description project)
       :dependencies (:dependencies (:without-profiles (meta project)))

@@ -26,7 +26,7 @@ in_empty_folder() { cd "$(mktemp -d -p "$work")"; }
 
 no_namespace_is_missing() {
     (jar tf "$library" && jar tf "$server") >"$work/files"
-    comm -23 <(find clj/src -name '*.clj' | sed 's/^clj.src.//; s/\.clj$//' | sort) \
+    comm -23 <(find clj/src clj/server -name '*.clj' | sed 's|^clj/[a-z]*/||; s/\.clj$//' | sort) \
              <(sed -n 's/__init\.class$//p' "$work/files" | sort) | tee "$work/missing"
     [ ! -s "$work/missing" ]
     ! grep -E '\.clj$|_test|Test\.class$|^(examples|bench|user|fluree|clojure)' "$work/files"

@@ -252,7 +252,7 @@
   (is (empty? (set/difference in-page in-code)) "the code does not know them"))
 
 (deftest every-error-is-described
-  (let [sources (filter #(str/ends-with? (str %) ".clj") (file-seq (io/file "clj/src")))]
+  (let [sources (filter #(str/ends-with? (str %) ".clj") (mapcat (comp file-seq io/file) ["clj/src" "clj/server"]))]
     (same-names (into #{} (mapcat #(re-seq #":raft/[a-z-]+" (slurp %))) sources)
                 (named "docs/errors.md" #":raft/[a-z-]+"))))
 

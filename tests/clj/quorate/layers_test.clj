@@ -59,11 +59,14 @@
               :when (str/ends-with? (.getName file) ending)]
           [(subs (str file) (inc (count folder))) (slurp file)])))
 
+(defn- clojure-sources []
+  (merge (sources "clj/src" ".clj") (sources "clj/server" ".clj")))
+
 (defn- lib-of [path]
   (-> path (str/replace #"^quorate/|\.clj$" "") (str/replace "/" ".") (str/replace "_" "-") symbol))
 
 (deftest namespaces-use-only-the-layers-below-them
-  (let [all (sources "clj/src" ".clj")]
+  (let [all (clojure-sources)]
     (is (< 100 (count all)))
     (is (= [] (for [[path source] all
                     used  (distinct (names-in source))
@@ -114,10 +117,11 @@
 (deftest the-library-jar-needs-nothing-from-the-server-jar
   (let [[_ pattern]  (re-find #"(?s)\(defn- server-file\?.*?#\"(.*?)\"" (slurp "dev/lein/maven_artifacts.clj"))
         server-file? #(some? (re-find (re-pattern pattern) %))]
-    (is (= #{"quorate/cli.clj" "quorate/load.clj" "quorate/ring.clj"}
-           (set (for [path (keys (sources "clj/src" ".clj"))
-                      :when (not= (server-file? path) (some? (some #{(layer-of (lib-of path))} server)))]
-                  path)))
+    (is (= (keys (sources "clj/server" ".clj"))
+           (filter #(some #{(layer-of (lib-of %))} server) (keys (clojure-sources)))))
+    (is (= [] (filter server-file? (keys (sources "clj/src" ".clj")))))
+    (is (= ["quorate/cli.clj" "quorate/load.clj" "quorate/ring.clj"]
+           (remove server-file? (keys (sources "clj/server" ".clj"))))
         "Only these entry points are in the wrong jar, because two modules cannot share the package quorate.")
     (is (= ["quorate/java/Clj.java" "quorate/java/HttpApi.java"]
            (for [[path source] (sources "clj/java" ".java")

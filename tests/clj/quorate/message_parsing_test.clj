@@ -53,11 +53,11 @@
     (is (= found (count (offences (char-array code)))) code)))
 
 (deftest no-code-parses-a-message
-  (let [root    (io/file "clj/src/quorate")
-        sources (filter #(.endsWith (str %) ".clj") (file-seq root))
-        found   (into {} (for [file  sources
-                               :let  [offences (offences file)]
-                               :when (seq offences)]
-                           [(subs (str file) (inc (count (str root)))) offences]))]
+  (let [found (into {} (for [root  ["clj/src/quorate/" "clj/server/quorate/"]
+                             file  (file-seq (io/file root))
+                             :when (.endsWith (str file) ".clj")
+                             :let  [offences (offences file)]
+                             :when (seq offences)]
+                         [(subs (str file) (count root)) offences]))]
     (is (contains? found "impl/codec/split_keys.clj") "the sources were read")
     (is (= {} (apply dissoc found (keys allowed))))))

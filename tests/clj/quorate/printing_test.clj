@@ -95,8 +95,8 @@
 (defn- handle-types
   "The types of the library and the embedded server that can be closed, dereferenced, locked or traversed."
   []
-  (for [^File file    (file-seq (io/file "clj/src"))
-        :let          [[_ path] (re-matches #"clj/src/(quorate/(?!load|tools|cli).*)\.clj" (str file))]
+  (for [^File file    (file-seq (io/file "clj"))
+        :let          [[_ path] (re-matches #"clj/(?:src|server)/(quorate/(?!load|tools|cli).*)\.clj" (str file))]
         :when         path
         [_ type-name] (re-seq #"(?m)^\(def(?:type|record)(?:-once)? (?:\^\S+ )*(\w+)" (slurp file))
         :let          [_    (require (symbol (str/escape path {\/ \., \_ \-})))

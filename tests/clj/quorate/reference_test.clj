@@ -33,7 +33,7 @@
 
 (deftest every-namespace-for-applications-is-in-the-reference
   (is (= (set (map first docstrings/namespaces))
-         (set (for [file  (.list (io/file "clj/src/quorate"))
+         (set (for [file  (mapcat #(.list (io/file % "quorate")) ["clj/src" "clj/server"])
                     :let  [[_ title] (re-matches #"(.*)\.clj" file)]
                     :when (and title (not (#{"cli" "load" "spi"} title)))]
                 (symbol (str "quorate." title)))))))

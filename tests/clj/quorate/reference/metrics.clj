@@ -36,7 +36,7 @@
 (defn- in-sources
   "The names that the code spells out; the scrapes are complete once they have all of these."
   []
-  (set (for [^File file (cons (io/file engine) (file-seq (io/file "clj/src")))
+  (set (for [^File file (cons (io/file engine) (mapcat (comp file-seq io/file) ["clj/src" "clj/server"]))
              :when      (.isFile file)
              [_ metric] (re-seq #"\"(quorate_[a-z_]*[a-z])\"" (slurp file))
              :when      (not= "quorate_datagrams" metric)]

@@ -56,7 +56,7 @@
 (defn missing-from-sources
   "Those of `names` that no shipped source file mentions. This notices a renaming, but not a change of behaviour."
   [names]
-  (let [folders ["bin" "clj/src" "native/bridge/src"]
+  (let [folders ["bin" "clj/src" "clj/server" "native/bridge/src"]
         words   (into #{}
                       (comp (mapcat (comp file-seq io/file))
                             (filter #(.isFile ^File %))

@@ -294,6 +294,6 @@
     (is (= {"count" 1, "dead" 1} (select-keys (data :get "/_queues/bank") ["count" "dead"])))))
 
 (deftest the-server-does-not-look-inside-handles
-  (let [files (filter #(.isFile ^File %) (file-seq (io/file "clj/src/quorate/ring")))]
+  (let [files (filter #(.isFile ^File %) (file-seq (io/file "clj/server/quorate/ring")))]
     (is (seq files))
     (is (= [] (filter #(re-find #":inside" (slurp %)) files)))))
