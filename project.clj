@@ -34,8 +34,8 @@
   :repositories ~(if (.isDirectory (java.io.File. "/usr/share/maven-repo"))
                    [["debian" {:url "file:///usr/share/maven-repo" :checksum :ignore}]]
                    [])
-  :dependencies [[org.clojure/clojure "1.11.4"]
-                 [org.clojure/tools.logging "1.3.1"]]
+  :dependencies [[org.clojure/clojure "1.12.8"]
+                 [org.clojure/tools.logging "1.3.2"]]
 
   :source-paths ["clj/src" "clj/server"]
   :java-source-paths ["clj/java"]
@@ -45,8 +45,7 @@
   :target-path "target/lein"
   ;; What `lein uberjar` builds on its way. The task `published` makes the library's jar.
   :jar-name "with-everything-%s.jar"
-  ;; Building needs JDK 25, but applications on Java 17 with Clojure 1.11 must keep working.
-  :javac-options ["--release" "17" "-Xlint:all,-path"]
+  :javac-options ["--release" "25" "-Xlint:all,-path"]
   :prep-tasks ["native-library" "javac" "compile"]
   ;; Replaces Leiningen's own options: those would stop the compiler at its first tier.
   :jvm-opts ^:replace ~(leiningen.native-library/jvm-options (.getParent (clojure.java.io/file *file*)))
@@ -73,7 +72,7 @@
                            :test-paths   ^:replace ["tests/stock-ring"]
                            :dependencies ~(into programs '[[ring/ring-core "1.8.2"] [ring/ring-jetty-adapter "1.8.2"]])
                            ;; Debian's poms call every version "debian".
-                           :managed-dependencies [[org.clojure/clojure "1.11.4"]
+                           :managed-dependencies [[org.clojure/clojure "1.12.8"]
                                                   [commons-fileupload "1.6.0"]
                                                   [commons-io "2.22.0"]
                                                   [crypto-random "1.2.1"]
@@ -86,7 +85,7 @@
                    :dependencies [[org.clojure/test.check "1.1.3"] ~core-async]}
              ;; For the JUnit extension; programs that use the library do not get JUnit.
              :provided {:java-source-paths ["clj/junit"]
-                        :dependencies [[org.junit.jupiter/junit-jupiter-api "5.11.4"]]}
+                        :dependencies [[org.junit.jupiter/junit-jupiter-api "6.1.3"]]}
              ;; `lein run`, `lein ring` and `lein repl` start from compiled classes.
              :compiled {:compile-path ~(leiningen.compiled-classes/path (.getParent (clojure.java.io/file *file*)))
                         :prep-tasks ^:replace ["native-library" ~compile-classes]}
@@ -95,11 +94,9 @@
              :test {:cargo-features ["echo"]
                     :jvm-opts ["-Xcheck:jni"
                                ;; Half of the processor time: most of the code runs only a few times.
-                               "-XX:TieredStopAtLevel=1" "-XX:+UseSerialGC" "-XX:MetaspaceSize=256m"
-                               ;; As on most machines. With less, CompletableFuture starts a thread for each task instead.
-                               "-Djava.util.concurrent.ForkJoinPool.common.parallelism=2"]
-                    :dependencies [[org.junit.jupiter/junit-jupiter-engine "5.11.4"]
-                                   [org.junit.platform/junit-platform-launcher "1.11.4"]
+                               "-XX:TieredStopAtLevel=1" "-XX:+UseSerialGC" "-XX:MetaspaceSize=256m"]
+                    :dependencies [[org.junit.jupiter/junit-jupiter-engine "6.1.3"]
+                                   [org.junit.platform/junit-platform-launcher "6.1.3"]
                                    ;; Its cron parser, which needs nothing but spring-core, is the reference for ours.
                                    [org.springframework/spring-context "7.1.1"
                                     :exclusions [org.springframework/spring-aop org.springframework/spring-beans

@@ -60,7 +60,7 @@ java_warnings() {
     # The integrations and their tests need other class paths, so their own builds apply these options.
     sources=$(find clj/java clj/junit tests -path tests/integrations -prune -o -name '*.java' -print)
     # shellcheck disable=SC2086  # a list of files
-    javac --release 17 -encoding UTF-8 -Xlint:all,-path -Werror -cp "$classpath" -d "$classes" $sources
+    javac --release 25 -encoding UTF-8 -Xlint:all,-path -Werror -cp "$classpath" -d "$classes" $sources
 }
 
 # Of what programs in Java use.
@@ -69,7 +69,7 @@ javadoc_warnings() {
     pages=$(mktemp -d)
     sources=$(find clj/java/quorate/java clj/junit -name '*.java')
     # shellcheck disable=SC2086  # a list of files
-    javadoc -quiet -Xdoclint:all -Werror --release 17 -sourcepath clj/java -cp "$classpath" -d "$pages" $sources
+    javadoc -quiet -Xdoclint:all -Werror --release 25 -sourcepath clj/java -cp "$classpath" -d "$pages" $sources
     status=$?
     rm -rf "$pages"
     return $status

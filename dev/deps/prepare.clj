@@ -16,10 +16,10 @@
   "Compiles the library's Java classes into `folder`, without the HTTP server, whose dependencies deps.edn omits."
   [folder]
   (let [sources (filter #(re-matches #"clj/java/quorate/(?!http/).*\.java" (str %)) (file-seq (io/file "clj/java")))
-        options ["--release" "17" "-nowarn" "-cp" (System/getProperty "java.class.path") "-d" (str folder)]
+        options ["--release" "25" "-nowarn" "-cp" (System/getProperty "java.class.path") "-d" (str folder)]
         javac   (.orElse (ToolProvider/findFirst "javac") nil)]
     (when-not javac
-      (fail! "Quorate's Java classes must be compiled: install a JDK, 17 or newer; this is a JRE."))
+      (fail! "Quorate's Java classes must be compiled: install a JDK, 25 or newer; this is a JRE."))
     (when-not (zero? (.run ^ToolProvider javac System/out System/err
                            ^"[Ljava.lang.String;" (into-array String (concat options (map str sources)))))
       (fail! "Quorate's Java classes could not be compiled; see above."))))

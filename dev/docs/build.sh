@@ -17,7 +17,7 @@ libraries=$(grep -ho '\[[a-z][^][ ]*/[^][ ]* "[^"]*"' clj/*/artifact.edn | awk '
 classpath+=:$(lein with-profile base update-in : assoc :dependencies "[$libraries]" -- classpath | tail -n 1)
 mapfile -t sources < <(find clj/java/quorate/java clj/junit clj/*/java -name '*.java')
 rm -rf target/site-javadoc
-javadoc -quiet -Xdoclint:none -notimestamp --release 17 -encoding UTF-8 -windowtitle Quorate \
+javadoc -quiet -Xdoclint:none -notimestamp --release 25 -encoding UTF-8 -windowtitle Quorate \
     -doctitle "Quorate's Java API" -header '<a href="{@docRoot}/../index.html">Manual</a>' \
     -sourcepath clj/java -cp "$classpath" -d target/site-javadoc "${sources[@]}"
 

@@ -38,7 +38,7 @@
 
 (defn- compile! [project {:keys [compile-only processors java resources classes docs name]} own-jars dependencies]
   (let [sources (sort (filter #(str/ends-with? (str %) ".java") (file-seq java)))
-        common  ["--release" "17" "-encoding" "UTF-8" "-Werror" "-classpath"
+        common  ["--release" "25" "-encoding" "UTF-8" "-Werror" "-classpath"
                  (class-path (distinct (concat own-jars (resolved project dependencies)
                                                (resolved project compile-only))))]]
     (run! jars/delete-tree! [classes docs])

@@ -36,7 +36,7 @@
 (defn- module-descriptor! [{:keys [root version compile-path target-path] :as project}]
   (let [modules (filter #(re-find #"/(clojure|junit|opentest4j|apiguardian)-[^/]*\.jar$" %)
                         (classpath/get-classpath project))]
-    (jars/jdk-tool! "javac" "-proc:none" "--release" "17" "--module-version" version
+    (jars/jdk-tool! "javac" "-proc:none" "--release" "25" "--module-version" version
                     "--module-path" (str/join File/pathSeparator modules)
                     "--patch-module" (str "quorate=" compile-path)
                     "-d" (io/file target-path "module")

@@ -38,13 +38,14 @@
   (.getAbsolutePath ^File (or (given) (io/file (cargo-target root) (profile) (System/mapLibraryName "quorate")))))
 
 (defn jvm-options
-  "The options for JVMs of the project in the folder `root`: the library's path, permission to load it on JDKs that ask
-  for that, and one log line per event on stderr."
+  "The options for JVMs of the project in the folder `root`: the library's path, permission to load it, and one log
+  line per event on stderr."
   [root]
-  (cond-> [(str "-Dquorate.library=" (library-path root))
-           (str "-Djava.util.logging.config.file=" (.getAbsolutePath (io/file root "clj/resources/quorate/logging.properties")))
-           "-Dclojure.tools.logging.factory=clojure.tools.logging.impl/jul-factory"]
-    (<= 22 (.feature (Runtime/version))) (conj "--enable-native-access=ALL-UNNAMED")))
+  [(str "-Dquorate.library=" (library-path root))
+   "--enable-native-access=ALL-UNNAMED"
+   (str "-Djava.util.logging.config.file="
+        (.getAbsolutePath (io/file root "clj/resources/quorate/logging.properties")))
+   "-Dclojure.tools.logging.factory=clojure.tools.logging.impl/jul-factory"])
 
 (defn- sources
   "The files that the library is built from."
@@ -118,7 +119,7 @@
     (.setLastModified stamp began)))
 
 (defn native-library
-  "Build the native library (cargo build) when its sources are newer than the last build, unless QUORATE_LIBRARY names one."
+  "Build the native library (cargo build) if its sources have changed, unless QUORATE_LIBRARY names one."
   [project & _]
   (let [root  (:root project)
         stamp (io/file (cargo-target root) (profile) "quorate-library.stamp")]

@@ -48,8 +48,8 @@ homes() { # the JDKs of this machine, each once
     done | sort -u
 }
 
-javac -J-XX:TieredStopAtLevel=1 --release 17 -Xlint:all -Werror -d "$work/main" "$root"/clj/java/quorate/jni/*.java
-javac -J-XX:TieredStopAtLevel=1 --release 17 -encoding UTF-8 -Xlint:all -Werror -cp "$work/main" -d "$work/test" "$here"/quorate/jni/*.java
+javac -J-XX:TieredStopAtLevel=1 --release 25 -Xlint:all -Werror -d "$work/main" "$root"/clj/java/quorate/jni/*.java
+javac -J-XX:TieredStopAtLevel=1 --release 25 -encoding UTF-8 -Xlint:all -Werror -cp "$work/main" -d "$work/test" "$here"/quorate/jni/*.java
 case $(uname -s) in Darwin) os=macos ;; *) os=linux ;; esac
 case $(uname -m) in amd64 | x86_64) arch=x86_64 ;; arm64 | aarch64) arch=aarch64 ;; *) arch=$(uname -m) ;; esac
 mkdir -p "$work/jar/native/$os-$arch" "$work/lib" "$work/empty"

@@ -89,8 +89,8 @@ for release; do
         # Java programs are compiled against their own release, and must then run on the new jars as they are.
         mapfile -t api < <(sources clj/java clj/junit)
         mapfile -t programs < <(sources tests/java tests/packages examples/java examples/bank)
-        javac -J-XX:TieredStopAtLevel=1 -nowarn --release 17 -cp "$usual" -d released-classes "${api[@]}"
-        javac -J-XX:TieredStopAtLevel=1 -nowarn --release 17 -cp "released-classes:$usual" -d programs "${programs[@]}"
+        javac -J-XX:TieredStopAtLevel=1 -nowarn --release 25 -cp "$usual" -d released-classes "${api[@]}"
+        javac -J-XX:TieredStopAtLevel=1 -nowarn --release 25 -cp "released-classes:$usual" -d programs "${programs[@]}"
 
         needs_ring='examples\.chat|ring\.adapter\.jetty'
         mapfile -t tests < <(find tests -name '*_test.clj' | sort)

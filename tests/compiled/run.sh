@@ -36,7 +36,7 @@ no_class_is_missing() {
     in_empty_folder
     jar xf "$library" quorate
     jar xf "$server" quorate
-    jdeps --multi-release 17 --missing-deps -cp "$(jars /)" . | tee "$work/missing"
+    jdeps --multi-release 25 --missing-deps -cp "$(jars /)" . | tee "$work/missing"
     [ ! -s "$work/missing" ]
 }
 

@@ -123,7 +123,7 @@ leiningen() {
   ;; Leiningen's own REPL comes from Debian, as Leiningen does.
   :repositories ^:replace [["central" "https://repo1.maven.org/maven2/"] ["here" "file://$published"]
                            ["debian" {:url "file:///usr/share/maven-repo" :checksum :ignore}]]
-  :dependencies [[org.clojure/clojure "1.11.4"] [quorate "$version"]]
+  :dependencies [[org.clojure/clojure "1.12.8"] [quorate "$version"]]
   :main hello
   :profiles {:uberjar {:aot [hello]}})
 END
@@ -175,7 +175,7 @@ maven_project() {
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>hello</groupId><artifactId>hello</artifactId><version>1</version>
-  <properties><maven.compiler.release>17</maven.compiler.release></properties>
+  <properties><maven.compiler.release>25</maven.compiler.release></properties>
   <repositories><repository><id>here</id><url>file://$published</url></repository></repositories>
   <dependencies><dependency><groupId>quorate</groupId><artifactId>quorate</artifactId><version>$version</version></dependency></dependencies>
   <build><plugins><plugin><artifactId>maven-compiler-plugin</artifactId><version>3.13.0</version></plugin>$2</plugins></build>
@@ -224,8 +224,8 @@ END
 
 ## Where the library must be copied out of the jar
 
-classpath() { echo "$jar:$(find "$m2/org/clojure" -name 'clojure-1.11.4.jar' -o -name 'tools.logging-1.3.1.jar' -o -name '*spec*-0.3.218.jar' \
-    -o -name 'core.specs.alpha-0.2.62.jar' | tr '\n' ':')"; }
+classpath() { echo "$jar:$(find "$m2/org/clojure" -name 'clojure-1.12.8.jar' -o -name 'tools.logging-1.3.2.jar' -o -name '*spec*-0.5.238.jar' \
+    -o -name 'core.specs.alpha-0.4.74.jar' | tr '\n' ':')"; }
 
 jlink_image() {
     here jlink
@@ -331,7 +331,7 @@ check "the smoke test of the hosted workflow" smoke_test
 check "Kotlin" kotlin
 check "Scala" scala
 for jdk in /usr/lib/jvm/*; do
-    if [ ! -L "$jdk" ] && "$jdk/bin/javac" --release 17 -version >/dev/null 2>&1; then check "the JDK ${jdk##*/}" other_jdk "$jdk"; fi
+    if [ ! -L "$jdk" ] && "$jdk/bin/javac" --release 25 -version >/dev/null 2>&1; then check "the JDK ${jdk##*/}" other_jdk "$jdk"; fi
 done
 # shellcheck source=tests/packages/publishing.sh
 . tests/packages/publishing.sh

@@ -18,7 +18,7 @@ arm=$tools/debian-arm64
 unpack "$tools/qemu" "download qemu-user-static musl:amd64 musl:arm64"
 unpack "$arm" "download openjdk-17-jre-headless:arm64 libc6:arm64 libgcc-s1:arm64 libstdc++6:arm64 zlib1g:arm64"
 
-javac --release 17 -encoding UTF-8 -d "$work/classes" clj/java/quorate/jni/*.java tests/bridge/quorate/jni/*.java
+javac --release 25 -encoding UTF-8 -d "$work/classes" clj/java/quorate/jni/*.java tests/bridge/quorate/jni/*.java
 # As in the jar, so that each JVM chooses its library.
 mkdir "$work/libraries"
 cp -r "$natives" "$work/libraries/native"

@@ -25,9 +25,9 @@
     <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-api</artifactId><version>2.0.20</version></dependency>
     <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>2.0.20</version></dependency>
     <!-- Only for fluree/raft, whose jar the user provides. -->
-    <dependency><groupId>org.clojure</groupId><artifactId>clojure</artifactId><version>1.11.4</version></dependency>
+    <dependency><groupId>org.clojure</groupId><artifactId>clojure</artifactId><version>1.12.8</version></dependency>
     <dependency><groupId>org.clojure</groupId><artifactId>core.async</artifactId><version>1.9.865</version></dependency>
-    <dependency><groupId>org.clojure</groupId><artifactId>tools.logging</artifactId><version>1.3.1</version></dependency>
+    <dependency><groupId>org.clojure</groupId><artifactId>tools.logging</artifactId><version>1.3.2</version></dependency>
   </dependencies>
   <build>
     <directory>${output}</directory>

@@ -160,7 +160,7 @@
   ^Class [source directory]
   (let [file     (doto (io/file directory "Page.java") (spit source))
         messages (ByteArrayOutputStream.)
-        options  ["--release" "17" "-Xlint:all,-path" "-Werror" "-d" (str directory)
+        options  ["--release" "25" "-Xlint:all,-path" "-Werror" "-d" (str directory)
                   "-cp" (System/getProperty "java.class.path") (str file)]]
     (is (zero? (.run (ToolProvider/getSystemJavaCompiler) nil messages messages (into-array String options)))
         (str messages))

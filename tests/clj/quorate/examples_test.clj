@@ -57,7 +57,7 @@
   [^File classes]
   (let [messages (java.io.ByteArrayOutputStream.)
         status   (.run (ToolProvider/getSystemJavaCompiler) nil messages messages
-                       (into-array String ["--release" "17" "-Xlint:all,-path" "-Werror" "-d" (str classes)
+                       (into-array String ["--release" "25" "-Xlint:all,-path" "-Werror" "-d" (str classes)
                                            "-cp" (System/getProperty "java.class.path")
                                            "examples/java/src/QuorateFromJava.java"]))]
     [status (str messages)]))

@@ -22,7 +22,7 @@
   them by its name."
   [^File directory files]
   (let [messages (ByteArrayOutputStream.)
-        options  (into ["--release" "17" "-Xlint:all,-path" "-Werror" "-d" (str directory) "-cp"
+        options  (into ["--release" "25" "-Xlint:all,-path" "-Werror" "-d" (str directory) "-cp"
                         (System/getProperty "java.class.path")]
                        (map str) files)]
     (is (zero? (.run (ToolProvider/getSystemJavaCompiler) nil messages messages (into-array String options)))

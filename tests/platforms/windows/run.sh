@@ -19,7 +19,7 @@ temp=$work/wine/temp
 # As in the jar.
 mkdir -p "$work/libraries/native/windows-x86_64"
 cp "$dll" "$work/libraries/native/windows-x86_64/"
-javac --release 17 -encoding UTF-8 -d "$work/classes" clj/java/quorate/jni/*.java tests/bridge/quorate/jni/*.java
+javac --release 25 -encoding UTF-8 -d "$work/classes" clj/java/quorate/jni/*.java tests/bridge/quorate/jni/*.java
 classpath=${QUORATE_CLASSPATH:-}
 if [ -z "$classpath" ]; then
     lein with-profile default,compiled compiled-classes >&2

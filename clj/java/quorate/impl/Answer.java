@@ -47,7 +47,7 @@ public class Answer extends CompletableFuture<Object> implements IDeref, IBlocki
     @Override
     public Object deref() {
         try {
-            return get();
+            return await();
         } catch (ExecutionException e) {
             throw Answer.<RuntimeException>unchecked(asSeenHere(e.getCause()));
         } catch (InterruptedException e) {
@@ -73,8 +73,17 @@ public class Answer extends CompletableFuture<Object> implements IDeref, IBlocki
         return isDone();
     }
 
+    /** Throws what any future does. It cannot declare that, because an {@link IDeref} is a Supplier. */
     @Override
-    public Object get() throws InterruptedException, ExecutionException {
+    public final Object get() {
+        try {
+            return await();
+        } catch (InterruptedException | ExecutionException e) {
+            throw Answer.<RuntimeException>unchecked(e);
+        }
+    }
+
+    Object await() throws InterruptedException, ExecutionException {
         letOthersGoOn();
         try {
             return super.get();
@@ -115,11 +124,7 @@ public class Answer extends CompletableFuture<Object> implements IDeref, IBlocki
     }
 
     private static Throwable asSeenHere(Throwable failure) {
-        if (failure instanceof ExceptionInfo) {
-            ExceptionInfo info = (ExceptionInfo) failure;
-            return new ExceptionInfo(info.getMessage(), info.data, info);
-        }
-        return failure;
+        return failure instanceof ExceptionInfo info ? new ExceptionInfo(info.getMessage(), info.data, info) : failure;
     }
 
     @SuppressWarnings("unchecked")

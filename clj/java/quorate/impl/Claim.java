@@ -74,8 +74,8 @@ public final class Claim extends Answer {
     }
 
     @Override
-    public Object get() throws InterruptedException, ExecutionException {
-        return read(super.get());
+    Object await() throws InterruptedException, ExecutionException {
+        return read(super.await());
     }
 
     @Override
@@ -86,7 +86,7 @@ public final class Claim extends Answer {
             if (handover.timedOut(this)) {
                 throw e;
             }
-            return get();
+            return await();
         }
     }
 
@@ -113,7 +113,8 @@ public final class Claim extends Answer {
         return !isDone() && handover.timedOut(this) ? valueIfAbsent : join();
     }
 
-    /** Overrides the method of Java 19, which would read the value unnoticed. */
+    /** The inherited method would read the value unnoticed. */
+    @Override
     public Object resultNow() {
         if (!isDone() || isCompletedExceptionally()) {
             throw new IllegalStateException("The future has not completed with a result.");

@@ -90,6 +90,7 @@ public final class NativeLibrary {
         return loadResource(tried);
     }
 
+    @SuppressWarnings("restricted")
     private static String loadFile(File file) {
         try {
             System.load(file.getPath());
@@ -160,6 +161,7 @@ public final class NativeLibrary {
     }
 
     /** Windows cannot delete a loaded DLL, even at exit, so each JVM deletes the copies of those that have ended. */
+    @SuppressWarnings("restricted")
     private static void loadWindowsCopy(InputStream in) throws IOException {
         Path copy = Files.createTempFile("quorate-", SharedCopy.ownerSuffix() + ".dll").toAbsolutePath();
         SharedCopy.deleteOrphansOrWarn(copy);

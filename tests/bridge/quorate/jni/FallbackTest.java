@@ -9,6 +9,7 @@ public final class FallbackTest {
     }
 
     /** Fails unless a plain RuntimeException with message and code is thrown. */
+    @SuppressWarnings("restricted")
     public static void main(String[] args) {
         System.load(args[0]);
         try {

@@ -6,14 +6,13 @@ import org.junit.jupiter.api.extension.BeforeAllCallback;
 import org.junit.jupiter.api.extension.BeforeEachCallback;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ExtensionContext.Namespace;
-import org.junit.jupiter.api.extension.ExtensionContext.Store;
 import org.junit.jupiter.api.extension.ParameterContext;
 import org.junit.jupiter.api.extension.ParameterResolver;
 import quorate.java.ServerOptions;
 import quorate.java.TestCluster;
 
 /**
- * A JUnit 5 extension that injects a {@link TestCluster} parameter and closes it afterwards, even if tests fail.
+ * A JUnit extension that injects a {@link TestCluster} parameter and closes it afterwards, even if tests fail.
  *
  * <p>In a static field or with {@code @ExtendWith} it starts one cluster per class; in an instance field, one per test.
  */
@@ -23,7 +22,7 @@ public final class ClusterExtension implements BeforeAllCallback, BeforeEachCall
     private final Supplier<TestCluster<?>> start;
 
     /** JUnit closes this when its context ends. */
-    private record Running(TestCluster<?> cluster) implements Store.CloseableResource {
+    private record Running(TestCluster<?> cluster) implements AutoCloseable {
         @Override
         public void close() {
             cluster.close();
@@ -57,7 +56,7 @@ public final class ClusterExtension implements BeforeAllCallback, BeforeEachCall
 
     /** Returns the cluster of {@code context} or an ancestor, starting one if necessary. */
     private Running running(ExtensionContext context) {
-        return context.getStore(NAMESPACE).getOrComputeIfAbsent(this, key -> new Running(start.get()), Running.class);
+        return context.getStore(NAMESPACE).computeIfAbsent(this, _ -> new Running(start.get()), Running.class);
     }
 
     @Override
