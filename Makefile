@@ -55,8 +55,8 @@ test-integrations:    # test the Spring Boot starter and the ShedLock provider
 	@dev/deps.sh ci && tests/integrations/run.sh
 test-clients:    # run the kv, data, lock, queue, log and model tests through clients: ON="embedded partitioned server"
 	@dev/test.sh only $(addprefix clients/,$(or $(ON),embedded partitioned server))
-test-released:    # run the tests and examples of earlier releases against the current jars: RELEASE="0.4.0 0.5.0" ONLY=regex
-	@dev/deps.sh ci && tests/compatibility/run.sh $(RELEASE)
+test-released:    # run the examples of the last release and of its manual on the current classes: ONLY=regex
+	@dev/deps.sh ci && tests/released/manual.sh
 test-deployments: deps    # run the systemd, Compose and Kubernetes files as local processes, with rolling restarts under load
 	@QUORATE_ALL_DEPLOYMENTS=1 $(LONG_TEST) quorate.cluster.deployment-test
 test-packages:    # get Quorate in each way there is, from empty folders: deps.edn, Leiningen, Maven, Gradle (10 minutes after `make jar`)

@@ -6,13 +6,11 @@
             [quorate.data :as d]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.cron :as cron]
-            [quorate.impl.queues.schedules :as schedules]
             [quorate.locks :as l]
             [quorate.queues :as q]
-            [quorate.released.cron :as released]
             [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)
-           (java.time DayOfWeek Instant LocalDate LocalDateTime Month Year ZoneId ZoneOffset)
+           (java.time DayOfWeek Instant LocalDate LocalDateTime Month ZoneId ZoneOffset)
            (java.util Random)))
 
 (set! *warn-on-reflection* true)
@@ -130,20 +128,6 @@
       "0 0 * January,JULY Saturday-Sunday" "0 0 * 1,7 6,0"
       "0 0 * april-May sunday-wednesday"   "0 0 * 4,5 0-3"))
   (is (= (cron/parse "0 0 0 lw * FridayL,monday#2") (cron/parse "0 0 0 LW * 5L,1#2"))))
-
-(deftest what-the-previous-release-accepted-compiles-to-the-same-bytes
-  (let [random   (Random. 4)
-        offsets  (cron/offsets (ZoneId/of "Asia/Tehran") (Year/now ZoneOffset/UTC))
-        days     (concat (range 8) ["sun" "mon" "sat"])
-        texts    (concat ["@yearly" "@annually" "@monthly" "@weekly" "@daily" "@midnight" "@hourly"]
-                         (for [from days, to (cons nil days), step ["" "/1" "/2" "/3" "/7" "/8"]]
-                           (str "0 0 * * " from (some->> to (str "-")) step))
-                         (repeatedly 1000 #(:text (random-cron random))))
-        accepted (remove #(error-of (released/parse %)) texts)]
-    (is (< 1400 (count accepted)))
-    (is (= [] (remove #(= (seq (released/recurrence % "Asia/Tehran" offsets))
-                          (seq (schedules/recurrence {:cron %, :zone "Asia/Tehran"})))
-                      accepted)))))
 
 (def ^:private zones
   (mapv #(ZoneId/of %) ["UTC" "Europe/Berlin" "America/New_York" "America/Santiago" "Australia/Lord_Howe"

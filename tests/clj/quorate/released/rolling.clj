@@ -1,7 +1,7 @@
 (ns quorate.released.rolling
   "Checks that queues, logs and locks survive a rolling upgrade, using them from every member at each stage.
 
-  `make upgrade` runs it against processes of a real release, and `quorate.released.rolling-test` within one JVM."
+  `make upgrade` runs it, with a process for each member."
   (:require [clojure.test :refer [is testing]]
             [quorate.clusters :as clusters]))
 

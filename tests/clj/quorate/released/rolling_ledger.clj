@@ -2,7 +2,7 @@
   "Upgrades three members of `quorate.released.ledger` under load, and passes snapshots between the two releases. The
   upgraded members set a machine version, which must take effect only after the last one.
 
-  `make upgrade` runs it against processes of a real release, and `quorate.released.rolling-test` within one JVM."
+  `make upgrade` runs it, with a process for each member."
   (:require [clojure.java.io :as io]
             [clojure.test :refer [is testing]]
             [quorate.clusters :as clusters]
