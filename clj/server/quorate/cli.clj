@@ -194,7 +194,7 @@
        (when-not (only-text command) " [--json]")))
 
 (defn- help-of [command]
-  (cond (= "serve" command)   ((late 'quorate.ring.flags/help))
+  (cond (= "serve" command)   ((late 'quorate.ring.config.flags/help))
         (= "load" command)    (:help ((late 'quorate.load.options/parse) ["--help"]))
         (subcommands command) (overview (subcommands command))
         :else                 (str (usage command) "\n\n  " (second (described command))

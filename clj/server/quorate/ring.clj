@@ -6,7 +6,7 @@
 
   While no tokens exist, [[serve]] admits only loopback clients, and [[handler]] admits no one unless you opt in."
   (:require [quorate.ring.embedded :as embedded]
-            [quorate.ring.mount :as mount]
+            [quorate.ring.http.mount :as mount]
             [quorate.ring.options :as options])
   (:import (quorate.impl Vars)))
 
@@ -55,4 +55,4 @@
   the certificate cannot be used."
   ^java.io.Closeable [store opts]
   ;; Loaded on demand, so that `handler` works beside any version of Jetty, or none.
-  ((Vars/resolve "quorate.ring.embedded-server" "start") store (options/for-server opts)))
+  ((Vars/resolve "quorate.ring.embedded.server" "start") store (options/for-server opts)))

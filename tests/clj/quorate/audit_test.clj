@@ -12,8 +12,8 @@
             [quorate.queues :as q]
             [quorate.raft :as raft]
             [quorate.ring :as ring]
+            [quorate.ring.access.audit :as requests]
             [quorate.ring.api :as api]
-            [quorate.ring.audit :as requests]
             [quorate.ring.json :as json]
             [quorate.ring.routes :as routes]
             [quorate.test :as qt])
@@ -52,7 +52,7 @@
 (deftest every-route-is-classified
   (let [listed (mapcat val requests/operations)]
     (is (= (sort (keep :id routes/all)) (sort listed))
-        "Put each route into one group of quorate.ring.audit/operations.")
+        "Put each route into one group of quorate.ring.access.audit/operations.")
     (doseq [{:keys [id method right audit]} (map requests/classified routes/all) :when (and id (not= :get method))]
       (is (contains? (if (= :admin right) #{:always} #{:always :if-bulk :writes}) audit) id))))
 

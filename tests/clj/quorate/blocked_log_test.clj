@@ -9,7 +9,7 @@
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.api :as api]
-            [quorate.ring.logging :as logging]
+            [quorate.ring.standalone.logging :as logging]
             [quorate.test :as qt])
   (:import (java.util.logging Handler Level LogRecord)))
 

@@ -23,7 +23,8 @@
 
 (def ^:private formats-and-entry-points
   "All of `ring` that the layers above it may use."
-  '#{ring.json ring.keyspaces ring.times ring.values ring.split-keys ring.flags ring.main})
+  '#{ring.json ring.store.keyspaces ring.formats.times ring.formats.values ring.config.split-keys ring.config.flags
+     ring.main})
 
 (def ^:private levels (zipmap (concat library server) (range)))
 
@@ -144,5 +145,5 @@
     'impl.node       'impl.data.cache    :upwards
     'spi             'common.text        :upwards
     'ring.handler    'impl.node          :bypasses-spi
-    'tools.csv       'ring.peers         :inside-the-server
+    'tools.csv       'ring.cluster       :inside-the-server
     'impl.unknown    'impl.codec         :no-place-in-this-test))

@@ -49,7 +49,7 @@
     "Lock name or"           [quorate.ring.api.locks/text-bytes-max]
     "Waiting requests"       [quorate.impl.threads.blocking-calls/waiting-max
                               quorate.impl.threads.blocking-calls/threads-max]
-    "Queues, and logs"       [quorate.ring.queue-metrics/names-max]})
+    "Queues, and logs"       [quorate.ring.monitoring.queue-metrics/names-max]})
 
 (defn- in-engine [file constant]
   (let [pattern     (re-pattern (str "const " constant ": \\w+ = ([\\d_]+)(?: << (\\d+))?;"))

@@ -10,7 +10,7 @@
             [quorate.load.report :as report]
             [quorate.load.tally :as tally]
             [quorate.load-stub :as stub]
-            [quorate.ring.request :as request]
+            [quorate.ring.http.request :as request]
             [quorate.tools.separator :as separator])
   (:import (java.io InputStream StringReader)
            (java.nio.charset StandardCharsets)

@@ -15,7 +15,7 @@
    "impl/machine/capture.clj"  "removes a final period"
    "load.clj"                  "removes a final period"
    "tools/entries.clj"         "removes a final period"
-   "ring/environment.clj"      "hides the quoted value of a variable, and prefixes its name"
+   "ring/config/environment.clj" "hides the quoted value of a variable, and prefixes its name"
    "load/options.clj"          "tools.cli's errors have no data"
    "common/connection.clj"     "the JDK has no exception type for a wrong host name"})
 

@@ -8,7 +8,7 @@
             [quorate.kv :as kv]
             [quorate.raft.configuration]
             [quorate.ring.config :as server-config]
-            [quorate.ring.flags :as flags]
+            [quorate.ring.config.flags :as flags]
             [quorate.spi.settings :as server]
             [quorate.test :as qt]))
 

@@ -5,7 +5,7 @@
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.codec.write-options :as write-options]
             [quorate.impl.config.options :as options]
-            [quorate.ring.times :as times])
+            [quorate.ring.formats.times :as times])
   (:import (clojure.lang ExceptionInfo)
            (java.time Instant)))
 

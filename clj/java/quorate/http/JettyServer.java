@@ -20,7 +20,7 @@ import org.eclipse.jetty.util.thread.QueuedThreadPool;
 import org.eclipse.jetty.util.thread.ScheduledExecutorScheduler;
 import org.eclipse.jetty.util.thread.Scheduler;
 
-/** Jetty, configured for {@code quorate.ring.server}. Not a public API. */
+/** Jetty, configured for {@code quorate.ring.http.server}. Not a public API. */
 public final class JettyServer {
     private static final int CORES = Runtime.getRuntime().availableProcessors();
     private static final int SELECTORS = CORES < 4 ? 1 : 2;

@@ -20,7 +20,7 @@ import org.eclipse.jetty.server.Response;
 import org.eclipse.jetty.util.Callback;
 import org.slf4j.LoggerFactory;
 
-/** Calls a non-blocking handler with the request map that {@code quorate.ring.server/start} describes. */
+/** Calls a non-blocking handler with the request map that {@code quorate.ring.http.server/start} describes. */
 final class RingAdapter extends Handler.Abstract.NonBlocking {
     private static final Keyword METHOD = Keyword.intern("request-method");
     private static final Keyword URI = Keyword.intern("uri");

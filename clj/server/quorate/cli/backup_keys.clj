@@ -1,6 +1,6 @@
 (ns quorate.cli.backup-keys
   "Lists the keys in a backup file as `GET /_keys` would after a restore. Needs the native library, but no server."
-  (:require [quorate.ring.keyspaces :as keyspaces]
+  (:require [quorate.ring.store.keyspaces :as keyspaces]
             [quorate.spi.directories :as directories]
             [quorate.tools.answers :refer [refusing]]
             [quorate.tools.servers :as servers]))

@@ -10,7 +10,7 @@
             [quorate.common.text :as text]
             [quorate.raft :as raft]
             [quorate.replay :as replay]
-            [quorate.ring.split-keys :as split-keys]
+            [quorate.ring.config.split-keys :as split-keys]
             [quorate.spi :as spi]
             [quorate.spi.directories :as directories]
             [quorate.tools.answers :refer [refusing say stop]]

@@ -54,7 +54,7 @@
            (merge {:key k, :revision (:revision answer)}
                   (if (= "application/edn" (:type answer))
                     {:edn (String. value "UTF-8")}
-                    ((requiring-resolve 'quorate.ring.values/as-json) value))))
+                    ((requiring-resolve 'quorate.ring.formats.values/as-json) value))))
       (.writeBytes System/out value))))
 
 (defn put-key [{:keys [keyspace] :as context} [k value]]

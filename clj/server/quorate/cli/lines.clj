@@ -1,8 +1,8 @@
 (ns quorate.cli.lines
   "What `quorate export` and `quorate import` share: the line of an entry, and the count of those left out."
   (:require [quorate.cli.tables :as tables]
+            [quorate.ring.formats.times :as times]
             [quorate.ring.json :as json]
-            [quorate.ring.times :as times]
             [quorate.tools.terminal :as terminal]))
 
 (set! *warn-on-reflection* true)

@@ -5,9 +5,9 @@
   (:require [clojure.string :as str]
             [quorate.common.address :as address]
             [quorate.common.header-text :as header-text]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
-            [quorate.ring.sites :as sites]
+            [quorate.ring.access.sites :as sites]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
             [quorate.spi.tokens :as tokens]))
 
 (set! *warn-on-reflection* true)
@@ -145,7 +145,7 @@
                                   "create the first one there with quorate token NAME --admin.")))))
 
 (defn- with-token [{:keys [notes]} grant {:keys [route keyspace] :as request}]
-  ;; For `quorate.ring.audit`, which also names the token of a refused request.
+  ;; For `quorate.ring.access.audit`, which also names the token of a refused request.
   (some-> notes (swap! assoc :token (:name grant)))
   (let [{needed :right, :keys [subject]} route]
     (when (and subject (not keyspace))

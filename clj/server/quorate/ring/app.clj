@@ -3,15 +3,15 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [daemon-threads]]
             [quorate.ring.access :as access]
-            [quorate.ring.attention-log :as attention-log]
+            [quorate.ring.access.sites :as sites]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.handler :as handler]
+            [quorate.ring.http.long-polls :as long-polls]
             [quorate.ring.kv-store :as kv-store]
-            [quorate.ring.long-polls :as long-polls]
-            [quorate.ring.metrics :as metrics]
-            [quorate.ring.sites :as sites]
-            [quorate.ring.store :as store]
-            [quorate.ring.trends :as trends])
+            [quorate.ring.monitoring.attention-log :as attention-log]
+            [quorate.ring.monitoring.metrics :as metrics]
+            [quorate.ring.monitoring.trends :as trends]
+            [quorate.ring.store :as store])
   (:import (java.io File)
            (java.util.concurrent ArrayBlockingQueue BlockingQueue RejectedExecutionHandler SynchronousQueue
                                  ThreadPoolExecutor TimeUnit)))

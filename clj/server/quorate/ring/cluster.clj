@@ -6,8 +6,8 @@
   (:require [clojure.string :as str]
             [quorate.common.address :as address]
             [quorate.impl.futures :refer [then then-compose]]
-            [quorate.ring.peers :as peers]
-            [quorate.ring.split-keys :as split-keys]
+            [quorate.ring.cluster.peers :as peers]
+            [quorate.ring.config.split-keys :as split-keys]
             [quorate.spi :as spi]
             [quorate.spi.inspection :as inspection])
   (:import (java.util UUID)
@@ -29,7 +29,7 @@
 (def ^:private first-timeout-ms "The same for an empty server, whose checks must not miss a slow response." 3000)
 (def ^:private report-timeout-ms "Timeout for the status of the others." 700)
 
-(def client "See `quorate.ring.peers/client`." peers/client)
+(def client "See `quorate.ring.cluster.peers/client`." peers/client)
 
 (defn ask
   "A CompletableFuture of the report of the server at `url`, or of nil if there is no valid report within `timeout-ms`."

@@ -1,14 +1,14 @@
 (ns quorate.ring.config
-  "The ring server's configuration, from the environment variables in `quorate.ring.settings`.
+  "The ring server's configuration, from the environment variables in `quorate.ring.config.settings`.
 
   Every error is an ex-info with `:error :ring/config` and a message of one sentence for users."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [quorate.common.address :as address]
             [quorate.common.text :refer [lower]]
-            [quorate.ring.limits :as limits]
-            [quorate.ring.settings :as settings :refer [refuse refuse-value]]
-            [quorate.ring.sites :as sites])
+            [quorate.ring.access.sites :as sites]
+            [quorate.ring.config.settings :as settings :refer [refuse refuse-value]]
+            [quorate.ring.limits :as limits])
   (:import (java.net URI URISyntaxException)))
 
 (set! *warn-on-reflection* true)

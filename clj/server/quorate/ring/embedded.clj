@@ -5,9 +5,9 @@
             [quorate.ring.app :as app]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.handler :as handler]
+            [quorate.ring.http.mount :as mount]
+            [quorate.ring.http.response :as response]
             [quorate.ring.kv-store :as kv-store]
-            [quorate.ring.mount :as mount]
-            [quorate.ring.response :as response]
             [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)

@@ -6,19 +6,19 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [then-compose]]
             [quorate.impl.lambdas :as lambdas]
-            [quorate.ring.admission :as admission]
-            [quorate.ring.audit :as audit]
+            [quorate.ring.access.admission :as admission]
+            [quorate.ring.access.audit :as audit]
+            [quorate.ring.formats.values :as values]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
+            [quorate.ring.http.router :as router]
+            [quorate.ring.http.timeouts :as timeouts]
+            [quorate.ring.http.uploads :as uploads]
             [quorate.ring.limits :as limits]
-            [quorate.ring.metrics :as metrics]
+            [quorate.ring.monitoring.metrics :as metrics]
             [quorate.ring.openapi :as openapi]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
-            [quorate.ring.router :as router]
             [quorate.ring.routes :as routes]
-            [quorate.ring.timeouts :as timeouts]
-            [quorate.ring.uploads :as uploads]
-            [quorate.ring.values :as values]
-            [quorate.ring.views :as views])
+            [quorate.ring.store.views :as views])
   (:import (java.util.concurrent CompletableFuture Executor)))
 
 (set! *warn-on-reflection* true)
@@ -135,7 +135,7 @@
     :tokens-known        a function: a CompletableFuture of them
     :tokens-offline      optional: the same for the `:offline` of a route
     :own-tokens          optional: grants that are valid on this server whatever the cluster's tokens are
-    :sites               optional: `quorate.ring.sites/allowed`. Without it, any `Host` is served
+    :sites               optional: `quorate.ring.access.sites/allowed`. Without it, any `Host` is served
     :waiting-for         optional, a function: why the store is not open yet, or nil
     :anybody?            whether clients on other machines need no token while there are none
     :anonymous-typed     optional: which admitted clients reach typed keys and locks without a token, `:all` or
@@ -145,14 +145,14 @@
     :operations-only?    optional: the node has no key-value store
     :members             a function: a CompletableFuture of the content of `/_cluster`
     :report              a function: the content of `/_node` for other servers, EDN
-    :polls               optional: a `quorate.ring.long-polls/registry`
-    :registry            counters of `quorate.ring.metrics`
-    :trends              a function: the content of `/_trends`, see `quorate.ring.trends`
+    :polls               optional: a `quorate.ring.http.long-polls/registry`
+    :registry            counters of `quorate.ring.monitoring.metrics`
+    :trends              a function: the content of `/_trends`, see `quorate.ring.monitoring.trends`
     :command-timeout-ms  how long a request may wait for the store
     :body-bytes-max      largest body of a PUT, in bytes
     :body-ms             how long a client may take to send it
-    :executor            with `quorate.ring.server`, whose threads must not block, it handles all requests but those for
-                         a key; with other adapters, it writes the responses to requests that waited
+    :executor            with `quorate.ring.http.server`, whose threads must not block, it handles all requests but
+                         those for a key; with other adapters, it writes the responses to requests that waited
     :probe-executor      optional: the same for health probes"
   [{:keys [probe-executor] :as options}]
   (let [options (map->Context (assoc options

@@ -4,7 +4,7 @@
   (:refer-clojure :exclude [read])
   (:require [clojure.string :as str]
             [quorate.common.text :refer [fmt]]
-            [quorate.ring.request :as request])
+            [quorate.ring.http.request :as request])
   (:import (com.fasterxml.jackson.core JsonFactory JsonFactoryBuilder JsonGenerator JsonParser JsonProcessingException
                                        JsonToken StreamReadConstraints StreamReadFeature)
            (com.fasterxml.jackson.core.io CharacterEscapes SerializedString)

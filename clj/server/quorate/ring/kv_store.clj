@@ -7,9 +7,9 @@
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
-            [quorate.ring.expiry :as expiry]
-            [quorate.ring.known-tokens :as known-tokens]
-            [quorate.ring.readiness :as readiness]
+            [quorate.ring.access.known-tokens :as known-tokens]
+            [quorate.ring.cluster.readiness :as readiness]
+            [quorate.ring.http.expiry :as expiry]
             [quorate.ring.store :as store]
             [quorate.spi :as spi]
             [quorate.spi.health :as health])
@@ -85,7 +85,7 @@
 
 (defn attach
   "The store on `kv`, an open store of `quorate.kv`; with `:operations-only?`, any node. It also reports on the
-  `:certificate` of `quorate.ring.server/start`."
+  `:certificate` of `quorate.ring.http.server/start`."
   [kv {:keys [command-timeout-ms operations-only?] :as config}]
   (assoc (->KvStore kv command-timeout-ms (when-not operations-only? (known-tokens/open kv config)))
          :certificate (:certificate config)

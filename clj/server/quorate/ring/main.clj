@@ -1,19 +1,19 @@
 (ns quorate.ring.main
   "The ring server: `lein ring server`. Its configuration is in the environment, see `quorate.ring.config`."
-  (:require [quorate.ring.logging :as logging] ; first: it decides where the log goes
+  (:require [quorate.ring.standalone.logging :as logging] ; first: it decides where the log goes
             [clojure.string :as str]
             [quorate.common.address :as address]
             [quorate.ring.app :as app]
-            [quorate.ring.ballast :as ballast]
-            [quorate.ring.bootstrap :as bootstrap]
             [quorate.ring.cluster :as cluster]
-            [quorate.ring.environment :as environment]
-            [quorate.ring.flags :as flags]
+            [quorate.ring.cluster.bootstrap :as bootstrap]
+            [quorate.ring.cluster.peers :as peers]
+            [quorate.ring.config.environment :as environment]
+            [quorate.ring.config.flags :as flags]
+            [quorate.ring.http.response :as response]
+            [quorate.ring.http.server :as server]
             [quorate.ring.kv-store :as kv-store]
-            [quorate.ring.memory :as memory]
-            [quorate.ring.peers :as peers]
-            [quorate.ring.response :as response]
-            [quorate.ring.server :as server]
+            [quorate.ring.standalone.ballast :as ballast]
+            [quorate.ring.standalone.memory :as memory]
             [quorate.common.text :as text]
             [quorate.spi :as spi])
   (:import (clojure.lang ExceptionInfo)

@@ -7,7 +7,7 @@
             [quorate.ring.openapi.schemas :as schemas]
             [quorate.ring.openapi.types :as types]
             [quorate.ring.routes :as routes]
-            [quorate.ring.views :as views]
+            [quorate.ring.store.views :as views]
             [quorate.spi :as spi])
   (:import (java.nio.charset StandardCharsets)))
 

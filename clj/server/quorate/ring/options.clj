@@ -3,9 +3,9 @@
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [quorate.common.address :as address]
-            [quorate.ring.limits :as limits]
-            [quorate.ring.settings :as settings]
-            [quorate.ring.sites :as sites])
+            [quorate.ring.access.sites :as sites]
+            [quorate.ring.config.settings :as settings]
+            [quorate.ring.limits :as limits])
   (:import (java.util Collection)))
 
 (set! *warn-on-reflection* true)

@@ -18,10 +18,10 @@
             [quorate.ring.api.splits :as splits]
             [quorate.ring.api.tokens :as tokens]
             [quorate.ring.api.transactions :as transactions]
-            [quorate.ring.request :as request]
+            [quorate.ring.formats.times :as times]
+            [quorate.ring.http.request :as request]
             [quorate.ring.routes.queues :as queues]
-            [quorate.ring.routes.table :as table :refer [below ok with]]
-            [quorate.ring.times :as times]))
+            [quorate.ring.routes.table :as table :refer [below ok with]]))
 
 (set! *warn-on-reflection* true)
 

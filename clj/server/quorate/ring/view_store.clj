@@ -3,7 +3,7 @@
   part of `quorate.ring.store/Store`."
   (:require [quorate.impl.futures :refer [then then-compose]]
             [quorate.kv :as kv]
-            [quorate.ring.request :as request]
+            [quorate.ring.http.request :as request]
             [quorate.ring.store :as store]
             [quorate.spi :as spi]))
 

@@ -2,8 +2,8 @@
   "Records from CSV (RFC 4180) with a header row."
   (:require [clojure.string :as str]
             [quorate.common.text :refer [lower]]
+            [quorate.ring.formats.times :as times]
             [quorate.ring.json :as json]
-            [quorate.ring.times :as times]
             [quorate.tools.entries :as entries :refer [reject]]
             [quorate.tools.input :as input])
   (:import (java.io InputStream Reader UncheckedIOException)

@@ -2,8 +2,8 @@
   "An entry is a line of `POST /_keys` as a map with string keys, plus its keyspace under \"keys\" unless that is raw.
   A record is a line `:number` with either an `:entry` or a `:problem`, a phrase that follows \"Line N\"."
   (:require [clojure.string :as str]
+            [quorate.ring.formats.times :as times]
             [quorate.ring.json :as json]
-            [quorate.ring.times :as times]
             [quorate.tools.keys :as keys])
   (:import (clojure.lang ExceptionInfo)
            (java.nio ByteBuffer)

@@ -13,7 +13,7 @@
             [quorate.load-stub :as stub]
             [quorate.ring.api :as api]
             [quorate.ring.config :as config]
-            [quorate.ring.flags :as flags]
+            [quorate.ring.config.flags :as flags]
             [quorate.test :as qt]
             [quorate.tools.http :as http]
             [quorate.tools.terminal :as terminal])

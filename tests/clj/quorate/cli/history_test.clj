@@ -10,7 +10,7 @@
             [quorate.queues :as q]
             [quorate.raft :as raft]
             [quorate.ring.api :as api]
-            [quorate.ring.times :as times]
+            [quorate.ring.formats.times :as times]
             [quorate.spi :as spi]
             [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)

@@ -12,7 +12,7 @@
             [quorate.queues :as q]
             [quorate.released.fixtures :as fixtures]
             [quorate.ring.api :as api]
-            [quorate.ring.times :as times]
+            [quorate.ring.formats.times :as times]
             [quorate.spi :as spi]
             [quorate.test :as qt]
             [quorate.tools.terminal :as terminal])

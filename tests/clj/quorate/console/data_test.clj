@@ -9,8 +9,8 @@
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.ring.api :as api]
+            [quorate.ring.formats.times :as times]
             [quorate.ring.json :as json]
-            [quorate.ring.times :as times]
             [quorate.tools.http :refer [escaped]]))
 
 (set! *warn-on-reflection* true)

@@ -15,9 +15,9 @@
             [quorate.queues.logged :as logged]
             [quorate.queues.support :refer [awaited]]
             [quorate.ring.api :as api]
-            [quorate.ring.attention-log :as attention-log]
             [quorate.ring.json :as json]
-            [quorate.ring.queue-metrics :as queue-metrics]
+            [quorate.ring.monitoring.attention-log :as attention-log]
+            [quorate.ring.monitoring.queue-metrics :as queue-metrics]
             [quorate.skips :as skips]
             [quorate.test :as qt])
   (:import (java.io Closeable File)

@@ -9,7 +9,7 @@
             [quorate.raft :as raft]
             [quorate.reference.markdown :as md]
             [quorate.ring.api :as api]
-            [quorate.ring.queue-metrics :as queue-metrics]
+            [quorate.ring.monitoring.queue-metrics :as queue-metrics]
             [quorate.tls-test :as tls-test])
   (:import (java.io Closeable File)))
 

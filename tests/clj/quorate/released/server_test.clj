@@ -10,7 +10,7 @@
             [quorate.raft :as raft]
             [quorate.released.fixtures :as fixtures :refer [for-each-release with-server]]
             [quorate.ring :as ring]
-            [quorate.ring.flags :as flags]
+            [quorate.ring.config.flags :as flags]
             [quorate.ring.json :as json])
   (:import (java.io StringWriter)
            (java.lang AutoCloseable)

@@ -2,7 +2,7 @@
   "What tokens allow, and that no way of writing a path allows more."
   (:require [clojure.test :refer [are deftest is]]
             [quorate.ring.access :as access]
-            [quorate.ring.router :as router]
+            [quorate.ring.http.router :as router]
             [quorate.ring.routes :as routes])
   (:import (clojure.lang ExceptionInfo)))
 

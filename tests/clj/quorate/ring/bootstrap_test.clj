@@ -4,13 +4,13 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.ring.bootstrap :as bootstrap]
             [quorate.ring.client :as client]
             [quorate.ring.cluster :as cluster]
+            [quorate.ring.cluster.bootstrap :as bootstrap]
             [quorate.ring.config :as config]
+            [quorate.ring.http.server :as server]
             [quorate.ring.kv-store :as kv-store]
             [quorate.ring.main :as main]
-            [quorate.ring.server :as server]
             [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)

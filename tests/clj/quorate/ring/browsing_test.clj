@@ -10,10 +10,10 @@
             [quorate.queues :as q]
             [quorate.ring.api :as api :refer [call data status text with-server]]
             [quorate.ring.api.catalog :as catalog]
-            [quorate.ring.cursors :as cursors]
+            [quorate.ring.formats.values :as values]
+            [quorate.ring.http.cursors :as cursors]
             [quorate.ring.json :as json]
-            [quorate.ring.scans :as scans]
-            [quorate.ring.values :as values]
+            [quorate.ring.store.scans :as scans]
             [quorate.spi.inspection :as inspection]
             [quorate.test :as qt]
             [quorate.tools.http :refer [escaped]])

@@ -3,7 +3,7 @@
             [clojure.test :refer [are deftest is testing]]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.config :as config]
-            [quorate.ring.server :as server])
+            [quorate.ring.http.server :as server])
   (:import (clojure.lang ExceptionInfo)))
 
 (defn- refusal

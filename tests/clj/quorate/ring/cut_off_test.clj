@@ -5,7 +5,7 @@
             [quorate.impl.node.coordination :as coordination]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
-            [quorate.ring.known-tokens :as known-tokens]
+            [quorate.ring.access.known-tokens :as known-tokens]
             [quorate.ring.servers :refer [answer ask send! server status]]
             [quorate.spi :as spi]
             [quorate.test :as qt])

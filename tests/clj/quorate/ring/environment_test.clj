@@ -3,7 +3,7 @@
   (:require [clojure.string :as str]
             [clojure.test :refer [are deftest is]]
             [quorate.ring.config :as config]
-            [quorate.ring.environment :as environment])
+            [quorate.ring.config.environment :as environment])
   (:import (clojure.lang ExceptionInfo)))
 
 (set! *warn-on-reflection* true)

@@ -6,7 +6,7 @@
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
             [quorate.ring.config :as config]
-            [quorate.ring.flags :as flags])
+            [quorate.ring.config.flags :as flags])
   (:import (clojure.lang ExceptionInfo ILookup)
            (java.io File)))
 

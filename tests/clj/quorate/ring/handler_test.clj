@@ -3,7 +3,7 @@
             [clojure.test :refer [deftest is testing]]
             [quorate.ring.handler :as handler]
             [quorate.ring.memory-store :refer [memory-store]]
-            [quorate.ring.metrics :as metrics]
+            [quorate.ring.monitoring.metrics :as metrics]
             [quorate.ring.store :as store])
   (:import (java.io ByteArrayInputStream InputStream)
            (java.util.concurrent CompletableFuture CountDownLatch Executor ForkJoinPool)))

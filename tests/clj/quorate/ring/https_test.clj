@@ -8,12 +8,12 @@
             [quorate.kv :as kv]
             [quorate.logged :as logged]
             [quorate.ring :as ring]
+            [quorate.ring.cluster.peers :as peers]
             [quorate.ring.config :as config]
-            [quorate.ring.expiry :as expiry]
-            [quorate.ring.flags :as flags]
-            [quorate.ring.peers :as peers]
-            [quorate.ring.reloading :as reloading]
-            [quorate.ring.server :as server])
+            [quorate.ring.config.flags :as flags]
+            [quorate.ring.http.expiry :as expiry]
+            [quorate.ring.http.reloading :as reloading]
+            [quorate.ring.http.server :as server])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable IOException)
            (java.net Socket)

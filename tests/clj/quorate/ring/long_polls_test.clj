@@ -11,11 +11,11 @@
             [quorate.ring.api :as api]
             [quorate.ring.client :refer [request]]
             [quorate.ring.config :as config]
+            [quorate.ring.http.long-polls :as long-polls]
+            [quorate.ring.http.server :as server]
             [quorate.ring.json :as json]
-            [quorate.ring.long-polls :as long-polls]
             [quorate.ring.main :as main]
             [quorate.ring.raw :as raw]
-            [quorate.ring.server :as server]
             [quorate.test :as qt])
   (:import (java.io IOException)
            (java.net Socket)

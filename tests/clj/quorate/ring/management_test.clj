@@ -6,10 +6,10 @@
             [quorate.clusters :refer [eventually]]
             [quorate.kv :as kv]
             [quorate.queues :as q]
+            [quorate.ring.formats.times :as times]
             [quorate.ring.json :as json]
             [quorate.ring.openapi :as openapi]
             [quorate.ring.servers :as servers]
-            [quorate.ring.times :as times]
             [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)
            (java.io File)

@@ -6,7 +6,7 @@
             [quorate.impl.config :as node-config]
             [quorate.kv :as kv]
             [quorate.ring.config :as config]
-            [quorate.ring.memory :as memory]))
+            [quorate.ring.standalone.memory :as memory]))
 
 (set! *warn-on-reflection* true)
 

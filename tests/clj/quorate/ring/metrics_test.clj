@@ -1,7 +1,7 @@
 (ns quorate.ring.metrics-test
   (:require [clojure.string :as str]
             [clojure.test :refer [deftest is]]
-            [quorate.ring.metrics :as metrics]))
+            [quorate.ring.monitoring.metrics :as metrics]))
 
 (defn- answered
   "A registry after these answers, each `[method status data?]`, of which each has taken a second."

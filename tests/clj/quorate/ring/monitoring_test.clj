@@ -9,7 +9,7 @@
             [quorate.queues :as q]
             [quorate.raft :as raft]
             [quorate.ring.api :as api]
-            [quorate.ring.queue-metrics :as queue-metrics]
+            [quorate.ring.monitoring.queue-metrics :as queue-metrics]
             [quorate.spi.inspection :as inspection]
             [quorate.test :as qt]
             [quorate.tls-test :as tls-test])

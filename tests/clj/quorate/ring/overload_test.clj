@@ -7,10 +7,10 @@
             [quorate.kv :as kv]
             [quorate.ring.api :as api]
             [quorate.ring.api.history :as history]
-            [quorate.ring.raw :as raw]
-            [quorate.ring.server :as server]
-            [quorate.ring.trends :as trends]
-            [quorate.ring.uploads :as uploads])
+            [quorate.ring.http.server :as server]
+            [quorate.ring.http.uploads :as uploads]
+            [quorate.ring.monitoring.trends :as trends]
+            [quorate.ring.raw :as raw])
   (:import (java.io Closeable)
            (java.util.concurrent CountDownLatch Semaphore TimeUnit)
            (quorate.impl Runner)))

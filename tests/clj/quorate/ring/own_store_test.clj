@@ -2,7 +2,7 @@
   "A handler on somebody else's store, which has only the functions that the first release asked for."
   (:require [clojure.test :refer [deftest is]]
             [quorate.ring.handler :as handler]
-            [quorate.ring.metrics :as metrics]
+            [quorate.ring.monitoring.metrics :as metrics]
             [quorate.ring.store :as store])
   (:import (java.util.concurrent CompletableFuture ForkJoinPool)))
 

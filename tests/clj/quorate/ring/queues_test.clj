@@ -8,9 +8,9 @@
             [quorate.queues :as q]
             [quorate.raft :as raft]
             [quorate.ring.handler :as handler]
+            [quorate.ring.http.server :as server]
             [quorate.ring.kv-store :as kv-store]
-            [quorate.ring.metrics :as metrics]
-            [quorate.ring.server :as server])
+            [quorate.ring.monitoring.metrics :as metrics])
   (:import (java.io ByteArrayInputStream)
            (java.net Socket)
            (java.util.concurrent ForkJoinPool)))

@@ -6,8 +6,8 @@
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.api :as api]
+            [quorate.ring.cluster.readiness :as readiness]
             [quorate.ring.kv-store :as kv-store]
-            [quorate.ring.readiness :as readiness]
             [quorate.ring.store :as store]
             [quorate.spi :as spi]
             [quorate.test :as qt]))

@@ -3,8 +3,8 @@
   (:require [clojure.string :as str]
             [clojure.test :refer [are deftest is use-fixtures]]
             [quorate.clusters :as clusters]
-            [quorate.ring.request :as request]
-            [quorate.ring.server :as server])
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.server :as server])
   (:import (java.io File)
            (java.net InetAddress Socket)
            (java.nio.channels Channels FileChannel)

@@ -4,7 +4,7 @@
             [quorate.ring.handler :as handler]
             [quorate.ring.json :as json]
             [quorate.ring.kv-store :as kv-store]
-            [quorate.ring.metrics :as metrics])
+            [quorate.ring.monitoring.metrics :as metrics])
   (:import (java.io ByteArrayInputStream)
            (java.util.concurrent ForkJoinPool)))
 

@@ -4,9 +4,9 @@
             [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters]
             [quorate.ring.config :as config]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.server :as server]
             [quorate.ring.main :as main]
-            [quorate.ring.request :as request]
-            [quorate.ring.server :as server]
             [quorate.ring.servers :as servers]
             [quorate.test :as qt])
   (:import (java.io BufferedReader)

@@ -6,8 +6,8 @@
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
             [quorate.ring.access :as access]
-            [quorate.ring.config :as config]
-            [quorate.ring.sites :as sites]))
+            [quorate.ring.access.sites :as sites]
+            [quorate.ring.config :as config]))
 
 (defn- allowed [hosts]
   (sites/allowed (config/from-env {"NAME" "kv1", "HOST" "a.example", "INSECURE" "true", "ALLOWED_HOSTS" hosts})))

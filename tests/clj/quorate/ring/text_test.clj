@@ -3,10 +3,10 @@
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.common.text :as text]
             [quorate.load.options :as options]
-            [quorate.ring.conditions :as conditions]
             [quorate.ring.config :as config]
+            [quorate.ring.http.conditions :as conditions]
             [quorate.ring.json :as json]
-            [quorate.ring.metrics :as metrics])
+            [quorate.ring.monitoring.metrics :as metrics])
   (:import (java.util Locale)))
 
 (def ^:private languages

@@ -1,7 +1,7 @@
 (ns quorate.ring.trend-samples-test
   "The samples behind the console's plots."
   (:require [clojure.test :refer [deftest is]]
-            [quorate.ring.trends :as trends]))
+            [quorate.ring.monitoring.trends :as trends]))
 
 (set! *warn-on-reflection* true)
 

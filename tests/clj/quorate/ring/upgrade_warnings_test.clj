@@ -9,10 +9,10 @@
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.queues :as q]
             [quorate.ring :as ring]
+            [quorate.ring.access.known-tokens :as known-tokens]
             [quorate.ring.api :as api]
             [quorate.ring.api.unconfigured-logs :as unconfigured-logs]
-            [quorate.ring.known-tokens :as known-tokens]
-            [quorate.ring.queue-metrics :as queue-metrics]
+            [quorate.ring.monitoring.queue-metrics :as queue-metrics]
             [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)

@@ -9,7 +9,7 @@
             [quorate.cluster.process :as process]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.common.certificates :as certificates]
-            [quorate.ring.server :as server]))
+            [quorate.ring.http.server :as server]))
 
 (set! *warn-on-reflection* true)
 

@@ -11,7 +11,7 @@
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
             [quorate.clusters :as clusters]
-            [quorate.ring.memory :as memory]
+            [quorate.ring.standalone.memory :as memory]
             [quorate.skips :as skips])
   (:import (java.io BufferedReader File FileReader IOException)))
 

@@ -2,7 +2,7 @@
   "Runs ring servers as processes: start, wait, stop, kill."
   (:require [clojure.string :as str]
             [quorate.clusters :as clusters]
-            [quorate.ring.settings :as settings])
+            [quorate.ring.config.settings :as settings])
   (:import (java.io File)
            (java.util List Map)
            (java.util.concurrent TimeUnit)))

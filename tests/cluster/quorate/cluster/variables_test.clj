@@ -12,10 +12,10 @@
             [quorate.impl.config :as node-config]
             [quorate.raft :as raft]
             [quorate.ring.api :as api]
-            [quorate.ring.environment :as environment]
+            [quorate.ring.config.environment :as environment]
+            [quorate.ring.config.settings :as settings]
             [quorate.ring.main :as main]
-            [quorate.ring.raw :as raw]
-            [quorate.ring.settings :as settings])
+            [quorate.ring.raw :as raw])
   (:import (clojure.lang ExceptionInfo)
            (java.io IOException)
            (java.net Socket SocketTimeoutException)))

@@ -2,8 +2,8 @@
   "`/_backup`: serves a backup, and records it once the client confirms that it has arrived. Having sent the last byte
   proves nothing, because a small backup fits into the socket's buffer."
   (:require [quorate.impl.futures :refer [then]]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
             [quorate.ring.store :as store]
             [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi]))

@@ -1,10 +1,10 @@
 (ns quorate.ring.api.callers
   "Who uses the cluster: `/_whoami` and `/_clients`."
   (:require [quorate.impl.futures :refer [then]]
-            [quorate.ring.keyspaces :as keyspaces]
-            [quorate.ring.payloads :as payloads]
-            [quorate.ring.response :as response]
+            [quorate.ring.formats.payloads :as payloads]
+            [quorate.ring.http.response :as response]
             [quorate.ring.store :as store]
+            [quorate.ring.store.keyspaces :as keyspaces]
             [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi]
             [quorate.spi.grants :as grants]))

@@ -3,7 +3,7 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [otherwise then]]
             [quorate.impl.log-queue :as log-queue]
-            [quorate.ring.response :as response]
+            [quorate.ring.http.response :as response]
             [quorate.ring.store :as store]
             [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi]))

@@ -1,8 +1,8 @@
 (ns quorate.ring.api.console
   "Serves the console's static files. They contain no data, so they need no token."
   (:require [clojure.java.io :as io]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response])
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response])
   (:import (java.net URL)
            (java.util Properties)))
 

@@ -5,9 +5,9 @@
             [quorate.ring.access :as access]
             [quorate.ring.api.jobs :as jobs]
             [quorate.ring.api.leases :as leases]
-            [quorate.ring.names :as names]
-            [quorate.ring.payloads :as payloads]
-            [quorate.ring.response :as response]
+            [quorate.ring.formats.payloads :as payloads]
+            [quorate.ring.http.response :as response]
+            [quorate.ring.store.names :as names]
             [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)

@@ -3,12 +3,12 @@
   (:require [quorate.impl.futures :refer [done then then-compose]]
             [quorate.queues :as queues]
             [quorate.ring.access :as access]
+            [quorate.ring.formats.values :as values]
+            [quorate.ring.http.long-polls :as long-polls]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
             [quorate.ring.json :as json]
-            [quorate.ring.long-polls :as long-polls]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
             [quorate.ring.store :as store]
-            [quorate.ring.values :as values]
             [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)

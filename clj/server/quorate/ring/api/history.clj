@@ -2,12 +2,12 @@
   "`/_history`: the keys as they were at an earlier time or revision. The caller needs the right to read them now."
   (:require [quorate.impl.futures :refer [done then-compose]]
             [quorate.ring.api.keys :as keys]
-            [quorate.ring.cursors :as cursors]
-            [quorate.ring.keyspaces :as keyspaces]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
-            [quorate.ring.scans :as scans]
-            [quorate.ring.times :as times]
+            [quorate.ring.formats.times :as times]
+            [quorate.ring.http.cursors :as cursors]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
+            [quorate.ring.store.keyspaces :as keyspaces]
+            [quorate.ring.store.scans :as scans]
             [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi])
   (:import (java.time Instant)

@@ -3,10 +3,10 @@
   (:require [quorate.impl.futures :refer [then]]
             [quorate.queues :as queues]
             [quorate.ring.api.handles :as handles]
-            [quorate.ring.payloads :as payloads]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
-            [quorate.ring.times :as times]
+            [quorate.ring.formats.payloads :as payloads]
+            [quorate.ring.formats.times :as times]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
             [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)

@@ -1,17 +1,17 @@
 (ns quorate.ring.api.key-values
   "Reads, writes and deletes one key."
   (:require [quorate.impl.futures :refer [done then then-compose]]
+            [quorate.ring.access.audit :as audit]
             [quorate.ring.api.writes :as writes]
-            [quorate.ring.audit :as audit]
-            [quorate.ring.conditions :as conditions]
-            [quorate.ring.hints :as hints]
-            [quorate.ring.keyspaces :as keyspaces]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
+            [quorate.ring.formats.times :as times]
+            [quorate.ring.http.conditions :as conditions]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
+            [quorate.ring.http.timeouts :refer [within]]
+            [quorate.ring.http.uploads :as uploads]
             [quorate.ring.store :as store]
-            [quorate.ring.timeouts :refer [within]]
-            [quorate.ring.times :as times]
-            [quorate.ring.uploads :as uploads])
+            [quorate.ring.store.hints :as hints]
+            [quorate.ring.store.keyspaces :as keyspaces])
   (:import (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)

@@ -2,17 +2,17 @@
   "Reads about keys: `/_keys`, `/_ttl` and `/_changes`."
   (:require [clojure.string :as str]
             [quorate.impl.futures :refer [all done then then-compose]]
+            [quorate.ring.access.audit :as audit]
             [quorate.ring.api.tree :as tree]
-            [quorate.ring.audit :as audit]
-            [quorate.ring.cursors :as cursors]
-            [quorate.ring.hints :as hints]
-            [quorate.ring.keyspaces :as keyspaces]
-            [quorate.ring.long-polls :as long-polls]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
-            [quorate.ring.scans :as scans]
+            [quorate.ring.formats.values :as values]
+            [quorate.ring.http.cursors :as cursors]
+            [quorate.ring.http.long-polls :as long-polls]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
             [quorate.ring.store :as store]
-            [quorate.ring.values :as values]
+            [quorate.ring.store.hints :as hints]
+            [quorate.ring.store.keyspaces :as keyspaces]
+            [quorate.ring.store.scans :as scans]
             [quorate.ring.view-store :as view-store]))
 
 (set! *warn-on-reflection* true)

@@ -2,7 +2,7 @@
   "Points clients to jobs and lock tickets, also behind a proxy that strips a path prefix."
   (:require [clojure.string :as str]
             [quorate.common.header-text :as header-text :refer [escape-url]]
-            [quorate.ring.response :as response]))
+            [quorate.ring.http.response :as response]))
 
 (set! *warn-on-reflection* true)
 

@@ -5,12 +5,12 @@
             [quorate.queues :as queues]
             [quorate.ring.access :as access]
             [quorate.ring.api.handles :as handles]
-            [quorate.ring.long-polls :as long-polls]
-            [quorate.ring.payloads :as payloads]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
+            [quorate.ring.formats.payloads :as payloads]
+            [quorate.ring.formats.values :as values]
+            [quorate.ring.http.long-polls :as long-polls]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
             [quorate.ring.store :as store]
-            [quorate.ring.values :as values]
             [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)

@@ -3,8 +3,8 @@
   (:require [clojure.string :as str]
             [quorate.impl.futures :refer [complete-after done then then-compose]]
             [quorate.ring.api.removal :as removal]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
             [quorate.ring.store :as store])
   (:import (java.util.concurrent CompletableFuture)))
 

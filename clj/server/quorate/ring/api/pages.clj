@@ -4,14 +4,14 @@
             [quorate.impl.futures :refer [done fail-after handle otherwise then then-compose]]
             [quorate.impl.lambdas :as lambdas]
             [quorate.ring.access :as access]
+            [quorate.ring.access.redaction :as redaction]
+            [quorate.ring.access.sites :as sites]
             [quorate.ring.api.unconfigured-logs :as unconfigured-logs]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
             [quorate.ring.kv-store :as kv-store]
-            [quorate.ring.metrics :as metrics]
-            [quorate.ring.queue-metrics :as queue-metrics]
-            [quorate.ring.redaction :as redaction]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
-            [quorate.ring.sites :as sites]
+            [quorate.ring.monitoring.metrics :as metrics]
+            [quorate.ring.monitoring.queue-metrics :as queue-metrics]
             [quorate.ring.store :as store]
             [quorate.spi.inspection :as inspection])
   (:import (java.nio.charset StandardCharsets)
@@ -96,7 +96,7 @@
 
 (defn ready
   "200 if this server has caught up with the root group's leader, and its disk and replicas work; see
-  `quorate.ring.readiness`. For a custom store, it is the same as [[health]]."
+  `quorate.ring.cluster.readiness`. For a custom store, it is the same as [[health]]."
   [{:keys [store] :as context} request]
   (if (:readiness store)
     (probe context request #(kv-store/confirm-root store %) #(kv-store/own-problem store))

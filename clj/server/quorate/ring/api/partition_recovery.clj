@@ -3,8 +3,8 @@
   (:require [clojure.java.io :as io]
             [quorate.impl.futures :refer [then]]
             [quorate.ring.api.partitions :as partitions]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
             [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi]))
 

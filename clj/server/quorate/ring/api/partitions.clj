@@ -1,8 +1,8 @@
 (ns quorate.ring.api.partitions
   "Moves partitions between servers."
   (:require [clojure.string :as str]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
             [quorate.ring.store :as store]))
 
 (set! *warn-on-reflection* true)

@@ -1,13 +1,13 @@
 (ns quorate.ring.api.prefix-deletes
   "`DELETE /_keys`. It deletes what a listing would show, so reserved keys are out of its reach."
   (:require [quorate.impl.futures :refer [all done otherwise then-compose]]
-            [quorate.ring.audit :as audit]
-            [quorate.ring.keyspaces :as keyspaces]
-            [quorate.ring.payloads :as payloads]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
-            [quorate.ring.scans :as scans]
-            [quorate.ring.store :as store]))
+            [quorate.ring.access.audit :as audit]
+            [quorate.ring.formats.payloads :as payloads]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
+            [quorate.ring.store :as store]
+            [quorate.ring.store.keyspaces :as keyspaces]
+            [quorate.ring.store.scans :as scans]))
 
 (set! *warn-on-reflection* true)
 

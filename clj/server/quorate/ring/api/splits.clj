@@ -3,10 +3,10 @@
   (:require [clojure.string :as str]
             [quorate.impl.futures :refer [otherwise then then-compose]]
             [quorate.kv :as kv]
-            [quorate.ring.keyspaces :as keyspaces]
-            [quorate.ring.payloads :as payloads]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
+            [quorate.ring.formats.payloads :as payloads]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
+            [quorate.ring.store.keyspaces :as keyspaces]
             [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi]))
 

@@ -1,10 +1,10 @@
 (ns quorate.ring.api.tickets
   "A ticket identifies one holder or waiter of a lock: `TOKEN.UUID.NAME`, where NAME is EDN in URL-safe base64. The
   UUID is random, and HTTP reveals it only to the client that acquired the lock."
-  (:require [quorate.ring.names :as names]
-            [quorate.ring.payloads :as payloads]
-            [quorate.ring.request :as request]
-            [quorate.ring.values :as values])
+  (:require [quorate.ring.formats.payloads :as payloads]
+            [quorate.ring.formats.values :as values]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.store.names :as names])
   (:import (java.util Base64)))
 
 (set! *warn-on-reflection* true)

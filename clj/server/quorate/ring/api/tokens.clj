@@ -6,13 +6,13 @@
             [quorate.impl.futures :refer [complete-after done then then-compose]]
             [quorate.impl.log-queue :as log-queue]
             [quorate.ring.access :as access]
-            [quorate.ring.audit :as audit]
+            [quorate.ring.access.audit :as audit]
+            [quorate.ring.formats.payloads :as payloads]
+            [quorate.ring.formats.values :as values]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
             [quorate.ring.json :as json]
-            [quorate.ring.payloads :as payloads]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
             [quorate.ring.store :as store]
-            [quorate.ring.values :as values]
             [quorate.spi.grants :as grants]
             [quorate.spi.tokens :as tokens])
   (:import (java.security SecureRandom)

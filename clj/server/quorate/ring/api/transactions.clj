@@ -2,14 +2,14 @@
   "Several keys in one request: `POST /_txn`, which is atomic, and `POST /_keys`, a bulk load in batches."
   (:require [clojure.string :as str]
             [quorate.impl.futures :refer [done otherwise then then-compose]]
-            [quorate.ring.audit :as audit]
+            [quorate.ring.access.audit :as audit]
+            [quorate.ring.formats.times :as times]
+            [quorate.ring.formats.values :as values]
+            [quorate.ring.http.request :as request]
+            [quorate.ring.http.response :as response]
             [quorate.ring.json :as json]
-            [quorate.ring.keyspaces :as keyspaces]
-            [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
             [quorate.ring.store :as store]
-            [quorate.ring.times :as times]
-            [quorate.ring.values :as values])
+            [quorate.ring.store.keyspaces :as keyspaces])
   (:import (java.nio.charset StandardCharsets)
            (java.util Base64)
            (java.util.concurrent CompletableFuture)))

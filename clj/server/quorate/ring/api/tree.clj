@@ -3,11 +3,11 @@
 
   A *folder* has the `:json` to list and an `:end`, a position after its keys but before all later ones."
   (:require [quorate.impl.futures :refer [done then-compose]]
-            [quorate.ring.payloads :as payloads]
-            [quorate.ring.request :as request]
-            [quorate.ring.scans :as scans]
+            [quorate.ring.formats.payloads :as payloads]
+            [quorate.ring.formats.values :as values]
+            [quorate.ring.http.request :as request]
             [quorate.ring.store :as store]
-            [quorate.ring.values :as values]
+            [quorate.ring.store.scans :as scans]
             [quorate.spi :as spi])
   (:import (java.nio.charset StandardCharsets)
            (java.util Arrays)))

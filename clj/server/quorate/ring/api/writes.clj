@@ -2,7 +2,7 @@
   "Atomic PUT and DELETE with conditions: each transaction is guarded by the state of the key for which the condition
   was checked."
   (:require [quorate.impl.futures :refer [done then-compose]]
-            [quorate.ring.conditions :as conditions]
+            [quorate.ring.http.conditions :as conditions]
             [quorate.ring.store :as store])
   (:import (java.util.concurrent CompletableFuture)))
 

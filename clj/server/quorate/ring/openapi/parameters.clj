@@ -2,7 +2,7 @@
   "Parameters and headers. A keyword's namespace distinguishes parameters of the same name."
   (:require [quorate.ring.openapi.types :refer [array base64-of choice flag integer matching natural positive string
                                                 timestamp]]
-            [quorate.ring.times :as times]))
+            [quorate.ring.formats.times :as times]))
 
 (set! *warn-on-reflection* true)
 

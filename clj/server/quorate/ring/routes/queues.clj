@@ -9,9 +9,9 @@
             [quorate.ring.api.logs :as logs]
             [quorate.ring.api.queues :as queues]
             [quorate.ring.api.schedules :as schedules]
-            [quorate.ring.names :as names]
-            [quorate.ring.request :as request]
-            [quorate.ring.routes.table :refer [below ok with]]))
+            [quorate.ring.http.request :as request]
+            [quorate.ring.routes.table :refer [below ok with]]
+            [quorate.ring.store.names :as names]))
 
 (set! *warn-on-reflection* true)
 

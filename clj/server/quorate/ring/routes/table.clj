@@ -10,7 +10,7 @@
     :subject      `(subject request)` is the raw key, prefix or `[kind name]` to which the token needs the right.
                   Otherwise, and for typed keys, `:check` or the handler must check that
     :offline      why it works without a quorum: `:diagnosis`, or `:local-read` if the query asks for one
-    :views        what `?keys=` selects, see `quorate.ring.views`
+    :views        what `?keys=` selects, see `quorate.ring.store.views`
     :any-node?    a node with its own state machine has it too
     :starting     until the store is open: `:serve`, `:refuse` (the default), or `:refuse-path`, where the 503 also
                   replaces 404 and 405

@@ -20,7 +20,7 @@
     :variable-range  the variable's range, if it is narrower
     :placeholder     its value in `--help`, if the type does not say enough
     :plain-name  for a variable that is read with and without QUORATE_: whether an invalid value under the plain name
-                 is :refused or :ignored, see `quorate.ring.environment`
+                 is :refused or :ignored, see `quorate.ring.config.environment`
     :same-on-all?  the command that adds a server repeats this flag"
   (:require [clojure.string :as str]
             [quorate.impl.codec.abi :as abi])
