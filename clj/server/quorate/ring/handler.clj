@@ -12,7 +12,6 @@
             [quorate.ring.http.request :as request]
             [quorate.ring.http.response :as response]
             [quorate.ring.http.router :as router]
-            [quorate.ring.http.timeouts :as timeouts]
             [quorate.ring.http.uploads :as uploads]
             [quorate.ring.limits :as limits]
             [quorate.ring.monitoring.metrics :as metrics]
@@ -76,7 +75,7 @@
         :else
         (let [answer (call-route (if operations-only? context (views/enter context request)) request)]
           (if (instance? CompletableFuture answer)
-            (admission/withhold-if-revoked context request (cond->> answer timed? (timeouts/within context)))
+            (admission/withhold-if-revoked context request (cond->> answer timed? (admission/in-time context)))
             answer))))
 
 (defn- keep-streaming

@@ -9,7 +9,7 @@
             [quorate.ring.access :as access]
             [quorate.ring.access.known-tokens :as known-tokens]
             [quorate.ring.cluster.readiness :as readiness]
-            [quorate.ring.http.expiry :as expiry]
+            [quorate.ring.http.certificate :as certificate]
             [quorate.ring.store :as store]
             [quorate.spi :as spi]
             [quorate.spi.health :as health])
@@ -71,9 +71,9 @@
   (ttl [_ k]
     (kv/raw-ttl kv k {:timeout-ms timeout-ms}))
   (status [{:keys [certificate]}]
-    (cond-> (spi/status kv) certificate (expiry/with-problem @certificate)))
+    (cond-> (spi/status kv) certificate (certificate/with-problem @certificate)))
   (metrics [{:keys [certificate]}]
-    (str (raft/metrics kv) (some-> certificate deref expiry/metric)))
+    (str (raft/metrics kv) (some-> certificate deref certificate/metric)))
 
   store/Partitioned
   (divided? [_]

@@ -11,7 +11,7 @@
             [quorate.ring.api :as api :refer [call data status text with-server]]
             [quorate.ring.api.catalog :as catalog]
             [quorate.ring.formats.values :as values]
-            [quorate.ring.http.cursors :as cursors]
+            [quorate.ring.http.request :as request]
             [quorate.ring.json :as json]
             [quorate.ring.store.scans :as scans]
             [quorate.spi.inspection :as inspection]
@@ -156,7 +156,7 @@
       (is (= [[] [] ["c"]] (map :queues (api/pages http "GET /_queues?contains=c"))))
       (testing "and no cursor reveals a hidden name"
         (let [narrow (api/with-token http {:read ["_queues/a"]})
-              cursor (cursors/encode (inspection/position "a"))]
+              cursor (request/encode-cursor (inspection/position "a"))]
           (is (= {:queues ["a"], :next cursor} (data narrow "GET /_queues")))
           (is (= 503 (status narrow (str "GET /_queues?cursor=" cursor)))))))))
 

@@ -11,8 +11,7 @@
             [quorate.ring.cluster.peers :as peers]
             [quorate.ring.config :as config]
             [quorate.ring.config.flags :as flags]
-            [quorate.ring.http.expiry :as expiry]
-            [quorate.ring.http.reloading :as reloading]
+            [quorate.ring.http.certificate :as certificate]
             [quorate.ring.http.server :as server])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable IOException)
@@ -143,7 +142,8 @@
 (deftest the-notice-depends-on-the-lifetime
   (let [year  (certificates/own (issue! "a" :until "20210101"))
         brief (certificates/own (issue! "b" :until "20200109"))]
-    (are [served day says] (re-find says (str (expiry/warning served (inst-ms (Instant/parse (str day "T12:00:00Z"))))))
+    (are [served day says] (re-find says (str (certificate/expiry-warning
+                                               served (inst-ms (Instant/parse (str day "T12:00:00Z"))))))
       year  "2019-12-31" #"not valid until 2020-01-01"
       year  "2020-12-01" #"^$"
       year  "2020-12-02" #"expires at 2021-01-01"
@@ -171,10 +171,10 @@
 (deftest a-renewal-that-fails-a-check-is-reported-and-tried-again
   (let [tls       (assoc (issue! "a") :ca (path "ca.pem"))
         trust!    #(spit (:ca tls) (slurp (:cert tls)) :append true)
-        served    (do (trust!) (atom (reloading/load! tls "127.0.0.1")))
+        served    (do (trust!) (atom (certificate/load! tls "127.0.0.1")))
         first-one (:chain @served)
         installed (atom 0)
-        check!    #(do (reloading/check! tls served (fn [_] (swap! installed inc)))
+        check!    #(do (certificate/check! tls served (fn [_] (swap! installed inc)))
                        (str (:reload-error @served)))]
     (issue! "a" :until "20210101")
     (trust!)
@@ -188,23 +188,23 @@
 
 (deftest a-certificate-that-the-ca-file-never-verified-is-still-renewed
   (let [tls    (assoc (issue! "a") :ca (:ca (issue! "other")))
-        served (atom (reloading/load! tls "127.0.0.1"))
+        served (atom (certificate/load! tls "127.0.0.1"))
         before (:chain @served)]
     (issue! "a")
-    (reloading/check! tls served identity)
+    (certificate/check! tls served identity)
     (is (not= before (:chain @served)))))
 
 (defn- renewals
   "What a server at `host` does with certificates for each of `names` after the first: `[adopted? problem]`."
   [host & names]
   (let [tls    (dissoc (issue! "a" :names (first names)) :ca)
-        served (atom (reloading/load! tls host))]
+        served (atom (certificate/load! tls host))]
     (mapv (fn [names]
             (let [before (:chain @served)]
               (issue! "a" :names names)
-              (dotimes [_ 2] (reloading/check! tls served identity))
+              (dotimes [_ 2] (certificate/check! tls served identity))
               [(not= before (:chain @served))
-               (some->> (:problem (expiry/with-problem {} @served)) (re-find #"is not valid for [^ ,;]+"))]))
+               (some->> (:problem (certificate/with-problem {} @served)) (re-find #"is not valid for [^ ,;]+"))]))
           (rest names))))
 
 (deftest a-renewal-for-another-host-is-refused-unless-some-clients-can-use-it

@@ -1,16 +1,24 @@
 (ns quorate.ring.access.admission
   "Applies `quorate.ring.access` to a routed request: waits until the tokens are known, and checks again whenever the
-  request has waited."
-  (:require [quorate.impl.futures :refer [done otherwise then then-compose]]
+  request has waited, which it may do only for a limited time."
+  (:require [quorate.impl.futures :refer [done fail-after otherwise then then-compose]]
             [quorate.impl.lambdas :as lambdas]
             [quorate.ring.access :as access]
             [quorate.ring.http.long-polls :as long-polls]
-            [quorate.ring.http.response :as response]
-            [quorate.ring.http.timeouts :as timeouts])
+            [quorate.ring.http.response :as response])
   (:import (java.io Closeable)
            (java.util.concurrent CompletableFuture Executor TimeoutException)))
 
 (set! *warn-on-reflection* true)
+
+(def ^:private grace-ms
+  "The store should answer within the command timeout; a request fails if there is still no answer this much later."
+  500)
+
+(defn in-time
+  "A copy of the future `answer` that fails if the store does not answer in time."
+  ^CompletableFuture [{:keys [command-timeout-ms]} ^CompletableFuture answer]
+  (fail-after (.copy answer) (+ (long command-timeout-ms) (long grace-ms))))
 
 (defn- as-future ^CompletableFuture [answer]
   (if (instance? CompletableFuture answer) answer (done answer)))
@@ -43,7 +51,7 @@
 (defn- tokens-later ^CompletableFuture [{:keys [tokens-known tokens-offline polls] :as context} request]
   (if-let [purpose (when tokens-offline (offline-purpose request))]
     (tokens-offline purpose)
-    (let [known (otherwise (timeouts/within context (as-future (tokens-known))) access-unchecked)]
+    (let [known (otherwise (in-time context (as-future (tokens-known))) access-unchecked)]
       ;; Without a quorum, this is where long polls wait.
       (when (:long-poll? (:route request))
         (long-polls/try-begin! request)

@@ -3,7 +3,6 @@
   (:require [clojure.string :as str]
             [quorate.common.text :refer [lower]]
             [quorate.ring.access :as access]
-            [quorate.ring.http.cursors :as cursors]
             [quorate.ring.http.request :as request]
             [quorate.ring.http.response :as response]
             [quorate.ring.store.keyspaces :as keyspaces]
@@ -46,7 +45,7 @@
                                 (and readable? (pred x)) (update :found conj x))]
                 (cond-> state (= n (count (:found state))) reduced))))
           {:found []}
-          (inspection/names kv kind {:timeout-ms timeout-ms, :after (some-> cursor cursors/decode)})))
+          (inspection/names kv kind {:timeout-ms timeout-ms, :after (some-> cursor request/decode-cursor)})))
 
 (defn- too-many-hidden [kind]
   (request/refuse 503 "The listing timed out among " (name kind) " that it may not show; request yours by name, "
@@ -63,7 +62,7 @@
                        late?                           (or reached (too-many-hidden kind)))]
     (cond-> {kind (mapv #(name-text context %) names)}
       details? (assoc :details detailed)
-      passed   (assoc :next (cursors/encode (inspection/position (last passed)))))))
+      passed   (assoc :next (request/encode-cursor (inspection/position (last passed)))))))
 
 (defn- with-hint [page {:keys [keyspace] :as context} request kind]
   (cond-> page

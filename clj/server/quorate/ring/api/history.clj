@@ -3,7 +3,6 @@
   (:require [quorate.impl.futures :refer [done then-compose]]
             [quorate.ring.api.keys :as keys]
             [quorate.ring.formats.times :as times]
-            [quorate.ring.http.cursors :as cursors]
             [quorate.ring.http.request :as request]
             [quorate.ring.http.response :as response]
             [quorate.ring.store.keyspaces :as keyspaces]
@@ -22,7 +21,7 @@
 (defn- page-json [context {:keys [revision entries more?]}]
   (cond-> {:revision revision
            :keys     (mapv #(dissoc (keys/entry-json context true %) :revision) (scans/visible context entries))}
-    more? (assoc :next (cursors/encode (scans/past-reserved context (:key (peek entries)))))))
+    more? (assoc :next (request/encode-cursor (scans/past-reserved context (:key (peek entries)))))))
 
 (defn- page-response
   "Blocks until it is this request's turn."
@@ -40,7 +39,7 @@
   [{:keys [store keyspace grant] :as context} {{:strs [prefix at cursor] :or {prefix ""}} :params}]
   (let [prefix (keyspaces/check context :read (keyspaces/prefix-bytes context prefix) prefix)
         at     (times/past at (Instant/now))
-        after  (some-> cursor cursors/decode)
+        after  (some-> cursor request/decode-cursor)
         node   (spi/byte-view (view-store/node store) (some? keyspace))]
     ;; The log always has some deleted values. Only retention makes them part of a token's right to read.
     (when (and grant (not (:admin? grant)) (not (spi/retains-history? node)))

@@ -1,13 +1,13 @@
 (ns quorate.ring.api.key-values
   "Reads, writes and deletes one key."
   (:require [quorate.impl.futures :refer [done then then-compose]]
+            [quorate.ring.access.admission :refer [in-time]]
             [quorate.ring.access.audit :as audit]
             [quorate.ring.api.writes :as writes]
             [quorate.ring.formats.times :as times]
             [quorate.ring.http.conditions :as conditions]
             [quorate.ring.http.request :as request]
             [quorate.ring.http.response :as response]
-            [quorate.ring.http.timeouts :refer [within]]
             [quorate.ring.http.uploads :as uploads]
             [quorate.ring.store :as store]
             [quorate.ring.store.hints :as hints]
@@ -48,7 +48,7 @@
   (response/header created "ETag" (conditions/etag revision)))
 
 (defn- put-value [{:keys [store] :as context} k condition life value]
-  (within context (written (writes/write! store [:put k value life] condition) context condition created-at)))
+  (in-time context (written (writes/write! store [:put k value life] condition) context condition created-at)))
 
 (defn put-key
   "Checks everything that does not need the body before asking the client to send it (RFC 9110, 10.1.1)."
@@ -63,7 +63,7 @@
                            #(put-value context k condition life (keyspaces/sent-value context request %))))]
     ;; In other adapters reading blocks, which the thread that completes the check must not do.
     (if (and condition (:read-body request) (request/expects-continue? headers))
-      (then-compose (within context (store/fetch store k :linearizable))
+      (then-compose (in-time context (store/fetch store k :linearizable))
                     (fn [{:keys [revision]}]
                       (if-let [failed (conditions/failed condition revision)]
                         (done (response/sentence 412 (conditions/sentence condition failed)))

@@ -5,7 +5,6 @@
             [quorate.ring.access.audit :as audit]
             [quorate.ring.api.tree :as tree]
             [quorate.ring.formats.values :as values]
-            [quorate.ring.http.cursors :as cursors]
             [quorate.ring.http.long-polls :as long-polls]
             [quorate.ring.http.request :as request]
             [quorate.ring.http.response :as response]
@@ -59,7 +58,7 @@
   (let [marked (fn [json k] (cond-> json rights? (assoc :writable (keyspaces/may? context :write k))))]
     (cond-> (marked {:revision revision, :keys (mapv #(marked (entry-json context values? %) (:key %)) entries)} prefix)
       folders (assoc :prefixes (mapv #(marked (:json %) (:prefix %)) folders))
-      next    (assoc :next (cursors/encode next)))))
+      next    (assoc :next (request/encode-cursor next)))))
 
 (defn- cursor-start
   "`start`, a cursor or `:now`. Rejects the request for an application's own store, which has only revisions."
@@ -78,7 +77,7 @@
         opts   (cond-> {:limit       (request/whole "limit" limit 1 keys-max keys-default)
                         :keys-only?  (not (:values? view))
                         :consistency (request/consistency (when consistency (str "consistency=" consistency)))}
-                 cursor (assoc :after (cursors/decode cursor)))
+                 cursor (assoc :after (request/decode-cursor cursor)))
         folder (when delimiter (tree/folder-fn context prefix delimiter))
         answer (fn [after]
                  (-> (if folder

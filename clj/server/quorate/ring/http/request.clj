@@ -9,6 +9,7 @@
            (java.net SocketTimeoutException)
            (java.nio ByteBuffer)
            (java.nio.charset CharacterCodingException CodingErrorAction StandardCharsets)
+           (java.util Base64)
            (java.util.concurrent CompletableFuture RejectedExecutionException TimeoutException)
            (java.util.concurrent.atomic AtomicLong)))
 
@@ -307,3 +308,16 @@
                       (cond failure            (late failure body-ms)
                             (neg? (.get room)) (refuse 413 "The value is larger than " most " bytes.")
                             :else              octets)))))
+
+(defn encode-cursor
+  "The cursor for the bytes after which a listing continues."
+  ^String [^bytes position]
+  (.encodeToString (.withoutPadding (Base64/getUrlEncoder)) position))
+
+(defn decode-cursor
+  "The inverse of [[encode-cursor]]."
+  ^bytes [^String text]
+  (try
+    (.decode (Base64/getUrlDecoder) text)
+    (catch IllegalArgumentException _
+      (refuse 400 "Invalid cursor \"" text "\"; use \"next\" from the previous response."))))

@@ -5,8 +5,7 @@
             [quorate.common.address :as address]
             [quorate.common.certificates :as certificates]
             [quorate.impl.futures :refer [daemon-threads]]
-            [quorate.ring.http.expiry :as expiry]
-            [quorate.ring.http.reloading :as reloading]
+            [quorate.ring.http.certificate :as certificate]
             [quorate.ring.limits :as limits])
   (:import (java.io IOException)
            (java.nio.channels UnresolvedAddressException)
@@ -32,7 +31,7 @@
   (let [logged (atom nil)]
     (fn []
       (let [now            (System/currentTimeMillis)
-            warning        (expiry/warning @served now)
+            warning        (certificate/expiry-warning @served now)
             [before after] (reset-vals! logged [warning (quot now day-ms)])]
         (when (and warning (not= before after))
           (log/warn warning))))))
@@ -80,7 +79,7 @@
     :when-gone   `(when-gone f)` calls `f`, possibly repeatedly, soon after it does"
   [handler {:keys [host url port scheme tls http] address :listen}]
   (let [{:keys [connections-max header-bytes-max idle-ms header-ms send-ms]} http
-        served    (when (= "https" scheme) (atom (reloading/load! tls (:host (address/parse-url url) host))))
+        served    (when (= "https" scheme) (atom (certificate/load! tls (:host (address/parse-url url) host))))
         jetty     (JettyServer. handler (Limits. connections-max header-bytes-max idle-ms header-ms send-ms)
                                 (long response-budget-bytes) (some-> served deref :context))
         port      (listen jetty address port)
@@ -88,7 +87,7 @@
     (every scheduler sweep-ms #(.sweep jetty))
     (when served
       (warn-of-underscores host @served)
-      (every scheduler certificates-ms (fn [] (reloading/check! tls served #(.reload jetty %))))
+      (every scheduler certificates-ms (fn [] (certificate/check! tls served #(.reload jetty %))))
       (every scheduler certificates-ms (doto (expiry-logger served) (apply []))))
     {:jetty jetty, :port port, :scheduler scheduler, :certificate served}))
 

@@ -1,11 +1,17 @@
-(ns quorate.ring.http.reloading
+(ns quorate.ring.http.certificate
   "Loads and reloads the HTTPS certificate, by the engine's rule for Raft: a new one never replaces one that passes a
   check which it fails. But one that only lacks the server's own host is adopted, and reported, if it shares another
-  name with the current one: clients may reach HTTPS under that name alone."
-  (:require [clojure.tools.logging :as log]
+  name with the current one: clients may reach HTTPS under that name alone.
+
+  It also reports the certificate's expiry. The engine does the same for Raft, whose files may be different ones.
+  `served` is the `:file` and the `:chain` in use, with the `:reload-error` of a replacement that was rejected,
+  and the `:host-warning` of one that was adopted."
+  (:require [clojure.string :as str]
+            [clojure.tools.logging :as log]
             [quorate.common.certificates :as certificates])
   (:import (clojure.lang ExceptionInfo)
            (java.security.cert CertificateException X509Certificate)
+           (java.time Instant)
            (java.util Date)
            (javax.net.ssl X509TrustManager)))
 
@@ -51,7 +57,7 @@
     (log/warn (str "The HTTPS certificate in " (:file served) " " defect ". Clients with that CA file reject it."))))
 
 (defn load!
-  "The certificate to serve first; see `quorate.ring.http.expiry`. `host` is the one that the server advertises, if any.
+  "The certificate to serve first. `host` is the one that the server advertises, if any.
   Throws like [[certificates/own]]."
   [tls host]
   ;; Before they are read, so that no change is missed.
@@ -88,3 +94,42 @@
             (swap! served assoc :reload-error message)
             (when (not= message (:reload-error current))
               (log/warn message))))))))
+
+;; ---------------------------------------------------------------------------------------------------- expiry
+
+(def ^:private ^:const notice-ms (* 30 24 60 60 1000))
+
+(defn- expires-ms ^long [^X509Certificate certificate]
+  (.getTime (.getNotAfter certificate)))
+
+(defn- finding [^X509Certificate certificate ^long now-ms]
+  (let [from  (.getTime (.getNotBefore certificate))
+        until (expires-ms certificate)]
+    (cond (< until now-ms) (str "expired at " (Instant/ofEpochMilli until) "; replace it")
+          (< now-ms from)  (str "is not valid until " (Instant/ofEpochMilli from) "; check the clock, or replace it")
+          ;; A fixed notice would always apply to short-lived certificates.
+          (< (- until now-ms) (min notice-ms (quot (- until from) 4)))
+          (str "expires at " (Instant/ofEpochMilli until) "; renew it"))))
+
+(defn expiry-warning
+  "A message if a certificate in the chain is invalid at `now-ms` or about to expire; otherwise nil."
+  [{:keys [file chain]} now-ms]
+  (when-let [found (some #(finding % now-ms) (sort-by expires-ms chain))]
+    (str "The HTTPS certificate in " file " " found ". The file is reloaded automatically.")))
+
+(defn with-problem
+  "Adds to the `:problem` in a node's `status`, except for certificates that the engine already reports."
+  [status served]
+  (let [reported (into #{} (comp (filter :expiring) (map :expires-ms)) (:certificates status))
+        others   (update served :chain #(remove (comp reported expires-ms) %))
+        problems (remove nil? [(:problem status) (expiry-warning others (System/currentTimeMillis))
+                               (:host-warning served) (:reload-error served)])]
+    (cond-> status
+      (seq problems) (assoc :problem (str/join " " problems)))))
+
+(defn metric
+  "The earliest expiry in the chain, in the Prometheus text format."
+  [{:keys [chain]}]
+  (let [gauge "quorate_https_certificate_expiry_timestamp_seconds"]
+    (str "# HELP " gauge " When the HTTPS certificate chain expires.\n# TYPE " gauge " gauge\n"
+         gauge " " (quot (long (apply min (map expires-ms chain))) 1000) "\n")))
