@@ -53,7 +53,6 @@
             [quorate.impl.data.ref :as ref]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.pumps :as pumps]))
 
 (set! *warn-on-reflection* true)
@@ -66,11 +65,9 @@
 
 (defn- expiry
   "The expiry settings in a structure's options; see `quorate.impl.data.view/expiry`."
-  [rt opts]
+  [opts]
   (let [expiry (write-options/expiry opts)]
     (write-options/check-expiry expiry)
-    (when-let [[version feature] (write-options/requirement expiry)]
-      (cluster-version/require! rt version feature))
     expiry))
 
 (defn- checked [function known opts]
@@ -83,7 +80,7 @@
 (defn- open [store kind k opts]
   (let [rt (node/store-runtime store)]
     (transaction/check-outside "Opening a structure")
-    (ref/ref-to rt kind k (assoc opts :expiry (expiry rt opts), :timeout-ms (node/timeout-of rt opts)))))
+    (ref/ref-to rt kind k (assoc opts :expiry (expiry opts), :timeout-ms (node/timeout-of rt opts)))))
 
 (defn atom
   "Returns a distributed atom stored under `key`. `init` is written only if the key does not exist; a missing key reads

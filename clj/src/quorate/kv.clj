@@ -214,7 +214,7 @@
   for [[put!]]: `{:ttl-ms 60000, :keep-ttl? true}` counts within a fixed window of one minute.
 
   Fails with ex-info `:data/no-number` if the value is no whole number of 64 bits, or the sum is none; then nothing is
-  changed. Also fails with `:raft/unavailable` while a member runs release 0.2.0, which cannot add."
+  changed."
   ([store key n] (add! store key n nil))
   ([store key n opts]
    (let [opts (options/check! `add! put-options opts)]

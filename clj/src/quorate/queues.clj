@@ -254,8 +254,8 @@
   ([job] (release! job nil))
   ([job opts]
    (let [opts (options/check! `release! (conj write-options :delay-ms :at) opts)
-         due  (queue/postponement (:queue (:inside (a-job job))) opts)]
-     (job/settle! job (merge job/release due) opts))))
+         due  (queue/postponement opts)]
+     (job/settle! (a-job job) (merge job/release due) opts))))
 
 (defn release!!
   "Blocking [[release!]]: returns true or throws."

@@ -70,6 +70,7 @@
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.printing]
             [quorate.impl.node.rpc :as rpc]
+            [quorate.impl.node.snapshots :as snapshots]
             [quorate.impl.node.state-ref :as state-ref]
             [quorate.impl.node.state-watches :as state-watches]
             [quorate.impl.node.submissions :as submissions]
@@ -684,7 +685,7 @@
        (throw (errors/error :raft/invalid
                             (str "A partitioned store has no single snapshot; each partition takes its own (see "
                                  ":snapshot-threshold)."))))
-     (node/snapshot! rt (node/timeout-of rt (options/check! `snapshot! #{:timeout-ms} opts))))))
+     (snapshots/take! rt (node/timeout-of rt (options/check! `snapshot! #{:timeout-ms} opts))))))
 
 (def ^:private ^:const rebuild-timeout-ms "Long enough to transfer a large state." 600000)
 

@@ -90,7 +90,7 @@
 
 (defn member-reports!
   "A future of `[{:name :reachable :url :status} ..]` for the other members, queried over the Raft transport. Needs no
-  quorum. Releases before 0.4.0 report neither `:url` nor `:status`."
+  quorum."
   ^CompletableFuture [node timeout-ms]
   (reports/members! (runtime node) timeout-ms))
 

@@ -8,7 +8,6 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.kv.barriers :as barriers]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.kv :as kv]
             [quorate.locks :as locks]
             [quorate.queues :as q]
@@ -26,9 +25,7 @@
     (tests)))
 
 (defn- connect ^Closeable [opts]
-  (let [client (qt/client qt/*cluster* (assoc opts :servers ["a"]))]
-    (assert (cluster-version/await-known! (:quorate.raft/runtime client) 3 support/wait-ms))
-    client))
+  (qt/client qt/*cluster* (assoc opts :servers ["a"])))
 
 (def ^:private briefly {:timeout-ms 500})
 

@@ -7,7 +7,6 @@
             [quorate.impl.data.handle :as handle]
             [quorate.impl.data.ref :as ref]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.kv :as kv]
             [quorate.locks :as locks]
             [quorate.test :as qt])
@@ -29,7 +28,6 @@
                                                            (java.io.File. (str %))
                                                            (throw (Exception. "The format has changed.")))}})]
     (binding [*store* (qt/node cluster "a")]
-      (is (eventually #(cluster-version/at-least? (node/store-runtime *store*) 2)))
       (f))))
 
 (use-fixtures :once with-store)

@@ -82,8 +82,7 @@
 (deftest users-writers-take-precedence
   (doseq [c    [LocalDate Temporal]
           :let [writers {c (fn [d] ['my/date (str d)])}
-                types   (codec/gated-types {:readers {'my/date #(LocalDate/parse %)}, :writers writers}
-                                           (fn [_] (throw (AssertionError. "Older members can read this."))))]]
+                types   (codec/types {:readers {'my/date #(LocalDate/parse %)}, :writers writers})]]
     (is (= "#my/date \"2030-01-31\"" (text types day)))
     (is (= [day day] (parse types "[#my/date \"2030-01-31\" #quorate/local-date \"2030-01-31\"]")))
     (is (= 1200882685674188902 (digests/state-hash day writers)) "as in 0.3.0")))

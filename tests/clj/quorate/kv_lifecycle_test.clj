@@ -6,8 +6,6 @@
             [quorate.impl.codec.wire :refer [utf-8]]
             [quorate.impl.kv.reads :as kv-reads]
             [quorate.impl.kv.scans :as kv-scans]
-            [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.coordination :as coordination]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
@@ -185,27 +183,10 @@
             reads #(transduce (keep reads-answered) + (raft/running))]
         (kv/put!! store [:from 1] 1 {:while-alive? true})
         ;; The key disappears without this node's bookkeeping noticing, as if another process had deleted it.
-        (kv/txn!! store {:then [[:take [:from] [:to] 1]]})
+        (with-redefs [coordination/written! (fn [& _])]
+          (kv/delete!! store [:from 1]))
         (is (nil? (kv/get!! store [:from 1])))
         ;; Nothing else reads now, and a check of the session reads once.
         (let [before (long (reads))]
           (is (eventually #(<= (+ before 3) (long (reads))))))
         (is (= [] @reports))))))
-
-(deftest new-features-are-refused-while-a-member-is-behind
-  ;; One JVM cannot run two releases, so this substitutes the status of a mixed cluster.
-  (with-open [cluster (qt/cluster 1 config)]
-    (let [store  (qt/node cluster "a")
-          status node/status
-          uses   [#(kv/put!! store :k [LocalDate/EPOCH]) #(kv/put!! store [:k [LocalDate/EPOCH]] 1)
-                  #(kv/put!! store :k 1 {:keep-ttl? true}) #(kv/put!! store :k 1 {:expires-at Instant/MAX})
-                  #(kv/add!! store :n 1 {:ttl-ms 1}) #(kv/txn!! store {:else [[:undeclare [:k]]]})]]
-      (with-redefs [node/status #(cond-> (status %)
-                                   (= (:handle %) (inside store :handle))
-                                   (assoc :leader "a", :level 1, :level-behind ["old"]))]
-        (reset! (cluster-version/known (:quorate.raft/runtime store)) {:version 0})
-        (is (false? (cluster-version/await-known! (:quorate.raft/runtime store) 2 60000)))
-        (doseq [f uses]
-          (is (= [:raft/unavailable ["old"]] ((juxt :error :behind) (failure (f))))))
-        (is (:succeeded? (kv/put!! store Instant/EPOCH Instant/EPOCH {:ttl-ms 1, :keep-ttl? false}))))
-      (is (every? #(:succeeded? (%)) uses)))))

@@ -46,29 +46,18 @@
           :current {:create-revision 2, :mod-revision 3, :value nil}}
          (txn/outcome kv-op/typed (b 0 8 0 0 0 0 0 0 0 0 0, 1 2 0 0 0 0 0 0 0 3 0 0 0 0 0 0 0, 0 0 0 0, 0 0)))))
 
-(deftest appends-and-takes-in-bytes
+(deftest appends-and-claims-in-bytes
   (let [prefix (numbers (kv-op/prefix-bytes kv-op/typed [:q]))
-        other  (numbers (kv-op/prefix-bytes kv-op/typed [:h]))
-        blob   #(concat [(count %) 0 0 0] %)
-        bytes  #(numbers (txn/command kv-op/typed {:then [%]}))]
+        k      (numbers (kv-op/key-bytes kv-op/typed [:q 1]))
+        blob   #(concat [(count %) 0 0 0] %)]
     (is (= (concat [1, 0 0, 1 0, 4] (blob prefix) (blob [0]) (blob [1 53]) [0 0 0 0 0 0 0 0, 0, 0 0])
-           (bytes [:append [:q] 5])))
-    (is (= (concat [1, 0 0, 1 0, 4] (blob prefix) (blob [7 0]) (blob [1 53]) [3 0 0 0 0 0 0 0, 1] (blob other)
-                   [9 0 0 0 0 0 0 0, 0 0])
-           (bytes [:append [:q] 5 {:weight 3, :end (b 7 0), :ttl-ms 9, :aside [:h]}])))
-    (is (= (concat [1, 0 0, 1 0, 6] (blob prefix) (blob other) [2 0 0 0, 0 0])
-           (bytes [:take [:q] [:h] 2])))
-    (is (= (concat [1, 0 0, 1 0, 10] (blob (numbers (kv-op/key-bytes kv-op/typed :k))) (blob [1 53]) [9 0 0 0 0 0 0 0]
-                   (blob (numbers (kv-op/key-bytes kv-op/typed :home))) [0 0])
-           (bytes [:put :k 5 {:ttl-ms 9, :home :home}])))
-    (is (= (concat [1, 1 0] (blob prefix) [7 2 9 0 0 0 0 0 0 0, 0 0, 0 0])
-           (numbers (txn/command kv-op/typed {:if [[:at-most [:q] :appended-count 9]]}))))
-    (is (= [{:key [:q 1]} {:entries [{:key [:q 1], :value 5}]}]
+           (numbers (txn/command kv-op/typed {:then [[:append [:q] 5]]}))))
+    (is (= (concat [1, 1 0] (blob prefix) [7 1 9 0 0 0 0 0 0 0, 0 0, 0 0])
+           (numbers (txn/command kv-op/typed {:if [[:at-most [:q] :bytes 9]]}))))
+    (is (= [{:key [:q 1]} {:entries [{:key [:q 1], :value 5}], :again? false}]
            (:results (txn/outcome kv-op/typed
-                                    (let [k (numbers (kv-op/key-bytes kv-op/typed [:q 1]))]
-                                      (apply b
-                                             (concat [1 7 0 0 0 0 0 0 0 0xff 0xff 2 0, 5] (blob k) [6 1 0 0 0] (blob k)
-                                                     (blob (concat [4] (repeat 28 0) [1 53])))))))))))
+                                  (apply b (concat [1 7 0 0 0 0 0 0 0 0xff 0xff 2 0, 5] (blob k) [7 0, 1 0 0 0] (blob k)
+                                                   (blob (concat [4] (repeat 28 0) [1 53]))))))))))
 
 (deftest ranges-in-bytes
   (let [bounds #(mapv numbers (kv-op/key-range kv-op/raw %1 %2))]
@@ -95,8 +84,8 @@
                {:then [[:put "k"]]} {:then [[:delete "k" 1]]} {:then [:put "k" 1]} {:then "x"} {:when []}
                {:then [[:incr "k"]]}
                {:then [[:add "k"]]} {:then [[:add "k" 1.0]]} {:then [[:add "k" 1N]]}
-               {:then [[:append "text" 1]]} {:then [[:append [:q]]]} {:then [[:take [:q] [:h] -1]]}
-               {:then [[:take [:q] [:h]]]}
+               {:then [[:append "text" 1]]} {:then [[:append [:q]]]} {:then [[:take [:q] [:h] 1]]}
+               {:then [[:append [:q] 1 {:aside [:h], :ttl-ms 9}]]} {:then [[:append [:q] 1 {:weight 3}]]}
                {:if [[:at-most [:q] :size 1]]} {:if [[:at-most [:q] :count -1]]} {:then [[:put "k" 1 {:home "h"}]]}
                {:then [[:declare]]} {:if [[:unchanged "k"]]} {:if [[:unchanged "k" -1]]}
                5 [[:put "k" 1]] '(1 2 3) {:if {:exists "k"}} (java-map {"if" []})]]

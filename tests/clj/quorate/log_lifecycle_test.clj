@@ -6,11 +6,11 @@
             [quorate.clusters :refer [eventually]]
             [quorate.data :as d]
             [quorate.impl.logs.pages :as pages]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.notes :as notes]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
+            [quorate.queues.old-data :as old-data]
             [quorate.raft :as raft]
             [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)))
@@ -57,12 +57,6 @@
   (let [messages (atom [])]
     (with-redefs [logging/log* (fn [_ _ _ message] (swap! messages conj (str message)))]
       (f (fn [pattern] (count (filter #(re-find pattern %) @messages)))))))
-
-(defmacro ^:private at-version-1
-  "Sends the commands of a mixed cluster, which store what 0.3.0 stored."
-  [& body]
-  `(with-redefs [cluster-version/at-least? (constantly false), cluster-version/await-known! (constantly false)]
-     ~@body))
 
 (deftest options-belong-to-the-log
   (q/log (store) :kept {:keep {:count 1}})
@@ -168,7 +162,7 @@
     (is (contains? #{[] :raft/shutdown} (outcome (:entries (deref polling 60000 nil)))))))
 
 (deftest a-log-without-stored-options-is-not-trimmed-until-it-is-configured
-  (at-version-1 (doto (q/log (store) :legacy) (fill! 5) (consume! 3)))
+  (old-data/log! (store) :legacy {:entries 5, :consumed 3})
   (with-messages
     (fn [logged]
       (let [log (last (repeatedly 2 #(q/log (store) :legacy)))]
@@ -183,28 +177,17 @@
         @(q/delete! log)
         (is (eventually #(empty? (keys-of log))))))))
 
-(deftest limits-and-reader-counts-work-with-the-commands-of-version-1
-  (let [log (at-version-1 (q/log (store) :mixed {:limit {:count 3}}))]
-    (at-version-1
-     (fill! log 3)
-     (is (= :queues/full (try-append! log)))
-     (let [waiting (q/append! log 3)]
-       (is (= [0] (consume! log 1)))
-       (is (pos-int? @waiting)))
-     (is (= :queues/full (try-append! log)))
-     (.close (q/reader log :other))
-     (is (= 2 (:value (kv/get!! (store) [:quorate.queues/readers :mixed]))))
-     @(q/forget! log :other)
-     (is (= 1 (:value (kv/get!! (store) [:quorate.queues/readers :mixed])))))
-    (testing "and the engine takes over after the upgrade"
-      (is (= :queues/full (try-append! log)))
-      (is (= [1] (consume! log 1)))
-      (is (await-count log 2)))))
+(deftest the-engine-enforces-the-limit-of-an-old-log
+  (old-data/log! (store) :mixed {:entries 4, :consumed 1, :options {:limit {:count 3}}})
+  (let [log (q/log (store) :mixed)]
+    (is (= :queues/full (try-append! log)))
+    (is (= [1] (consume! log 1)))
+    (is (await-count log 2))))
 
-(deftest a-log-that-filled-up-at-version-1-is-trimmed-after-the-upgrade
-  (doseq [touch! [#(q/append!! % :new) try-append! #(q/log (store) (:name %))]
-          :let [log (at-version-1 (doto (q/log (store) (random-uuid) {:keep {:count 1}, :limit {:count 3}})
-                                    (fill! 3)))]]
+(deftest an-old-log-that-is-full-is-trimmed-once-it-is-used
+  (doseq [touch! [#(q/append!! % :new) try-append! #(q/log (store) (:name %) {:keep {:count 1}})]
+          :let [log (q/log (store) (random-uuid))]]
+    (old-data/log! (store) (:name log) {:entries 3, :options {:keep {:count 1}, :limit {:count 3}}})
     (touch! log)
     (is (await-count log 1))))
 
@@ -212,7 +195,8 @@
   (with-messages
     (fn [logged]
       (doseq [limit! [#(q/log (store) (:name %1) %2) (comp deref q/configure!)]
-              :let [log (at-version-1 (doto (q/log (store) (random-uuid)) (fill! 1)))]]
+              :let [log (q/log (store) (random-uuid))]]
+        (old-data/log! (store) (:name log) {:entries 1})
         (limit! log {:limit {:count 1}})
         (is (thrown-with-msg? ExceptionInfo #"no readers" (d/dosync (store) (q/append! log 1)))))
       (is (= 2 (logged #"options without :keep"))))))

@@ -4,7 +4,6 @@
             [clojure.test :refer [are deftest is testing use-fixtures]]
             [quorate.clusters :refer [error-of eventually]]
             [quorate.data :as d]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.cron :as cron]
             [quorate.locks :as l]
             [quorate.queues :as q]
@@ -263,20 +262,4 @@
       (is (empty? (:jobs (q/jobs queue))))
       (d/dosync (store) (q/run-schedule! queue :a) (q/schedule! queue :b :new far-off) (q/run-schedule! queue :b))
       (is (= [:work :new] (map :value (:jobs (q/jobs queue))))))
-    @(q/delete! queue)))
-
-(deftest only-the-new-features-need-cluster-version-3
-  (let [queue   (q/queue (store) :versions)
-        require cluster-version/require!
-        needed  (fn [f]
-                  (let [version (atom 0)]
-                    (with-redefs [cluster-version/require! #(do (swap! version max %2) (require %1 %2 %3))]
-                      @(f))
-                    @version))]
-    (are [version opts] (= version (needed #(q/schedule! queue :a 1 opts)))
-      2 {:cron "0 22-6 29 February Friday-Monday"}
-      2 (assoc far-off :skip-if-unfinished? false)
-      3 (assoc far-off :skip-if-unfinished? true)
-      3 {:cron "0 0 0 29 2 ?"})
-    (is (= 3 (needed #(q/run-schedule! queue :a))))
     @(q/delete! queue)))

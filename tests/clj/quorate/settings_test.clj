@@ -15,7 +15,7 @@
 (set! *warn-on-reflection* true)
 
 (deftest every-setting-is-described
-  (is (= #{:engine :spin-us :machine} (set (map :key (remove :doc settings/all)))) "these are not for users")
+  (is (= #{:engine :machine} (set (map :key (remove :doc settings/all)))) "these are not for users")
   (let [manual    (slurp "docs/reference/settings.md")
         docstring (:doc (meta (the-ns 'quorate.raft.configuration)))]
     (doseq [{:keys [key doc]} (settings/rows :node :store :client)

@@ -1,17 +1,13 @@
 (ns quorate.slow-node-test
-  "A node that is catching up, or whose cluster is being upgraded, neither fails nor slows down its callers."
+  "A node that is catching up neither fails nor slows down its callers."
   (:require [clojure.test :refer [deftest is use-fixtures]]
-            [quorate.clusters :refer [eventually]]
             [quorate.impl.kv.notices :as notices]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.coordination :as coordination]
-            [quorate.impl.per-node :as per-node]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.test :as qt])
-  (:import (clojure.lang ExceptionInfo)
-           (java.util ArrayList)))
+  (:import (java.util ArrayList)))
 
 (set! *warn-on-reflection* true)
 
@@ -21,41 +17,6 @@
                       (with-open [cluster (qt/cluster 1 {:default-command-timeout 120000, :session-ms 120000})]
                         (binding [*store* (qt/node cluster "a")]
                           (run)))))
-
-(defn- with-status
-  "Calls `f` with a runtime that has yet to learn the cluster version, and whose status includes `(overrides)`."
-  [overrides f]
-  (let [rt     (assoc (node/store-runtime *store*) :states (per-node/states))
-        status node/status]
-    (with-redefs [node/status #(cond-> (status %) (identical? rt %) (merge {:leader "a"} (overrides)))]
-      (f rt))))
-
-(defn- refused? [rt]
-  (try (cluster-version/require! rt 2 "This")
-       false
-       (catch ExceptionInfo _ true)))
-
-(deftest a-long-catch-up-is-not-mistaken-for-an-old-member
-  (doseq [behind [nil ["old"]]]
-    (with-status (constantly {:level 0, :level-behind behind})
-      (fn [rt]
-        (cluster-version/at-least? rt 2)
-        (swap! (cluster-version/known rt) update :since - 3600000000000)
-        (is (= (some? behind) (refused? rt)))))))
-
-(deftest a-mixed-cluster-does-not-cost-a-status-per-command
-  (let [reads (atom 0), level (atom 1)]
-    (with-status (fn [] (swap! reads inc) {:level @level, :level-behind ["old"]})
-      (fn [rt]
-        (is (not-any? true? (repeatedly 2000 #(cluster-version/at-least? rt 2))))
-        (is (< @reads 1000))
-        (reset! level 2)
-        (is (not (refused? rt)) "a refusal never rests on a cached status")
-        (reset! (cluster-version/known rt) {:version 0})
-        (reset! level 1)
-        (is (not (cluster-version/at-least? rt 2)))
-        (reset! level 2)
-        (is (eventually #(cluster-version/at-least? rt 2)))))))
 
 (deftest a-leader-ref-opens-while-the-locks-cannot-be-read
   (kv/put!! *store* [:quorate.locks/line :role (random-uuid)] {:server "a", :note nil})

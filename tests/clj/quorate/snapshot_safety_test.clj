@@ -5,11 +5,10 @@
             [clojure.java.io :as io]
             [clojure.test :refer [deftest is testing]]
             [quorate.backup :as backup]
-            [quorate.clusters :as clusters :refer [eventually failure]]
+            [quorate.clusters :as clusters :refer [failure]]
             [quorate.fluree.nodes :as nodes :refer [in-directory]]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.snapshots :as snapshots]
-            [quorate.impl.config :as config]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.capture :as capture]
             [quorate.impl.machine.digests :as digests]
@@ -25,14 +24,17 @@
 
 (set! *warn-on-reflection* true)
 
-(defn- start
-  "A single server that announces the cluster version `level`, which only test builds of the library accept."
-  ^Closeable [directory level more]
-  (with-redefs [config/for-engine (comp #(assoc % :level level) config/for-engine)]
-    (raft/start (-> (nodes/config directory {:default-command-timeout 30000}) (dissoc :state-machine) (merge more)))))
+(defn- start ^Closeable [directory more]
+  (raft/start (-> (nodes/config directory {:default-command-timeout 30000}) (dissoc :state-machine) (merge more))))
 
-(defn- submit-all! [node level entries]
-  (eventually #(= level (:level (raft/status node))))
+(defmacro ^:private as-0-5-0
+  "Evaluates `body`, whose reducers write their snapshots as that release did: without types, and unchecked."
+  [& body]
+  `(with-redefs [codec/machine-types (comp #(assoc % :keep-types? false) codec/machine-types)
+                 snapshots/check!    (fn [_# _#])]
+     ~@body))
+
+(defn- submit-all! [node entries]
   (run! #(raft/submit!! node %) entries))
 
 (defn- snapshot-failure [node]
@@ -49,44 +51,29 @@
 
 (def ^:private ratings (mapv #(str % ".1") (range 10)))
 
-(defn- vote! [directory level]
-  (with-open [node (start directory level tally)]
-    (submit-all! node level ratings)
-    (snapshot-failure node)))
-
 ;; ----------------------------------------------------------------------------------------------------- equal keys
 
 ;; The Floats came back as Doubles, so the second snapshot had each key twice, and the third start failed.
 (deftest floats-survive-restarts
   (in-directory [root]
     (dotimes [_ 2]
-      (with-open [node (start root 4 tally)]
-        (submit-all! node 4 ratings)))
-    (with-open [node (start root 4 tally)]
+      (with-open [node (start root tally)]
+        (submit-all! node ratings)))
+    (with-open [node (start root tally)]
       (is (= 20 (:snapshot-index (raft/status node))) "closing took a snapshot")
       (is (= {[Float 2] 10} (frequencies (map (juxt (comp class key) val) (:votes (current node)))))))))
-
-(deftest before-cluster-version-4-the-log-is-kept-instead-of-a-snapshot-with-equal-keys
-  (in-directory [root]
-    (is (nil? (vote! root 3)))
-    (is (re-find #"at \[:votes\] whose keys would become equal" (vote! root 3)))
-    (is (every? :ok? (backup/verify root)))
-    (testing "and the upgrade ends that"
-      (is (nil? (vote! root 4)))
-      (with-open [node (start root 4 tally)]
-        (is (= 30 (reduce + (vals (:votes (current node))))))))))
 
 (deftest types-survive-a-restore-and-a-recovery
   (in-directory [root]
     (let [[old new file] (map #(io/file root %) ["old" "new" "backup"])]
-      (with-open [node (start old 4 tally)]
-        (submit-all! node 4 ratings)
+      (with-open [node (start old tally)]
+        (submit-all! node ratings)
         (backup/save! node file))
       (is (every? :ok? (backup/verify file)))
       (backup/restore! file new)
       (doseq [before! [(fn []) #(backup/recover! new {:revision 5000000000000000}) (fn [])]]
         (before!)
-        (with-open [node (start new 4 tally)]
+        (with-open [node (start new tally)]
           (raft/submit!! node "1.1")
           (is (= {Float 10} (frequencies (map class (keys (:votes (current node))))))))))))
 
@@ -96,23 +83,23 @@
           complaints  #(map (juxt :part :found) (remove :ok? (backup/verify %)))
           paths       (atom [])
           add         (fn [path a b] (swap! paths conj path) (+ a b))]
-      (vote! data 3)
-      ;; As release 0.5.0 wrote it.
-      (with-redefs [snapshots/check! (fn [_ _])]
-        (with-open [node (start data 3 tally)]
-          (submit-all! node 3 ratings)
-          (backup/save! node file)))
+      (as-0-5-0
+       (doseq [backup? [false true]]
+         (with-open [node (start data tally)]
+           (submit-all! node ratings)
+           (when backup?
+             (backup/save! node file)))))
       (doseq [path [data file]
               :let [[[part found] & more] (complaints path)]]
         (is (= ["contents" nil] [part more]))
         (is (re-find #"equal keys.*:merge-duplicates-fn" found)))
-      (with-open [node (start data 4 (assoc tally :merge-duplicates-fn add))]
+      (with-open [node (start data (assoc tally :merge-duplicates-fn add))]
         (is (= (repeat 10 2) (vals (:votes (current node)))))
         (is (= (set (map #(vector :votes %) (keys (:votes (current node))))) (set @paths)))
-        (submit-all! node 4 ["99"])
+        (submit-all! node ["99"])
         (is (nil? (snapshot-failure node))))
       (is (empty? (complaints data)))
-      (with-open [node (start data 4 tally)]
+      (with-open [node (start data tally)]
         (is (= 21 (reduce + (vals (:votes (current node))))))))))
 
 (deftest equal-keys-are-merged-in-every-kind-of-collection
@@ -137,30 +124,28 @@
 (deftest verification-covers-groups
   (in-directory [root]
     (dotimes [_ 2]
-      (with-redefs [snapshots/check! (fn [_ _])]
-        (with-open [node  (start root 3 tally)
-                    group (raft/start-group node :ratings tally)]
-          (run! #(raft/submit!! group %) ratings)
-          @(raft/snapshot! group))))
+      (as-0-5-0
+       (with-open [node  (start root tally)
+                   group (raft/start-group node :ratings tally)]
+         (submit-all! group ratings)
+         @(raft/snapshot! group))))
     (is (= ["ratings/contents"] (map :part (remove :ok? (backup/verify root)))))))
 
 ;; ------------------------------------------------------------------------------------------------- state machines
 
 (deftest a-state-machine-gets-its-types-back-only-if-it-asks
-  (doseq [[level typed? expected] [[4 false [true Long]] [3 true [true Long]] [4 true [false Integer]]]
+  (doseq [[typed? expected] [[false [true Long]] [true [false Integer]]]
           :let [installed (promise)
                 readme    {:state-machine    (fn [_ _] true)
                            :snapshot-reify   #(doto (ArrayList.) (.add (Integer/valueOf 1)))
                            :snapshot-write   (fn [_ _])
                            :snapshot-install (fn [value _] (deliver installed value))
-                           :typed-snapshots? typed?
-                           :default-command-timeout (if (= 3 level) 2000 30000)}]]
+                           :typed-snapshots? typed?}]]
     (in-directory [root]
-      (with-open [node (start root level readme)]
-        (eventually #(= level (:level (raft/status node))))
+      (with-open [node (start root readme)]
         (raft/submit!! node :entry {:timeout-ms 30000})
         @(raft/snapshot! node {:timeout-ms 30000}))
-      (with-open [_ (start root level readme)]
+      (with-open [_ (start root readme)]
         (is (= expected ((juxt vector? (comp class first)) (deref installed 30000 nil))))))))
 
 ;; ----------------------------------------------------------------------------------------------------------- Java
@@ -191,7 +176,7 @@
 ;; The retry saved (100 50).
 (deftest a-lazy-sequence-that-throws-fails-every-snapshot
   (in-directory [root]
-    (with-open [node (start root 4 {:reducer (fn [_ _ _] [(shares) :ok])})]
+    (with-open [node (start root {:reducer (fn [_ _ _] [(shares) :ok])})]
       (raft/submit!! node :entry)
       (dotimes [_ 2]
         (is (re-find #"Divide by zero.*keeps its log" (str (snapshot-failure node))))))))
@@ -230,8 +215,8 @@
                 :keys   (set (map text (range 10000)))
                 :values (into (sorted-map) (map (juxt - text)) (range 10000))
                 :items  (doall (map text (range 10000)))}]
-     (doseq [version [3 4]
-             :let    [types (assoc types :cluster-version? #(<= % version))]]
+     (doseq [keep-types? [false true]
+             :let        [types (assoc types :keep-types? keep-types?)]]
        ((:finish! (capture/capture! (atom nil) types (constantly state) #(codec/begin-file! types % file)))))
      (print (files/refusal types state) (count state))
      (flush)))

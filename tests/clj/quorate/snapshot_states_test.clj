@@ -20,9 +20,14 @@
 
 (set! *warn-on-reflection* true)
 
-(defn- types-at
-  ([version] (types-at version states/config))
-  ([version config] (assoc (codec/machine-types config) :cluster-version? #(<= % version))))
+(defn- typed
+  ([] (typed states/config))
+  ([config] (codec/machine-types config)))
+
+(defn- plain
+  "The types of a `:state-machine` without `:typed-snapshots?`."
+  ([] (plain states/config))
+  ([config] (assoc (typed config) :keep-types? false)))
 
 (defn- snapshot!
   "Writes `state` to `file` as a reducer's machine does. Returns the data of its refusal, or nil."
@@ -51,7 +56,7 @@
 
 (deftest generated-states-come-back-as-they-were-or-are-refused-with-a-path
   (in-directory [root]
-    (let [types    (types-at 4)
+    (let [types    (typed)
           file     (io/file root "state")
           outcomes (for [seed (states/seeds 1000)
                          :let [state   (states/state seed)
@@ -61,7 +66,7 @@
                               (select-keys (ex-data (files/refusal types state)) [:error :path])))
                        (if refusal
                          (do (is (= [:raft/unreadable :value] [(:error refusal) (first (:path refusal))]))
-                             (is (some? (snapshot! (types-at 3) state file)) "the older encoding cannot hold it either")
+                             (is (some? (snapshot! (plain) state file)) "the plain encoding cannot hold it either")
                              :refused)
                          (let [loaded (files/read-state types file)]
                            (is (= (digest state) (digest loaded)))
@@ -72,10 +77,10 @@
       (is (<= refused (inc (quot kept 10)))))))
 
 ;; A Float and a Double were written as the same key, and that snapshot replaced one that could be loaded.
-(deftest before-cluster-version-4-exactly-the-snapshots-that-would-not-load-are-refused
+(deftest without-types-exactly-the-snapshots-that-would-not-load-are-refused
   (in-directory [root]
     (doseq [seed (states/seeds 1000)
-            :let [types   (types-at 3)
+            :let [types   (plain)
                   file    (io/file root "state")
                   state   (states/state seed)
                   refusal (snapshot! types state file)
@@ -99,62 +104,56 @@
   (let [state [(int 1) (float 0.5) (biginteger 2) (MapEntry/create :a (short 3)) (map inc [1]) '(1)
                (assoc PersistentHashMap/EMPTY 1 2) (doto (HashMap.) (.put 1 (array-list (byte 4))))
                (sorted-set 1)]]
-    (is (= [1 "[1 0.5 2N [:a 3] (2) (1) {1 2} {1 [4]} #quorate/sorted-set #{1}]"] (text (types-at 3) state)))
+    (is (= [1 "[1 0.5 2N [:a 3] (2) (1) {1 2} {1 [4]} #quorate/sorted-set #{1}]"] (text (plain) state)))
     (is (= [6 (str "[#quorate/int 1 #quorate/float 0.5 #quorate/big-integer 2N"
                    " #quorate/map-entry [:a #quorate/short 3] #quorate/seq [2] (1) #quorate/hash-map {1 2}"
                    " #quorate/java-hash-map {1 #quorate/java-array-list [#quorate/byte 4]} #quorate/sorted-set #{1}]")]
-           (text (types-at 4) state)))))
+           (text (typed) state)))))
 
 (deftest entries-do-not-know-the-tags-of-snapshots
   (is (= (tagged-literal 'quorate/int 1)
-         (codec/decode (types-at 4) (.getBytes (str (char codec/format-edn) "#quorate/int 1")))))
-  (is (= Long (class (codec/decode (types-at 4) (codec/encode (types-at 4) (int 1)))))))
+         (codec/decode (typed) (.getBytes (str (char codec/format-edn) "#quorate/int 1")))))
+  (is (= Long (class (codec/decode (typed) (codec/encode (typed) (int 1)))))))
 
 (deftest an-entry-whose-keys-would-become-equal-is-refused
   (doseq [entry [(hash-set (float 0.1) (double (float 0.1))) (hash-set [1] (array-list 1))]]
     (is (= :raft/unreadable (:error (failure (codec/encode entry)))))))
 
-(deftest a-machine-that-loaded-types-keeps-them-while-its-new-cluster-has-no-version
-  (let [types (types-at 0)]
-    (is (= 1 (first (text types 1))))
-    (snapshots/read-value types (ByteArrayInputStream. (unchecked (types-at 4) 1)))
-    (is (= 6 (first (text types 1))))))
-
 (deftest the-deepest-state-that-can-be-written-loads
   (doseq [wrap [vector array-list #(sorted-map 1 %)]
           :let [nested #(nth (iterate wrap (int 1)) %)]]
-    (is (= (nested 512) (back (types-at 4) (nested 512))))
-    (is (re-find #"nested at most 512" (:message (failure (back (types-at 4) (nested 513))))))))
+    (is (= (nested 512) (back (typed) (nested 512))))
+    (is (re-find #"nested at most 512" (:message (failure (back (typed) (nested 513))))))))
 
 ;; ----------------------------------------------------------------------------------------------------- checking
 
 (deftest equal-keys-are-found-however-far-apart-they-are
   (let [floats (map #(float (+ 0.5 %)) (range 30000))]
-    (are [path state] (= [:raft/unreadable path] ((juxt :error :path) (failure (back (types-at 3) state))))
+    (are [path state] (= [:raft/unreadable path] ((juxt :error :path) (failure (back (plain) state))))
       [:a]       {:a (conj (set floats) 29999.5)}
       [:a 40000] {:a (conj (vec (range 40000)) (assoc (zipmap floats (range)) 7.5 0))}
       [:balance] (states/->Account (vec (range 40000)) (doto (HashMap. ^Map (zipmap floats (range))) (.put 0.5 0))))
     (doseq [opening ["[#{" "[{" "[#quorate/sorted-map {"]
             :let    [text (str (char snapshots/plain-format) opening (str/join " " (range 100000)) " 0 -1}]")]]
-      (is (= [0] (:path (failure (snapshots/check! (types-at 3) #(io/input-stream (.getBytes text)))))) opening))
+      (is (= [0] (:path (failure (snapshots/check! (plain) #(io/input-stream (.getBytes text)))))) opening))
     (testing "keys that only have the same hash are not"
       (let [colliding (into #{"Aa" "BB"} floats)]
-        (is (= (count colliding) (count (back (types-at 3) colliding))))))))
+        (is (= (count colliding) (count (back (plain) colliding))))))))
 
 ;; Whether a hash set keeps the two apart depends on the order of insertion, which a snapshot does not have.
 (deftest floats-and-the-doubles-of-their-values-stay-apart
   (let [others (map #(float (/ % 2)) (range 2 40))
         twins  (apply disj (conj (set others) (float 0.5) 0.5) others)
         state  [twins (apply dissoc (assoc (zipmap others others) (float 0.5) :float, 0.5 :double) others)]
-        loaded (back (types-at 4) state)]
+        loaded (back (typed) state)]
     (is (= [2 2] (map count state) (map count loaded)))
     (is (= [Float Double] (map (comp class (first loaded)) [(float 0.5) 0.5])))
     (is (= [:float :double] (map (second loaded) [(float 0.5) 0.5])))))
 
 (deftest a-check-in-small-batches-agrees-with-loading
-  (doseq [version [3 4]
-          seed    (states/seeds 50)
-          :let    [types (types-at version)
+  (doseq [types-of [plain typed]
+          seed     (states/seeds 50)
+          :let    [types (types-of)
                    parts (filterv #(nil? (failure (unchecked types %)))
                                   (map (comp :value states/state) (range (* 100 seed) (+ (* 100 seed) 70))))
                    state (try ((nth [vec set #(zipmap (range) %) #(zipmap % (range)) #(HashSet. ^Collection %)]
@@ -172,24 +171,24 @@
 (deftest a-value-that-its-reader-rejects-is-refused-with-its-path
   (let [config {:writers {Currency (fn [_] ['test/currency "none"])}, :readers (:readers states/config)}
         state  {:rates (conj (vec (range 40000)) (Currency/getInstance "EUR"))}]
-    (doseq [found [(failure (back (types-at 3 config) state))
-                   (failure (back (types-at 4 config) state))
-                   (failure (throw (files/refusal (types-at 4 config) state)))]]
+    (doseq [found [(failure (back (plain config) state))
+                   (failure (back (typed config) state))
+                   (failure (throw (files/refusal (typed config) state)))]]
       (is (= [:raft/unreadable [:rates 40000]] ((juxt :error :path) found)))
       (is (re-find #"reader of the tag #test/currency failed" (:message found))))))
 
 (deftest keys-that-a-writer-makes-equal-are-refused
   (let [config {:writers {Currency (fn [_] ['test/currency "EUR"])}, :readers (:readers states/config)}
         state  {:held (set (map #(Currency/getInstance ^String %) ["EUR" "USD"]))}]
-    (is (= [:held] (:path (failure (back (types-at 4 config) state)))))))
+    (is (= [:held] (:path (failure (back (typed config) state)))))))
 
 (deftest a-record-that-its-reader-rejects-is-refused
   (let [config {:readers {'quorate.states.Account (fn [_] (throw (IllegalStateException. "no")))}}]
-    (is (= [0] (:path (failure (back (types-at 4 config) [(states/->Account 1 2)])))))))
+    (is (= [0] (:path (failure (back (typed config) [(states/->Account 1 2)])))))))
 
 (deftest a-dry-run-ends-at-its-limit
-  (is (nil? (files/refusal (types-at 4) {:ids (range)} 100000)))
-  (is (= [:f] (:path (ex-data (files/refusal (types-at 4) (array-map :f inc, :ids (range)) 100000))))))
+  (is (nil? (files/refusal (typed) {:ids (range)} 100000)))
+  (is (= [:f] (:path (ex-data (files/refusal (typed) (array-map :f inc, :ids (range)) 100000))))))
 
 ;; ------------------------------------------------------------------------------------------------- users' types
 
@@ -199,7 +198,7 @@
                                            (cast Long (first form))
                                            (Currency/getInstance ^String (peek form)))}}
         euro   (Currency/getInstance "EUR")]
-    (is (= [euro] (back (types-at 4 config) [euro])))))
+    (is (= [euro] (back (typed config) [euro])))))
 
 (def ^:private order-book
   "The manual's recipe."
@@ -213,20 +212,20 @@
 
 (deftest a-sorted-map-with-a-comparator-needs-a-writer
   (let [book {:bids (sorted-map-by > 99.5M [(int 1)] 100M [2]), :asks (sorted-map 102M [3] 101M [4])}]
-    (is (= [:bids] (:path (ex-data (files/refusal (types-at 4 nil) book)))))
-    (doseq [version [3 4]
-            :let    [loaded (back (types-at version order-book) book)]]
+    (is (= [:bids] (:path (ex-data (files/refusal (typed nil) book)))))
+    (doseq [types-of [plain typed]
+            :let    [loaded (back (types-of order-book) book)]]
       (is (= [101M 100M 99.5M] (keys (assoc (:bids loaded) 101M []))))
       (is (= [100M 101M 102M] (keys (assoc (:asks loaded) 100M []))))
       (is (= (digest book) (digest loaded))))
-    (is (= (states/observed book) (states/observed (back (types-at 4 order-book) book))))
-    (is (= [:other] (:path (ex-data (files/refusal (types-at 4 order-book) {:other (sorted-map-by < 1 2)})))))))
+    (is (= (states/observed book) (states/observed (back (typed order-book) book))))
+    (is (= [:other] (:path (ex-data (files/refusal (typed order-book) {:other (sorted-map-by < 1 2)})))))))
 
 (deftest a-collection-that-loses-its-class-is-kept-with-one-warning
   (logged/with-warnings
     (fn [warnings]
       (dotimes [_ 2]
-        (is (= [{:a 1}] (back (types-at 4) [(doto (WeakHashMap.) (.put :a 1))]))))
+        (is (= [{:a 1}] (back (typed) [(doto (WeakHashMap.) (.put :a 1))]))))
       (is (= 1 (count (filter #(re-find #"java.util.WeakHashMap.*:writers" %) @warnings)))))))
 
 ;; ------------------------------------------------------------------------------------------------------- copying

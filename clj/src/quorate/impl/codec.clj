@@ -56,21 +56,14 @@
     (writer/types readers writers false)
     writer/plain))
 
-(defn gated-types
-  "[[types]] that call `gate` with each value that releases before 0.4.0 could not read, before they write it."
-  [{:keys [readers writers]} gate]
-  (writer/types readers writers false gate))
-
 (defn machine-types
   "[[types]] for the values that a state machine gets. A record whose class is missing becomes an UnknownRecord, not a
-  tagged literal. Snapshots keep more types than entries do, unless the caller adds `:cluster-version?`, a function
-  that says whether the cluster has reached a version, and it is too early. Each machine needs its own result."
+  tagged literal. Snapshots keep more types than entries do, unless the caller sets `:keep-types?` to false."
   [{:keys [readers writers merge-duplicates-fn]}]
   (assoc (if (or readers writers)
            (writer/types readers writers true)
            plain-for-machines)
          :keep-types?         true
-         :loaded-typed        (atom false)
          :merge-duplicates-fn merge-duplicates-fn))
 
 (defn- too-large [^long bytes]

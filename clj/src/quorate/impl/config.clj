@@ -37,11 +37,10 @@
   (rules/by-key rows))
 
 (def ^:private without-need
-  "Keys of fluree/raft and of earlier releases that are accepted and change nothing, with the reason."
+  "Keys of fluree/raft that are accepted and change nothing, with the reason."
   {:entries-max      "the engine chooses the size of its batches"
    :entry-cache-size "the engine's cache has a fixed limit"
-   :catch-up-rounds  "a server that is added catches up before it votes, however long it takes"
-   :spin-us          "the engine's threads sleep as soon as they have nothing to do"})
+   :catch-up-rounds  "a server that is added catches up before it votes, however long it takes"})
 
 (def ^:private all-defaults (settings/defaults rows))
 

@@ -229,6 +229,11 @@
        (and (closed? rt) (:latest-index raw)) (update :latest-index max applied)
        (closed? rt)   (assoc :role :closed, :leader nil)))))
 
+(defn cluster-version
+  "The cluster version that this node has applied."
+  ^long [rt]
+  (long (:level (status rt) 0)))
+
 (defn raft-state
   "The raft state as of now."
   [rt]
@@ -459,23 +464,16 @@
   ^CompletableFuture [rt opts stored-key]
   (immediate-read! rt abi/kind-barrier (barrier-request opts stored-key) (timeout-of rt opts)))
 
-(defn- request-snapshot! ^Answer [^Inside rt timeout-ms wrap]
+(defn request-snapshot!
+  "Asks the engine for a snapshot, also on a closing node; see `quorate.impl.node.snapshots`. Returns a
+  CompletableFuture of its index. `(wrap waiter)` is the waiter to register."
+  ^Answer [^Inside rt timeout-ms wrap]
   (let [answer (answer rt)
         waiter (RequestWaiter. rt abi/kind-snapshot :snapshot answer (fn [payload] (.getLong (wire/buffer payload))))]
     (pending/registering (.-pending rt)
                          (engine/submit! (.-handle rt) abi/kind-snapshot (byte-array 0) timeout-ms)
                          (wrap waiter))
     answer))
-
-(defn snapshot!
-  "Takes a snapshot. Returns a CompletableFuture of its index."
-  ^Answer [rt timeout-ms]
-  (request-snapshot! rt timeout-ms identity))
-
-(defn last-snapshot!
-  "Like [[snapshot!]], for close. It bypasses the callbacks thread, whose callbacks may be waiting for that close."
-  ^Answer [rt timeout-ms]
-  (request-snapshot! rt timeout-ms observers/immediate))
 
 (defn control
   "The engine's synchronous answer to `op`."

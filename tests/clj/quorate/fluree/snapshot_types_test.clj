@@ -1,17 +1,14 @@
 (ns quorate.fluree.snapshot-types-test
-  "The snapshots of a `:state-machine` use the node's `:readers` and `:writers`, once every member can read them."
+  "The snapshots of a `:state-machine` use the node's `:readers` and `:writers`."
   (:require [clojure.java.io :as io]
-            [clojure.test :refer [deftest is testing]]
+            [clojure.test :refer [deftest is]]
             [quorate.backup :as backup]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.fluree.nodes :as nodes :refer [in-directory with-single]]
             [quorate.impl.codec :as codec]
-            [quorate.impl.config :as config]
-            [quorate.impl.machine :as machine]
             [quorate.impl.machine.snapshot-files :as files]
             [quorate.raft :as raft])
-  (:import (java.io File)
-           (java.nio.file Path Paths)
+  (:import (java.nio.file Path Paths)
            (java.util HashMap)))
 
 (set! *warn-on-reflection* true)
@@ -57,7 +54,6 @@
 (deftest custom-types-survive-a-restart-and-a-recovery
   (in-directory [root]
     (let [value {:path (path "a/b"), :map (HashMap. {1 2})}]
-      ;; At once, while the cluster version may still be rising.
       (with-open [node (raft/start (nodes/config root (readme (atom {}))))]
         (is (= 1 (snapshot-with! node value))))
       (with-single [node root (readme (atom {}))]
@@ -91,33 +87,17 @@
                                                          (assoc (machine state) :log-bytes clusters/log-bytes))]
             (is (eventually #(= {:i 4, :path (path "a")} @state)) (pr-str @state))))))))
 
-(defn- newest-snapshot-text [directory]
-  (slurp (last (sort (filter #(.endsWith (.getName ^File %) ".snap") (file-seq directory)))) :encoding "ISO-8859-1"))
-
-(deftest before-cluster-version-3-only-what-release-0-4-0-could-write-is-written
-  (in-directory [root]
-    ;; Only test builds of the native library accept :level.
-    (with-redefs [config/for-engine (comp #(assoc % :level 2) config/for-engine)]
-      (with-single [node root (assoc (readme (atom {})) :default-command-timeout 200)]
-        (is (= 1 (snapshot-with! node {:map (HashMap. {1 2})})))
-        (is (re-find #":state \{:map \{1 2\}\}, :quorate/snapshot 1" (newest-snapshot-text root)))
-        (is (re-find #"uses :writers needs cluster version 3"
-                     (str (machine/failure-of #(snapshot-with! node {:path (path "a")})))))))
-    (testing "after the upgrade"
-      (with-single [node root (readme (atom {}))]
-        (is (= 3 (snapshot-with! node {})))
-        (is (re-find #"#test/path \"a\".*:quorate/snapshot 2" (newest-snapshot-text root)))))))
-
-(deftest readers-apply-to-a-snapshot-of-release-0-4-0
+(deftest readers-apply-to-the-snapshots-of-earlier-releases
   (in-directory [root]
     (let [file    (io/file root "marker")
           readers {'user.Basket map->Cart}]
-      ;; As that release wrote it.
-      (spit file (str (char codec/format-edn)
-                      "{:kind :readme, :index 1, :term 1, :server \"a\", "
-                      ":state {:from-snapshot #user.Basket{:items [:tea]}}, :quorate/snapshot 1}"))
-      (is (= {:from-snapshot (->Cart [:tea])}
-             (:state (files/read-marker (codec/machine-types {:readers readers}) file)))))))
+      ;; As 0.4.0 wrote it, and as 0.5.0 and 0.6.0 did on a node with :readers.
+      (doseq [format [1 2]]
+        (spit file (str (char codec/format-edn)
+                        "{:kind :readme, :index 1, :term 1, :server \"a\", "
+                        ":state {:from-snapshot #user.Basket{:items [:tea]}}, :quorate/snapshot " format "}"))
+        (is (= {:from-snapshot (->Cart [:tea])}
+               (:state (files/read-marker (codec/machine-types {:readers readers}) file))))))))
 
 (deftest a-renamed-record-is-read-alike-from-snapshot-and-log
   (in-directory [root]

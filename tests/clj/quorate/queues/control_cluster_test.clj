@@ -1,11 +1,8 @@
 (ns quorate.queues.control-cluster-test
-  "Job control across processes, partitions, narrow tokens and cluster versions."
+  "Job control across processes, partitions and narrow tokens."
   (:require [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :as clusters :refer [error-of eventually failure]]
-            [quorate.impl.config :as config]
-            [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.impl.queues.leases :as leases]
-            [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited listed next-job]]
             [quorate.raft :as raft]
@@ -119,30 +116,3 @@
   (with-open [cluster (qt/cluster 1 config)]
     (let [queue (doto (q/queue (qt/node cluster "a") :mail) bury-a-large-job-and-a-small-one!)]
       (is (= [2 0] [(q/retry-dead!! queue) (:dead @queue)])))))
-
-(defn- cluster-at-version-2 ^java.io.Closeable []
-  (with-redefs [config/for-engine (comp #(assoc % :level 2) config/for-engine)]
-    (qt/cluster 1 config)))
-
-(deftest at-version-2-only-the-new-features-fail
-  (with-open [cluster (cluster-at-version-2)]
-    (let [store (doto (qt/node cluster "a") (kv/put!! :ready true))
-          queue (doto (q/queue store :mail {:attempts 3, :replace-options? true}) (q/put!! 1))
-          job   (next-job queue)]
-      ;; No member is behind here, so the node first gives the leader time to raise the version.
-      (is (eventually #(failure (cluster-version/require! (:rt (:inside queue)) 3 "This"))))
-      (is (= (repeat 7 3)
-             (map :required-version
-                  [(failure (q/put!! queue 1 {:key :k}))
-                   (failure (q/put!! queue 1 {:id 1, :successor? true}))
-                   (failure (q/release!! job {:delay-ms 1}))
-                   (failure (q/pause!! queue))
-                   (failure (q/resume!! queue))
-                   (failure (q/configure!! queue {:retry-jitter 0.5}))
-                   (failure (q/queue store :mail {:concurrency 1}))])))
-      (is (= 5 (:attempts (q/configure!! queue {:replace-options? true, :concurrency nil}))))
-      (is (= [[:held] 1] [(listed queue :state) (:held (q/stats queue))]))
-      (is (= [true true] [(q/release!! job {:delay-ms 0}) (q/done!! (next-job queue))]))
-      (testing "a letter that is too large to be sent does not block the rest"
-        (bury-a-large-job-and-a-small-one! queue)
-        (is (= [1 [:small] 1] [(q/retry-dead!! queue) (listed queue) (:dead @queue)]))))))

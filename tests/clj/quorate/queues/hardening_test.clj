@@ -5,12 +5,10 @@
             [quorate.impl.data.change :as change]
             [quorate.impl.futures :as futures]
             [quorate.impl.queues.arrivals :as arrivals]
-            [quorate.impl.queues.compat :as compat]
             [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.holdings :as holdings]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.layout :as layout]
-            [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited fresh listed next-job store]]
             [quorate.ring.servers :as servers]
@@ -72,22 +70,6 @@
       (intercepting (fn [operation submit] (cond-> (submit) (= :release operation) (futures/then more)))
                     #(qt/restart! qt/*cluster* "a"))
       (is (= 3 @batches)))))
-
-(deftest a-take-with-an-unknown-result-strands-nothing-at-cluster-version-1
-  (with-redefs [compat/needed? (constantly true)]
-    (doseq [applied? [true false]]
-      (let [queue (doto (fresh) (q/put!! :kept) (q/put!! :claimed))
-            kept  (next-job queue)
-            lost? (atom false)
-            job   (intercepting (fn [operation submit]
-                                  (if (and (= :take operation) (compare-and-set! lost? false true))
-                                    (futures/then (if applied? (submit) (futures/done nil))
-                                                  (fn [_] (throw (timeout))))
-                                    (submit)))
-                                #(next-job queue))]
-        (is (= [:claimed 1] [(some-> job deref) (:attempt job)]))
-        (is (every? q/done!! [kept job]))
-        (is (eventually #(empty? (:entries (kv/scan!! (store) [:quorate.queues/take])))))))))
 
 (deftest forged-letters-are-not-retried
   (let [shared (fresh)
@@ -229,9 +211,3 @@
       (is (eventually #(< 3 @ticks)))
       (is (= 1 @lookups)))
     (.complete stalled nil)))
-
-(deftest a-take-at-cluster-version-1-needs-no-forwarding
-  (with-open [cluster (qt/cluster 1 (assoc support/config :forward? false))]
-    (let [queue (q/queue (qt/node cluster (qt/until-leader cluster)) :mail)]
-      (with-redefs [compat/needed? (constantly true)]
-        (is (= :job @(next-job (doto queue (q/put!! :job)))))))))

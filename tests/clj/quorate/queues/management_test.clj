@@ -1,13 +1,11 @@
 (ns quorate.queues.management-test
   "Stored options, administration, dead letters, and how queue writes combine."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [clojure.tools.logging.test :as log-test]
             [quorate.clusters :refer [error-of eventually]]
             [quorate.data :as d]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.change :as change]
-            [quorate.impl.queues.compat :as compat]
             [quorate.impl.queues.entries :as entries]
             [quorate.kv :as kv]
             [quorate.locks :as l]
@@ -23,34 +21,23 @@
 
 (def ^:private hour 3600000)
 
-(defmacro ^:private version-1
-  "Uses the commands of cluster version 1, which remain valid."
-  [& body]
-  `(with-redefs [compat/needed? (constantly true)] ~@body))
-
-(defmacro ^:private both-versions [& body]
-  `(let [run# (fn [] ~@body)]
-     (run#)
-     (testing "at cluster version 1" (version-1 (run#)))))
-
 (defn- kill! [queue x opts]
   (q/put!! queue x opts)
   (q/dead!! (next-job queue) "failed"))
 
 (deftest options-are-stored-and-adopted
-  (both-versions
-   (let [dead    [(random-uuid) "é" -1]
-         queue   (fresh {:attempts 1, :limit {:count 1}, :dead dead})
-         adopted (q/queue (store) (:name queue))]
-     (is (= {:attempts 1, :retry-ms 1000, :limit {:count 1}, :dead dead} (q/options adopted)))
-     (q/put!! adopted :a)
-     (is (= :queues/full (error-of (d/dosync (store) (q/put! adopted :b)))))
-     (q/retry!! (next-job adopted))
-     (is (= [:a] (map :job (listed (q/queue (store) dead)))))
-     (q/queue (store) (:name queue) {:retry-ms 5})
-     (is (= {:attempts 5, :retry-ms 5, :limit {:bytes 9}, :dead dead}
-            (q/configure!! adopted {:attempts nil, :limit {:bytes 9}})
-            (q/options queue))))))
+  (let [dead    [(random-uuid) "é" -1]
+        queue   (fresh {:attempts 1, :limit {:count 1}, :dead dead})
+        adopted (q/queue (store) (:name queue))]
+    (is (= {:attempts 1, :retry-ms 1000, :limit {:count 1}, :dead dead} (q/options adopted)))
+    (q/put!! adopted :a)
+    (is (= :queues/full (error-of (d/dosync (store) (q/put! adopted :b)))))
+    (q/retry!! (next-job adopted))
+    (is (= [:a] (map :job (listed (q/queue (store) dead)))))
+    (q/queue (store) (:name queue) {:retry-ms 5})
+    (is (= {:attempts 5, :retry-ms 5, :limit {:bytes 9}, :dead dead}
+           (q/configure!! adopted {:attempts nil, :limit {:bytes 9}})
+           (q/options queue)))))
 
 (deftest concurrent-configuration-loses-no-change
   (let [queue   (fresh)
@@ -98,27 +85,26 @@
         (is (= 2 (:attempts (q/options queue))))))))
 
 (deftest jobs-can-be-listed-cancelled-and-rescheduled
-  (both-versions
-   (let [queue (fresh)
-         at    (Instant/parse "2999-01-01T00:00:00Z")
-         _     (q/put!! queue :held {:id nil})
-         job   (next-job queue)
-         id    (q/put!! queue :generated)]
-     (q/put!! queue :later {:id "later", :delay-ms hour})
-     (d/dosync (store) (q/put! queue :x {:id [:x]}) (q/put! queue :y))
-     (is (= [[:held :held 1] [:later :delayed 0] [:generated :ready 0] [:x :ready 0] [:y :ready 0]]
-            (listed queue (juxt :value :state :attempts))))
-     (is (= (listed queue)
-            (map :value (mapcat :jobs (iteration #(q/jobs queue {:limit 2, :after %}) :kf :next)))
-            (map #(:value (q/job queue %)) (listed queue :id))))
-     (is (pos? (long (:due-in-ms (q/job queue "later")))))
-     (is (= [true true false false]
-            [(q/reschedule!! queue id {:at at}) (q/reschedule!! queue "later" {:delay-ms 0})
-             (q/reschedule!! queue nil {:at at}) (q/reschedule!! queue :missing {:at at})]))
-     (is (= [[id at]] (map (juxt :id :at) (:jobs (q/jobs queue {:state :delayed})))))
-     (is (= (repeat 5 true) (mapv #(q/cancel!! queue %) (listed queue :id))))
-     (is (= :queues/lost (error-of (q/done!! job))))
-     (is (= :added (:status (q/offer!! queue :new {:id "later"})))))))
+  (let [queue (fresh)
+        at    (Instant/parse "2999-01-01T00:00:00Z")
+        _     (q/put!! queue :held {:id nil})
+        job   (next-job queue)
+        id    (q/put!! queue :generated)]
+    (q/put!! queue :later {:id "later", :delay-ms hour})
+    (d/dosync (store) (q/put! queue :x {:id [:x]}) (q/put! queue :y))
+    (is (= [[:held :held 1] [:later :delayed 0] [:generated :ready 0] [:x :ready 0] [:y :ready 0]]
+           (listed queue (juxt :value :state :attempts))))
+    (is (= (listed queue)
+           (map :value (mapcat :jobs (iteration #(q/jobs queue {:limit 2, :after %}) :kf :next)))
+           (map #(:value (q/job queue %)) (listed queue :id))))
+    (is (pos? (long (:due-in-ms (q/job queue "later")))))
+    (is (= [true true false false]
+           [(q/reschedule!! queue id {:at at}) (q/reschedule!! queue "later" {:delay-ms 0})
+            (q/reschedule!! queue nil {:at at}) (q/reschedule!! queue :missing {:at at})]))
+    (is (= [[id at]] (map (juxt :id :at) (:jobs (q/jobs queue {:state :delayed})))))
+    (is (= (repeat 5 true) (mapv #(q/cancel!! queue %) (listed queue :id))))
+    (is (= :queues/lost (error-of (q/done!! job))))
+    (is (= :added (:status (q/offer!! queue :new {:id "later"}))))))
 
 (deftest offer-tells-what-happened-and-purge-spares-held-jobs
   (let [queue (fresh)
@@ -138,12 +124,11 @@
     (is (not (.isBefore (Instant/now) at)))))
 
 (deftest a-transaction-sees-its-own-writes
-  (both-versions
-   (let [queue (doto (fresh {:limit {:count 1}}) (q/put!! 1 {:id :feed}))
-         job   (next-job queue)]
-     (is (= :queues/lost (error-of (d/dosync (store) (q/done! job) (q/retry! job)))))
-     (d/dosync (store) (q/done! job) (q/put! queue 2 {:id :feed}) (q/put! queue 3 {:id :feed}))
-     (is (= [2] (listed queue)))))
+  (let [queue (doto (fresh {:limit {:count 1}}) (q/put!! 1 {:id :feed}))
+        job   (next-job queue)]
+    (is (= :queues/lost (error-of (d/dosync (store) (q/done! job) (q/retry! job)))))
+    (d/dosync (store) (q/done! job) (q/put! queue 2 {:id :feed}) (q/put! queue 3 {:id :feed}))
+    (is (= [2] (listed queue))))
   (let [queue (doto (fresh {:limit {:count 1}}) (q/put!! 1 {:id :feed}))
         job   (next-job queue)]
     (d/dosync (store) (q/put! queue 2 {:id :feed}) (q/done! job))
@@ -153,50 +138,51 @@
     (is (= [[3 :delayed]] (listed queue (juxt :value :state))))))
 
 (deftest writes-can-be-fenced-by-a-lock
-  (both-versions
-   (let [queue (fresh)
-         grant (l/acquire!! (store) (:name queue))
-         fence {:while grant}]
-     (run! #(q/put!! queue % (assoc fence :id %)) [:a :a :b :c])
-     (is (true? (q/done!! (next-job queue) fence)))
-     @(l/release! grant)
-     (with-open [job (next-job queue)]
-       (is (= :locks/lost
-              (error-of (q/put!! queue :d fence))
-              (error-of (d/dosync (store) (q/put! queue :d fence)))
-              (error-of (q/retry!! job fence))
-              (error-of (q/dead!! job "no" fence))
-              (error-of (q/release!! job fence))
-              (error-of (q/done!! job fence))
-              (error-of (q/cancel!! queue :c fence))
-              (error-of (q/reschedule!! queue :c (assoc fence :delay-ms hour)))
-              (error-of (q/purge!! queue fence)))))
-     (is (eventually #(= [[:b :ready] [:c :ready]] (listed queue (juxt :value :state))))))))
+  (let [queue (fresh)
+        grant (l/acquire!! (store) (:name queue))
+        fence {:while grant}]
+    (run! #(q/put!! queue % (assoc fence :id %)) [:a :a :b :c])
+    (is (true? (q/done!! (next-job queue) fence)))
+    @(l/release! grant)
+    (with-open [job (next-job queue)]
+      (is (= :locks/lost
+             (error-of (q/put!! queue :d fence))
+             (error-of (d/dosync (store) (q/put! queue :d fence)))
+             (error-of (q/retry!! job fence))
+             (error-of (q/dead!! job "no" fence))
+             (error-of (q/release!! job fence))
+             (error-of (q/done!! job fence))
+             (error-of (q/cancel!! queue :c fence))
+             (error-of (q/reschedule!! queue :c (assoc fence :delay-ms hour)))
+             (error-of (q/purge!! queue fence)))))
+    (is (eventually #(= [[:b :ready] [:c :ready]] (listed queue (juxt :value :state)))))))
 
 (deftest dead-letters-can-be-retried-and-purged
-  (both-versions
-   (let [dead          (fresh)
-         opts          {:unverified? (compat/needed? (:inside dead))}
-         [queue other] (repeatedly #(fresh {:dead (:name dead), :limit {:count 3}}))]
-     (kill! other :foreign nil)
-     (run! #(kill! queue % {:id %}) [:a :b :c :d])
-     (is (= [0 1] (mapv #(q/retry-dead!! queue (assoc opts :id %)) (take 2 (listed dead :id)))))
-     (q/put!! queue :newer {:id :b})
-     (is (= :queues/full (error-of (q/retry-dead!! queue opts))))
-     (is (= [[:a :a 0] [:b :newer 0] [:c :c 0]] (listed queue (juxt :id :value :attempts))))
-     (is (= 2 (q/purge-dead!! queue)))
-     (q/delete!! queue)
-     (is (= [:foreign] (map :job (listed dead))))
-     (is (= [1 [:foreign] []] [(q/retry-dead!! other opts) (listed other) (listed dead)])))))
+  (let [dead          (fresh)
+        [queue other] (repeatedly #(fresh {:dead (:name dead), :limit {:count 3}}))]
+    (kill! other :foreign nil)
+    (run! #(kill! queue % {:id %}) [:a :b :c :d])
+    (is (= [0 1] (mapv #(q/retry-dead!! queue {:id %}) (take 2 (listed dead :id)))))
+    (q/put!! queue :newer {:id :b})
+    (is (= :queues/full (error-of (q/retry-dead!! queue))))
+    (is (= [[:a :a 0] [:b :newer 0] [:c :c 0]] (listed queue (juxt :id :value :attempts))))
+    (is (= 2 (q/purge-dead!! queue)))
+    (q/delete!! queue)
+    (is (= [:foreign] (map :job (listed dead))))
+    (is (= [1 [:foreign] []] [(q/retry-dead!! other) (listed other) (listed dead)]))))
 
 (deftest a-queue-is-not-its-own-dead-letter-queue
   (let [queue (fresh)
         own   {:dead (:name queue)}]
-    (is (= [:raft/invalid false] [(error-of (q/configure!! queue own)) (q/exists? queue)]))
-    (testing "but opening only warns"
-      (log-test/with-log
-        (is (= (:name queue) (:dead (q/options (q/queue (store) (:name queue) own)))))
-        (is (log-test/logged? 'quorate.impl.queues.queue :warn #"its own dead-letter queue"))))))
+    (is (= :raft/invalid (error-of (q/configure!! queue own)) (error-of (q/queue (store) (:name queue) own))))
+    (is (false? (q/exists? queue)))))
+
+(deftest an-old-letter-with-an-undecodable-job-can-be-retried
+  (let [queue (fresh)]
+    ;; As release 0.3.0 stored it.
+    (q/put!! (q/dead-letters queue) {:job nil, :undecodable "obsolete", :bytes (codec/encode :mail), :reason "failed"
+                                     :attempts 1, :id :k, :queue (:name queue)})
+    (is (= [1 [[:k :mail]]] [(q/retry-dead!! queue) (listed queue (juxt :id :value))]))))
 
 (deftest deleting-spares-the-letters-of-other-queues
   (let [queue (doto (fresh) (kill! :own nil))
@@ -229,37 +215,34 @@
     (is (true? (q/done!! @taken)))))
 
 (deftest a-put-is-submitted-before-it-returns
-  (both-versions
-   (let [queue   (fresh {:limit {:count 99}})
-         send!   change/send!
-         threads (atom #{})]
-     (with-redefs [change/send! (fn [rt operation & more]
-                                  (when (= :append operation) (swap! threads conj (Thread/currentThread)))
-                                  (apply send! rt operation more))]
-       (dotimes [n 10] (q/put!! queue n)))
-     (is (= #{(Thread/currentThread)} @threads)))))
+  (let [queue   (fresh {:limit {:count 99}})
+        send!   change/send!
+        threads (atom #{})]
+    (with-redefs [change/send! (fn [rt operation & more]
+                                 (when (= :append operation) (swap! threads conj (Thread/currentThread)))
+                                 (apply send! rt operation more))]
+      (dotimes [n 10] (q/put!! queue n)))
+    (is (= #{(Thread/currentThread)} @threads))))
 
 (deftest an-undecodable-job-is-dead-lettered-and-can-be-retried
-  (both-versions
-   (let [queue (doto (fresh {:attempts 2, :retry-ms 1}) (q/put!! (support/->Unreadable)))]
-     (reset! support/readable? false)
-     (try
-       (is (string? (first (listed queue :undecodable))))
-       (with-open [_ (q/work! queue deref)]
-         (is (eventually #(= 1 (:dead @queue)))))
-       (let [[{:keys [job undecodable attempts]}] (listed (q/dead-letters queue))]
-         (is (= [nil true 2] [job (string? undecodable) attempts])))
-       (is (= 1 (q/retry-dead!! queue)))
-       (finally (reset! support/readable? true)))
-     (is (= (class (support/->Unreadable)) (class @(next-job queue)))))))
+  (let [queue (doto (fresh {:attempts 2, :retry-ms 1}) (q/put!! (support/->Unreadable)))]
+    (reset! support/readable? false)
+    (try
+      (is (string? (first (listed queue :undecodable))))
+      (with-open [_ (q/work! queue deref)]
+        (is (eventually #(= 1 (:dead @queue)))))
+      (let [[{:keys [job undecodable attempts]}] (listed (q/dead-letters queue))]
+        (is (= [nil true 2] [job (string? undecodable) attempts])))
+      (is (= 1 (q/retry-dead!! queue)))
+      (finally (reset! support/readable? true)))
+    (is (= (class (support/->Unreadable)) (class @(next-job queue))))))
 
 (deftest release-refunds-the-attempt-and-an-exception-is-a-reason
-  (both-versions
-   (let [queue (doto (fresh {:attempts 1}) (q/put!! :job {:id :k}))]
-     (dotimes [_ 3] (q/release!! (next-job queue)))
-     (q/dead!! (next-job queue) (Exception. "no"))
-     (is (= [{:job :job, :reason "java.lang.Exception: no", :attempts 1, :id :k, :queue (:name queue)}]
-            (listed (q/dead-letters queue)))))))
+  (let [queue (doto (fresh {:attempts 1}) (q/put!! :job {:id :k}))]
+    (dotimes [_ 3] (q/release!! (next-job queue)))
+    (q/dead!! (next-job queue) (Exception. "no"))
+    (is (= [{:job :job, :reason "java.lang.Exception: no", :attempts 1, :id :k, :queue (:name queue)}]
+           (listed (q/dead-letters queue))))))
 
 (deftest dead-letters-round-trip-and-truncation-is-detected
   (let [random (Random. 52)]

@@ -5,7 +5,6 @@
             [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.handles :as handles]
             [quorate.impl.queues.notes :as notes]
             [quorate.kv :as kv]
@@ -98,12 +97,6 @@
     ;; As they do when an older backup is restored.
     (kv/delete!! (store) [:quorate.queues/options :log id])
     (is (= limit (q/options (q/log (store) id limit))))))
-
-(deftest a-handle-from-before-the-upgrade-follows-it
-  (let [open #(q/log (store) :upgraded {:keep {:count 1}})]
-    (with-redefs [cluster-version/at-least? (constantly false), cluster-version/await-known! (constantly false)]
-      (dotimes [i 3] (q/append!! (open) i)))
-    (is (eventually #(= 1 (:count @(open)))))))
 
 (deftest handles-do-not-accumulate
   (with-open [cluster (qt/cluster 1 support/config)]

@@ -3,7 +3,6 @@
   (:require [clojure.test :refer [deftest is use-fixtures]]
             [clojure.tools.logging :as log]
             [quorate.clusters :refer [eventually]]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.skipping :as skipping]
             [quorate.impl.queues.worker-registry :as registry]
@@ -64,9 +63,7 @@
 (deftest other-failures-use-an-attempt
   (is (fails-at-once? reject {:undecodable-ms 0}))
   (with-open [other (support/next-job (doto (fresh) (q/put!! :other)))]
-    (is (fails-at-once? (fn [job] @job (reject other)) patient)))
-  (with-redefs [cluster-version/at-least? (fn [_ version] (< version 3))]
-    (is (fails-at-once? reject patient))))
+    (is (fails-at-once? (fn [job] @job (reject other)) patient))))
 
 (deftest by-default-a-job-is-skipped-only-if-the-queue-has-other-workers
   (is (fails-at-once? reject nil))

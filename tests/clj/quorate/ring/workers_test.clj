@@ -4,8 +4,6 @@
             [clojure.test :refer [are deftest is testing use-fixtures]]
             [quorate.clusters :refer [eventually]]
             [quorate.impl.futures :as futures]
-            [quorate.impl.node.cluster-version :as cluster-version]
-            [quorate.impl.queues.compat :as compat]
             [quorate.impl.queues.entries :as entries]
             [quorate.kv :as kv]
             [quorate.queues :as q]
@@ -91,21 +89,6 @@
     (with-redefs [entries/submit! (fn [& _] (futures/failed (ex-info "No room." {:error :raft/overloaded})))]
       (is (= 503 (on "PUT" job))))
     (is (= 204 (on "DELETE" job)))))
-
-(deftest an-older-cluster-refuses-only-what-is-new
-  (doseq [version [1 2]]
-    (with-redefs [compat/needed?            (constantly (= 1 version))
-                  cluster-version/at-least? (fn [_ wanted] (<= (long wanted) (long version)))
-                  cluster-version/require!  (fn [_ wanted what]
-                                              (when (< (long version) (long wanted))
-                                                (throw (ex-info what {:error :raft/unavailable}))))]
-      (let [queue (doto (q/queue *store* (str "version-" version) {:attempts 1}) (q/put!! 1))
-            job   (take-from queue "&worker=w")]
-        (is (= :held (:state (listed queue))))
-        (is (not (str/includes? (str (:holder (listed queue))) "127.0.0.1")))
-        (is (= [503 503 204] [(on "PUT" job) (on "POST" job "/release?delay=5") (on "POST" job "/release?delay=0")]))
-        (is (= 204 (on "POST" (take-from queue) "/retry" "broken")))
-        (is (= "broken" (:reason @(q/take!! (q/dead-letters queue)))))))))
 
 ;; --- ids, holders and errors
 

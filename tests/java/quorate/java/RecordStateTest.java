@@ -167,7 +167,7 @@ class RecordStateTest {
         assertFalse(plain.contains("quorate"), plain);
         IFn forms = (IFn) Clojure.var("clojure.core", "load-string").invoke("""
                 (fn [config]
-                  (let [types (assoc (quorate.impl.codec/machine-types config) :cluster-version? (constantly false))
+                  (let [types (assoc (quorate.impl.codec/machine-types config) :keep-types? false)
                         out   (java.io.ByteArrayOutputStream.)]
                     (quorate.impl.codec.snapshots/write! types (:initial-state config) out)
                     [(str out) ((:quorate/state-data config) (:initial-state config))]))""");

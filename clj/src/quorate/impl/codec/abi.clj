@@ -198,3 +198,6 @@
    code-cross-partition :raft/cross-partition
    code-denied :raft/denied
    code-no-space :raft/no-space})
+
+;; cluster_version.rs
+(def ^:const baseline-cluster-version 4)

@@ -1,5 +1,5 @@
 (ns quorate.impl.codec.jdk-types
-  "The JDK value types that are built in from cluster version 2 on: those of java.time, and URIs. Instant is older.
+  "The JDK value types that are built in: those of java.time, and URIs. Instant is EDN's own `#inst`.
 
   Each has a `:tag`, with `:write` and `:read` for its form in a value. In a key it is its `:number` followed by its
   `:parts`, integers and strings that sort as the values do; `:build` reverses that. All of this is stored data."

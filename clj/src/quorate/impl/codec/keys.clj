@@ -234,26 +234,10 @@
       :else            (refuse! x "a prefix is a string, a vector, or nil for all keys"))
     (finished out x)))
 
-(defn jdk-value
-  "The first value of `quorate.impl.codec.jdk-types` in `x`, a valid key or prefix; nil if there is none."
-  [x]
-  (cond
-    (or (string? x) (keyword? x) (number? x)) nil
-    (vector-like? x)                          (some jdk-value x)
-    (jdk-types/type-of x)                     x))
-
-(defn gate-key
-  "Passes `k`, a key or prefix that is known to be valid, through the gate of `quorate.impl.codec/gated-types`."
-  [{:keys [gate]} k]
-  (when gate
-    (some-> (jdk-value k) gate)))
-
 (defn check-key
-  "Returns `k` if it is a key that all members can read. Throws like [[encode]] and the gate of `types`."
-  [types k]
-  ;; Encoding is bounded, so it rejects infinite and deeply nested keys first.
+  "Returns `k` if it can be a key. Throws like [[encode]]."
+  [k]
   (encode 0 k)
-  (gate-key types k)
   k)
 
 (defn others

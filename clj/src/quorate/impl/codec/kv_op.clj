@@ -27,8 +27,8 @@
   `types`, [[codec/types]], or byte arrays."
   [types]
   (reify Coder
-    (key-bytes [_ k] (let [bytes (keys/encode typed-space k)] (keys/gate-key types k) bytes))
-    (prefix-bytes [_ prefix] (let [bytes (keys/encode-prefix typed-space prefix)] (keys/gate-key types prefix) bytes))
+    (key-bytes [_ k] (keys/encode typed-space k))
+    (prefix-bytes [_ prefix] (keys/encode-prefix typed-space prefix))
     (value-bytes [_ v] (codec/encode types v))
     (key-of [_ bytes] (keys/decode bytes))
     ;; The engine has no value for a declared prefix.

@@ -5,7 +5,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.instants :as instants]
             [quorate.impl.codec.kv-op
-             :refer [decoded-entry flag found key-bytes key-of prefix-bytes raw value-at value-bytes value-of]]
+             :refer [flag found key-bytes key-of prefix-bytes raw value-at value-bytes value-of]]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.codec.write-options :as write-options])
   (:import (java.nio ByteBuffer)
@@ -27,7 +27,7 @@
 
 (def ^:private write-forms
   (str "write: [:put k v], [:put k v {:ttl-ms n}], [:delete k], [:add k n], [:get k], [:append prefix v], "
-       "[:take prefix aside n], [:declare prefix] or [:undeclare prefix]"))
+       "[:declare prefix] or [:undeclare prefix]"))
 
 (defn- items
   "The elements of `x`, a Clojure or Java list or vector; nil for anything else."
@@ -51,7 +51,7 @@
 
 (def ^:private measures
   "What [:at-most prefix what n] can limit."
-  {:count 0, :bytes 1, :appended-count 2, :appended-bytes 3, :appended-weight 4})
+  {:count 0, :bytes 1})
 
 (defn- at-most! [coder out guard]
   (let [[_ prefix what n] (parts guard-forms guard #{} 4)]
@@ -83,8 +83,8 @@
     (bad "write: raw values do not support :add" write))
   (wire/u64! out n))
 
-(defn- check-options [known opts write]
-  (when-not (or (nil? opts) (and (map? opts) (every? known (keys opts))))
+(defn- check-options [opts write]
+  (when-not (or (nil? opts) (and (map? opts) (every? write-options/expiry-keys (keys opts))))
     (let [names (filter write-options/expiry-keys (map :key write-options/all))]
       (bad (str "write: its options are " (str/join ", " (butlast names)) " and " (last names)) write)))
   (write-options/check-expiry opts))
@@ -102,23 +102,18 @@
     (pos-int? ttl-ms) (-> out (wire/u8! 2) (wire/u64! ttl-ms))
     :else             (bad "write: :ttl-ms is a positive whole number of milliseconds" write)))
 
-(def ^:private put-options (conj write-options/expiry-keys :home))
-
 (defn- put!
-  "A put with the expiry options in `life`. With `:home`, the entry moves to that key instead of expiring."
-  [coder out k v {:keys [ttl-ms keep-ttl? home] :as life} write]
-  (check-options put-options life write)
-  (wire/u8! out (cond home 10, keep-ttl? 12, (expires? life) 9, :else 1))
+  "A put with the expiry options in `life`."
+  [coder out k v {:keys [ttl-ms keep-ttl?] :as life} write]
+  (check-options life write)
+  (wire/u8! out (cond keep-ttl? 12, (expires? life) 9, :else 1))
   (wire/blob! out (key-bytes coder k))
   (wire/blob! out (value-bytes coder v))
-  (cond
-    home (if (and (pos-int? ttl-ms) (not keep-ttl?))
-           (-> out (wire/u64! ttl-ms) (wire/blob! (key-bytes coder home)))
-           (bad "write: with :home it needs :ttl-ms, a positive whole number of milliseconds" write))
-    (or keep-ttl? (expires? life) (false? ttl-ms)) (life! out life write)))
+  (when (or keep-ttl? (expires? life) (false? ttl-ms))
+    (life! out life write)))
 
 (defn- add! [coder out k n {:keys [keep-ttl?] :as life} write]
-  (check-options write-options/expiry-keys life write)
+  (check-options life write)
   (let [plain? (not (or keep-ttl? (expires? life)))]
     (wire/u8! out (if plain? 3 13))
     (wire/blob! out (key-bytes coder k))
@@ -127,54 +122,25 @@
       (wire/u8! out (if keep-ttl? 1 0))
       (life! out life write))))
 
-(defn requirement
-  "`[cluster-version feature]` if `write` needs more than version 1, otherwise nil. Does not look into `[:raw bytes]`."
-  [write]
-  (let [[kind _ _ life] (items write)]
-    (cond
-      (= :undeclare kind) [2 "The write :undeclare"]
-      (map? life)         (or (write-options/requirement life)
-                              (when (and (= :add kind) (expires? life))
-                                [2 "Adding to a key with :ttl-ms or :while-alive?"])))))
-
 (def ^:private vector-end "What the key of a vector ends with." (byte-array 1))
 
-(defn- check-place
-  "Below `prefix` the machine can write keys of its own."
-  [coder prefix write]
-  (when (or (identical? raw coder) (not (or (bytes? prefix) (items prefix))))
-    (bad "write: :append and :take need a vector prefix" write)))
-
-(defn- append!
-  "An append. `opts`: `:weight n`, `:end`, the last bytes of the key, and for an entry that waits, `:ttl-ms n` and
-  `:aside`, its prefix until then."
-  [coder out write]
-  (let [[_ prefix v {:keys [weight end aside ttl-ms] :as opts}] (items write)]
-    (when-not (<= 3 (count (items write)) 4)
-      (bad write-forms write))
-    (check-place coder prefix write)
-    (when (and (not aside) (some #(get opts %) write-options/expiry-keys))
+(defn- append! [coder out write]
+  (let [[_ prefix v opts :as found] (items write)]
+    (when (and (map? opts) (some opts write-options/expiry-keys))
       (bad "write: an appended key cannot expire; use :put, or a log with :keep" write))
+    (when-not (= 3 (count found))
+      (bad write-forms write))
+    ;; The store continues the prefix with elements of its own.
+    (when (or (identical? raw coder) (not (or (bytes? prefix) (items prefix))))
+      (bad "write: :append needs a vector prefix" write))
     (-> out
         (wire/u8! 4)
         (wire/blob! (prefix-bytes coder prefix))
-        (wire/blob! (or end vector-end))
+        (wire/blob! vector-end)
         (wire/blob! (value-bytes coder v))
-        (wire/u64! (or weight 0)))
-    (if aside
-      (-> out (wire/u8! 1) (wire/blob! (prefix-bytes coder aside)) (wire/u64! ttl-ms))
-      (wire/u8! out 0))))
-
-(defn- take! [coder out write]
-  (let [[_ prefix aside n] (parts write-forms write #{} 4)]
-    (run! #(check-place coder % write) [prefix aside])
-    (when-not (and (nat-int? n) (<= (long n) 0xffffffff))
-      (bad "write: the number of entries must be an integer, or 0 for the maximum" write))
-    (-> out
-        (wire/u8! 6)
-        (wire/blob! (prefix-bytes coder prefix))
-        (wire/blob! (prefix-bytes coder aside))
-        (wire/u32! n))))
+        ;; A weight and a delay, which only the commands in old logs have.
+        (wire/u64! 0)
+        (wire/u8! 0))))
 
 (defn- key-write! [coder out write]
   (let [found           (items write)
@@ -199,7 +165,6 @@
 (defn- write! [coder out write]
   (case (nth (items write) 0 nil)
     :append (append! coder out write)
-    :take   (take! coder out write)
     :raw    (let [found (items write)
                   bytes (nth found 1 nil)]
               (if (and (= 2 (count found)) (bytes? bytes)) (wire/raw! out bytes) (bad write-forms write)))
@@ -277,7 +242,6 @@
     3 {:count (.getInt in), :more? (flag in)}
     4 (found coder in)
     5 {:key (key-of coder (wire/take-blob in))}
-    6 {:entries (taken coder in)}
     7 (let [again? (flag in)]
         {:entries (taken coder in), :again? again?})))
 
@@ -301,9 +265,9 @@
 
 (defn outcome
   "The answer to a [[command]]: `:succeeded? :revision :results`, with one map for each executed write: `{:existed?
-  bool}`, `{:value n}` of an :add, `{:key k}` of an :append, `{:entries [{:key k :value v} ...]}` of a :take, or of a
-  :get the entry, nil if there is none. If a guard failed, also `:failed-guard`, its position, and `:current`, its key's
-  entry: nil, or `:value :create-revision :mod-revision`."
+  bool}`, `{:value n}` of an :add, `{:key k}` of an :append, `{:entries :again?}` of a claim of jobs, or of a :get the
+  entry, nil if there is none. If a guard failed, also `:failed-guard`, its position, and `:current`, its key's entry:
+  nil, or `:value :create-revision :mod-revision`."
   [coder payload]
   (let [in         (wire/buffer payload)
         succeeded? (flag in)
@@ -325,7 +289,6 @@
                  (cond
                    (:mod-revision found) (entry (second write) found)
                    (:key found)          (update found :key #(key-of coder %))
-                   (:entries found)      (update found :entries (partial mapv #(decoded-entry coder %)))
                    :else                 found))]
     (cond-> outcome
       current

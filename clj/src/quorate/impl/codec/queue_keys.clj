@@ -27,11 +27,10 @@
 
 (def schedule "`name id`: a recurring job." (under :quorate.queues/schedule))
 (def worker "`name uuid`: the server and threads of a running work!." (under :quorate.queues/worker))
-(def receipt "`uuid`: the receipt of a take, at cluster version 1." (under :quorate.queues/take))
 
 (def log-entry "`name r p`: an entry of a log." (under :quorate.queues/log))
 (def reader "`name reader`: a reader's position, and the name of its lock." (under :quorate.queues/reader))
-(def reader-count "`name`: the number of a log's readers." (under :quorate.queues/readers))
+(def reader-count "`name`: the number of a log's readers, in data of 0.3.0." (under :quorate.queues/readers))
 
 (def options "`kind name`: the stored options of a :queue or :log." (under :quorate.queues/options))
 

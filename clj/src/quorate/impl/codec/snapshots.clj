@@ -1,8 +1,8 @@
 (ns quorate.impl.codec.snapshots
   "Streams a value of any size to a snapshot and back.
 
-  A snapshot is a format byte and a text. In [[plain-format]], the only one before cluster version 4, the text is that
-  of an entry. [[typed-format]] adds the tags of `quorate.impl.codec.typed`."
+  A snapshot is a format byte and a text. In [[plain-format]] the text is that of an entry: a `:state-machine` uses it
+  by default, and reducers did before release 0.6.0. [[typed-format]] adds the tags of `quorate.impl.codec.typed`."
   (:require [clojure.string :as str]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
@@ -20,17 +20,9 @@
 (def ^:const plain-format 1)
 (def ^:const typed-format 6)
 
-(def ^:const typed-version "The cluster version from which every member reads [[typed-format]]." 4)
-
 (def ^:dynamic *buffer-bytes* "Tests lower this, to put boundaries everywhere." EdnFile/BUFFER_BYTES)
 
 ;; ------------------------------------------------------------------------------------------------------- writing
-
-(defn- typed?
-  "Whether to write [[typed-format]]. A restored cluster learns its version anew, and must keep its types meanwhile."
-  [{:keys [keep-types? cluster-version? loaded-typed]}]
-  (boolean (and keep-types?
-                (or (nil? cluster-version?) @loaded-typed (cluster-version? typed-version)))))
 
 (defn- write-as! [types typed? value ^OutputStream out]
   (.write out (int (if typed? typed-format plain-format)))
@@ -39,7 +31,7 @@
 (defn write!
   "Writes `value` to `out`. Returns true if only [[check!]] can show whether it loads. Throws like [[writer/stream!]]."
   [types value out]
-  (write-as! types (typed? types) value out))
+  (write-as! types (:keep-types? types) value out))
 
 (defn limited
   "A stream to `out`. Throws ex-info `:raft/too-large` instead of writing more than `limit` bytes."
@@ -143,14 +135,11 @@
 
 (defn read-value
   "The value in the snapshot `in`. Throws ex-info `:raft/corrupt` or `:raft/undecodable`, or IOException."
-  [{:keys [merge-duplicates-fn loaded-typed] :as types} ^InputStream in]
-  (let [format (format-of in)
-        value  (try
-                 (EdnFile/parse in (int *buffer-bytes*) (tags-of types format) (some-> merge-duplicates-fn merger))
-                 (catch EdnFile$Unloadable e (throw (load-failure e))))]
-    (when (and loaded-typed (= typed-format format))
-      (reset! loaded-typed true))
-    value))
+  [{:keys [merge-duplicates-fn] :as types} ^InputStream in]
+  (let [tags (tags-of types (format-of in))]
+    (try
+      (EdnFile/parse in (int *buffer-bytes*) tags (some-> merge-duplicates-fn merger))
+      (catch EdnFile$Unloadable e (throw (load-failure e))))))
 
 ;; ------------------------------------------------------------------------------------------------------ checking
 
@@ -166,8 +155,8 @@
                   (str "The value cannot be read back: " (if (.-duplicate e) "it has a map or set" "reading fails")
                        (when (seq path) (str " at " (writer/path-text path)))
                        (cond
-                         (.-duplicate e)        (str " whose keys would become equal, as a Float and a Double do before"
-                                                     " cluster version " typed-version ". Use keys of one type.")
+                         (.-duplicate e)        (str " whose keys would become equal, as a Float and a Double do where"
+                                                     " types are not kept. Use keys of one type.")
                          (:tag (ex-data cause)) (str ". " (ex-message cause))
                          :else                  (str (when cause (str " with " (.getName (class cause))))
                                                      ". Use keys that can be compared with each other.")))

@@ -100,37 +100,15 @@
 (defn- internal-boundary? [split-key]
   (some #(or (= split-key %) (= split-key (hex (kv-op/after-prefix (stored %))))) everywhere))
 
-(defn- mixed-keys-error
-  "The `:raft/cross-partition` error for a transaction that mixes the unpartitioned key `internal` with the partitioned
-  key `other`, both in hex."
-  [internal other]
-  (let [k    (readable internal)
-        what (case (when (vector? k) (namespace (first k)))
-               "quorate.locks"  "a lock (:while)"
-               "quorate.queues" "a queue or log"
-               (display internal))]
-    (errors/error :raft/cross-partition
-                  (str (display other) " is in a partition and " what
-                       " is not, so nothing was done: upgrade all servers to 0.4.0, use them separately"
-                       (when (vector? k) ", or store the data under [:quorate/everywhere]") ".")
-                  {:keys (mapv readable (sort [internal other]))})))
-
 (defn crossing
   "The `:raft/cross-partition` error for the keys or prefixes `named`, which `split-key` separates or cuts; all are in
   hex. It has the `message`, unless the split key is an internal one, which users do not know."
   [message named split-key]
-  (let [data {:keys (mapv readable named)}
-        {[internal] true, [other] false} (group-by everywhere? named)]
-    (cond
-      (and internal other)
-      (mixed-keys-error internal other)
-
-      (internal-boundary? split-key)
+  (let [data {:keys (mapv readable named)}]
+    (if (internal-boundary? split-key)
       (errors/error :raft/cross-partition
                     (str "The keys with " (str/join " and " (map pr-str (:keys data)))
                          " are not all in one partition, so nothing was done: "
                          "use one partition at a time.")
                     data)
-
-      :else
       (errors/error :raft/cross-partition message (assoc data :border (readable split-key))))))

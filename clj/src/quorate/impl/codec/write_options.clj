@@ -9,28 +9,23 @@
 (def all
   "One row for each option:
 
-    :key              its keyword
-    :type             :flag, :ms, :instant or :revision
-    :guard            makes it a condition, checked by this kind of guard. The others belong to a :put or :add itself
-    :lifetime?        a write has at most one such option
-    :cluster-version  what all members must support, if it is more than 1
-    :field :doc       its name and description in the HTTP API, if it has one"
+    :key         its keyword
+    :type        :flag, :ms, :instant or :revision
+    :guard       makes it a condition, checked by this kind of guard. The others belong to a :put or :add itself
+    :lifetime?   a write has at most one such option
+    :field :doc  its name and description in the HTTP API, if it has one"
   [{:key :if-revision, :type :revision, :guard :mod-revision}
    {:key :if-absent?, :type :flag, :guard :absent}
    {:key :if-exists?, :type :flag, :guard :exists}
    {:key :ttl-ms, :type :ms, :lifetime? true, :field "ttl_ms", :doc "The TTL in milliseconds."}
-   {:key :expires-at, :type :instant, :lifetime? true, :cluster-version 2
+   {:key :expires-at, :type :instant, :lifetime? true
     :field "expires_at", :doc "When the key is deleted; after 1970."}
    {:key :while-alive?, :type :flag, :lifetime? true}
-   {:key :keep-ttl?, :type :flag, :cluster-version 2
+   {:key :keep-ttl?, :type :flag
     :field "keep_ttl", :doc "An existing key keeps its expiry; the given one applies only to a new key."}])
 
 (def ^:private condition-rows (into {} (comp (filter :guard) (map (juxt :key identity))) all))
 (def ^:private lifetimes (mapv :key (filter :lifetime? all)))
-
-(def ^:private newest-first
-  (vec (for [{:keys [key cluster-version]} (sort-by :cluster-version > (filter :cluster-version all))]
-         {:key key, :requirement [cluster-version (str "The option " key)]})))
 
 (def condition-keys "The options that become guards." (set (keys condition-rows)))
 (def expiry-keys "The options that determine when the key expires." (set (map :key (remove :guard all))))
@@ -64,8 +59,3 @@
                                                     ", not both.")
                                                {:key other}))))
             nil lifetimes)))
-
-(defn requirement
-  "`[cluster-version feature]` for the newest option in `opts`; nil if every cluster supports them all."
-  [opts]
-  (reduce (fn [_ row] (when (get opts (:key row)) (reduced (:requirement row)))) nil newest-first))

@@ -399,7 +399,7 @@
   ([readers writers strict?] (types readers writers strict? nil))
   ([readers writers strict? gate]
    (let [tags (reader/tags readers strict?)]
-     {:tags tags, :others (others tags (not-empty writers) gate), :gate gate, :written (vec (keys writers))})))
+     {:tags tags, :others (others tags (not-empty writers) gate), :written (vec (keys writers))})))
 
 (def plain
   "The built-in types."

@@ -115,7 +115,7 @@
   (when (and (= :while k) (not v))
     (refuse! k (str ":while must be a grant from quorate.locks, not " (display v)
                     "; omit it to write without a lock.")))
-  ;; Only a warning, because programs written for 0.2.0 may pass nil deliberately.
+  ;; Only a warning, because a program may pass nil deliberately.
   (when (and (= :if-revision k) (nil? v))
     (warn-of-nil-revision!))
   (if-let [[description ok?] (get meanings k)]

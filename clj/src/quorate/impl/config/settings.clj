@@ -177,7 +177,7 @@
           `(fn [path earlier later])` returns the value to keep; equal elements of a set become one"}
    {:key :typed-snapshots?, :in #{:node :group}, :type :flag, :default false
     :doc "Whether the value of a README-style `:snapshot-reify` reaches `:snapshot-install` with its number and
-          collection types, as a reducer's state does. Takes effect from cluster version 4"}
+          collection types, as a reducer's state does"}
    {:key :state-hash, :in #{:node :group}, :type :function
     :doc "`(fn [] value)`, a digest of a `:state-machine`'s whole state, used to detect
           [divergence](clojure.md#state-divergence)"}])
@@ -313,9 +313,7 @@
     {:key :callbacks, :in #{:node}, :inherited? true, :type [:readme :source]
      :doc "Which of fluree's two calling conventions to use when arities are ambiguous"}
     {:key :compat, :in #{:node}, :inherited? true, :valid [":strict or nil" #{:strict}]
-     :doc "`:strict` reproduces [fluree's behaviour](from-fluree-raft.md#compat-strict) where code may rely on it"}
-    {:key :spin-us, :in #{:node :group}
-     :valid ["a number of microseconds, 0 to 10000" #(and (int? %) (<= 0 (long %) 10000))]}]
+     :doc "`:strict` reproduces [fluree's behaviour](from-fluree-raft.md#compat-strict) where code may rely on it"}]
    (for [k [:command-chan :event-chan]]
      {:key k, :in #{:node :group}, :type :any
       :doc "A core.async channel; created automatically if core.async is on the class path"})

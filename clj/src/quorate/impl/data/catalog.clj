@@ -8,8 +8,7 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.view :as view]
-            [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version])
+            [quorate.impl.node :as node])
   (:import (java.util Arrays)))
 
 (set! *warn-on-reflection* true)
@@ -52,11 +51,10 @@
        (map (comp keys/decode :key))))
 
 (defn- declared-paths [rt parent]
-  (when (cluster-version/await-known! rt 2 (node/timeout-of rt nil))
-    (->> (iteration #(read! rt (read/declared-request linearizable (prefix-of parent) % 0) read/declared-answer)
-                    :kf :next)
-         (mapcat :entries)
-         (map #(keys/decode (followed-by (:key %) 0))))))
+  (->> (iteration #(read! rt (read/declared-request linearizable (prefix-of parent) % 0) read/declared-answer)
+                  :kf :next)
+       (mapcat :entries)
+       (map #(keys/decode (followed-by (:key %) 0)))))
 
 (defn- internal? [x]
   (and (keyword? x) (some-> (namespace x) (.startsWith "quorate."))))

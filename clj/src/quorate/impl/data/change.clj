@@ -70,9 +70,9 @@
 ;; ------------------------------------------------------------------------------------------------------ commands
 
 (defn check-keys
-  "Throws if `changes` put a key that an older member could not read."
-  [rt changes]
-  (reduce-kv (fn [_ entry cell] (when cell (keys/check-key (:types rt) entry))) nil changes))
+  "Throws ex-info `:raft/unreadable` if `changes` put an entry whose key cannot be stored."
+  [changes]
+  (reduce-kv (fn [_ entry cell] (when cell (keys/check-key entry))) nil changes))
 
 (defn writes
   "Encodes `changes` as writes. This realizes lazy values, which may extend the read set. Throws ex-info

@@ -4,8 +4,7 @@
             [quorate.impl.data.change :as change]
             [quorate.impl.data.handle :as handle]
             [quorate.impl.data.view :as view]
-            [quorate.impl.futures :as futures]
-            [quorate.impl.node.cluster-version :as cluster-version])
+            [quorate.impl.futures :as futures])
   (:import (clojure.lang ExceptionInfo)
            (quorate.impl Answer)
            (quorate.impl.data Cell)
@@ -55,9 +54,7 @@
                      (do (handle/unpin! pin)
                          (.complete out true))))]
     (try
-      ;; Either write routes a command without deletions to the right partition.
-      (let [closing [(if (cluster-version/at-least? rt 2) :undeclare :get) (view/location view)]
-            answers (submit! rt view (cells) false [closing] timeout-ms)]
+      (let [answers (submit! rt view (cells) false [[:undeclare (view/location view)]] timeout-ms)]
         (after-all! source answers #(finish! (:revision @(first answers))) fail!)
         out)
       (catch Throwable t

@@ -7,7 +7,7 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const capacity "As many as 0.3.0, which never freed a structure, could open." 16384)
+(def ^:private ^:const capacity "Takes 128 KiB." 16384)
 
 (defn- history [cache]
   (cache/part cache ::history (fn [_] {:ring (long-array capacity), :added (volatile! 0)})))

@@ -224,7 +224,7 @@
   [^Cache cache view cells ^Notes notes f check]
   (try
     (let [made (change/change view cells notes f check)]
-      (change/check-keys (.-rt cache) (.-writes made))
+      (change/check-keys (.-writes made))
       [made (size-of view (.-encode cache) (.-writes made))])
     (catch Throwable e
       [nil nil e])

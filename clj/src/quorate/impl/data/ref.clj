@@ -160,7 +160,7 @@
           t
           (do (transaction/add! t (handle/source! h timeout-ms) n (some->> @validator (partial validate)))
               nil)
-          ;; The store's atomic addition supports no validators, and before cluster version 2 no expiry.
+          ;; The store's atomic addition supports no validators, and `added` passes no expiry.
           (or @validator (view/expiry view))
           (send! this (fn [value] ((change/adding n) (constantly value))))
 
@@ -273,7 +273,7 @@
   "Opens a reference to the structure `k`; see `quorate.impl.data.view/view`. `:init` is an atom's initial value, and
   `:on-close` is called with the reference whenever it is closed."
   ^Ref [rt kind k {:keys [sorted? expiry validator meta timeout-ms init on-close] :as opts}]
-  (keys/check-key (:types rt) k)
+  (keys/check-key k)
   (let [cache  (cache/of rt)
         h      (handle/handle cache kind k {:sorted? (boolean sorted?), :expiry expiry})
         pin    (handle/open! h timeout-ms)

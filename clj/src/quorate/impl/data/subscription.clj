@@ -17,7 +17,6 @@
             [quorate.impl.kv.barriers :as barriers]
             [quorate.impl.kv.watches :as kv-watches]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
@@ -108,9 +107,9 @@
 (defn- revision-request
   "A local read that returns no value and needs no right, in the partition of the encoded key `k`."
   [rt k]
-  (if-let [me (and (cluster-version/at-least? rt 2) (or @(:identity rt) (node/ask-identity! rt)))]
+  (if-let [me (or @(:identity rt) (node/ask-identity! rt))]
     (read/session-request (:local wire/consistencies) k me)
-    ;; An older cluster has no clients, and therefore no rights.
+    ;; The node has yet to find its cluster.
     (read/total-request encoded/coder (:local wire/consistencies) k)))
 
 (defn local-barrier!
@@ -231,7 +230,7 @@
   (register! rt (watch/watch-request encoded/coder 0 prefix? progress? k) f))
 
 (defn watch-keys!
-  "Like [[watch!]] on `prefix`, for an `f` that ignores values. They are not sent, unless the server is of 0.4.0."
+  "Like [[watch!]] on `prefix`, for an `f` that ignores values. They are not sent."
   [rt prefix f]
   (register! rt (watch/watch-request encoded/coder 0 true false false prefix) f))
 

@@ -97,7 +97,7 @@
         before  (begin-read! t source)
         made    (change/change view (.-cells before) (peek (.-notes before)) f check)
         writes  (.-writes made)
-        _       (change/check-keys (.-rt ^Cache (.-cache t)) writes)
+        _       (change/check-keys writes)
         ;; `f` may have used other structures.
         before  (draft t source)
         written (vswap! (.-written t) update (view/family view)

@@ -11,13 +11,10 @@
             [quorate.impl.data.cut :as cut]
             [quorate.impl.data.lagging :as lagging]
             [quorate.impl.data.subscription :as subscription]
-            [quorate.impl.data.turns :as turns]
-            [quorate.impl.data.view :as view]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.partitions :as partitions])
   (:import (quorate.impl.data Notes)
-           (quorate.impl.data.cache Cache Source State)))
+           (quorate.impl.data.cache Cache State)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -85,11 +82,9 @@
   {:consistency (if (= :lease consistency) :lease :linearizable), :timeout-ms timeout-ms})
 
 (defn- cut!
-  "A consistent cut of `sources`, or nil. An older cluster cannot take one, so there the reader queues with writers."
-  [^Cache cache sources {:keys [contender timeout-ms]}]
-  (if (cluster-version/at-least? (.-rt cache) 2)
-    (cut/take! cache (into [] (remove cache/evicted?) sources) timeout-ms)
-    (run! #(turns/conflict! contender (view/location (.-view ^Source %))) sources)))
+  "A consistent cut of `sources`, or nil."
+  [cache sources {:keys [timeout-ms]}]
+  (cut/take! cache (into [] (remove cache/evicted?) sources) timeout-ms))
 
 (defn- across-partitions! [cache basis states reads outcome opts]
   (let [current? #(unchanged? states (cache/states cache) reads outcome)]

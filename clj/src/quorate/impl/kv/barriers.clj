@@ -2,7 +2,6 @@
   "Narrows read barriers. In a partition, a barrier waits for the transactions that are prepared there, and those can
   wait for another partition that is down. With a scope, it waits only for those that write the caller's keys."
   (:require [quorate.impl.codec.wire :as wire]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.partitions :as partitions])
   (:import (java.nio ByteBuffer)
            (java.util Arrays)))
@@ -33,11 +32,8 @@
 
 (defn scoped
   "What to pass to `node/barrier!` in place of the encoded key `k`, so that the barrier waits only for the transactions
-  that write under the encoded `prefixes`. Where the cluster cannot do that, it waits for all in the partition."
+  that write under the encoded `prefixes`. If `k` is too long for that, it waits for all in the partition."
   ^bytes [rt ^bytes k prefixes]
-  (if (and (partitions/partitioned? rt)
-           (<= (alength k) bytes-max)
-           ;; A member's own engine falls back, but a client's gateway may be too old to know scopes.
-           (or (not (:client? rt)) (cluster-version/at-least? rt 3)))
+  (if (and (partitions/partitioned? rt) (<= (alength k) bytes-max))
     (wire/built (reduce wire/blob! (wire/raw! (wire/sink) marker) (cons k (bounded prefixes))))
     k))

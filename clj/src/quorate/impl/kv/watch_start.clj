@@ -13,7 +13,6 @@
             [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.kv.ranges :as ranges]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.coordination :as coordination]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.per-node :refer [defstate]]
@@ -40,7 +39,7 @@
   [rt k]
   ;; A partition's barrier also waits until the previous watch is being served, which takes up to a heartbeat. Unlike
   ;; a get, this read needs no right and returns no value.
-  (if-let [me (and (partitions/partitioned? rt) (cluster-version/at-least? rt 2) (node/ask-identity! rt))]
+  (if-let [me (and (partitions/partitioned? rt) (node/ask-identity! rt))]
     [abi/kind-read (read/session-request linearizable k me)]
     [abi/kind-barrier (-> (wire/sink) (wire/u8! linearizable) (wire/raw! k) wire/built)]))
 

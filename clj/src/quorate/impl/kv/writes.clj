@@ -12,7 +12,6 @@
             [quorate.impl.kv.ranges :as ranges]
             [quorate.impl.kv.reads :as reads]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.coordination :as coordination]
             [quorate.impl.threads.in-transaction :as in-transaction]
             [quorate.impl.threads.runner :as runner])
@@ -34,17 +33,15 @@
     (merge {:succeeded? true, :revision revision} (first results))
     {:succeeded? false, :revision revision, :current (:current outcome)}))
 
-(defn- check-write [store coder [kind k :as write]]
-  (when (and (:quorate.kv/raw? store) (#{:add :append :take} kind))
+(defn- check-write [store coder [kind k]]
+  (when (and (:quorate.kv/raw? store) (#{:add :append} kind))
     (throw (errors/error :raft/invalid (str "Raw values do not support " kind "; use the store itself, or update!."))))
   (when (= :raw kind)
     (throw (errors/error :raft/invalid "There is no write :raw; for raw keys, use raw-txn!.")))
   (when (and (= :undeclare kind) (split-keys/internal? (kv-op/prefix-bytes coder k)))
     (throw (errors/error :raft/invalid
                          (str "The prefix " (errors/brief k)
-                              " belongs to a queue or log; use quorate.queues/delete!."))))
-  (when-let [[version feature] (txn/requirement write)]
-    (cluster-version/require! (runtime store) version feature)))
+                              " belongs to a queue or log; use quorate.queues/delete!.")))))
 
 (defn- fencing-coder
   "`coder` for guards that include the lock's key, which is typed even in a raw transaction."
@@ -172,10 +169,7 @@
 (defn- fenced-ranges
   "The steps of a fenced deletion. The root group comes last, because the range may include the lock itself."
   [rt whole]
-  (if (cluster-version/at-least? rt 2)
-    (sort-by #(split-keys/everywhere? (split-keys/hex (first %))) (ranges/split-range rt whole))
-    ;; An older cluster cannot fence a partition, and must refuse before anything is removed.
-    [whole]))
+  (sort-by #(split-keys/everywhere? (split-keys/hex (first %))) (ranges/split-range rt whole)))
 
 (defn delete-range! [store prefix opts]
   (let [coder   (coder-of store)

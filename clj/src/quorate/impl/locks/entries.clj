@@ -92,8 +92,7 @@
     (->Entry create-revision value)))
 
 (defn stamped
-  "The encoded `value` with a time, in the header of [[codec/numbers]]. Every release skips that when decoding, whereas
-  a new field would show up in the results of 0.3.0."
+  "The encoded `value` with a time, in the header of [[codec/numbers]], which decoding skips."
   (^bytes [epoch-ms value] (stamped epoch-ms false value))
   (^bytes [epoch-ms election? value]
    (-> (wire/sink) (wire/u8! codec/format-numbered) (wire/u32! 0) (wire/u64! epoch-ms) (wire/u64! (if election? 1 0))

@@ -352,7 +352,7 @@
                        "it is held by others."
 
                        :else
-                       "the cluster did not respond; the node's status says why, and if servers must be upgraded."))
+                       "the cluster did not respond; the node's status says why."))
                 {:name lock-name}))
 
 (defn- deadline-check
@@ -382,7 +382,7 @@
   ^Answer [store lock-name wait-ms opts]
   (in-transaction/check-outside "Acquiring a lock")
   (let [rt      (:quorate.raft/runtime store)
-        lock-id (entries/lock-id (keys/check-key (:types rt) lock-name))
+        lock-id (entries/lock-id (keys/check-key lock-name))
         value   (entries/value-bytes store opts)
         out     (Answer/claim)
         attempt (->Attempt rt store lock-name lock-id value opts out (atom nil) (atom false))

@@ -55,7 +55,7 @@
       {:capped? true}
       (let [line (map #(assoc (entries/describe store %) :since-ms (entries/since-ms (:value %)))
                       (sort-by :token found))
-            ;; Release 0.3.0 does not store its permits, but all callers use the same number.
+            ;; All callers use the same number of permits.
             [holders waiters] (split-at (or (some :permits line) 1) (map #(dissoc % :permits) line))]
         {:holders (vec holders), :waiters (vec waiters)}))))
 

@@ -37,7 +37,7 @@
 (defn enqueue!
   "Joins the wait queue. Returns a future of the lease. Idempotent if the caller chooses the `:id`, a random UUID."
   [rt lock-name {:keys [id ttl-ms permits note]} timeout-ms]
-  (let [lease {:name (keys/check-key (:types rt) lock-name), :id (or id (random-uuid))}
+  (let [lease {:name (keys/check-key lock-name), :id (or id (random-uuid))}
         k     (key-of lease)
         value (entries/stamped (System/currentTimeMillis)
                                (codec/encode (cond-> {:server "http", :note note, :ttl-ms ttl-ms}

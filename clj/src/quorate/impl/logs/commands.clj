@@ -1,16 +1,11 @@
 (ns quorate.impl.logs.commands
-  "The writes that change a log, for the current cluster version. See `native/store/src/kv/op.rs` for the layouts."
+  "The writes that change a log. See `native/store/src/kv/op.rs` for the layouts."
   (:require [quorate.impl.codec :as codec]
-            [quorate.impl.codec.wire :as wire]
-            [quorate.impl.logs.compat :as compat]
-            [quorate.impl.node.cluster-version :as cluster-version])
+            [quorate.impl.codec.wire :as wire])
   (:import (java.util Arrays)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
-
-(defn- native? [log]
-  (cluster-version/at-least? (:rt log) 2))
 
 (defn- op [log code]
   (-> (wire/sink) (wire/u8! 15) (wire/blob! (:element log)) (wire/u8! code)))
@@ -19,17 +14,14 @@
   [:raw (wire/built out)])
 
 (defn append
-  "The parts of an append request that depend on the cluster version."
+  "The write that appends the encoded `value`."
   [log weight value]
-  (if (native? log)
-    {:writes [(-> (op log 1) (wire/blob! (:options-bytes log)) (wire/u64! weight) (wire/blob! value) raw)]}
-    (compat/append log weight value)))
+  (-> (op log 1) (wire/blob! (:options-bytes log)) (wire/u64! weight) (wire/blob! value) raw))
 
 (defn refresh
-  "The writes that make the engine reread the log's options and reader positions; none at cluster version 1."
+  "The writes that make the engine reread the log's options and reader positions."
   [log create?]
-  (when (native? log)
-    [(-> (op log 2) (wire/u8! (if create? 1 0)) (wire/blob! (:options-bytes log)) raw)]))
+  [(-> (op log 2) (wire/u8! (if create? 1 0)) (wire/blob! (:options-bytes log)) raw)])
 
 (defn delete
   "The write that deletes the log, or as much of it as one command may."
@@ -46,8 +38,7 @@
 (defn add-reader
   "The writes that create the reader with the key `k`, and the log if necessary."
   [log k position]
-  (into [[:put k (codec/encode position)]]
-        (or (refresh log true) [[:declare (:prefix log)] (compat/count-readers log 1)])))
+  (into [[:put k (codec/encode position)]] (refresh log true)))
 
 (defn move-reader
   "The writes that commit a reader's position."
@@ -57,4 +48,4 @@
 (defn remove-reader
   "The writes that delete an existing reader."
   [log k]
-  (into [[:delete k]] (or (refresh log false) [(compat/count-readers log -1)])))
+  (into [[:delete k]] (refresh log false)))

@@ -4,14 +4,12 @@
   (:require [clojure.tools.logging :as logging]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.keys :as keys]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
             [quorate.impl.logs.commands :as commands]
             [quorate.impl.logs.reads :as reads]
             [quorate.impl.logs.usage :as usage]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.printing :as printing]
             [quorate.impl.queues.amounts :as amounts]
             [quorate.impl.queues.append :as append]
@@ -80,19 +78,17 @@
 ;; -------------------------------------------------------------------------------------------------------- opening
 
 (defn- refresh-once!
-  "Starts the engine's retention timer, which a log that was configured at cluster version 1 lacks."
+  "Starts the engine's retention timer, which a log lacks if it was configured in a cluster with members of 0.3.0."
   [{:keys [rt timeout-ms] :as log}]
-  (when-let [writes (commands/refresh log false)]
-    (when (notes/add! log :refreshed)
-      (futures/on-complete! (futures/attempt #(entries/submit! rt :refresh [] writes timeout-ms))
-                            (fn [_ failure] (when failure (notes/remove! log :refreshed)))))))
+  (when (notes/add! log :refreshed)
+    (futures/on-complete! (futures/attempt #(entries/submit! rt :refresh [] (commands/refresh log false) timeout-ms))
+                          (fn [_ failure] (when failure (notes/remove! log :refreshed))))))
 
 (defn- catch-up!
   "Brings the local replica up to date, as it may not be after a restart. In an outage, a member's has to do."
-  [{:keys [rt timeout-ms] :as log}]
+  [{:keys [rt] :as log}]
   (try
     (catalog/exists? log)
-    (cluster-version/await-known! rt 2 timeout-ms)
     (catch clojure.lang.ExceptionInfo e
       (when (or (:client? rt) (not (entries/outage? e)))
         (throw e)))))
@@ -125,27 +121,15 @@
         _      (when (or (:client? rt) (not (notes/has? log :opened))) (catch-up! log))
         before (reads/options log)
         bare?  (and (nil? before) @(unconfigured? log))]
-    (keys/check-key (:types rt) log-name)
     (catalog/open!! log opts (commands/refresh log true))
     (usage/export! rt)
     (let [options (if (catalog/storable opts) (reads/options log) before)
-          first?  (and (or bare? options) (notes/add! log :opened))
-          old?    (not (cluster-version/at-least? rt 2))]
+          first?  (and (or bare? options) (notes/add! log :opened))]
       (when before
         (refresh-once! log))
       (when (and bare? (or first? options))
         (warn-of-retention! log options))
-      (->Log log-name (assoc log :known-options (atom options), :opened-at-version-1? old?)))))
-
-(defn- reopened!
-  "Repeats what [[log]] does for logs written at cluster version 1, which may have happened since. `(await-true f)`
-  waits briefly for the future that `f` returns."
-  [{{:keys [known-options opened-at-version-1?] :as log} :inside} await-true]
-  (when opened-at-version-1?
-    (if @known-options
-      (refresh-once! log)
-      (when (and (not (notes/has? log :opened)) (await-true #(unconfigured? log)) (notes/add! log :opened))
-        (warn-of-retention! log nil)))))
+      (->Log log-name log))))
 
 (defn open
   "See [[quorate.queues/log]]."
@@ -154,7 +138,6 @@
         k      (opening/handle-key :log log-name timeout-ms opts)
         ;; A function literal is a new object for every call, so it must not decide whether the options are confirmed.
         handle (opening/handle! rt k opts #(log store log-name timeout-ms (dissoc opts :heft)))]
-    (reopened! handle #(true? (opening/locally rt %)))
     (if heft
       (handles/intern! rt (assoc k :heft heft) (assoc-in handle [:inside :heft] heft))
       handle)))
@@ -173,7 +156,7 @@
                                   (fn [options]
                                     (when (and bare? (seq options))
                                       (warn-of-retention! log options))
-                                    (reset! (:known-options log) options)))))))
+                                    options))))))
 
 ;; ------------------------------------------------------------------------------------------------------ appending
 
@@ -203,12 +186,12 @@
   "See [[quorate.queues/append!]]."
   ^Answer [{log :inside} x timeout-ms opts]
   (let [out (append/add! log timeout-ms
-                         (assoc (commands/append log (weight-of log x) (codec/encode (:types log) x))
-                                :while      (:while opts)
-                                :result     (fn [outcome] (usage/appended! log) (:revision outcome))
-                                ;; A refused append is undone, so it cannot start the retention timer itself.
-                                :why-full   (fn [] (refresh-once! log) (why-full log))
-                                :subscribe! (fn [notify] (refresh-once! log) (on-commit! log notify))))]
+                         {:writes     [(commands/append log (weight-of log x) (codec/encode (:types log) x))]
+                          :while      (:while opts)
+                          :result     (fn [outcome] (usage/appended! log) (:revision outcome))
+                          ;; A refused append is undone, so it cannot start the retention timer itself.
+                          :why-full   (fn [] (refresh-once! log) (why-full log))
+                          :subscribe! (fn [notify] (refresh-once! log) (on-commit! log notify))})]
     (when-let [t (transaction/running-here)]
       (transaction/join! t (:rt log) {:done #(usage/appended! log)}))
     out))
@@ -225,7 +208,6 @@
   "See [[quorate.queues/delete!]]."
   ^Answer [{{:keys [rt prefix timeout-ms] :as log} :inside}]
   (transaction/check-outside "q/delete!")
-  (cluster-version/require! rt 2 "Deleting a log")
   (futures/then (entries/total! rt :linearizable prefix timeout-ms)
                 (fn [total]
                   (futures/then (catalog/remove-all! log :delete (commands/delete log))

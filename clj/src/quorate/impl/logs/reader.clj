@@ -108,7 +108,7 @@
   (when-not (or (contains? #{:start :now} from) (nat-int? from))
     (throw (errors/error :raft/invalid (str ":from must be :start, :now or an offset, not " (pr-str from) ".")
                          {:key :from})))
-  (let [k    (reads/reader-key log (keys/check-key (:types log) reader-name))
+  (let [k    (reads/reader-key log (keys/check-key reader-name))
         self (volatile! nil)]
     (vreset! self (Reader. (->Inside (:rt log) log reader-name k (ownership/register! log k from) auto-commit? offsets?
                                      (when on-lost #(on-lost @self)) (atom :open) (volatile! nil) (volatile! #{})

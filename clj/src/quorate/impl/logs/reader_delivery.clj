@@ -83,7 +83,7 @@
 
 (defn- resume-abandoned!
   "Handles the last entry of a seq or iterator that was not continued. A `doseq` that threw looks just like `first`,
-  which programs written for 0.3.0 call repeatedly to advance."
+  which a program may call repeatedly to advance."
   [reader lease]
   (when (and @(:current lease) (not @(:failed? lease)) (not (attempts/enlisted? lease)))
     (if (:strict? reader)

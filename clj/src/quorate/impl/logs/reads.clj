@@ -90,13 +90,12 @@
              :else                       (:weight appended))})
 
 (defn backlog!
-  "A future of the running totals `:appended` and `:settled`, whose difference counts towards the limit, and of
-  `:readers?`. Entries are settled once they are removed or every reader has consumed them."
+  "A future of the running totals `:appended` and `:settled`, whose difference counts towards the limit.
+  Entries are settled once they are removed or every reader has consumed them."
   ^Answer [log]
   (futures/then (futures/all [(positions! log) (scan! log nil 1) (total! log)])
                 (fn [[positions head total]]
                   (let [removed (trimmed total (first (:entries head)))
                         seen    (apply merge-with min (map :seen (vals positions)))]
                     {:appended (:appended total)
-                     :settled  (if (and seen (>= (long (:count seen)) (long (:count removed)))) seen removed)
-                     :readers? (some? seen)}))))
+                     :settled  (if (and seen (>= (long (:count seen)) (long (:count removed)))) seen removed)}))))

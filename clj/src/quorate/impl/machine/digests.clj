@@ -13,6 +13,7 @@
             [quorate.impl.codec.jdk-types :as jdk-types]
             [quorate.impl.codec.typed :as typed]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.codec.writer :as writer]
             [quorate.impl.engine :as engine]
             [quorate.impl.machine :as machine]
             [quorate.impl.threads.report :as report]
@@ -111,8 +112,7 @@
   values or URIs, and recorded their class."
   [{:keys [writers] :as rules} recorded result]
   (or (= recorded (result-hash rules result))
-      (let [old-types (codec/gated-types {:readers (:by-tag (:tags (:types rules))), :writers writers}
-                                         #(throw (Refusal. % nil)))]
+      (let [old-types (writer/types (:by-tag (:tags (:types rules))) writers false #(throw (Refusal. % nil)))]
         (= recorded (result-hash (assoc rules :types old-types) result)))))
 
 (defn- body ^bytes [^long index {:keys [hash inconclusive?]} ^long ns]

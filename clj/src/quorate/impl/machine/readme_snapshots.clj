@@ -51,24 +51,19 @@
              (< 1 (count (:members ((:status-of @runtime))))))
     (reset! given {:index index, :value value})))
 
-(defn- begin-marker!
-  "Encodes `marker`; returns a function that completes its file."
-  [context marker path]
-  (tasks/with-types context (fn [types custom?] (files/begin-marker! types custom? marker path))))
-
 (defn begin!
   "Captures the state on this thread, calls the user's function to write it on another one, then writes the marker with
   the state to `path`; `finish!` as in [[tasks/begin!]]. If the state cannot be copied, this encodes it first, and waits
   for the user's function for [[write-wait-ms]] at most."
-  [{:keys [server overflowed] :as context} path finish!]
+  [{:keys [server overflowed types] :as context} path finish!]
   (let [index    (tasks/index-of context)
         marker   {:kind :readme, :index index, :term (tasks/term-of context), :server server}
         captured (volatile! nil)]
     (tasks/begin! context
                   (fn [^CompletableFuture outcome]
-                    (vreset! captured (capture/capture! overflowed (:types context)
+                    (vreset! captured (capture/capture! overflowed types
                                                         #(tasks/call context :snapshot-reify)
-                                                        #(begin-marker! context (assoc marker :state %) path)))
+                                                        #(files/begin-marker! types (assoc marker :state %) path)))
                     (start! context index (:value @captured) outcome)
                     (when (:live? @captured)
                       ;; `tasks/begin!` reports a failed outcome.

@@ -21,8 +21,8 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const plain-format "A marker with the built-in types only." 1)
-(def ^:private ^:const custom-format "A marker that needs `:readers`; releases before 0.5.0 refuse it." 2)
+(def ^:private ^:const marker-format 1)
+(def ^:private ^:const custom-format "Releases 0.5.0 and 0.6.0 gave this number to markers that need `:readers`." 2)
 (def ^:const recorded-max "How many of the newest indexes the record keeps." 8)
 (def ^:const files-kept "How many of the newest files of the README's convention are kept." 3)
 
@@ -34,15 +34,14 @@
 ;; ------------------------------------------------------------------------------------------------------- markers
 
 (defn begin-marker!
-  "Writes `marker`, `{:kind :index :term :server}` with an optional `:state`, to `path`, like [[codec/begin-file!]].
-  `custom?` says whether `types` go beyond the built-in ones."
-  [types custom? marker path]
-  (codec/begin-file! types (assoc marker :quorate/snapshot (if custom? custom-format plain-format)) path))
+  "Writes `marker`, `{:kind :index :term :server}` with an optional `:state`, to `path`, like [[codec/begin-file!]]."
+  [types marker path]
+  (codec/begin-file! types (assoc marker :quorate/snapshot marker-format) path))
 
 (defn write-marker!
   "Writes `marker` durably to `path`, with the built-in types. Throws like [[codec/write-file!]]."
   [marker path]
-  ((begin-marker! (codec/types nil) false marker path)))
+  ((begin-marker! (codec/types nil) marker path)))
 
 (defn- read-value [types path]
   (try
@@ -67,7 +66,7 @@
   (let [found (read-value types path)]
     (when-not (and (plain-map? found) (contains? found :quorate/snapshot))
       (throw (other-kind :reducer :state-machine)))
-    (when-not (contains? #{plain-format custom-format} (:quorate/snapshot found))
+    (when-not (contains? #{marker-format custom-format} (:quorate/snapshot found))
       (throw (errors/error :raft/corrupt
                            (str "The snapshot has format " (:quorate/snapshot found)
                                 ", which this version of Quorate cannot read; use a newer one."))))

@@ -123,8 +123,3 @@
       (when-let [t (machine/failure-of #(start! outcome))]
         (when-not (.completeExceptionally outcome t)
           (report! context t {:index index}))))))
-
-(defn with-types
-  "Returns `(f types custom?)`, with types that every member can read; see `quorate.impl.node.snapshot-types`."
-  [{:keys [runtime types]} f]
-  ((:with-snapshot-types @runtime) types f))

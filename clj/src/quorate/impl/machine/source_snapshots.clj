@@ -141,12 +141,9 @@
 
 ;; ------------------------------------------------------------------------------------------------------ sending
 
-(defn- encode-data [context data]
-  (tasks/with-types context (fn [types _custom?] (codec/encode types data))))
-
 (defn- own-part [context index part from]
   (try
-    (transfer/part-answer index (tasks/call context :snapshot-xfer index part) #(encode-data context %))
+    (transfer/part-answer index (tasks/call context :snapshot-xfer index part) #(codec/encode (:types context) %))
     (catch clojure.lang.ExceptionInfo e
       (tasks/report! context
                      (if (:where (ex-data e)) e (tasks/failure :snapshot-xfer (machine/said e)))

@@ -131,7 +131,8 @@
                         :directory  (files/directory config)
                         :timeout-ms (:snapshot-timeout-ms config config/snapshot-timeout-ms-default)
                         :runtime    (atom {:config config})
-                        :types      (codec/machine-types config)
+                        ;; `:snapshot-install` may rely on getting Longs, Doubles and Clojure's collections.
+                        :types      (assoc (codec/machine-types config) :keep-types? (:typed-snapshots? config))
                         :overflowed (atom nil)
                         :position   (long-array 3)
                         :pending    (atom nil)
@@ -146,8 +147,7 @@
 
 (defn attach!
   "Gives the machine `m`, if it is a UserMachine, the runtime `rt`, of which it uses
-  `:handle :pending :servers :config :closed?` and `:status-of`, a function that returns the status, and
-  `:with-snapshot-types`."
+  `:handle :pending :servers :config :closed?` and `:status-of`, a function that returns the status."
   [m rt]
   (when-let [{:keys [runtime]} (context-of m)]
     (reset! runtime rt)))

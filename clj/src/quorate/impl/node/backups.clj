@@ -9,7 +9,8 @@
             [quorate.impl.machine.backup-format :as backup-format]
             [quorate.impl.machine.gzip :as gzip]
             [quorate.impl.node :as node]
-            [quorate.impl.node.partitions :as partitions])
+            [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.node.snapshots :as snapshots])
   (:import (clojure.lang ExceptionInfo)
            (java.io File)
            (java.nio ByteBuffer)
@@ -84,7 +85,7 @@
 (defn- open-snapshot! [rt timeout-ms]
   (let [from-engine  #(node/request! rt abi/kind-backup :backup (byte-array [1]) (node/check-timeout timeout-ms)
                                      (partial open-written rt))
-        own-snapshot #(futures/then (node/snapshot! rt timeout-ms)
+        own-snapshot #(futures/then (snapshots/take! rt timeout-ms)
                                     (fn [index] {:index index, :channel (open-newest rt)}))]
     (if (partitions/partitioned? rt)
       (from-engine)
@@ -110,7 +111,7 @@
     (throw (errors/error :raft/no-snapshots "A :state-machine manages its own snapshots; back those up instead.")))
   (check-agreed! rt)
   (let [time-ms (System/currentTimeMillis)]
-    (futures/then (open-snapshot! rt timeout-ms)
+    (futures/then (snapshots/once-allowed rt (node/check-timeout timeout-ms) #(open-snapshot! rt %))
                   #(assoc % :time-ms time-ms, :cluster-id (:cluster-id (node/status rt))))))
 
 (defn content

@@ -15,6 +15,7 @@
             [quorate.impl.node.migrations :as migrations]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
+            [quorate.impl.node.snapshots :as snapshots]
             [quorate.impl.node.state-watches :as state-watches]
             [quorate.impl.optional :as optional]
             [quorate.impl.threads.background :as background]
@@ -119,7 +120,7 @@
   (let [timeout-ms (snapshot-timeout-ms rt)
         begun      (.get snapshots-begun)
         end        (+ (now-ms) timeout-ms (long join-ms))
-        answer     (node/last-snapshot! rt timeout-ms)]
+        answer     (snapshots/take-last! rt timeout-ms)]
     (loop [at (.get applied), since (now-ms)]
       (let [found (interrupts/uninterrupted (fn [] (deref answer look-ms ::not-yet)))
             now   (now-ms)
@@ -144,6 +145,9 @@
       (cond
         (stopped? rt)
         (without-snapshot! rt "it is out of service.")
+
+        (snapshots/too-early rt)
+        (without-snapshot! rt "it still has the cluster version of an earlier release.")
 
         (or (gate/shut? gate) (nil? (await-snapshot! rt)))
         (without-snapshot! rt (if (gate/shut? gate) "its reducer closed it." "it was not written in time.")))

@@ -17,10 +17,9 @@
   rt)
 
 (defn- version-in
-  "The version in the answer to a barrier. A gateway of an earlier release sends only the index."
+  "The version in the answer to a barrier, where it follows the index."
   [payload]
-  (let [in (doto (wire/buffer payload) .getLong)]
-    (if (.hasRemaining in) (long (.getInt in)) 0)))
+  (long (.getInt (doto (wire/buffer payload) .getLong))))
 
 (defn effective
   "The version that a server has applied. A client asks the cluster, and waits up to `timeout-ms` for it."

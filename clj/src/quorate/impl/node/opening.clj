@@ -21,7 +21,6 @@
             [quorate.impl.machine.user-snapshots :as user-snapshots]
             [quorate.impl.node :as node]
             [quorate.impl.node.closing :as closing]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.exceptions :as exceptions]
             [quorate.impl.node.loading :as loading]
             [quorate.impl.node.members :as members]
@@ -29,7 +28,6 @@
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
-            [quorate.impl.node.snapshot-types :as snapshot-types]
             [quorate.impl.node.state-watches :as state-watches]
             [quorate.impl.per-node :as per-node]
             [quorate.impl.threads.background :as background]
@@ -165,11 +163,9 @@
 
 (defn- machine-types
   "The types of a machine's entries and state, with what they need to know of the cluster."
-  [config handle runtime]
+  [config handle]
   (let [types (codec/machine-types config)]
-    (assoc types
-           :missing-reader   (missing-readers/finder handle types)
-           :cluster-version? (fn [version] (and (realized? runtime) (cluster-version/at-least? @runtime version))))))
+    (assoc types :missing-reader (missing-readers/finder handle types))))
 
 (defn- machine-for
   [{:keys [this-server reducer state-machine initial-state migrate] :as config} types base leadership failed!]
@@ -213,11 +209,12 @@
             reports
             {:handle          handle
              :name            text
+             :types           (codec/types config)
              :states          (per-node/states)
              :opaque-id       (rand-int 100000)
              :servers         (into {} (map (juxt config/server-text identity)) (conj (config/names config) this))
              :identity        (atom nil)
-             :machine         (machine-for guarded (machine-types config handle runtime) base leadership
+             :machine         (machine-for guarded (machine-types config handle) base leadership
                                            (entry-failed reports skipped runtime))
              :state-hash      (:state-hash guarded)
              :gate            gate
@@ -281,13 +278,8 @@
                           (fn [server data] (user-transport/send! courier server data))
                           (fn [_ _] nil)))))
 
-(defn- with-types [rt]
-  (assoc rt
-         :types               (codec/gated-types (:config rt) (partial cluster-version/require-type! rt))
-         :with-snapshot-types (partial snapshot-types/encode rt)))
-
 (defn- with-hooks [rt]
-  (let [{:keys [machine dispatch-notice!] :as rt} (with-questions (with-types rt))]
+  (let [{:keys [machine dispatch-notice!] :as rt} (with-questions rt)]
     (user-snapshots/attach! machine rt)
     (deliver (:runtime rt) rt)
     (assoc (with-courier rt)

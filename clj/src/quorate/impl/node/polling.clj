@@ -13,6 +13,7 @@
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.results :as results]
             [quorate.impl.node.answers :as answers]
+            [quorate.impl.node.snapshots :as snapshots]
             [quorate.impl.optional :refer [deferred]]
             [quorate.impl.threads.backpressure :as backpressure]
             [quorate.impl.threads.gate :as gate]
@@ -252,6 +253,11 @@
                                  (report-failure! node index failure)
                                  (answer-snapshot! node abi/op-snapshot-done ticket failure))))))
 
+(defn- snapshot-wanted! [node ticket index path]
+  (if-let [refusal (snapshots/refusal node)]
+    (answer-snapshot! node abi/op-snapshot-done ticket refusal)
+    (write-snapshot! node ticket index path)))
+
 (defn- install-snapshot! [{:keys [machine on-installed ^AtomicLong applied] :as node} ticket index path]
   (let [failure (machine/failure-of #(machine/replace! machine path))]
     (if failure
@@ -310,7 +316,7 @@
                 (results/add! results entry result))
               (when-let [waiter (and (.-local? entry) (pending/take! pending (.-sequence entry)))]
                 (gather! node outcomes since waiter (outcome-of entry result)))))))
-      (snapshot! [_ ticket index path] (when-not (gate/shut? gate) (write-snapshot! node ticket index path)))
+      (snapshot! [_ ticket index path] (when-not (gate/shut? gate) (snapshot-wanted! node ticket index path)))
       (install! [_ ticket index path] (when-not (gate/shut? gate) (install-snapshot! node ticket index path)))
       (digest! [_ index] (when-not (gate/shut? gate) (on-digest index)))
       (version! [_ change] (when-not (gate/shut? gate) (on-version change)))

@@ -15,6 +15,7 @@
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.commands :as commands]
             [quorate.impl.node.members :as members]
+            [quorate.impl.node.snapshots :as snapshots]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util.concurrent.atomic AtomicLong)))
@@ -89,7 +90,7 @@
 
 (defn- take-snapshot! [rt data callback]
   (let [started (System/nanoTime)]
-    (futures/on-complete! (node/snapshot! rt (:default-command-timeout (:config rt)))
+    (futures/on-complete! (snapshots/take! rt (:default-command-timeout (:config rt)))
                           (fn [index failure] (node/call! rt callback (or failure index))))
     (node/monitored! rt :snapshot data started)))
 

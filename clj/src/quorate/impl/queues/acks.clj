@@ -6,7 +6,6 @@
   Workers that one answer wakes tend to finish together. A dispatcher therefore does not poll until the last of them has
   woken up, which never waits for the cluster or for a handler, or until enough of them are ready."
   (:require [clojure.tools.logging :as log]
-            [quorate.impl.queues.compat :as compat]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.ops :as ops])
@@ -32,9 +31,9 @@
 (defn offer!
   "An *ack* for a [[job/settlement]], to pass to a take. Anything but a plain acknowledgement is sent at once. The
   `:dispatcher` that queues it, if any, must be told when the worker stops waiting for `:out`."
-  [{:keys [job action repeated? out] :as settlement}]
+  [{:keys [action repeated? out] :as settlement}]
   (let [ack {:out out, :unsent (AtomicReference. settlement), :dispatcher (volatile! nil)}]
-    (when (or repeated? (not= job/done action) (compat/needed? (:queue (:inside job))))
+    (when (or repeated? (not= job/done action))
       (send-unless-queued! ack))
     ack))
 

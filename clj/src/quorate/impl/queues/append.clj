@@ -30,30 +30,17 @@
 ;;     :why-full     returns the error to raise on timeout; may block
 ;;     :subscribe!   see [[backpressure/wait!]]
 ;;     :while        optional: a grant that fences the write
-;; Before cluster version 2, the client supplies the guards:
-;;     :limits       returns the current capacity guards, or a future of them
-;;     :check        `[guard result]`: if the guard fails, the append is a duplicate with that result
-
-(defn- limit-guards ^Answer [{:keys [limits]}]
-  (futures/then (futures/done nil) (fn [_] (when limits (limits)))))
-
-(defn- submit! [{:keys [rt]} timeout-ms {:keys [writes limits check] :as request}]
-  (let [send! #(entries/submit! rt :append (if check (into [(first check)] %) %) writes timeout-ms (:while request))]
-    (if limits
-      (futures/then (limit-guards request) send!)
-      (send! []))))
 
 (defn- attempt!
   "Submits the request once. Completes `out`, or calls `(on-full seen)`; see [[backpressure/seen]]."
-  [target timeout-ms {:keys [check result] :as request} ^Answer out on-full]
+  [{:keys [rt] :as target} timeout-ms {:keys [writes result] :as request} ^Answer out on-full]
   (let [seen (backpressure/seen target)]
-    (futures/on-complete! (submit! target timeout-ms request)
+    (futures/on-complete! (entries/submit! rt :append [] writes timeout-ms (:while request))
                           (fn [outcome failure]
                             (try
-                              (cond failure                                   (.completeExceptionally out failure)
-                                    (:succeeded? outcome)                     (.complete out (result outcome))
-                                    (and check (= 0 (:failed-guard outcome))) (.complete out (second check))
-                                    :else                                     (on-full seen))
+                              (cond failure               (.completeExceptionally out failure)
+                                    (:succeeded? outcome) (.complete out (result outcome))
+                                    :else                 (on-full seen))
                               (catch Throwable t
                                 (.completeExceptionally out t)))))))
 
@@ -88,8 +75,7 @@
   transaction it returns nil, and the transaction fails if the target is full."
   ^Answer [{:keys [rt] :as target} timeout-ms {:keys [writes why-full] :as request}]
   (if-let [t (transaction/running-here)]
-    (entries/join! t rt (:while request)
-                   {:guards @(limit-guards request), :writes writes, :refused (fn [_] (throw (why-full)))})
+    (entries/join! t rt (:while request) {:writes writes, :refused (fn [_] (throw (why-full)))})
     (let [out   (node/answer rt)
           start (System/nanoTime)]
       (attempt! target timeout-ms request out

@@ -10,7 +10,6 @@
             [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.handles :as handles]
             [quorate.impl.queues.ops :as ops])
@@ -46,7 +45,7 @@
 (def default-retry-ms 1000)
 
 (def ^:private extended-paths
-  "The options of cluster version 3. The engine ignores them until the queue has been refreshed; see [[ops/refresh]]."
+  "The engine ignores these options until the queue has been refreshed; see [[ops/refresh]]."
   {:retry-max-ms         [:retry-max-ms]
    :retry-jitter-percent [:retry-jitter]
    :concurrency          [:concurrency]
@@ -101,11 +100,6 @@
   [opts]
   (not-empty (select-keys opts (map first (vals paths)))))
 
-(defn extended-option
-  "One of `opts` that is set and needs cluster version 3, or nil."
-  [opts]
-  (some (fn [[k]] (when (some? (get opts k)) k)) (vals extended-paths)))
-
 (def ^:private defaults
   "A pause is left out: a process that starts must not undo what an operator has done."
   {:queue (zipmap [:attempts :retry-ms :retry-max-ms :retry-jitter :concurrency :dead :limit] (repeat nil))
@@ -152,9 +146,8 @@
                               "); change both together.")
                          {:key :retry-max-ms}))))
 
-(defn- refresh-writes [{:keys [rt] :as target} before after]
-  (when-let [k (some (comp extended-option nested) [after before])]
-    (cluster-version/require! rt 3 (str "The option " k))
+(defn- refresh-writes [target before after]
+  (when (some #(some? (or (get after %) (get before %))) (keys extended-paths))
     [(ops/refresh target)]))
 
 (defn- swap-options!

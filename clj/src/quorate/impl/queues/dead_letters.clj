@@ -6,7 +6,6 @@
             [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.futures :as futures]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.inspection :as inspection]
             [quorate.impl.queues.layout :as layout]
@@ -31,7 +30,7 @@
   (= dead-letter/format-byte (first payload)))
 
 (defn- parse-map
-  "Parses a letter written before cluster version 2. It does not say whether its id was generated, so the id is kept.
+  "Parses a letter as release 0.3.0 stored it. It does not say whether its id was generated, so the id is kept.
   Any producer can write such a map, so its `:bytes` must not bring in a letter that seems to be the engine's."
   [{:keys [types name]} payload]
   (try
@@ -100,7 +99,7 @@
   "A future of `n`, plus one if the letter was moved. It stays if its id is in use or, unless it is the only one that
   `opts` ask for, if it is too large to be sent."
   [queue opts dead n letter]
-  (if (and (not (:unverified? letter)) (cluster-version/at-least? (:rt queue) 3))
+  (if-not (:unverified? letter)
     (move! queue dead n letter)
     (futures/handle (futures/attempt #(resend! queue dead n letter))
                     (fn [moved failure]
@@ -138,7 +137,6 @@
 (defn retry!
   "See [[quorate.queues/retry-dead!]]."
   ^Answer [queue opts]
-  (cluster-version/require! (:rt queue) 2 "Retrying dead letters")
   (if (contains? opts :id)
     (futures/then (source! queue opts)
                   (fn [dead]
@@ -161,7 +159,6 @@
 (defn purge!
   "See [[quorate.queues/purge-dead!]]."
   ^Answer [queue opts]
-  (cluster-version/require! (:rt queue) 2 "Purging dead letters")
   (count-letters! queue opts cancel-each!))
 
 (defn- own?

@@ -19,7 +19,6 @@
             [quorate.impl.queues.acks :as acks]
             [quorate.impl.queues.active :as active]
             [quorate.impl.queues.arrivals :as arrivals]
-            [quorate.impl.queues.compat :as compat]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.holdings :as holdings]
             [quorate.impl.queues.job :as job]
@@ -116,30 +115,25 @@
 
 (defn- distribute!
   "Delivers each job in its own callback, so that consumers do not block each other."
-  [{:keys [rt] :as dispatcher} jobs attempts-max]
-  (let [exhausted? #(and attempts-max (> (long (:attempt %)) (long attempts-max)))
-        usable     (filterv (complement exhausted?) jobs)
-        takers     (next-takers! dispatcher (count usable))]
+  [{:keys [rt] :as dispatcher} jobs]
+  (let [takers (next-takers! dispatcher (count jobs))]
     (runner/offer-each! (:callbacks rt)
-                        #(hand-over! dispatcher (nth usable %) (nth takers % nil))
-                        (vec (range (count usable))))
-    (doseq [job jobs, :when (exhausted? job)]
-      (job/finish! (update job :attempt dec)
-                   (job/dead job "On every attempt, the job was released or its process exited.")))))
+                        #(hand-over! dispatcher (nth jobs %) (nth takers % nil))
+                        (vec (range (count jobs))))))
 
 (defn- catch-up! [{:keys [rt ^ArrayDeque waiting]}]
   (visibility/catch-up-after-command! rt #(not-every? done? (locking waiting (.toArray waiting)))))
 
 (defn- deliver!
   "Delivers the jobs of a poll once the writes that preceded them are visible. Returns `outcome`, or a future of it."
-  [{:keys [queue holdings state] :as dispatcher} {:keys [revision results attempts-max] :as outcome} sent-ns]
+  [{:keys [queue holdings state] :as dispatcher} {:keys [revision results] :as outcome} sent-ns]
   (let [jobs    (holdings/add! holdings queue (:entries (first results)) revision sent-ns)
         finish! (fn [_ failure]
                   (when failure
                     (swap! state assoc :behind? true)
                     (run! #(job/finish! % job/release) jobs)
                     (throw failure))
-                  (distribute! dispatcher jobs attempts-max)
+                  (distribute! dispatcher jobs)
                   outcome)]
     (if-let [caught-up (when (seq jobs) (catch-up! dispatcher))]
       (futures/handle caught-up finish!)
@@ -237,9 +231,7 @@
     (poll! dispatcher)))
 
 (defn- claim! [{:keys [rt timeout-ms] :as queue} n]
-  (if (compat/needed? queue)
-    (compat/claim! queue n timeout-ms)
-    (entries/submit! rt :take [] [(ops/claim queue n)] timeout-ms)))
+  (entries/submit! rt :take [] [(ops/claim queue n)] timeout-ms))
 
 (defn- claim-when-current!
   "Leaves the jobs to other processes for as long as this one could not deliver them."
@@ -390,9 +382,9 @@
 
 (defn- drain!
   "Releases all jobs before the session ends, which would count as a failed attempt. See `active` for the result."
-  [{:keys [queue holdings waiting state] :as dispatcher}]
+  [{:keys [holdings waiting state] :as dispatcher}]
   (close! dispatcher)
-  (when (and (not (compat/needed? queue)) (seq (filterv job/abandon! (holdings/jobs holdings))))
+  (when (seq (filterv job/abandon! (holdings/jobs holdings)))
     (locking waiting (swap! state assoc :abandoned? true)))
   (let [left (holdings/jobs holdings)]
     (run! #(job/finish! % job/release) (take take-max left))

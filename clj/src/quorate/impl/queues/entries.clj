@@ -84,8 +84,7 @@
 (defn outage?
   "True if `failure` means that the cluster could not be reached."
   [failure]
-  (let [{:keys [error required-version]} (ex-data failure)]
-    (and (contains? #{:raft/command-timeout :raft/unavailable} error) (nil? required-version))))
+  (contains? #{:raft/command-timeout :raft/unavailable} (:error (ex-data failure))))
 
 (defn rejected?
   "True if `failure` means that a command had no effect, and would fail again."

@@ -14,7 +14,6 @@
             [quorate.impl.node :as node]
             [quorate.impl.node.coordination :as coordination]
             [quorate.impl.printing :as printing]
-            [quorate.impl.queues.compat :as compat]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.layout :as layout]
             [quorate.impl.queues.ops :as ops]
@@ -72,7 +71,7 @@
 (def ^:private closed-reason "The job was closed unfinished on its last attempt.")
 
 (def closed
-  {:kind :retry, :ms 0, :closed? true, :reason (codec/encode closed-reason)})
+  {:kind :retry, :ms 0, :reason (codec/encode closed-reason)})
 
 (defn last-error
   "The stored `reason` of a job that has attempts left, as it is shown. Only the cluster knows which attempt is the
@@ -109,14 +108,12 @@
 (defn guard [{:keys [inside]}]
   [:mod-revision (:held inside) (:token inside)])
 
-(defn- writes! ^Answer [job action]
-  (if (compat/needed? (queue job))
-    (compat/settle-writes! job action)
-    (futures/done [(ops/settle (queue job) (:place (:inside job)) action)])))
+(defn- writes [job action]
+  [(ops/settle (queue job) (:place (:inside job)) action)])
 
 (defn- submit! ^Answer [job {:keys [kind] :as action} timeout-ms grant]
-  (futures/then (futures/attempt #(writes! job action))
-                #(entries/submit! (runtime job) (if (= :lease kind) :take kind) [(guard job)] % timeout-ms grant)))
+  (futures/attempt #(entries/submit! (runtime job) (if (= :lease kind) :take kind) [(guard job)] (writes job action)
+                                     timeout-ms grant)))
 
 (defn- begin!
   "Moves a held job to the phase :ending. Returns its state, or nil if it was not held."
@@ -211,7 +208,7 @@
                     :action  action
                     :first?  true
                     :guards  [(guard job)]
-                    :writes  (when-not earlier @(writes! job action))
+                    :writes  (when-not earlier (writes job action))
                     :refused (fn [_]
                                (end! job :lost)
                                (throw (not-held job)))
@@ -345,7 +342,7 @@
   (let [decoded (when (realized? value) (try @value (catch Throwable _ nil)))]
     (boolean (some tagged-literal? (tree-seq coll? seq decoded)))))
 
-(defrecord-once Inside [queue held place token sent-ns forget! raw value state])
+(defrecord-once Inside [queue held place token sent-ns forget! value state])
 
 (defrecord-once Job [id attempt inside]
   IDeref
@@ -368,5 +365,5 @@
   is called once it is settled or lost."
   [{:keys [types held] :as queue} {k :key, raw :value} {:keys [token sent-ns forget!]}]
   (->Job (dead-letter/job-id (entries/position-of k held)) (max 1 (layout/attempts raw))
-         (->Inside queue k (layout/suffix-of held k) token sent-ns forget! raw (delay (codec/decode types raw))
+         (->Inside queue k (layout/suffix-of held k) token sent-ns forget! (delay (codec/decode types raw))
                    (atom {:phase :held}))))

@@ -8,8 +8,6 @@
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.futures :as futures]
-            [quorate.impl.node.cluster-version :as cluster-version]
-            [quorate.impl.queues.compat :as compat]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.layout :as layout]
@@ -20,14 +18,14 @@
 
 (set! *warn-on-reflection* true)
 
+(def ^:private ^:const whole-bytes-max "The longest suffix that a ticket spells out." 256)
 (def ^:private ^:const start-bytes "Covers the job's position, which few jobs share." 32)
 
 (defn- digest [place]
   (layout/bytes->text (.digest (MessageDigest/getInstance "SHA-256") ^bytes place)))
 
-(defn- ticket-for [{:keys [rt]} ^bytes place revision]
-  ;; Older servers accept only whole suffixes, of up to 3072 bytes.
-  (if (<= (alength place) (if (cluster-version/at-least? rt 3) 256 3072))
+(defn- ticket-for [^bytes place revision]
+  (if (<= (alength place) whole-bytes-max)
     (str (layout/bytes->text place) "." revision)
     (str (layout/bytes->text (Arrays/copyOf place start-bytes)) "." (digest place) "." revision)))
 
@@ -51,14 +49,13 @@
     (futures/done start)))
 
 (defn lease!
-  "Leases a newly taken `job` for `ms`, independently of this process. From cluster version 3 on, listings show the
-  string `holder`. Returns a CompletableFuture of the ticket. If that fails, the job is released."
-  ^CompletableFuture [{{:keys [queue place]} :inside, :as job} ms holder]
+  "Leases a newly taken `job` for `ms`, independently of this process. Listings show the string `holder`. Returns a
+  CompletableFuture of the ticket. If that fails, the job is released."
+  ^CompletableFuture [{{:keys [place]} :inside, :as job} ms holder]
   (job/settle! job
-               (cond-> {:kind :lease, :ms ms}
-                 (and holder (cluster-version/at-least? (:rt queue) 3)) (assoc :holder (codec/encode holder)))
+               (cond-> {:kind :lease, :ms ms} holder (assoc :holder (codec/encode holder)))
                nil
-               #(ticket-for queue place (:revision %))))
+               #(ticket-for place (:revision %))))
 
 (defn- lost-error [{:keys [name]}]
   (errors/error :queues/lost
@@ -78,27 +75,15 @@
                           (throw (lost-error queue))))))
     (futures/failed (lost-error queue))))
 
-(defn- check-version [{:keys [rt]} {:keys [kind delay-ms at]}]
-  (cond
-    ;; Older servers would take a renewed job's ticket for an expired one.
-    (= :lease kind)             (cluster-version/require! rt 3 "Renewing a job's lease")
-    (or at (pos-int? delay-ms)) (cluster-version/require! rt 3 "Postponing a job")))
-
-(defn- writes! [queue entry action]
-  (let [action (cond-> action (contains? action :reason) (update :reason #(codec/encode (:types queue) %)))]
-    (if (compat/needed? queue)
-      (compat/settle-writes! (job/job queue entry {:token (:mod-revision entry)}) action)
-      (futures/done [(ops/settle queue (layout/suffix-of (:held queue) (:key entry)) action)]))))
-
 (defn settle!
   "Applies `action` to the job with this `ticket`. It is one of `ops/settle`, with a `:reason` that is not yet encoded;
   the kind :lease renews. Returns a CompletableFuture, which fails with ex-info `:queues/lost`. Any other failure
   leaves the job to the client and its lease."
-  ^CompletableFuture [{{:keys [rt timeout-ms] :as queue} :inside} ticket {:keys [kind] :as action}]
-  (check-version queue action)
+  ^CompletableFuture [{{:keys [rt timeout-ms held types] :as queue} :inside} ticket {:keys [kind] :as action}]
   (futures/then (held! queue ticket)
-                (fn [{k :key, :keys [create-revision] :as entry}]
-                  ;; Unlike the key's last revision, this guard survives a concurrent renewal.
-                  (-> (writes! queue entry action)
-                      (futures/then #(entries/submit! rt kind [[:create-revision k create-revision]] % timeout-ms))
-                      (futures/then #(or (:succeeded? %) (throw (lost-error queue))))))))
+                (fn [{k :key, :keys [create-revision]}]
+                  (let [action (cond-> action (contains? action :reason) (update :reason #(codec/encode types %)))]
+                    ;; Unlike the key's last revision, this guard survives a concurrent renewal.
+                    (futures/then (entries/submit! rt kind [[:create-revision k create-revision]]
+                                                   [(ops/settle queue (layout/suffix-of held k) action)] timeout-ms)
+                                  #(or (:succeeded? %) (throw (lost-error queue))))))))

@@ -20,7 +20,7 @@
    :changes    (catalog/canonical-changes opts)
    :timeout-ms timeout-ms})
 
-(defn locally
+(defn- locally
   "The result of `(read!)`, a future of a local read, or ::unknown if the replica cannot be read now."
   [rt read!]
   (if (and (:client? rt) (nil? (:leader (node/status rt))))
@@ -32,20 +32,14 @@
 
 (defn- current?
   "False if another process is known to have deleted or changed the options that the handle was opened with."
-  [{{:keys [rt known-options opened-at-version-1?] :as target} :inside} opts]
+  [{{:keys [rt] :as target} :inside} opts]
   (let [changes (catalog/storable opts)
-        stored  (if (or changes opened-at-version-1?)
-                  (locally rt #(catalog/options! target :local))
-                  ::unknown)]
-    (or (= ::unknown stored)
-        (do (some-> known-options (reset! stored))
-            (or (nil? changes) (catalog/includes? stored changes))))))
+        stored  (if changes (locally rt #(catalog/options! target :local)) ::unknown)]
+    (or (= ::unknown stored) (catalog/includes? stored changes))))
 
 (defn- open-anew! [rt k opts open!]
   (let [{fresh :inside, :as handle} (open!)
-        {old :inside, :as handle}   (handles/intern! rt k handle)]
-    (when (and (:known-options old) (:known-options fresh))
-      (reset! (:known-options old) @(:known-options fresh)))
+        handle                      (handles/intern! rt k handle)]
     (unnamed-options/check! fresh opts)
     (handles/confirm! rt handle)))
 

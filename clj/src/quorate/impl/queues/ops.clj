@@ -1,6 +1,6 @@
 (ns quorate.impl.queues.ops
-  "Encodes the engine's queue commands; see `native/store/src/kv/op/queue.rs`, which also says which of them need
-  cluster version 3 instead of 2. A job's *place* is its key without the prefix of its state."
+  "Encodes the engine's queue commands; see `native/store/src/kv/op/queue.rs`. A job's *place* is its key
+  without the prefix of its state."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.instants :as instants]
             [quorate.impl.codec.wire :as wire]
@@ -100,6 +100,6 @@
   (-> (begin queue 12) (wire/blob! (:options-bytes queue)) (wire/blob! (:element dead)) (wire/blob! place) write))
 
 (defn refresh
-  "Must follow each write of options that sets or removes one of cluster version 3, in the same command."
+  "Must follow each write of options that sets or removes an extended one, in the same command."
   [queue]
   (write (begin queue 13)))

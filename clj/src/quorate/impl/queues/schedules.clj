@@ -10,7 +10,6 @@
             [quorate.impl.config.options :as options]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.append :as append]
             [quorate.impl.queues.cron :as cron]
             [quorate.impl.queues.entries :as entries])
@@ -27,7 +26,7 @@
 
 ;; ---------------------------------------------------------------------------------------------------- recurrences
 
-(def ^:private ^:const six-fields "The kind of recurrence that needs cluster version 3." 3)
+(def ^:private ^:const six-fields "A kind of recurrence." 3)
 
 (defn- zone-of ^ZoneId [zone]
   (try
@@ -136,22 +135,20 @@
 
 (defn schedule!
   "See [[quorate.queues/schedule!]]."
-  ^Answer [{{:keys [rt options-bytes types] :as queue} :inside} id x opts]
+  ^Answer [{{:keys [options-bytes types] :as queue} :inside} id x opts]
   (let [opts      (options/check! 'schedule! #{:every-ms :start-at :cron :zone :skip-if-unfinished? :while :timeout-ms}
                                   opts)
         ticks     (recurrence opts)
         skip?     (:skip-if-unfinished? opts)
-        extension (cond skip?                                 "A schedule with :skip-if-unfinished?"
-                        (== six-fields (long (aget ticks 0))) "A cron expression of six fields")
+        extended? (or skip? (== six-fields (long (aget ticks 0))))
         value     (codec/encode types x)
-        write     (-> (command queue (if extension 10 8))
+        write     (-> (command queue (if extended? 10 8))
                       (wire/blob! options-bytes)
                       (wire/blob! (entries/element-bytes id))
                       (wire/blob! ticks)
                       (wire/blob! value)
-                      (cond-> extension (wire/u8! (if skip? 1 0)))
+                      (cond-> extended? (wire/u8! (if skip? 1 0)))
                       wire/built)]
-    (cluster-version/require! rt (if extension 3 2) (or extension "Scheduling a recurring job"))
     ;; Reading first would save the write, but that also renews the stored offsets of a cron expression's time zone.
     (some-> (write! queue :schedule id [:raw write] opts #(Instant/ofEpochMilli (:value %)))
             (unless-no-space #(next-tick-if-stored! queue id (schedule-options ticks skip?) value opts)))))
@@ -159,7 +156,6 @@
 (defn run!
   "See [[quorate.queues/run-schedule!]], which checks `opts`."
   ^Answer [{{:keys [rt name timeout-ms] :as queue} :inside} id opts]
-  (cluster-version/require! rt 3 "Running a schedule now")
   (let [writes  [[:raw (-> (command queue 11) (wire/blob! (entries/element-bytes id)) wire/built)]]
         missing #(errors/error :raft/invalid
                                (str "The queue " (pr-str name) " has no schedule " (pr-str id)

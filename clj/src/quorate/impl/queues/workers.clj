@@ -5,7 +5,6 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.acks :as acks]
             [quorate.impl.queues.async-results :as async-results]
             [quorate.impl.queues.dispatcher :as dispatcher]
@@ -98,11 +97,10 @@
       true)))
 
 (defn- skip?
-  "By default, a pool that is alone fails such a job as release 0.4.0 did."
-  [{:keys [rt undecodable-ms skip-alone? skip-unknown-tags?] :as worker} job]
+  "By default, a pool that is alone fails such a job, since nobody else could take it."
+  [{:keys [undecodable-ms skip-alone? skip-unknown-tags?] :as worker} job]
   (and (or (job/undecodable? job) (and skip-unknown-tags? (job/has-unknown-tag? job)))
        (pos? (long undecodable-ms))
-       (cluster-version/at-least? rt 3)
        (or skip-alone? (other-workers? worker job))))
 
 (defn- skip! [{:keys [skips undecodable-ms report-often!] :as worker} job failure]
