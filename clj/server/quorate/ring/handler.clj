@@ -1,5 +1,5 @@
 (ns quorate.ring.handler
-  "The ring handler: routes requests to any `quorate.ring.store/Store`.
+  "The ring handler: routes requests to the endpoints, which use `quorate.ring.store`.
 
   It is asynchronous: a request that waits for the cluster uses no thread, so health and status still respond while a
   missing quorum makes all other requests wait for their timeout."
@@ -29,11 +29,6 @@
 ;; The options of [[handler]] and what one request adds. A record, since each request reads these.
 (defrecord ^:private Context [store tokens grant store-now registry executor anybody? command-timeout-ms
                               body-budget body-bytes-max body-ms])
-
-(defn load-late
-  "Does nothing. Kept because release 0.3.0 exported it."
-  {:deprecated "0.4.0"}
-  [])
 
 (def ^:private router (router/router (map audit/classified routes/all)))
 (def ^:private description (delay (openapi/document)))

@@ -1,98 +1,35 @@
 (ns quorate.ring.kv-store
-  "The ring server's store on `quorate.kv`: a node of this process, replicated and durable."
+  "Opens the server's node, or attaches to an application's, as a store of `quorate.ring.store`."
   (:require [clojure.tools.logging :as log]
             [quorate.common.address :as address]
-            [quorate.impl.futures :refer [all done otherwise then then-compose]]
+            [quorate.impl.futures :refer [done otherwise then-compose]]
             [quorate.impl.log-queue :as log-queue]
             [quorate.kv :as kv]
-            [quorate.raft :as raft]
             [quorate.ring.access :as access]
             [quorate.ring.access.known-tokens :as known-tokens]
             [quorate.ring.cluster.readiness :as readiness]
-            [quorate.ring.http.certificate :as certificate]
             [quorate.ring.store :as store]
             [quorate.spi :as spi]
             [quorate.spi.health :as health])
-  (:import (java.nio.charset StandardCharsets)
-           (java.util.concurrent CompletableFuture)))
+  (:import (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
-(defn- found
-  "The result of `raw-get` in the form of `store/Store`."
-  [{:keys [value mod-revision] :as entry}]
-  (when entry
-    {:value value, :revision mod-revision}))
-
-(defn- outcome
-  "The result of a transaction in the form of `store/Store`."
-  [{:keys [current] :as result}]
-  (cond-> result
-    current (assoc :current {:revision (:mod-revision current)})))
-
-(def ^:private no-key
-  "The key that [[store/confirm]] reads. Keys of clients never begin with an underscore."
-  (.getBytes "_health" StandardCharsets/UTF_8))
-
 (def ^:private reports-ms "Longer than the engine waits for a member's report." 2000)
-(def ^:private backup-ms "How long the snapshot of a backup may take." 600000)
-
-(defn confirm-root
-  "Like `store/confirm`, but only for the root group."
-  ^CompletableFuture [{:keys [kv known-tokens]} timeout-ms]
-  (health/confirm-root! kv (when known-tokens no-key) timeout-ms))
-
-(defrecord KvStore [kv timeout-ms known-tokens]
-  store/Store
-  (fetch [_ k consistency]
-    (then (kv/raw-get kv k {:consistency consistency, :timeout-ms timeout-ms}) found))
-  (transact [_ txn]
-    (then (kv/raw-txn! kv txn {:timeout-ms timeout-ms}) outcome))
-  (confirm [this timeout-ms]
-    (if (spi/partitioned? kv)
-      (all [(confirm-root this timeout-ms) (health/confirm-partitions! kv timeout-ms)])
-      (confirm-root this timeout-ms)))
-  (remove-member [_ server]
-    (raft/remove-server! kv server {:timeout-ms timeout-ms}))
-  (transfer-lead [_ server]
-    (raft/transfer-leader! kv server {:timeout-ms timeout-ms}))
-  (backup [_]
-    (spi/open-backup! kv backup-ms))
-  (events [_]
-    (raft/explain kv))
-  (scan [_ prefix opts]
-    (kv/raw-scan kv prefix (assoc opts :timeout-ms timeout-ms)))
-  (changes [_ prefix after wait-ms]
-    (spi/changes! kv prefix after wait-ms timeout-ms))
-  (queue [_ queue-name]
-    (spi/run-blocking! kv #(spi/open-queue kv queue-name timeout-ms)))
-  (log [_ log-name]
-    (spi/run-blocking! kv #(spi/open-log kv log-name timeout-ms)))
-  (ttl [_ k]
-    (kv/raw-ttl kv k {:timeout-ms timeout-ms}))
-  (status [{:keys [certificate]}]
-    (cond-> (spi/status kv) certificate (certificate/with-problem @certificate)))
-  (metrics [{:keys [certificate]}]
-    (str (raft/metrics kv) (some-> certificate deref certificate/metric)))
-
-  store/Partitioned
-  (divided? [_]
-    (spi/partitioned? kv))
-  (partition-of [_ k]
-    (spi/partition-of kv k))
-  (move [_ number servers]
-    (kv/move! kv number servers {:timeout-ms timeout-ms})))
 
 (defn attach
   "The store on `kv`, an open store of `quorate.kv`; with `:operations-only?`, any node. It also reports on the
   `:certificate` of `quorate.ring.http.server/start`."
   [kv {:keys [command-timeout-ms operations-only?] :as config}]
-  (assoc (->KvStore kv command-timeout-ms (when-not operations-only? (known-tokens/open kv config)))
-         :certificate (:certificate config)
-         :readiness   (atom (readiness/initial (health/election-timeout-ms kv)))))
+  (store/view {:kv           kv
+               :timeout-ms   command-timeout-ms
+               :known-tokens (when-not operations-only? (known-tokens/open kv config))
+               :certificate  (:certificate config)
+               :readiness    (atom (readiness/initial (health/election-timeout-ms kv)))}
+              false nil))
 
 (defn own-problem
-  "Why this server's disk or partition replicas keep it from being ready, or nil. Call it after [[confirm-root]]."
+  "Why this server's disk or partition replicas keep it from being ready, or nil. Call it after a confirmation."
   [{:keys [kv] state :readiness}]
   (:problem (swap! state readiness/advance (spi/status kv) (quot (System/nanoTime) 1000000))))
 

@@ -1,12 +1,13 @@
 (ns quorate.ring.handler-test
   (:require [clojure.string :as str]
-            [clojure.test :refer [deftest is testing]]
+            [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.ring.handler :as handler]
-            [quorate.ring.memory-store :refer [memory-store]]
-            [quorate.ring.monitoring.metrics :as metrics]
-            [quorate.ring.store :as store])
+            [quorate.ring.memory-store :refer [in-place-of-nodes memory-store]]
+            [quorate.ring.monitoring.metrics :as metrics])
   (:import (java.io ByteArrayInputStream InputStream)
            (java.util.concurrent CompletableFuture CountDownLatch Executor ForkJoinPool)))
+
+(use-fixtures :once in-place-of-nodes)
 
 (def ^:private body-bytes-max (* 8 1024 1024))
 
@@ -74,11 +75,11 @@
       (is (= type (get (headers "/_cluster" accept) "Content-Type")) accept))))
 
 (deftest health-states-each-problem-once
-  (let [broken (reify store/Store
-                 (confirm [_ _] (CompletableFuture/failedFuture (Exception.)))
-                 (status [_] {:problem "Disk full. Cannot start: Disk full.", :waiting-for "Disk full. Free space."}))]
+  (let [{{:keys [state fault]} :store, :as server} (server)]
+    (reset! fault (fn [_ _] (CompletableFuture/failedFuture (Exception.))))
+    (swap! state assoc :problem "Disk full. Cannot start: Disk full.", :waiting-for "Disk full. Free space.")
     (is (= "This server could not confirm a leader within 200 ms. Cannot start: Disk full. Free space.\n"
-           (body-text (ask (server :store-now (constantly broken)) :get "/_health"))))))
+           (body-text (ask server :get "/_health"))))))
 
 (deftest a-deleted-key-is-gone
   (let [server (server)]

@@ -1,8 +1,8 @@
 (ns quorate.ring.memory-store
   "A store in memory, for tests of the handler."
-  (:require [quorate.ring.store :as store])
-  (:import (java.util Arrays)
-           (java.util.concurrent CompletableFuture)))
+  (:require [quorate.impl.futures :refer [done]]
+            [quorate.ring.store :as store])
+  (:import (java.util Arrays)))
 
 (defn- text [^bytes k] (String. k "UTF-8"))
 
@@ -18,45 +18,42 @@
     :put    (assoc entries (text k) {:value (Arrays/copyOf v (alength v)), :revision revision, :life life})
     :delete (dissoc entries (text k))))
 
-(defrecord MemoryStore [state fault]
-  store/Store
-  (fetch [_ k consistency]
-    (or (when-let [fault @fault] (fault :fetch consistency))
-        (CompletableFuture/completedFuture (get-in @state [:entries (text k)]))))
-  (transact [_ {:keys [then else] guards :if}]
-    (or (when-let [fault @fault] (fault :transact nil))
-        (let [result (atom nil)]
-          (swap! state
-                 (fn [{:keys [entries revision members]}]
-                   (let [revision  (inc revision)
-                         succeed?  (every? #(holds? entries %) guards)]
-                     (reset! result {:succeeded? succeed? :revision revision
-                                     :current (when-let [[_ k] (first (remove #(holds? entries %) guards))]
-                                                (when-let [{:keys [revision]} (entries (text k))]
-                                                  {:revision revision}))})
-                     {:revision revision
-                      :members members
-                      :entries  (reduce #(written %1 revision %2) entries (if succeed? then else))})))
-          (CompletableFuture/completedFuture @result))))
-  (confirm [_ _timeout-ms]
-    (or (when-let [fault @fault] (fault :confirm nil))
-        (CompletableFuture/completedFuture nil)))
-  (remove-member [_ server]
-    (or (when-let [fault @fault] (fault :remove server))
-        (do (swap! state update :members (fn [members] (vec (remove #(= server (:name %)) members))))
-            (CompletableFuture/completedFuture true))))
-  (transfer-lead [_ _] (CompletableFuture/completedFuture true))
-  (scan [_ _ _] (CompletableFuture/failedFuture (UnsupportedOperationException. "lists")))
-  (changes [_ _ _ _] (CompletableFuture/failedFuture (UnsupportedOperationException. "changes")))
-  (queue [_ _] (CompletableFuture/failedFuture (UnsupportedOperationException. "queues")))
-  (log [_ _] (CompletableFuture/failedFuture (UnsupportedOperationException. "logs")))
-  (status [_] {:leader "localhost:3000", :problem (when @fault "Nobody answers."), :members (:members @state)
-               :draining (:draining @state)})
-  (metrics [_] "quorate_test 1\n"))
+(defn- faulty [{:keys [fault]} what detail]
+  (when-let [fault @fault] (fault what detail)))
+
+(defn- transact [{:keys [state]} {:keys [then else] guards :if}]
+  (let [failed  (fn [entries] (first (remove #(holds? entries %) guards)))
+        [{:keys [entries]} {:keys [revision]}]
+        (swap-vals! state (fn [{:keys [entries] :as before}]
+                            (let [revision (inc (:revision before))]
+                              (assoc before
+                                     :revision revision
+                                     :entries  (reduce #(written %1 revision %2) entries
+                                                       (if (failed entries) else then))))))
+        [_ k]   (failed entries)]
+    {:succeeded? (nil? k), :revision revision, :current (some-> k text entries (select-keys [:revision]))}))
+
+(defn- remove-member [{:keys [state]} server]
+  (swap! state update :members (partial filterv #(not= server (:name %)))))
+
+(defn in-place-of-nodes
+  "A fixture in which `quorate.ring.store` works on [[memory-store]]s."
+  [f]
+  (with-redefs [store/fetch         #(or (faulty %1 :fetch %3) (done (get-in @(:state %1) [:entries (text %2)])))
+                store/transact      #(or (faulty %1 :transact nil) (done (transact %1 %2)))
+                store/confirm       (fn [store _] (or (faulty store :confirm nil) (done nil)))
+                store/remove-member #(or (faulty %1 :remove %2) (done (remove-member %1 %2)))
+                store/transfer-lead (constantly (done true))
+                store/status        (fn [{:keys [state fault]}]
+                                      (merge {:leader "localhost:3000", :problem (when @fault "Nobody answers.")}
+                                             (dissoc @state :revision :entries)))
+                store/metrics       (constantly "quorate_test 1\n")]
+    (f)))
 
 (defn memory-store
-  "An empty store. `fault` is an atom with nil, or with a function that may return a future instead of the store's own."
+  "An empty store. `:fault` is an atom with nil, or with a function that may return a future instead of the usual one."
   []
-  (->MemoryStore (atom {:revision 0, :entries {}
-                        :members [{:name "a", :voter true} {:name "b", :voter true} {:name "c", :voter true}
-                                  {:name "d", :voter false}]}) (atom nil)))
+  {:state (atom {:revision 0, :entries {}
+                 :members [{:name "a", :voter true} {:name "b", :voter true} {:name "c", :voter true}
+                           {:name "d", :voter false}]})
+   :fault (atom nil)})

@@ -3,7 +3,6 @@
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [quorate.ring.access :as access]
-            [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi]
             [quorate.spi.inspection :as inspection])
   (:import (java.util.regex Pattern)))
@@ -11,7 +10,7 @@
 (set! *warn-on-reflection* true)
 
 (defn- placeholders [{:keys [store tls]}]
-  (into {} (for [files       [tls (when (view-store/supported? store) (spi/tls-files (:kv store)))]
+  (into {} (for [files       [tls (some-> store :kv spi/tls-files)]
                  [kind file] (select-keys files [:ca :key :cert])
                  :when       file
                  path        [(str file) (str (io/file (str file))) (.getAbsolutePath (io/file (str file)))]]

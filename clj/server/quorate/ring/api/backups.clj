@@ -5,7 +5,6 @@
             [quorate.ring.http.request :as request]
             [quorate.ring.http.response :as response]
             [quorate.ring.store :as store]
-            [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)
@@ -16,15 +15,14 @@
   (then (store/backup store)
         (fn [{:keys [index cluster-id time-ms] :as opened}]
           (let [{:keys [stream bytes]} (spi/backup-content opened)]
-            (cond-> (-> (response/stream 200 "application/octet-stream" stream bytes)
-                        (response/header "Content-Disposition"
-                                         (str "attachment; filename=\"quorate-" index ".backup\"")))
-              time-ms (response/header "Backup-Id" (str cluster-id "-" time-ms)))))))
+            (-> (response/stream 200 "application/octet-stream" stream bytes)
+                (response/header "Content-Disposition" (str "attachment; filename=\"quorate-" index ".backup\""))
+                (response/header "Backup-Id" (str cluster-id "-" time-ms)))))))
 
 (defn record!
   "A future of the response to the confirmation of a download."
   [{:keys [store]} {:keys [params]}]
-  (let [node                (view-store/node store)
+  (let [node                (:kv store)
         [_ cluster-id time] (re-matches #"([0-9a-f]{8})-([0-9]{1,15})" (get params "id" ""))]
     (when-not time
       (request/refuse 400 "id must be the Backup-Id header of the download."))

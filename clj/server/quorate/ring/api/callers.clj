@@ -5,7 +5,6 @@
             [quorate.ring.http.response :as response]
             [quorate.ring.store :as store]
             [quorate.ring.store.keyspaces :as keyspaces]
-            [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi]
             [quorate.spi.grants :as grants]))
 
@@ -42,7 +41,7 @@
 (defn clients
   "A future of the response with the connections to all members' client ports. Each reports only its oldest."
   [{:keys [store command-timeout-ms]} _]
-  (then (spi/member-reports! (view-store/node store) (max 2000 (long command-timeout-ms)))
+  (then (spi/member-reports! (:kv store) (max 2000 (long command-timeout-ms)))
         (fn [others]
           (let [own     (store/status store)
                 reports (sort-by :name (cons {:name (:name own), :status own, :reachable true} others))]

@@ -6,7 +6,6 @@
             [quorate.ring.http.request :as request]
             [quorate.ring.http.response :as response]
             [quorate.ring.store.keyspaces :as keyspaces]
-            [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi]
             [quorate.spi.inspection :as inspection]))
 
@@ -74,5 +73,5 @@
   "A future of the response that lists one `kind`. See [[details]] for `summary`."
   ([kind context request] (listing kind inspection/summary context request))
   ([kind summary {:keys [store] :as context} {:keys [params] :as request}]
-   (spi/run-blocking! (view-store/node store)
+   (spi/run-blocking! (:kv store)
                       #(response/json 200 (with-hint (page context kind summary params) context request kind)))))

@@ -5,7 +5,6 @@
             [quorate.impl.log-queue :as log-queue]
             [quorate.ring.http.response :as response]
             [quorate.ring.store :as store]
-            [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)
@@ -17,7 +16,7 @@
   [{:keys [store compaction]}]
   (locking compaction
     (when-not (:running @compaction)
-      (let [run (spi/compact! (view-store/node store) timeout-ms)]
+      (let [run (spi/compact! (:kv store) timeout-ms)]
         (reset! compaction {:running true})
         (otherwise (then run #(reset! compaction %))
                    (fn [thrown]
@@ -31,7 +30,7 @@
         usage (:storage (store/status store))]
     (response/json status (merge {:running false, :storage (:engine usage)}
                                  (select-keys usage [:keys :data-bytes :disk-bytes])
-                                 (when (:running state) (spi/progress (view-store/node store)))
+                                 (when (:running state) (spi/progress (:kv store)))
                                  state))))
 
 (defn start!
@@ -48,4 +47,4 @@
 (defn progress
   "The response to `/_progress`: how far this server's compaction, or snapshot for a backup, has come."
   [{:keys [store]} _]
-  (response/json 200 (or (spi/progress (view-store/node store)) {})))
+  (response/json 200 (or (spi/progress (:kv store)) {})))

@@ -7,7 +7,6 @@
             [quorate.ring.http.response :as response]
             [quorate.ring.store.keyspaces :as keyspaces]
             [quorate.ring.store.scans :as scans]
-            [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi])
   (:import (java.time Instant)
            (java.util.concurrent Semaphore)))
@@ -40,7 +39,7 @@
   (let [prefix (keyspaces/check context :read (keyspaces/prefix-bytes context prefix) prefix)
         at     (times/past at (Instant/now))
         after  (some-> cursor request/decode-cursor)
-        node   (spi/byte-view (view-store/node store) (some? keyspace))]
+        node   (spi/byte-view (:kv store) (some? keyspace))]
     ;; The log always has some deleted values. Only retention makes them part of a token's right to read.
     (when (and grant (not (:admin? grant)) (not (spi/retains-history? node)))
       (request/refuse 403 "This server has no QUORATE_HISTORY_RETENTION_MS, so only an admin token may read its past."))

@@ -11,8 +11,7 @@
             [quorate.ring.store :as store]
             [quorate.ring.store.hints :as hints]
             [quorate.ring.store.keyspaces :as keyspaces]
-            [quorate.ring.store.scans :as scans]
-            [quorate.ring.view-store :as view-store]))
+            [quorate.ring.store.scans :as scans]))
 
 (set! *warn-on-reflection* true)
 
@@ -31,7 +30,7 @@
   nil if the key has vanished, which an export would otherwise make permanent."
   [{:keys [store keyspace] :as context} values? k read rereads]
   (then-compose
-   (all [read (view-store/local-ttl store keyspace k)])
+   (all [read (store/local-ttl store k)])
    (fn [[{:keys [value revision] :as entry} ttl]]
      (cond (not (and entry ttl))                               (done nil)
            (or (not values?) (= revision (:mod-revision ttl))) (done (assoc ttl :key k, :value value))
@@ -59,12 +58,6 @@
     (cond-> (marked {:revision revision, :keys (mapv #(marked (entry-json context values? %) (:key %)) entries)} prefix)
       folders (assoc :prefixes (mapv #(marked (:json %) (:prefix %)) folders))
       next    (assoc :next (request/encode-cursor next)))))
-
-(defn- cursor-start
-  "`start`, a cursor or `:now`. Rejects the request for an application's own store, which has only revisions."
-  [store start]
-  (view-store/node store)
-  start)
 
 (defn listing
   "The answer to `GET /_keys`, a future."
@@ -95,7 +88,7 @@
     (audit/note! context :listing {:values? (:values? view), :whole? (and (= "" prefix) (nil? folder))
                                    :continued? (some? cursor), :ttl? ttl?})
     (if (request/flag "watch" watch)
-      (then-compose (store/changes store (:prefix view) (cursor-start store :now) 0) (comp answer :next))
+      (then-compose (store/changes store (:prefix view) :now 0) (comp answer :next))
       (answer nil))))
 
 (defn ttl
@@ -130,10 +123,10 @@
 
 (defn- position
   "The revision, cursor or `:now` in `text`. A script that cuts `next` out of the JSON leaves a cursor's quotes on."
-  [store text]
+  [text]
   (let [[_ cursor] (re-matches #"\"?(c[^\"]*|[\w-]{21,})\"?" text)]
-    (cond (= "now" text) (cursor-start store :now)
-          cursor         (cursor-start store cursor)
+    (cond (= "now" text) :now
+          cursor         cursor
           :else          (request/whole "after" text 0 Long/MAX_VALUE 0))))
 
 (defn changes
@@ -143,7 +136,7 @@
         after  (or (not-empty (get headers "last-event-id")) after)
         prefix (checked-prefix context (or prefix ""))
         wait   (request/whole "wait" wait 0 values/wait-seconds-max (if sse? values/wait-seconds-max 0))
-        after  (when after (position store after))]
+        after  (when after (position after))]
     (when (and after (not= :now after))
       (long-polls/begin! request wait))
     (then (long-polls/track polls (store/changes store prefix after (* 1000 (long wait))))

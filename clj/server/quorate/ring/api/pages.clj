@@ -47,12 +47,6 @@
                                   (str "warning: " (pr-str name) " is listed in CLUSTER but belongs to "
                                        "another cluster; see quorate status.\n")))))))
 
-(defn- confirm
-  "As `store/confirm`; falls back on a linearizable read for custom stores that lack it."
-  ^CompletableFuture [store ms]
-  (try (store/confirm store ms)
-       (catch AbstractMethodError _ (store/fetch store (.getBytes "_health") :linearizable))))
-
 (defn- host-problem
   "A future of why other requests with this `Host` get 403, or of nil. It is `:unknown` if the tokens are."
   [{:keys [sites tokens-fn tokens-known] :as context} request ms]
@@ -92,15 +86,13 @@
   "200 if a majority confirms a leader, in the root group and in every partition, and this node has caught up. A lack
   of space is only a warning, because reads and deletes still work."
   [{:keys [store] :as context} request]
-  (probe context request #(confirm store %) (constantly nil)))
+  (probe context request #(store/confirm store %) (constantly nil)))
 
 (defn ready
   "200 if this server has caught up with the root group's leader, and its disk and replicas work; see
-  `quorate.ring.cluster.readiness`. For a custom store, it is the same as [[health]]."
+  `quorate.ring.cluster.readiness`."
   [{:keys [store] :as context} request]
-  (if (:readiness store)
-    (probe context request #(kv-store/confirm-root store %) #(kv-store/own-problem store))
-    (health context request)))
+  (probe context request #(store/confirm-root store %) #(kv-store/own-problem store)))
 
 (defn alive
   "200 if this process responds, whatever the state of the cluster. For supervisors that restart dead processes."

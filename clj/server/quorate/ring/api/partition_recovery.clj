@@ -5,7 +5,6 @@
             [quorate.ring.api.partitions :as partitions]
             [quorate.ring.http.request :as request]
             [quorate.ring.http.response :as response]
-            [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)
@@ -34,7 +33,7 @@
 (defn with-node
   "`context` with its store's `:node`."
   [{:keys [store] :as context} _]
-  (assoc context :node (view-store/node store)))
+  (assoc context :node (:kv store)))
 
 (defn- number [{:keys [store]} {:keys [path-params]}]
   (:partition (partitions/described store (:number path-params))))

@@ -7,7 +7,6 @@
             [quorate.ring.http.request :as request]
             [quorate.ring.http.response :as response]
             [quorate.ring.store.keyspaces :as keyspaces]
-            [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)
@@ -19,8 +18,8 @@
     (request/refuse 400 "Specify the first key of the new partition, as in at=users/m."))
   (if (request/flag "edn" edn)
     (do (keyspaces/check-typed context request)
-        [(spi/typed-view (view-store/node store)) (payloads/read-edn "key" at)])
-    [(kv/raw (view-store/node store)) (request/key-bytes at)]))
+        [(spi/typed-view (:kv store)) (payloads/read-edn "key" at)])
+    [(kv/raw (:kv store)) (request/key-bytes at)]))
 
 (defn- options [{:keys [store]}]
   (select-keys store [:timeout-ms]))
@@ -62,4 +61,4 @@
 (defn cancel
   "Cancels the running split."
   [{:keys [store] :as context} _]
-  (then (kv/cancel-split! (view-store/node store) (options context)) #(response/json 200 {:cancelled %})))
+  (then (kv/cancel-split! (:kv store) (options context)) #(response/json 200 {:cancelled %})))

@@ -46,13 +46,10 @@
   (when (zero? (long attempts))
     (unsettled))
   (then-compose (store/transact store {:if guards, :then [write], :else []})
-                (fn [{:keys [succeeded? revision current] :as outcome}]
-                  (let [again #(go-on store write condition (:revision %) (dec (long attempts)))]
-                    (cond succeeded?                   (done {:revision revision})
-                          (contains? outcome :current) (again current)
-                          ;; A custom store may omit it.
-                          :else                        (then-compose (store/fetch store (second write) :linearizable)
-                                                                     again))))))
+                (fn [{:keys [succeeded? revision current]}]
+                  (if succeeded?
+                    (done {:revision revision})
+                    (go-on store write condition (:revision current) (dec (long attempts)))))))
 
 (defn write!
   "Carries out `write`, `[:put k v expiry]` or `[:delete k]`, if the `condition` from `conditions/of-headers` holds.

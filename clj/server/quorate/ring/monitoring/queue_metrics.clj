@@ -109,7 +109,7 @@
                          ["" (str "{kind=\"" (name kind) "\"}") (if complete? 0 1)]))))
 
 (defn exposition
-  "A future of the metrics as text; of nil while the server starts, for a custom store, and for a node without one."
+  "A future of the metrics as text; of nil while the server starts, and for a node without a store."
   [{{:keys [kv]} :store, :keys [grant command-timeout-ms operations-only?]}]
   (if (and kv (not operations-only?))
     (let [ms (min (long budget-ms) (quot (long command-timeout-ms) 2))]

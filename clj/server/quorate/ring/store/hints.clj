@@ -10,8 +10,7 @@
             [quorate.ring.http.response :as response]
             [quorate.ring.store :as store]
             [quorate.ring.store.keyspaces :as keyspaces]
-            [quorate.ring.store.scans :as scans]
-            [quorate.ring.view-store :as view-store]))
+            [quorate.ring.store.scans :as scans]))
 
 (set! *warn-on-reflection* true)
 
@@ -41,7 +40,7 @@
                         [[:edn :prefix (str "[" edn "]")] [:edn :prefix (pr-str [plain])]]))))))
 
 (defn- exists? [context [keyspace what text]]
-  (let [context (assoc context :keyspace keyspace, :store (view-store/view (:store context) keyspace nil))
+  (let [context (assoc context :keyspace keyspace, :store (store/view (:store context) keyspace nil))
         k       ((if (= :key what) keyspaces/key-bytes keyspaces/prefix-bytes) context text)]
     (cond (or (keyspaces/reserved? context k) (not (keyspaces/may? context :read k))) (done false)
           (= :key what) (store/fetch (:store context) k :local)

@@ -10,7 +10,6 @@
             [quorate.ring.formats.values :as values]
             [quorate.ring.http.request :as request]
             [quorate.ring.http.response :as response]
-            [quorate.ring.view-store :as view-store]
             [quorate.spi :as spi])
   (:import (java.nio.charset StandardCharsets)
            (java.util Arrays)))
@@ -28,23 +27,22 @@
        (not (access/proxy-header headers))))
 
 (defn typed-allowed?
-  "Whether an admitted request may reach typed keys, typed names and locks at all. Servers that were opened to
-  anonymous clients before 0.4.0 exposed none of these, and upgrading must not change that."
-  [{:keys [store grant anonymous-typed]} request]
-  (and (view-store/supported? store)
+  "Whether an admitted request may reach typed keys, typed names and locks at all. They hold the data of JVM programs,
+  which opening a server to anonymous clients does not expose."
+  [{:keys [store operations-only? grant anonymous-typed]} request]
+  (and store
+       (not operations-only?)
        (or grant
            (= :all anonymous-typed)
            (and (= :loopback anonymous-typed) (direct? request)))))
 
 (defn check-typed
   "Rejects a request that is not [[typed-allowed?]]."
-  [{:keys [store anonymous-typed] :as context} request]
+  [{:keys [anonymous-typed] :as context} request]
   (when-not (typed-allowed? context request)
-    (if (view-store/supported? store)
-      (request/refuse 403 "Typed keys and locks require a token"
-                      (when anonymous-typed ", except on a direct loopback connection")
-                      "; create one with quorate token.")
-      (request/refuse 400 "This server's store has only raw keys, and no locks."))))
+    (request/refuse 403 "Typed keys and locks require a token"
+                    (when anonymous-typed ", except on a direct loopback connection")
+                    "; create one with quorate token.")))
 
 (defn may?
   "Whether the client may `:read` or `:write` `k`, the result of [[key-bytes]] or [[prefix-bytes]]."

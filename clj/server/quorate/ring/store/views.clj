@@ -6,8 +6,8 @@
   (:require [clojure.string :as str]
             [quorate.ring.api.tickets :as tickets]
             [quorate.ring.http.request :as request]
-            [quorate.ring.store.keyspaces :as keyspaces]
-            [quorate.ring.view-store :as view-store]))
+            [quorate.ring.store :as store]
+            [quorate.ring.store.keyspaces :as keyspaces]))
 
 (set! *warn-on-reflection* true)
 
@@ -53,5 +53,5 @@
     (do (keyspaces/check-typed context request)
         (cond-> (assoc context :keyspace keyspace)
           (= :keys (:views route))
-          (assoc :store (view-store/view store keyspace (some->> ticket (tickets/redeem context))))))
+          (assoc :store (store/view store keyspace (some->> ticket (tickets/redeem context))))))
     context))
