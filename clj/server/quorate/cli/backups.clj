@@ -20,7 +20,7 @@
 (def ^:private backup-ms "Longer than a server waits for its snapshot." 1260000)
 
 (defn- report-snapshot!
-  "Reports the progress of the server's snapshot until the download has `begun`. Older servers have none to report."
+  "Reports the progress of the server's snapshot until the download has `begun`."
   [{:keys [current] :as context} report! begun]
   (while (not (deref begun 500 false))
     (let [answer (some-> (some->> @current (failover/only context)) (failover/send! "GET" "/_progress" nil))]
@@ -53,8 +53,7 @@
   "Returns the result of `store!`; see [[download!]]."
   [context store!]
   (let [{:keys [header body]} (progress/showing "Backing up" #(download! context (progress/wanted %) store!))]
-    ;; Servers before 0.5.0 keep no record.
-    (some->> (header "Backup-Id") (record! context))
+    (record! context (header "Backup-Id"))
     body))
 
 (defn- write-file!

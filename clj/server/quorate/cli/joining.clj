@@ -24,7 +24,7 @@
         {:host server, :port port})))
 
 (defn- guessed-flags
-  "Embedded nodes and servers before 0.4.0 do not report their flags."
+  "Embedded nodes do not report their flags."
   [server {:keys [tls? host]}]
   (cond tls? ["--https" "--tls-cert" (str server ".pem") "--tls-key" (str server ".key") "--tls-ca" "ca.pem"]
         (not (address/loopback? host)) ["--insecure"]))

@@ -19,13 +19,9 @@
   (tables/key-text keyspace (:key entry) (:key-base64 entry)))
 
 (defn- present-cursor [{:keys [keyspace] :as context} prefix]
-  (let [target #(http/target "/_changes" {:prefix prefix, :keys keyspace, :after %})
-        answer (ask context "GET" (target "now") {:also 400})]
-    (when (= 400 (:status answer))
-      ;; This fails, too, if the prefix is at fault.
-      (ask context "GET" (target nil))
-      (stop 1 "--cursor-file needs servers of release 0.5.0 or later."))
-    (get (requests/json-body answer) "next")))
+  (-> (ask context "GET" (http/target "/_changes" {:prefix prefix, :keys keyspace, :after "now"}))
+      requests/json-body
+      (get "next")))
 
 (defn- replacing-cursor
   "The cursor that is to replace the one in `file`. Only a server can tell that one from a password, say."

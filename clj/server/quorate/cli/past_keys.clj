@@ -9,17 +9,14 @@
 (defn- local-problem
   "What keeps this server from answering, if another may do better: it lacks that history, or its files are damaged."
   [{:keys [status] :as answer}]
-  (cond (#{410 500} status)
-        (requests/sentence answer)
-
-        (and (= 400 status) (re-find #"^(Keys that start with _ are|This path is) reserved" (http/text answer)))
-        "This server is too old for --at. Upgrade it, or use --from BACKUP."))
+  (when (#{410 500} status)
+    (requests/sentence answer)))
 
 (defn- ask
   "The first answer without a [[local-problem]]. Servers that have one are removed from the atom `servers`."
   [{:keys [current] :as context} servers target]
   (let [{:keys [server] :as answer} (requests/ask (assoc context :servers @servers) "GET" target
-                                                  {:also #{400 403 410 500}})]
+                                                  {:also #{403 410 500}})]
     (if-let [problem (local-problem answer)]
       (let [line (str (when (next (:servers context)) (str server ": ")) problem)]
         (when (empty? (swap! servers #(filterv (complement #{server}) %)))

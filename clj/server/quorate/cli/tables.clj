@@ -93,9 +93,9 @@
   (if us (text/fmt "%.1f ms" (/ (double us) 1000.0)) "-"))
 
 (defn- sync-us
-  "The time of recent log syncs, or the age of the pending one if that is longer. Older releases have only a mean."
-  [{:keys [recent-us pending-us mean-us]}]
-  (if recent-us (max (long recent-us) (long pending-us)) mean-us))
+  "The time of recent log syncs, or the age of the pending one if that is longer."
+  [{:keys [recent-us pending-us]}]
+  (when recent-us (max (long recent-us) (long pending-us))))
 
 (defn- row
   "`last-entry` is that of the leader's log, or nil; `known` are the members as the server that was asked has them."

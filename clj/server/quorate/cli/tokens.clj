@@ -31,9 +31,7 @@
                               (into (map #(if (% token) "yes" "no")) flags)
                               (into (map #(cell token %)) lists)))))))
 
-(defn- in-words
-  "Servers before 0.5.0 describe no tokens."
-  [{:keys [name admin? allows warnings]}]
+(defn- in-words [{:keys [name admin? allows warnings]}]
   (when-let [lines (and (not admin?) (seq (concat allows (map #(str "Warning: " %) warnings))))]
     (into ["" (safe-line (str name ":"))] (map #(str "  " (safe-line %))) lines)))
 
@@ -43,7 +41,6 @@
 (defn create
   "Prints the new token, which cannot be retrieved later."
   [{:keys [options json?] :as context} [token-name]]
-  ;; Servers reject fields that they do not know, even empty ones.
   (let [content (into {"name" token-name, "admin" false}
                       (for [{:keys [option field]} (concat grants/flags grants/lists) :when (options option)]
                         [field (options option)]))

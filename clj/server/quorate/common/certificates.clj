@@ -24,11 +24,9 @@
   [^PrivateKey secret ^Certificate certificate]
   (let [kind      (.getAlgorithm secret)
         signature #(Signature/getInstance (get {"RSA" "SHA256withRSA", "EC" "SHA256withECDSA"} kind kind))
-        ;; JDK 17 verifies no EdDSA signature of nothing.
-        text      (byte-array 1)
-        signed    (.sign (doto ^Signature (signature) (.initSign secret) (.update text)))]
+        signed    (.sign (doto ^Signature (signature) (.initSign secret)))]
     (try
-      (.verify (doto ^Signature (signature) (.initVerify (.getPublicKey certificate)) (.update text)) signed)
+      (.verify (doto ^Signature (signature) (.initVerify (.getPublicKey certificate))) signed)
       ;; Keys of different sizes.
       (catch java.security.SignatureException _ false))))
 

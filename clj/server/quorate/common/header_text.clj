@@ -17,11 +17,9 @@
     (if (and (latin-1? value) (not (str/includes? text "\uFFFD"))) text value)))
 
 (defn encode
-  "The header value for `text`: Latin-1 if possible, since servers before 0.5.0 read nothing else, otherwise UTF-8."
+  "The header value with the UTF-8 bytes of `text`."
   [^String text]
-  (if (latin-1? text)
-    text
-    (String. (.getBytes text StandardCharsets/UTF_8) StandardCharsets/ISO_8859_1)))
+  (String. (.getBytes text StandardCharsets/UTF_8) StandardCharsets/ISO_8859_1))
 
 (defn escape-url
   "Percent-encodes the characters that the path and query of a URL cannot contain (RFC 3986). Existing escapes stay."

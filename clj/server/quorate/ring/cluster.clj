@@ -62,7 +62,7 @@
                            "; stop it, or start this one with another NAME.") {:error :ring/config})))))
 
 (defn- layout-hash
-  "A number that servers with the same partitions have in common, in every release; nil without partitions."
+  "A number that servers with the same partitions have in common; nil without partitions."
   [{{:keys [replicas raw-split-at]} :layout}]
   (when replicas
     (.hashCode (str replicas " " (split-keys/text (sort (filter string? raw-split-at)))))))
@@ -149,17 +149,10 @@
     (:storage status) (assoc :storage (:engine (:storage status)))
     layout            (assoc :layout (layout-hash config))))
 
-(defn- places
-  "The URLs at which to query a member. They are guessed only for releases that do not advertise one."
-  [{:keys [peers scheme]} {:keys [name address reachable status url]}]
-  (->> (if status
-         [url]
-         [(some #(when (= name (:name %)) (:url %)) peers)
-          ;; Embedded members are often named after their Raft address.
-          (when (not= (address/port-of name) (address/port-of address)) (address/url-of-name scheme name))
-          (when reachable (address/url-of-raft scheme address))])
-       (keep address/base-url)
-       distinct))
+(defn- url-of
+  "The URL at which to query a member: the one that it advertises or, if it has not answered, its entry in CLUSTER."
+  [{:keys [peers]} {:keys [name status url]}]
+  (address/base-url (if status url (some #(when (= name (:name %)) (:url %)) peers))))
 
 (defn- with-problems
   "`status`, whose `:problem` also names its stalls and a suspended JVM. The engine answers for the latter."
@@ -175,29 +168,31 @@
 
 (defn- entry
   "A server's entry in `/_cluster`: its HTTP report, which includes disk space, or else what it reported over Raft."
-  [reports {server :name, :keys [urls reachable status]}]
-  (if-let [{:keys [url raft-port version status]} (first (filter #(= server (:name %)) (map reports urls)))]
-    {:name server, :url (when (re-find #"^https?://" (str url)) url), :raft-port raft-port, :reachable true
-     :version version, :status (with-problems status)}
-    (cond status    {:name server, :url (first urls), :reachable true, :version (:version status)
-                     :status (with-problems (public status))}
-          reachable {:name server, :url nil, :reachable true}
-          :else     {:name server, :url (first urls), :reachable false})))
+  [reports {server :name, :keys [url reachable status]}]
+  (let [report (reports url)]
+    (cond (= server (:name report))
+          {:name server, :url (when (re-find #"^https?://" (str (:url report))) (:url report))
+           :raft-port (:raft-port report), :reachable true, :version (:version report)
+           :status (with-problems (:status report))}
+
+          status {:name server, :url url, :reachable true, :version (:version status)
+                  :status (with-problems (public status))}
+          :else  {:name server, :url url, :reachable (boolean reachable)})))
 
 (defn- strangers
-  "The peers that are not members, `{:name :urls}` each, with the name that they report. Those that do not answer were
+  "The peers that are not members, `{:name :url}` each, with the name that they report. Those that do not answer were
   taken out, unless this server has yet to join them."
   [{:keys [peers]} reports known joined?]
   (for [{:keys [name url]} peers
         :let  [server (:name (reports url) name)]
         :when (and (not (contains? known server)) (or (reports url) (not joined?)))]
-    {:name server, :urls [url]}))
+    {:name server, :url url}))
 
 (defn- foreign
   "The servers of other clusters, `{:name :url :cluster-id}` each, by their `reports` and by this node's status."
   [config {:keys [cluster-id foreign-peers]} reports]
   (->> (concat (for [peer foreign-peers]
-                 {:name (:name peer), :url (first (places config peer)), :cluster-id (:cluster-id peer)})
+                 {:name (:name peer), :url (url-of config peer), :cluster-id (:cluster-id peer)})
                (for [[url {:keys [name status]}] reports
                      :when (and cluster-id (:cluster-id status) (not= cluster-id (:cluster-id status)))]
                  {:name name, :url url, :cluster-id (:cluster-id status)}))
@@ -230,7 +225,7 @@
             :leader  (:leader status)
             :version spi/version
             :foreign strays
-            :members (into [(entry {::own own} {:name (:name own), :urls [::own]})] (map #(entry reports %)) all)}
+            :members (into [(entry {::own own} {:name (:name own), :url ::own})] (map #(entry reports %)) all)}
            (when (:operations-only? config) {:operations-only? true})
            (select-keys config [:join-flags])
            (when (seq backups) {:last-backup-ms (apply max backups)})
@@ -249,10 +244,10 @@
              others (for [{:keys [name] :as member} (:members status)
                           :when (not= name (:name status))
                           :let  [member (merge member (heard name))]]
-                      [name (assoc member :urls (places config member))])
+                      [name (assoc member :url (url-of config member))])
              others (vals (into {} others)) ; a server that is being replaced is listed twice
              ;; Without HTTPS this server has no CA to check a member's certificate against.
              usable (if (= "https" (:scheme config)) any? #(re-find #"^http:" %))
-             asked  (ask-all listed (filter usable (mapcat :urls others)))]
+             asked  (ask-all listed (filter usable (keep :url others)))]
          (then (CompletableFuture/allOf (into-array CompletableFuture (vals asked)))
                (fn [_] (overview config status others (update-vals asked deref)))))))))

@@ -52,8 +52,8 @@
    431 ["The headers exceed HTTP_HEADER_BYTES"]
    500 ["A bug, or data that cannot be decoded"]
    501 ["A Transfer-Encoding other than chunked, or a method in lower case"]
-   503 [(str "No quorum within COMMAND_TIMEOUT_MS, overload, a full queue or log, a feature that awaits an upgrade, or "
-             "a server that starts or stops. A write may still take effect")
+   503 [(str "No quorum within COMMAND_TIMEOUT_MS, overload, a full queue or log, or a server that starts or stops. "
+             "A write may still take effect")
         "Retry-After"]
    505 ["A protocol other than HTTP/1"]
    507 ["The write adds data, and the disks or the quota are full. Nothing was written"]})

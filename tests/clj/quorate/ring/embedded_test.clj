@@ -46,11 +46,12 @@
         (qt/kill! cluster "c")
         (is (shows? {"b" ["-" :up], "c" ["-" "no answer"]}) (rows (:url a)))))))
 
-(deftest only-http-urls-are-shown-and-older-members-count-as-reachable
-  (let [status  {:name "a", :members [{:name "a"} {:name "b"} {:name "old"}]}
-        reports [{:name "b", :reachable true, :url "javascript:1", :status {}} {:name "old", :reachable true}]]
-    (is (= [[nil true] [nil true]]
-           (map (juxt :url :reachable) (rest (:members @(cluster/members nil {} status (done reports)))))))))
+(deftest only-advertised-or-listed-http-urls-are-shown
+  (let [status  {:name "a", :members [{:name "a"} {:name "b"} {:name "localhost:1", :address "127.0.0.1:10001"}]}
+        reports [{:name "b", :reachable true, :url "javascript:1", :status {}} {:name "localhost:1", :reachable false}]]
+    (is (= [[nil true] [nil false]]
+           (map (juxt :url :reachable)
+                (rest (:members @(cluster/members nil {:scheme "http"} status (done reports)))))))))
 
 (deftest a-reducers-node-has-the-operational-routes
   (clusters/with-directory

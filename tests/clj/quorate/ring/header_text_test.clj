@@ -85,13 +85,13 @@
          (cli/output url "put" "k" "v" "--token-file" file)
          (is (= 1 (:operations (stub/run-load "k v\n" url "--timeout" "60" "--token-file" file)))))))))
 
-(deftest the-cli-sends-a-latin-1-token-as-earlier-servers-expect
+(deftest the-cli-sends-a-token-in-utf-8
   (clusters/with-directory
    (fn [directory]
      (let [received (promise)]
        (stub/with-server #(do (deliver received (:authorization %)) {:status 201})
          #(cli/output % "put" "k" "v" "--token-file" (doto (str directory "/token") (spit spanish))))
-       (is (= (str "Bearer " spanish) (deref received 0 nil)))))))
+       (is (= (str "Bearer " (utf-8 spanish)) (deref received 0 nil)))))))
 
 ;; Without a locale, the JVM reads each non-ASCII byte of a variable as U+FFFD, so anyone could guess the result.
 (deftest a-token-that-could-not-be-decoded-admits-nobody

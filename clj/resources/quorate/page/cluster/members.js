@@ -53,10 +53,10 @@ function role(cluster, { name, reachable, status, url }) {
     cluster.draining?.includes(name) && badge('draining', 'warn'));
 }
 
-/** Recent syncs, or the pending one if it is slower. Older releases have only a mean. @param {Member} member */
+/** Recent syncs, or the pending one if it is slower. @param {Member} member */
 function logSync({ status }) {
-  const { recent_us: recent, pending_us: pending = 0, mean_us: mean } = status?.fsync ?? {};
-  return micros(recent === undefined ? mean : Math.max(recent, pending));
+  const { recent_us: recent, pending_us: pending = 0 } = status?.fsync ?? {};
+  return micros(recent === undefined ? undefined : Math.max(recent, pending));
 }
 
 /** @param {Member} member */

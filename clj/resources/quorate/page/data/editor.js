@@ -11,17 +11,11 @@ import { editable, encodings } from '../values/encodings.js';
 import { isJson, pretty } from '../values/pretty.js';
 import { write } from './store.js';
 
-/** Whether this revision is known to have no expiry. @param {Entry} entry */
-const isPermanent = ({ revision, expiry }) =>
-  expiry?.revision === revision && expiry.ttl_ms === undefined && !expiry.expires_at && !expiry.ephemeral;
-
 /** @param {Entry | undefined} original */
 function expiryFields(original) {
-  // A cluster rejects keep_ttl until all of its members run 0.4.0.
-  const canKeep = original && !isPermanent(original);
   /** @type {[string, string][]} */
   const choices = [['keep', 'Keep as it is'], ['never', 'Never'], ['ttl', 'After a TTL']];
-  const mode = select('expiry', choices.slice(canKeep ? 0 : 1));
+  const mode = select('expiry', choices.slice(original ? 0 : 1));
   const seconds = input('ttl', { type: 'number', min: 1, required: true, disabled: true });
   mode.onchange = () => { seconds.disabled = mode.value !== 'ttl'; };
   return {

@@ -16,7 +16,7 @@
 
 (defn locate
   "`answer` with links to `reference`, which is relative to the request's URL and may start with one `../`.
-  `Location` has to remain an absolute path, because clients of 0.3.0 append it to the server's address."
+  `Location` is an absolute path, so that clients can append it to the server's address."
   [answer {:keys [uri prefix headers]} reference]
   (let [outer  (forwarded-prefix headers)
         prefix (some-> prefix escape-url)

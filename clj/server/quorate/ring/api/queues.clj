@@ -15,7 +15,7 @@
   (then (store/queue store name) #(assoc context :handle %)))
 
 (defn counts
-  "Counts the jobs. It ignores the query, as it did in 0.3.0."
+  "Counts the jobs. It ignores the query."
   [{:keys [handle]} _]
   (handles/read-json handle deref))
 

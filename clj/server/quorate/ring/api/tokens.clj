@@ -148,8 +148,6 @@
   (let [target (or (named grants token-name) (request/refuse 404 "There is no token " token-name "."))
         others (remove #{target} (vals grants))
         admin  (first (filter :admin? (concat others (remove tokens/revision (vals tokens)))))
-        ;; Guarded too, because servers of 0.3.0 do not write the version key.
-        heir   (if (tokens/revision admin) admin (first others))
         ;; The caller's own token is guarded, so an admin remains whatever else changes.
         safe?  (and (tokens/revision caller) (not= token-name (:name caller)))]
     (cond (and (empty? others) (not force?))
@@ -158,9 +156,7 @@
 
           (and (seq others) (:admin? target) (nil? admin))
           (request/refuse 409 "This is the last admin token; create another one first."))
-    {:guards (cond-> [(still-there target)]
-               (not safe?)            (conj unchanged)
-               (and heir (not safe?)) (conj (still-there heir)))
+    {:guards (cond-> [(still-there target)] (not safe?) (conj unchanged))
      :write  [:delete (tokens/stored-key target)]
      :finish (fn []
                (log-queue/later

@@ -1,7 +1,7 @@
 (ns quorate.ring.config.environment
   "Reads the configuration from an environment that the server shares with other programs.
 
-  The variables added since 0.2.0 also have a name with the prefix QUORATE_, which takes precedence and must be valid.
+  Most variables also have a name with the prefix QUORATE_, which takes precedence and must be valid.
   An invalid value under the plain name probably belongs to another program, so it is ignored where that is safe."
   (:require [clojure.string :as str]
             [quorate.common.address :as address]
