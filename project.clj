@@ -5,7 +5,7 @@
 
 ;; What the ring server and the loader need; programs that use the library do not get it.
 (def programs
-  '[[com.fasterxml.jackson.core/jackson-core "2.23.1"] ; reads JSON strictly
+  '[[tools.jackson.core/jackson-core "3.3.1"] ; reads JSON strictly
     [org.webjars.npm/uplot "1.6.30"] ; the console's plots
     ;; quorate.load's connections. java.net.http needs too much CPU for a load generator.
     [org.apache.httpcomponents.core5/httpcore5 "5.5.1"]

@@ -5,12 +5,12 @@
   (:require [clojure.string :as str]
             [quorate.common.text :refer [fmt]]
             [quorate.ring.http.request :as request])
-  (:import (com.fasterxml.jackson.core JsonFactory JsonFactoryBuilder JsonGenerator JsonParser JsonProcessingException
-                                       JsonToken StreamReadConstraints StreamReadFeature)
-           (com.fasterxml.jackson.core.io CharacterEscapes SerializedString)
-           (com.fasterxml.jackson.core.json JsonWriteFeature)
-           (java.io Reader StringWriter)
-           (java.nio.charset StandardCharsets)))
+  (:import (java.io Reader StringWriter)
+           (java.nio.charset StandardCharsets)
+           (tools.jackson.core JacksonException JsonGenerator JsonParser JsonToken ObjectReadContext ObjectWriteContext
+                               StreamReadConstraints StreamReadFeature)
+           (tools.jackson.core.io CharacterEscapes SerializedString)
+           (tools.jackson.core.json JsonFactory JsonFactoryBuilder JsonWriteFeature)))
 
 (set! *warn-on-reflection* true)
 
@@ -25,10 +25,7 @@
             (SerializedString. (fmt "\\u%04x" code))))))))
 
 (def ^:private ^JsonFactory generators
-  (let [builder (JsonFactoryBuilder.)]
-    (.disable builder JsonWriteFeature/WRITE_HEX_UPPER_CASE)
-    (.characterEscapes builder escapes)
-    (JsonFactory. builder)))
+  (-> (JsonFactoryBuilder.) (.disable JsonWriteFeature/WRITE_HEX_UPPER_CASE) (.characterEscapes escapes) .build))
 
 (defn- key-text ^String [k]
   (if (keyword? k)
@@ -44,7 +41,7 @@
                        (.writeNumber out (str x)))
         (map? x)     (do (.writeStartObject out)
                          (doseq [[k v] x]
-                           (.writeFieldName out (key-text k))
+                           (.writeName out (key-text k))
                            (generate out v))
                          (.writeEndObject out))
         (coll? x)    (do (.writeStartArray out)
@@ -56,7 +53,7 @@
   "`x` as JSON text. Values without a JSON form are written as strings."
   ^String [x]
   (let [text (StringWriter.)]
-    (with-open [out (.createGenerator generators text)]
+    (with-open [out (.createGenerator generators (ObjectWriteContext/empty) text)]
       (generate out x))
     (str text)))
 
@@ -95,16 +92,16 @@
 (defn parser
   "A parser for a document that is too large to [[read]] at once."
   ^JsonParser [^Reader from]
-  (.createParser ^JsonFactory @parsers from))
+  (.createParser ^JsonFactory @parsers (ObjectReadContext/empty) from))
 
 (defn value
   "The value that begins with the parser's present token. `(number n)` converts each number."
   ([in] (value in integral))
   ([^JsonParser in number]
    (condp identical? (.currentToken in)
-     JsonToken/VALUE_STRING (whole-characters (.getText in))
+     JsonToken/VALUE_STRING (whole-characters (.getString in))
      JsonToken/START_OBJECT (loop [found {}]
-                              (if-let [k (.nextFieldName in)]
+                              (if-let [k (.nextName in)]
                                 (do (.nextToken in)
                                     (recur (assoc found k (value in number))))
                                 found))
@@ -120,12 +117,12 @@
 
 (defn cut-short?
   "Whether a parser failed only because its input ended. Jackson has an exception class for just some of these cases."
-  [^JsonProcessingException e]
+  [^JacksonException e]
   (str/starts-with? (.getOriginalMessage e) "Unexpected end-of-input"))
 
 (defn reason
   "Jackson's words without what it adds for its own programmers."
-  [^JsonProcessingException e]
+  [^JacksonException e]
   (str (str/replace (.getOriginalMessage e)
                     #"(?s) \((start marker|for \w+ starting|not recognized|\d+, from).*|: enable `.*" "")
        (when-let [at (.getLocation e)]
@@ -137,13 +134,13 @@
   ([text] (read text integral))
   ([^String text number]
    (try
-     (with-open [in (.createParser ^JsonFactory @parsers text)]
+     (with-open [in (.createParser ^JsonFactory @parsers (ObjectReadContext/empty) text)]
        (.nextToken in)
        (let [found (value in number)]
          (when (.nextToken in)
            (request/refuse 400 "Unexpected content after " (shown found) "; send one value."))
          found))
-     (catch JsonProcessingException e
+     (catch JacksonException e
        (request/refuse 400 "Invalid JSON: " (reason e) "."
                        (when (cut-short? e) " It may be truncated; check the program that wrote it."))))))
 

@@ -8,10 +8,11 @@
             [quorate.tools.entries :as entries]
             [quorate.tools.keys :as keys])
   (:import (clojure.lang ExceptionInfo)
-           (com.fasterxml.jackson.core JsonParser JsonProcessingException JsonToken)
            (java.io InputStream InputStreamReader StringReader)
            (java.nio.charset CharacterCodingException StandardCharsets)
-           (java.util Base64)))
+           (java.util Base64)
+           (tools.jackson.core JacksonException JsonParser JsonToken)
+           (tools.jackson.core.exc JacksonIOException)))
 
 (set! *warn-on-reflection* true)
 
@@ -27,7 +28,7 @@
                  "dump, in its original structure")})
 
 (defn- by-fields [^JsonParser in array?]
-  (when-let [field (.nextFieldName in)]
+  (when-let [field (.nextName in)]
     (case field
       ("header" "kvs")                   (when-not array? {:format "etcd"})
       "flags"                            (if array? {:format "consul"} (extracted "consul"))
@@ -51,7 +52,7 @@
                                  JsonToken/END_ARRAY    (when-not (.nextToken in) {:format "consul", :empty? true})
                                  nil)
         nil))
-    (catch JsonProcessingException e
+    (catch JacksonException e
       (when (json/cut-short? e)
         {:undecided? true}))))
 
@@ -163,13 +164,13 @@
     (when-not (identical? JsonToken/START_OBJECT (.currentToken in))
       (foreign nil))
     (loop [findings findings]
-      (if-let [field (.nextFieldName in)]
+      (if-let [field (.nextName in)]
         (do (.nextToken in)
             (recur (case field
                      "header" (do (.skipChildren in) findings)
                      "kvs"    (read-items findings in etcd-item options f)
                      "more"   (assoc findings :limited? (identical? JsonToken/VALUE_TRUE (.currentToken in)))
-                     "count"  (assoc findings :total (unchecked-long (or (parse-double (.getText in))
+                     "count"  (assoc findings :total (unchecked-long (or (parse-double (.getString in))
                                                                          (foreign ": its count is no number"))))
                      (foreign (str ": it has the field " (json/shown field))))))
         findings))))
@@ -202,9 +203,11 @@
   (try
     (with-open [in (json/parser (InputStreamReader. stream (.newDecoder StandardCharsets/UTF_8)))]
       (read-document format in options f))
-    (catch CharacterCodingException _
-      (invalid "is not UTF-8; save it in that encoding, or take it again"))
-    (catch JsonProcessingException e
+    (catch JacksonIOException e
+      (if (instance? CharacterCodingException (ex-cause e))
+        (invalid "is not UTF-8; save it in that encoding, or take it again")
+        (throw (ex-cause e))))
+    (catch JacksonException e
       (if (json/cut-short? e)
         (invalid "is truncated; take it again")
         (invalid "is invalid JSON: " (json/reason e))))))

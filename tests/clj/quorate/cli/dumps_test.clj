@@ -18,7 +18,7 @@
             [quorate.tools.formats :as formats]
             [quorate.tools.input :as input])
   (:import (clojure.lang ExceptionInfo)
-           (java.io ByteArrayInputStream)
+           (java.io ByteArrayInputStream IOException)
            (java.util Base64)))
 
 (set! *warn-on-reflection* true)
@@ -92,6 +92,11 @@
 (deftest a-truncated-dump-is-refused
   (doseq [[text format] (map vector samples ["etcd" "consul"])]
     (is (= [] (remove #(string? (parsed (subs text 0 %) :format format)) (range (count text)))))))
+
+(deftest a-failure-to-read-is-not-blamed-on-the-json
+  (let [read! #(dumps/read! "consul" % nil identity)]
+    (is (thrown-with-msg? ExceptionInfo #"is not UTF-8" (read! (ByteArrayInputStream. (byte-array [91 34 -1 34 93])))))
+    (is (thrown-with-msg? IOException #"^gone$" (read! (chunks/stream #(throw (IOException. "gone"))))))))
 
 (defspec a-damaged-dump-is-read-or-refused-with-a-message {:num-tests 500, :seed 2}
   (prop/for-all [text  (gen/elements samples)
