@@ -4,10 +4,10 @@
             [clojure.test.check.clojure-test :refer [defspec]]
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
+            [quorate.common.input :as input]
             [quorate.ring.json :as json]
             [quorate.tools.entries :as entries]
             [quorate.tools.formats :as formats]
-            [quorate.tools.input :as input]
             [quorate.tools.separator :as separator])
   (:import (java.io ByteArrayInputStream)))
 

@@ -5,9 +5,9 @@
             [clojure.test :refer [deftest is]]
             [quorate.cli.support :as cli]
             [quorate.clusters :refer [eventually]]
+            [quorate.common.input :as input]
             [quorate.ring.api :as api]
             [quorate.tools.formats :as formats]
-            [quorate.tools.input :as input]
             [quorate.tools.line-reader :as line-reader]
             [quorate.tools.sample :as sample]
             [quorate.tools.separator :as separator])

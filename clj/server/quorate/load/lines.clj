@@ -4,11 +4,11 @@
 
   Lines are read on demand, so the process that writes them is slowed down to the speed of the servers. The bytes of
   operations in flight are limited. A line waits for earlier lines with the same key."
-  (:require [quorate.load.operation :as operation :refer [->Operation]]
+  (:require [quorate.common.input :as input]
+            [quorate.load.operation :as operation :refer [->Operation]]
             [quorate.ring.formats.times :as times]
             [quorate.tools.entries :as entries]
             [quorate.tools.formats :as formats]
-            [quorate.tools.input :as input]
             [quorate.tools.line-reader :as line-reader]
             [quorate.tools.separator :as separator])
   (:import (java.util.concurrent ConcurrentHashMap CountDownLatch Semaphore)

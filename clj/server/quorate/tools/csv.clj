@@ -1,11 +1,11 @@
 (ns quorate.tools.csv
   "Records from CSV (RFC 4180) with a header row."
   (:require [clojure.string :as str]
+            [quorate.common.input :as input]
             [quorate.common.text :refer [lower]]
             [quorate.ring.formats.times :as times]
             [quorate.ring.json :as json]
-            [quorate.tools.entries :as entries :refer [reject]]
-            [quorate.tools.input :as input])
+            [quorate.tools.entries :as entries :refer [reject]])
   (:import (java.io InputStream Reader UncheckedIOException)
            (java.nio.charset StandardCharsets)
            (org.apache.commons.csv CSVException CSVFormat CSVRecord)))

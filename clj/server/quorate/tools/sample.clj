@@ -1,7 +1,7 @@
 (ns quorate.tools.sample
   "Reads the beginning of the input until its format is known, so that the result does not depend on how a pipe happens
   to divide it."
-  (:require [quorate.tools.chunks :as chunks])
+  (:require [quorate.common.chunks :as chunks])
   (:import (java.io ByteArrayInputStream ByteArrayOutputStream IOException InputStream SequenceInputStream)
            (java.nio.charset StandardCharsets)))
 

@@ -8,15 +8,15 @@
             [clojure.test.check.properties :as prop]
             [quorate.cli.support :refer [failure objects output run]]
             [quorate.clusters :as clusters]
+            [quorate.common.chunks :as chunks]
+            [quorate.common.input :as input]
             [quorate.ring.api :as api]
             [quorate.ring.json :as json]
             [quorate.test :as qt]
             [quorate.tools.answers :as answers]
-            [quorate.tools.chunks :as chunks]
             [quorate.tools.dumps :as dumps]
             [quorate.tools.entries :as entries]
-            [quorate.tools.formats :as formats]
-            [quorate.tools.input :as input])
+            [quorate.tools.formats :as formats])
   (:import (clojure.lang ExceptionInfo)
            (java.io ByteArrayInputStream IOException)
            (java.util Base64)))

@@ -1,4 +1,4 @@
-(ns quorate.tools.chunks
+(ns quorate.common.chunks
   "Reads input in the pieces in which it arrives, and notices when a pipe pauses."
   (:import (java.io ByteArrayInputStream InputStream)
            (java.util Arrays)

@@ -1,6 +1,6 @@
-(ns quorate.tools.input
+(ns quorate.common.input
   "Converts input to UTF-8. Editors and spreadsheets may save files with a byte-order mark, or in UTF-16."
-  (:require [quorate.tools.chunks :as chunks])
+  (:require [quorate.common.chunks :as chunks])
   (:import (java.io IOException InputStream PushbackInputStream)
            (java.nio ByteBuffer CharBuffer)
            (java.nio.charset Charset StandardCharsets)
