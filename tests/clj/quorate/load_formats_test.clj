@@ -17,7 +17,7 @@
   "The entries and problems; or, for plain lines, the notice or else the text."
   [^String text & {:keys [^String charset] :or {charset "UTF-8"} :as options}]
   (let [{:keys [lines notice next-record]}
-        (formats/open @(input/text (ByteArrayInputStream. (.getBytes text charset))) options)]
+        (formats/open (input/utf-8 (ByteArrayInputStream. (.getBytes text charset))) options)]
     (if lines
       (or notice (slurp lines))
       (vec (for [{:keys [number entry problem]} (take-while some? (repeatedly 1000 next-record))]
@@ -38,8 +38,7 @@
   (prop/for-all [rows      (gen/vector (gen/tuple (gen/fmap #(str "k" % "k") (texts pieces)) (texts pieces)) 1 6)
                  delimiter (gen/elements [nil nil "," ";" "\t" "|"])
                  line-end  (gen/elements ["\n" "\r\n" "\n\n"])
-                 mark      (gen/elements ["" "\ufeff"])
-                 charset   (gen/elements ["UTF-8" "UTF-16LE" "UTF-16BE"])]
+                 [mark charset] (gen/elements [["" "UTF-8"] ["\ufeff" "UTF-8"] ["\ufeff" "UTF-16LE"] ["" "UTF-16"]])]
     (let [entries (map #(zipmap ["key" "value"] %) rows)
           lines   (if delimiter (map #(csv-row delimiter %) (cons ["key" "value"] rows)) (map json/write entries))]
       (= entries (parsed (str mark (str/join line-end lines)) :charset charset)))))

@@ -97,7 +97,7 @@
         found   [[["/k%C3%BC" "v\u20ac" 1] ["/b" "\ud834\udd1e" 2]] []]
         saved   (fn [mark ^String charset] (java.io.ByteArrayInputStream. (.getBytes (str mark text) charset)))
         chance  (Random. 7)]
-    (doseq [mark ["" "\ufeff"], charset ["UTF-8" "UTF-16LE" "UTF-16BE"]]
+    (doseq [[mark charset] [["" "UTF-8"] ["\ufeff" "UTF-8"] ["\ufeff" "UTF-16LE"] ["\ufeff" "UTF-16BE"]]]
       (is (= found (read-all (saved mark charset))) (str (count mark) " " charset))
       (is (= found (read-all (in-pieces (saved mark charset) chance)))))
     (is (= [[["/%EF%BBk" "v" 1]] []]

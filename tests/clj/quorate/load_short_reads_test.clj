@@ -9,7 +9,6 @@
             [quorate.ring.api :as api]
             [quorate.tools.formats :as formats]
             [quorate.tools.line-reader :as line-reader]
-            [quorate.tools.sample :as sample]
             [quorate.tools.separator :as separator])
   (:import (java.io ByteArrayInputStream IOException InputStream SequenceInputStream)
            (java.nio.channels Channels Pipe)
@@ -21,7 +20,7 @@
 (defn- open
   "The `:notice`, and a function that returns the `:next` entry, problem or plain line."
   [stream options]
-  (let [{:keys [lines notice next-record]} (formats/open @(input/text stream) options)
+  (let [{:keys [lines notice next-record]} (formats/open (input/utf-8 stream) options)
         reader                             (some-> lines (line-reader/open 100000))]
     {:notice notice
      :next   (if reader
@@ -41,12 +40,12 @@
          (catch IOException e (swap! found conj (ex-message e))))
     @found))
 
-(def ^:private encodings (for [charset ["UTF-8" "UTF-16LE" "UTF-16BE"], mark ["" "\ufeff"]] [charset mark]))
+(def ^:private encodings [["UTF-8" ""] ["UTF-8" "\ufeff"] ["UTF-16LE" "\ufeff"] ["UTF-16BE" "\ufeff"]])
 
 (defn- outcomes
   "The distinct results for `text` in every encoding: unsplit, split at each byte, and split at all of them."
   [text options]
-  (with-redefs [sample/patience-ms 600000]
+  (with-redefs [formats/patience-ms 600000]
     (vec (distinct (for [[^String charset mark] encodings
                          :let [octets    (.getBytes (str mark text) charset)
                                positions (range 1 (alength octets))]
@@ -71,7 +70,7 @@
         (pr-str s eol))))
 
 (deftest a-separator-may-straddle-the-end-of-any-buffer
-  (doseq [s ["~|~" "\u2192"], ^String charset ["UTF-8" "UTF-16LE"], end [8192 16384 32768 65536], before (range 30)
+  (doseq [s ["~|~" "\u2192"], ^String charset ["UTF-8" "UTF-16"], end [8192 16384 32768 65536], before (range 30)
           :let [filler (.repeat "x" (- (long end) (long before) 10))
                 text   (str "key" s "value\na" s filler "\nb" s "hello\n")]]
     (is (true? (= [[2 ["a" filler]] [3 ["b" "hello"]]] (read-all (.getBytes text charset) [] (separated-by s))))
@@ -102,13 +101,16 @@
     (is (re-find pattern (str outcome)))
     (is (nil? others) text)))
 
-(deftest malformed-utf-16-is-reported-after-the-rows-before-it
+(deftest malformed-utf-16-is-refused
   (doseq [tail [[0x41] [0x34 0xD8] [0x34 0xD8 0x41 0] [0x1E 0xDD 0x41 0]]
-          :let [octets (byte-array (concat (.getBytes "key,value\na,1\nb," "UTF-16LE") (map unchecked-byte tail)))]
-          cut  (range (alength octets))
-          :let [[row problem] (read-all octets [cut] {})]]
-    (is (= [2 ["a" "1"]] row))
-    (is (re-find #"UTF-16LE, but has an invalid" problem))))
+          :let [octets (byte-array (concat (.getBytes "\ufeffkey,value\na,1\nb," "UTF-16LE") (map unchecked-byte tail)))]
+          cut  (range (alength octets))]
+    (is (re-find #"UTF-16LE, but has an invalid" (peek (read-all octets [cut] {}))))))
+
+(deftest utf-16-without-a-mark-is-refused-in-every-format
+  (doseq [^String charset ["UTF-16LE" "UTF-16BE"], options [{} {:format "lines"} {:format "csv"}]]
+    (is (= ["the text looks like UTF-16 without a byte-order mark; save it as UTF-8"]
+           (read-all (.getBytes "key,value\na,1\n" charset) [] options)))))
 
 (defn- with-pipe
   "Calls `(f stream write!)`. The stream stays open until `(write! nil)`."
@@ -131,17 +133,8 @@
       (fn [stream write!]
         (let [opened (delay (open stream options))
               next!  (fn [text] (write! text) (soon #(let [item ((:next @opened))] (cond-> item (vector? item) peek))))]
-          (is (= expected (next! (str header row))) charset)
+          (is (= expected (next! (str "\ufeff" header row))) charset)
           (is (= expected (next! row)) charset))))))
-
-(deftest a-header-that-follows-a-long-pause-stops-the-plain-lines
-  (with-pipe "UTF-8"
-    (fn [stream write!]
-      (write! "My export\n")
-      (let [{:keys [next]} (soon #(open stream {}))]
-        (is (= "My export" (soon next)))
-        (write! "key,value\na,Ada Lovelace\n")
-        (is (re-find #"^line 1 .*--skip 1.*were loaded" (soon next)))))))
 
 (deftest plain-lines-go-on-beyond-the-sample-after-a-long-pause
   (with-pipe "UTF-8"

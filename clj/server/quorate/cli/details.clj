@@ -12,7 +12,7 @@
     --strict             check all input first; write nothing and exit with 1 if a key would be skipped, a dump is
                          incomplete, there are no keys, or the last line has no line end
     --dry-run            print the parsed entries instead
-    --format FORMAT      by default it is detected, as are UTF-8 and UTF-16
+    --format FORMAT      by default it is detected. Text is UTF-8, or UTF-16 with a byte-order mark
     --keys text|edn      the keyspace of entries that name none; by default raw
     --skip LINES         ignore the first lines
     --separator TEXT     for CSV; commas, semicolons, tabs and | are detected

@@ -18,7 +18,7 @@
             [quorate.tools.keys :as keys]
             [quorate.tools.separator :as separator]
             [quorate.tools.servers :as servers])
-  (:import (java.io ByteArrayOutputStream FileInputStream FileOutputStream InputStream RandomAccessFile)
+  (:import (java.io ByteArrayOutputStream FileInputStream FileOutputStream InputStream)
            (java.nio.file Files)
            (java.nio.file.attribute FileAttribute)))
 
@@ -55,7 +55,7 @@
   (with-open [stream (open file)]
     (let [[counted bytes-read] (input/counting (cond-> stream on-pause (chunks/on-pause linger-ms on-pause)))
           total                (when file (.length (io/file file)))]
-      (f (assoc (formats/open @(input/text counted) options)
+      (f (assoc (formats/open (input/utf-8 counted) options)
                 :progress (fn [n] {:done (bytes-read), :total total, :keys n}))))))
 
 (defn- each-record!
@@ -87,13 +87,10 @@
          (f (str file))
          (finally (.delete file)))))
 
-(defn- ends-with-line-end?
-  "Whether the text in `file`, which has at least two bytes, does. In UTF-16LE, a zero follows it."
-  [^String file]
-  (with-open [in (RandomAccessFile. file "r")]
-    (.seek in (- (.length in) 2))
-    (let [before (.read in), end (.read in)]
-      (contains? #{\newline \return} (char (if (zero? end) before end))))))
+(defn- ends-with-line-end? [file]
+  (with-open [in (open file)]
+    (let [text (input/utf-8 in)]
+      (contains? #{10 13} (some-> (last (take-while some? (repeatedly #(chunks/read-some text)))) last long)))))
 
 (defn- check-strictly!
   "Ends the command unless all of `file` can be imported, and it shows no sign of being cut."

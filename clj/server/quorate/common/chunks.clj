@@ -44,6 +44,12 @@
   (try (.get task)
        (catch ExecutionException e (throw (ex-cause e)))))
 
+(defn resumed
+  "The stream `from`, beginning with the bytes of its `pending` read."
+  ^InputStream [pending from]
+  (let [pending (atom pending)]
+    (stream #(if-let [task (first (reset-vals! pending nil))] (result task) (read-some from)))))
+
 (defn deadline
   "The time `ms` from now, for [[done-by?]]."
   [ms]

@@ -1,9 +1,10 @@
 (ns quorate.common.files
   "Files that users name and edit. A JVM without a locale decodes non-ASCII names wrongly and would open another file,
   or an empty directory."
-  (:require [clojure.string :as str])
+  (:require [clojure.string :as str]
+            [quorate.common.input :as input])
   (:import (java.io File FileInputStream IOException)
-           (java.nio.charset Charset)))
+           (java.nio.charset Charset StandardCharsets)))
 
 (set! *warn-on-reflection* true)
 
@@ -45,12 +46,11 @@
 (def ^:private text-bytes-max (* 4 1024 1024))
 
 (defn text
-  "The contents of a small file in UTF-8, or in UTF-16 with a byte order mark. Throws an IOException that names it."
+  "The contents of a small file, as `input/utf-8` reads them. Throws an IOException that names it."
   [file]
   (with-open [in (FileInputStream. (str file))]
-    (let [content (.readNBytes in (int text-bytes-max))
-          utf-16? (contains? #{[-1 -2] [-2 -1]} (mapv long (take 2 content)))]
-      (when-not (neg? (.read in))
+    (let [content (try (.readNBytes (input/utf-8 in) (inc (int text-bytes-max)))
+                       (catch IOException e (throw (IOException. (str file " (" (ex-message e) ")") e))))]
+      (when (< (long text-bytes-max) (alength ^bytes content))
         (throw (IOException. (str file " (larger than 4 MiB)"))))
-      (-> (String. content (Charset/forName (if utf-16? "UTF-16" "UTF-8")))
-          (str/replace #"^\uFEFF+" "")))))
+      (String. ^bytes content StandardCharsets/UTF_8))))

@@ -125,7 +125,7 @@
 (defn- parser
   "Detects the format. Returns a function that reads the next item, and one that makes its operation."
   [state stream {:keys [skip] :as options}]
-  (let [{:keys [lines notice next-record]} (formats/open @(input/text stream) options)]
+  (let [{:keys [lines notice next-record]} (formats/open (input/utf-8 stream) options)]
     (some-> notice ((:notice (:reports state))))
     (if lines
       (let [reader  (line-reader/open lines line-bytes-max)

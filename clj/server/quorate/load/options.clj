@@ -92,8 +92,8 @@ localhost:3000).
 
 Without --duration and --count it reads lines `key value` from the standard input and writes each. The key ends at the
 first space (or --separator); everything behind it is the value, including quotation marks and further separators. Lines
-with the same key take effect in their order. Lines end with LF or CRLF; empty lines are skipped. UTF-8 and UTF-16 are
-detected.
+with the same key take effect in their order. Lines end with LF or CRLF; empty lines are skipped. Text is UTF-8, or
+UTF-16 with a byte-order mark.
 
 JSON Lines, as written by quorate export, and CSV whose header names a key and a value column are detected too.
 

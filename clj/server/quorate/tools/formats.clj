@@ -2,19 +2,22 @@
   "Detects whether input is JSON Lines, CSV with a header, plain lines, or a dump from etcd or Consul, and refuses input
   that it would misread."
   (:require [clojure.string :as str]
+            [quorate.common.chunks :as chunks]
             [quorate.ring.json :as json]
             [quorate.tools.csv :as csv]
             [quorate.tools.dumps :as dumps]
             [quorate.tools.entries :as entries]
             [quorate.tools.line-reader :as line-reader]
-            [quorate.tools.sample :as sample]
             [quorate.tools.separator :as separator])
-  (:import (java.io InputStream)
+  (:import (java.io ByteArrayInputStream ByteArrayOutputStream InputStream SequenceInputStream)
+           (java.nio.charset StandardCharsets)
            (java.util.regex Pattern)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private ^:const sample-lines 20)
+(def ^:private ^:const sample-bytes 8192)
+(def ^:private patience-ms "How long the first plain lines wait for a header that would make them a title." 500)
 
 (defn- skip-lines! [^InputStream stream n]
   (loop [left (long n)]
@@ -97,6 +100,30 @@
 
                  :else {:format "lines"}))))
 
+(defn- examine
+  "Returns `[(detect text) stream]` for the first lines, and the whole stream. It reads until the result is `:certain?`,
+  so that it does not depend on how a pipe divides the input. But any plain line could be the title of a table, and a
+  slow pipe of them must not be held up: after a short wait, the lines so far decide."
+  [^InputStream stream detect]
+  (let [sample (ByteArrayOutputStream.)
+        whole  #(SequenceInputStream. (ByteArrayInputStream. (.toByteArray sample)) %)]
+    (loop [deadline nil]
+      (let [text     (.toString sample StandardCharsets/UTF_8)
+            full?    (= sample-bytes (.size sample))
+            lines    (subs text 0 (inc (max (.lastIndexOf text "\n") (.lastIndexOf text "\r"))))
+            detected (detect (if full? text lines))]
+        (if (or full? (:certain? detected))
+          [detected (whole stream)]
+          (let [deadline (when (and (:line detected) (= "lines" (:format detected)))
+                           (or deadline (chunks/deadline patience-ms)))
+                pending  (chunks/in-background #(chunks/read-some stream (- sample-bytes (.size sample))))]
+            (if (and deadline (not (chunks/done-by? pending deadline)))
+              [detected (whole (chunks/resumed pending stream))]
+              (if-let [^bytes chunk (chunks/result pending)]
+                (do (.writeBytes sample chunk)
+                    (recur deadline))
+                [(detect text) (whole (InputStream/nullInputStream))]))))))))
+
 (defn- json-records [stream {:keys [skip keyspace]}]
   (let [reader  (line-reader/open stream entries/record-bytes-max)
         counter (atom skip)]
@@ -125,7 +152,7 @@
   `:structured?` to allow dumps and rule out plain lines."
   [stream options]
   (let [options           (update options :skip #(or % 0))
-        [detected stream] (sample/examine (doto stream (skip-lines! (:skip options))) #(detect % options))
+        [detected stream] (examine (doto stream (skip-lines! (:skip options))) #(detect % options))
         opened            (case (:format detected)
                             "lines"           {:lines stream, :notice (:notice detected)}
                             "jsonl"           {:next-record (json-records stream options)}

@@ -3,10 +3,11 @@
   (:require [clojure.string :as str]
             [quorate.common.certificates :as certificates]
             [quorate.common.connection :as connection]
+            [quorate.common.files :as files]
             [quorate.common.header-text :as header-text]
             [quorate.tools.answers :refer [stop]])
   (:import (clojure.lang ExceptionInfo)
-           (java.io BufferedInputStream FileInputStream IOException)
+           (java.io IOException)
            (javax.net.ssl SSLContext)))
 
 (set! *warn-on-reflection* true)
@@ -34,9 +35,7 @@
 
 (defn- file-token [^String file]
   (try
-    ;; A FileInputStream's own readNBytes seeks, which fails on a pipe.
-    (with-open [in (BufferedInputStream. (FileInputStream. file))]
-      (checked-token file (-> (String. (.readNBytes in 16384) "UTF-8") (str/replace #"^\uFEFF" "") str/trim)))
+    (checked-token file (str/trim (files/text file)))
     (catch IOException e
       (stop 2 "The token file cannot be read: " (ex-message e) "; check --token-file or QUORATE_TOKEN_FILE."))))
 

@@ -50,7 +50,7 @@
 (defn- read-stream
   "The `:entries`, `:counts` and `:report` of a dump; or the message that refuses it; or nil for other input."
   [stream options]
-  (let [{:keys [dump stream next-record]} (formats/open @(input/text stream) (merge {:structured? true} options))
+  (let [{:keys [dump stream next-record]} (formats/open (input/utf-8 stream) (merge {:structured? true} options))
         found                             (atom [])]
     (if dump
       (try (let [findings (dumps/read! dump stream options #(swap! found conj (:entry %)))]
@@ -77,8 +77,7 @@
   (prop/for-all [rows    (gen/vector (gen/tuple bytes-gen text-gen bytes-gen) 0 5)
                  consul? gen/boolean
                  eol     (gen/elements [nil "\n" "\r\n"])
-                 mark    (gen/elements ["" "\ufeff"])
-                 charset (gen/elements ["UTF-8" "UTF-16LE"])
+                 [mark charset] (gen/elements [["" "UTF-8"] ["\ufeff" "UTF-8"] ["\ufeff" "UTF-16LE"]])
                  size    (gen/elements [1 7 65536])]
     (let [pairs (conj (mapv (fn [[binary text v]] [(if consul? (str "k" text) (cons 107 binary)) v]) rows) ["z" "v"])
           text  (if consul? (json/write (map #(apply pair %) pairs)) (etcd (map #(apply kv %) pairs)))

@@ -85,13 +85,20 @@
          (cli/output url "put" "k" "v" "--token-file" file)
          (is (= 1 (:operations (stub/run-load "k v\n" url "--timeout" "60" "--token-file" file)))))))))
 
-(deftest the-cli-sends-a-token-in-utf-8
+(deftest the-cli-sends-a-token-in-utf-8-however-its-file-is-saved
   (clusters/with-directory
    (fn [directory]
-     (let [received (promise)]
-       (stub/with-server #(do (deliver received (:authorization %)) {:status 201})
-         #(cli/output % "put" "k" "v" "--token-file" (doto (str directory "/token") (spit spanish))))
-       (is (= (str "Bearer " (utf-8 spanish)) (deref received 0 nil)))))))
+     (let [file (str directory "/token")]
+       ;; Windows PowerShell's > writes UTF-16LE with a mark.
+       (doseq [[mark encoding] [["" "UTF-8"] ["\ufeff" "UTF-8"] ["\ufeff" "UTF-16LE"]]
+               :let [received (promise)]]
+         (spit file (str mark spanish "\r\n") :encoding encoding)
+         (stub/with-server #(do (deliver received (:authorization %)) {:status 201})
+           #(cli/output % "put" "k" "v" "--token-file" file))
+         (is (= (str "Bearer " (utf-8 spanish)) (deref received 0 nil))))
+       (spit file spanish :encoding "UTF-16LE")
+       (stub/with-server (constantly {:status 201})
+         #(is (re-find #"^2 .*UTF-16 without" (cli/failure % "put" "k" "v" "--token-file" file))))))))
 
 ;; Without a locale, the JVM reads each non-ASCII byte of a variable as U+FFFD, so anyone could guess the result.
 (deftest a-token-that-could-not-be-decoded-admits-nobody

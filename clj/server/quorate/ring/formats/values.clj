@@ -1,10 +1,12 @@
 (ns quorate.ring.formats.values
   "Values in requests and responses, and server-sent events."
   (:require [clojure.string :as str]
+            [quorate.common.input :as input]
             [quorate.ring.http.request :as request]
             [quorate.ring.http.response :as response]
             [quorate.ring.json :as json])
-  (:import (java.nio ByteBuffer)
+  (:import (java.io ByteArrayInputStream CharConversionException)
+           (java.nio ByteBuffer)
            (java.nio.charset CharacterCodingException StandardCharsets)
            (java.util Base64)))
 
@@ -21,10 +23,11 @@
     (catch CharacterCodingException _ nil)))
 
 (defn body-text
-  "The text of a body, without the byte order mark that editors put before it. Rejects one that is not UTF-8."
+  "The text of a body, as `input/utf-8` reads it. Rejects one that is not text."
   ^String [octets]
-  (let [text (or (text-of octets) (request/refuse 400 "The body is not UTF-8; save it in that encoding."))]
-    (cond-> text (str/starts-with? text "\uFEFF") (subs 1))))
+  (or (try (text-of (.readAllBytes (input/utf-8 (ByteArrayInputStream. octets))))
+           (catch CharConversionException e (request/refuse 400 "The body cannot be read: " (ex-message e) ".")))
+      (request/refuse 400 "The body is not UTF-8; save it in that encoding.")))
 
 (defn base64
   "`octets` in base64."
