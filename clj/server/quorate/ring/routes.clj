@@ -139,7 +139,7 @@
 
 (defn- admin-routes []
   (with {:tag "admin"}
-        (with {:starting :refuse-path, :loose-root? true} (member-routes) (partition-routes) (token-routes))
+        (with {:starting :refuse-path} (member-routes) (partition-routes) (token-routes))
         (with {:starting :refuse-path, :check no-query}
               [:post "/_compact" :admin compaction/start! "startCompaction" "Start compacting this server"
                {:returns {202 ["Started" :Compaction]}}]

@@ -15,8 +15,7 @@
 ;; --- routes for 404 and 405
 
 (defn- shared-details [routes]
-  (into {} (for [k     [:subject :views :any-node? :starting :where :loose-root? :check :quick? :long-poll? :events?
-                        :data?]
+  (into {} (for [k     [:subject :views :any-node? :starting :where :check :quick? :long-poll? :events? :data?]
                  :when (apply = (map k routes))]
              [k (k (first routes))])))
 
@@ -66,16 +65,14 @@
 (defn- common-start [patterns]
   (into [] (comp (take-while #(apply = %)) (map first)) (apply map vector patterns)))
 
-(defn- segment-matcher
-  "`root-routes` are those for the area's first segment alone, which a `:loose-root?` can lead to."
-  [area root-routes]
-  (let [{:keys [where loose-root?]} (shared-details area)
-        paths   (vec (for [[path routes] (group-by :path (concat area root-routes))]
+(defn- segment-matcher [area]
+  (let [where   (:where (shared-details area))
+        paths   (vec (for [[path routes] (group-by :path area)]
                        [(pattern path) (:where (first routes)) (by-method area routes)]))
         start   (common-start (map (comp pattern :path) area))
         missing (refusal area area response/no-such-path)]
     (fn [_ {:keys [uri request-method] :as request}]
-      (let [segments (cond-> (request/segments uri) loose-root? (assoc 0 (first start)))]
+      (let [segments (request/segments uri)]
         (or (some (fn [[pattern where route]]
                     (when-let [params (and (= (count pattern) (count segments)) (bind pattern where segments))]
                       (assoc request :route (route request-method), :path-params params)))
@@ -96,14 +93,14 @@
 
 (defn- matcher
   "A function that adds the route and its parameters to a request for a decoded path in the area."
-  [routes {:keys [exact prefix remainder]} area]
+  [{:keys [exact prefix remainder]} area]
   (if (or exact remainder)
     (let [route (by-method area area)]
       (fn [k request]
         (assoc request
                :route       (route (:request-method request))
                :path-params (when remainder {remainder (subs k (count prefix))}))))
-    (segment-matcher area (filter #(= (str "/" prefix) (str (:path %) "/")) routes))))
+    (segment-matcher area)))
 
 (defrecord ^:private Area [exact prefix applies? matcher])
 
@@ -111,7 +108,7 @@
   "Indexes `routes`. An exact path goes first, then the longest prefix. One prefix must be empty."
   [routes]
   (let [areas (->> (group-by area-of routes)
-                   (map (fn [[place area]] (map->Area (assoc place :matcher (matcher routes place area)))))
+                   (map (fn [[place area]] (map->Area (assoc place :matcher (matcher place area)))))
                    (sort-by (comp nil? :applies?)))]
     {:exact    (group-by :exact (filter :exact areas))
      ;; By first character, so that a request for a key passes none of the others.

@@ -18,7 +18,6 @@
   Matching
     :when         `(when decoded-path request)` is false if the path is left to other rows
     :where        path parameter -> predicate; the path does not exist unless they hold
-    :loose-root?  ignores what follows an escaped slash in the first segment, as released servers do
 
   Input
     :check        `(check context request)` rejects the request, even before 404 and 405, or returns the context
@@ -59,7 +58,7 @@
 
 (def ^:private choices
   "The details, with their values if those are few."
-  (merge (zipmap [:method :path :right :handler :id :summary :subject :any-node? :when :where :loose-root? :check :takes
+  (merge (zipmap [:method :path :right :handler :id :summary :subject :any-node? :when :where :check :takes
                   :body :reads-body? :open :quick? :probe? :timed? :long-poll? :events? :data? :tag :returns
                   :errors]
                  (repeat any?))

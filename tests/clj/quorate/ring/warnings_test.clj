@@ -1,12 +1,14 @@
-(ns quorate.ring.upgrade-warnings-test
-  "A server reports what silently stopped working after an upgrade from 0.3.0."
+(ns quorate.ring.warnings-test
+  "A server reports what would otherwise fail silently: logs that are never trimmed, and refused host names."
   (:require [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [clojure.tools.logging :as logging]
             [quorate.cli.support :as cli]
             [quorate.clusters :refer [eventually]]
+            [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.log-queue :as log-queue]
-            [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.node :as node]
+            [quorate.impl.queues.entries :as entries]
             [quorate.queues :as q]
             [quorate.ring :as ring]
             [quorate.ring.access.known-tokens :as known-tokens]
@@ -18,15 +20,17 @@
 (set! *warn-on-reflection* true)
 
 (defn- old-log!
-  "A log as 0.3.0 stored it, with three consumed entries."
+  "A log as 0.3.0 stored it, without options, and with three consumed entries."
   [store log-name]
-  (with-redefs [cluster-version/at-least? (constantly false), cluster-version/await-known! (constantly false)]
-    (let [log (q/log store log-name)]
-      (dotimes [i 3] (q/append!! log i))
-      (with-open [r (q/reader log :r)]
-        (is (= [0 1 2] (into [] (take 3) r)))
-        (q/seen!! r))
-      log)))
+  (let [log         (q/log store log-name)
+        options-key (entries/key-bytes (queue-keys/options :log log-name))]
+    (q/append!! log 0)
+    @(entries/submit! (node/store-runtime store) :delete [] [[:delete options-key]] 60000)
+    (run! #(q/append!! log %) [1 2])
+    (with-open [r (q/reader log :r)]
+      (is (= [0 1 2] (into [] (take 3) r)))
+      (q/seen!! r))
+    log))
 
 (deftest the-status-prints-the-commands-that-start-trimming-old-logs
   (with-redefs [queue-metrics/budget-ms 25000, unconfigured-logs/wait-ms 25000]
