@@ -88,13 +88,8 @@ nav:
       - cli.md
       - storage.md
       - memory.md
-      - Upgrading:
-          - upgrading.md
-          - upgrading/0.6.0.md
-          - upgrading/0.5.0.md
-          - upgrading/0.4.0.md
-          - upgrading/0.3.0.md
-          - upgrading/0.2.0.md
+      - upgrading.md
+      - old-data.md
       - load-testing.md
   - Reference:
       - reference/settings.md

@@ -51,6 +51,35 @@
   (into #{} (comp (filter (comp referent val)) (map key))
         (apply merge (for [route openapi/documented :when (= "getNode" (:id route))] (:responses (operation route))))))
 
+(defn- parameter-row [{:keys [name in schema description]}]
+  [(md/code name) in (values schema) description])
+
+(def ^:private shared
+  "The row of each parameter name's most common meaning, if at least three routes have it."
+  (let [rows (frequencies (map parameter-row (mapcat (comp :parameters operation) openapi/documented)))]
+    (into (sorted-map) (for [[row n] (sort-by (juxt val (comp str key)) rows) :when (<= 3 (long n))]
+                         [(first row) row]))))
+
+(defn- shared? [parameter]
+  (let [row (parameter-row parameter)]
+    (= row (shared (first row)))))
+
+(defn- required-mark [{:keys [in required]} mark]
+  (when (and required (not= "path" in)) mark))
+
+(defn- parameter-list [parameters]
+  (let [{common true, own false} (group-by shared? parameters)]
+    [(some->> (seq (for [parameter common] (str (md/code (:name parameter)) (required-mark parameter " (required)"))))
+              (str/join ", ")
+              (str (md/link "Shared parameters" "Shared parameters") ": "))
+     (md/table ["Parameter" "In" "Values" "Description"]
+               (for [parameter own] (update (parameter-row parameter) 1 str (required-mark parameter ", required"))))]))
+
+(defn- result-line [[status {:keys [description] :as response}]]
+  (str "- **" status "** " description
+       (some->> (not-empty (content (:content response))) (str ": "))
+       (some->> (not-empty (header-names response)) (str ", with "))))
+
 (defn- section [{:keys [right summary] :as route}]
   (let [{:keys [parameters requestBody responses description]} (operation route)
         {errors true, results false} (group-by (comp some? referent val) responses)]
@@ -58,14 +87,9 @@
      (str (request-line route) " · right: " (md/link (name right) "Rights"))
      (when (not= summary (heading route)) (str summary "."))
      (not-empty (str/trim (str/replace (str description) "Requires an admin token." "")))
-     (md/table ["Parameter" "In" "Values" "Description"]
-               (for [{:keys [name in schema description required]} parameters]
-                 [(md/code name) (str in (when (and required (not= "path" in)) ", required")) (values schema)
-                  description]))
+     (parameter-list parameters)
      (some->> requestBody :content content (str "Body: "))
-     (md/table ["Status" "Meaning" "Body" "Headers"]
-               (for [[status response] results]
-                 [status (:description response) (content (:content response)) (header-names response)]))
+     (str/join "\n" (map result-line results))
      (some->> (map key errors) (remove common-errors) seq (str/join ", ") (str (md/link "Errors" "Errors") ": "))]))
 
 (defn- schema-section [[schema-name {:keys [description properties required] :as schema}]]
@@ -90,6 +114,8 @@
                         (for [route routes]
                           [(request-line route) (md/link (heading route) (heading route)) (name (:right route))]))
               (map section routes)])
+           "## Shared parameters"
+           (md/table ["Parameter" "In" "Values" "Description"] (vals shared))
            "## Rights"
            "Once the cluster has [tokens](security.md#tokens), each request needs a right."
            (md/table ["Right" "Who has it"] (for [[right who] table/rights] [(name right) who]))
