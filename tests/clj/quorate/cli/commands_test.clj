@@ -21,12 +21,13 @@
 (def ^:private ^:dynamic *url*)
 (def ^:private ^:dynamic *path*)
 
+(use-fixtures :once api/share-server)
+
 (use-fixtures :each (fn [test]
-                      (with-open [cluster (qt/cluster 1 (assoc api/patient :session-ms 600000))]
+                      (api/with-shared-server [store {:keys [url]}]
                         (clusters/with-directory
-                         #(let [store (qt/node cluster "a")]
-                            (binding [*store* store, *url* (:url (api/serve store)), *path* (io/file % "keys")]
-                              (test)))))))
+                         #(binding [*store* store, *url* url, *path* (io/file % "keys")]
+                            (test))))))
 
 (defn- ok [& words] (apply output *url* words))
 (defn- object [& words] (first (apply objects *url* words)))

@@ -54,3 +54,29 @@
   (let [made (call server "POST /_tokens" :body (merge {:name (str (random-uuid))} grants))]
     (assert (= 201 (:status made)) made)
     (assoc server :token (:token (:json made)))))
+
+;; --- one server for several tests
+
+(def ^:private ^:dynamic *shared*)
+
+(defn share-server
+  "A fixture that starts the server of [[with-shared-server]]."
+  [tests]
+  (with-server [store http {:session-ms 600000}]
+    (binding [*shared* [store http]]
+      (tests))))
+
+(defn emptied
+  "The shared `[store server]`, without the keys of earlier tests."
+  []
+  (doseq [keyspace ["raw" "edn"]
+          :let [deleted (call (second *shared*) (str "DELETE /_keys?all=true&keys=" keyspace))]]
+    (assert (false? (:more (:json deleted))) deleted))
+  *shared*)
+
+(defmacro with-shared-server
+  "Like [[with-server]], for a test that creates no token and injects no fault. The queues, logs and locks of other
+  tests remain, so it needs names of its own."
+  [[store http] & body]
+  `(let [[~store ~http] (emptied)]
+     ~@body))

@@ -1,14 +1,14 @@
 (ns quorate.ring.browsing-test
   "Tree listings, export and import, and deleting by prefix."
   (:require [clojure.string :as str]
-            [clojure.test :refer [are deftest is testing]]
+            [clojure.test :refer [are deftest is testing use-fixtures]]
             [clojure.test.check.generators :as gen]
             [quorate.clusters :as clusters]
             [quorate.impl.futures :refer [then then-compose]]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
-            [quorate.ring.api :as api :refer [call data status text with-server]]
+            [quorate.ring.api :as api :refer [call data status text with-server with-shared-server]]
             [quorate.ring.api.catalog :as catalog]
             [quorate.ring.formats.values :as values]
             [quorate.ring.http.request :as request]
@@ -20,6 +20,8 @@
   (:import (java.time Instant)))
 
 (set! *warn-on-reflection* true)
+
+(use-fixtures :once api/share-server)
 
 (defn- put-all! [store ks]
   (run! deref (mapv #(kv/put! store % (byte-array 1)) ks)))
@@ -36,7 +38,7 @@
     (into (set ks) (mapcat #(leaves http query %)) prefixes)))
 
 (deftest the-tree-folds-strings-and-vectors
-  (with-server [store http]
+  (with-shared-server [store http]
     (put-all! (kv/raw store) ["a" "a/" "a/b/c" "a/d" "a0" "é/é/x" (byte-array (concat [97 47] (repeat 20 -1)))])
     (put-all! store ["a::b" "a:c" :k [:users] [:users 1] [:users 1 :x] ["a" 1] ["a\u0000" 1]])
     (l/acquire!! store :hidden)
@@ -50,7 +52,7 @@
     (is (= 400 (status http "GET /_keys?delimiter=")))))
 
 (deftest a-tree-page-does-not-read-its-folders
-  (with-server [store http]
+  (with-shared-server [store http]
     (doseq [[view query key-of] [[(kv/raw store) "" #(str %1 "/" %2)] [store "&keys=edn" vector]]
             :let [seen (atom 0), page scans/page]]
       (kv/txn!! view {:then (for [folder (range 3), n (range 1000)] [:put (key-of folder n) (byte-array 0)])})
@@ -122,7 +124,7 @@
           200 user "raw" [97 -1], 403 user "raw" [98], 200 user "edn" [1 0x20 97 0], 403 user "edn" [1 0x20 98 0])))))
 
 (deftest common-clients-are-understood-or-told-why-not
-  (with-server [store http]
+  (with-shared-server [store http]
     (is (= 201 (status http "PUT /k?ttl=3000.0" :body "v")))
     (is (= ["v"] (map :value (:keys (data http "GET /_keys?values=True")))))
     (is (= 200 (status http "POST /_txn" :body {:then [{:put "k", :value "w", :ttl 6000.0}]})))
@@ -133,14 +135,14 @@
       (is (str/includes? (text http "POST /_keys" :body body) "one object on each line")))))
 
 (deftest an-empty-edn-prefix-deletes-nothing-without-all
-  (with-server [store http]
+  (with-shared-server [store http]
     (put-all! store ["a" [:a] :a])
     (doseq [prefix ["nil" "[]" "()" "\"\"" "[ ,]" "#_1 nil"]]
       (is (= 400 (status http (str "DELETE /_keys?keys=edn&prefix=" prefix))) prefix))
     (is (= [1 2] (mapv #(:deleted (data http (str "DELETE /_keys?keys=edn&all=true&prefix=" %))) ["[]" "nil"])))))
 
 (deftest a-listed-value-has-the-expiry-of-its-own-write
-  (with-server [store http]
+  (with-shared-server [store http]
     (doseq [[view space] [[(kv/raw store) "raw"] [store "text"]]
             :let [page      scans/page
                   overwrite (fn [found] (then (kv/put! view "k" (.getBytes "new")) (constantly found)))]]
@@ -164,7 +166,7 @@
 (defrecord Wide [a b c d e f g h i j])
 
 (deftest records-keep-their-bytes
-  (with-server [store http]
+  (with-shared-server [store http]
     (let [leaves (gen/elements [\{ \} \" \; \\ "#a.B{" "}\"\\" 'a#b.C :k (apply ->Wide (range 10))
                                 (tagged-literal 'my.Order {:id 1})])
           nested (gen/recursive-gen #(gen/one-of [(gen/fmap ->Order %) (gen/vector %) (gen/set %) (gen/map % %)])
@@ -180,7 +182,7 @@
         (is (= [true true true] (map same? [:original :imported :saved])))))))
 
 (deftest a-cursor-that-is-too-long-names-a-limit-that-fits
-  (with-server [store http]
+  (with-shared-server [store http]
     (put-all! (kv/raw store) [(.repeat "a" 13000) (.repeat "b" 65535) "c"])
     (let [message   (text http (str "GET /_keys?cursor=" (:next (data http "GET /_keys?limit=1"))))
           [_ limit] (re-find #"HTTP_HEADER_BYTES\D+(\d+)" message)

@@ -1,7 +1,7 @@
 (ns quorate.ring.cut-uploads-test
   "Uploads that end at every byte. One that ended between the CR and LF after a chunk used to be stored."
   (:require [clojure.string :as str]
-            [clojure.test :refer [deftest is]]
+            [clojure.test :refer [deftest is use-fixtures]]
             [quorate.ring :as ring]
             [quorate.ring.api :as api]
             [quorate.ring.raw :as raw])
@@ -9,6 +9,8 @@
            (org.apache.commons.io.input BrokenInputStream)))
 
 (set! *warn-on-reflection* true)
+
+(use-fixtures :once api/share-server)
 
 (defn- fixed [line pieces]
   (let [body    (str/join pieces)
@@ -46,7 +48,7 @@
              text))))
 
 (deftest an-incomplete-upload-stores-nothing
-  (api/with-server [_ server]
+  (api/with-shared-server [_ server]
     ;; Each body would also be valid without its later pieces.
     (doseq [[line pieces stored] [["PUT /k" ["first" "second" "third"] #(api/text server "GET /k")]
                                   ["POST /_queues/q" ["first" "second" "third"] #(jobs! server)]
@@ -72,7 +74,7 @@
       (is (not= before (stored))))))
 
 (deftest an-upload-that-ends-in-its-trailers-is-stored-whole-or-rejected
-  (api/with-server [_ server]
+  (api/with-shared-server [_ server]
     (doseq [[line take!] [["PUT /k" #(let [{:keys [status text]} (api/call server "GET /k")]
                                        (api/call server "DELETE /k")
                                        (if (= 200 status) [text] []))]
@@ -85,7 +87,7 @@
       (is (every? #{"firstsecond"} (take!))))))
 
 (deftest a-mounted-handler-stores-nothing-from-a-stream-that-ends-early
-  (api/with-server [store server]
+  (api/with-shared-server [store server]
     (let [handler (ring/handler store {:insecure? true, :timeout-ms 50000})
           send    #(:status (handler {:request-method %1, :uri %2, :headers %3, :body %4}))
           part    #(ByteArrayInputStream. (.getBytes "firstsecond") 0 (int %))]

@@ -1,7 +1,7 @@
 (ns quorate.ring.header-text-test
   "Non-ASCII names in `Location`, which used to become spaces, and admin tokens, which used to match only in Latin-1."
   (:require [clojure.string :as str]
-            [clojure.test :refer [are deftest is]]
+            [clojure.test :refer [are deftest is use-fixtures]]
             [clojure.tools.logging.test :as log-test]
             [quorate.cli.support :as cli]
             [quorate.clusters :as clusters]
@@ -13,11 +13,13 @@
 
 (set! *warn-on-reflection* true)
 
+(use-fixtures :once api/share-server)
+
 (def ^:private mail "\u043f\u043e\u0447\u0442\u0430")
 (def ^:private cafe "caf\u00e9")
 
 (deftest jobs-and-locks-are-found-at-their-locations
-  (api/with-server [_ server]
+  (api/with-shared-server [_ server]
     (doseq [[sent expected] [[mail (escaped mail)] [cafe "caf%C3%A9"] ["\ud834\udd1e" "%F0%9D%84%9E"]
                              [(str cafe "%20%2f%25") "caf%C3%A9%20%2f%25"] ["a|b\\[c]" "a%7Cb%5C%5Bc%5D"]]
             :let [_    (is (= 201 (api/status server (str "POST /_queues/" expected) :body "job")))
@@ -30,7 +32,7 @@
         (is (= 204 (raw/status (raw/ask server (str "DELETE " (raw/header response "Location"))))) sent)))))
 
 (deftest a-prefix-is-escaped-once
-  (api/with-server [store server]
+  (api/with-shared-server [store server]
     (are [sent expected] (-> (raw/ask server (str "POST /_locks/" (random-uuid)) (str "X-Forwarded-Prefix: " sent))
                              (raw/header "Location")
                              (str/starts-with? (str expected "/_locks/")))
@@ -71,7 +73,7 @@
 (deftest an-admin-token-is-accepted-in-utf-8-and-latin-1
   (clusters/with-directory
    (fn [directory]
-     (api/with-server [store _]
+     (api/with-shared-server [store _]
        (is (= [] (:warnings (serve-with-warnings store api/admin))))
        (doseq [token [spanish russian french]
                :let  [{:keys [url warnings] :as server} (serve-with-warnings store token)
@@ -102,7 +104,7 @@
 
 ;; Without a locale, the JVM reads each non-ASCII byte of a variable as U+FFFD, so anyone could guess the result.
 (deftest a-token-that-could-not-be-decoded-admits-nobody
-  (api/with-server [store _]
+  (api/with-shared-server [store _]
     (let [token  (.repeat "\uFFFD" 20)
           server (serve-with-warnings store token)]
       (is (re-find #"LC_ALL" (str (:warnings server))))

@@ -1,7 +1,7 @@
 (ns quorate.ring.keyspaces-test
   "HTTP and the CLI share data with Clojure and Java through `?keys=`."
   (:require [clojure.string :as str]
-            [clojure.test :refer [are deftest is testing]]
+            [clojure.test :refer [are deftest is testing use-fixtures]]
             [clojure.test.check :as check]
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
@@ -10,7 +10,7 @@
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
-            [quorate.ring.api :as api :refer [call data status text with-server]]
+            [quorate.ring.api :as api :refer [call data status text with-server with-shared-server]]
             [quorate.ring.client :refer [quorate]]
             [quorate.ring.json :as json]
             [quorate.ring.servers :as servers]
@@ -23,6 +23,8 @@
 
 (set! *warn-on-reflection* true)
 
+(use-fixtures :once api/share-server)
+
 (defrecord Point [x y])
 
 (defn- value [store k] (:value (kv/get!! store k)))
@@ -32,7 +34,7 @@
        (into [] (comp cat (map :key)))))
 
 (deftest http-and-clojure-share-atoms-and-maps
-  (with-server [store http]
+  (with-shared-server [store http]
     (let [config (d/atom store :config {:workers 4})
           users  (d/map store :users)
           after  (:next (data http "GET /_changes?keys=edn"))]
@@ -89,7 +91,7 @@
       (is (eventually #(= 7 (.get (.counter store "hits"))))))))
 
 (deftest any-listed-key-can-be-read-and-loaded-again
-  (with-server [store http]
+  (with-shared-server [store http]
     (let [scalar (gen/one-of [gen/string gen/keyword-ns gen/symbol gen/large-integer gen/ratio gen/uuid gen/char
                               gen/boolean (gen/double* {:NaN? false})])
           result (check/quick-check
@@ -105,7 +107,7 @@
       (is (:pass? result) result))))
 
 (deftest transactions-compare-write-and-add
-  (with-server [store http]
+  (with-shared-server [store http]
     (let [txn {:if   [{:key ":state", :edn " :open "}]
                :then [{:put ":state", :edn ":closed"} {:add "[:n 1]"} {:add "[:n 1]", :by -3, :ttl 600}]
                :else [{:get ":state"}]}]
@@ -152,7 +154,7 @@
         (is (= 400 (status http (str method " /" (pr-str (:entry (first grants))) "?keys=edn"))))))))
 
 (deftest queues-and-logs-may-have-any-name
-  (with-server [store http]
+  (with-shared-server [store http]
     @(q/put! (q/queue store :mail) {:to "ada"})
     (is (str/includes? (:hint (data http "GET /_queues")) "?keys=edn"))
     (is (= {:queues [":mail"]} (data http "GET /_queues?keys=edn")))
@@ -165,7 +167,7 @@
     (is (= [":x"] (map :edn (:entries (data http "GET /_logs/[:events 1]?keys=edn")))))))
 
 (deftest hints-name-only-data-that-exists
-  (with-server [store http]
+  (with-shared-server [store http]
     (l/acquire!! store :hidden)
     (is (nil? (:hint (data http "GET /_keys"))))
     (run! #(kv/put!! store % 1) [:config [:users 1] ["cities" "ada"]])
@@ -220,7 +222,7 @@
         (is (plain? http (str "GET /\"_tokens/" (:name (last (:tokens (data http "GET /_tokens")))) "\"?keys=edn")))))))
 
 (deftest servers-that-were-open-to-anybody-expose-nothing-new
-  (with-server [store _]
+  (with-shared-server [store _]
     (kv/put!! store "a" 1)
     (doseq [[anonymous address headers allowed?] [[nil "127.0.0.1" {} false]
                                                   [:loopback "192.0.2.1" {} false]

@@ -1,20 +1,22 @@
 (ns quorate.ring.overview-test
   "What operators see of queues, logs, locks and callers."
   (:require [clojure.string :as str]
-            [clojure.test :refer [are deftest is testing]]
+            [clojure.test :refer [are deftest is testing use-fixtures]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.impl.queues.overview :as overview]
             [quorate.impl.queues.worker-registry :as registry]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
-            [quorate.ring.api :as api :refer [call data status with-server]]
+            [quorate.ring.api :as api :refer [call data status with-server with-shared-server]]
             [quorate.test :as qt])
   (:import (java.io Closeable)
            (java.net URI)
            (java.time Instant)))
 
 (set! *warn-on-reflection* true)
+
+(use-fixtures :once api/share-server)
 
 (defn- details [http kind]
   (mapcat :details (api/pages http (str "GET /_" kind "?keys=edn&details=true"))))
@@ -50,7 +52,7 @@
       (is (= [[":events" 3 2 3]] (map (juxt :name :count :readers :lag) (details http "logs")))))))
 
 (deftest retries-are-told-from-scheduled-jobs
-  (with-server [store http]
+  (with-shared-server [store http]
     (let [queue (q/queue store "mail")
           later {:delay-ms 36000000}
           stats #((juxt :delayed :retrying :attention) (data http "GET /_queues/mail/stats"))
@@ -71,9 +73,9 @@
       (is (= [12 9 []] (stats))))))
 
 (deftest the-oldest-job-ages-from-when-it-was-due
-  (with-server [store http]
-    (let [queue (q/queue store "mail")
-          age   #(:oldest_age_ms (data http "GET /_queues/mail/stats"))]
+  (with-shared-server [store http]
+    (let [queue (q/queue store "aged")
+          age   #(:oldest_age_ms (data http "GET /_queues/aged/stats"))]
       (q/put!! queue 1 {:id "later", :delay-ms 36000000})
       (is (nil? (age)))
       (Thread/sleep 300)
@@ -84,7 +86,7 @@
         (is (<= 150 (age) (+ 50 (- (System/currentTimeMillis) due))))))))
 
 (deftest an-empty-event-id-does-not-rewind-a-reader
-  (with-server [store http]
+  (with-shared-server [store http]
     (q/append!! (q/log store "events") 1)
     (is (= [] (:entries (data http "GET /_logs/events?after=last" :headers {"Last-Event-ID" ""}))))))
 
@@ -98,7 +100,7 @@
         (is (not (re-find #"connections\"?[ :]\[" (api/text http (str "GET " path)))) path)))))
 
 (deftest a-compaction-is-started-and-polled
-  (with-server [store http]
+  (with-shared-server [store http]
     (kv/put!! store :k 1)
     (is (= [false "sled" nil] ((juxt :running :storage :bytes_after) (data http "GET /_compact"))))
     (is (= [202 202] (repeatedly 2 #(status http "POST /_compact"))))
@@ -110,9 +112,9 @@
 
 (deftest idle-workers-are-listed-until-they-stop
   (with-redefs [registry/check-ms 50]
-    (with-server [store http]
-      (let [workers #((juxt :workers :processes) (data http "GET /_queues/mail/stats"))
-            start   #(q/work! (q/queue store "mail") identity {:threads %})]
+    (with-shared-server [store http]
+      (let [workers #((juxt :workers :processes) (data http "GET /_queues/idle/stats"))
+            start   #(q/work! (q/queue store "idle") identity {:threads %})]
         (with-open [^Closeable _ (start 2), ^Closeable _ (start 1)]
           (is (eventually #(= [3 [{:server "a", :threads 3}]] (workers))))
           (kv/delete-range!! store [:quorate.queues/worker])
@@ -121,7 +123,7 @@
         (is (eventually #(= [0 []] (workers))))))))
 
 (deftest locks-show-who-holds-since-when-and-who-waits
-  (with-server [store http]
+  (with-shared-server [store http]
     (let [since   #(.toEpochMilli (Instant/parse (:since %)))
           lock    #(first (details http "locks"))
           began   (System/currentTimeMillis)
