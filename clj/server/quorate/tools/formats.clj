@@ -116,10 +116,11 @@
           [detected (whole stream)]
           (let [deadline (when (and (:line detected) (= "lines" (:format detected)))
                            (or deadline (chunks/deadline patience-ms)))
-                pending  (chunks/in-background #(chunks/read-some stream (- sample-bytes (.size sample))))]
-            (if (and deadline (not (chunks/done-by? pending deadline)))
+                read     #(chunks/read-some stream (- sample-bytes (.size sample)))
+                pending  (when deadline (chunks/in-background read))]
+            (if (and pending (not (chunks/done-by? pending deadline)))
               [detected (whole (chunks/resumed pending stream))]
-              (if-let [^bytes chunk (chunks/result pending)]
+              (if-let [^bytes chunk (if pending (chunks/result pending) (read))]
                 (do (.writeBytes sample chunk)
                     (recur deadline))
                 [(detect text) (whole (InputStream/nullInputStream))]))))))))

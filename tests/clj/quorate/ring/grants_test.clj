@@ -43,8 +43,7 @@
     {:write ["_logs/a\u0000b"]} :logs ["a\u0000b" "a\u0000bc"] ["a" "a\u0000"]
     {:lock-prefixes ["a\u0000"]} :locks ["a\u0000" "a\u0000b"] ["a" "ab" ["a\u0000"]]))
 
-(deftest release-0-3-0-reads-typed-grants-as-no-rights
-  ;; It reads a record without tag readers, and looks only at these three keys.
+(deftest typed-grants-are-stored-as-text-and-give-no-raw-rights
   (let [spec   (zipmap [:read-edn :write-edn :data :locks :queues :logs :produce-queues :administer-logs]
                        (repeat ["" :a [1] (LocalDate/of 2026 1 1)]))
         record (binding [*print-length* 1] (grant (assoc spec :groups [""])))]

@@ -221,7 +221,7 @@
         (is (= [true false] (map #(plain? % "GET /ar?keys=text") [typed http])))
         (is (plain? http (str "GET /\"_tokens/" (:name (last (:tokens (data http "GET /_tokens")))) "\"?keys=edn")))))))
 
-(deftest servers-that-were-open-to-anybody-expose-nothing-new
+(deftest anonymous-clients-reach-typed-keys-only-on-loopback
   (with-shared-server [store _]
     (kv/put!! store "a" 1)
     (doseq [[anonymous address headers allowed?] [[nil "127.0.0.1" {} false]
