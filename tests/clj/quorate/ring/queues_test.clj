@@ -249,9 +249,9 @@
   (is (= "\ud83d\ude00" (second (ask :get "/saved")))))
 
 (deftest a-load-that-fills-the-disk-does-not-deny-what-it-wrote
-  (let [txn!  kv/raw-txn!
+  (let [txn!  kv/txn!
         calls (atom 0)]
-    (with-redefs [kv/raw-txn! (fn [& arguments]
+    (with-redefs [kv/txn! (fn [& arguments]
                                 (if (= 2 (swap! calls inc))
                                   (throw (ex-info "The disk is full, so nothing was written. Delete data."
                                                   {:error :raft/no-space}))
@@ -261,9 +261,9 @@
                           (str/join (for [n (range 1001)] (str "{\"key\":\"full/" n "\",\"value\":\"\"}\n"))))))))))
 
 (deftest a-load-that-fails-half-way-says-what-is-written
-  (let [txn!  kv/raw-txn!
+  (let [txn!  kv/txn!
         calls (atom 0)]
-    (with-redefs [kv/raw-txn! (fn [& arguments]
+    (with-redefs [kv/txn! (fn [& arguments]
                                 (if (= 3 (swap! calls inc))
                                   (throw (ex-info "No leader." {:error :raft/unavailable}))
                                   (apply txn! arguments)))]

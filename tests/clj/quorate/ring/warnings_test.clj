@@ -5,11 +5,9 @@
             [clojure.tools.logging :as logging]
             [quorate.cli.support :as cli]
             [quorate.clusters :refer [eventually]]
-            [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.log-queue :as log-queue]
-            [quorate.impl.node :as node]
-            [quorate.impl.queues.entries :as entries]
             [quorate.queues :as q]
+            [quorate.queues.old-data :as old-data]
             [quorate.ring :as ring]
             [quorate.ring.access.known-tokens :as known-tokens]
             [quorate.ring.api :as api]
@@ -19,18 +17,9 @@
 
 (set! *warn-on-reflection* true)
 
-(defn- old-log!
-  "A log as 0.3.0 stored it, without options, and with three consumed entries."
-  [store log-name]
-  (let [log         (q/log store log-name)
-        options-key (entries/key-bytes (queue-keys/options :log log-name))]
-    (q/append!! log 0)
-    @(entries/submit! (node/store-runtime store) :delete [] [[:delete options-key]] 60000)
-    (run! #(q/append!! log %) [1 2])
-    (with-open [r (q/reader log :r)]
-      (is (= [0 1 2] (into [] (take 3) r)))
-      (q/seen!! r))
-    log))
+(defn- old-log! [store log-name]
+  (old-data/log! store log-name {:entries 3, :consumed 3})
+  (q/log store log-name))
 
 (deftest the-status-prints-the-commands-that-start-trimming-old-logs
   (with-redefs [queue-metrics/budget-ms 25000, unconfigured-logs/wait-ms 25000]
