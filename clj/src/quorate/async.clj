@@ -22,8 +22,8 @@
             [quorate.impl.futures :as futures]
             [quorate.impl.logs.reader :as reader]
             [quorate.impl.node.pumps :as pumps]
-            [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.job :as job]
+            [quorate.impl.queues.consuming.job :as job]
+            [quorate.impl.queues.storage.entries :as entries]
             [quorate.queues :as q])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable)

@@ -29,10 +29,10 @@
             [quorate.impl.node.backups :as backups]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.reports :as reports]
-            [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.leases :as leases]
+            [quorate.impl.queues.consuming.leases :as leases]
             [quorate.impl.queues.queue :as queue]
             [quorate.impl.queues.schedules :as schedules]
+            [quorate.impl.queues.storage.entries :as entries]
             [quorate.impl.threads.blocking-calls :as blocking-calls]
             [quorate.impl.version :as version])
   (:import (clojure.lang ExceptionInfo)

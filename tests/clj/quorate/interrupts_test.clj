@@ -4,7 +4,7 @@
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.impl.logs.reads :as log-reads]
             [quorate.impl.node.opening :as opening]
-            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.storage.entries :as entries]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]

@@ -42,9 +42,9 @@
     "Access tokens"          [quorate.ring.api.tokens/tokens-max]
     "Entries deleted"        [quorate.impl.data.deletion/deletes-max]
     "Pending `d/send`"       [quorate.impl.data.sends/waiting-max]
-    "Jobs per page"          [quorate.impl.queues.listing/page-max]
-    "Waiting takes"          [quorate.impl.queues.dispatcher/waiting-max]
-    "Cron"                   [quorate.impl.queues.cron/length-max]
+    "Jobs per page"          [quorate.impl.queues.managing.listing/page-max]
+    "Waiting takes"          [quorate.impl.queues.consuming.dispatcher/waiting-max]
+    "Cron"                   [quorate.impl.queues.schedules.cron/length-max]
     "Conditions of `/_txn`"  [quorate.ring.api.transactions/operations-max]
     "Lock name or"           [quorate.ring.api.locks/text-bytes-max]
     "Waiting requests"       [quorate.impl.threads.blocking-calls/waiting-max

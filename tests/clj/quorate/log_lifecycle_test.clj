@@ -6,7 +6,7 @@
             [quorate.clusters :refer [eventually]]
             [quorate.data :as d]
             [quorate.impl.logs.pages :as pages]
-            [quorate.impl.queues.notes :as notes]
+            [quorate.impl.queues.opening.notes :as notes]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]

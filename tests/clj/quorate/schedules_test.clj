@@ -4,7 +4,7 @@
             [clojure.test :refer [are deftest is testing use-fixtures]]
             [quorate.clusters :refer [error-of eventually]]
             [quorate.data :as d]
-            [quorate.impl.queues.cron :as cron]
+            [quorate.impl.queues.schedules.cron :as cron]
             [quorate.locks :as l]
             [quorate.queues :as q]
             [quorate.test :as qt])

@@ -6,8 +6,8 @@
             [clojure.string :as str]
             [clojure.test :refer [are deftest is use-fixtures]]
             [quorate.clusters :refer [error-of]]
-            [quorate.impl.queues.cron :as cron]
-            [quorate.impl.queues.schedules :as schedules])
+            [quorate.impl.queues.schedules :as schedules]
+            [quorate.impl.queues.schedules.cron :as cron])
   (:import (java.time Instant LocalDate LocalDateTime Year ZonedDateTime ZoneId ZoneOffset)
            (java.time.zone ZoneOffsetTransition)
            (java.util HexFormat Random)

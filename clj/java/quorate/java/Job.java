@@ -25,7 +25,7 @@ public final class Job<T> implements AutoCloseable {
     private static final IFn RELEASE = Clj.function("quorate.queues", "release!");
     private static final IFn HELD = Clj.function("quorate.queues", "held?");
     private static final IFn QUEUE_NAME = Clj.function("quorate.queues", "queue-name");
-    private static final IFn DECODE = Clj.function("quorate.impl.queues.job", "decode");
+    private static final IFn DECODE = Clj.function("quorate.impl.queues.consuming.job", "decode");
     /** As in the engine, a number that is further from the present is not a tick, but part of an ordinary id. */
     private static final Duration TICKS_WITHIN = Duration.ofDays(20 * 366);
 

@@ -5,9 +5,9 @@
             [quorate.impl.logs.overview :as log-overview]
             [quorate.impl.logs.usage :as log-usage]
             [quorate.impl.node :as node]
-            [quorate.impl.queues.catalog :as catalog]
-            [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.overview :as queue-overview]))
+            [quorate.impl.queues.managing.overview :as queue-overview]
+            [quorate.impl.queues.storage.catalog :as catalog]
+            [quorate.impl.queues.storage.entries :as entries]))
 
 (set! *warn-on-reflection* true)
 

@@ -10,7 +10,7 @@
             [quorate.impl.engine :as engine]
             [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
-            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.storage.entries :as entries]
             [quorate.impl.tokens :as tokens])
   (:import (clojure.lang ExceptionInfo)
            (java.nio ByteBuffer)

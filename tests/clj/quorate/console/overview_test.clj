@@ -3,7 +3,7 @@
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.console.browser :as browser]
             [quorate.console.user :as user :refer [hostile open! press! sees sees-no until value with-server]]
-            [quorate.impl.queues.attention :as attention]
+            [quorate.impl.queues.managing.attention :as attention]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.ring.api :as api]

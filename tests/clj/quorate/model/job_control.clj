@@ -6,7 +6,7 @@
   that `:runs` of schedules returned, the number of the current `:pause`, the `:concurrency`, and `:held-max`, which
   exceeds that while jobs from before it was lowered are still held."
   (:require [quorate.data :as d]
-            [quorate.impl.queues.job :as job]
+            [quorate.impl.queues.consuming.job :as job]
             [quorate.model.faults :as faults]
             [quorate.model.queues :as queues]
             [quorate.model.world :as w]

@@ -6,7 +6,7 @@
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.futures :as futures]
             [quorate.impl.logs.reads :as reads]
-            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.storage.entries :as entries]
             [quorate.impl.tokens :as tokens]
             [quorate.kv :as kv]
             [quorate.queues :as q]

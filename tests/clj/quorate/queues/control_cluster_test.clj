@@ -2,7 +2,7 @@
   "Job control across processes, partitions and narrow tokens."
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [error-of eventually]]
-            [quorate.impl.queues.leases :as leases]
+            [quorate.impl.queues.consuming.leases :as leases]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited listed next-job]]
             [quorate.raft :as raft]

@@ -3,7 +3,7 @@
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is use-fixtures]]
             [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.impl.queues.worker-registry :as registry]
+            [quorate.impl.queues.workers.registry :as registry]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [fresh listed]]
             [quorate.test :as qt])

@@ -2,9 +2,9 @@
   "What listings and statistics say about jobs."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.clusters :refer [eventually]]
-            [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.layout :as layout]
-            [quorate.impl.queues.overview :as overview]
+            [quorate.impl.queues.managing.overview :as overview]
+            [quorate.impl.queues.storage.entries :as entries]
+            [quorate.impl.queues.storage.layout :as layout]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited fresh listed next-job store]]
             [quorate.spi.inspection :as inspection])

@@ -6,7 +6,7 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.change :as change]
-            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.storage.entries :as entries]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]

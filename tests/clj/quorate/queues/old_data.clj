@@ -4,8 +4,8 @@
             [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.logs.reads :as reads]
             [quorate.impl.node :as node]
-            [quorate.impl.queues.catalog :as catalog]
-            [quorate.impl.queues.entries :as entries]))
+            [quorate.impl.queues.storage.catalog :as catalog]
+            [quorate.impl.queues.storage.entries :as entries]))
 
 (set! *warn-on-reflection* true)
 

@@ -2,8 +2,8 @@
   "Consumers of several queues, and consumers of queues that are paused, limited or ordered."
   (:require [clojure.test :refer [deftest is use-fixtures]]
             [quorate.clusters :refer [eventually]]
-            [quorate.impl.queues.ops :as ops]
-            [quorate.impl.queues.worker-registry :as registry]
+            [quorate.impl.queues.storage.ops :as ops]
+            [quorate.impl.queues.workers.registry :as registry]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited errors-of fresh listed wait-ms]]
             [quorate.test :as qt]))

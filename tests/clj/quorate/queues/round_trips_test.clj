@@ -4,10 +4,10 @@
             [quorate.clusters :refer [eventually]]
             [quorate.impl.data.change :as change]
             [quorate.impl.futures :as futures]
-            [quorate.impl.queues.acks :as acks]
             [quorate.impl.queues.active :as active]
-            [quorate.impl.queues.dispatcher :as dispatcher]
-            [quorate.impl.queues.job :as job]
+            [quorate.impl.queues.consuming.acks :as acks]
+            [quorate.impl.queues.consuming.dispatcher :as dispatcher]
+            [quorate.impl.queues.consuming.job :as job]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited errors-of fresh listed]])
   (:import (java.io Closeable)

@@ -3,9 +3,9 @@
   (:require [clojure.test :refer [deftest is use-fixtures]]
             [clojure.tools.logging :as log]
             [quorate.clusters :refer [eventually]]
-            [quorate.impl.queues.job :as job]
-            [quorate.impl.queues.skipping :as skipping]
-            [quorate.impl.queues.worker-registry :as registry]
+            [quorate.impl.queues.consuming.job :as job]
+            [quorate.impl.queues.workers.registry :as registry]
+            [quorate.impl.queues.workers.skipping :as skipping]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [errors-of fresh listed]]
             [quorate.test :as qt])

@@ -1,8 +1,8 @@
 (ns quorate.released.replay-jobs
   "The commands of cluster version 3, for the logs of `quorate.released.replay-store`."
   (:require [quorate.data :as d]
-            [quorate.impl.queues.job :as job]
-            [quorate.impl.queues.leases :as leases]
+            [quorate.impl.queues.consuming.job :as job]
+            [quorate.impl.queues.consuming.leases :as leases]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.released.replay-steps :refer [await! day-ms in-ms refused! take-job!]])

@@ -3,7 +3,7 @@
   (:require [clojure.string :as str]
             [clojure.test :refer [are deftest is testing use-fixtures]]
             [quorate.clusters :as clusters]
-            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.storage.entries :as entries]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.raft :as raft]

@@ -4,7 +4,7 @@
             [clojure.test :refer [are deftest is testing use-fixtures]]
             [quorate.clusters :refer [eventually]]
             [quorate.impl.futures :as futures]
-            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.storage.entries :as entries]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.ring.api :as api :refer [call data status text]]

@@ -11,15 +11,15 @@
             [quorate.impl.logs.usage :as usage]
             [quorate.impl.node :as node]
             [quorate.impl.printing :as printing]
-            [quorate.impl.queues.amounts :as amounts]
-            [quorate.impl.queues.append :as append]
-            [quorate.impl.queues.catalog :as catalog]
-            [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.handles :as handles]
-            [quorate.impl.queues.notes :as notes]
-            [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.queues.opening :as opening]
-            [quorate.impl.queues.unnamed-options :as unnamed-options]
+            [quorate.impl.queues.opening.amounts :as amounts]
+            [quorate.impl.queues.opening.handles :as handles]
+            [quorate.impl.queues.opening.notes :as notes]
+            [quorate.impl.queues.opening.unnamed-options :as unnamed-options]
+            [quorate.impl.queues.producing.append :as append]
+            [quorate.impl.queues.storage.catalog :as catalog]
+            [quorate.impl.queues.storage.entries :as entries]
+            [quorate.impl.queues.storage.notifier :as notifier]
             [quorate.impl.reloadable :refer [defrecord-once]])
   (:import (clojure.lang IDeref)
            (quorate.impl Answer)))

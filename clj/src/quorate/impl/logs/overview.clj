@@ -1,10 +1,10 @@
 (ns quorate.impl.logs.overview
-  "Summaries of logs for operators, like `quorate.impl.queues.overview`."
+  "Summaries of logs for operators, like `quorate.impl.queues.managing.overview`."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.logs.reads :as reads]
-            [quorate.impl.queues.catalog :as catalog]
-            [quorate.impl.queues.entries :as entries]))
+            [quorate.impl.queues.storage.catalog :as catalog]
+            [quorate.impl.queues.storage.entries :as entries]))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)

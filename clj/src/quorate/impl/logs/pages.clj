@@ -8,9 +8,9 @@
             [quorate.impl.logs.commands :as commands]
             [quorate.impl.logs.reads :as reads]
             [quorate.impl.node :as node]
-            [quorate.impl.queues.catalog :as catalog]
-            [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.notifier :as notifier]
+            [quorate.impl.queues.storage.catalog :as catalog]
+            [quorate.impl.queues.storage.entries :as entries]
+            [quorate.impl.queues.storage.notifier :as notifier]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util.concurrent CompletableFuture)

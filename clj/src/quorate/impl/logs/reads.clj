@@ -6,8 +6,8 @@
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.futures :as futures]
-            [quorate.impl.queues.catalog :as catalog]
-            [quorate.impl.queues.entries :as entries])
+            [quorate.impl.queues.storage.catalog :as catalog]
+            [quorate.impl.queues.storage.entries :as entries])
   (:import (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)

@@ -7,9 +7,9 @@
             [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.logs.reads :as reads]
             [quorate.impl.node :as node]
-            [quorate.impl.queues.catalog :as catalog]
-            [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.notes :as notes]
+            [quorate.impl.queues.opening.notes :as notes]
+            [quorate.impl.queues.storage.catalog :as catalog]
+            [quorate.impl.queues.storage.entries :as entries]
             [quorate.impl.threads.background :as background])
   (:import (clojure.lang ExceptionInfo)))
 

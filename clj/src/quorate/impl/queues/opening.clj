@@ -2,11 +2,11 @@
   "Opens queues and logs for a program. The first open confirms the options with a quorum. Later ones only compare them
   with the local replica, so programs can open a queue or log for every use, also in an outage."
   (:require [quorate.impl.node :as node]
-            [quorate.impl.queues.catalog :as catalog]
-            [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.handles :as handles]
+            [quorate.impl.queues.opening.handles :as handles]
+            [quorate.impl.queues.opening.unnamed-options :as unnamed-options]
             [quorate.impl.queues.queue :as queue]
-            [quorate.impl.queues.unnamed-options :as unnamed-options]))
+            [quorate.impl.queues.storage.catalog :as catalog]
+            [quorate.impl.queues.storage.entries :as entries]))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -14,7 +14,7 @@
 (def ^:private ^:const check-ms "How long a repeated open waits for the local replica, or a client's gateway." 1000)
 
 (defn handle-key
-  "See `quorate.impl.queues.handles`."
+  "See `quorate.impl.queues.opening.handles`."
   [kind target-name timeout-ms opts]
   {:id         (catalog/id kind target-name)
    :changes    (catalog/canonical-changes opts)

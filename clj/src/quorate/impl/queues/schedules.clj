@@ -10,9 +10,9 @@
             [quorate.impl.config.options :as options]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
-            [quorate.impl.queues.append :as append]
-            [quorate.impl.queues.cron :as cron]
-            [quorate.impl.queues.entries :as entries])
+            [quorate.impl.queues.producing.append :as append]
+            [quorate.impl.queues.schedules.cron :as cron]
+            [quorate.impl.queues.storage.entries :as entries])
   (:import (java.nio ByteBuffer)
            (java.time DateTimeException Instant Year ZoneId ZoneOffset)
            (java.util Arrays)
