@@ -41,7 +41,7 @@
             [quorate.impl.queues.managing.inspection :as inspection]
             [quorate.impl.queues.managing.listing :as listing]
             [quorate.impl.queues.opening :as opening]
-            [quorate.impl.queues.opening.amounts :as amounts]
+            [quorate.impl.queues.opening.settings :as settings]
             [quorate.impl.queues.queue :as queue]
             [quorate.impl.queues.schedules :as schedules]
             [quorate.impl.queues.storage.catalog :as catalog]
@@ -128,8 +128,8 @@
   ([store name] (queue store name nil))
   ([store name opts]
    (let [rt   (node/store-runtime store)
-         opts (amounts/check! `queue (conj queue-options :timeout-ms) queue-amounts opts)]
-     (opening/queue rt name (node/timeout-of rt opts)
+         opts (settings/check! `queue (conj queue-options :timeout-ms) queue-amounts opts)]
+      (opening/queue rt name (node/timeout-of rt opts)
                     (catalog/with-resets :queue (cond-> opts (nil? (:dead opts)) (dissoc :dead)))))))
 
 (defn put!
@@ -530,8 +530,8 @@
   ([store name] (log store name nil))
   ([store name opts]
    (let [rt   (node/store-runtime store)
-         opts (amounts/check! `log #{:heft :timeout-ms :replace-options?}
-                              {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}} opts)]
+         opts (settings/check! `log #{:heft :timeout-ms :replace-options?}
+                               {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}} opts)]
      (when (and (:heft (:limit opts)) (not (:heft opts)))
        (throw (errors/error :raft/invalid "A :heft limit also requires a :heft function." {:key :heft})))
      (log/open store name (node/timeout-of rt opts) (catalog/with-resets :log opts)))))
@@ -661,7 +661,7 @@
   (if (log/log? queue-or-log)
     (log/configure! queue-or-log opts)
     (->> opts
-         (amounts/check-changes! `configure! (conj queue-options :paused?) queue-amounts)
+         (settings/check-changes! `configure! (conj queue-options :paused?) queue-amounts)
          (catalog/with-resets :queue)
          (queue/configure! (inside queue-or-log)))))
 

@@ -12,10 +12,9 @@
             [quorate.impl.node :as node]
             [quorate.impl.printing :as printing]
             [quorate.impl.queues.opening :as opening]
-            [quorate.impl.queues.opening.amounts :as amounts]
             [quorate.impl.queues.opening.handles :as handles]
             [quorate.impl.queues.opening.notes :as notes]
-            [quorate.impl.queues.opening.unnamed-options :as unnamed-options]
+            [quorate.impl.queues.opening.settings :as settings]
             [quorate.impl.queues.producing.append :as append]
             [quorate.impl.queues.storage.catalog :as catalog]
             [quorate.impl.queues.storage.entries :as entries]
@@ -146,10 +145,10 @@
   "See [[quorate.queues/configure!]]."
   ^Answer [{log :inside} changes]
   (let [changes (->> changes
-                     (amounts/check-changes! `configure! #{:replace-options?}
-                                             {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}})
+                     (settings/check-changes! `configure! #{:replace-options?}
+                                              {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}})
                      (catalog/with-resets :log))]
-    (unnamed-options/named! log changes)
+    (settings/named! log changes)
     (futures/then (unconfigured? log)
                   (fn [bare?]
                     (futures/then (catalog/configure! log changes (commands/refresh log true))

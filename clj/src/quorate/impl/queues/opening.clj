@@ -3,7 +3,7 @@
   with the local replica, so programs can open a queue or log for every use, also in an outage."
   (:require [quorate.impl.node :as node]
             [quorate.impl.queues.opening.handles :as handles]
-            [quorate.impl.queues.opening.unnamed-options :as unnamed-options]
+            [quorate.impl.queues.opening.settings :as settings]
             [quorate.impl.queues.queue :as queue]
             [quorate.impl.queues.storage.catalog :as catalog]
             [quorate.impl.queues.storage.entries :as entries]))
@@ -40,7 +40,7 @@
 (defn- open-anew! [rt k opts open!]
   (let [{fresh :inside, :as handle} (open!)
         handle                      (handles/intern! rt k handle)]
-    (unnamed-options/check! fresh opts)
+    (settings/warn-of-unnamed! fresh opts)
     (handles/confirm! rt handle)))
 
 (defn handle!

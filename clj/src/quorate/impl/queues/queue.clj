@@ -10,7 +10,7 @@
             [quorate.impl.queues.managing.inspection :as inspection]
             [quorate.impl.queues.opening.handles :as handles]
             [quorate.impl.queues.opening.notes :as notes]
-            [quorate.impl.queues.opening.unnamed-options :as unnamed-options]
+            [quorate.impl.queues.opening.settings :as settings]
             [quorate.impl.queues.producing.append :as append]
             [quorate.impl.queues.storage.catalog :as catalog]
             [quorate.impl.queues.storage.entries :as entries]
@@ -53,7 +53,7 @@
 
 (defn configure! ^Answer [queue changes]
   (check-dead-letter-queue queue changes)
-  (unnamed-options/named! queue changes)
+  (settings/named! queue changes)
   (futures/then (catalog/configure! queue (cond-> changes (contains? changes :paused?) (update :paused? #(when % true)))
                                     nil)
                 #(layout/with-defaults queue %)))

@@ -1,16 +1,19 @@
 (ns quorate.impl.queues.managing.listing
   "Lists and describes a queue's jobs without taking them. The functions block; the reads for one page run together."
-  (:require [quorate.impl.codec :as codec]
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec :as codec]
             [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.config :as config]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.futures :as futures]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.reports :as reports]
             [quorate.impl.queues.consuming.job :as job]
             [quorate.impl.queues.consuming.reasons :as reasons]
-            [quorate.impl.queues.managing.holders :as holders]
             [quorate.impl.queues.managing.inspection :as inspection]
             [quorate.impl.queues.storage.entries :as entries]
             [quorate.impl.queues.storage.layout :as layout])
@@ -125,9 +128,35 @@
          (into {} (for [k [:key :former-key] :when (k details)] [k (decoded "key" entries/element-of (k details))]))
          (when (:successor? details) {:successor? true})))
 
+;; A job records only the id of the node that claimed it.
+
+(def ^:private ^:const reports-ms "How long a listing waits for a member that does not answer." 2000)
+
+(defn- names-in [status]
+  (into {} (for [{:keys [id name]} (concat [status] (:members status) (:connections (:clients status)))
+                 :when id]
+             [id (config/server-text name)])))
+
+(defn- names-elsewhere
+  "Only its gateway knows a client's name."
+  [rt]
+  (try
+    (into {} (map (comp names-in :status)) @(reports/members! rt reports-ms))
+    (catch clojure.lang.ExceptionInfo e
+      (log/debug e "Failed to ask the other members for their clients."))))
+
+(defn- holder-names
+  "A map from each of the node `ids` to its name or, if this process cannot learn that, to the id in hex. Blocks."
+  [rt ids]
+  (when (seq ids)
+    (let [texts (into {} (map (fn [id] [id (Long/toHexString (long id))])) ids)
+          here  (names-in (node/status rt))
+          known (if (or (:client? rt) (every? here (vals texts))) here (merge (names-elsewhere rt) here))]
+      (update-vals texts #(get known % %)))))
+
 (defn- describe-all [queue found]
   (let [jobs  @(futures/all (mapv #(examine! queue %) found))
-        names (holders/names (:rt queue) (into #{} (keep claimant) jobs))]
+        names (holder-names (:rt queue) (into #{} (keep claimant) jobs))]
     (mapv #(describe queue names %) jobs)))
 
 (defn job
