@@ -129,7 +129,7 @@
   ([store name opts]
    (let [rt   (node/store-runtime store)
          opts (settings/check! `queue (conj queue-options :timeout-ms) queue-amounts opts)]
-      (opening/queue rt name (node/timeout-of rt opts)
+     (opening/queue rt name (node/timeout-of rt opts)
                     (catalog/with-resets :queue (cond-> opts (nil? (:dead opts)) (dissoc :dead)))))))
 
 (defn put!

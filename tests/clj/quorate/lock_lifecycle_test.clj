@@ -6,6 +6,7 @@
             [quorate.impl.engine :as engine]
             [quorate.impl.kv.notices :as notices]
             [quorate.impl.locks.grant :as grant]
+            [quorate.impl.locks.java-lock :as java-lock]
             [quorate.impl.locks.ticker :as ticker]
             [quorate.impl.node.coordination :as coordination]
             [quorate.kv :as kv]
@@ -56,7 +57,7 @@
     (.unlock (l/lock *a* same))
     (is (thrown? IllegalMonitorStateException (.unlock (l/lock *a* one))))
     (is (eventually #(empty? (l/locks *a*)))))
-  (is (empty? @(:wait-queues (runtime *a*)))))
+  (is (empty? @(java-lock/holds (runtime *a*)))))
 
 (deftest names-are-limited-by-the-size-of-a-key
   (let [name-of #(.repeat "x" (- (long %) 2))]

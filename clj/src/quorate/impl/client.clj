@@ -6,7 +6,8 @@
             [quorate.impl.engine :as engine]
             [quorate.impl.kv.extension :as kv]
             [quorate.impl.node.closing :as closing]
-            [quorate.impl.node.opening :as opening]))
+            [quorate.impl.node.opening :as opening]
+            [quorate.impl.node.runtime :as runtime]))
 
 (set! *warn-on-reflection* true)
 
@@ -23,7 +24,7 @@
         config      (dissoc config :token)
         [leader rt] (try
                       [(connecting/await! handle (:connect-timeout-ms config) #(token-supplier/ask! supplier config))
-                       (opening/runtime config handle (extension supplier))]
+                       (runtime/create config handle (extension supplier))]
                       (catch Throwable t
                         (token-supplier/close! supplier)
                         (connecting/abandon! handle)

@@ -16,8 +16,7 @@
       quorate-send-NAME-SERVER  calls a user's `:send-rpc-fn`
 
   The runtime is an immutable map with atoms and counters for mutable state. It is a record, so that the fields needed
-  by each submission and answer are fast; `opening` adds further keys, and features keep their state in it with
-  `quorate.impl.per-node`."
+  by each submission and answer are fast; `quorate.impl.node.runtime` declares all of its keys."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
@@ -55,18 +54,6 @@
 (defrecord-once Inside
   [handle pending closing machine config monitor callbacks applied registered validate strict? types client? states
    queues observers])
-
-(defn runtime
-  "The map `m` as a runtime."
-  [{:keys [config handle] :as m}]
-  (let [parameters (when (and (= :kv (:machine config)) (not= :echo (:engine config)))
-                     (codec/read-text (engine/control handle abi/op-parameters (byte-array 0))))]
-    (map->Inside (assoc m
-                        :validate   (:validate config)
-                        :strict?    (= :strict (:compat config))
-                        :client?    (config/client? config)
-                        :observers  (atom nil)
-                        :routes     (atom (partitions/table (:routes parameters)))))))
 
 (defn not-a-store
   "The error for an argument `x` that should have been a store."
@@ -245,7 +232,7 @@
   ([rt op data started-ns] (monitored! rt op data 0 started-ns))
   ([rt op data bytes started-ns]
    (when (monitor/on? (:monitor rt))
-     (monitor/event! (:monitor rt) rt (:state-now rt) op data bytes started-ns))))
+     (monitor/event! (:monitor rt) rt #(raft-state rt) op data bytes started-ns))))
 
 ;; ------------------------------------------------------------------------------------------------- submissions
 

@@ -4,6 +4,7 @@
             [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.fluree.nodes :as nodes :refer [in-directory]]
             [quorate.impl.fluree.watches :as watches]
+            [quorate.impl.node.events :as events]
             [quorate.raft :as raft]
             [quorate.raft.leader :as leader])
   (:import (java.io Closeable)))
@@ -26,7 +27,8 @@
     seen))
 
 (defn- report! [node old-leader new-leader]
-  ((:on-leader (:quorate.raft/runtime node))
+  (events/leader-event!
+   (:quorate.raft/runtime node)
    (pr-str {:event :leader-change, :cause :append-entries, :old-leader old-leader, :new-leader new-leader
             :server "s", :term 9, :role :follower})))
 

@@ -4,8 +4,9 @@
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.fluree.nodes :as nodes :refer [config entry! got in-directory told with-single with-three]]
-            [quorate.impl.threads.task-queues :as task-queues]
+            [quorate.impl.node.events :as events]
             [quorate.impl.threads.runner :as runner]
+            [quorate.impl.threads.task-queues :as task-queues]
             [quorate.raft :as raft]))
 
 (set! *warn-on-reflection* true)
@@ -73,8 +74,8 @@
   "Simulates the engine's report of a new leader in `term`."
   [node term]
   (let [rt (:quorate.raft/runtime node)]
-    ((:on-leader rt) (pr-str {:event :leader-change, :cause :append-entries, :old-leader "s", :new-leader "s", :server "s"
-                              :term term, :role :follower}))))
+    (events/leader-event! rt (pr-str {:event :leader-change, :cause :append-entries, :old-leader "s", :new-leader "s"
+                                      :server "s", :term term, :role :follower}))))
 
 (deftest a-slow-watch-harms-nobody
   (in-directory [directory]

@@ -2,6 +2,8 @@
   "Builds fluree's raft state from the engine's status."
   (:require [clojure.java.io :as io]
             [quorate.impl.config :as config]
+            [quorate.impl.fluree.monitor :as monitor]
+            [quorate.impl.fluree.registered :as registered]
             [quorate.impl.machine :as machine])
   (:import (java.io File)))
 
@@ -71,10 +73,10 @@
 
 (defn- when-set
   "Keys that are only present if they have a value."
-  [{:keys [registered-ids pending-server monitor-fn]}]
-  (let [ids (when registered-ids (registered-ids))
+  [{:keys [registered pending-server monitor]}]
+  (let [ids (registered/ids registered)
         change (some-> pending-server deref)
-        f (when monitor-fn (monitor-fn))]
+        f (monitor/monitor-fn monitor)]
     (cond-> nil
       (seq ids) (assoc :command-callbacks ids)
       change    (assoc :pending-server change)

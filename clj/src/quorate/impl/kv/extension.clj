@@ -6,7 +6,7 @@
 (set! *warn-on-reflection* true)
 
 (defn extension
-  "The functions for `quorate.impl.node.opening` to add to a runtime."
+  "The functions for `quorate.impl.node.runtime` to add to a runtime."
   []
   {:dispatch-notice! (fn [rt notice] (notices/dispatch! rt notice))
    :readable-status  (fn [raw server] (status/readable raw server))})

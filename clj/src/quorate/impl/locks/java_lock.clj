@@ -5,6 +5,7 @@
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.locks.inspection :as inspection]
             [quorate.impl.node :as node]
+            [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
             [quorate.impl.threads.interrupts :as interrupts])
   (:import (java.util.concurrent CompletableFuture TimeUnit)
@@ -67,10 +68,15 @@
 ;; The node maps [thread lock-id] to the grant and hold count. A thread modifies only its own entries.
 (defrecord-once Inside [rt lock-name lock-id])
 
+(defstate holds
+  "An atom of a map from `[thread lock-id]` to the grant and the number of times that the thread holds it."
+  [_]
+  (atom {}))
+
 (defn- hold
   "The current thread's `[grant count]`, or nil."
   [{:keys [rt lock-id]}]
-  (get @(:wait-queues rt) [(Thread/currentThread) lock-id]))
+  (get @(holds rt) [(Thread/currentThread) lock-id]))
 
 (defn- own-hold [inside]
   (or (hold inside)
@@ -80,8 +86,8 @@
 (defn- set-hold! [{:keys [rt lock-id]} grant ^long n]
   (let [k [(Thread/currentThread) lock-id]]
     (if (pos? n)
-      (swap! (:wait-queues rt) assoc k [grant n])
-      (swap! (:wait-queues rt) dissoc k))))
+      (swap! (holds rt) assoc k [grant n])
+      (swap! (holds rt) dissoc k))))
 
 (defn- enter! [inside take]
   (let [[held n] (or (hold inside) [nil 0])]

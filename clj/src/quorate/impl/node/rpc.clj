@@ -64,7 +64,7 @@
   [rt f]
   (if (or (nil? f) (ifn? f))
     (when-not (node/closed? rt)
-      (monitor/set! (:monitor rt) rt (:state-now rt) f (.get ^AtomicLong (:applied rt))))
+      (monitor/set! (:monitor rt) rt #(node/raft-state rt) f (.get ^AtomicLong (:applied rt))))
     (log/error "A monitor must be a function or nil, not" (pr-str f)))
   true)
 

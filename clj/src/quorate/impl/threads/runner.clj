@@ -91,10 +91,13 @@
 
 (defn relay
   "A [[runner]] whose tasks may wait for each other: if a task blocks for more than a moment, another thread continues
-  with the next ones, in order. `(meanwhile)`, which must not block, is called every 25 ms while there is work, and when
-  a task says that it will wait."
-  ([thread-name capacity] (relay thread-name capacity (fn [])))
-  ([thread-name capacity meanwhile] (started thread-name capacity meanwhile)))
+  with the next ones, in order. `(meanwhile relay)`, which must not block, is called every 25 ms while there is work,
+  and when a task says that it will wait."
+  ([thread-name capacity] (relay thread-name capacity (fn [_])))
+  ([thread-name capacity meanwhile]
+   ;; Nobody can give it work before this returns.
+   (let [self (volatile! nil)]
+     (vreset! self (started thread-name capacity #(meanwhile @self))))))
 
 (defn offer!
   "Queues `task`, a function without arguments. Returns false if the queue is full or the runner is stopping; never

@@ -1,0 +1,126 @@
+(ns quorate.impl.node.events
+  "What a node does with the events that its polling threads receive."
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.fluree.monitor :as monitor]
+            [quorate.impl.fluree.registered :as registered]
+            [quorate.impl.fluree.user-transport :as user-transport]
+            [quorate.impl.fluree.watches :as watches]
+            [quorate.impl.log-queue :as log-queue]
+            [quorate.impl.machine :as machine]
+            [quorate.impl.machine.digests :as digests]
+            [quorate.impl.machine.transfer :as transfer]
+            [quorate.impl.machine.user-snapshots :as user-snapshots]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.closing :as closing]
+            [quorate.impl.node.loading :as loading]
+            [quorate.impl.node.members :as members]
+            [quorate.impl.node.migrations :as migrations]
+            [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.node.state-watches :as state-watches]
+            [quorate.impl.threads.pending :as pending]
+            [quorate.impl.threads.report :as report]
+            [quorate.impl.threads.runner :as runner])
+  (:import (java.util.concurrent.atomic AtomicLong)
+           (quorate.impl Span)
+           (quorate.impl.node Inside)))
+
+(set! *warn-on-reflection* true)
+
+(defn- changed-by
+  "The leadership after `change`, for the raft state that a state machine gets."
+  [leadership {:keys [role term new-leader]}]
+  (assoc leadership :status role, :term term, :leader new-leader))
+
+(defn- change-of
+  "The engine's map, with the user's server names."
+  [rt text]
+  (-> (codec/read-text (wire/utf-8 text))
+      (update :old-leader #(node/server rt %))
+      (update :new-leader #(node/server rt %))
+      (update :server #(node/server rt %))))
+
+(defn- leader-changed! [{:keys [leadership last-raft-state] :as rt} watchers text]
+  (let [started (System/nanoTime)
+        change  (change-of rt text)
+        old     @last-raft-state
+        new     (merge (node/raft-state rt)
+                       {:status (:role change), :term (:term change), :leader (:new-leader change)})]
+    (when-not (:client? rt)
+      (members/declare-configured! rt))
+    (swap! leadership changed-by change)
+    (reset! last-raft-state new)
+    (watches/notify! rt watchers (watches/leader-event change old new))
+    (node/monitored! rt (:cause change) (dissoc change :event :old-role) started)))
+
+(defn- close-if-failed!
+  "Closes a client that has failed permanently, which releases everything that waits on it."
+  [rt]
+  (when-let [{:keys [failed problem]} (when-not (node/closed? rt) (node/live-status rt))]
+    (when (and failed (compare-and-set! (:failure rt) nil {:code failed, :message problem}))
+      (report/report! rt :client-failed (node/closed-error rt))
+      (.start (runner/daemon (str "quorate-close-" (:name rt)) #(closing/close! rt true))))))
+
+(defn leader-event!
+  "Reports a change of leader to the present watches, not to those added later."
+  [{:keys [leader-watches watches] :as rt} text]
+  (let [watchers @leader-watches]
+    (when-not (runner/offer! watches (fn [] (leader-changed! rt watchers text)))
+      (log-queue/later
+       (log/warn "The watches of" (:name rt) "are too slow; a change of leader was not reported:" text)))
+    (when (:client? rt)
+      (close-if-failed! rt))))
+
+(defn- watch-event!
+  "Passes the event to the function that `quorate.impl.kv.watches` registered for the watch, if it still exists.
+  The event may arrive before the registration, so this waits for registrations in progress."
+  [{:keys [kv-watches pending]} watch event]
+  (let [deliver! (or (get @kv-watches watch)
+                     (do (pending/quiesce! pending)
+                         (get @kv-watches watch)))]
+    (when deliver!
+      (deliver! event))))
+
+(defn- entry-applied!
+  "Called for each applied entry: passes the result to the callbacks registered for its id."
+  [^Inside rt ^Span body result]
+  (let [registered (.-registered rt)]
+    (when (and (registered/waiting? registered)
+               (codec/command? body)
+               (not (identical? machine/result-unknown result)))
+      (when-some [id (runner/guarded "The id of an entry cannot be decoded." (codec/command-id body))]
+        (registered/applied! registered id result (partial node/pass! rt))))))
+
+(defn- installed! [rt index failure]
+  (loading/attempted! rt (nil? failure))
+  (node/monitored! rt :install-snapshot {:snapshot-index index, :success (nil? failure)} (System/nanoTime)))
+
+(defn- problem!
+  "Tells `:error-fn` that this server has `:diverged` or is `:out-of-service`. The engine has logged it."
+  [rt {:keys [problem message]}]
+  (report/notify! rt problem (errors/error :raft/unavailable message {:problem problem}) nil))
+
+(defn- progressed! [{:keys [monitor ^AtomicLong applied leadership] :as rt}]
+  (state-watches/changed! rt)
+  (when (monitor/on? monitor)
+    (monitor/progress! monitor rt #(node/raft-state rt) @leadership (.get applied))))
+
+(defn handlers
+  "The functions that `polling/start-events!` and `polling/start-applies!` call for `rt`."
+  [{:keys [machine courier dispatch-notice!] :as rt}]
+  (let [answer-to (user-snapshots/answer-to machine)]
+    {:on-leader    (fn [text] (leader-event! rt text))
+     :on-routes    (fn [edn] (partitions/reroute! rt (:routes (codec/read-text edn))))
+     :on-watch     (fn [watch event] (watch-event! rt watch event))
+     :on-notice    (fn [notice] (when dispatch-notice! (dispatch-notice! rt notice)))
+     :on-datagram  (fn [server data] (when courier (user-transport/send! courier server data)))
+     :on-ask       (fn [ticket from question] (transfer/asked! rt answer-to ticket from question))
+     :on-problem   (fn [edn] (problem! rt (codec/read-text edn)))
+     :on-version   (fn [change] (migrations/change! rt change))
+     :on-dry-run   (fn [change] (migrations/dry-run! rt change))
+     :on-applied   (fn [body result] (entry-applied! rt body result))
+     :on-digest    (digests/digester rt)
+     :on-progress  (fn [] (progressed! rt))
+     :on-installed (fn [index failure] (installed! rt index failure))}))
