@@ -8,7 +8,8 @@
 
   A poll also carries the acknowledgements of the workers that it is for; see `acks`.
 
-  A queue has a dispatcher only while this process waits for or holds its jobs."
+  A queue has a dispatcher only while this process waits for or holds its jobs. `dispatch` makes its decisions; this
+  namespace reports events to it and carries out the effects."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.visibility :as visibility]
@@ -19,6 +20,7 @@
             [quorate.impl.queues.active :as active]
             [quorate.impl.queues.consuming.acks :as acks]
             [quorate.impl.queues.consuming.arrivals :as arrivals]
+            [quorate.impl.queues.consuming.dispatch :as dispatch]
             [quorate.impl.queues.consuming.holdings :as holdings]
             [quorate.impl.queues.consuming.job :as job]
             [quorate.impl.queues.storage.entries :as entries]
@@ -36,31 +38,23 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const waiting-max "Maximum waiting consumers per queue in this process." 65536)
-(def ^:private ^:const take-max "Maximum jobs per poll." 1024)
-(def ^:private ^:const in-flight-max
-  "Maximum concurrent polls. Several save late arrivals a round trip, but each may fill an eighth of the result cache."
-  8)
 (def ^:private ^:const tick-ms "Interval for retrying polls, checking held jobs and retiring when idle." 250)
 (def ^:private ^:const client-check-ms "Interval for checking held jobs over the network." 2000)
 
-;; A dispatcher's `:waiting` holds takers, and its monitor also guards `:acks` and the atom `:state`:
-;;     :in-flight   outstanding commands
-;;     :asked       the jobs they request
-;;     :sent        total polls
-;;     :notified    truthy if a job arrived since the last poll; see [[arrivals/polled!]]
-;;     :watch       an id or nil
-;;     :ran-dry?    a poll has come up short since the last tick
-;;     :retry?      the next tick should poll
-;;     :unknown?    a failed poll may have taken jobs
-;;     :behind?     jobs were released because the open structures could not catch up
-;;     :check       the future and start time of the last check of held jobs
-;;     :abandoned?  closing has given up jobs that are yet to be released
-;;     :released    the batches of them that are
-;;     :phase       :new, :running, :retired, or :closed with the node
+;; A dispatcher's `:waiting` holds takers. Its monitor also guards `:acks`, and changes to the volatile `:state`.
+;; `:check` is a volatile of the future and start time of the last check of held jobs.
 ;; A taker's `:sent` counts the polls before its arrival. Its `:found-empty` completes when a later one comes up short.
 ;; One that is `:once?` does not wait for jobs to arrive; see [[poll-once!]].
 
-(defrecord-once Dispatcher [rt queue waiting acks holdings arrivals state lane])
+(defrecord-once Dispatcher [rt queue waiting acks holdings arrivals state check lane])
+
+(defn- advance!
+  "Applies `event` to the state, and returns the effects."
+  [{:keys [waiting state]} event]
+  (locking waiting
+    (let [outcome (dispatch/step @state event)]
+      (vreset! state (nth outcome 0))
+      (next outcome))))
 
 (defn- done? [taker]
   (.isDone ^Answer (:out taker)))
@@ -126,11 +120,11 @@
 
 (defn- deliver!
   "Delivers the jobs of a poll once the writes that preceded them are visible. Returns `outcome`, or a future of it."
-  [{:keys [queue holdings state] :as dispatcher} {:keys [revision results] :as outcome} sent-ns]
+  [{:keys [queue holdings] :as dispatcher} {:keys [revision results] :as outcome} sent-ns]
   (let [jobs    (holdings/add! holdings queue (:entries (first results)) revision sent-ns)
         finish! (fn [_ failure]
                   (when failure
-                    (swap! state assoc :behind? true)
+                    (advance! dispatcher {:type :fell-behind})
                     (run! #(job/finish! % job/release) jobs)
                     (throw failure))
                   (distribute! dispatcher jobs)
@@ -141,41 +135,17 @@
 
 ;; ------------------------------------------------------------------------------------------------------ polling
 
-(declare poll!)
+(declare poll! perform!)
 
-(defn- notify! [{:keys [waiting state lane] :as dispatcher} ticket]
+(defn- report!
+  "Applies `event`, and carries out its effects."
+  [dispatcher event]
+  (run! #(perform! dispatcher %) (advance! dispatcher event)))
+
+(defn- notify! [{:keys [state lane] :as dispatcher} ticket]
   (when-not (:notified @state)
     ;; The events thread must not wait for the monitor.
-    (task-queues/offer! lane (fn []
-                               (locking waiting (swap! state assoc :notified ticket))
-                               (poll! dispatcher)))))
-
-(defn- room?
-  "True if a poll for `n` jobs may be sent now. Workers get the last few only in batches large enough to leave some for
-  those that are still busy, which would otherwise wait a whole round trip."
-  [{:keys [acks holdings]} ^long in-flight ^long asked ^long n]
-  (let [free (- in-flight-max in-flight)]
-    (and (pos? free)
-         (or (< in-flight free)
-             (not (acks/queued? acks))
-             (>= (* n free) (- (holdings/size holdings) asked))))))
-
-(defn- begin-poll!
-  "Reserves a poll and returns `[job-count poll-number ticket]`, :later if another must end first, or nil if none is
-  needed or allowed. The caller holds the monitor."
-  [{:keys [^ArrayDeque waiting state] :as dispatcher}]
-  (prune! waiting)
-  (let [{:keys [^long in-flight ^long asked ^long sent notified unknown?]} @state
-        n (min (- (.size waiting) asked) (long take-max))]
-    (when (and (pos? n) (not unknown?))
-      (if (room? dispatcher in-flight asked n)
-        (do (swap! state assoc :in-flight (inc in-flight), :asked (+ asked n), :sent (inc sent), :notified nil)
-            [n (inc sent) notified])
-        :later))))
-
-(defn- end-command! [{:keys [waiting state]} asked flags]
-  (locking waiting
-    (swap! state #(-> (merge % flags) (update :in-flight dec) (update :asked - asked)))))
+    (task-queues/offer! lane #(report! dispatcher {:type :notified, :ticket ticket}))))
 
 (defn- too-few!
   "Records that poll `number` came up short. Returns true if a consumer arrived after it and no poll is in flight."
@@ -202,17 +172,21 @@
       (runner/offer-each! (:callbacks rt) #(.complete ^Answer (:out %) result) dismissed))
     others?))
 
-(defn- watch!
-  "Registers the watch if consumers need it. Returns true if a job may have arrived unnoticed by the last poll."
-  [{:keys [arrivals queue ^ArrayDeque waiting state] :as dispatcher}]
-  (locking waiting
-    (swap! state assoc :ran-dry? true)
-    (when-not (or (:watch @state) (every? :once? waiting))
-      (swap! state assoc :notified true, :watch (arrivals/watch! arrivals queue #(notify! dispatcher %))))
-    (:notified @state)))
+(defn- ran-dry!
+  "Registers the watch under the monitor, so that there is only one."
+  [{:keys [arrivals queue waiting] :as dispatcher} uncovered?]
+  (when (locking waiting
+          (let [effects (advance! dispatcher {:type       :ran-dry
+                                              :patient?   (not-every? :once? waiting)
+                                              :uncovered? uncovered?})]
+            (when (some #{[:watch]} effects)
+              (advance! dispatcher {:type :watched, :id (arrivals/watch! arrivals queue #(notify! dispatcher %))}))
+            (some #{[:poll]} effects)))
+    (poll! dispatcher)))
 
-(defn- failed! [{:keys [rt state] :as dispatcher} failure]
-  (swap! state assoc :retry? true)
+(defn- fail-if-final!
+  "Fails the waiting consumers if no later poll can succeed."
+  [{:keys [rt] :as dispatcher} failure]
   (cond
     (entries/rejected? failure) (fail-all! dispatcher failure)
     (errors/closed? failure)    (fail-all! dispatcher (node/closed-error rt failure))
@@ -220,15 +194,14 @@
     (node/closed? rt)           (fail-all! dispatcher (node/closed-error rt))
     :else                       (log/debug failure "Taking jobs failed; trying again.")))
 
-(defn- polled! [dispatcher [asked number ticket] {:keys [entries again?]}]
+(defn- polled! [dispatcher {:keys [^long asked number ticket]} {:keys [entries again?]}]
   (arrivals/polled! (:arrivals dispatcher) (when-not again? ticket) (seq entries))
-  (end-command! dispatcher asked (when again? {:retry? true}))
-  (when (or (= asked (count entries))
-            (and again? (seq entries))
-            (let [others?  (dismiss! dispatcher number (- (long asked) (count entries)) (if again? :withheld :empty))
-                  unasked? (too-few! dispatcher number)]
-              (or (watch! dispatcher) unasked? others?)))
-    (poll! dispatcher)))
+  (let [[[effect]] (advance! dispatcher {:type :answered, :asked asked, :got (count entries), :again? again?})]
+    (case effect
+      :poll  (poll! dispatcher)
+      :short (let [others?  (dismiss! dispatcher number (- asked (count entries)) (if again? :withheld :empty))
+                   unasked? (too-few! dispatcher number)]
+               (ran-dry! dispatcher (or unasked? others?))))))
 
 (defn- claim! [{:keys [rt timeout-ms] :as queue} n]
   (entries/submit! rt :take [] [(ops/claim queue n)] timeout-ms))
@@ -239,28 +212,28 @@
   (if (:behind? @state)
     (futures/then (or (catch-up! dispatcher) (futures/done nil))
                   (fn [_]
-                    (swap! state dissoc :behind?)
+                    (advance! dispatcher {:type :caught-up})
                     (claim! queue n)))
     (claim! queue n)))
 
 (defn- await-poll!
   "Delivers the jobs of `claiming`, a future of the outcome of `poll`, or of nil to repeat that at once."
-  [{:keys [waiting acks] :as dispatcher} [asked :as poll] sent-ns claiming]
+  [{:keys [waiting acks] :as dispatcher} {:keys [asked] :as poll} sent-ns claiming]
   (-> claiming
       (futures/then #(when % (deliver! dispatcher % sent-ns)))
-      (futures/on-complete! (fn [outcome failure]
-                              (try
-                                (cond
-                                  failure (do (end-command! dispatcher asked (when (entries/in-doubt? failure)
-                                                                               {:unknown? true}))
-                                              (throw failure))
-                                  outcome (polled! dispatcher poll (first (:results outcome)))
-                                  :else   (do (end-command! dispatcher asked {:retry? true})
-                                              (poll! dispatcher)))
-                                (catch Throwable t
-                                  (failed! dispatcher t)))
-                              (when (locking waiting (acks/queued? acks))
-                                (poll! dispatcher))))))
+      (futures/on-complete!
+       (fn [outcome failure]
+         (try
+           (cond
+             failure (do (advance! dispatcher {:type :failed, :asked asked, :in-doubt? (entries/in-doubt? failure)})
+                         (fail-if-final! dispatcher failure))
+             outcome (polled! dispatcher poll (first (:results outcome)))
+             :else   (report! dispatcher {:type :void, :asked asked}))
+           (catch Throwable t
+             (advance! dispatcher {:type :stumbled})
+             (fail-if-final! dispatcher t)))
+         (when (locking waiting (acks/queued? acks))
+           (poll! dispatcher))))))
 
 (defn- wake-workers!
   "Follows the callbacks that deliver their next jobs, so that each worker wakes up only once."
@@ -271,11 +244,11 @@
                         (run! #(.complete ^Answer (:out %) nil) settlements))
                       [settlements]))
 
-(defn- acknowledge-and-claim! [{{:keys [rt timeout-ms] :as queue} :queue, :as dispatcher} settlements [n :as poll]]
+(defn- acknowledge-and-claim! [{{:keys [rt timeout-ms] :as queue} :queue, :as dispatcher} settlements poll]
   (let [sent-ns (System/nanoTime)]
     (futures/on-complete!
      (futures/attempt #(entries/submit! rt :take (acks/guards settlements)
-                                        (conj (acks/writes settlements) (ops/claim queue n)) timeout-ms))
+                                        (conj (acks/writes settlements) (ops/claim queue (:asked poll))) timeout-ms))
      (fn [{:keys [succeeded? results] :as outcome} failure]
        (if succeeded?
          (run! job/applied! settlements)
@@ -290,20 +263,28 @@
        (when succeeded?
          (wake-workers! dispatcher settlements))))))
 
+(defn- begin-poll!
+  "Returns `[settlements poll]`, what to send now; each may be nil."
+  [{:keys [^ArrayDeque waiting acks holdings] :as dispatcher}]
+  (locking waiting
+    (when-not (acks/defer! acks)
+      (prune! waiting)
+      (let [[[effect poll]] (advance! dispatcher {:type    :wanted
+                                                  :waiting (.size waiting)
+                                                  :held    (when (acks/queued? acks) (holdings/size holdings))})]
+        (when-not (identical? :wait effect)
+          [(acks/drain! acks) poll])))))
+
 (defn- poll!
   "Polls for the waiting consumers that are not covered yet, and sends the queued acknowledgements."
-  [{:keys [waiting acks state] :as dispatcher}]
-  (let [[settlements poll] (locking waiting
-                             (when-not (acks/defer! acks)
-                               (let [poll (begin-poll! dispatcher)]
-                                 (when-not (identical? :later poll)
-                                   [(acks/drain! acks) poll]))))]
+  [{:keys [state] :as dispatcher}]
+  (let [[settlements poll] (begin-poll! dispatcher)]
     (if (and settlements poll (not (:behind? @state)))
       (acknowledge-and-claim! dispatcher settlements poll)
       (do (run! job/send! settlements)
           (when poll
             (await-poll! dispatcher poll (System/nanoTime)
-                         (futures/attempt #(claim-when-current! dispatcher (first poll)))))))))
+                         (futures/attempt #(claim-when-current! dispatcher (:asked poll)))))))))
 
 (defn woken!
   "Must be called once a worker has stopped waiting for the `ack` that it passed to a take."
@@ -314,82 +295,78 @@
     (when (locking waiting (acks/woken! acks ack))
       (poll! dispatcher))))
 
-(defn- recover!
-  "Releases whatever failed polls have taken, once the others have been answered."
-  [{:keys [queue holdings waiting state] :as dispatcher}]
-  (when (locking waiting
-          (and (:unknown? @state) (= 0 (:in-flight @state)) (swap! state assoc :in-flight 1)))
-    (futures/on-complete! (holdings/release-unknown! holdings queue)
-                          (fn [_ failure]
-                            (end-command! dispatcher 0 {:unknown? (some? failure)})
-                            (if failure (failed! dispatcher failure) (poll! dispatcher))))))
-
 ;; ---------------------------------------------------------------------------------------------------- lifecycle
 
-(defn- settled? [{:keys [state holdings]}]
-  (and (= 0 (:in-flight @state)) (holdings/none? holdings)))
+(defn- release-unknown!
+  "Releases whatever failed polls have taken."
+  [{:keys [queue holdings] :as dispatcher}]
+  (futures/on-complete! (futures/attempt #(holdings/release-unknown! holdings queue))
+                        (fn [_ failure]
+                          (report! dispatcher {:type :recovered, :failed? (some? failure)})
+                          (some->> failure (fail-if-final! dispatcher)))))
 
-(defn- unwatch-if-needless!
-  "Under a backlog, the watch only costs two events per job. A poll that comes up short registers it again."
-  [{:keys [rt ^ArrayDeque waiting state]}]
-  (let [[{:keys [ran-dry? ^long asked]}] (swap-vals! state dissoc :ran-dry?)]
-    (when (or (.isEmpty waiting) (and (not ran-dry?) (<= (.size waiting) asked)))
-      (some->> (:watch (first (swap-vals! state dissoc :watch))) (notifier/remove! rt)))))
+(defn- release-batch!
+  "Releases some of the session's jobs."
+  [{{:keys [rt timeout-ms] :as queue} :queue, :as dispatcher}]
+  (futures/on-complete! (futures/attempt #(entries/submit! rt :release [] [(ops/release-except queue [])] timeout-ms))
+                        (fn [{:keys [results]} failure]
+                          (some-> failure (log/debug "Releasing jobs failed; trying again."))
+                          (report! dispatcher {:type :released, :failed? (some? failure)
+                                               :more? (some :more? results)}))))
 
-(defn- retire-if-idle! [{:keys [rt queue ^ArrayDeque waiting state] :as dispatcher}]
-  (locking waiting
-    (prune! waiting)
-    (when (and (.isEmpty waiting) (= :running (:phase @state)) (settled? dispatcher) (not (:unknown? @state)))
-      (swap! state assoc :phase :retired)
-      (active/remove! rt (:id queue)))
-    (unwatch-if-needless! dispatcher)))
+(defn- perform!
+  "Carries out an effect that needs neither the monitor nor the context of its event."
+  [dispatcher [effect argument]]
+  (case effect
+    :poll            (poll! dispatcher)
+    :unwatch         (notifier/remove! (:rt dispatcher) argument)
+    :release-unknown (release-unknown! dispatcher)
+    :release-batch   (release-batch! dispatcher)))
 
-(defn- check-holdings! [{:keys [rt queue holdings state]}]
+(defn- check-holdings! [{:keys [rt queue holdings check]}]
   (run! job/check-session! (holdings/jobs holdings))
   (let [ms                     (long (if (:client? rt) client-check-ms tick-ms))
-        [checking ^long since] (:check @state [nil 0])]
+        [checking ^long since] @check]
     (when (or (nil? checking) (and (future-done? checking) (<= (* 1000000 ms) (- (System/nanoTime) since))))
-      (swap! state assoc :check [(holdings/check! holdings queue ms) (System/nanoTime)]))))
+      (vreset! check [(holdings/check! holdings queue ms) (System/nanoTime)]))))
+
+(defn- begin-tick!
+  "Returns the remaining effects. A dispatcher retires under the monitor, so that no consumer finds it afterwards."
+  [{:keys [rt queue holdings ^ArrayDeque waiting] :as dispatcher}]
+  (locking waiting
+    (prune! waiting)
+    (let [effects (advance! dispatcher {:type     :tick
+                                        :waiting  (.size waiting)
+                                        :holding? (not (holdings/none? holdings))})]
+      (when (some #{[:retire]} effects)
+        (active/remove! rt (:id queue)))
+      (remove #{[:retire]} effects))))
 
 (defn- tick! [{:keys [rt state] :as dispatcher}]
   (when-not (node/closed? rt)
     (try
       (check-holdings! dispatcher)
-      (recover! dispatcher)
-      (when (:retry? (first (swap-vals! state dissoc :retry?)))
-        (poll! dispatcher))
-      (retire-if-idle! dispatcher)
+      (run! #(perform! dispatcher %) (begin-tick! dispatcher))
       (finally
         (when (= :running (:phase @state))
           (background/later! rt tick-ms #(tick! dispatcher)))))))
 
-(defn- close! [{:keys [rt waiting state] :as dispatcher}]
-  (locking waiting (swap! state assoc :phase :closed))
+(defn- close! [{:keys [rt] :as dispatcher}]
+  (advance! dispatcher {:type :closed})
   (fail-all! dispatcher (node/closed-error rt)))
-
-(defn- release-batch!
-  "Releases some of the session's jobs, once none is being taken or settled."
-  [{{:keys [rt timeout-ms] :as queue} :queue, :keys [waiting state] :as dispatcher}]
-  (when (locking waiting
-          (and (some @state [:abandoned? :unknown?]) (settled? dispatcher) (swap! state assoc :in-flight 1)))
-    (futures/on-complete! (futures/attempt #(entries/submit! rt :release [] [(ops/release-except queue [])] timeout-ms))
-                          (fn [{:keys [results]} failure]
-                            (some-> failure (log/debug "Releasing jobs failed; trying again."))
-                            (end-command! dispatcher 0 (when-not failure
-                                                         {:abandoned? (some :more? results)
-                                                          :unknown?   false
-                                                          :released   (inc (long (:released @state 0)))}))))))
 
 (defn- drain!
   "Releases all jobs before the session ends, which would count as a failed attempt. See `active` for the result."
   [{:keys [holdings waiting state] :as dispatcher}]
   (close! dispatcher)
   (when (seq (filterv job/abandon! (holdings/jobs holdings)))
-    (locking waiting (swap! state assoc :abandoned? true)))
+    (advance! dispatcher {:type :abandoned}))
   (let [left (holdings/jobs holdings)]
-    (run! #(job/finish! % job/release) (take take-max left))
-    (release-batch! dispatcher)
-    (or (and (settled? dispatcher) (not-any? @state [:abandoned? :unknown?]))
+    (run! #(job/finish! % job/release) (take dispatch/take-max left))
+    ;; A poll registers its jobs before it ends, so under the monitor they are either in flight or held.
+    (run! #(perform! dispatcher %)
+          (locking waiting (advance! dispatcher {:type :draining, :holding? (not (holdings/none? holdings))})))
+    (or (and (dispatch/drained? @state) (holdings/none? holdings))
         [(count left) (:released @state)])))
 
 (defn- create [{:keys [rt] :as queue}]
@@ -399,34 +376,42 @@
                     :acks     (acks/acks)
                     :holdings (holdings/holdings)
                     :arrivals (arrivals/arrivals)
-                    :state    (atom {:phase :new, :in-flight 0, :asked 0, :sent 0})
+                    :state    (volatile! dispatch/initial)
+                    :check    (volatile! [nil 0])
                     :lane     (task-queues/lane (:pool rt))}]
     (assoc (map->Dispatcher dispatcher) :close! #(close! dispatcher), :drain! #(drain! dispatcher))))
 
 ;; ------------------------------------------------------------------------------------------------------- taking
 
+(defn- admit!
+  "Adds `taker` to `dispatcher` and returns true, unless that has retired."
+  [{:keys [rt ^ArrayDeque waiting acks state] :as dispatcher} taker]
+  (locking waiting
+    (when (node/closed? rt)
+      (throw (node/closed-error rt)))
+    (when (>= (.size waiting) waiting-max)
+      (throw (errors/error :raft/overloaded
+                           (str waiting-max " consumers are already waiting on this queue. "
+                                "Wait for some to finish, then retry.")
+                           {:limit waiting-max})))
+    (let [[[verdict] start-ticking] (advance! dispatcher {:type :arrived})]
+      (when start-ticking
+        (background/later! rt tick-ms #(tick! dispatcher)))
+      (case verdict
+        :refuse     (throw (node/closed-error rt))
+        :look-again false
+        :admit      (do (.add waiting (assoc taker :sent (:sent @state)))
+                        (when-let [ack (:ack (:opts taker))]
+                          (acks/queue! acks ack dispatcher))
+                        true)))))
+
 (defn- enqueue!
   "Adds `taker` to the queue's dispatcher, and returns that."
   [{:keys [rt id] :as queue} taker]
-  (let [{:keys [^ArrayDeque waiting state] :as dispatcher} (active/intern! rt id #(create queue))]
-    (or (locking waiting
-          (let [{:keys [phase sent]} @state]
-            (when (or (= :closed phase) (node/closed? rt))
-              (throw (node/closed-error rt)))
-            (when (>= (.size waiting) waiting-max)
-              (throw (errors/error :raft/overloaded
-                                   (str waiting-max " consumers are already waiting on this queue. "
-                                        "Wait for some to finish, then retry.")
-                                   {:limit waiting-max})))
-            (when (= :new phase)
-              (swap! state assoc :phase :running)
-              (background/later! rt tick-ms #(tick! dispatcher)))
-            (when-not (= :retired phase)
-              (.add waiting (assoc taker :sent sent))
-              (when-let [ack (:ack (:opts taker))]
-                (acks/queue! (:acks dispatcher) ack dispatcher))
-              dispatcher)))
-        (recur queue taker))))
+  (let [dispatcher (active/intern! rt id #(create queue))]
+    (if (admit! dispatcher taker)
+      dispatcher
+      (recur queue taker))))
 
 (defn- unless-answered! [out ms f]
   (runner/cancel-with! out (runner/later! ms f)))
@@ -466,7 +451,7 @@
   [{:keys [rt id]}]
   (let [{:keys [state holdings]} (active/lookup rt id)]
     (or (nil? holdings)
-        (and (= 0 (:in-flight @state)) (not (:unknown? @state)) (every? job/in-use? (holdings/jobs holdings))))))
+        (and (dispatch/quiet? @state) (every? job/in-use? (holdings/jobs holdings))))))
 
 (defn take!
   "See [[quorate.queues/take!]]. Workers also pass `:on-lost`, see [[job/assign!]], and their last job's `:ack`."
