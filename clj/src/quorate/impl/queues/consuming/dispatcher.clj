@@ -165,8 +165,8 @@
         (locking waiting
           (let [once      (filterv :once? waiting)
                 dismissed (into [] (comp (filter #(< (long (:sent %)) (long number))) (take missing)) once)]
-            (when (seq dismissed)
-              (.removeIf waiting (lambdas/predicate (comp (into #{} (map :out) dismissed) :out))))
+            (when-let [outs (not-empty (into #{} (map :out) dismissed))]
+              (.removeIf waiting (lambdas/predicate #(contains? outs (:out %)))))
             [dismissed (< (count dismissed) (count once))]))]
     (when (seq dismissed)
       (runner/offer-each! (:callbacks rt) #(.complete ^Answer (:out %) result) dismissed))
@@ -192,7 +192,8 @@
     (errors/closed? failure)    (fail-all! dispatcher (node/closed-error rt failure))
     ;; Not with `failure`: a client that fails times out its polls, but that is not why its consumers stop waiting.
     (node/closed? rt)           (fail-all! dispatcher (node/closed-error rt))
-    :else                       (log/debug failure "Taking jobs failed; trying again.")))
+    ;; The cluster's failures are ex-info, and routine in an outage.
+    :else                       (log/log (if (ex-data failure) :debug :error) failure "Taking jobs failed; trying again.")))
 
 (defn- polled! [dispatcher {:keys [^long asked number ticket]} {:keys [entries again?]}]
   (arrivals/polled! (:arrivals dispatcher) (when-not again? ticket) (seq entries))
