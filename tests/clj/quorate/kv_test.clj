@@ -1,11 +1,12 @@
 (ns quorate.kv-test
   "quorate.kv with the real engine: one store, then three."
-  (:require [clojure.test :refer [deftest is testing]]
+  (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.data :as d]
             [quorate.impl.kv.watches :as kv-watches]
             [quorate.kv :as kv]
-            [quorate.raft :as raft])
+            [quorate.raft :as raft]
+            [quorate.shared-stores :as stores])
   (:import (clojure.lang ExceptionInfo)
            (java.util HashMap Map)
            (java.util.concurrent CompletableFuture TimeUnit)
@@ -15,14 +16,10 @@
 
 (defn- java-map ^HashMap [^Map m] (HashMap. m))
 
+(use-fixtures :once (stores/fixture ["s"]))
+
 (defn- with-store [f]
-  (clusters/with-directory
-   (fn [directory]
-     (let [store (kv/open {:this-server "s", :servers ["s"], :log-directory directory, :log-level :error})]
-       (try
-         (is (eventually #(raft/leader? store)))
-         (f (clusters/under-test store [store]))
-         (finally (kv/close store)))))))
+  (stores/with-emptied ["s"] f))
 
 (deftest put-get-delete
   (with-store

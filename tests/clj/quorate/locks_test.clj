@@ -1,12 +1,13 @@
 (ns quorate.locks-test
   "quorate.locks, TTLs and ephemeral keys on the real engine."
-  (:require [clojure.test :refer [deftest is testing]]
+  (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.clusters :as clusters :refer [error-of eventually]]
             [quorate.impl.engine :as engine]
             [quorate.impl.locks.grant :as grant]
             [quorate.kv :as kv]
             [quorate.locks :as l]
-            [quorate.raft :as raft])
+            [quorate.raft :as raft]
+            [quorate.shared-stores :as stores])
   (:import (java.io Closeable)
            (java.util.concurrent TimeUnit)))
 
@@ -14,17 +15,16 @@
 
 (defn- closing ^Closeable [x] x)
 
-(defn- with-stores [names f]
-  (clusters/with-nodes names kv/open kv/close (fn [stores] (apply f (map stores names)))))
+(use-fixtures :once (stores/fixture ["s"]) (stores/fixture ["a" "b" "c"]))
 
 (defn- with-store [f]
-  (with-stores ["s"] f))
+  (stores/with-emptied ["s"] f))
 
 (defn- nobody-in-line? [store]
   (eventually #(zero? (long (kv/count-keys!! store [:quorate.locks/line])))))
 
 (deftest a-key-ends-after-its-time-or-with-its-process
-  (with-stores ["a" "b" "c"]
+  (stores/with-own ["a" "b" "c"]
     (fn [a b c]
       (let [events (atom [])]
         (kv/watch! a :short nil #(swap! events conj (:type %)))
@@ -42,7 +42,7 @@
                (error-of (kv/txn!! a {:then [[:put :k 1 {:ttl-ms -1}]]}))))))))
 
 (deftest one-at-a-time-in-the-order-of-their-coming
-  (with-stores ["a" "b" "c"]
+  (stores/with-emptied ["a" "b" "c"]
     (fn [a b c]
       (let [order (atom [])
             first-turn (l/acquire!! a :work)
@@ -120,7 +120,7 @@
           (is (= [turn] @told)))))))
 
 (deftest a-role-goes-from-process-to-process
-  (with-stores ["a" "b" "c"]
+  (stores/with-emptied ["a" "b" "c"]
     (fn [a b c]
       (let [running (atom #{})
             lead    (fn [server store]
@@ -161,10 +161,11 @@
                                          (let [grant (l/acquire!! store :role {:timeout-ms 30000})]
                                            (deliver got (= (:token grant) (eventually #(:token @leader))))))))
         (l/release! before)
-        (is (true? (deref got 10000 :held-up)))))))
+        (is (true? (deref got 10000 :held-up)))
+        (.close (closing leader))))))
 
 (deftest no-lock-is-granted-to-a-store-that-closes
-  (with-stores ["a" "b" "c"]
+  (stores/with-own ["a" "b" "c"]
     (fn [a b _]
       (let [held    (l/acquire!! b :lock)
             waiting (l/acquire! a :lock {:timeout-ms 60000})
@@ -205,7 +206,7 @@
         (is (thrown? UnsupportedOperationException (.newCondition lock)))))))
 
 (deftest the-shortest-time-gets-a-lock-that-is-free
-  (with-stores ["a" "b" "c"]
+  (stores/with-emptied ["a" "b" "c"]
     (fn [a _ _]
       (doseq [ms [-1 0 1], n (range 5)]
         (is (.tryLock (l/lock a [ms n]) ms TimeUnit/MILLISECONDS))))))

@@ -1,22 +1,22 @@
 (ns quorate.logs-test
   "Logs of quorate.queues with the real engine."
   (:require [clojure.string :as str]
-            [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :as clusters :refer [eventually]]
+            [clojure.test :refer [deftest is testing use-fixtures]]
+            [quorate.clusters :refer [eventually]]
             [quorate.data :as d]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.queues.support :as support]
-            [quorate.raft :as raft])
+            [quorate.raft :as raft]
+            [quorate.shared-stores :as stores])
   (:import (clojure.lang ExceptionInfo)))
 
 (set! *warn-on-reflection* true)
 
-(defn- with-stores [names f]
-  (clusters/with-nodes names kv/open kv/close (fn [stores] (apply f (map stores names)))))
+(use-fixtures :once (stores/fixture ["s"]) (stores/fixture ["a" "b" "c"]))
 
 (defn- with-store [f]
-  (with-stores ["s"] f))
+  (stores/with-shared ["s"] f))
 
 (defmacro ^:private failure-of [& body]
   `(try ~@body nil (catch ExceptionInfo e# (ex-data e#))))
@@ -30,7 +30,7 @@
   (get-in @log [:readers reader :behind]))
 
 (deftest each-reader-sees-every-entry-in-order
-  (with-stores ["a" "b" "c"]
+  (stores/with-shared ["a" "b" "c"]
     (fn [a b c]
       (let [[on-a on-b on-c] (map #(q/log % :events) [a b c])
             expected (range 3000)
@@ -48,7 +48,7 @@
           (is (eventually #(zero? (long (:count @on-c))))))))))
 
 (deftest a-reader-goes-on-in-another-process
-  (with-stores ["a" "b" "c"]
+  (stores/with-own ["a" "b" "c"]
     (fn [a b c]
       (let [[on-a on-b] (map #(q/log % :events) [a b])
             first-one (q/reader on-a :billing)]
@@ -64,9 +64,9 @@
           (is (= [7 8 9] (read! r 3))))))))
 
 (deftest a-reader-that-missed-something-is-told-once-with-from-and-to
-  (with-stores ["a" "b" "c"]
+  (stores/with-shared ["a" "b" "c"]
     (fn [a b _]
-      (let [log     (q/log a :events {:keep {:count 3}})
+      (let [log     (q/log a :missed {:keep {:count 3}})
             reader  (q/reader log :slow)
             offsets (mapv #(q/append!! log %) (range 10))]
         (is (eventually #(= 3 (:count @log))))
@@ -75,7 +75,7 @@
           (is (<= (long from) (long (first offsets)))))
         (.close reader)
         (testing "in another process, too"
-          (with-open [r (q/reader (q/log b :events {:keep {:count 3}}) :slow)]
+          (with-open [r (q/reader (q/log b :missed {:keep {:count 3}}) :slow)]
             (is (= [7 8 9] (read! r 3)))
             (testing "and between two entries"
               (let [later (mapv #(q/append!! log %) (range 10 20))]
@@ -89,7 +89,7 @@
 (deftest a-new-reader-begins-where-it-wants
   (with-store
     (fn [store]
-      (let [log     (q/log store :events {:keep {:count 100}})
+      (let [log     (q/log store :offsets {:keep {:count 100}})
             offsets (mapv #(q/append!! log %) (range 5))
             now     (q/reader log :now {:from :now})]
         (q/append!! log 5)
@@ -107,7 +107,7 @@
 (deftest what-a-program-did-not-finish-comes-again
   (with-store
     (fn [store]
-      (let [log (q/log store :events)
+      (let [log (q/log store :unfinished)
             _   (run! #(q/append!! log %) (range 4))
             r   (q/reader log :r)]
         (is (= :boom
@@ -116,7 +116,7 @@
         (is (= [2 3] (read! (q/reader log :r) 2)))))))
 
 (deftest seen-is-confirmed-by-the-cluster-also-when-it-is-repeated
-  (with-stores ["a" "b" "c"]
+  (stores/with-own ["a" "b" "c"]
     (fn [a b c]
       (let [log (q/log a :events {:timeout-ms 4000})]
         (q/append!! log :one)
@@ -129,15 +129,15 @@
 (deftest a-reader-that-is-closed-hands-out-nothing-more
   (with-store
     (fn [store]
-      (let [log (q/log store :events)]
+      (let [log (q/log store :closed)]
         (run! #(q/append!! log %) (range 20))
         (let [r (q/reader log :r)]
           (is (= [0 1 2] (into [] (map #(do (when (= 2 %) (.close r)) %)) r))))))))
 
 (deftest effects-and-seen-are-one-write
-  (with-stores ["a" "b" "c"]
+  (stores/with-shared ["a" "b" "c"]
     (fn [a b _]
-      (let [log (q/log a :events)
+      (let [log (q/log a :effects)
             sum (d/atom a [:quorate/everywhere :sum] 0)]
         (run! #(q/append!! log %) (range 20))
         (with-open [r (q/reader log :sums)]
@@ -148,7 +148,7 @@
                     (when (= x 9) (reduced nil)))
                   nil r)
           (is (= 10 (behind log :sums)) "already before the reader closes"))
-        (with-open [r (q/reader (q/log b :events) :sums)]
+        (with-open [r (q/reader (q/log b :effects) :sums)]
           (let [sum (d/atom b [:quorate/everywhere :sum])]
             (reduce (fn [_ x]
                       (d/dosync b (swap! sum + x) (q/seen! r))
@@ -165,7 +165,7 @@
 (deftest a-full-log-waits-for-its-slowest-reader
   (with-patient-store
     (fn [store]
-      (let [log   (q/log store :events {:limit {:count 5, :heft 1000}, :heft :weight})
+      (let [log   (q/log store :full {:limit {:count 5, :heft 1000}, :heft :weight})
             fast  (q/reader log :fast)
             slow  (q/reader log :slow)
             entry (fn [weight] {:weight weight})]
@@ -173,14 +173,14 @@
         (read! fast 5)
         (is (eventually #(= 0 (behind log :fast))))
         (is (= {:error :queues/full, :slowest :slow, :behind 5}
-               (select-keys (failure-of (q/append!! log (entry 1) {:timeout-ms 2000})) [:error :slowest :behind])))
+               (select-keys (failure-of (q/append!! log (entry 1) {:timeout-ms 300})) [:error :slowest :behind])))
         (let [waiting (q/append! log (entry 1000) {:timeout-ms 60000})]
           (read! slow 1)
           (is (pos-int? (deref waiting 20000 nil))))
         (testing "also by weight"
           (read! slow 3)
           (is (eventually #(= 2 (behind log :slow))))
-          (is (= :queues/full (:error (failure-of (q/append!! log (entry 1) {:timeout-ms 2000}))))))
+          (is (= :queues/full (:error (failure-of (q/append!! log (entry 1) {:timeout-ms 300}))))))
         (testing "until it is forgotten"
           (read! fast 1)
           (let [waiting (q/append! log (entry 1) {:timeout-ms 60000})]
@@ -191,10 +191,10 @@
 (deftest a-log-without-readers-keeps-what-there-is-up-to-its-limit
   (with-patient-store
     (fn [store]
-      (let [log (q/log store :events {:limit {:count 3}})]
+      (let [log (q/log store :unread {:limit {:count 3}})]
         (run! #(q/append!! log %) [1 2 3])
-        (is (= :queues/full (:error (failure-of (q/append!! log 4 {:timeout-ms 2000})))))
-        (is (eventually #(str/includes? (raft/metrics store) "\nquorate_log_used_ratio{log=\":events\"} 1.0\n"))
+        (is (= :queues/full (:error (failure-of (q/append!! log 4 {:timeout-ms 300})))))
+        (is (eventually #(str/includes? (raft/metrics store) "\nquorate_log_used_ratio{log=\":unread\"} 1.0\n"))
             "the metrics warn")
         (is (= [1 2 3] (read! (q/reader log :late) 3)))
         (is (pos-int? (q/append!! log 4 {:timeout-ms 20000})))))))
@@ -202,15 +202,16 @@
 (deftest entries-go-when-they-are-old-enough
   (with-store
     (fn [store]
-      (let [log (q/log store :events {:keep {:ms 6000}})]
+      (let [log   (q/log store :aged {:keep {:ms 1000}})
+            began (System/nanoTime)]
         (run! #(q/append!! log %) (range 5))
-        (is (= 5 (:count @log)))
-        (is (eventually #(zero? (long (:count @log)))))))))
+        (is (eventually #(zero? (long (:count @log)))))
+        (is (< 990e6 (- (System/nanoTime) began)) "not early")))))
 
 (deftest a-reader-whose-place-was-forgotten-is-told
   (with-store
     (fn [store]
-      (let [log (q/log store :events)
+      (let [log (q/log store :forgotten)
             r   (q/reader log :r)]
         (run! #(q/append!! log %) (range 3))
         (is (= [0] (read! r 1)))

@@ -1,11 +1,12 @@
 (ns quorate.queues-test
   "Queues of quorate.queues with the real engine."
-  (:require [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :as clusters :refer [error-of eventually]]
+  (:require [clojure.test :refer [deftest is testing use-fixtures]]
+            [quorate.clusters :refer [error-of eventually]]
             [quorate.data :as d]
             [quorate.kv :as kv]
             [quorate.queues :as q]
-            [quorate.queues.support :as support])
+            [quorate.queues.support :as support]
+            [quorate.shared-stores :as stores])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable)
            (java.util.concurrent CountDownLatch TimeUnit)))
@@ -14,17 +15,16 @@
 
 (defn- closing ^Closeable [x] x)
 
-(defn- with-stores [names f]
-  (clusters/with-nodes names kv/open kv/close (fn [stores] (apply f (map stores names)))))
+(use-fixtures :once (stores/fixture ["s"]) (stores/fixture ["a" "b" "c"]))
 
 (defn- with-store [f]
-  (with-stores ["s"] f))
+  (stores/with-shared ["s"] f))
 
 (defn- now!! [queue]
   (q/take!! queue {:timeout-ms 50}))
 
 (deftest jobs-come-in-their-order-each-to-one-taker
-  (with-stores ["a" "b" "c"]
+  (stores/with-shared ["a" "b" "c"]
     (fn [a b c]
       (let [[on-a on-b on-c] (map #(q/queue % :mail) [a b c])
             ids   (mapv #(q/put!! on-a {:n %}) (range 30))
@@ -41,7 +41,7 @@
 (deftest a-job-that-is-closed-before-its-end-goes-back-to-its-place
   (with-store
     (fn [store]
-      (let [queue (q/queue store :work)]
+      (let [queue (q/queue store :closed)]
         (run! #(q/put!! queue %) [:a :b])
         (with-open [job (closing (q/take!! queue))]
           (is (= :a @job)))
@@ -53,7 +53,7 @@
         (is (= :b @(q/take!! queue)))))))
 
 (deftest a-consumer-s-process-is-closed-and-its-jobs-are-back
-  (with-stores ["a" "b" "c"]
+  (stores/with-own ["a" "b" "c"]
     (fn [a b c]
       (let [[on-a on-b on-c] (map #(q/queue % :mail) [a b c])]
         (run! #(q/put!! on-a %) (range 5))
@@ -64,9 +64,9 @@
         (is (= [0 1 2 4] (sort (map deref (repeatedly 4 #(q/take!! on-a))))))))))
 
 (deftest who-waits-gets-a-job-as-soon-as-there-is-one
-  (with-stores ["a" "b" "c"]
+  (stores/with-shared ["a" "b" "c"]
     (fn [a b c]
-      (let [[on-a on-b on-c] (map #(q/queue % :mail) [a b c])
+      (let [[on-a on-b on-c] (map #(q/queue % :awaited) [a b c])
             waiting (doall (for [_ (range 8), queue [on-b on-c]] (q/take! queue)))]
         (is (nil? (q/take!! on-b {:timeout-ms 20})))
         (dotimes [n 16]
@@ -75,7 +75,7 @@
         (is (nil? (now!! on-a)))))))
 
 (deftest the-shortest-timeout-finds-a-job-that-is-ready
-  (with-stores ["a" "b" "c"]
+  (stores/with-own ["a" "b" "c"]
     (fn [a b c]
       (let [[on-a on-b] (map #(q/queue % :mail {:timeout-ms 60000}) [a b])
             poll        #(some-> (q/take!! on-b {:timeout-ms 1}) deref)]
@@ -93,7 +93,7 @@
 (deftest a-job-can-wait-for-its-time
   (with-store
     (fn [store]
-      (let [queue (q/queue store :work)]
+      (let [queue (q/queue store :delayed)]
         (q/put!! queue :much-later {:delay-ms 3600000})
         (q/put!! queue :soon)
         (let [soon (q/take!! queue)]
@@ -110,7 +110,7 @@
 (deftest the-same-id-is-not-taken-twice-while-it-is-there
   (with-store
     (fn [store]
-      (let [queue (q/queue store :work)
+      (let [queue (q/queue store :ids)
             put!  #(q/put!! queue % {:id "once"})]
         (is (= ["once" "once"] [(put! 1) (put! 2)]))
         (is (= 1 (:count @queue)))
@@ -127,7 +127,7 @@
 (deftest a-job-that-is-not-done-within-its-time-is-another-s
   (with-store
     (fn [store]
-      (let [queue (q/queue store :work)]
+      (let [queue (q/queue store :slow)]
         (q/put!! queue :slow)
         (let [first-one (q/take!! queue {:within-ms 100})
               second-one (q/take!! queue {:timeout-ms 20000})]
@@ -159,7 +159,7 @@
           (is (= {:because "bad"} (:reason @(q/take!! dead {:timeout-ms 20000})))))))))
 
 (deftest effects-and-done-are-one-write
-  (with-stores ["a" "b" "c"]
+  (stores/with-shared ["a" "b" "c"]
     (fn [a b c]
       (let [stores [a b c]
             queue  (q/queue a :numbers)
@@ -189,7 +189,7 @@
           (is (= 1 (:count @queue))))))))
 
 (deftest full-is-said-only-of-a-put-that-cannot-take-effect
-  (with-stores ["a" "b" "c"]
+  (stores/with-own ["a" "b" "c"]
     (fn [a b c]
       (let [queue (q/queue a :work {:limit {:count 100}})
             puts  (mapv #(or (error-of (q/put!! queue % {:timeout-ms 1})) :written) (range 30))]
@@ -204,13 +204,13 @@
 (deftest puts-that-gave-up-do-not-hold-up-one-that-waits
   (with-patient-store
     (fn [store]
-      (let [queue (q/queue store :work {:limit {:count 1}})]
+      (let [queue (q/queue store :crowded {:limit {:count 1}})]
         (q/put!! queue :first)
-        (is (= #{:queues/full} (set (map #(error-of @%) (mapv #(q/put! queue % {:timeout-ms 2000}) (range 500))))))
+        (is (= #{:queues/full} (set (map #(error-of @%) (mapv #(q/put! queue % {:timeout-ms 300}) (range 500))))))
         (let [patient (q/put! queue :patient {:timeout-ms 60000})
               job     (q/take!! queue)]
           ;; By the time this take ends, the long-running one is waiting.
-          (is (= :queues/full (error-of (q/put!! queue :hasty {:timeout-ms 2000}))))
+          (is (= :queues/full (error-of (q/put!! queue :hasty {:timeout-ms 300}))))
           (q/done!! job)
           (is (int? (deref patient 20000 :late))))))))
 
@@ -219,7 +219,7 @@
     (fn [store]
       (let [queue (q/queue store :small {:limit {:count 2}})]
         (run! #(q/put!! queue %) [1 2])
-        (is (= :queues/full (error-of (q/put!! queue 3 {:timeout-ms 2000}))))
+        (is (= :queues/full (error-of (q/put!! queue 3 {:timeout-ms 300}))))
         (is (= :queues/full (error-of (d/dosync store (q/put! queue 3)))))
         (let [waiting (mapv #(q/put! queue % {:timeout-ms 30000}) (range 3 9))]
           (is (= (set (range 1 9)) (set (repeatedly 8 #(let [job (q/take!! queue {:timeout-ms 20000})]
@@ -230,7 +230,7 @@
 (deftest closing-the-workers-lets-them-finish
   (with-store
     (fn [store]
-      (let [queue   (q/queue store :work)
+      (let [queue   (q/queue store :drained)
             begun   (CountDownLatch. 1)
             ended   (atom 0)
             closer  (promise)
@@ -248,7 +248,7 @@
 (deftest wrong-calls-are-refused-with-the-reason
   (with-store
     (fn [store]
-      (let [queue (q/queue store :work)]
+      (let [queue (q/queue store :misused)]
         (is (= :raft/invalid
                (error-of (q/queue store :other {:limit 5}))
                (error-of (q/queue store :other {:limit {:heft 5}}))
@@ -257,13 +257,13 @@
                (error-of (q/take! queue {:timeout-ms 0}))))
         (is (= :raft/unreadable (error-of (q/put! queue inc)) (error-of (q/put! queue 1 {:id {}}))))
         (is (thrown? IllegalStateException (d/dosync store (q/take!! queue))))
-        (is (re-find #"Queue :work" (pr-str queue)))
+        (is (re-find #"Queue :misused" (pr-str queue)))
         (q/put!! queue 1)
         (let [job (q/take!! queue)]
           (is (re-find #"attempt 1, held" (pr-str job))))))))
 
 (deftest a-closed-store-ends-waiting
-  (with-store
+  (stores/with-own ["s"]
     (fn [store]
       (let [queue   (q/queue store :work)
             waiting (q/take! queue)
