@@ -103,7 +103,8 @@
 
 (deftest malformed-utf-16-is-refused
   (doseq [tail [[0x41] [0x34 0xD8] [0x34 0xD8 0x41 0] [0x1E 0xDD 0x41 0]]
-          :let [octets (byte-array (concat (.getBytes "\ufeffkey,value\na,1\nb," "UTF-16LE") (map unchecked-byte tail)))]
+          :let [start  (.getBytes "\ufeffkey,value\na,1\nb," "UTF-16LE")
+                octets (byte-array (concat start (map unchecked-byte tail)))]
           cut  (range (alength octets))]
     (is (re-find #"UTF-16LE, but has an invalid" (peek (read-all octets [cut] {}))))))
 
