@@ -17,8 +17,9 @@
     <dependency>
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-core</artifactId>
-      <version>6.6.1</version>
+      <version>7.13.0</version>
     </dependency>
+    <!-- Later versions of the suite are not published. -->
     <dependency>
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-test-support</artifactId>
@@ -27,7 +28,7 @@
     <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter</artifactId>
-      <version>5.12.2</version>
+      <version>6.1.3</version>
     </dependency>
     <dependency>
       <groupId>org.awaitility</groupId>

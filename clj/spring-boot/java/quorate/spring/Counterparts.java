@@ -56,7 +56,7 @@ final class Counterparts {
                 .filter(Map.class::isInstance)
                 .<Map<?, ?>>map(object -> (Map<?, ?>) object)
                 .toList();
-        List<Object> names = new ArrayList<>(objects.isEmpty() ? List.of() : objects.get(0).keySet());
+        List<Object> names = new ArrayList<>(objects.isEmpty() ? List.of() : objects.getFirst().keySet());
         for (Map<?, ?> object : objects) {
             names.removeIf(name -> object.get(name) == null || JsonTree.isContainer(object.get(name)));
         }

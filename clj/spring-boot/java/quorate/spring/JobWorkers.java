@@ -17,12 +17,11 @@ import org.springframework.beans.factory.DisposableBean;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.boot.context.event.ApplicationReadyEvent;
 import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.boot.thread.Threading;
 import org.springframework.context.ApplicationListener;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.SmartLifecycle;
 import org.springframework.context.event.ContextClosedEvent;
-import org.springframework.core.task.VirtualThreadTaskExecutor;
-import org.springframework.scheduling.concurrent.CustomizableThreadFactory;
 import org.springframework.util.ClassUtils;
 import quorate.java.JobQueue;
 import quorate.java.KvStore;
@@ -172,15 +171,9 @@ final class JobWorkers
     }
 
     private ThreadFactory threadFactory(JobHandler handler) {
-        String prefix = "quorate-work-" + handler.queue() + "-";
-        // Spring Boot's own test of this is in different packages in Boot 3 and 4.
-        if (context.getEnvironment().getProperty("spring.threads.virtual.enabled", Boolean.class, false)
-                && Runtime.version().feature() >= 21) {
-            return new VirtualThreadTaskExecutor(prefix).getVirtualThreadFactory();
-        }
-        CustomizableThreadFactory factory = new CustomizableThreadFactory(prefix);
-        factory.setDaemon(true);
-        return factory;
+        boolean virtual = Threading.VIRTUAL.isActive(context.getEnvironment());
+        Thread.Builder threads = virtual ? Thread.ofVirtual() : Thread.ofPlatform().daemon();
+        return threads.name("quorate-work-" + handler.queue() + "-", 1).factory();
     }
 
     @Override

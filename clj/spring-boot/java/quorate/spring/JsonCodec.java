@@ -109,7 +109,7 @@ final class JsonCodec implements Codec<Object> {
     /** Null if that fails, which must not prevent replacing the value. */
     private RoundTrip roundTrip(byte[] json) {
         try {
-            Object value = jackson.writesJson() ? jackson.read(json, type) : null;
+            Object value = jackson.read(json, type);
             return value == null ? null : new RoundTrip(value, jackson.write(value, type));
         } catch (IOException | RuntimeException undecodable) {
             return null;

@@ -47,21 +47,13 @@ final class JsonCodecs implements QuorateCodecs {
         return ((Codec<DeadLetter<T>>) json).orData(Codec.deadLetter(jobs));
     }
 
-    /** If both versions are on the class path, the one that has a mapper bean is the application's. */
     private static QuorateCodecs findJackson(BeanFactory beans) {
-        ClassLoader loader = JsonCodecs.class.getClassLoader();
-        boolean has3 = ClassUtils.isPresent("tools.jackson.databind.json.JsonMapper", loader);
-        boolean has2 = ClassUtils.isPresent("com.fasterxml.jackson.databind.ObjectMapper", loader);
-        if (has3 && (Jackson3Codecs.hasMapper(beans) || !has2 || !Jackson2Codecs.hasMapper(beans))) {
-            return Jackson3Codecs.from(beans);
+        if (!ClassUtils.isPresent("tools.jackson.databind.json.JsonMapper", JsonCodecs.class.getClassLoader())) {
+            throw new SetupException(
+                    "Quorate needs Jackson 3 to store values as JSON.",
+                    "Add spring-boot-starter-jackson, or define a QuorateCodecs bean.");
         }
-        if (has2) {
-            return Jackson2Codecs.from(beans);
-        }
-        throw new SetupException(
-                "Quorate needs Jackson to store values as JSON.",
-                "Add spring-boot-starter-json (Boot 3) or spring-boot-starter-jackson (Boot 4),"
-                        + " or define a QuorateCodecs bean.");
+        return JacksonCodecs.from(beans);
     }
 
     /** The name that a field has after it was posted with {@code format=json}. See {@link Codec#orData}. */

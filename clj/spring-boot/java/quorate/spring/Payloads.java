@@ -28,9 +28,9 @@ final class Payloads {
             throw new IllegalArgumentException("The method can take only the job's value and the Job.");
         }
         if (!values.isEmpty()) {
-            return resolved(values.get(0), Set.of()).getType();
+            return resolved(values.getFirst(), Set.of()).getType();
         }
-        ResolvableType ofJob = parameters.isEmpty() ? ResolvableType.NONE : parameters.get(0).getGeneric();
+        ResolvableType ofJob = parameters.isEmpty() ? ResolvableType.NONE : parameters.getFirst().getGeneric();
         return ofJob.resolve() == null ? byte[].class : resolved(ofJob, Set.of()).getType();
     }
 

@@ -10,11 +10,12 @@ import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.health.autoconfigure.contributor.ConditionalOnEnabledHealthIndicator;
+import org.springframework.boot.health.contributor.HealthIndicator;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
-import org.springframework.context.annotation.Import;
 import org.springframework.core.env.Environment;
 import org.springframework.integration.support.locks.LockRegistry;
 import quorate.java.KvStore;
@@ -24,7 +25,6 @@ import quorate.shedlock.QuorateLockProvider;
 @AutoConfiguration
 @Conditional(EnabledCondition.Starter.class)
 @EnableConfigurationProperties(QuorateProperties.class)
-@Import({Boot3HealthConfiguration.class, Boot4HealthConfiguration.class})
 public final class QuorateAutoConfiguration {
     QuorateAutoConfiguration() {}
 
@@ -76,6 +76,17 @@ public final class QuorateAutoConfiguration {
         QuorateLockProvider quorateLockProvider(KvStore store, QuorateProperties properties) {
             return new QuorateLockProvider(
                     store, properties.getShedlock().getKeyPrefix(), properties.getLocks().getGracePeriod());
+        }
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(HealthIndicator.class)
+    static class HealthConfiguration {
+        @Bean
+        @ConditionalOnEnabledHealthIndicator("quorate")
+        @ConditionalOnMissingBean(name = {"quorateHealthIndicator", "quorateHealthContributor"})
+        HealthIndicator quorateHealthIndicator(KvStore store, Watchdog watchdog) {
+            return new StoreHealth(store, watchdog);
         }
     }
 

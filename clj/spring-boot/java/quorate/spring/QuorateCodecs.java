@@ -8,7 +8,7 @@ import quorate.java.Codec;
  * Provides the codecs of {@link QuorateListener} methods, and of the queues and shared data that the application opens.
  *
  * <p>The auto-configured bean stores a {@code String} as UTF-8, a {@code byte[]} unchanged, and anything else as JSON,
- * with the application's Jackson 3 or Jackson 2 mapper. It also reads jobs that were posted over HTTP, with or without
+ * with the application's {@code JsonMapper} bean. It also reads jobs that were posted over HTTP, with or without
  * {@code format=json}, and dead letters as {@link quorate.java.DeadLetter}. Updates keep the JSON properties that a
  * type does not declare, by the rules of {@link Codec#record}.
  */

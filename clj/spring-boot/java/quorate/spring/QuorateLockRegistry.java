@@ -8,13 +8,10 @@ import quorate.java.FencedLock;
 import quorate.java.KvStore;
 
 /**
- * Quorate's {@link FencedLock}s as a lock registry for Spring Integration 6 and 7. A lock lasts as long as its holder's
+ * Quorate's {@link FencedLock}s as a lock registry for Spring Integration. A lock lasts as long as its holder's
  * session, so it has no TTL to choose or renew. Only held locks take space.
- *
- * <p>With version 7, refer to it as a {@code LockRegistry<?>}. This class cannot name that type argument, because
- * version 6 has none.
  */
-public final class QuorateLockRegistry implements ExpirableLockRegistry, AutoCloseable {
+public final class QuorateLockRegistry implements ExpirableLockRegistry<FencedLock>, AutoCloseable {
     private final KvStore store;
     private final String prefix;
     private final Duration gracePeriod;

@@ -1,7 +1,7 @@
 package quorate.spring;
 
-import java.util.LinkedHashMap;
-import java.util.Map;
+import org.springframework.boot.health.contributor.Health;
+import org.springframework.boot.health.contributor.HealthIndicator;
 import quorate.java.KvStore;
 import quorate.java.Status;
 
@@ -9,29 +9,31 @@ import quorate.java.Status;
  * Up if the instance has not failed, is in service, and is in contact with a quorum. It uses only what is known, so
  * never blocks.
  */
-record StoreHealth(boolean up, Map<String, Object> details) {
-    static StoreHealth of(KvStore store, String failure) {
+record StoreHealth(KvStore store, Watchdog watchdog) implements HealthIndicator {
+    @Override
+    public Health health() {
+        String failure = watchdog.problem();
         Status status = store.status();
         if (status == null) {
-            return new StoreHealth(false, Map.of("problem", "The store is a mock."));
+            return Health.down().withDetail("problem", "The store is a mock.").build();
         }
         boolean up = status.leader() != null
                 && failure == null
                 && store.cluster().outOfService().isEmpty();
-        Map<String, Object> details = new LinkedHashMap<>();
-        details.put("name", status.name());
-        details.put("role", status.role().name());
+        Health.Builder health = up ? Health.up() : Health.down();
+        health.withDetail("name", status.name());
+        health.withDetail("role", status.role().name());
         if (up) {
-            details.put("leader", status.leader());
+            health.withDetail("leader", status.leader());
         }
         if (failure != null) {
-            details.put("problem", failure);
+            health.withDetail("problem", failure);
         } else if (status.problem() != null) {
-            details.put("problem", status.problem());
+            health.withDetail("problem", status.problem());
         } else if (!up) {
             boolean closed = status.role() == Status.Role.CLOSED;
-            details.put("problem", closed ? "The store is closed." : "No leader is known.");
+            health.withDetail("problem", closed ? "The store is closed." : "No leader is known.");
         }
-        return new StoreHealth(up, details);
+        return health.build();
     }
 }

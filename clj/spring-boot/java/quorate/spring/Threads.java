@@ -12,16 +12,13 @@ final class Threads {
     private Threads() {}
 
     static void start(String name, boolean daemon, Task task) {
-        Runnable body = () -> {
+        Thread.ofPlatform().name(name).daemon(daemon).start(() -> {
             try {
                 task.run();
             } catch (InterruptedException interrupt) {
                 LogFactory.getLog(Threads.class).warn("The thread " + name + " was interrupted, and has ended.");
             }
-        };
-        Thread thread = new Thread(body, name);
-        thread.setDaemon(daemon);
-        thread.start();
+        });
     }
 
     /** Such a thread waits for the shutdown hooks, and never continues. */

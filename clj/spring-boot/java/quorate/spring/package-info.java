@@ -1,5 +1,5 @@
 /**
- * Quorate for Spring Boot 3 and 4. The {@link quorate.spring.QuorateProperties properties} configure a
+ * Quorate for Spring Boot. The {@link quorate.spring.QuorateProperties properties} configure a
  * {@link quorate.java.KvStore} bean; {@link quorate.spring.QuorateListener} and {@link quorate.spring.QuorateScheduled}
  * mark methods that process jobs.
  */

@@ -11,6 +11,8 @@ import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 import org.springframework.boot.actuate.context.properties.ConfigurationPropertiesReportEndpoint;
 import org.springframework.boot.actuate.env.EnvironmentEndpoint;
+import org.springframework.boot.health.actuate.endpoint.HealthEndpoint;
+import org.springframework.boot.health.actuate.endpoint.IndicatedHealthDescriptor;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import quorate.java.Codec;
@@ -26,14 +28,9 @@ class ActuatorTest {
         }
     }
 
-    /** By reflection, because the health classes of Boot 3 and 4 are in different packages. */
-    static String health(ApplicationContext app) throws ReflectiveOperationException {
-        Object endpoint = app.getBean("healthEndpoint");
-        Object health = endpoint.getClass()
-                .getMethod("healthForPath", String[].class)
-                .invoke(endpoint, (Object) new String[] {"quorate"});
-        return health.getClass().getMethod("getStatus").invoke(health) + " "
-                + health.getClass().getMethod("getDetails").invoke(health);
+    static String health(ApplicationContext app) {
+        var health = (IndicatedHealthDescriptor) app.getBean(HealthEndpoint.class).healthForPath("quorate");
+        return health.getStatus() + " " + health.getDetails();
     }
 
     @Test

@@ -56,7 +56,7 @@ class CodecPromisesTest {
                 }
             }
         }
-        Set<String> expected = new TreeSet<>(ShippedCodecs.JACKSONS.keySet());
+        Set<String> expected = new TreeSet<>(List.of("JacksonCodecs"));
         // The subjects are made of these. Codec itself holds the class of derived codecs.
         expected.addAll(List.of(
                 "Codec.record", "Codec.deadLetter", "Codec", "EdnCodec", "MixedCodec", "JsonCodec", "JsonCodecs"));

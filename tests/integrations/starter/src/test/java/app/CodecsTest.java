@@ -21,6 +21,7 @@ import quorate.java.Job;
 import quorate.java.QuorateException;
 import quorate.java.QuorateException.Reason;
 import quorate.spring.QuorateCodecs;
+import tools.jackson.databind.json.JsonMapper;
 
 class CodecsTest {
     record Line(BigDecimal unitPrice, @JsonProperty("itemCode") String item) {}
@@ -54,12 +55,23 @@ class CodecsTest {
     }
 
     @SuppressWarnings("serial")
-    static class OwnMapper extends ObjectMapper {}
+    static class OwnMapper extends JsonMapper {}
 
     @Test
     void aSubclassOfTheMapperWorks() {
         try (var app = Apps.client(OwnMapper.class).run()) {
             assertThat(readData(app, "{:firstName \"Ada\"}", Person.class).firstName).isEqualTo("Ada");
+        }
+    }
+
+    @Test
+    void aMapperOfJackson2IsNotSilentlyReplaced() {
+        try (var app = Apps.client(ObjectMapper.class).run()) {
+            assertThatThrownBy(() -> app.getBean(QuorateCodecs.class).of(Order.class))
+                    .hasMessageContaining("only a mapper of Jackson 2");
+        }
+        try (var app = Apps.client(ObjectMapper.class, OwnMapper.class).run()) {
+            assertThat(readData(app, POSTED, Order.class)).isEqualTo(ORDER);
         }
     }
 

@@ -225,13 +225,12 @@ class JobsTest {
     }
 
     @Test
-    void workersAreVirtualThreadsIfAskedForAndAvailable() {
+    void workersAreVirtualThreadsIfAskedFor() {
         queue("virtual-idle", "job");
         try (var app = client(Slow.class).run("--slow=virtual", "--spring.threads.virtual.enabled=true")) {
             List<Thread> threads = app.getBean(Slow.class).threads;
             until(() -> threads.size() == 1);
-            assertThat(threads.get(0).getClass().getSimpleName())
-                    .isEqualTo(Runtime.version().feature() >= 21 ? "VirtualThread" : "Thread");
+            assertThat(threads.getFirst().isVirtual()).isTrue();
         }
     }
 

@@ -42,13 +42,18 @@ import quorate.java.Job;
 import quorate.java.QueueOption;
 import quorate.spring.QuorateCodecs;
 import quorate.spring.QuorateListener;
+import tools.jackson.databind.json.JsonMapper;
+import tools.jackson.databind.jsontype.BasicPolymorphicTypeValidator;
 
 /** The promises of {@link CodecPromisesTest}, for the types that only the JSON codecs support. */
 @ExtendWith(OutputCaptureExtension.class)
 class JsonPromisesTest {
-    private static final String DEFAULT_TYPING = ".activateDefaultTyping("
-            + "T(JACKSON.jsontype.BasicPolymorphicTypeValidator).builder()"
-            + ".allowIfSubType('app.').allowIfSubType('java.util.').build())";
+    private static final JsonMapper DEFAULT_TYPING = JsonMapper.builder()
+            .activateDefaultTyping(BasicPolymorphicTypeValidator.builder()
+                    .allowIfSubType("app.")
+                    .allowIfSubType("java.util.")
+                    .build())
+            .build();
 
     @JsonTypeInfo(use = Id.NAME, property = "type")
     @JsonSubTypes({@JsonSubTypes.Type(value = Paid.class, name = "paid"), @JsonSubTypes.Type(Cancelled.class)})

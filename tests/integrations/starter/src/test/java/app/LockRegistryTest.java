@@ -22,19 +22,23 @@ import org.junit.jupiter.api.extension.ExtendWith;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.core.ParameterizedTypeReference;
 import org.springframework.integration.leader.DefaultCandidate;
 import org.springframework.integration.support.leader.LockRegistryLeaderInitiator;
 import org.springframework.integration.support.locks.LockRegistry;
+import quorate.java.FencedLock;
 
-/** Uses the raw type, because only Spring Integration 7 has a type parameter. */
-@SuppressWarnings({"rawtypes", "unchecked"})
 class LockRegistryTest {
+    private static LockRegistry<FencedLock> registry(ConfigurableApplicationContext app) {
+        return app.getBeanProvider(new ParameterizedTypeReference<LockRegistry<FencedLock>>() {}).getObject();
+    }
+
     @Test
     void instancesExcludeEachOther() throws Throwable {
         try (var first = client().run("--quorate.locks.prefix=shop/");
                 var second = client().run("--quorate.locks.prefix=shop/")) {
-            LockRegistry ours = first.getBean(LockRegistry.class);
-            LockRegistry theirs = second.getBean(LockRegistry.class);
+            var ours = registry(first);
+            var theirs = registry(second);
             ours.executeLocked(7, Duration.ofMinutes(1), () -> {
                 assertThat(theirs.obtain("7").tryLock()).isFalse();
                 assertThat(STORE.fencedLock("shop/7").isLocked()).isTrue();
@@ -57,7 +61,7 @@ class LockRegistryTest {
     @Test
     void shutdownWaitsForHeldLocks() {
         var app = client().run("--quorate.locks.grace-period=1h");
-        Lock lock = app.getBean(LockRegistry.class).obtain("critical");
+        Lock lock = registry(app).obtain("critical");
         lock.lock();
         Thread closing = closeUntil(app, "HeldLocks");
         assertThat(STORE.fencedLock("critical").isLocked()).isTrue();
@@ -84,7 +88,7 @@ class LockRegistryTest {
     @ExtendWith(OutputCaptureExtension.class)
     void shutdownWarnsOfLocksThatOutlastTheGracePeriod(CapturedOutput output) {
         var app = client().run("--quorate.locks.grace-period=100ms");
-        app.getBean(LockRegistry.class).obtain("forgotten").lock();
+        registry(app).obtain("forgotten").lock();
         shedLock(app, "forgotten");
         until(CompletableFuture.runAsync(app::close)::isDone);
         assertThat(output).contains("still hold locks", "[shedlock/forgotten] are still held");
@@ -93,8 +97,8 @@ class LockRegistryTest {
     @Test
     void itElectsOneLeaderAfterTheOther() {
         try (var first = client().run(); var second = client().run()) {
-            var leader = new LockRegistryLeaderInitiator(first.getBean(LockRegistry.class), new DefaultCandidate());
-            var standby = new LockRegistryLeaderInitiator(second.getBean(LockRegistry.class), new DefaultCandidate());
+            var leader = new LockRegistryLeaderInitiator(registry(first), new DefaultCandidate());
+            var standby = new LockRegistryLeaderInitiator(registry(second), new DefaultCandidate());
             leader.start();
             until(leader.getContext()::isLeader);
             standby.start();
@@ -108,7 +112,7 @@ class LockRegistryTest {
     @Test
     void aHundredThousandNamesLeaveNothing() {
         try (var app = client().run("--quorate.locks.prefix=many/")) {
-            List<WeakReference<Object>> used = use(app.getBean(LockRegistry.class));
+            List<WeakReference<Object>> used = use(registry(app));
             until(() -> {
                 System.gc();
                 return used.stream().allMatch(reference -> reference.refersTo(null));
@@ -118,7 +122,7 @@ class LockRegistryTest {
     }
 
     /** Locks only some, because each lock costs two commits. */
-    private static List<WeakReference<Object>> use(LockRegistry registry) {
+    private static List<WeakReference<Object>> use(LockRegistry<?> registry) {
         List<WeakReference<Object>> used = new ArrayList<>();
         for (int i = 0; i < 100_000; i++) {
             String key = "key-" + i;

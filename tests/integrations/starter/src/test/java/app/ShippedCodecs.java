@@ -12,24 +12,18 @@ import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.function.ThrowingConsumer;
 import org.springframework.beans.BeanUtils;
 import org.springframework.beans.factory.support.StaticListableBeanFactory;
-import org.springframework.boot.SpringBootVersion;
 import org.springframework.core.ParameterizedTypeReference;
-import org.springframework.expression.spel.standard.SpelExpressionParser;
 import org.springframework.util.ClassUtils;
 import quorate.java.Codec;
 import quorate.java.DeadLetter;
 import quorate.java.JobQueue;
 import quorate.java.SharedMap;
 import quorate.spring.QuorateCodecs;
+import tools.jackson.databind.PropertyNamingStrategies;
+import tools.jackson.databind.json.JsonMapper;
 
 /** The codecs that map a type's fields, and so make the promises of "Changing a record" in docs/java.md. */
 final class ShippedCodecs {
-    /** By the class that adapts a version of Jackson, its package. */
-    static final Map<String, String> JACKSONS =
-            Map.of("Jackson2Codecs", "com.fasterxml.jackson.databind", "Jackson3Codecs", "tools.jackson.databind");
-
-    private static final String SNAKE_CASE = ".propertyNamingStrategy(T(JACKSON.PropertyNamingStrategies).SNAKE_CASE)";
-
     /** One implementation, with a map and queues of its own. */
     record Subject(String name, QuorateCodecs codecs, String place) {
         Subject(String name, QuorateCodecs codecs) {
@@ -64,9 +58,8 @@ final class ShippedCodecs {
         run(json(), test);
     }
 
-    /** {@code settings} are calls on a mapper's builder, in which JACKSON stands for its package. */
-    static void forJson(String settings, ThrowingConsumer<Subject> test) {
-        run(json(settings), test);
+    static void forJson(JsonMapper mapper, ThrowingConsumer<Subject> test) {
+        run(List.of(json("JSON", mapper)), test);
     }
 
     private static void run(List<Subject> subjects, ThrowingConsumer<Subject> test) {
@@ -90,26 +83,13 @@ final class ShippedCodecs {
     }
 
     private static List<Subject> json() {
-        List<Subject> all = new ArrayList<>(json(""));
-        all.addAll(json(SNAKE_CASE));
-        return all;
+        JsonMapper snakeCase = JsonMapper.builder().propertyNamingStrategy(PropertyNamingStrategies.SNAKE_CASE).build();
+        return List.of(json("JSON", new JsonMapper()), json("JSON in snake case", snakeCase));
     }
 
-    /** By reflection, because Jackson 3 is on the class path only with Boot 4. */
-    private static List<Subject> json(String settings) {
-        return JACKSONS.keySet().stream()
-                .filter(name -> !(name.equals("Jackson3Codecs") && SpringBootVersion.getVersion().startsWith("3.")))
-                .map(name -> new Subject(name + settings, starterCodecs(JACKSONS.get(name), settings)))
-                .toList();
-    }
-
-    /** The starter chooses the version of Jackson that has a mapper bean. */
-    private static QuorateCodecs starterCodecs(String jackson, String settings) {
-        String expression = "T(JACKSON.json.JsonMapper).builder()"
-                + ".disable(T(JACKSON.DeserializationFeature).FAIL_ON_UNKNOWN_PROPERTIES)" + settings + ".build()";
-        Object mapper = new SpelExpressionParser().parseExpression(expression.replace("JACKSON", jackson)).getValue();
+    private static Subject json(String name, JsonMapper mapper) {
         var constructor = ClassUtils.resolveClassName("quorate.spring.JsonCodecs", null).getDeclaredConstructors()[0];
         var beans = new StaticListableBeanFactory(Map.of("mapper", mapper));
-        return (QuorateCodecs) BeanUtils.instantiateClass(constructor, beans);
+        return new Subject(name, (QuorateCodecs) BeanUtils.instantiateClass(constructor, beans));
     }
 }

@@ -13,9 +13,9 @@ import tools.jackson.core.util.JsonGeneratorDelegate;
 import tools.jackson.databind.ObjectMapper;
 import tools.jackson.databind.ObjectWriter;
 
-/** Reads and writes a {@link JsonTree} with Jackson 3. */
-final class Jackson3Trees {
-    private Jackson3Trees() {}
+/** Reads and writes a {@link JsonTree}. */
+final class JacksonTrees {
+    private JacksonTrees() {}
 
     static JsonTree write(ObjectMapper mapper, ObjectWriter writer, Object value) {
         ByteArrayOutputStream out = new ByteArrayOutputStream();
@@ -106,25 +106,20 @@ final class Jackson3Trees {
     }
 
     private static void print(JsonGenerator generator, Object tree) {
-        if (tree instanceof Map<?, ?> members) {
-            generator.writeStartObject();
-            for (Map.Entry<?, ?> member : members.entrySet()) {
-                generator.writeName((String) member.getKey());
-                print(generator, member.getValue());
+        switch (tree) {
+            case Map<?, ?> members -> {
+                generator.writeStartObject();
+                members.forEach((name, value) -> print(generator.writeName((String) name), value));
+                generator.writeEndObject();
             }
-            generator.writeEndObject();
-        } else if (tree instanceof List<?> elements) {
-            generator.writeStartArray();
-            for (Object element : elements) {
-                print(generator, element);
+            case List<?> elements -> {
+                generator.writeStartArray();
+                elements.forEach(element -> print(generator, element));
+                generator.writeEndArray();
             }
-            generator.writeEndArray();
-        } else if (tree instanceof JsonTree.Literal literal) {
-            generator.writeRawValue(literal.text());
-        } else if (tree == null) {
-            generator.writeNull();
-        } else {
-            generator.writeString((String) tree);
+            case JsonTree.Literal(String text) -> generator.writeRawValue(text);
+            case null -> generator.writeNull();
+            default -> generator.writeString((String) tree);
         }
     }
 }
