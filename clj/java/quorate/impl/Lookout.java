@@ -19,9 +19,9 @@ final class Lookout {
 
     static synchronized void add(Runner runner) {
         if (!running) {
-            Thread thread = new Thread(null, Lookout::run, "quorate-lookout", 0, false);
+            Thread thread = Thread.ofPlatform().name("quorate-lookout").daemon().inheritInheritableThreadLocals(false)
+                    .unstarted(Lookout::run);
             thread.setContextClassLoader(Lookout.class.getClassLoader());
-            thread.setDaemon(true);
             thread.start();
             running = true;
         }

@@ -71,12 +71,6 @@ public final class Runner {
         return runner;
     }
 
-    private static Thread daemon(String name, Runnable run) {
-        Thread thread = new Thread(run, name);
-        thread.setDaemon(true);
-        return thread;
-    }
-
     /** Queues {@code task}. Returns false if the queue is full or the runner is stopping; never blocks. */
     public boolean offer(Items task) {
         return !stopping.get()
@@ -109,13 +103,10 @@ public final class Runner {
      */
     public boolean stop(long ms) throws InterruptedException {
         if (stopping.compareAndSet(false, true) && !tasks.offer(END)) {
-            daemon(
-                            name + "-end",
-                            () -> uninterrupted(() -> {
-                                tasks.put(END);
-                                return true;
-                            }))
-                    .start();
+            Thread.ofPlatform().name(name + "-end").daemon().start(() -> uninterrupted(() -> {
+                tasks.put(END);
+                return true;
+            }));
         }
         return !isMine() && awaitWorkers(System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(ms));
     }

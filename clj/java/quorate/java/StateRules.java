@@ -59,13 +59,12 @@ final class StateRules {
     }
 
     private Optional<Keyword> marker(Object collection, String where) {
-        if (collection instanceof SortedMap<?, ?> map) {
-            return direction(map.comparator(), where);
-        }
-        if (collection instanceof SortedSet<?> set) {
-            return direction(set.comparator(), where);
-        }
-        return collection instanceof EnumMap || collection instanceof EnumSet ? Optional.of(ENUM) : Optional.empty();
+        return switch (collection) {
+            case SortedMap<?, ?> map -> direction(map.comparator(), where);
+            case SortedSet<?> set -> direction(set.comparator(), where);
+            case EnumMap<?, ?> _, EnumSet<?> _ -> Optional.of(ENUM);
+            default -> Optional.empty();
+        };
     }
 
     private Optional<Keyword> direction(Comparator<?> comparator, String where) {

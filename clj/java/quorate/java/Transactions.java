@@ -7,7 +7,7 @@ import java.util.function.Supplier;
 
 /** Transactions over shared data: {@code quorate.data/dosync}. */
 final class Transactions {
-    private static final ThreadLocal<Boolean> RUNNING = ThreadLocal.withInitial(() -> false);
+    private static final ScopedValue<Boolean> RUNNING = ScopedValue.newInstance();
 
     private static final IFn TRANSACT = Clj.function("quorate.data", "transact");
     private static final IFn NOTE_READ = Clj.function("quorate.impl.data.overwrite", "note-read!");
@@ -17,7 +17,7 @@ final class Transactions {
 
     /** Whether this thread is inside a transaction. */
     static boolean running() {
-        return RUNNING.get();
+        return RUNNING.isBound();
     }
 
     /** Rejects a call that cannot take part in the enclosing transaction. */
@@ -44,13 +44,7 @@ final class Transactions {
         return (T) Clj.call(() -> TRANSACT.invoke(store, options, new AFn() {
             @Override
             public Object invoke() {
-                boolean nested = running();
-                RUNNING.set(true);
-                try {
-                    return body.get();
-                } finally {
-                    RUNNING.set(nested);
-                }
+                return ScopedValue.where(RUNNING, true).call(body::get);
             }
         }));
     }

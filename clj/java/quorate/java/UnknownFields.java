@@ -112,7 +112,7 @@ interface UnknownFields {
 
         /** Handles the components of one type together, because a value may have moved between them. */
         private IPersistentMap keepNested(List<Object> keys, Map<?, ?> stored, IPersistentMap written) {
-            Part type = components.get(keys.get(0));
+            Part type = components.get(keys.getFirst());
             List<Object> before = keys.stream().<Object>map(stored::get).toList();
             if (before.stream().noneMatch(type.unknown()::in)) {
                 return written;
@@ -225,7 +225,7 @@ interface UnknownFields {
                 for (int from : found) {
                     Object present = old.get(before.get(from));
                     // Of the keys that are read as one, only the last one's value is visible.
-                    boolean visible = from == found.get(found.size() - 1);
+                    boolean visible = from == found.getLast();
                     kept = kept.assoc(
                             key.unknown().keep(before.get(from), name),
                             visible ? value.unknown().keep(present, fresh.get(name)) : present);

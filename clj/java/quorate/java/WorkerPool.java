@@ -61,7 +61,7 @@ public final class WorkerPool {
     private <T> WorkerPool with(JobQueue<T> queue, Long weight, Action<Job<T>> worker) {
         Args.given(queue, "queue");
         Args.given(worker, "worker");
-        if (!sources.isEmpty() && (sources.get(0).weight() == null) != (weight == null)) {
+        if (!sources.isEmpty() && (sources.getFirst().weight() == null) != (weight == null)) {
             throw QuorateException.invalid("Give a weight to all queues of a pool, or to none for strict order.");
         }
         Source added = new Source(queue.inner(), weight, Clj.action(queue::taken, worker));

@@ -15,7 +15,7 @@ import java.nio.ByteBuffer;
  * {@link #close} may be called at any time, from any thread, more than once; after it {@link #poll} returns the
  * remaining records, CLOSED last, and then always -1.
  *
- * <p>From JDK 24 on the JVM warns when native code is loaded, unless it is started with
+ * <p>The JVM warns when native code is loaded, unless it is started with
  * {@code --enable-native-access=ALL-UNNAMED} or from a jar with {@code Enable-Native-Access: ALL-UNNAMED} in its manifest.
  */
 public final class Native {

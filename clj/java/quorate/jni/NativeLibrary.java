@@ -18,7 +18,7 @@ import java.util.stream.Collectors;
  * <p>The JVM allows only one class loader to load a given library file; a second one gets an error that says so. If the
  * library comes from the jar, any number of class loaders can use it, and they share one instance, except on Windows.
  *
- * <p>From JDK 24 on the JVM warns when a library is loaded, unless it is started with
+ * <p>The JVM warns when a library is loaded, unless it is started with
  * {@code --enable-native-access=ALL-UNNAMED} or from a jar with {@code Enable-Native-Access: ALL-UNNAMED} in its manifest.
  */
 public final class NativeLibrary {

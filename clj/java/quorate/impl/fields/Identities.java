@@ -144,7 +144,7 @@ public record Identities(List<Object> stored, List<Object> written) {
             return null;
         }
         List<Integer> candidates = moved.isEmpty() ? from : moved;
-        return alike(values, candidates) ? values.get(candidates.get(0)) : null;
+        return alike(values, candidates) ? values.get(candidates.getFirst()) : null;
     }
 
     private boolean changed(int index) {
