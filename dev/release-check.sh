@@ -35,8 +35,7 @@ http test-console
 $(releases | awk '{ print "upgrades upgrade FROM=" $1 }')
 upgrades test-released
 dependencies dependencies
-versions test-versions
-versions test-integrations
+integrations test-integrations
 packages jar
 packages test-packages
 deployments test-deployments

@@ -85,7 +85,6 @@ rest() {
 one_after_another() {
     script compiled tests/compiled/run.sh
     script bridge tests/bridge/run.sh
-    script versions tests/versions/run.sh
     grep -v ^rust/simulation/ "$run/rust" | rust_tests 2
     # The simulation never waits, so it comes last and yields to the clusters that are still running in real time.
     renice -n 5 -p "$BASHPID" >/dev/null
@@ -107,7 +106,6 @@ only() {
     fi
     if wants compiled; then build build_library && script compiled tests/compiled/run.sh; fi
     if wants bridge; then build build_library && script bridge tests/bridge/run.sh; fi
-    if wants versions; then build build_library && script versions tests/versions/run.sh; fi
     if wants lint; then script lint dev/verify.sh; fi
     check_rules
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the boundary between Java and the native library, with the echo engine and -Xcheck:jni, on every installed JDK from 17 on.
+# Tests the boundary between Java and the native library, with the echo engine and -Xcheck:jni.
 # Usage: tests/bridge/run.sh [LIBRARY]. Without LIBRARY or QUORATE_LIBRARY, the script builds the library. It needs the feature `echo`.
 # Prints one line for each case, then "N passed, N failed". Exits with 1 if a case failed.
 set -euo pipefail
@@ -27,25 +27,18 @@ report() { # PASS|FAIL text
 check() { # label, expected exit code, java arguments...
     local label=$1 expected=$2 status=0 out=$work/out
     shift 2
-    timeout 300 "$java" "${flags[@]}" "$@" >"$out" 2>&1 || status=$?
+    timeout 300 java "${flags[@]}" "$@" >"$out" 2>&1 || status=$?
     while read -r word text; do
-        case $word in PASS | FAIL) report "$word" "$version: $text" ;; esac
+        case $word in PASS | FAIL) report "$word" "$text" ;; esac
     done <"$out"
     if [ "$status" != "$expected" ]; then
-        report FAIL "$version: $label (exit code $status, expected $expected)"
+        report FAIL "$label (exit code $status, expected $expected)"
         tail -n 40 "$out"
     elif grep -nE 'WARNING|FATAL' "$out"; then
-        report FAIL "$version: $label (the JVM complains, see above)"
+        report FAIL "$label (the JVM complains, see above)"
     else
-        report PASS "$version: $label"
+        report PASS "$label"
     fi
-}
-
-homes() { # the JDKs of this machine, each once
-    local one
-    for one in ${JAVA_HOME:+"$JAVA_HOME"} /usr/lib/jvm/* "$(dirname -- "$(realpath -- "$(command -v java)")")/.."; do
-        if [ -x "$one/bin/java" ]; then realpath -- "$one"; fi
-    done | sort -u
 }
 
 javac -J-XX:TieredStopAtLevel=1 --release 25 -Xlint:all -Werror -d "$work/main" "$root"/clj/java/quorate/jni/*.java
@@ -59,38 +52,31 @@ mkdir -p "$work/fallback/quorate/jni"
 cp -- "$work/main/quorate/jni/Native.class" "$work/test/quorate/jni/FallbackTest.class" "$work/fallback/quorate/jni/"
 (cd "$work/jar" && jar cf ../native.jar native)
 
-while read -r home; do
-    java=$home/bin/java
-    version=$("$java" -XshowSettings:properties -version 2>&1 | sed -n 's/ *java.specification.version = //p')
-    [ "${version%%.*}" -ge 17 ] 2>/dev/null || continue
-    version="JDK $version"
-    flags=(-Xcheck:jni -Xmx512m -Djava.io.tmpdir="$work/empty")
-    [ "${version#JDK }" -lt 22 ] || flags+=(--enable-native-access=ALL-UNNAMED)
-    classes=$work/main:$work/test
-    given=(-cp "$classes" -Dquorate.library="$library")
-    check "the boundary under stress" 0 "${given[@]}" quorate.jni.BridgeTest
-    check "System.exit without closing" 7 "${given[@]}" quorate.jni.ExitTest exit
-    check "main returns without closing" 0 "${given[@]}" quorate.jni.ExitTest return
-    check "the library by -Dquorate.library" 0 "${given[@]}" quorate.jni.LoaderTest found
-    check "the library by java.library.path" 0 -cp "$classes" -Djava.library.path="$work/empty:$work/lib" quorate.jni.LoaderTest found
-    check "the library from a jar" 0 -cp "$classes:$work/native.jar" -Djava.library.path="$work/empty" quorate.jni.LoaderTest found
-    check "the library from a jar, by way of a relative folder" 0 -cp "$classes:$work/native.jar" -Djava.library.path="$work/empty" \
-        -Djava.io.tmpdir="$(realpath --relative-to=. "$work/empty")" quorate.jni.LoaderTest found
-    if [ -z "$(find "$work/empty" -name 'quorate-*')" ]; then
-        report PASS "$version: the copy of the library is gone"
-    else
-        report FAIL "$version: a copy of the library was left behind"
-    fi
-    check "a missing library is explained" 0 -cp "$classes" -Djava.library.path="$work/empty" quorate.jni.LoaderTest missing
-    check "a system without a library in the jar is told which have one" 0 -cp "$classes:$work/native.jar" -Djava.library.path="$work/empty" \
-        -Dos.arch=riscv64 quorate.jni.LoaderTest elsewhere "$os-$arch"
-    check "a wrong path is explained" 0 -cp "$classes" -Dquorate.library="$work/no.so" quorate.jni.LoaderTest nowhere
-    check "a file that is no library is explained" 0 -cp "$classes" quorate.jni.LoaderTest garbage
-    check "many threads load once" 0 "${given[@]}" quorate.jni.LoaderTest threads
-    check "an exception comes even without its class" 0 -cp "$work/fallback" quorate.jni.FallbackTest "$library"
-    check "a second class loader is refused the same file" 0 "${given[@]}" quorate.jni.LoaderTest twice refused
-    check "a second class loader gets a copy from the jar" 0 -cp "$classes:$work/native.jar" -Djava.library.path="$work/empty" quorate.jni.LoaderTest twice loads
-done < <(homes)
+flags=(-Xcheck:jni -Xmx512m -Djava.io.tmpdir="$work/empty" --enable-native-access=ALL-UNNAMED)
+classes=$work/main:$work/test
+given=(-cp "$classes" -Dquorate.library="$library")
+check "the boundary under stress" 0 "${given[@]}" quorate.jni.BridgeTest
+check "System.exit without closing" 7 "${given[@]}" quorate.jni.ExitTest exit
+check "main returns without closing" 0 "${given[@]}" quorate.jni.ExitTest return
+check "the library by -Dquorate.library" 0 "${given[@]}" quorate.jni.LoaderTest found
+check "the library by java.library.path" 0 -cp "$classes" -Djava.library.path="$work/empty:$work/lib" quorate.jni.LoaderTest found
+check "the library from a jar" 0 -cp "$classes:$work/native.jar" -Djava.library.path="$work/empty" quorate.jni.LoaderTest found
+check "the library from a jar, by way of a relative folder" 0 -cp "$classes:$work/native.jar" -Djava.library.path="$work/empty" \
+    -Djava.io.tmpdir="$(realpath --relative-to=. "$work/empty")" quorate.jni.LoaderTest found
+if [ -z "$(find "$work/empty" -name 'quorate-*')" ]; then
+    report PASS "the copy of the library is gone"
+else
+    report FAIL "a copy of the library was left behind"
+fi
+check "a missing library is explained" 0 -cp "$classes" -Djava.library.path="$work/empty" quorate.jni.LoaderTest missing
+check "a system without a library in the jar is told which have one" 0 -cp "$classes:$work/native.jar" -Djava.library.path="$work/empty" \
+    -Dos.arch=riscv64 quorate.jni.LoaderTest elsewhere "$os-$arch"
+check "a wrong path is explained" 0 -cp "$classes" -Dquorate.library="$work/no.so" quorate.jni.LoaderTest nowhere
+check "a file that is no library is explained" 0 -cp "$classes" quorate.jni.LoaderTest garbage
+check "many threads load once" 0 "${given[@]}" quorate.jni.LoaderTest threads
+check "an exception comes even without its class" 0 -cp "$work/fallback" quorate.jni.FallbackTest "$library"
+check "a second class loader is refused the same file" 0 "${given[@]}" quorate.jni.LoaderTest twice refused
+check "a second class loader gets a copy from the jar" 0 -cp "$classes:$work/native.jar" -Djava.library.path="$work/empty" quorate.jni.LoaderTest twice loads
 
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ] && [ "$passed" -gt 0 ]

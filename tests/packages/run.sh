@@ -20,8 +20,7 @@ export QUORATE_LIBRARY=$work/library/libquorate.so
 mkdir -p "$work/library"
 (cd "$work/library" && jar --extract --file "$jar" native && cp "native/linux-$(uname -m | sed 's/arm64/aarch64/')/libquorate.so" .)
 [ "target/quorate-$version.tar.gz" -nt "$jar" ] || dev/dist.sh >"$work/dist" 2>&1 || { cat "$work/dist" >&2; exit 2; }
-[ "$(java -XshowSettings:properties -version 2>&1 | sed -n 's/ *java.specification.version = //p')" -lt 24 ] \
-    || export JDK_JAVA_OPTIONS=--enable-native-access=ALL-UNNAMED
+export JDK_JAVA_OPTIONS=--enable-native-access=ALL-UNNAMED
 
 # here NAME: an empty folder, with the programs.
 here() {
@@ -201,7 +200,7 @@ jpms() {
 # fat_jar NAME CONFIGURATION CLASSES: runs a Spring Boot jar, which must not compile classes that match the pattern.
 fat_jar() {
     maven_project "$1" "<plugin><groupId>org.springframework.boot</groupId><artifactId>spring-boot-maven-plugin</artifactId>
-                        <version>3.5.16</version><configuration>$2</configuration></plugin>"
+                        <version>4.2.1</version><configuration>$2</configuration></plugin>"
     maven_build package spring-boot:repackage
     stored java -Xlog:class+load:file=loaded -Djava.io.tmpdir="$PWD" -jar target/hello-1.jar
     grep ' quorate.queues__init source: jar:nested:' loaded
@@ -304,7 +303,6 @@ scala() {
     stored java -cp "$(classpath)$compiler:classes" hello
 }
 
-other_jdk() { here "${1##*/}" && stored "$1/bin/java" -cp "$(classpath)" Hello.java; }
 
 tools_deps=$(tool org.clojure tools.deps 0.31.1646)
 check "the first lines of README.md, in Clojure" readme_clojure
@@ -330,9 +328,6 @@ check "with the sources jar, a REPL shows sources and compiles nothing" with_sou
 check "the smoke test of the hosted workflow" smoke_test
 check "Kotlin" kotlin
 check "Scala" scala
-for jdk in /usr/lib/jvm/*; do
-    if [ ! -L "$jdk" ] && "$jdk/bin/javac" --release 25 -version >/dev/null 2>&1; then check "the JDK ${jdk##*/}" other_jdk "$jdk"; fi
-done
 # shellcheck source=tests/packages/publishing.sh
 . tests/packages/publishing.sh
 summary

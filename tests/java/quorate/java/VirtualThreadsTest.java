@@ -1,3 +1,9 @@
+package quorate.java;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.sun.management.HotSpotDiagnosticMXBean;
 import java.lang.management.ManagementFactory;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
@@ -9,55 +15,47 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.Lock;
-import javax.management.ObjectName;
-import quorate.java.Codec;
-import quorate.java.Job;
-import quorate.java.JobQueue;
-import quorate.java.KvStore;
-import quorate.java.LogReader;
-import quorate.java.Quorate;
-import quorate.java.SharedLog;
-import quorate.java.SharedMap;
-import quorate.java.SharedValue;
-import quorate.java.TestCluster;
+import jdk.management.VirtualThreadSchedulerMXBean;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 
 /**
  * Blocks thousands of virtual threads in the API. With few carriers, any wait that pins one is a deadlock, because the
- * thread that would end the wait is virtual too. The argument is the time limit of each part, in seconds.
+ * thread that would end the wait is virtual too.
  */
-public final class VirtualThreads {
+class VirtualThreadsTest {
     private static final int THREADS = 2000;
     private static final int GROUPS = 100;
+    private static final Duration LIMIT = Duration.ofMinutes(10);
 
     private interface Task {
         void run(int number) throws Exception;
     }
 
-    private final ExecutorService threads;
-    private final Duration limit;
-
-    private VirtualThreads(Duration limit) throws ReflectiveOperationException {
-        // By reflection, because this compiles for Java 17.
-        this.threads = (ExecutorService) Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
-        this.limit = limit;
+    @Test
+    @Timeout(value = 12, unit = TimeUnit.MINUTES)
+    void theyBlockWithoutADeadlock() throws Exception {
+        var scheduler = ManagementFactory.getPlatformMXBean(VirtualThreadSchedulerMXBean.class);
+        int carriers = scheduler.getParallelism();
+        scheduler.setParallelism(2);
+        try {
+            everyFeature();
+        } finally {
+            scheduler.setParallelism(carriers);
+        }
     }
 
-    public static void main(String[] arguments) throws Exception {
-        new VirtualThreads(Duration.ofSeconds(Long.parseLong(arguments[0]))).run();
-    }
-
-    private void run() throws Exception {
+    private void everyFeature() throws Exception {
         // The cluster starts on a virtual thread too, and each feature loads its classes on many at once.
         together("a cluster", 1, number -> {
             try (TestCluster<KvStore> cluster = TestCluster.start(1, name -> Quorate.kv(name)
-                    .set("default-command-timeout", limit.toMillis())
+                    .set("default-command-timeout", LIMIT.toMillis())
                     .set("session-ms", 600_000)
                     .set("log-level", "error"))) {
                 KvStore client = cluster.client();
@@ -75,10 +73,10 @@ public final class VirtualThreads {
         together("keys and maps", THREADS, number -> {
             String key = "key" + number;
             store.put(key, key.getBytes(StandardCharsets.UTF_8)).get();
-            expect(key, new String(store.get(key).join().orElseThrow().value(), StandardCharsets.UTF_8));
+            assertEquals(key, new String(store.get(key).join().orElseThrow().value(), StandardCharsets.UTF_8));
             map.merge("sum" + number % GROUPS, 1L, Long::sum);
         });
-        expect((long) THREADS, map.values().stream().mapToLong(Long::longValue).sum());
+        assertEquals((long) THREADS, map.values().stream().mapToLong(Long::longValue).sum());
     }
 
     private void transactions(KvStore store) throws Exception {
@@ -96,11 +94,11 @@ public final class VirtualThreads {
             if (left.decrementAndGet() == 0) {
                 phase.set(1L).get();
             }
-            expect(true, phase.await(value -> value == 1, limit));
+            assertTrue(phase.await(value -> value == 1, LIMIT));
         });
-        expect(Set.of(-2L), Set.copyOf(from.values()));
-        expect(Set.of(2L), Set.copyOf(to.values()));
-        expect(THREADS / 2, to.size());
+        assertEquals(Set.of(-2L), Set.copyOf(from.values()));
+        assertEquals(Set.of(2L), Set.copyOf(to.values()));
+        assertEquals(THREADS / 2, to.size());
     }
 
     private void locks(KvStore member, KvStore client) throws Exception {
@@ -111,10 +109,10 @@ public final class VirtualThreads {
             Lock lock = number < THREADS / 2 ? member.lock("lock" + group) : client.fencedLock("lock" + group);
             lock.lock();
             try {
-                expect(1, holders[group].incrementAndGet());
+                assertEquals(1, holders[group].incrementAndGet());
                 // The thread may continue on another carrier, and must still own the lock.
                 Thread.sleep(1);
-                expect(true, lock.tryLock());
+                assertTrue(lock.tryLock());
                 lock.unlock();
                 holders[group].decrementAndGet();
             } finally {
@@ -140,7 +138,7 @@ public final class VirtualThreads {
                 queue.put((long) number).get();
             }
         });
-        expect(THREADS, done.size());
+        assertEquals(THREADS, done.size());
     }
 
     private void entries(KvStore store) throws Exception {
@@ -150,7 +148,7 @@ public final class VirtualThreads {
             if (number < GROUPS) {
                 try (LogReader<String> reader = log.reader("reader" + number)) {
                     open.countDown();
-                    expect("entry", reader.iterator().next());
+                    assertEquals("entry", reader.iterator().next());
                 }
             } else {
                 open.await();
@@ -166,37 +164,29 @@ public final class VirtualThreads {
         long began = System.nanoTime();
         for (int i = 0; i < count; i++) {
             int number = i;
-            running.add(threads.submit(() -> {
+            FutureTask<?> work = new FutureTask<>(() -> {
                 ready.countDown();
                 ready.await();
                 task.run(number);
                 return null;
-            }));
+            });
+            running.add(work);
+            Thread.startVirtualThread(work);
         }
         try {
             for (Future<?> thread : running) {
-                thread.get(began + limit.toNanos() - System.nanoTime(), TimeUnit.NANOSECONDS);
+                thread.get(began + LIMIT.toNanos() - System.nanoTime(), TimeUnit.NANOSECONDS);
             }
         } catch (TimeoutException e) {
             throw new AssertionError("Virtual threads are stuck in " + what + "; see " + dumpThreads(), e);
         }
-        System.out.println(what + ": " + (System.nanoTime() - began) / 1_000_000 + " ms");
     }
 
     /** Unlike other thread dumps, this one has the virtual threads. */
     private static Path dumpThreads() throws Exception {
         Path file = Files.createTempDirectory("quorate-virtual-threads").resolve("threads.txt");
-        ManagementFactory.getPlatformMBeanServer().invoke(
-                new ObjectName("com.sun.management:type=HotSpotDiagnostic"),
-                "dumpThreads",
-                new Object[] {file.toString(), "TEXT_PLAIN"},
-                new String[] {String.class.getName(), String.class.getName()});
+        ManagementFactory.getPlatformMXBean(HotSpotDiagnosticMXBean.class)
+                .dumpThreads(file.toString(), HotSpotDiagnosticMXBean.ThreadDumpFormat.TEXT_PLAIN);
         return file;
-    }
-
-    private static void expect(Object expected, Object found) {
-        if (!expected.equals(found)) {
-            throw new AssertionError("Expected " + expected + ", but found " + found);
-        }
     }
 }
