@@ -1,4 +1,5 @@
 """A worker for a Quorate queue. Usage: worker.py QUEUE URL [URL ...]. Set QUORATE_TOKEN if the cluster needs one."""
+
 import http.client
 import json
 import logging
@@ -31,6 +32,7 @@ class Job:
 @dataclass
 class Postpone(Exception):
     """Raise this to run the job again later, without using an attempt."""
+
     seconds: float
 
 
@@ -55,8 +57,9 @@ class Worker:
         connect = http.client.HTTPSConnection if server.scheme == "https" else http.client.HTTPConnection
         connection = connect(server.netloc, timeout=wait + self.lease / 3)
         try:
-            connection.request(method, server.path.rstrip("/") + path, body,
-                               {"Authorization": f"Bearer {token}"} if token else {})
+            connection.request(
+                method, server.path.rstrip("/") + path, body, {"Authorization": f"Bearer {token}"} if token else {}
+            )
             reply = connection.getresponse()
             if reply.status not in (502, 503, 504, 507):
                 return Response(reply.status, reply.headers, reply.read())
@@ -70,6 +73,7 @@ class Worker:
 
     def renew(self, path: str, finished: threading.Event, lost: threading.Event) -> None:
         """A timer sets `lost`, because a worker that is cut off is not told when its lease expires."""
+
         def start_timer(since: float) -> threading.Timer:
             timer = threading.Timer(since + self.lease - time.monotonic(), lost.set)
             timer.daemon = True
@@ -126,8 +130,14 @@ class Worker:
         """Handles one job at a time. On SIGTERM or SIGINT, finishes the current one and returns."""
         signal.signal(signal.SIGTERM, self.stop)
         signal.signal(signal.SIGINT, self.stop)
-        query = urlencode({"format": "json", "wait": POLL_SECONDS, "for": self.lease,
-                           "worker": f"{socket.gethostname()}:{os.getpid()}"})
+        query = urlencode(
+            {
+                "format": "json",
+                "wait": POLL_SECONDS,
+                "for": self.lease,
+                "worker": f"{socket.gethostname()}:{os.getpid()}",
+            }
+        )
         while not self.stopped_at:
             taken = self.request("POST", f"{self.path}/take?{query}", wait=POLL_SECONDS)
             if not taken:

@@ -1,4 +1,5 @@
 """Adapts schemathesis to the test server. No operation takes an address: members are referred to by name."""
+
 # mypy: disable-error-code="import"
 import json
 import re
@@ -7,20 +8,46 @@ from typing import Any
 import schemathesis
 
 # The rules that the description states only in words, by their error messages.
-PROSE_RULES = re.compile("|".join([
+PROSE_RULES = [
     # Parameters and fields that exclude or need each other.
-    r"Specify ", r"needs the id", r"needs typed keys", r"cannot have else", r"Missing value",
-    r"must be a string, not null", r"its own dead-letter queue", r"belongs to another lock", r"under the same name",
-    r"Name each queue once", r"weights needs one", r"Each weight must", r"Each or must name", r"must not be nil",
+    r"Specify ",
+    r"needs the id",
+    r"needs typed keys",
+    r"cannot have else",
+    r"Missing value",
+    r"must be a string, not null",
+    r"its own dead-letter queue",
+    r"belongs to another lock",
+    r"under the same name",
+    r"Name each queue once",
+    r"weights needs one",
+    r"Each weight must",
+    r"Each or must name",
+    r"must not be nil",
     r"change both together",
     # Strings with a syntax of their own.
-    r"EDN", r"cannot be a key", r"ETag", r"Invalid ticket", r"[Cc]ron", r"Invalid position", r"after must be an",
-    r"cursor is damaged", r"at must be a revision", r"is in the future",
-    r"body is not UTF-8", r"Line \d+: (Invalid JSON|Expected|Unexpected)", r"dead must be a queue's name",
+    r"EDN",
+    r"cannot be a key",
+    r"ETag",
+    r"Invalid ticket",
+    r"[Cc]ron",
+    r"Invalid position",
+    r"after must be an",
+    r"cursor is damaged",
+    r"at must be a revision",
+    r"is in the future",
+    r"body is not UTF-8",
+    r"Line \d+: (Invalid JSON|Expected|Unexpected)",
+    r"dead must be a queue's name",
     # Reserved keys and paths, and bounds on times and on sizes in bytes.
-    r"reserved", r"path cannot be decoded", r"climb above", r"between 1970 and 9999", r"at most 512 bytes",
-    r"split key", r"never partitioned",
-]))
+    r"reserved",
+    r"path cannot be decoded",
+    r"climb above",
+    r"between 1970 and 9999",
+    r"at most 512 bytes",
+    r"split key",
+    r"never partitioned",
+]
 
 
 def before_load_schema(_context: Any, description: dict[str, Any]) -> None:
@@ -59,12 +86,13 @@ def valid_requests_are_accepted(_context: Any, response: Any, case: Any) -> None
         # The parameter restricts the body, which a schema cannot express.
         if case.query.get("format") == "json" and response.text.startswith("Invalid JSON"):
             return
-        assert PROSE_RULES.search(response.text), "Rejected by a rule that the description lacks"
+        assert re.search("|".join(PROSE_RULES), response.text), "Rejected by a rule that the description lacks"
 
 
 schemathesis.hook(before_load_schema)
 schemathesis.hook(before_call)
 schemathesis.check(valid_requests_are_accepted)
 schemathesis.serializer("application/x-ndjson")(
-    lambda _context, line: line if isinstance(line, bytes) else json.dumps(line).encode())
+    lambda _context, line: line if isinstance(line, bytes) else json.dumps(line).encode()
+)
 schemathesis.serializer.alias("application/edn", "text/plain")

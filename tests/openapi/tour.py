@@ -2,6 +2,7 @@
 
 Usage: URL TOKEN UNPARTITIONED_URL.
 """
+
 # mypy: disable-error-code="import"
 import re
 import sys
@@ -14,8 +15,12 @@ from schemathesis.specs.openapi import checks
 URL, TOKEN, UNPARTITIONED = sys.argv[1:]
 SCHEMA = schemathesis.openapi.from_url(f"{URL}/_openapi.json", timeout=120)
 OPERATIONS = {op.ok().definition.raw["operationId"]: op.ok() for op in SCHEMA.get_all_operations()}
-CHECKS = [checks.status_code_conformance, checks.content_type_conformance, checks.response_headers_conformance,
-          checks.response_schema_conformance]
+CHECKS = [
+    checks.status_code_conformance,
+    checks.content_type_conformance,
+    checks.response_headers_conformance,
+    checks.response_schema_conformance,
+]
 # The first three need another server, and the health checks fail if the machine stalls.
 unvisited = set(OPERATIONS) - {"removeMember", "replaceMember", "recoverPartition", "checkHealth", "checkReady"}
 
@@ -42,8 +47,11 @@ def keys() -> None:
     after = call("getChanges", prefix="t").json()["next"]
     call("putKey", b"\xff", ttl=3600)
     call("loadKeys", b'{"key":"t/1","value":"1"}\n{"key_base64":"dP8","value":"","expires_at":"2999-01-01T00:00:00Z"}')
-    call("runTransaction", {"if": [{"key": "1", "exists": True}], "else": [{"add": "1"}, {"get": "1"}, {"get": "2"}]},
-         keys="edn")
+    call(
+        "runTransaction",
+        {"if": [{"key": "1", "exists": True}], "else": [{"add": "1"}, {"get": "1"}, {"get": "2"}]},
+        keys="edn",
+    )
     call("listKeys", prefix="t", delimiter="/", values=True, ttl=True, rights=True)
     for operation_id in ["getKey", "getExpiry", "deleteKey"]:
         call(operation_id)
@@ -134,9 +142,20 @@ def cluster() -> None:
     call("splitPartition", at="m")
     call("cancelSplit")
     call("recordBackup", id=call("downloadBackup").headers["backup-id"][0])
-    for operation_id in ["listTokens", "listClients", "getCluster", "listEvents", "getTrends",
-                         "getMetrics", "checkAlive", "getNode", "getDescription", "startCompaction", "getCompaction",
-                         "getProgress"]:
+    for operation_id in [
+        "listTokens",
+        "listClients",
+        "getCluster",
+        "listEvents",
+        "getTrends",
+        "getMetrics",
+        "checkAlive",
+        "getNode",
+        "getDescription",
+        "startCompaction",
+        "getCompaction",
+        "getProgress",
+    ]:
         call(operation_id)
     call("revokeToken", force=True)
 

@@ -1,4 +1,5 @@
 """Fails unless the signature of a Mach-O file fits all of its pages. The layouts are those of mach-o/loader.h and kern/cs_blobs.h."""
+
 import hashlib
 import pathlib
 import struct
@@ -19,5 +20,5 @@ directory = signature + struct.unpack_from(">I", file, signature + 16)[0]
 magic, hashes, pages, signed, page_bits = struct.unpack_from(">I12xI8xII3xB", file, directory)
 assert (magic, signed) == (CODE_DIRECTORY, signature), "The signature does not cover the file."
 page = 1 << page_bits
-found = b"".join(hashlib.sha256(file[at:min(at + page, signed)]).digest() for at in range(0, signed, page))
-assert found == file[directory + hashes:][:32 * pages], "The file was changed after it was signed."
+found = b"".join(hashlib.sha256(file[at : min(at + page, signed)]).digest() for at in range(0, signed, page))
+assert found == file[directory + hashes :][: 32 * pages], "The file was changed after it was signed."

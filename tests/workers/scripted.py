@@ -1,4 +1,5 @@
 """The example worker with a handler that quorate.python-worker-test controls. Usage: QUEUE URL [URL ...]."""
+
 import json
 import sys
 
@@ -10,9 +11,13 @@ WORKER = Worker(sys.argv[1], sys.argv[2:], lease=600, renew_every=0.1)
 def reply(order: Job) -> None:
     """Sends the Java program its order back."""
     value = order.value
-    body = value | {"id": {"$uuid": value["id"]}, "placed_at": {"$instant": value["placed_at"]},
-                    "unit_price": {"$decimal": str(value["unit_price"])}, "status": {"$keyword": value["status"]},
-                    "stock": {"$map": value["stock"]}}
+    body = value | {
+        "id": {"$uuid": value["id"]},
+        "placed_at": {"$instant": value["placed_at"]},
+        "unit_price": {"$decimal": str(value["unit_price"])},
+        "status": {"$keyword": value["status"]},
+        "stock": {"$map": value["stock"]},
+    }
     response = WORKER.request("POST", "/_queues/replies?format=json", json.dumps(body, default=float).encode())
     assert response and response.status == 201, response
 
