@@ -34,7 +34,7 @@
                           (mapcat (comp file-seq io/file) java-source-paths))))
 
 (defn- module-descriptor! [{:keys [root version compile-path target-path] :as project}]
-  (let [modules (filter #(re-find #"/(clojure|junit|opentest4j|apiguardian)-[^/]*\.jar$" %)
+  (let [modules (filter #(re-find #"/(clojure|junit|opentest4j|apiguardian|jspecify)-[^/]*\.jar$" %)
                         (classpath/get-classpath project))]
     (jars/jdk-tool! "javac" "-proc:none" "--release" "25" "--module-version" version
                     "--module-path" (str/join File/pathSeparator modules)

@@ -1,8 +1,11 @@
 #!/usr/bin/env bash
 # Tests the compiled classes: those in the jar with a plain `java` and in the Maven examples, and those that `lein ring server` starts from.
+#   tests/compiled/run.sh        the checks of `make ci`
+#   tests/compiled/run.sh full   only the others, which `make ci-full` adds
 # The last line is "N passed, N failed".
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+[[ ${1:-full} = full ]] || { echo "Usage: $0 [full]" >&2; exit 2; }
 
 # shellcheck source=tests/check.sh
 . tests/check.sh
@@ -50,27 +53,6 @@ cat >"$work/store.clj" <<END
 (shutdown-agents)
 END
 
-# Maven's local repository, with the new jar in place of an installed one.
-maven_repository() {
-    [ ! -d "$work/m2" ] || return 0
-    mkdir -p "$work/m2" "${HOME:?}/.m2/repository"
-    find "$HOME/.m2/repository" -mindepth 1 -maxdepth 1 ! -name quorate -exec ln -s -t "$work/m2" {} +
-    local version place
-    version=$(dev/version.sh)
-    place=$work/m2/quorate/quorate/$version
-    mkdir -p "$place"
-    cp "$library" "$place/quorate-$version.jar"
-    (cd "$work" && jar --extract --file "$library" META-INF/maven/quorate/quorate/pom.xml)
-    mv "$work/META-INF/maven/quorate/quorate/pom.xml" "$place/quorate-$version.pom"
-}
-
-the_tests_of_the_maven_project_pass() {
-    maven_repository
-    cp -r examples/bank "$work/bank"
-    (cd "$work/bank" && mvn -B -q -Dmaven.repo.local="$work/m2" "-DargLine=-Dquorate.library=$QUORATE_LIBRARY" test) || return 1
-    grep -h 'tests=' "$work"/bank/target/surefire-reports/*.xml | grep -q 'tests="2" errors="0" skipped="0" failures="0"'
-}
-
 # The server's namespaces are in the other jar.
 only_the_library() {
     cat >"$work/all.clj" <<END
@@ -98,7 +80,7 @@ java_logs_by_jul() {
 class_loaders() {
     in_empty_folder
     mkdir tmp
-    java -Djava.io.tmpdir="$PWD/tmp" -XX:SoftRefLRUPolicyMSPerMB=0 -Djava.util.concurrent.ForkJoinPool.common.parallelism=2 \
+    java -Djava.io.tmpdir="$PWD/tmp" -XX:SoftRefLRUPolicyMSPerMB=0 \
         -cp "$work/programs" ClassLoaders "$1" "$library:$server:$dependencies${2:-}$work/programs" 2>&1 | tee said
     rmdir tmp
     ! grep -E 'NoClassDefFoundError|ClassNotFoundException' said
@@ -123,11 +105,6 @@ fluree_program() {
     in_empty_folder
     java -cp "$(echo "$work"/quorate-fluree-*[0-9].jar):$library:$(jars /org/)$OLDPWD/tests/packages" \
         clojure.main -m from-fluree | grep -x 'stored Ada'
-}
-
-stock_ring() {
-    lein with-profile stock-ring "do" test, classpath | tee "$work/said"
-    java -cp "$(tail -n 1 "$work/said")" clojure.main dev/warnings.clj tests/stock-ring
 }
 
 java_logs_by_slf4j() {
@@ -170,33 +147,43 @@ END
     [ "$(cd "$all" && echo ./*/ old*)" = "./foreign/ ./new/ ./recent/ ./running/ old*" ]
 }
 
-check "the jars have the classes of all namespaces, but no sources or tests" no_namespace_is_missing
-# A protocol's interface, for example, is in no jar if its library is not compiled.
-check "the jars refer only to classes that are in jars" no_class_is_missing
-dependencies=$(jars '/(clojure|spec.alpha|core.specs.alpha|tools.logging)/')
-check "the library needs Clojure and tools.logging only" only_the_library
-check "so do the Java classes that deps.edn prepares" \
-    java -cp "dev/deps:$dependencies" clojure.main -e "((requiring-resolve 'prepare/compile-java!) \"$work/prepared\")"
-check "a program with the jar opens a store, with the native library inside and from compiled classes" \
-    java -cp "$library:$dependencies" clojure.main "$work/store.clj"
-javac -cp "$library:$dependencies" -d "$work/programs" tests/packages/{Hello,FirstUse}.java tests/compiled/*.java
-check "a Java program logs to java.util.logging" java_logs_by_jul
-check "with SLF4J it logs there" java_logs_by_slf4j
-check "first use works concurrently and under any context class loader" \
-    class_loaders foreign "$(jars '/(jetty|slf4j|jackson|tools.cli)')"
-check "redeploying leaks no class loader, native library or file" class_loaders redeploy
-check "a module that requires quorate runs" on_the_module_path
-check "a fluree/raft program runs with quorate-fluree" fluree_program
-check "the tests with Ring's own adapter pass" stock_ring
-check "the tests of examples/bank pass, with Maven" the_tests_of_the_maven_project_pass
-# From here, so that the jars are built only once.
-check "the Spring Boot starter and the ShedLock provider pass tests/integrations" \
-    env QUORATE_MAVEN_REPOSITORY="$work/maven" tests/integrations/run.sh
-check "lein ring server serves, from the archive of classes" lein_ring_serves
-check "it refuses in one sentence" lein_ring_refuses
-check "classes of former sources are deleted, unless they may be in use" unused_classes_are_deleted
 # dev/test.sh runs this test from compiled classes too.
-check "a REPL that started without compiled namespaces loads changed sources" \
+reloads_sources() {
+    java -cp "dev/deps:$dependencies" clojure.main -e "((requiring-resolve 'prepare/compile-java!) \"$work/prepared\")"
     java "-Dquorate.library=$QUORATE_LIBRARY" -cp "$work/prepared:$repl" clojure.main -e \
-    "(require 'quorate.reload-test) (System/exit (if (clojure.test/successful? (clojure.test/run-tests 'quorate.reload-test)) 0 1))"
+        "(require 'quorate.reload-test) (System/exit (if (clojure.test/successful? (clojure.test/run-tests 'quorate.reload-test)) 0 1))"
+}
+
+# From here, so that the jars are built only once.
+integrations() { QUORATE_MAVEN_REPOSITORY=$work/maven ONLY_CHECKS='' tests/integrations/run.sh "$1"; }
+
+in_ci() {
+    check "the jars have the classes of all namespaces, but no sources or tests" no_namespace_is_missing
+    # A protocol's interface, for example, is in no jar if its library is not compiled.
+    check "the jars refer only to classes that are in jars" no_class_is_missing
+    check "the library needs Clojure and tools.logging only" only_the_library
+    check "a program with the jar opens a store, with the native library inside and from compiled classes" \
+        java -cp "$library:$dependencies" clojure.main "$work/store.clj"
+    check "a fluree/raft program runs with quorate-fluree" fluree_program
+    check "the Spring Boot starter, the ShedLock provider and examples/bank pass their suites" integrations suites
+}
+
+the_others() {
+    javac -cp "$library:$dependencies" -d "$work/programs" tests/packages/{Hello,FirstUse}.java tests/compiled/*.java
+    check "a Java program logs to java.util.logging" java_logs_by_jul
+    check "with SLF4J it logs there" java_logs_by_slf4j
+    check "first use works concurrently and under any context class loader" \
+        class_loaders foreign "$(jars '/(jetty|slf4j|jackson|tools.cli)')"
+    check "redeploying leaks no class loader, native library or file" class_loaders redeploy
+    check "a module that requires quorate runs" on_the_module_path
+    check "the tests with Ring's own adapter pass" lein with-profile stock-ring test
+    check "Spring Boot applications survive a failover, an outage and a rolling deploy" integrations applications
+    check "lein ring server serves, from the archive of classes" lein_ring_serves
+    check "it refuses in one sentence" lein_ring_refuses
+    check "classes of former sources are deleted, unless they may be in use" unused_classes_are_deleted
+    check "with only the Java classes that deps.edn prepares, a REPL loads changed sources" reloads_sources
+}
+
+dependencies=$(jars '/(clojure|spec.alpha|core.specs.alpha|tools.logging)/')
+if [ $# = 0 ]; then in_ci; else the_others; fi
 summary

@@ -1,10 +1,15 @@
 #!/usr/bin/env bash
 # Tests the published jars of the Spring Boot starter and the ShedLock provider, in Maven projects outside the checkout.
 # QUORATE_MAVEN_REPOSITORY names the output of `lein published`, such as target/lein/maven; without it, the jars are built.
-# The tests run on the JDK in JAVA_HOME. The last line is "N passed, N failed".
+# The argument "suites" selects only the JUnit suites, and "applications" only the applications that run as processes.
+# The last line is "N passed, N failed".
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 root=$PWD
+
+parts=${1:-suites applications}
+[[ $# = 0 || $1 = suites || $1 = applications ]] || { echo "Usage: $0 [suites|applications]" >&2; exit 2; }
+dev/require.sh maven
 
 # shellcheck source=tests/check.sh
 . tests/check.sh
@@ -21,7 +26,6 @@ published=$(realpath -- "${QUORATE_MAVEN_REPOSITORY:-$work/lein/maven}")
 version=$(basename "$published"/quorate/quorate-spring-boot-starter/*/)
 # The jars bring their own library, and a developer's variables would configure the applications.
 unset "${!QUORATE_@}"
-[ -z "${JAVA_HOME:-}" ] || PATH=$JAVA_HOME/bin:$PATH
 
 # Maven's local repository, with the new jars in place of installed ones. Other downloads stay for the next run.
 mkdir -p "$work/m2" "${HOME:?}"/.m2/repository/{ch,com,io,jakarta,net,org,tools}
@@ -36,21 +40,12 @@ in_a_copy_of() {
 
 maven() { timeout 1800 mvn -B -q -Dmaven.repo.local="$work/m2" -Dquorate.version="$version" "$@"; }
 
-# tests_pass COUNT MAVEN-ARGUMENT...
-tests_pass() {
-    local expected=$1 passed
-    shift
-    maven test "$@"
-    passed=$(awk -F '[:,] *' '/^Tests run/ { n += $2 - $4 - $6 - $8 } END { print n }' target/surefire-reports/*.txt)
-    [ "$passed" = "$expected" ] || { echo "$passed tests passed instead of $expected."; return 1; }
-}
-
-own_tests() { grep -rhE '^ *@Test$' src/test | wc -l; }
-
-shedlock() {
-    in_a_copy_of tests/integrations/shedlock
-    # The suite has 15 tests, of which one is overridden.
-    tests_pass $(($(own_tests) + 14))
+# all_tests_passed PROJECT [INHERITED]: counts them in the sources, so that one that JUnit does not discover fails this.
+all_tests_passed() {
+    local expected passed
+    expected=$(($(grep -rhE '^ *@Test$' "$1/src/test" | wc -l) + ${2:-0}))
+    passed=$(awk -F '[:,] *' '/^Tests run/ { n += $2 - $4 - $6 - $8 } END { print n }' "$1"/target/surefire-reports/*.txt)
+    [ "$passed" = "$expected" ] || { echo "$1: $passed tests passed instead of $expected."; return 1; }
 }
 
 # The manual's classes as one file. Blocks that begin with "// From" are excerpts of the example.
@@ -63,29 +58,34 @@ java_of_the_manual() {
     grep -v '^import ' <<<"$code"
 }
 
-# starter BOOT-VERSION JSON-STARTER SHEDLOCK-VERSION
-starter() {
-    in_a_copy_of tests/integrations/starter
-    java_of_the_manual >src/test/java/manual/Manual.java
-    [[ $1 != 3.* ]] || sed -i 's/LockRegistry<?>/LockRegistry/' src/test/java/manual/Manual.java
-    tests_pass "$(own_tests)" -Dboot.version="$1" -Djson.starter="$2" -Dshedlock.version="$3" -Dmanual="$root/docs"
+# Writes the class path of each project to its target/classpath.
+classpath_goal=(org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath -Dmdep.outputFile=target/classpath)
+
+junit_suites() {
+    mkdir "$work/suites"
+    cd "$work/suites"
+    cp -r "$root"/tests/integrations/{pom.xml,starter,shedlock} "$root/examples/bank" .
+    rm -rf ./*/target
+    java_of_the_manual >starter/src/test/java/manual/Manual.java
+    # Side by side, because they mostly wait.
+    maven --threads 2 --fail-at-end -Dmanual="$root/docs" "${classpath_goal[@]}" test
+    all_tests_passed starter
+    # ShedLock's suite has 15 tests, of which one is overridden.
+    all_tests_passed shedlock 14
+    all_tests_passed bank
 }
 
-# write_classpath FILE MAVEN-ARGUMENT...: that of the project in the current folder.
-write_classpath() { maven org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath -Dmdep.outputFile="$1" "${@:2}"; }
-
-# released_apis BOOT-VERSION JSON-STARTER
 released_apis() {
-    in_a_copy_of tests/integrations/starter
-    write_classpath classpath -Dboot.version="$1" -Djson.starter="$2"
-    java -cp "$(cat classpath):$root/tests/clj" clojure.main -m quorate.released.integrations "$root/tests/released"
+    java -cp "$(cat "$work/suites/starter/target/classpath"):$root/tests/clj" \
+        clojure.main -m quorate.released.integrations "$root/tests/released"
 }
 
 # with_servers PROJECT SCRIPT [ARGUMENT...]: builds a fat jar, and passes it to the script with the class path of a server.
 with_servers() {
     if [ ! -s "$work/server" ]; then
         in_a_copy_of tests/integrations/server
-        write_classpath "$work/server"
+        maven "${classpath_goal[@]}"
+        cp target/classpath "$work/server"
     fi
     in_a_copy_of "$1"
     maven package -Dmaven.test.skip
@@ -94,7 +94,8 @@ with_servers() {
 
 example_tests() {
     in_a_copy_of examples/spring-boot
-    tests_pass "$(own_tests)"
+    maven test
+    all_tests_passed .
 }
 
 second_version() {
@@ -104,15 +105,19 @@ second_version() {
     with_servers examples/spring-boot deploy.sh "$PWD/target/shop.jar"
 }
 
-check "the provider passes ShedLock's suite, and survives lost answers and outages" shedlock
-check "the starter works with Spring Boot 3" starter 3.5.16 spring-boot-starter-json 6.6.1
-check "the starter works with Spring Boot 4" starter 4.2.1 spring-boot-starter-jackson 7.12.0
-check "the released types and properties of the starter and the provider are unchanged" \
-    released_apis 3.5.16 spring-boot-starter-json
-check "with the starter alone, a locked, scheduled job runs once per tick through a failover" \
-    with_servers tests/integrations/failover failover.sh
-check "the example waits for its cluster, takes jobs over HTTP and survives an outage" \
-    with_servers examples/spring-boot example.sh
-check "the example's recipes keep its database and its jobs consistent" example_tests
-check "deploying a second version of the example under load loses no field, job or tick" second_version
+suites() {
+    check "the suites of the starter, the ShedLock provider and examples/bank pass" junit_suites
+    check "the released types and properties of the starter and the provider are unchanged" released_apis
+}
+
+applications() {
+    check "with the starter alone, a locked, scheduled job runs once per tick through a failover" \
+        with_servers tests/integrations/failover failover.sh
+    check "the example waits for its cluster, takes jobs over HTTP and survives an outage" \
+        with_servers examples/spring-boot example.sh
+    check "the example's recipes keep its database and its jobs consistent" example_tests
+    check "deploying a second version of the example under load loses no field, job or tick" second_version
+}
+
+for part in $parts; do "$part"; done
 summary
