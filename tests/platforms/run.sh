@@ -3,6 +3,7 @@
 # loader, and a data directory that is written on one processor and read on the other. macOS's are only looked at.
 # windows/run.sh, which is the last check, can also be run alone.
 # Usage: tests/platforms/run.sh [JAVA...], after dev/platforms/build.sh. JAVA is a further program `java` to test with, such as one for musl.
+# QUORATE_ARM_JDK is the home of a JDK 25 for Linux on ARM64, which Debian 12 lacks. Without it, no JVM runs that library.
 # The last line is "N passed, N failed".
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -16,7 +17,7 @@ tools=$root/target/platforms
 natives=$root/target/natives
 arm=$tools/debian-arm64
 unpack "$tools/qemu" "download qemu-user-static musl:amd64 musl:arm64"
-unpack "$arm" "download openjdk-17-jre-headless:arm64 libc6:arm64 libgcc-s1:arm64 libstdc++6:arm64 zlib1g:arm64"
+unpack "$arm" "download libc6:arm64 libgcc-s1:arm64 libstdc++6:arm64 zlib1g:arm64"
 
 javac --release 25 -encoding UTF-8 -d "$work/classes" clj/java/quorate/jni/*.java tests/bridge/quorate/jni/*.java
 # As in the jar, so that each JVM chooses its library.
@@ -25,7 +26,7 @@ cp -r "$natives" "$work/libraries/native"
 lein with-profile default,compiled compiled-classes >&2
 classpath=$(lein with-profile +compiled classpath):$work/libraries
 
-on_arm() { "$tools/qemu/usr/bin/qemu-aarch64-static" -L "$arm" "$arm/usr/lib/jvm/java-17-openjdk-arm64/bin/java" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC "$@"; }
+on_arm() { "$tools/qemu/usr/bin/qemu-aarch64-static" -L "$arm" "$QUORATE_ARM_JDK/bin/java" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC "$@"; }
 
 # Whether musl's loader takes the library.
 with_musl() { # processor
@@ -71,7 +72,9 @@ moves() { # the JVM that writes a store, the one that reads it
     program "$2" "$folder" '(assert (= {:n n} (:value (kv/get!! store (str "key/" n)))))'
 }
 
-for java in java on_arm "$@"; do
+jvms=(java "$@")
+if [ -n "${QUORATE_ARM_JDK:-}" ]; then jvms+=(on_arm); else echo "SKIP ARM64: name a JDK for it in QUORATE_ARM_JDK"; fi
+for java in "${jvms[@]}"; do
     check "$java: the boundary with the JVM" "$java" -Xcheck:jni -cp "$work/classes:$work/libraries" quorate.jni.ReleaseTest
     check "$java: three servers outlive their leader" "$java" -Xcheck:jni -cp "$classpath:$root/tests/platforms" clojure.main -m cluster "$(mktemp -d -p "$work")"
     [ "$java" != java ] || continue
@@ -83,5 +86,6 @@ for processor in aarch64 x86_64; do
     check "the library for $processor needs only glibc 2.17" needs_only_glibc_2_17 $processor
     check "macOS's library for $processor has the form that it needs" like_linux $processor
 done
-check "Windows, under Wine" tests/platforms/windows/run.sh
+check "Windows, as far as Wine allows" tests/platforms/windows/run.sh
+[ ! -f "$work/out" ] || sed -n '/^SKIP /p' "$work/out"
 summary

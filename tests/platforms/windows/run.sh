@@ -11,6 +11,21 @@ cd "$(dirname "$0")/../../.."
 
 dll=$PWD/target/natives/windows-x86_64/quorate.dll
 linux=${QUORATE_LIBRARY:-$PWD/target/natives/linux-x86_64/libquorate.so}
+
+# The C runtime, api-ms-win-crt-*, is part of Windows 10.
+needs_only_system_dlls() {
+    objdump --private-headers "$dll" | sed -n 's/^\s*DLL Name: //p' >"$work/needed"
+    grep -iq kernel32 "$work/needed"
+    if grep -Eiv '^(advapi32|bcrypt|bcryptprimitives|kernel32|ntdll|userenv|ws2_32|api-ms-win-(core|crt)-.*)\.dll$' "$work/needed"; then return 1; fi
+}
+
+check "the DLL needs only those of Windows" needs_only_system_dlls
+if grep -qx VERSION_CODENAME=bookworm /etc/os-release; then
+    echo "SKIP Windows: under Debian 12's Wine 8.0, Java 25 crashes when it lists the network interfaces"
+    summary
+    exit
+fi
+
 trap 'stop_wine; rm -rf "$work"' EXIT
 start_wine "$work/wine"
 java=$work/wine/java
@@ -28,13 +43,6 @@ fi
 classpath+=:$work/libraries:$PWD/tests/platforms
 windows_classpath=Z:${classpath//:/;Z:}
 
-# The C runtime, api-ms-win-crt-*, is part of Windows 10.
-needs_only_system_dlls() {
-    objdump --private-headers "$dll" | sed -n 's/^\s*DLL Name: //p' >"$work/needed"
-    grep -iq kernel32 "$work/needed"
-    if grep -Eiv '^(advapi32|bcrypt|bcryptprimitives|kernel32|ntdll|userenv|ws2_32|api-ms-win-(core|crt)-.*)\.dll$' "$work/needed"; then return 1; fi
-}
-
 boundary() { timeout 600 "$java" -Xcheck:jni -cp "Z:$work/classes;Z:$work/libraries" quorate.jni.ReleaseTest; }
 
 leaves_one_copy() {
@@ -50,7 +58,6 @@ on_both() {
         -Djava.io.tmpdir="$work" -cp "$classpath" clojure.main -m windows.mixed "$@"
 }
 
-check "the DLL needs only those of Windows" needs_only_system_dlls
 check "the boundary with the JVM" boundary
 check "copies of the DLL do not pile up" leaves_one_copy
 check "three servers outlive their leader" on_windows cluster "Z:$(mktemp -d -p "$work")"

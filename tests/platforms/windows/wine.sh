@@ -12,8 +12,7 @@ fetch_jdk() { # folder, version
 }
 
 start_wine() {
-    # JDK 21 and later crash under Wine 8.0 when they list the network interfaces.
-    local tools=$PWD/target/platforms version=17
+    local tools=$PWD/target/platforms version=25
     local wine=$tools/wine/usr jdk=$tools/windows-jdk-$version system=$1/prefix/drive_c/windows/system32
     unpack "$tools/wine" "install --download-only --reinstall wine64 libwine libz-mingw-w64"
     fetch_jdk "$jdk" "$version"
