@@ -31,9 +31,15 @@ jobs:
         with:
           distribution: temurin
           java-version: 25
-      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+      - uses: mamba-org/setup-micromamba@f457c30a868e4760d3a6fcea5f25dc655b8edf39 # v3.2.1
         with:
-          python-version-file: .python-version
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      # setup-python has builds for Ubuntu only, which do not start in this container.
+      - name: Install Python
+        run: |
+          micromamba create --yes --prefix /opt/python --channel conda-forge "python=$(cat .python-version)"
+          echo /opt/python/bin >>"$GITHUB_PATH"
       - run: dev/deps.sh
       - run: >-
           rustup target add aarch64-unknown-linux-gnu aarch64-apple-darwin x86_64-apple-darwin x86_64-pc-windows-gnu
@@ -48,7 +54,7 @@ jobs:
           retention-days: 1
 
   smoke:
-    name: ${{ matrix.os }}, JDK ${{ matrix.java }}
+    name: ${{ matrix.os }}
     needs: build
     runs-on: ${{ matrix.os }}
     timeout-minutes: 15
@@ -56,7 +62,6 @@ jobs:
       fail-fast: false
       matrix:
         os: [macos-15, macos-15-intel, windows-2025]
-        java: [17, 25]
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
@@ -65,7 +70,7 @@ jobs:
       - uses: actions/setup-java@be666c2fcd27ec809703dec50e508c2fdc7f6654 # v5.2.0
         with:
           distribution: temurin
-          java-version: ${{ matrix.java }}
+          java-version: 25
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
           name: server

@@ -36,9 +36,10 @@ jobs:
         with:
           distribution: temurin
           java-version: 25
-      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+      - uses: mamba-org/setup-micromamba@f457c30a868e4760d3a6fcea5f25dc655b8edf39 # v3.2.1
         with:
-          python-version-file: .python-version
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - uses: actions/setup-node@820762786026740c76f36085b0efc47a31fe5020 # v7.0.0
         with:
           node-version: 26
@@ -46,14 +47,21 @@ jobs:
         with:
           go-version-file: benches/peers/go/go.mod
           cache: false
-      - name: Install the linters and the oldest supported JDK
+      # Debian's are too old, and setup-python has builds for Ubuntu only, which do not start in this container.
+      - name: Install Python, GCC and Maven
+        shell: bash
         run: |
-          git config --system --add safe.directory "$GITHUB_WORKSPACE"
-          apt-get update
-          apt-get install -y --no-install-recommends openjdk-17-jdk-headless
-          rustup component add clippy rustfmt
+          micromamba create --yes --prefix /opt/conda --channel conda-forge "python=$(cat .python-version)" gcc=16 maven
+          # conda-forge's Maven lags behind too, so it only fetches the current one.
+          /opt/conda/bin/mvn --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.11.0:unpack \
+            -Dartifact=org.apache.maven:apache-maven:3.10.3:tar.gz:bin -DoutputDirectory=/opt -Dproject.basedir=/tmp
+          mkdir /opt/bin
+          ln -s /opt/conda/bin/{python3,gcc} /opt/apache-maven-3.10.3/bin/mvn /opt/bin
+          echo /opt/bin >>"$GITHUB_PATH"
+      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - run: rustup component add clippy rustfmt
       # Java takes the home directory from the user database, and scripts must find the same ~/.m2.
-      - run: HOME=/root make ci
+      - run: HOME=/root make ci-full
       - if: failure()
         uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:
