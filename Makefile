@@ -20,8 +20,8 @@ repl: build    ## a REPL with clj/dev/user.clj: (go) starts three nodes
 	@lein repl
 test:    ## test every feature, in about five minutes after the build; any single test: ONLY=quorate.kv-test
 	@dev/test.sh $(if $(ONLY),only $(foreach name,$(ONLY),'$(name)'),quick)
-verify: deps    ## check format, lints, reflection and docs; changes no file
-	@dev/verify.sh
+verify:    ## check format, lints, reflection and docs; changes no file
+	@dev/deps.sh ci && dev/verify.sh
 ci:    ## run all tests and the linters, as CI does
 	@.ci/run
 release-check:    ## run everything long, for hours: PARTS="seeds mutants torture disks models fuzz upgrades ..."
@@ -47,8 +47,6 @@ archive: deps    # build the server's archive for this machine only: target/quor
 	@dev/dist.sh
 bundle: deps    # build a signed bundle for Maven Central, and upload nothing; see docs/publishing.md
 	@dev/bundle.sh
-test-versions:    # run the quick JVM tests on JDK 17 and 25, with Clojure 1.11 and 1.12
-	@dev/deps.sh ci && tests/versions/run.sh long
 dependencies:    # report newer versions of the crates and jars, and security advisories for the crates (cargo-audit)
 	@dev/dependencies.sh
 test-integrations:    # test the Spring Boot starter and the ShedLock provider
@@ -82,7 +80,7 @@ openapi: deps    # test the OpenAPI description with schemathesis and a generate
 	@tests/openapi/install.sh
 	@QUORATE_OPENAPI_EXAMPLES=$(or $(EXAMPLES),20) QUORATE_OPENAPI_SEED=$(or $(SEED),1) $(LONG_TEST) quorate.ring.openapi-test
 test-console: deps    # browse a large store in Chromium: KEYS=1000000
-	@dev/deps.sh ci && QUORATE_CONSOLE_KEYS=$(or $(KEYS),1000000) $(LONG_TEST) quorate.console.data-test/large-stores-cost-no-more
+	@dev/deps.sh full && QUORATE_CONSOLE_KEYS=$(or $(KEYS),1000000) $(LONG_TEST) quorate.console.data-test/large-stores-cost-no-more
 scale: deps    # scale from 2 to 50 client processes and back, also by kill -9; no write may fail (8 GB of memory)
 	@QUORATE_FULL_SCALE=1 $(LONG_TEST) quorate.cluster.scaling-test
 memory: deps    # load, kill, restart and serve stores of four times the memory limit: MIB=512 CASES="sled:1000 fjall:8000000"

@@ -7,9 +7,11 @@ classpath=$PWD/benches/clojure
 for part in "$@"; do
     pom=benches/$part/pom.xml resolved=$PWD/target/$part.classpath
     [ -f "$pom" ] || continue
-    [ "$resolved" -nt "$pom" ] ||
+    if [ ! "$resolved" -nt "$pom" ]; then
+        dev/require.sh maven
         mvn -q -B -f "$pom" org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath \
             -Dmdep.outputFile="$resolved" -Dmdep.regenerateFile=true >&2
+    fi
     classpath+=:$(cat "$resolved")
 done
 echo "$classpath"

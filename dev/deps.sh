@@ -1,56 +1,41 @@
 #!/usr/bin/env bash
-# Checks for the tools that the build needs, and with the argument "ci" or "packages" for those of `make ci` or `make test-packages`.
-# Installs missing Debian packages as root or with sudo, and names everything else.
+# Checks the toolchains, and installs the other tools that are missing: Debian's packages as root or with sudo, the rest
+# into target.
+#   dev/deps.sh            for the build, `make demo` and `make test`
+#   dev/deps.sh ci         also for `make verify` and `make ci`
+#   dev/deps.sh full       also for `make ci-full`
+#   dev/deps.sh packages   for the build and `make test-packages`
 set -euo pipefail
+cd "$(dirname "$0")/.."
 
-purpose=${1:-}
-rust_min=100    # of 1.x
-java_min=25
+purpose=${1:-build}
 maven_repo=/usr/share/maven-repo
 
 fail() { printf '%s\n' "$*" >&2; exit 1; }
-
-check_toolchains() {
-    command -v cargo >/dev/null || fail "Rust is missing: install cargo and rustc 1.$rust_min or newer."
-    local minor
-    minor=$(rustc --version | sed -n 's/^rustc 1\.\([0-9]*\)\..*/\1/p')
-    [ "${minor:-0}" -ge $rust_min ] || fail "Rust 1.$rust_min or newer is needed; this is $(rustc --version)."
-    command -v javac >/dev/null || fail "A JDK is missing: install JDK $java_min or newer, such as Temurin."
-    local feature
-    feature=$(javac -version 2>&1 | sed -n 's/^javac \([0-9]*\).*/\1/p')
-    [ "${feature:-0}" -ge $java_min ] || fail "JDK $java_min or newer is needed; this is $(javac -version 2>&1)."
-}
 
 missing_packages() {
     command -v lein >/dev/null || echo leiningen
     command -v cc >/dev/null || echo gcc libc6-dev
     command -v curl >/dev/null || echo curl
     if [ "$purpose" = packages ]; then
-        command -v mvn >/dev/null || echo maven
         command -v gradle >/dev/null || echo gradle
         command -v gpg >/dev/null || echo gnupg
-        command -v python3 >/dev/null || echo python3
     fi
-    [ "$purpose" = ci ] || return 0
+    [[ $purpose = ci || $purpose = full ]] || return 0
     # For tests/stock-ring on Debian machines that cannot reach Clojars. Elsewhere Leiningen downloads Ring.
     if command -v apt-get >/dev/null; then
         [ -d $maven_repo/ring/ring-core ] || echo libring-core-clojure
         [ -d $maven_repo/ring/ring-jetty-adapter ] || echo libring-jetty-adapter-clojure
     fi
-    command -v gofmt >/dev/null || echo golang-go
-    command -v npm >/dev/null || echo npm
     command -v openssl >/dev/null || echo openssl
     command -v shellcheck >/dev/null || echo shellcheck
     # For I/O errors and clock jumps in the crash tests.
     command -v strace >/dev/null || echo strace
     command -v faketime >/dev/null || echo faketime
-    # For examples/bank.
-    command -v mvn >/dev/null || echo maven
-    # For tests/openapi and the manual's site.
-    python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
     # Reads the Compose file and the Kubernetes manifest.
     python3 -c 'import yaml' 2>/dev/null || /usr/bin/python3 -c 'import yaml' 2>/dev/null || echo python3-yaml
-    # For the console.
+    [ "$purpose" = full ] || return 0
+    # For the console, and the manual's site.
     command -v chromedriver >/dev/null || echo chromium chromium-driver fonts-dejavu-core
 }
 
@@ -75,35 +60,35 @@ install() {
     rm -f "$log"
 }
 
-# The console's linter, which Debian lacks. CI requires it; clj-kondo is optional.
-install_biome() {
-    if PATH=$PATH:target/biome/bin command -v biome >/dev/null; then return; fi
-    local version=2.6.12
-    npm install --silent --global --prefix "$PWD/target/biome" @biomejs/biome@$version ||
-        fail "Could not install biome $version with npm. Put it on the PATH."
+# pinned INSTALLER FOLDER PACKAGE...: fills target/FOLDER, unless it has these versions.
+pinned() {
+    local installer=$1 folder=$PWD/target/$2
+    shift 2
+    [ "$(cat "$folder/versions" 2>/dev/null)" != "$*" ] || return 0
+    echo "Installing $*"
+    rm -rf "$folder"
+    "$installer" "$folder" "$@" || fail "Could not install $*; see above."
+    echo "$*" >"$folder/versions"
 }
 
-# Checks the hosted workflows.
-install_actionlint() {
-    if PATH=$PATH:target/actionlint/bin command -v actionlint >/dev/null; then return; fi
-    local version=1.7.12
+with_npm() { npm install --loglevel error --no-fund --global --prefix "$@" >/dev/null; }
+
+with_pip() { python3 -m venv "$1" && "$1/bin/pip" install --quiet --disable-pip-version-check --no-compile "${@:2}"; }
+
+# Building it takes a minute.
+actionlint_with_conda_or_go() {
     if command -v micromamba >/dev/null; then
-        micromamba create --quiet --yes --prefix "$PWD/target/actionlint" --channel conda-forge actionlint=$version && return
+        micromamba create --quiet --yes --prefix "$1" --channel conda-forge "$2"
     else
-        GOBIN=$PWD/target/actionlint/bin go install github.com/rhysd/actionlint/cmd/actionlint@v$version && return
+        GOBIN=$1/bin go install "github.com/rhysd/actionlint/cmd/${2/=/@v}"
     fi
-    fail "Could not install actionlint $version with micromamba or Go. Put it on the PATH."
 }
 
-# For tests/versions.
-install_oldest_jdk() {
-    # shellcheck source=dev/jdks.sh
-    . "$(dirname "$0")/jdks.sh"
-    [ -z "$(find_jdk QUORATE_OLDEST_JDK $oldest_java)" ] || return 0
-    if command -v micromamba >/dev/null; then
-        micromamba create --quiet --yes --prefix "$PWD/target/jdk-$oldest_java" --channel conda-forge openjdk=$oldest_java && return
-    fi
-    fail "Could not install JDK $oldest_java with micromamba. Install it, and name its home directory in QUORATE_OLDEST_JDK."
+# dev/verify.sh puts these folders on its PATH.
+install_linters() {
+    pinned actionlint_with_conda_or_go actionlint actionlint=1.7.12
+    pinned with_npm node-linters @biomejs/biome@2.6.13 typescript@7.1.2
+    pinned with_pip python-linters mypy==2.5.0 ruff==0.17.9
 }
 
 # extract PACKAGE PATH: puts one program of a Debian package in target/PROGRAM. Installing it would start a server.
@@ -129,20 +114,12 @@ install_promtool() {
     extract $package usr/bin/promtool
 }
 
-# Checks the console's type annotations.
-install_typescript() {
-    [ -x target/typescript/bin/tsc ] || npm install --silent --global --prefix "$PWD/target/typescript" typescript@7.1.2 ||
-        fail "Could not install TypeScript with npm."
-}
-
-# Debian's is too old for the Python of .python-version.
-install_mypy() {
-    [ -x target/mypy/bin/mypy ] ||
-        { python3 -m venv --clear target/mypy && target/mypy/bin/pip install --quiet --disable-pip-version-check mypy==2.5.0; } ||
-        fail "Could not install mypy with pip."
-}
-
-check_toolchains
+case $purpose in
+    build) dev/require.sh rust jdk ;;
+    ci | full) dev/require.sh rust jdk maven node python go gcc ;;
+    packages) dev/require.sh rust jdk maven python ;;
+    *) fail "Usage: $0 [ci|full|packages]" ;;
+esac
 missing=$(missing_packages)
 if [ -n "$missing" ]; then
     # shellcheck disable=SC2086  # a list of package names
@@ -150,12 +127,9 @@ if [ -n "$missing" ]; then
     still=$(missing_packages)
     [ -z "$still" ] || fail "Still missing after the installation: ${still//$'\n'/ }"
 fi
-[ "$purpose" = ci ] || exit 0
-install_actionlint
-install_biome
-install_mypy
-install_oldest_jdk
+[[ $purpose = ci || $purpose = full ]] || exit 0
+install_linters
+[ "$purpose" = full ] || exit 0
 install_promtool
-install_typescript
 extract nginx usr/sbin/nginx
-"$(dirname "$0")/../tests/openapi/install.sh"
+tests/openapi/install.sh

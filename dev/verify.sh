@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs all checks that are not tests, then names those that failed. Changes no source file.
 # Usage: dev/verify.sh [rust|others]. The others need nothing that Cargo builds. CLJ_KONDO=1 adds clj-kondo.
+# `dev/deps.sh ci` installs the linters. A check fails if its linter is missing.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
@@ -9,18 +10,20 @@ export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
 . dev/short-jvms.sh
 export JAVA_TOOL_OPTIONS=$short_jvm
 # See dev/deps.sh.
-PATH=$PWD/target/typescript/bin:$PWD/target/mypy/bin:$PATH:$PWD/target/biome/bin:$PWD/target/actionlint/bin
+PATH=$PWD/target/node-linters/bin:$PWD/target/python-linters/bin:$PWD/target/actionlint/bin:$PATH
 failed=()
 classes=$(mktemp -d)
 trap 'rm -rf "$classes"' EXIT
 
-# check NAME COMMAND...: shows the command's output only if it fails.
+# check NAME COMMAND...: shows the command's output only if it fails. ONLY_CHECKS=REGEX selects checks by name.
 check() {
     local name=$1 began=$SECONDS output
     shift
+    [[ $name =~ ${ONLY_CHECKS:-.} ]] || return 0
     if output=$("$@" 2>&1 </dev/null); then
         printf 'PASS %s (%d s)\n' "$name" $((SECONDS - began))
     else
+        [ $? -ne 127 ] || output+=$'\nInstall the missing program: dev/deps.sh ci'
         printf 'FAIL %s\n%s\n' "$name" "$output"
         failed+=("$name")
     fi
@@ -48,30 +51,54 @@ engine_without_jni() {
     fi
 }
 
-clojure_warnings() {
-    # A quarter faster without clojure.spec, which checks the sources when they are compiled for the tests.
-    java -Dclojure.spec.skip-macros=true -cp "$classes:$classpath:tests/cluster" clojure.main dev/warnings.clj \
-        clj/src clj/server clj/fluree clj/dev dev/deps tests
+# Sets $classpath, and $compiled to the folder of the library's classes, which it builds if the sources have changed.
+compile() {
+    classpath=$(lein with-profile default,compiled "do" compiled-classes, with-profile +test classpath | tail -n 1) &&
+        compiled=$(tr : '\n' <<<"$classpath" | grep /target/compiled/)
 }
 
-# Leaves the classes that clojure_warnings needs.
+clojure_warnings() {
+    local benches
+    benches=$(benches/classpath.sh coordination) || return 1
+    # A quarter faster without clojure.spec, which checks the sources when they are compiled for the tests.
+    java -Dclojure.spec.skip-macros=true -Dclasses="$compiled" \
+        -cp "$classpath:tests/cluster:examples/ledger/v1:$benches" clojure.main dev/warnings.clj \
+        clj dev/deps tests examples benches/clojure
+}
+
+stock_ring_warnings() {
+    local classpath
+    classpath=$(lein with-profile stock-ring classpath | tail -n 1) &&
+        java -cp "$classpath" clojure.main dev/warnings.clj tests/stock-ring examples/chat
+}
+
+# In Leiningen's own JVM, as the tasks are. They are not on its class path, so those that others require come first.
+leiningen_warnings() {
+    local files json
+    mapfile -t files < <(find dev/lein -name '*.clj' | sort | grep -vxFf dev/legacy-files.txt)
+    json=$(grep -o '\[\[org.clojure/data.json.*' dev/lein/notices.clj)
+    lein with-profile base update-in : assoc :eval-in :leiningen :prep-tasks [] :dependencies "$json" :aliases {} -- \
+        run -m clojure.main dev/warnings.clj dev/lein/jars.clj "${files[@]}"
+}
+
 java_warnings() {
     local sources
     # The integrations and their tests need other class paths, so their own builds apply these options.
-    sources=$(find clj/java clj/junit tests -path tests/integrations -prune -o -name '*.java' -print)
-    # shellcheck disable=SC2086  # a list of files
-    javac --release 25 -encoding UTF-8 -Xlint:all,-path -Werror -cp "$classpath" -d "$classes" $sources
+    mapfile -t sources < <(find clj/java clj/junit tests benches/side-by-side -path tests/integrations -prune -o \
+        -name '*.java' -print)
+    javac --release 25 -Xlint:all,-path -Werror -cp "$classpath" -d "$classes" "${sources[@]}"
 }
 
-# Of what programs in Java use.
-javadoc_warnings() {
-    local pages sources status
-    pages=$(mktemp -d)
-    sources=$(find clj/java/quorate/java clj/junit -name '*.java')
-    # shellcheck disable=SC2086  # a list of files
-    javadoc -quiet -Xdoclint:all -Werror --release 25 -sourcepath clj/java -cp "$classpath" -d "$pages" $sources
-    status=$?
-    rm -rf "$pages"
+# With optimisation, which some warnings need. Only zig has the headers for the shim in tests/platforms/windows.
+c_warnings() {
+    find native tests -path tests/platforms/windows -prune -o -name '*.c' -print0 |
+        xargs -0 -n 1 gcc -std=c23 -Wall -Wextra -Werror -O2 -S -o /dev/null
+}
+
+# Unoptimised, because the first run compiles all dependencies, which takes minutes.
+go_vet() {
+    local module status=0
+    for module in benches/*/go; do go vet -C "$module" -gcflags='all=-N -l -dwarf=false' ./... || status=1; done
     return $status
 }
 
@@ -116,45 +143,41 @@ go_format() {
     [ -z "$differences" ]
 }
 
-# check_with PROGRAM COMMAND...: a check named after a program, which may be missing.
-check_with() {
-    if command -v "$1" >/dev/null; then check "$@"; else printf 'SKIP %s is not installed\n' "$1"; fi
-}
-
 rust() {
-    if cargo fmt --version >/dev/null 2>&1; then
-        check "cargo fmt" cargo fmt --all --check
-    else
-        printf 'SKIP cargo fmt is not installed\n'
-    fi
-    if cargo clippy --version >/dev/null 2>&1; then
-        check clippy cargo clippy --locked --profile checks --workspace --all-targets --all-features -- -D warnings
-    else
-        printf 'SKIP clippy is not installed\n'
-    fi
-    check rustdoc rustdoc_warnings
+    check "cargo fmt" cargo fmt --all --check
     check "one binding per let" one_binding_per_let
+    check clippy cargo clippy --locked --profile checks --workspace --all-targets --all-features -- -D warnings
+    check rustdoc rustdoc_warnings
     check "the engine does not use jni" engine_without_jni
 }
 
-others() {
-    classpath=$(lein with-profile +dev,+test classpath | tail -n 1) || exit 1
-    check "javac -Xlint:all" java_warnings
-    check "javadoc" javadoc_warnings
-    check "reflection and boxed math" clojure_warnings
+quick() {
     check "lines of at most 120 columns" line_lengths
-    # Optional: neither Debian nor conda-forge packages it.
-    [ -z "${CLJ_KONDO:-}" ] || check clj-kondo clj-kondo --lint clj tests
-    check_with shellcheck shellcheck -x .ci/run bin/* dev/*.sh dev/*/*.sh tests/*.sh tests/*/*.sh tests/platforms/*/*.sh \
+    check actionlint actionlint .github/workflows/*.yml
+    check "ruff check" ruff check --quiet dev examples tests
+    check "ruff format" ruff format --diff --quiet dev examples tests
+    check "gcc -Wall -Wextra" c_warnings
+    check gofmt go_format
+    check biome console_lints
+    check mypy mypy --strict --cache-dir target/mypy-cache tests/*/*.py examples/*/*.py
+    check shellcheck shellcheck -x .ci/run bin/* dev/*.sh dev/*/*.sh tests/*.sh tests/*/*.sh tests/platforms/*/*.sh \
         benches/*.sh benches/*/*.sh
-    check_with actionlint actionlint .github/workflows/*.yml
-    check_with biome console_lints
-    check_with tsc console_types
-    check_with gofmt go_format
-    check_with mypy mypy --strict --cache-dir /dev/null tests/*/*.py examples/*/*.py
-    check "the manual's site" env QUORATE_CLASSPATH="$classpath" dev/docs/test.sh
 }
 
+slow() {
+    check "go vet" go_vet
+    check "the benchmarks of other Java libraries compile" mvn -q -B -f benches/peers/java/pom.xml compile
+    check "Leiningen's tasks" leiningen_warnings
+    compile || { echo "FAIL the sources compile"; failed+=("the sources compile"); return; }
+    check tsc console_types
+    check "javac -Xlint:all" java_warnings
+    check "reflection, boxed math and unused names" clojure_warnings
+    check "the same with Ring's own adapter" stock_ring_warnings
+    # Optional: its makers publish it only on GitHub and Clojars, and neither Debian nor conda-forge packages it.
+    [ -z "${CLJ_KONDO:-}" ] || check clj-kondo clj-kondo --lint clj tests
+    check "javadoc and the manual's site" env QUORATE_CLASSPATH="$classpath" dev/docs/test.sh
+}
+
+[ "${1:-}" = rust ] || { quick; slow; }
 [ "${1:-}" = others ] || rust
-[ "${1:-}" = rust ] || others
 [ ${#failed[@]} -eq 0 ] || { printf 'Failed: %s\n' "$(IFS=,; echo "${failed[*]}")"; exit 1; }

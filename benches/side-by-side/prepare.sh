@@ -5,7 +5,7 @@
 programs=$PWD/target/side-by-side
 
 if measured etcd || measured nats || measured valkey; then
-    command -v go >/dev/null || {
+    dev/require.sh go || {
         echo "The clients of etcd, NATS and Valkey need Go. Install it, or set SYSTEMS=quorate." >&2
         exit 1
     }

@@ -71,7 +71,7 @@
                 [classes docs]              (map #(io/file target-path "integrations" name %) ["classes" "javadoc"])
                 artifact                    (assoc artifact :java java :resources resources :classes classes
                                                    :sources [java src resources] :include? any?)]]
-    (if (.isDirectory java)
+    (if (.isDirectory ^File java)
       (let [artifact (assoc artifact :contents [src classes] :docs docs)]
         (assoc artifact :build! (partial compile! project artifact)))
       (assoc artifact :contents [src resources] :docs (io/file root "docs")))))

@@ -39,6 +39,7 @@
   [name & arguments]
   (let [output (ByteArrayOutputStream.)
         out    (PrintStream. output true)
-        tool   ^ToolProvider (.get (ToolProvider/findFirst name))]
-    (when-not (zero? (.run tool out out (into-array String (map str (remove nil? (flatten arguments))))))
+        tool   ^ToolProvider (.get (ToolProvider/findFirst name))
+        words  (into-array String (map str (remove nil? (flatten arguments))))]
+    (when-not (zero? (.run tool out out ^"[Ljava.lang.String;" words))
       (main/abort (str name " failed:\n" output)))))

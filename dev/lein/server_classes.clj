@@ -16,8 +16,9 @@
   ["-Xlog:cds*=off"])
 
 (defn- jar! [file folders]
-  (let [arguments (into ["--create" "--no-compress" "--file" file] (mapcat #(vector "-C" (str %) ".")) folders)]
-    (when-not (zero? (.run (.get (ToolProvider/findFirst "jar")) System/out System/err (into-array String arguments)))
+  (let [arguments (into ["--create" "--no-compress" "--file" file] (mapcat #(vector "-C" (str %) ".")) folders)
+        jar       ^ToolProvider (.get (ToolProvider/findFirst "jar"))]
+    (when-not (zero? (.run jar System/out System/err ^"[Ljava.lang.String;" (into-array String arguments)))
       (main/abort "Could not build the server's jar; see above."))))
 
 (def ^:private training-run
