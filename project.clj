@@ -6,7 +6,7 @@
 ;; What the ring server and the loader need; programs that use the library do not get it.
 (def programs
   '[[tools.jackson.core/jackson-core "3.3.1"] ; reads JSON strictly
-    [org.webjars.npm/uplot "1.6.30"] ; the console's plots
+    [org.webjars.npm/uplot "1.6.30"] ; the console's plots; later versions have no WebJar
     ;; quorate.load's connections. java.net.http needs too much CPU for a load generator.
     [org.apache.httpcomponents.core5/httpcore5 "5.5.1"]
     ;; quorate.load's: text as bytes, latencies, command line, Zipf's distribution.
@@ -18,6 +18,7 @@
 
 (def core-async '[org.clojure/core.async "1.9.865"])
 
+;; The parent pom of 12.1.17 could not be downloaded.
 (def jetty '[[org.eclipse.jetty/jetty-server "12.1.16"]])
 
 ;; Only the standalone server chooses where Jetty logs. Applications bring their own SLF4J provider.

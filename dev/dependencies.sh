@@ -17,15 +17,26 @@ crates() {
     grep -E '^ *(Updating|Unchanged) [^ ]+ v' "$work/log" || echo "All crates are up to date."
 }
 
+# Prints "GROUP ARTIFACT VERSION" for the jars that Leiningen's files and the poms name.
+jars_in_use() {
+    grep -ohE '\[[a-zA-Z][a-zA-Z0-9./-]* "[0-9][^"]*"' project.clj clj/*/artifact.edn dev/lein/notices.clj | tr -d '["' |
+        while read -r name version; do echo "${name%/*} ${name#*/} $version"; done
+    local name='<groupId>([^<]*)</groupId><artifactId>([^<]*)</artifactId><version>([0-9][^<]*)<'
+    git ls-files -z '*pom.xml' | xargs -0 cat | tr -d ' \n' |
+        sed 's|<plugin><artifactId>|<plugin><groupId>org.apache.maven.plugins</groupId><artifactId>|g' |
+        grep -oE "<(dependency|parent|plugin)>$name" | sed -E "s|.*$name|\1 \2 \3|" | grep -v '^quorate '
+}
+
 jars() {
+    dev/require.sh maven 2>"$work/log" || { not_checked "newer jars"; return; }
     {
         echo '<project><modelVersion>4.0.0</modelVersion><groupId>quorate</groupId><artifactId>report</artifactId>'
         echo '<version>0</version><dependencies>'
-        grep -oE '\[[a-zA-Z][a-zA-Z0-9./-]* "[0-9][^"]*"' project.clj | tr -d '["' | sort -u |
-            while read -r name version; do
-                echo "<dependency><groupId>${name%/*}</groupId><artifactId>${name#*/}</artifactId>"
-                echo "<version>$version</version></dependency>"
-            done
+        # The oldest version of each.
+        jars_in_use | sort -V | awk '!seen[$1, $2]++' | while read -r group artifact version; do
+            echo "<dependency><groupId>$group</groupId><artifactId>$artifact</artifactId>"
+            echo "<version>$version</version></dependency>"
+        done
         echo '</dependencies></project>'
     } >"$work/pom.xml"
     mvn -B -f "$work/pom.xml" org.codehaus.mojo:versions-maven-plugin:2.26.0:display-dependency-updates \

@@ -10,11 +10,13 @@ folder=$PWD/target/platforms
 fail() { printf '%s\n' "$*" >&2; exit 1; }
 
 from_pypi() {
-    [ -x "$folder/python/bin/patchelf" ] && return
-    command -v python3 >/dev/null || fail "Python 3 is missing: install it with its module venv (Debian: python3-venv)."
+    local packages=(ziglang==0.17.1 cargo-zigbuild==0.25.1 patchelf==0.19.3.0)
+    [ "$(cat "$folder/python/versions" 2>/dev/null)" != "${packages[*]}" ] || return 0
+    dev/require.sh python
     echo "Fetching zig, cargo-zigbuild and patchelf"
-    python3 -m venv "$folder/python"
-    "$folder/python/bin/pip" install --quiet ziglang==0.15.2 cargo-zigbuild==0.24.1 patchelf==0.17.2.4
+    python3 -m venv --clear "$folder/python"
+    "$folder/python/bin/pip" install --quiet "${packages[@]}"
+    echo "${packages[*]}" >"$folder/python/versions"
 }
 
 own_rust_has_all() {

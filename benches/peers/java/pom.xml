@@ -16,6 +16,7 @@
     <dependency><groupId>com.alipay.sofa</groupId><artifactId>jraft-core</artifactId><version>1.4.1</version>
       <exclusions><exclusion><groupId>net.nicoulaj.maven.plugins</groupId><artifactId>*</artifactId></exclusion></exclusions>
     </dependency>
+    <!-- The jar of ratis-metrics-default 3.3.1 could not be downloaded. -->
     <dependency><groupId>org.apache.ratis</groupId><artifactId>ratis-server</artifactId><version>3.3.0</version></dependency>
     <dependency><groupId>org.apache.ratis</groupId><artifactId>ratis-grpc</artifactId><version>3.3.0</version></dependency>
     <dependency><groupId>org.apache.ratis</groupId><artifactId>ratis-netty</artifactId><version>3.3.0</version></dependency>

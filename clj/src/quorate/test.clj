@@ -5,7 +5,7 @@
   - [[cluster]] starts real nodes in this JVM, on free loopback ports and in a temporary directory, for fault
     injection: tests can kill, pause and partition them.
 
-  See `docs/testing.md` for `clojure.test` and JUnit 5 examples. Invalid arguments throw ex-info `:raft/invalid`."
+  See `docs/testing.md` for `clojure.test` and JUnit examples. Invalid arguments throw ex-info `:raft/invalid`."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.options :as options]
