@@ -68,7 +68,7 @@ generate:    # rewrite the files and tables that are derived from the engine's n
 	@QUORATE_REWRITE=1 dev/test.sh only rust/bridge/bindings/ quorate.reference-test
 clean: deps    # delete all build output
 	@lein clean && cargo clean
-upgrade: deps    # upgrade three servers of an earlier release one by one, under load, beside old and new clients: FROM=0.5.0
+upgrade: deps    # upgrade three servers of the last release one by one, under load, beside old and new clients: FROM=0.6.0
 	@dev/upgrade.sh "$(FROM)"
 model: deps    # check queues, logs, locks and atoms against a model, under random faults: SEEDS=30 FROM=1 STEPS=500
 	@lein run -m quorate.model $(or $(FROM),1) $(or $(SEEDS),30) $(or $(STEPS),500)

@@ -32,7 +32,7 @@ clients test-clients
 clients scale
 http openapi
 http test-console
-$(releases | awk '{ print "upgrades upgrade FROM=" $1 }')
+upgrades upgrade FROM=$(last_release)
 upgrades test-released
 dependencies dependencies
 integrations test-integrations

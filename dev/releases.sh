@@ -6,6 +6,11 @@ releases() {
     awk '$1 == "|" && $2 ~ /^[0-9]+\.[0-9]+\.[0-9]+$/ { print $2, $4 }' tests/released/README.md
 }
 
+# Prints the number of the release whose programs and servers must keep working.
+last_release() {
+    releases | awk 'END { print $1 }'
+}
+
 # commit_of RELEASE: prints the commit of RELEASE, which is a number or a commit.
 commit_of() {
     local listed

@@ -1,19 +1,22 @@
 #!/usr/bin/env bash
-# Upgrades three servers of an earlier release to the present sources, one by one, under load: dev/upgrade.sh RELEASE.
-# RELEASE is a number from tests/released/README.md, or a commit.
-# Builds the earlier release once, below target/upgrade. Exits with 0 if no write was lost or doubled and each server's upgrade caused
-# at most one election, if a client of each release worked throughout, if embedded stores kept their queues, logs and locks,
-# if the replicas of a reducer stayed equal, and if a mixed cluster changed its leaders and members.
+# Upgrades servers and embedded members of the last release to the present sources, under load: dev/upgrade.sh [RELEASE].
+# tests/released/README.md says what it checks. Builds that release once, below target/upgrade.
 # QUORATE_LIBRARY and QUORATE_RELEASED_LIBRARY may name native libraries of the present sources and of RELEASE, which are then not built.
 set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
 # shellcheck source=dev/releases.sh
 . dev/releases.sh
+# shellcheck source=dev/short-jvms.sh
+. dev/short-jvms.sh
 
 upgrade_seconds=1200    # a generous time limit
-from=${1:?Name the release to upgrade from: make upgrade FROM=0.5.0}
+from=$(last_release)
 commit=$(commit_of "$from")
+if [ "${1:-$from}" != "$from" ]; then
+    echo "Only the servers of $from can be upgraded one by one. Use: make upgrade FROM=$from" >&2
+    exit 2
+fi
 new=$PWD
 old=$new/target/upgrade/${commit:0:7}
 compiled=$(mktemp -d)
@@ -38,19 +41,10 @@ classpath() {
     mkdir "$compiled/$3"
     (cd "$1" && QUORATE_LIBRARY=$2 lein javac >&2)
     path=$(cd "$1" && QUORATE_LIBRARY=$2 lein with-profile -dev classpath)
-    java -Dclojure.compile.path="$compiled/$3" -cp "$compiled/$3:$path" clojure.main -e "(compile 'quorate.ring.main)" >/dev/null
+    # shellcheck disable=SC2086  # a list of options
+    java $short_jvm -Dclojure.compile.path="$compiled/$3" -cp "$compiled/$3:$path" \
+        clojure.main -e "(compile 'quorate.ring.main)" >/dev/null
     printf '%s\n' "$compiled/$3:$path"
-}
-
-# cluster_version FOLDER: prints the cluster version of the sources in FOLDER. 0.3.0 calls it LEVEL; 0.2.0 has none.
-cluster_version() {
-    local base=$1/native/base/src
-    [ -d "$base" ] || base=$1/native/engine/src/base # up to 0.5.0
-    if [ -d "$base" ]; then
-        sed -En 's/^pub const (CLUSTER_VERSION|LEVEL): u16 = ([0-9]+);$/\2/p' "$base"/*.rs
-    else
-        echo 0
-    fi
 }
 
 old_library=$(library "$old" "$old/target" "${QUORATE_RELEASED_LIBRARY:-}")
@@ -58,16 +52,9 @@ new_library=$(library "$new" "$(realpath -m -- "${CARGO_TARGET_DIR:-target}")" "
 old_classpath=$(classpath "$old" "$old_library" old)
 new_classpath=$(classpath "$new" "$new_library" new)
 
-# run NAMESPACE: runs one part of the test.
-run() {
-    timeout --foreground "$upgrade_seconds" java -cp "$new_classpath:$new/tests/cluster:$new/tests/clj" clojure.main -m "$1" \
-        "$old_library" "$old_classpath" "$(cluster_version "$old")" \
-        "$new_library" "$new_classpath" "$(cluster_version "$new")" </dev/null
-}
-
-run quorate.cluster.upgrade
-# Release 0.2.0 has no queues, logs or locks, and no routes for managing members.
-if [ "$(cluster_version "$old")" -gt 0 ]; then
-    run quorate.cluster.upgrade-mixed
-    run quorate.cluster.upgrade-embedded
-fi
+for part in upgrade upgrade-mixed upgrade-embedded; do
+    # shellcheck disable=SC2086  # a list of options
+    timeout --foreground "$upgrade_seconds" java $short_jvm --enable-native-access=ALL-UNNAMED \
+        -cp "$new_classpath:$new/tests/cluster:$new/tests/clj" clojure.main -m "quorate.cluster.$part" \
+        "$old_library" "$old_classpath" "$new_library" "$new_classpath" </dev/null
+done

@@ -1,5 +1,5 @@
 (ns quorate.released.ledger
-  "An application with a reducer, controlled by `quorate.released.rolling-ledger`. It must load on release 0.5.0.
+  "An application with a reducer, controlled by `quorate.released.rolling-ledger`. It must load on release 0.6.0.
 
   Each member deposits from its start until it is told to finish. Nothing is retried."
   (:require [clojure.edn :as edn]
@@ -25,15 +25,14 @@
     (pos? (long version)) (-> (update :balance - fee) (update :fees + fee))))
 
 (defn- audit
-  "A summary of `state`. Snapshots of cluster version 3 turn floats into doubles, so their type is left out."
+  "A summary of `state`, with the types of its accounts."
   [state version]
-  (let [accounts (vals (:accounts state))
-        widened  (reduce #(update-in %1 [(:id %2) :average] double) (:accounts state) accounts)]
+  (let [accounts (vals (:accounts state))]
     (assoc (select-keys state [:deposits :migrations])
            :version  version
            :total    (reduce + (concat (map :balance accounts) (keep :fees accounts)))
            :fees     (reduce + 0M (keep :fees accounts))
-           :accounts (values/described widened))))
+           :accounts (values/described (:accounts state)))))
 
 (defn- reducer [state [op writer id] {:keys [machine-version] :or {machine-version 0}}]
   (case op
@@ -84,7 +83,7 @@
 (defn- commands [node writer errors]
   (let [finish   (promise)
         deposits (future (deposit-until! node writer finish))]
-    {:status   #(select-keys (raft/status node) [:level :index :last-log-index :purged-log-index :agreed-index :diverged
+    {:status   #(select-keys (raft/status node) [:index :last-log-index :purged-log-index :agreed-index :diverged
                                                  :machine-version-blockers])
      :audit    #(raft/submit!! node [:audit])
      ;; Throws if a deposit has failed.
@@ -97,7 +96,7 @@
                  (deliver finish true)
                  {:deposits {writer @deposits}, :errors @errors})}))
 
-(defn start
+(defn- start
   "Starts a node with `options`, which have the name of its `:writer`. Returns the `:node`, and a function to `:execute`
   a `[command & args]`, which returns `{:result x}` or `{:error :message}`."
   [{:keys [writer machine-version] :as options}]

@@ -1,5 +1,5 @@
 (ns quorate.released.member
-  "An application with an embedded store, controlled by `quorate.released.rolling`. It must load on release 0.3.0."
+  "An application with an embedded store, controlled by `quorate.released.rolling`. It must load on release 0.6.0."
   (:require [clojure.edn :as edn]
             [quorate.data :as d]
             [quorate.kv :as kv]
@@ -11,7 +11,7 @@
 
 (def ^:private timeout-ms 120000)
 
-(def config
+(def ^:private config
   "Sessions end only when a member stops, however slow the machine is."
   {:default-command-timeout timeout-ms, :session-ms timeout-ms, :log-bytes 1048576, :log-level :error})
 
@@ -27,11 +27,10 @@
         queue  #(q/queue store % {:attempts 2, :retry-ms 1})
         log    (fn [[log-name options]] (q/log store log-name options))
         synced (fn [x] (raft/sync store) @x)
-        ;; For functions that 0.3.0 lacks.
         invoke (fn [f & args]
                  (let [result (apply (ns-resolve 'quorate.queues f) args)]
                    (if (future? result) @result result)))]
-    {:status   #(let [{:keys [level members]} (raft/status store)] [level (count (filter :voter members))])
+    {:voters   #(count (filter :voter (:members (raft/status store))))
      :put      (fn [k x options] (q/put!! (queue k) x options))
      :take     (fn [k]
                  (when-let [job (q/take!! (queue k) {:timeout-ms timeout-ms})]
@@ -62,14 +61,14 @@
      :fenced   (fn [k] (:succeeded? (kv/put!! store :fenced k {:while @(@grants k)})))
      :release  (fn [k] @(l/release! @(@grants k)))}))
 
-(defn member
+(defn- member
   "Returns a function that executes `[command & args]` on `store`, and returns `{:result x}` or `{:error :message}`."
   [store]
   (let [by-name (commands store)]
     (fn [[command & args]]
       (try {:result (apply (by-name command) args)}
            (catch Exception e
-             (merge {:error :unknown, :message (str e)} (select-keys (ex-data e) [:error :required-version])))))))
+             (merge {:error :unknown, :message (str e)} (select-keys (ex-data e) [:error])))))))
 
 (defn -main
   "Opens a store with the EDN map `options`, and answers one command per line until its input ends."

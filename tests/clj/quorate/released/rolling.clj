@@ -11,19 +11,6 @@
 (def ^:private rotations (take 3 (partition 3 1 (cycle servers))))
 (def ^:private week-ms 604800000)
 
-(def ^:private version-2-commands
-  [[:invoke 'delete! :kept] [:write :date-key] [:write :date-value] [:write :keep-ttl]])
-
-(def ^:private version-3-commands
-  [[:put :refused 1 {:key :k}]
-   [:put :refused 1 {:id 1, :successor? true}]
-   [:invoke 'pause! :refused]
-   [:invoke 'configure! :refused {:concurrency 1}]
-   [:invoke 'configure! :refused {:retry-max-ms 1000}]
-   [:invoke 'schedule! :refused :six 1 {:cron "0 0 0 1 1 *"}]
-   [:invoke 'schedule! :refused :exclusive 1 {:cron "0 0 1 1 *", :skip-if-unfinished? true}]
-   [:invoke 'run-schedule! :refused :exclusive]])
-
 (defn- answer [{:keys [members]} server command]
   ((@members server) command))
 
@@ -33,12 +20,11 @@
       (throw (ex-info (str (pr-str command) " failed on " server ": " message) {:error error})))
     result))
 
-(defn- await-version! [run version]
+(defn- await-voters! [run]
   ;; A member answers only once its process has started, which must not count against the wait below.
-  (run! #(call run % :status) servers)
+  (run! #(call run % :voters) servers)
   (doseq [server servers]
-    (is (clusters/eventually 120 #(= [version 3] (call run server :status)))
-        (str "the cluster version and the number of voters on " server))))
+    (is (clusters/eventually 120 #(= 3 (call run server :voters))) (str "the number of voters on " server))))
 
 (defn- logs
   "How `server` opens two logs that keep a week of entries. Once upgraded, it opens the second by name only."
@@ -68,11 +54,6 @@
   (call run "c" :ticks :yearly))
 
 ;; ------------------------------------------------------------------------------------------------- at each stage
-
-(defn- check-refused! [run commands version]
-  (doseq [command commands]
-    (is (= {:error :raft/unavailable, :required-version version} (dissoc (answer run "a" command) :message))
-        (str "a mixed cluster refuses " command))))
 
 (defn- use-queues! [{:keys [tags] :as run} [x y z] tag]
   (testing "a job passes through all members, and frees its id"
@@ -123,8 +104,8 @@
     (call run waiter :request lock)
     token))
 
-(defn- use-version-2! [run [x y z] tag]
-  (testing "the features of cluster version 2 do not wait for a later one"
+(defn- use-timed-jobs! [run [x y z] tag]
+  (testing "one member replaces, lists and cancels another's job"
     (call run x :put :timed tag {:id tag, :at #inst "2999"})
     (call run y :put :timed :replaced {:id tag, :at #inst "2999", :replace? true})
     (is (= [:replaced] (map :value (:jobs (call run z :invoke 'jobs :timed {:state :delayed})))))
@@ -133,15 +114,14 @@
     (doseq [feature [:date-key :date-value :keep-ttl]]
       (is (true? (call run x :write feature))))))
 
-(defn- use-everything! [{:keys [tags upgraded from] :as run}]
+(defn- use-everything! [{:keys [tags upgraded] :as run}]
   (doseq [[x y z :as order] rotations
           :let [tag (str x (count @upgraded))]]
     (testing (str "with " @upgraded " upgraded, starting on " x ":")
       (swap! tags conj tag)
       (use-queues! run order tag)
       (use-logs! run order tag)
-      (when (<= 2 from)
-        (use-version-2! run order tag))
+      (use-timed-jobs! run order tag)
       (contend! run :nightly x y)
       (hand-over! run :nightly x y z))))
 
@@ -149,7 +129,7 @@
 
 (defn- replace!
   "Upgrades `x` while every member holds a job, and locks have both holders and waiters."
-  [{:keys [members upgraded upgrade! from to] :as run} [x y z]]
+  [{:keys [members upgraded upgrade!] :as run} [x y z]]
   (doseq [server servers]
     (call run server :put :held server {:id server})
     (call run server :take :held))
@@ -157,7 +137,8 @@
   (call run x :put :soon x {:delay-ms 1000})
   (let [token (contend! run :abandoned x y)]
     (swap! members assoc x (upgrade! x))
-    (await-version! run (if (= 3 (count (swap! upgraded conj x))) to from))
+    (swap! upgraded conj x)
+    (await-voters! run)
     (testing (str "after upgrading " x)
       (is (< token (call run y :token :abandoned)))
       (is (true? (call run y :release :abandoned)))
@@ -187,7 +168,7 @@
     (is (= [0 0 0] (call run "b" :counts :kept)))))
 
 (defn- check-backlog!
-  "Works off the jobs of [[store-backlog!]] under the rules of cluster version 3."
+  "Works off the jobs of [[store-backlog!]] under a concurrency limit."
   [run]
   (call run "a" :invoke 'configure! :backlog {:concurrency 1})
   (is (every? #(call run "a" :invoke 'reschedule! :backlog % {:delay-ms 1}) [:retried :delayed]))
@@ -218,26 +199,19 @@
     (is (= @tags (call run "a" :read log :replay (count @tags))))))
 
 (defn check!
-  "Upgrades `members`, a map from server to `quorate.released.member/member`, from cluster version `from` to `to`.
+  "Upgrades `members`, a map from server to a function that executes a command of `quorate.released.member`.
   `(upgrade! server)` replaces one and returns its successor. Reports through `clojure.test`."
-  [members upgrade! from to]
-  (let [run {:members (atom members), :upgrade! upgrade!, :from from, :to to, :upgraded (atom #{}), :tags (atom [])}]
-    (await-version! run from)
-    ;; In parallel, because a member's first open may wait for the version to rise.
-    (is (every? #{[0 0 0]} (pmap #(call run % :counts :mail) servers)))
+  [members upgrade!]
+  (let [run {:members (atom members), :upgrade! upgrade!, :upgraded (atom #{}), :tags (atom [])}]
+    (await-voters! run)
     (use-everything! run)
     (store-backlog! run)
-    (let [listing (when (<= 2 from) (store-schedules! run))]
+    (let [listing (store-schedules! run)]
       (doseq [order rotations]
-        (when (seq @(:upgraded run))
-          (when (< from 2) (check-refused! run version-2-commands 2))
-          (when (< from 3) (check-refused! run version-3-commands 3)))
         (replace! run order)
         (use-everything! run))
-      (when listing
-        (check-schedules! run listing)))
+      (check-schedules! run listing))
     (check-backlog! run)
     (check-queues! run)
     (check-logs! run)
-    (doseq [command version-2-commands]
-      (is (= {:result true} (answer run "a" command))))))
+    (is (true? (call run "a" :invoke 'delete! :kept)))))

@@ -73,12 +73,9 @@
                  (run! (fn [server] (call run server :check)) servers)
                  (<= 3 (count (remove (set before) (:deposits (call run "a" :audited)))))))))
 
-(defn- check-stage! [run level version]
-  (doseq [server servers]
-    (await! (str "cluster version " level " on " server) #(= level (status run server :level))))
+(defn- check-stage! [run version]
   (await-deposits! run)
-  (is (= {:version version, :migrations (range 1 (inc version))} (select-keys (audit! run) [:version :migrations])))
-  (is (= [level level level] (map #(status run % :level) servers))))
+  (is (= {:version version, :migrations (range 1 (inc version))} (select-keys (audit! run) [:version :migrations]))))
 
 (defn- restart-from-snapshot!
   "Stops `server` until both others have purged the entries that it lacks, so that one must send it a snapshot."
@@ -94,36 +91,36 @@
                      (< missed (or (status run other :purged-log-index) 0)))))))
   (start! run server release))
 
-(defn- check-mixed! [{:keys [from directory] :as run}]
+(defn- check-mixed! [{:keys [directory] :as run}]
   (testing "the new release installs a snapshot of the old one"
     (restart-from-snapshot! run "c" :new)
-    (check-stage! run from 0))
+    (check-stage! run 0))
   (testing "the new release loads the snapshot that the old one took when it closed"
     (restart! run "b" :new)
-    (check-stage! run from 0))
+    (check-stage! run 0))
   (testing "the status names the server that holds the machine version back"
     (await! "the blockers" #(= ["a"] (map :server (status run "b" :machine-version-blockers)))))
   (testing "the old release installs a snapshot of the new one, and follows a new leader"
     (restart-from-snapshot! run "a" :old)
-    (check-stage! run from 0))
+    (check-stage! run 0))
   (testing "the old release reads a backup of the new one"
     (let [file (str (io/file directory "mixed.backup"))]
       (call run "c" :backup file)
       (is (= #{true} (call run "a" :verify file)))))
   (testing "a server rolls back, with the snapshot that the new release took when it closed"
     (restart! run "b" :old)
-    (check-stage! run from 0)))
+    (check-stage! run 0)))
 
-(defn- check-upgraded! [{:keys [to] :as run}]
-  (testing "the versions rise once every server is upgraded"
+(defn- check-upgraded! [run]
+  (testing "the machine version rises once every server is upgraded"
     (restart! run "b" :new)
     (restart! run "a" :new)
     (await! "the machine version to rise" #(= 1 (:version (audit! run))))
-    (check-stage! run to 1))
+    (check-stage! run 1))
   (testing "snapshots of the new version are installed and loaded"
     (restart-from-snapshot! run "c" :new)
     (restart! run "b" :new)
-    (check-stage! run to 1)))
+    (check-stage! run 1)))
 
 (defn- check-end! [{:keys [acknowledged] :as run}]
   (testing "the digests agree"
@@ -138,17 +135,17 @@
       (is (pos? fees) "the new behaviour has begun"))))
 
 (defn check!
-  "Upgrades from cluster version `from` to `to`, and reports through `clojure.test`. `(launch! release options)` starts
-  a member of the release `:old` or `:new`. It returns `:execute`, as `ledger/start` does, and a function to `:stop!`."
-  [launch! from to]
+  "Upgrades the ledger, and reports through `clojure.test`. `(launch! release options)` starts a member of the release
+  `:old` or `:new`. It returns functions to `:execute` a command of the ledger, and to `:stop!` it."
+  [launch!]
   (clusters/with-directory
    (fn [directory]
-     (let [run {:launch!   launch!, :from from, :to to, :directory directory
+     (let [run {:launch!   launch!, :directory directory
                 :addresses (zipmap servers (clusters/free-addresses 3))
                 :members   (atom {}), :starts (atom 0), :acknowledged (atom {})}]
        (try
          (run! #(start! run % :old) servers)
-         (check-stage! run from 0)
+         (check-stage! run 0)
          (doto run check-mixed! check-upgraded! check-end!)
          (finally
            (run! #((:stop! %)) (vals @(:members run)))))))))

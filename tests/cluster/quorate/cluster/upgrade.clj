@@ -1,13 +1,12 @@
 (ns quorate.cluster.upgrade
-  "Upgrades three servers of an earlier release one by one while clients write. `make upgrade` runs it.
+  "Upgrades three servers of the last release one by one while clients write. `make upgrade` runs it.
 
   Every write has its own key and is sent once. An acknowledged write is lost if its key is missing. A write is doubled
   if its key has another revision than the acknowledgement, or was modified after it was created.
 
-  If the earlier release has clients, one of each release works throughout: see `quorate.cluster.upgrade-client`. The
-  old one also runs the workers of `quorate.cluster.upgrade-jobs`."
+  A client of each release works throughout: see `quorate.cluster.upgrade-client`. The old one also runs the workers of
+  `quorate.cluster.upgrade-jobs`."
   (:require [clojure.edn :as edn]
-            [clojure.java.io :as io]
             [clojure.string :as str]
             [quorate.cluster.clients :as clients]
             [quorate.cluster.http :as http]
@@ -27,9 +26,8 @@
   "Pause between two writes of a client. It limits their number, since each is read again on every server." 20)
 (def ^:private calm-ms "Time between two replacements, under load." 3000)
 (def ^:private ready-seconds "Time limit for a server to see a quorum; generous, since the processors may be busy." 400)
-(def ^:private settle-seconds "Time limit for the cluster to reach the new release's level." 60)
-(def ^:private clients-level "The cluster version that clients need." 2)
-(def ^:private job-control-level "The cluster version that ordering keys, pausing and the like need." 3)
+(def ^:private settle-seconds "Time limit for the voters and the cluster version." 60)
+(def ^:private cluster-version "That of both releases, so a server can go back at any time." 4)
 
 (def ^:private session-ms "The clients' session timeout: the default." 10000)
 
@@ -66,12 +64,6 @@
 (defn- term [servers]
   (apply max (keep #(figure % "quorate_term") servers)))
 
-(defn- format-line
-  "The first line of the node file, which has the format of the server's directory."
-  [{:keys [variables]}]
-  (with-open [in (io/reader (io/file (variables "DATA_DIR") "node"))]
-    (first (line-seq in))))
-
 ;; ------------------------------------------------------------------------------------------------------ load
 
 (defn write-until
@@ -105,14 +97,13 @@
     {:name own, :err err, :process (.start (.redirectError (ProcessBuilder. command) err))}))
 
 (defn- start-clients
-  "A working client of each release; none if the earlier one has no clients."
+  "A working client of each release."
   [old new servers]
-  (when (<= clients-level (:level old))
-    (let [both [(launch-client servers old "old" "new") (launch-client servers new "new" "old")]]
-      ;; Both watch before either writes.
-      (doseq [command [:report :start], client both]
-        (clients/ask-all client command))
-      both)))
+  (let [both [(launch-client servers old "old" "new") (launch-client servers new "new" "old")]]
+    ;; Both watch before either writes.
+    (doseq [command [:report :start], client both]
+      (clients/ask-all client command))
+    both))
 
 (defn- check-clients-work
   "Each client must write, see changes and consume jobs from now on."
@@ -179,127 +170,73 @@
                (str (max (count doubled) (count modified)) " (" (count there) " of " (count revisions) " keys)"))))))
 
 (defn- check-downgrade
-  "The earlier release must refuse the directory if the level has risen, and otherwise serve from it."
-  [old new server]
+  "The last release must serve from a directory of the upgraded cluster."
+  [old server]
   (process/terminate server)
-  (let [now   (format-line server)
-        again (launch old (:variables server))]
-    (if (= (:level old) (:level new))
-      (check (= "mark" (:text (http/fetch (wait-ready again) "/last"))) "the earlier release can rejoin" now)
-      (let [status   (process/wait-exit again ready-seconds)
-            sentence (last (remove str/blank? (str/split-lines (process/err-text again))))]
-        (check (and (some? status) (not= 0 status) (str/includes? (str sentence) "use a newer one"))
-               "the earlier release refuses the directory" sentence)))))
-
-(defn- check-client-refused
-  "A client of the `upgraded` servers must be told exactly which ones are `outdated`."
-  [upgraded outdated]
-  (let [message (atom nil)
-        named   (fn []
-                  (reset! message (:message (clients/refusal upgraded :connect-timeout-ms 2000)))
-                  (filter #(str/includes? (str @message) (str "localhost:" (:port %))) (concat upgraded outdated)))]
-    (check (clusters/in-time? settle-seconds #(= outdated (named))) "connect names the outdated servers" @message)))
-
-(defn- check-client-admitted [store]
-  (let [value (:value (kv/add!! store :upgraded 1))]
-    (check (= 1 value) "a client that waited for the upgrade can write" value)))
+  (let [found (:text (http/fetch (wait-ready (launch old (:variables server))) "/last"))]
+    (check (= "mark" found) "the last release can rejoin" found)))
 
 (defn status [server]
   (-> (http/fetch server "/_node") :text edn/read-string :status))
 
-(defn- check-held-back
-  "The `upgraded` servers must stay at the level of release `old`, and name the `outdated` ones as the reason."
-  [old upgraded outdated]
-  (let [expected [(:level old) (sort (map #(str "localhost:" (:port %)) outdated))]
-        found    #(distinct (map (comp (juxt :level :level-behind) status) upgraded))]
-    (check (clusters/in-time? settle-seconds #(= [expected] (found))) "the level, and the servers that hold it back"
-           (pr-str (found)))))
-
-(defn- steps
-  "Which server to replace next, and by which release. Rolling back to 0.3.0 or earlier needs manual steps."
-  [old new]
-  (concat [[0 new] [1 new]]
-          (when (<= clients-level (:level old)) [[0 old] [0 new]])
-          [[2 new]]))
-
 (defn- replace-all
-  "Replaces the servers one by one, and waits until each is ready."
-  [old new servers both job-run]
-  (doseq [[i release] (steps old new)]
+  "Replaces the servers one by one, and waits until each is ready. The first one rolls back on the way."
+  [old new servers both]
+  (doseq [[i release] [[0 new] [1 new] [0 old] [0 new] [2 new]]]
     (Thread/sleep (long calm-ms))
     (let [server (nth @servers i)
           stage  (str "port " (:port server) " was " (if (identical? new release) "upgraded" "rolled back"))
           before (term @servers)]
       (process/terminate server)
-      (swap! servers assoc i (wait-ready (assoc (launch release (:variables server)) :new? (identical? new release))))
+      (swap! servers assoc i (wait-ready (launch release (:variables server))))
       (let [elections (- (long (term @servers)) (long before))]
         (check (<= elections 1) (str "elections while " stage) elections))
-      (check-clients-work both (str "after " stage))
-      (let [{upgraded true, outdated false} (group-by (comp boolean :new?) @servers)]
-        (when (and outdated (< (:level old) (:level new)))
-          (check-held-back old upgraded outdated))
-        (when (and outdated job-run (not (:job-control? job-run)))
-          (jobs/check-refused job-run))
-        (when (and outdated (< (:level old) clients-level))
-          (check-client-refused upgraded outdated))))))
+      (check-clients-work both (str "after " stage)))))
 
-(defn- check-voters [servers stage]
-  ;; Release 0.2.0 has no metric for this.
-  (let [voters (fn [] (mapv #(count (filter :voter (:members (status %)))) servers))]
-    (check (clusters/in-time? settle-seconds #(= [3 3 3] (voters))) (str "voters " stage) (voters))))
-
-(defn- check-level
-  "Waits until the cluster has the level of `release`. Release 0.2.0 has level 0 and does not report it."
-  [servers release]
-  (let [levels (fn [] (mapv #(or (figure % "quorate_level") 0) servers))]
-    (check (clusters/in-time? settle-seconds #(every? #{(:level release)} (levels)))
-           "the cluster's level, on each server" (levels))))
+(defn- check-cluster [servers stage]
+  (let [found #(mapv (comp (juxt :level (fn [{:keys [members]}] (count (filter :voter members)))) status) servers)]
+    (check (clusters/in-time? settle-seconds #(every? #{[cluster-version 3]} (found)))
+           (str "the cluster version and the voters " stage) (found))))
 
 (defn- upgrade [old new folder pool]
   (let [ports   (clusters/server-ports 3)
         servers (atom (mapv wait-ready (mapv #(launch old (clients/with-port (nodes/variables folder ports %)))
                                              ports)))
-        _       (check-voters @servers "before the upgrade")
-        _       (check-level @servers old)
+        _       (check-cluster @servers "before the upgrade")
         _       (mark! (first @servers) "/first")
         _       (System/setProperty "quorate.library" (:library new))
-        waiting (future (clients/connect @servers :connect-timeout-ms (* 1000 ready-seconds)))
-        both    (start-clients old new @servers)
-        job-run (when both {:old #(clients/ask-all (first both) %), :store @waiting, :check check
-                            :job-control? (<= job-control-level (:level old))})
-        stored  (some-> job-run jobs/prepare!)
-        stop?   (atom false)
-        load    (mapv #(future (write-until servers stop? %)) (range writers))]
-    (try
-      (check-clients-work both "before the upgrade")
-      (replace-all old new servers both job-run)
-      (check-voters @servers "after the upgrade")
-      (check-level @servers new)
-      ;; Long enough for a session to expire, should the new servers not renew it.
-      (Thread/sleep (long (if both (+ session-ms calm-ms) calm-ms)))
-      (check-clients-work both "at the new level")
-      (some-> job-run (jobs/check-upgraded stored))
-      (some-> both check-clients-finish)
-      (finally
-        (reset! stop? true)
-        (run! process/kill-9 both)))
-    (let [written (into {} (map deref) load)]
-      (mark! (first @servers) "/last")
-      (with-open [^java.io.Closeable store @waiting]
-        (check-writes pool @servers written (stored-revisions store))
-        (check-client-admitted store)))
-    (check-downgrade old new (first @servers))))
+        stop?   (atom false)]
+    (with-open [store (clients/connect @servers)]
+      (let [both    (start-clients old new @servers)
+            job-run {:old #(clients/ask-all (first both) %), :store store, :check check}
+            stored  (jobs/prepare! job-run)
+            load    (mapv #(future (write-until servers stop? %)) (range writers))]
+        (try
+          (check-clients-work both "before the upgrade")
+          (replace-all old new servers both)
+          (check-cluster @servers "after the upgrade")
+          ;; Long enough for a session to expire, should the new servers not renew it.
+          (Thread/sleep (long (+ session-ms calm-ms)))
+          (check-clients-work both "after the upgrade")
+          (jobs/check-upgraded job-run stored)
+          (check-clients-finish both)
+          (finally
+            (reset! stop? true)
+            (run! process/kill-9 both)))
+        (let [written (into {} (map deref) load)]
+          (mark! (first @servers) "/last")
+          (check-writes pool @servers written (stored-revisions store)))))
+    (check-downgrade old (first @servers))))
 
 (defn run-and-exit
-  "Calls `(scenario old new folder pool)` with the releases that the command line gives, each as its library, class
-  path and level. Exits with 0 if all checks succeeded."
-  [what scenario [old-library old-classpath old-level new-library new-classpath new-level]]
+  "Calls `(scenario old new folder pool)` with the releases that the command line gives, each as its library and class
+  path. Exits with 0 if all checks succeeded."
+  [what scenario [old-library old-classpath new-library new-classpath]]
   (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable process/kill-all))
   (let [folder (str (clusters/new-directory))
         pool   (Executors/newFixedThreadPool writers)]
     (try
-      (scenario {:library old-library, :classpath old-classpath, :level (parse-long old-level)}
-                {:library new-library, :classpath new-classpath, :level (parse-long new-level)}
+      (scenario {:library old-library, :classpath old-classpath} {:library new-library, :classpath new-classpath}
                 folder pool)
       (catch Exception e
         (check false what (ex-message e)))

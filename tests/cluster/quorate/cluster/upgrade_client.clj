@@ -1,5 +1,5 @@
 (ns quorate.cluster.upgrade-client
-  "One of the two clients that work during `quorate.cluster.upgrade`. It must load on release 0.4.0.
+  "One of the two clients that work during `quorate.cluster.upgrade`. It must load on release 0.6.0.
 
   Each counts up a key, watches both counters, sends each number to the other as a job, and holds a lock and an
   ephemeral key. Nothing is retried: any error, gap or repetition is a failure."
@@ -34,7 +34,6 @@
   (let [n (:value (kv/add!! store [:counter own] 1))]
     (advance! state [:written] n)
     (q/put!! outbox n)
-    ;; :keep-ttl? needs cluster version 2.
     (when-not (:succeeded? (kv/put!! store [:fenced own] n {:while grant, :keep-ttl? true}))
       (fail! state (str "Fenced write " n " was refused")))))
 

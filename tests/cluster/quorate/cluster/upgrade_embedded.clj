@@ -13,8 +13,6 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ledger-level "The earliest cluster version from which the ledger is upgraded." 3)
-
 (defn- execute! [^Process process command]
   (doto (.outputWriter process) (.write (prn-str command)) .flush)
   ;; Listings of jobs have instants, which print as #object.
@@ -28,7 +26,7 @@
 (defn- launch!
   "Runs the namespace `main` on a release. Returns functions to `:execute` a command, and to `:stop!` the process."
   [main {:keys [library classpath]} options]
-  ;; An earlier release has its own version of the member.
+  ;; The last release has its own version of the member.
   (let [^List command (conj process/java (str "-Dquorate.library=" library) "-cp" (str "tests/clj:" classpath)
                             "clojure.main" "-m" main (pr-str options))
         started       (.start (.redirectError (ProcessBuilder. command) ProcessBuilder$Redirect/INHERIT))]
@@ -47,13 +45,12 @@
                       (swap! running assoc server member)
                       (:execute member)))]
     (try
-      (rolling/check! (zipmap rolling/servers (map #(start! old %) rolling/servers)) #(start! new %)
-                      (:level old) (:level new))
+      (rolling/check! (zipmap rolling/servers (map #(start! old %) rolling/servers)) #(start! new %))
       (finally
         (run! #((:stop! %)) (vals @running))))))
 
-(defn- upgrade-ledger! [{:keys [old new] :as releases}]
-  (rolling-ledger/check! #(launch! "quorate.released.ledger" (releases %1) %2) (:level old) (:level new)))
+(defn- upgrade-ledger! [releases]
+  (rolling-ledger/check! #(launch! "quorate.released.ledger" (releases %1) %2)))
 
 (defn- failures
   "Runs `f`, prints how many of its checks passed, and returns the number of the others."
@@ -67,12 +64,10 @@
       (+ fail error))))
 
 (defn -main
-  "Takes the library, class path and cluster version of each release. Exits with 0 if all checks succeeded."
+  "Takes the library and class path of each release. Exits with 0 if all checks succeeded."
   [& args]
-  (let [releases (zipmap [:old :new] (for [[library classpath level] (partition 3 args)]
-                                       {:library library, :classpath classpath, :level (parse-long level)}))
+  (let [releases (zipmap [:old :new] (for [[library classpath] (partition 2 args)]
+                                       {:library library, :classpath classpath}))
         failed   (+ (failures "Queues, logs and locks" #(clusters/with-directory (partial upgrade-stores! releases)))
-                    (if (<= ledger-level (:level (:old releases)))
-                      (failures "A reducer" #(upgrade-ledger! releases))
-                      0))]
+                    (failures "A reducer" #(upgrade-ledger! releases)))]
     (System/exit (min 1 failed))))

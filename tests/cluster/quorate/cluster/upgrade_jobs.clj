@@ -1,12 +1,10 @@
 (ns quorate.cluster.upgrade-jobs
-  "Checks that a worker of an earlier release, connected since before the upgrade, finishes the jobs that it stored and
-  obeys the rules of cluster version 3.
+  "Checks that a worker of the last release, connected since before the upgrade, finishes the jobs that it stored and
+  obeys ordering keys, pauses and limits.
 
   `run` has `:old`, which executes a command of `quorate.cluster.upgrade-worker`, a `:store` of the present release,
-  `:job-control?`, which says whether the earlier release has cluster version 3, and `:check`, which takes a verdict, a
-  description and what was found."
-  (:require [clojure.string :as str]
-            [quorate.cluster.clients :as clients]
+  and `:check`, which takes a verdict, a description and what was found."
+  (:require [quorate.cluster.clients :as clients]
             [quorate.clusters :as clusters]
             [quorate.queues :as q]))
 
@@ -53,22 +51,6 @@
   (old run 'schedule!! :ticks :fixed {:name :fixed} {:every-ms 1000})
   (run! #(old run :work %) [:ticks :ordered :paused :limited :successors])
   (old run 'schedules :stored))
-
-;; ----------------------------------------------------------------------------------------------------- meanwhile
-
-(defn check-refused
-  "While a server is outdated, the features of cluster version 3 must fail and say why."
-  [{:keys [store] :as run}]
-  (let [queue (q/queue store :refused {:timeout-ms 20000})]
-    (doseq [[what f] {":key"         #(q/put!! queue 1 {:key :k})
-                      ":successor?"  #(q/put!! queue 1 {:id 1, :successor? true})
-                      "pause!"       #(q/pause!! queue)
-                      ":concurrency" #(q/configure!! queue {:concurrency 1})
-                      "six fields"   #(q/schedule!! queue :six 1 {:cron "* * * * * *"})}]
-      (expect run (str "a mixed cluster refuses " what) [:raft/unavailable true]
-              (try (f)
-                   (catch clojure.lang.ExceptionInfo e
-                     [(:error (ex-data e)) (or (str/includes? (ex-message e) "cluster version 3") (ex-message e))]))))))
 
 ;; ---------------------------------------------------------------------------------------------------- afterwards
 
@@ -148,15 +130,13 @@
   (expect run "the old schedules lists it" [[:fixed {:name :fixed} nil] [:six {:name :six} "*/2 * * * * *"]]
           (sort-by first (map (juxt :id :value :cron) (old run 'schedules :ticks)))))
 
-(defn- check-management
-  "A client without job control does not know blocked jobs: it counts and cancels them, but does not list them."
-  [{:keys [store job-control?] :as run}]
+(defn- check-management [{:keys [store] :as run}]
   (let [queue     (q/queue store :managed)
         put!      #(q/put!! queue {:name %1} (merge {:key :k} %2))
         _         (run! #(put! % {:id %}) [:a :b :c])
         generated (mapv #(put! % nil) [:d :e :f])
         listed    #(map (juxt :id :state (comp :name :value)) (:jobs (old run 'jobs :managed)))
-        blocked   #(when job-control? (for [[id name] (partition 2 %&)] [id :blocked name]))]
+        blocked   #(for [[id name] (partition 2 %&)] [id :blocked name])]
     (expect run "the old @queue counts blocked jobs" [6 0 0] (counts run :managed))
     (expect run "the old jobs lists a key's jobs"
             (cons [:a :ready :a] (apply blocked :b :b :c :c (interleave generated [:d :e :f]))) (listed))

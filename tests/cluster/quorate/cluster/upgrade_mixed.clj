@@ -11,8 +11,6 @@
 
 (def ^:private writers 4)
 (def ^:private step-seconds "Time limit for an election, or for a change of the members." 60)
-(def ^:private redial-level "The cluster version of 0.4.0, whose servers dial a restarted peer at once." 2)
-(def ^:private backoff-ms "For up to this long, 0.3.0 calls a restarted peer unreachable without dialing it." 1000)
 
 (defn- name-of [server]
   (get-in server [:variables "NAME"]))
@@ -51,7 +49,7 @@
 
 (defn- crash-leader
   "Kills `leader`, waits for the others to elect another, and restarts it."
-  [{:keys [servers old] :as cluster} leader]
+  [{:keys [servers] :as cluster} leader]
   (let [crashed (server-named cluster leader)
         others  (other-servers cluster leader)
         elected #(set (map nodes/leader others))]
@@ -59,8 +57,6 @@
     (check (clusters/in-time? step-seconds #(some #{(elected)} (map (comp hash-set name-of) others)))
            (str "the others elect a leader after " leader " has crashed") (elected))
     (reset! servers (conj others (upgrade/wait-ready (launch cluster (:variables crashed)))))
-    (when (< (:level old) redial-level)
-      (Thread/sleep (long backoff-ms)))
     (check-writable cluster "the election")))
 
 (defn- add-member [{:keys [servers folder ports] :as cluster} newcomer]

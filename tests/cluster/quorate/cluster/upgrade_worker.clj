@@ -1,5 +1,5 @@
 (ns quorate.cluster.upgrade-worker
-  "The commands with which `quorate.cluster.upgrade-jobs` controls a client's workers. It must load on release 0.4.0.
+  "The commands with which `quorate.cluster.upgrade-jobs` controls a client's workers. It must load on release 0.6.0.
 
   A job is a map with a `:name`. It runs until its `:gate` is open, if it has one. With `:retry? true`, its first
   delivery fails."

@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# Runs the examples of the last release, and those in its manual, on the current classes: [ONLY=regex] tests/released/manual.sh.
+set -euo pipefail
+shopt -s inherit_errexit
+cd "$(dirname "$0")/../.."
+# shellcheck source=dev/releases.sh
+. dev/releases.sh
+# shellcheck source=dev/short-jvms.sh
+. dev/short-jvms.sh
+
+root=$PWD
+release=$(mktemp -d)
+trap 'rm -rf "$release"' EXIT
+git archive "$(commit_of "$(last_release)")" README.md docs examples | tar -x -C "$release"
+
+# Without the current examples, so that none can stand in for a released one.
+current=$(lein with-profile +test "do" native-library, javac, classpath | tail -n 1 | tr : '\n' | grep -v "^$root/examples/" | paste -sd:)
+library=$(realpath -e -- "${QUORATE_LIBRARY:-${CARGO_TARGET_DIR:-target}/${QUORATE_PROFILE:-checks}/libquorate.so}")
+
+# The tests find pages and examples in the working directory.
+cd "$release"
+# shellcheck disable=SC2086  # a list of options
+java $short_jvm --enable-native-access=ALL-UNNAMED -Dclojure.spec.skip-macros=true \
+    -Djava.util.logging.config.file="$root/clj/resources/quorate/logging.properties" \
+    -Dclojure.tools.logging.factory=clojure.tools.logging.impl/jul-factory \
+    -Dquorate.library="$library" -Dquorate.server.classpath="$current" \
+    -cp "$current:$root/tests/cluster$(printf ':%s' "$release"/examples/{kv-fluree,kv-reducer,orders}/src)" \
+    clojure.main -m quorate.released.manual "${ONLY:-}" </dev/null
