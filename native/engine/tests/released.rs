@@ -221,23 +221,29 @@ fn check(name: &str, directory: &Path, storage: Storage, calls: Calls) {
     assert!(effects.keys().eq(released.keys()), "{name} has commands that its release did not apply");
 }
 
-fn check_all() {
-    let releases = sorted_children(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released"));
-    let archives: Vec<_> =
-        releases.iter().map(|release| release.join("replay.tar.gz")).filter(|archive| archive.exists()).collect();
-    assert!(!archives.is_empty(), "no release has a log");
-    for archive in archives {
-        let unpacked = tempfile::tempdir().unwrap();
-        run(Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(unpacked.path()));
-        let directories = data_directories(unpacked.path());
-        assert!(!directories.is_empty(), "{} has no data directory", archive.display());
-        for directory in directories {
-            let name = format!("{:?} in {}", directory.strip_prefix(unpacked.path()).unwrap(), archive.display());
-            check(&name, &directory, Storage::Sled, Calls::OnePerCommand);
-            check(&name, &directory, Storage::Fjall, Calls::OnePerCommand);
-            check(&name, &directory, Storage::Sled, Calls::Batched);
-        }
+fn check_archive(archive: &Path) {
+    let unpacked = tempfile::tempdir().unwrap();
+    run(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(unpacked.path()));
+    let directories = data_directories(unpacked.path());
+    assert!(!directories.is_empty(), "{} has no data directory", archive.display());
+    for directory in directories {
+        let name = format!("{:?} in {}", directory.strip_prefix(unpacked.path()).unwrap(), archive.display());
+        check(&name, &directory, Storage::Sled, Calls::OnePerCommand);
+        check(&name, &directory, Storage::Fjall, Calls::OnePerCommand);
+        check(&name, &directory, Storage::Sled, Calls::Batched);
     }
+}
+
+fn check_all() {
+    let mut releases = sorted_children(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released"));
+    releases.retain(|release| release.is_dir());
+    assert!(!releases.is_empty(), "no release has a log");
+    // Side by side, because a replay mostly waits for the disk.
+    thread::scope(|scope| {
+        for release in &releases {
+            scope.spawn(move || check_archive(&release.join("replay.tar.gz")));
+        }
+    });
 }
 
 #[test]

@@ -7,13 +7,13 @@
             [quorate.clusters :as clusters]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
-            [quorate.released.fixtures :refer [releases unpack with-data]]))
+            [quorate.released.fixtures :as fixtures :refer [releases unpack with-data]]))
 
 (set! *warn-on-reflection* true)
 
 (defn- config [directory more]
   (merge {:this-server "a", :servers ["a"], :log-directory directory, :log-level :error,
-          :default-command-timeout 30000} more))
+          :log-bytes clusters/log-bytes, :default-command-timeout 30000} more))
 
 (defn- with-store [directory storage f]
   (let [store (kv/open (config directory {:storage storage}))]
@@ -69,6 +69,16 @@
            (is (= [50 349]
                   (state-of (io/file directory "fluree") (fluree-machine state (io/file directory "fluree-snapshots"))
                             (fn [_] [(count @state) (:k49 @state)]))))))))))
+
+(deftest the-format-number-is-current-after-a-quick-close
+  ;; A poll used to save it, so a directory could claim a format whose release cannot read its log.
+  (doseq [release (releases)]
+    (with-data
+     release
+     (fn [directory]
+       (doseq [child ["kv-killed" "new"]]
+         (with-store (io/file directory child) nil #(kv/put!! % "k" 1))
+         (is (= fixtures/data-format (fixtures/format-of (io/file directory child))) (str release " " child)))))))
 
 (deftest what-a-release-stored-can-be-split
   (doseq [release (releases)]

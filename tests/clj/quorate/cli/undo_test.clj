@@ -150,7 +150,7 @@
      (fn [directory]
        (let [snapshot #(first (filter (fn [file] (str/ends-with? file ".snap"))
                                       (file-seq (io/file directory % "group-0/snapshots"))))
-             backups  (group-by #(if (str/ends-with? % "values.backup") :reducer :store)
+             backups  (group-by #(if (re-find #"(values|ledger)\.backup$" (str %)) :reducer :store)
                                 (filter #(str/ends-with? % ".backup") (file-seq (io/file directory))))]
          (doseq [file  (cons (snapshot "kv-closed") (:store backups))
                  :let  [child (str (gensym "restored"))]]

@@ -4,7 +4,7 @@
             [clojure.java.io :as io]
             [clojure.java.shell :as shell]
             [clojure.string :as str]
-            [clojure.test :refer [is testing]]
+            [clojure.test :refer [is]]
             [quorate.clusters :as clusters]
             [quorate.ring.config :as ring-config]
             [quorate.ring.main :as ring])
@@ -13,45 +13,36 @@
 
 (set! *warn-on-reflection* true)
 
+(def ^:private commits
+  (sorted-map "0.2.0" "31e8860", "0.3.0" "117fcc5", "0.4.0" "ee33839b", "0.5.0" "6316fbe6", "0.6.0" "8e558ffa"))
+
+(defn releases-since
+  "The folders of the release `number` and of later ones, in order."
+  [number]
+  {:pre [(commits number)]}
+  (for [[_ commit] (subseq commits >= number)]
+    (io/file "tests/released" commit)))
+
 (defn releases
-  "The folders of the releases."
+  "The folders of all releases, in order."
   []
-  (sort (filter #(.isDirectory ^File %) (.listFiles (io/file "tests/released")))))
+  (releases-since "0.2.0"))
 
-(defn releases-since-0-3
-  "The folders of the releases that have shared structures, groups, partitions and a Java API."
-  []
-  (doto (remove #(= "31e8860" (.getName ^File %)) (releases))
-    (-> seq is)))
+(def latest "The folder of the release whose programs must keep working." (last (releases)))
 
-(defn releases-since-0-4
-  "The folders of the releases that have splits, schedules and fjall."
-  []
-  (doto (remove #(= "117fcc5" (.getName ^File %)) (releases-since-0-3))
-    (-> seq is)))
+(def cluster-version "What every stored cluster must reach." 4)
+(def data-format "That of a directory with [[cluster-version]]." 6)
 
-(defn releases-since-0-5
-  "The folders of the releases that have job control, and the data of `quorate.released.values`."
-  []
-  (doto (remove #(= "ee33839b" (.getName ^File %)) (releases-since-0-4))
-    (-> seq is)))
+(defn format-of
+  "The format number of a data directory."
+  [directory]
+  (parse-long (second (re-find #"^quorate-node (\d+)" (slurp (io/file directory "node"))))))
 
-(defn for-each-list
-  "Calls `f` with the folder and the list `k` of each release that has it. At least one must."
-  [k f]
-  (let [lists (for [release (releases)
-                    :let  [entries (k (edn/read-string (slurp (io/file release "api.edn"))))]
-                    :when (seq entries)]
-                [release entries])]
-    (is (seq lists) (str "no release lists " k))
-    (doseq [[release entries] lists]
-      (testing (str release)
-        (f release entries)))))
-
-(defn for-each-release
-  "Calls `f` with the list `k` of each release that has it. At least one must."
-  [k f]
-  (for-each-list k (fn [_ entries] (f entries))))
+(defn documented
+  "The list `k` of what the [[latest]] release documents."
+  [k]
+  {:post [(seq %)]}
+  (k (edn/read-string (slurp (io/file latest "api.edn")))))
 
 (defn missing-from-sources
   "Those of `names` that no shipped source file mentions. This notices a renaming, but not a change of behaviour."
@@ -90,12 +81,13 @@
 (defn with-data
   "Calls `f` with a temporary copy of the data of `release`. No store may be set aside as damaged: the node would
   rebuild it from the log, and so hide that it cannot read the release's files."
-  [release f]
-  (clusters/with-directory
-   (fn [directory]
-     (unpack release directory)
-     (f directory)
-     (is (= [] (filter #(str/includes? % ".corrupt") (map str (file-seq directory))))))))
+  ([release f] (with-data release "data.zip" f))
+  ([release archive-name f]
+   (clusters/with-directory
+    (fn [directory]
+      (unpack release archive-name directory)
+      (f directory)
+      (is (= [] (filter #(str/includes? % ".corrupt") (map str (file-seq directory)))))))))
 
 (defn config
   "The configuration of the single server \"a\" in the folder `child` of `directory`."

@@ -15,12 +15,10 @@
 (set! *warn-on-reflection* true)
 
 (deftest released-java-types-are-frozen
-  (doseq [^java.io.File release (fixtures/releases-since-0-3)
-          :let [lines (str/split-lines (slurp (io/file release "java.txt")))
-                ;; 0.4.0 added enum constants to the types of 0.3.0.
-                types (when-not (= "117fcc5" (.getName release))
-                        (edn/read-string (slurp (io/file release "java-types.edn"))))]]
-    (is (= [] (java-api/breaking-changes lines types (clojure.lang.RT/baseLoader))) (str release))))
+  (let [lines (str/split-lines (slurp (io/file fixtures/latest "java.txt")))
+        types (edn/read-string (slurp (io/file fixtures/latest "java-types.edn")))]
+    (is (every? (set (keys types)) (keys (java-api/by-class lines))) "both files are complete")
+    (is (= [] (java-api/breaking-changes lines types (clojure.lang.RT/baseLoader))))))
 
 ;; --- the check itself
 

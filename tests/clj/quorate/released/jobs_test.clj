@@ -37,7 +37,7 @@
         (is (= ["v1" "v2"] (finish-jobs! (q/queue store :reindex) 2)) "the held job precedes its successor")))))
 
 (deftest job-control-and-large-values-are-whole
-  (doseq [release (fixtures/releases-since-0-5), storage [:sled :fjall]]
+  (doseq [release (fixtures/releases-since "0.5.0"), storage [:sled :fjall]]
     (testing (str release)
       (fixtures/with-data
        release

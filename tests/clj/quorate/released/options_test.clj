@@ -1,5 +1,5 @@
 (ns quorate.released.options-test
-  "The library's functions accept every option that a release accepted."
+  "The library's functions accept every option that the last release documents."
   (:require [clojure.core.async :as async]
             [clojure.core.async.impl.protocols :as channels]
             [clojure.string :as str]
@@ -19,6 +19,8 @@
 (def ^:private ignore (constantly nil))
 
 (def ^:private machine {:initial-state 0, :reducer fixtures/sum})
+
+(defn- unchanged [state _version] state)
 
 (defn- fresh [] (str (gensym "k")))
 
@@ -42,6 +44,11 @@
     ([queues/put :replace?] [queues/offer :replace?]
      [queues/put :successor?] [queues/offer :successor?]) {k true, :id 1}
     [queues/schedule :skip-if-unfinished?]                {k true, :cron "@yearly"}
+    [raft/rebuild :from]                                  {:from "a"}
+    [test/check-reducer :from-version]                    {:from-version 0, :machine-version 1}
+    [test/check-reducer :migrate]                         {:from-version 0, :machine-version 1, :migrate unchanged}
+    ([raft/state-at :migrate] [replay/record :migrate]
+     [replay/run :migrate])                               {:machine-version 1, :migrate unchanged}
     [kv/watch :cursor]                                    {:cursor (kv/cursor!! store "k")}
     ([async/entries :from] [queues/reader :from])         {:from :now}
     ([queues/reschedule :while] [queues/reschedule :timeout-ms])
@@ -58,7 +65,7 @@
          (:timeout-ms :ttl-ms :within-ms :retry-ms :delay-ms)                              30000
          (:limit :from-revision :from :to :permits :attempts :threads :seed :seeds)        1
          (:if-absent? :if-exists? :keys-only? :prefix? :reverse? :sorted? :while-alive?)   true
-         (:if-revision :initial-state)                                                     0
+         (:if-revision :initial-state :machine-version)                                    0
          (:meta :readers :writers)                                                         {}
          (:id :note :dead)                                                                 (fresh)
          :after       (if (= 'quorate.kv/raw-scan f) (byte-array 1) "k")
@@ -70,7 +77,7 @@
           :lose-moved-keys? :allow-local? :insecure? :assume-no-tokens?)                   true
          (:grace-ms :replicas)                                                             1
          (:learner? :force?)                                                               false
-         (:on-lost :progress-fn)                                                           ignore
+         (:on-lost :progress-fn :on-drained :merge-duplicates-fn)                          ignore
          (:at :expires-at)                                                                 tomorrow
          (:host :listen)                                                                   "127.0.0.1"
          :allowed-hosts                                                                    ["localhost"]
@@ -123,7 +130,7 @@
       (queues/done queues/retry queues/release)                      [(job) opts]
       (queues/reader async/entries)                                  [(queues/log store (fresh)) :reader opts]
       raft/add-leader-watch [node (fresh) ignore nil opts]
-      raft/submit        [node 1 opts]
+      (raft/submit raft/await-machine-version) [node 0 opts]
       raft/history       [stopped opts]
       raft/state-at      [stopped 1 (merge machine opts)]
       raft/add-server    [node "a" nil opts]
@@ -182,4 +189,4 @@
        (raft/submit!! node 1)
        (let [context {:store store, :node node, :grant grant, :directory directory
                       :tls   (fixtures/certificate! directory)}]
-         (fixtures/for-each-release :options #(check-options context %)))))))
+         (check-options context (fixtures/documented :options)))))))

@@ -26,7 +26,7 @@
   (kv/open (fixtures/config root child (merge {:log-bytes 1048576, :default-command-timeout 120000} more))))
 
 (defn- await-version! [store]
-  (await! "cluster version 3" #(<= 3 (long (:level (raft/status store))))))
+  (await! "cluster version 4" #(<= 4 (long (:level (raft/status store))))))
 
 (defn- continue!
   "Makes the log of a crashed store of `release` the beginning of the directory `child`."
@@ -293,10 +293,27 @@
   (with-open [store (open root "jobs" {:quota-bytes 1024})]
     (jobs/refusals! store)))
 
-(defn -main
-  "Writes the data directories `store`, `split` and `jobs` to `root`."
+(defn- limited-ticks!
+  "Continues a log of 0.5.0 with the ticks of cluster version 4, in which schedules compete for the room that is left."
   [root]
-  (let [others (future (partitioned! root) (job-control! root))]
+  (continue! root "limited" "6316fbe6")
+  (with-open [store (open root "limited" nil)]
+    (await-version! store)
+    (doseq [size [10 3000 40000]]
+      (q/schedule!! (q/queue store :scheduled) size (byte-array size) {:every-ms 1000})))
+  (with-open [store (open root "limited" {:quota-bytes 300000})]
+    (let [queue (q/queue store :scheduled)]
+      (dotimes [_ 2]
+        (await! "the quota" #(= :raft/no-space (clusters/error-of (kv/put!! store :probe 1))))
+        ;; Ticks without room pass meanwhile.
+        (Thread/sleep 3000)
+        (q/purge!! queue)
+        (await! "the schedules to resume" #(< 3 (long (:count @queue))))))))
+
+(defn -main
+  "Writes the data directories `store`, `split`, `jobs` and `limited` to `root`."
+  [root]
+  (let [others (future (partitioned! root) (job-control! root) (limited-ticks! root))]
     (unpartitioned! root)
     @others)
   (shutdown-agents))

@@ -1,5 +1,5 @@
 (ns quorate.released.server-test
-  "The HTTP requests, command lines and metrics of each release still work, on real servers."
+  "The HTTP requests, command lines and metrics of the last release still work, on real servers."
   (:require [clojure.string :as str]
             [clojure.test :refer [deftest is]]
             [quorate.cli :as cli]
@@ -8,7 +8,7 @@
             [quorate.kv :as kv]
             [quorate.queues :as queues]
             [quorate.raft :as raft]
-            [quorate.released.fixtures :as fixtures :refer [for-each-release with-server]]
+            [quorate.released.fixtures :as fixtures :refer [documented with-server]]
             [quorate.ring :as ring]
             [quorate.ring.config.flags :as flags]
             [quorate.ring.json :as json])
@@ -53,26 +53,18 @@
       (header "Location") (assoc "location" (header "Location")))))
 
 (deftest requests-get-the-released-responses
-  (doseq [[k variables] {:http nil, :http-with-partitions one-partition}]
-    (for-each-release
-     k
-     (fn [exchanges]
-       (with-server variables #(reduce (partial exchange! (HttpClient/newHttpClient) %) {} exchanges))))))
+  (doseq [[k variables] {:http nil, :http-with-partitions one-partition}
+          exchanges     (documented k)]
+    (with-server variables #(reduce (partial exchange! (HttpClient/newHttpClient) %) {} exchanges))))
 
 (deftest openapi-lists-the-released-routes
   (let [{:strs [paths components]} (with-server nil #(json/read (slurp (str % "/_openapi.json"))))]
-    (for-each-release
-     :schemas
-     (fn [schemas]
-       (doseq [[schema fields] schemas]
-         (is (= [] (remove (get-in components ["schemas" schema "properties"] {}) fields)) schema))))
-    (for-each-release
-     :routes
-     (fn [routes]
-       (doseq [[method path parameters] routes
-               :let [operation (get-in paths [path (str/lower-case method)])
-                     listed    (set (map #(get % "name") (get operation "parameters")))]]
-         (is (and operation (every? listed parameters)) (str method " " path " " parameters)))))))
+    (doseq [[schema fields] (documented :schemas)]
+      (is (= [] (remove (get-in components ["schemas" schema "properties"] {}) fields)) schema))
+    (doseq [[method path parameters] (documented :routes)
+            :let [operation (get-in paths [path (str/lower-case method)])
+                  listed    (set (map #(get % "name") (get operation "parameters")))]]
+      (is (and operation (every? listed parameters)) (str method " " path " " parameters)))))
 
 ;; --- the command line
 
@@ -84,40 +76,32 @@
       [(deref (future (cli/run words)) 60000 :timeout) (str out)])))
 
 (deftest command-lines-exit-as-released
-  (fixtures/for-each-list
-   :commands
-   (fn [release commands]
-     (clusters/with-directory
-      (fn [directory]
-        (fixtures/unpack release directory)
-        (with-server one-partition
-          (fn [url]
-            (doseq [[line expected] commands
-                    :let [words           (map #(expand {"dir" directory} %) (str/split line #" "))
-                          [status output] (run-cli (concat ["--server" url] words))]]
-              (is (= expected status) (str line ": " output))))))))))
+  (doseq [commands (documented :commands)]
+    (clusters/with-directory
+     (fn [directory]
+       (fixtures/unpack fixtures/latest directory)
+       (with-server one-partition
+         (fn [url]
+           (doseq [[line expected] commands
+                   :let [words           (map #(expand {"dir" directory} %) (str/split line #" "))
+                         [status output] (run-cli (concat ["--server" url] words))]]
+             (is (= expected status) (str line ": " output)))))))))
 
 (deftest commands-take-their-released-flags
-  (for-each-release
-   :command-flags
-   (fn [commands]
-     (doseq [[command flags] commands, flag flags
-             ;; The unknown flag keeps the command from running, and is reported only if it is the first.
-             :let [[status output] (run-cli (concat (str/split command #" ") [flag "1" "--no-such-flag"]))]]
-       (is (and (= 2 status) (str/includes? output "--no-such-flag")) (str command " " flag ": " output))))))
+  (doseq [[command flags] (documented :command-flags), flag flags
+          ;; The unknown flag keeps the command from running, and is reported only if it is the first.
+          :let [[status output] (run-cli (concat (str/split command #" ") [flag "1" "--no-such-flag"]))]]
+    (is (and (= 2 status) (str/includes? output "--no-such-flag")) (str command " " flag ": " output))))
 
 (deftest serve-takes-variables-as-flags-and-from-a-file
   (doseq [command ["serve" "load"]]
     (is (= 0 (first (run-cli ["help" command]))) command))
   (clusters/with-directory
    (fn [directory]
-     (for-each-release
-      :variables
-      (fn [variables]
-        (doseq [variable variables
-                :let [option (-> variable (str/replace #"^QUORATE_" "") str/lower-case (str/replace "_" "-"))
-                      file   (doto (str directory "/config.edn") (spit {(keyword option) 1}))]]
-          (is (= {variable "1"} (flags/variables [(str "--" option) "1"]) (flags/variables ["--config" file])))))))))
+     (doseq [variable (documented :variables)
+             :let [option (-> variable (str/replace #"^QUORATE_" "") str/lower-case (str/replace "_" "-"))
+                   file   (doto (str directory "/config.edn") (spit {(keyword option) 1}))]]
+       (is (= {variable "1"} (flags/variables [(str "--" option) "1"]) (flags/variables ["--config" file])))))))
 
 ;; --- metrics
 
@@ -202,4 +186,4 @@
 
 (deftest metrics-keep-their-names-and-types
   (let [types (metric-types)]
-    (for-each-release :metrics #(is (= [] (remove types %))))))
+    (is (= [] (remove types (documented :metrics))))))

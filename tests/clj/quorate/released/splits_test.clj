@@ -35,7 +35,7 @@
       (check-queue (q/queue store :reports)))))
 
 (deftest split-stores-schedules-and-deadlines-are-whole
-  (doseq [release (fixtures/releases-since-0-4), storage [:sled :fjall]]
+  (doseq [release (fixtures/releases-since "0.4.0"), storage [:sled :fjall]]
     (testing (str release)
       (fixtures/with-data
        release

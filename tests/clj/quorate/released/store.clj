@@ -176,6 +176,16 @@
   (start-with-values root "values-killed" values/machine)
   (start-with-values root "values-state-machine" (values/state-machine (atom {}))))
 
+(defn- migrated-ledger
+  "Leaves the node open, with entries after its migration and its backup."
+  [root]
+  (with-open [^AutoCloseable node (raft/start (config root "ledger-killed" (values/versioned 1)))]
+    (dotimes [i 100] (raft/submit!! node [(mod i 10) 1.50M])))
+  (let [node (raft/start (config root "ledger-killed" (values/versioned 2)))]
+    (raft/await-machine-version node 2)
+    (backup/save! node (str root "/ledger.backup"))
+    (dotimes [_ 10] (raft/submit!! node [0 1.00M]))))
+
 (defn- killed-store
   "Does not return."
   [root]
@@ -196,6 +206,7 @@
   (splits root)
   (jobs root)
   (machines-with-values root)
+  (migrated-ledger root)
   (fill-and-split! (kv/open (config root "split-fjall-killed" {:storage :fjall})) true)
   (fill! (kv/open (config root "data-killed" {})))
   (killed-store root))

@@ -18,7 +18,7 @@
 (def ^:private engines [nil {:storage :fjall}])
 
 (defn- with-data [f]
-  (doseq [release (fixtures/releases-since-0-3)]
+  (doseq [release (fixtures/releases-since "0.3.0")]
     (testing (str release)
       (fixtures/with-data release f))))
 

@@ -40,6 +40,14 @@
 
 (def machine (assoc types :reducer reducer, :initial-state {}))
 
+(defn versioned
+  "A ledger of the machine `version`, whose state has types that only a typed snapshot keeps."
+  [version]
+  {:machine-version version
+   :initial-state   {:accounts (sorted-map), :rate (float 0.1), :limit (int 7), :migrations []}
+   :reducer         (fn [state [account amount] _] [(update-in state [:accounts account] (fnil + 0M) amount) :ok])
+   :migrate         (fn [state to] (update state :migrations conj to))})
+
 (defn state-machine
   "A `:state-machine` over the atom `state`, whose snapshots Quorate writes."
   [state]

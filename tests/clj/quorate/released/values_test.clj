@@ -13,7 +13,7 @@
 (set! *warn-on-reflection* true)
 
 (defn- with-data [f]
-  (doseq [release (fixtures/releases-since-0-5)]
+  (doseq [release (fixtures/releases-since "0.5.0")]
     (testing (str release)
       (fixtures/with-data release f))))
 
@@ -47,6 +47,20 @@
       (doseq [child ["values-closed" "values-killed" "values-restored"], start [:first :second]]
         (testing (str child " " start)
           (check-reducer directory child))))))
+
+(deftest a-migrated-reducer-keeps-its-version-and-its-types
+  (doseq [release (fixtures/releases-since "0.6.0")]
+    (fixtures/with-data
+     release
+     (fn [directory]
+       (backup/restore! (str directory "/ledger.backup") (str directory "/ledger-restored"))
+       (doseq [[child balance] {"ledger-killed" 25.00M, "ledger-restored" 15.00M}]
+         (with-node directory child (assoc (values/versioned 2) :initial-state {})
+           #(is (= (values/described {:accounts   (into (sorted-map 0 balance) (for [i (range 1 10)] [i 15.00M]))
+                                      :rate       (float 0.1), :limit (int 7)
+                                      :migrations [2]})
+                   (values/described (raft/state %)))
+                child)))))))
 
 (deftest a-state-machine-gets-the-released-values
   (with-data
