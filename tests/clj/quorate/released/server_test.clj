@@ -127,7 +127,7 @@
 (defn- user-transport-metrics []
   (clusters/with-directory
    (fn [directory]
-     (let [config (fixtures/config directory "a" {:reducer   fixtures/sum, :initial-state 0
+     (let [config (fixtures/config directory "a" {:reducer   fixtures/sum, :initial-state 0, :machine-version 1
                                                   :transport :user, :send-rpc-fn (constantly nil)})]
        (with-open [^AutoCloseable node (raft/start config)]
          (raft/submit!! node 1)
