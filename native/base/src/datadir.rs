@@ -62,8 +62,8 @@ pub use replica::ReplicaDirs;
 /// What the names of the partitions' groups begin with.
 pub const GROUP_PREFIX: &str = "partition-";
 
-/// Format of the first release. Once its cluster has a level, a directory has a format higher by that level
-/// (`node::membership::cluster_version`), so that releases that do not know the level refuse to open it.
+/// Format of the first release. A directory's format is higher by its cluster version
+/// (`node::membership::cluster_version`), so that releases that do not know that version refuse to open it.
 const FORMAT: u32 = 2;
 const FORMAT_MAX: u32 = FORMAT + CLUSTER_VERSION as u32;
 pub const LOCK: &str = "LOCK";
@@ -226,9 +226,9 @@ impl DataDir {
         self.store(identity, self.noted.format)
     }
 
-    /// Records durably that the cluster has this level. Fails as [`DataDir::save_identity`] does.
-    pub fn raise(&mut self, level: u16) -> Result<(), Failure> {
-        let format = FORMAT + u32::from(level);
+    /// Records durably that the cluster has this version. Fails as [`DataDir::save_identity`] does.
+    pub fn raise(&mut self, cluster_version: u16) -> Result<(), Failure> {
+        let format = FORMAT + u32::from(cluster_version);
         match self.identity.clone().filter(|_| format > self.noted.format) {
             Some(identity) => self.store(&identity, format),
             None => Ok(()),
@@ -286,6 +286,12 @@ impl DataDir {
     /// The directory for the applied state of `group`.
     pub fn state_dir(&self, group: u64) -> PathBuf {
         self.group(group).join("state")
+    }
+
+    /// [`DataDir::unlock`], which in the same write also does what [`DataDir::raise`] may not have got to yet.
+    pub fn unlock_at(&mut self, cluster_version: u16) {
+        self.noted.format = self.noted.format.max(FORMAT + u32::from(cluster_version));
+        self.unlock();
     }
 
     /// Records a clean shutdown and unlocks the directory. Nothing can be saved afterwards. May be called again.

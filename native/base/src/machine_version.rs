@@ -10,8 +10,6 @@ use crate::codec::Reader;
 use crate::command::{Batch, Command, CommandId};
 use crate::machine::VersionChange;
 
-/// The cluster version from which members understand the entry.
-pub const REQUIRED_CLUSTER_VERSION: u16 = 4;
 /// The key of a barrier that also returns the effective version. A state machine's barriers have no other use for keys.
 pub const BARRIER_KEY: &[u8] = b"\0machine-version";
 

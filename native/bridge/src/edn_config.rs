@@ -145,7 +145,6 @@ fn read_node(fields: &mut Fields) -> Result<NodeConfig, Failure> {
     set(&mut config.heartbeat_ms, fields.number("heartbeat-ms")?);
     set(&mut config.election_timeout_ms, fields.number("election-timeout-ms")?);
     set(&mut config.retry_ms, fields.number("retry-ms")?);
-    set(&mut config.spin_us, fields.number("spin-us")?);
     let transports = [("tcp", TransportKind::Tcp), ("host", TransportKind::Host), ("either", TransportKind::Either)];
     set(&mut config.transport, fields.choice("transport", &transports)?);
     set(&mut config.session_ms, fields.number("session-ms")?);
@@ -167,11 +166,6 @@ fn read_node(fields: &mut Fields) -> Result<NodeConfig, Failure> {
         None if !borders.is_empty() => return Err(missing("replicas")),
         replicas => replicas.map(|replicas| Layout { replicas: replicas as usize, borders, everywhere }),
     };
-    // Lets tests run a node that claims the cluster version of an earlier release.
-    #[cfg(feature = "echo")]
-    if let Some(level) = fields.number("level")? {
-        config.level = level.min(config.level.into()) as u16;
-    }
     config.tls = fields.tls()?;
     set(&mut config.insecure, fields.flag("insecure")?);
     Ok(config)

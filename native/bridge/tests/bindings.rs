@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::path::Path;
 
+use quorate_engine::cluster_version::BASELINE;
 use quorate_engine::access::{Action, Resource};
 use quorate_engine::coordination::{Contact, NoticeKind};
 use quorate_engine::records::{ApplyRecord, EventRecord};
@@ -85,7 +86,7 @@ fn java_name(name: &str) -> String {
 }
 
 fn clojure() -> String {
-    let sections: [(&str, Constants); 12] = [
+    let sections: [(&str, Constants); 13] = [
         ("Kind in session.rs", variants!("kind", Kind)),
         ("Op in session.rs", variants!("op", Op)),
         ("Consistency in session.rs", variants!("consistency", Consistency)),
@@ -97,6 +98,7 @@ fn clojure() -> String {
         ("NoticeKind in coordination/notice.rs", variants!("notice", NoticeKind)),
         ("Contact in coordination/contact.rs", variants!("contact", Contact)),
         ("limits.rs", clojure_limits()),
+        ("cluster_version.rs", vec![("baseline-cluster-version".into(), BASELINE.into())]),
         ("Code in error.rs", variants!("code", Code)),
     ];
     let mut out = format!(

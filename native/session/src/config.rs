@@ -154,7 +154,7 @@ pub struct NodeConfig {
     pub read_replica: bool,
     /// How long this read replica may be silent before the leader removes it.
     pub read_replica_ttl_ms: u64,
-    /// The level that the node claims, see `node::membership::cluster_version`; tests claim that of an earlier release.
+    /// The highest cluster version that the node claims to support. Only tests lower it.
     #[doc(hidden)]
     pub level: u16,
     /// Whether it works around broken links through other servers. Tests that need a link to stay broken turn it off.

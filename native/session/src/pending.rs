@@ -13,6 +13,7 @@ use std::{iter, mem, ptr};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
+use quorate_base::cluster_version::BASELINE;
 use quorate_base::command::{BatchBuilder, CommandId};
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{ENTRY_BYTES_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
@@ -22,6 +23,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::no_space::NoSpace;
+pub use self::needs::Needs;
 pub use self::reply::{Due, Fate, Reply, later};
 use self::routed::Routing;
 pub use self::routed::{Origin, Routed};
@@ -35,34 +37,13 @@ const FREED_AT_ONCE: usize = 64;
 /// Index of a command whose result a snapshot hides; user-visible indexes begin at 1.
 const INDEX_UNKNOWN: u64 = 0;
 
-/// A flag in a command's cluster version: the command also waits for the partition map. See [`Pending::reach`].
-pub const MAPPED: u16 = 1 << 15;
-
-/// Another such flag: the command waits until an empty cluster has its first machine version, or is known to start
-/// without one.
-pub const MACHINE_STARTED: u16 = 1 << 14;
-/// All such flags.
-pub const FLAGS: u16 = MAPPED | MACHINE_STARTED;
-
-/// The higher of two cluster versions, with the flags of both.
-fn combined(one: u16, other: u16) -> u16 {
-    (one & !FLAGS).max(other & !FLAGS) | ((one | other) & FLAGS)
-}
-
 struct Slot {
     body: Bytes,
-    /// The command is not sent before the cluster has this level.
-    level: u16,
+    needs: Needs,
     deadline: Instant,
     reply: Reply,
     sent_at: Option<Instant>,
     origin: Option<Origin>,
-}
-
-impl Slot {
-    fn is_sendable(&self, level: u16) -> bool {
-        combined(self.level, level) == level
-    }
 }
 
 struct Window {
@@ -75,10 +56,8 @@ struct Window {
     closed: bool,
     /// There are unsent submissions, and the proposer was not woken for them.
     untold: bool,
-    /// The cluster's level, as far as it is known here.
-    level: u16,
-    /// See [`Pending::expect_version`].
-    expects_version: bool,
+    /// What the cluster is known to have.
+    reached: Needs,
     /// `(sequence, index)` of what took effect, at `sequence % SPAN_MAX`; grows on demand.
     applied: Vec<(u64, u64)>,
     /// Handed to a hosted machine: `(index, sequence)`, ascending.
@@ -124,8 +103,7 @@ impl Default for Pending {
             earliest: None,
             closed: false,
             untold: false,
-            level: 0,
-            expects_version: false,
+            reached: Needs::NOTHING,
             applied: Vec::new(),
             handed: VecDeque::new(),
             acknowledged: 0,
@@ -161,27 +139,27 @@ impl Pending {
         self.identity.get().copied()
     }
 
-    /// Accepts a command or refuses it (`TooLarge`, `Overloaded`, `Closed`), at once. It is sent when the cluster has `level`.
-    /// Returns its sequence number.
-    pub fn submit(&self, body: Bytes, level: u16, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
+    /// Accepts a command or refuses it (`TooLarge`, `Overloaded`, `Closed`), at once. It is sent once the cluster
+    /// has the baseline and what it `needs`. Returns its sequence number.
+    pub fn submit(&self, body: Bytes, needs: Needs, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
         check_size(&body)?;
         let deadline = coarse::deadline(timeout);
-        self.accept(body.len(), iter::once(Slot { body, level, deadline, reply, sent_at: None, origin: None }))
+        self.accept(body.len(), iter::once(Slot { body, needs, deadline, reply, sent_at: None, origin: None }))
     }
 
     /// As [`Pending::submit`], and waits for the outcome.
-    pub async fn call(&self, body: Bytes, level: u16, timeout: Duration) -> Outcome {
-        later(|reply| self.submit(body, level, timeout, reply)).await
+    pub async fn call(&self, body: Bytes, needs: Needs, timeout: Duration) -> Outcome {
+        later(|reply| self.submit(body, needs, timeout, reply)).await
     }
 
     /// As [`Pending::submit`] for all of `commands` or none. The observer gets their outcomes. Returns the sequence
     /// number of the first.
-    pub fn submit_all(&self, commands: Vec<(Bytes, Duration)>, level: u16) -> Result<u64, Failure> {
+    pub fn submit_all(&self, commands: Vec<(Bytes, Duration)>, needs: Needs) -> Result<u64, Failure> {
         commands.iter().try_for_each(|(body, _)| check_size(body))?;
         let now = coarse::deadline(Duration::ZERO);
         let slot = |(body, timeout)| Slot {
             body,
-            level,
+            needs,
             deadline: now + timeout,
             reply: Reply::Observer,
             sent_at: None,
@@ -220,27 +198,18 @@ impl Pending {
         self.window.lock().has_room(IN_FLIGHT_MAX / 2, IN_FLIGHT_BYTES_MAX / 2)
     }
 
-    /// The cluster has `level`, or what its [`FLAGS`] stand for: sends the commands that waited for it.
-    pub fn reach(&self, level: u16) {
+    /// The cluster meets these `needs` from now on: sends the commands that waited for them.
+    pub fn reach(&self, needs: Needs) {
         let mut window = self.window.lock();
-        let level = combined(level, window.level);
-        if level == window.level {
+        let before = window.reached;
+        if before.covers(needs) {
             return;
         }
-        let held =
-            window.slots.iter().position(|slot| slot.as_ref().is_some_and(|slot| !slot.is_sendable(window.level)));
-        window.level = level;
-        let Some(held) = held else { return };
-        window.next_send = window.next_send.min(window.base + held as u64);
+        window.reached = before.and(needs);
+        let held = window.enumerate().find(|(_, slot)| !before.covers(slot.needs)).map(|(sequence, _)| sequence);
+        window.next_send = window.next_send.min(held.unwrap_or(u64::MAX));
         drop(window);
         self.wake.notify_one();
-    }
-
-    /// While the cluster is `expected` to get its first version shortly, commands do not overtake those that wait for it.
-    pub fn expect_version(&self, expected: bool) {
-        if mem::replace(&mut self.window.lock().expects_version, expected) && !expected {
-            self.wake.notify_one();
-        }
     }
 
     /// Runs `answers`, which calls many callbacks. The commands that these submit are sent together after the last callback:
@@ -275,6 +244,9 @@ impl Pending {
     pub fn take(&self, count: usize, bytes: usize, now: Instant, batch: &mut BatchBuilder) -> Option<u64> {
         let (node, incarnation) = self.identity()?;
         let mut window = self.window.lock();
+        if window.reached.cluster_version < BASELINE {
+            return None;
+        }
         let low_water = window.base;
         let from = window.next_send.max(low_water);
         let fit = window.fitting(from, count, bytes);
@@ -283,9 +255,9 @@ impl Pending {
         window.check_invariants();
         batch.reserve(fit.commands, fit.bytes);
         let mut first = None;
-        let level = window.level;
+        let reached = window.reached;
         for sequence in from..fit.end {
-            if let Some(slot) = window.slot(sequence).filter(|slot| slot.is_sendable(level)) {
+            if let Some(slot) = window.slot(sequence).filter(|slot| reached.covers(slot.needs)) {
                 slot.sent_at = Some(now);
                 batch.push(&CommandId { node, incarnation, sequence }, low_water, &slot.body);
                 first.get_or_insert(sequence);
@@ -399,7 +371,7 @@ impl Pending {
         due
     }
 
-    /// As [`Pending::refuse_unsent`], but also for the commands that were passed over because they wait for a version.
+    /// As [`Pending::refuse_unsent`], but also for the commands that were passed over because of their [`Needs`].
     pub fn refuse_all_unsent(&self, failure: &Failure) -> Vec<Due> {
         let unsent = |(sequence, slot): (u64, &Slot)| slot.sent_at.is_none().then_some(sequence);
         let sequences: Vec<u64> = self.window.lock().enumerate().filter_map(unsent).collect();
@@ -448,8 +420,8 @@ impl Pending {
     }
 
     /// Removes commands past their deadline, with `Unavailable` if they were never sent, else with `Timeout`. `missing` gives the
-    /// reason why the cluster lacks a level, if it does; it runs while the window is locked.
-    pub fn expire(&self, now: Instant, missing: impl Fn(u16) -> Option<Failure>) -> Vec<Due> {
+    /// reason why the cluster lacks what a command needs, if it does; it runs while the window is locked.
+    pub fn expire(&self, now: Instant, missing: impl Fn(Needs) -> Option<Failure>) -> Vec<Due> {
         let mut window = self.window.lock();
         if window.earliest.is_none_or(|earliest| earliest > now) {
             return Vec::new();
@@ -466,14 +438,11 @@ impl Pending {
             })
             .collect();
         window.earliest = earliest;
-        if window.expects_version {
-            self.wake.notify_one();
-        }
         for sequence in late {
             if let Some(slot) = window.remove(sequence) {
                 let is_sent = slot.sent_at.is_some();
                 // The reason says that the command was not sent, and can return after it was.
-                let reason = if is_sent { None } else { missing(slot.level) };
+                let reason = if is_sent { None } else { missing(slot.needs) };
                 let failure = reason.unwrap_or_else(|| overdue(is_sent));
                 due.push(self.due(sequence, slot, Err(failure)));
             }
@@ -552,6 +521,7 @@ fn overdue(sent: bool) -> Failure {
     Failure::new(Code::Unavailable, "No leader could take the command in time; it was not sent and has no effect.")
 }
 
+mod needs;
 mod no_space;
 mod reply;
 mod routed;

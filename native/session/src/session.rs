@@ -87,7 +87,7 @@ numbered! {
         /// room, the payload is empty.
         Backup = 9,
         /// Query every other member, with or without a quorum: empty body. Completes with an EDN vector of maps with
-        /// `:name` and `:reachable`; from 0.4.0 on, reachable members also give `:url` and `:status` (EDN in a string).
+        /// `:name` and `:reachable`; reachable members also give `:url` and `:status` (EDN in a string).
         MemberReports = 10,
         /// Compact this server, see `Node::compact`: empty body. Completes with `before u64 · after
         /// u64`.

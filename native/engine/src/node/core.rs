@@ -108,7 +108,7 @@ pub struct OldestState {
 pub struct Diagnostics {
     /// When the leader's appends arrived.
     pub arrivals: Arrivals,
-    /// While the cluster's level is lower than this node's: each member's name and the highest version that it is
+    /// While the cluster version is lower than this release's: each member's name and the highest version that it is
     /// known to support.
     pub versions: Mutex<Vec<(String, u16)>>,
     /// What happened lately.
@@ -330,6 +330,11 @@ impl Core {
     /// The member `id` as the receiver of a call.
     pub fn target<'a>(&self, id: u64, member: &'a Member) -> Target<'a> {
         Target::member(id, self.config.reach(&member.name, &member.address))
+    }
+
+    /// See [`Progress::has_baseline`](crate::node::apply::shared::Progress::has_baseline).
+    pub fn has_baseline(&self) -> bool {
+        self.applier.progress.borrow().has_baseline()
     }
 
     /// Whether this node leads, and a majority follows it.

@@ -30,6 +30,9 @@ mod partition_service;
 pub(crate) mod partitions;
 pub(crate) mod peers;
 pub(crate) mod reads;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod released_messages;
 mod repair;
 pub(crate) mod report;
 mod run;

@@ -210,7 +210,7 @@ async fn keep_serving(core: &Arc<Core>, parts: &Parts) {
 /// After a panic the outcome of pending requests is unknown: they are answered so at once, not at their deadline.
 fn close_pending(core: &Core) {
     let end = Instant::now() + FOREVER;
-    let mut due = core.pending.expire(end, |level| core.missing(level));
+    let mut due = core.pending.expire(end, |needs| core.missing(needs));
     due.extend(core.requests.expire(end, || core.read_timeout()));
     delivery::deliver(due, core.observer.as_ref());
 }
@@ -244,12 +244,13 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(membership::completion::finish_changes(core.clone(), raft.clone()).boxed(), "Membership work ended."),
         ends(replica_registry::expire(core, raft).boxed(), "Read replica expiry ended."),
         ends(cluster_version::run(core, raft.clone()).boxed(), "The cluster version monitor ended."),
+        ends(cluster_version::keep_saving(core).boxed(), "Saving the cluster version ended."),
         ends(machine::versions::run(core, raft).boxed(), "The machine version monitor ended."),
         ends(machine::initial_state::release_submissions(core, raft).boxed(), "The wait for the initial state ended."),
         ends(addresses::route(core, raft).boxed(), "Member discovery stopped unexpectedly."),
         ends(single_voter::watch(core, raft).boxed(), "The voter check stopped unexpectedly."),
         ends(event_recorder::run(core, raft).boxed(), "The event recorder ended."),
-        ends(keepalive::run(core).boxed(), "Time and sessions ended."),
+        ends(keepalive::run(core).boxed(), "Session renewals ended."),
         ends(client_expiry::run(core).boxed(), "Client expiry ended."),
         ends(step_down::when_unfit(core, raft).boxed(), "The fitness check ended."),
         ends(unresponsive::run(core, raft).boxed(), "The leader check ended."),
@@ -515,10 +516,10 @@ async fn watch_deadlines(core: Arc<Core>) {
         let now = Instant::now();
         core.pending.tell();
         out_of_service::fail_commands(&core);
-        let mut due = core.pending.expire(now, |level| core.missing(level));
+        let mut due = core.pending.expire(now, |needs| core.missing(needs));
         core.explain_lag(&mut due);
         due.extend(core.requests.expire(now, || core.read_timeout()));
-        let missing = |level| core.check_layout().err().or_else(|| core.missing(level));
+        let missing = |needs| core.check_layout().err().or_else(|| core.missing(needs));
         due.extend(core.due_in_partitions(|pending| pending.expire(now, missing)));
         core.diagnostics.events.ran_out_of_time(due.len());
         delivery::deliver(due, core.observer.as_ref());

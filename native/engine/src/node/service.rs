@@ -11,6 +11,7 @@ use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::cluster_version::CLUSTER_VERSION;
 use quorate_base::command::Batch;
 use quorate_base::error::{Code, Failure};
 use quorate_base::machine::Outcome;
@@ -47,7 +48,7 @@ use crate::node::peers::calls::{
     ChangeMembership, ClientAddress, Forward, Introduce, Join, LogIndex, MemberReport, ReadIndex, ReadIndexRequest,
     ReportStatus, RunTrial,
 };
-use crate::node::peers::messages::{About, Change, Facts, Invite, Remembered, Stage};
+use crate::node::peers::messages::{About, Change, Facts, Invite, Recalled, Stage};
 use crate::node::peers::{Call, Kind, Raw};
 use crate::node::reads;
 use crate::node::repair::digest_exchange::ExchangeDigests;
@@ -180,14 +181,14 @@ pub fn identity(core: &Core) -> Identity {
         address: core.config.address().to_string(),
         life: Life { level: core.config.level, incarnation: known.incarnation, run: known.run },
         machine: machine_check::own(core),
-        least: core.applier.progress.borrow().level,
+        active_version: core.applier.progress.borrow().level,
     }
 }
 
 /// The introduction of a node that is gone: no cluster, so nothing but introductions is served.
 pub fn nobody() -> Identity {
-    let (name, address, life) = (String::new(), String::new(), Life::default());
-    Identity { cluster: None, group: None, node: 0, name, address, life, machine: None, least: 0 }
+    let (name, address, life) = (String::new(), String::new(), Life { level: CLUSTER_VERSION, ..Life::default() });
+    Identity { cluster: None, group: None, node: 0, name, address, life, machine: None, active_version: 0 }
 }
 
 async fn answer(core: Arc<Core>, from: &Peer, kind: Kind, body: Bytes, report: fn(&Core) -> MemberReport) -> Outcome {
@@ -201,7 +202,7 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: Kind, body: Bytes, report: f
         // A newcomer does not know who leads; members ask the leader itself and look again when it is not.
         Kind::Join => Join::answer_async(body, |change| membership::change(core, change, change_deadline())).await,
         Kind::Change => ChangeMembership::answer_async(body, |change| change_as_leader(core, change)).await,
-        Kind::Remembered => Recall::answer(body, |node| Ok(remembered(core, node))),
+        Kind::Remembered => Recall::answer(body, |_unused| Ok(remembered(core))),
         Kind::AsLearner => MarkLearner::answer(body, |it| Ok(core.added_as_learner.fetch_or(it, Ordering::AcqRel))),
         Kind::ReadReplica => {
             ProbeReadReplica::answer(body, |()| Ok(core.config.read_replica.then(|| core.identity.read().node)))
@@ -210,7 +211,6 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: Kind, body: Bytes, report: f
         Kind::Forward => Forward::answer_async(body, |Raw(batch)| take_forwarded(core, batch)).await,
         Kind::Renew => Renew::answer_async(body, |renewal| renew(core, renewal)).await,
         Kind::ReadIndex => ReadIndex::answer_async(body, |request| read_index(core, request)).await,
-        Kind::CanLead => CanLead::answer(body, |()| fitness::answer_can_lead(core)),
         Kind::Fitness => AskFitness::answer_async(body, |question| fitness::answer(core, from.node, question)).await,
         Kind::Trial => RunTrial::answer_async(body, |request| trial::answer(core, from.node, request)).await,
         Kind::Delay => RecentDelay::answer(body, |_padding| trial::recent_delay(core)),
@@ -241,22 +241,12 @@ fn admit(core: &Core, from: &Peer, kind: Kind) -> Result<(), Failure> {
         _ => {}
     }
     match kind {
-        // An older leader asks this before it adds a server, and would give it a vote.
-        Kind::About if core.config.read_replica && from.life.level < MemberKind::VERSION => {
-            Err(Failure::new(Code::Refused, "It is a read replica, which needs release 0.4.0 on all members."))
-        }
         Kind::ReadReplica if core.is_closing() => Err(Failure::new(Code::Unavailable, "The server is closing.")),
         // Two joining nodes must not wait for each other.
         Kind::Join if about(core).stage != Stage::Member => Err(Failure::new(
             Code::Unavailable,
             format!("{} is not a member of the cluster itself yet.", core.config.name),
         )),
-        // A node that claims the version of an earlier release rejects these as that release does.
-        Kind::Fitness | Kind::Trial | Kind::Unresponsive | Kind::Delay | Kind::Congested | Kind::Machine
-            if core.config.level < kind.since() =>
-        {
-            Err(kind.unknown())
-        }
         _ => Ok(()),
     }
 }
@@ -293,14 +283,12 @@ async fn read_index(core: &Arc<Core>, request: ReadIndexRequest) -> Result<LogIn
 }
 
 /// There are no facts until this node has read its log.
-fn remembered(core: &Core, node: u64) -> Recalled {
+fn remembered(core: &Core) -> Recalled {
     let running = core.raft().ok().map(|raft| {
         let membership = raft.server_metrics().borrow_watched().membership_config.as_ref().clone();
         Facts { node: *raft.node_id(), copy: None, seen: core.memory.seen(), membership }
     });
-    let voters = running.iter().flat_map(|facts| facts.membership.voter_ids()).collect();
-    let remembered = Remembered { incarnation: core.memory.newest(node), voters, claim: None };
-    Recalled::WithFacts(remembered, running.or_else(|| core.memory.of_copy.lock().clone()))
+    Recalled { unused: Default::default(), facts: running.or_else(|| core.memory.of_copy.lock().clone()) }
 }
 
 /// Answers a call whose handler blocks on the disk.

@@ -121,16 +121,15 @@ impl Node {
     }
 
     /// Accepts a command; `reply` gets its outcome, exactly once, at the latest after `timeout`. Returns its sequence
-    /// number. Fails with `Closed`, `TooLarge`, `Overloaded`, `Invalid`, `CrossPartition`; then nothing was registered. A command that members of an older
-    /// release would refuse is not sent until the last of them is replaced; if that takes too long, the outcome is
-    /// `Unavailable` and names them.
+    /// number. Fails with `Closed`, `TooLarge`, `Overloaded`, `Invalid`, `CrossPartition`; then nothing was
+    /// registered.
     pub fn submit(&self, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
         let _clock = self.clock();
         keepalive::check_session(&self.core, &body)?;
         if self.core.reader.is_some() {
             return writing::submit(&self.core, body, timeout, reply);
         }
-        self.core.pending.submit(body, self.core.submission_level(), timeout, reply)
+        self.core.pending.submit(body, self.core.submission_needs(), timeout, reply)
     }
 
     /// As [`Node::submit`] with [`Reply::Observer`], for all of `commands` or none; returns the sequence number of the first. Fails with
@@ -143,7 +142,7 @@ impl Node {
             ));
         }
         let _clock = self.clock();
-        self.core.pending.submit_all(commands, self.core.submission_level())
+        self.core.pending.submit_all(commands, self.core.submission_needs())
     }
 
     /// Deadlines of an inline node use the clock of its runtime, on whatever thread it is called.

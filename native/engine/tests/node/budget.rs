@@ -124,7 +124,8 @@ fn a_client_that_reads_nothing_gets_few_large_responses_and_holds_up_no_other() 
             let (mut inbound, mut outbound) = protocol::open(connection, FRAME_BYTES_MAX);
             let name = APP.into();
             let token = Some(TOKEN.into());
-            outbound.push(&Hello { name, token, nonce: [1; 16], group: None, hosted: false, cluster: None }).unwrap();
+            let hello = Hello { name, token, nonce: [1; 16], group: None, hosted: false, cluster: None };
+            outbound.greet(protocol::VERSION, &protocol::Opening::Main(hello), Default::default()).unwrap();
             outbound.flush().await.unwrap();
             inbound.next::<Welcome>().await.unwrap();
             for id in 0..READS as u64 {

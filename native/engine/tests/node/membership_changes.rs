@@ -30,11 +30,9 @@ fn a_member_that_loses_its_disk_votes_only_if_it_did_before() {
 }
 
 #[test]
-fn a_learner_added_during_an_upgrade_stays_one_after_losing_its_disk() {
+fn a_learner_that_was_invited_stays_one_after_losing_its_disk() {
     run(async |fleet| {
-        fleet.tune = |config| config.level = if config.name == "c" { 1 } else { config.level };
         fleet.start_voters().await;
-        fleet.tune = |_| {};
         fleet.start(NodeConfig { servers: [("d".into(), address("d"))].into(), ..fleet.config("d") }).await;
         fleet.node("a").add_member("d", &address("d"), false, TIMEOUT).await.unwrap();
         lose_disk(fleet, "c").await;

@@ -216,8 +216,8 @@ fn copies_that_lack_a_voter_name_the_command_with_which_they_resume() {
     assert_eq!(code(confirm_copy(&cluster.data_dir("nobody"))), Code::Invalid);
 }
 
-fn with_one_voter(tune: fn(&mut quorate_engine::NodeConfig)) -> Cluster {
-    let cluster = with_a_key(&NAMES, tune);
+fn with_one_voter() -> Cluster {
+    let cluster = with_a_key(&NAMES, |_| {});
     block_on(cluster.node("a").transfer_leader("a", LONG)).unwrap();
     for name in ["b", "c"] {
         block_on(cluster.node("a").add_member(name, &cluster.servers[name], false, LONG)).unwrap();
@@ -228,26 +228,11 @@ fn with_one_voter(tune: fn(&mut quorate_engine::NodeConfig)) -> Cluster {
 
 #[test]
 fn a_cluster_whose_voters_were_demoted_is_told_to_promote_them() {
-    let cluster = with_one_voter(|_| {});
+    let cluster = with_one_voter();
     says(cluster.node("a"), "To restore the votes, call raft/add-server!");
     for name in ["b", "c"] {
         block_on(cluster.node("a").add_member(name, &cluster.servers[name], true, LONG)).unwrap();
     }
-    shows(cluster.node("a"), |status| status.problem.is_none());
-}
-
-#[test]
-fn a_cluster_with_one_voter_is_reported_and_the_advice_restores_the_votes() {
-    // As in release 0.3.0, the membership does not record that they are meant to be learners.
-    let mut cluster = with_one_voter(|config| config.level = 1);
-    says(cluster.node("a"), "move its data directory aside");
-    for name in ["b", "c"] {
-        cluster.stop(name);
-        cluster.wipe(name);
-        cluster.start(name);
-        cluster.sees(name, "k", "v");
-    }
-    eventually("three voters", || cluster.node("a").metrics().contains("\nquorate_voters 3\n"));
     shows(cluster.node("a"), |status| status.problem.is_none());
 }
 

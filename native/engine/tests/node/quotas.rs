@@ -68,17 +68,6 @@ fn schedules_wait_at_the_quota_while_keys_expire_and_resume_below_it() {
     });
 }
 
-/// A replica of 0.5.0 would refuse the limited tick, and its clock would stop.
-#[test]
-fn schedules_go_on_before_cluster_version_4() {
-    simulate(async {
-        let fleet = limited("a", |config| config.level = 3).await;
-        fleet.write(every_second()).await;
-        pass(30).await;
-        assert!(jobs(&fleet).await > 2 * QUOTA / VALUE_BYTES as u64);
-    });
-}
-
 /// The copy counted too, so a store at more than half of its quota refused writes during a split.
 #[test]
 fn a_split_does_not_change_the_use_of_the_quota() {

@@ -182,25 +182,6 @@ fn a_replica_takes_no_part_in_a_bootstrap() {
 }
 
 #[test]
-fn a_replica_waits_until_all_members_are_upgraded() {
-    run(async |fleet| {
-        fleet.tune = |config| config.level = if config.name == "c" { 1 } else { config.level };
-        fleet.start_voters().await;
-        fleet.lead("a").await;
-        fleet.start(replica(fleet, "r")).await;
-        fleet.await_status("r", "needs cluster version 2").await;
-        fleet.lead("c").await;
-        let refused = fleet.node("c").add_member("r", &address("r"), true, TIMEOUT).await.unwrap_err();
-        assert!(refused.message.contains("needs release 0.4.0"), "{refused}");
-        assert_eq!(members(fleet.node("a")), "a b c");
-        fleet.tune = |_| {};
-        fleet.close("c").await;
-        fleet.start(fleet.config("c")).await;
-        fleet.await_members("a b c (r)").await;
-    });
-}
-
-#[test]
 fn a_replica_holds_no_partitions_and_has_no_vote_in_groups() {
     run(async |fleet| {
         fleet.tune = crate::partitions::configure_partitions;

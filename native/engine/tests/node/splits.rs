@@ -259,10 +259,7 @@ async fn restart(fleet: &mut Fleet, config: NodeConfig) {
 #[test]
 fn a_split_names_the_server_that_prevents_it() {
     run(async |fleet| {
-        fleet.tune = |config| config.level = if config.name == "c" { 1 } else { config.level };
         fleet.start_voters().await;
-        fails(split(fleet.node("a"), "m").await, Code::Unavailable, "not yet c");
-        fleet.tune = |_| {};
         restart(fleet, NodeConfig { forward: false, ..fleet.config("c") }).await;
         fails(split(fleet.node("a"), "m").await, Code::Invalid, "restart \"c\" without :forward?");
         fleet.kill("b").await;
@@ -309,34 +306,6 @@ fn partitions_are_split_by_size_but_never_inside_what_may_be_a_map() {
         split(a, &vector(&["big", "001"])).await.unwrap();
         await_node(a, |node| node.partitions().len() == 6 && node.report().unsplittable.is_empty()).await;
         assert_eq!(count(a).await, 141);
-    });
-}
-
-#[test]
-fn a_split_changes_nothing_until_the_last_member_is_upgraded() {
-    run(async |fleet| {
-        fleet.tune = |config| {
-            partitioned(config);
-            config.split_bytes = Some(8 << 10);
-        };
-        for name in NAMES {
-            fleet.start(NodeConfig { level: 1, ..fleet.config(name) }).await;
-        }
-        fill(fleet.node("a"), "z", 50).await;
-        for (upgraded, old) in [("a", "b"), ("b", "c")] {
-            restart(fleet, fleet.config(upgraded)).await;
-            let node = fleet.node(upgraded);
-            node.transfer_leader(upgraded, TIMEOUT).await.unwrap();
-            fails(split(node, "m").await, Code::Unavailable, "needs cluster version 2");
-            fails(node.check_split("m".into(), forced(), LONG).await, Code::Unavailable, "not yet");
-            fails(fleet.node(old).split("m".into(), forced(), TIMEOUT).await, Code::Unavailable, "cluster version 2");
-            assert!(node.split_status().is_none() && node.partitions().len() == 1);
-        }
-        restart(fleet, fleet.config("c")).await;
-        let a = fleet.node("a");
-        await_node(a, |node| node.partitions().len() == 2).await;
-        assert_eq!(split(a, "m").await.unwrap(), [3, 0][..]);
-        assert_eq!(count(a).await, 50);
     });
 }
 

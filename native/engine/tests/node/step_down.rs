@@ -295,26 +295,6 @@ fn a_leader_that_lacks_one_of_the_two_quorums_of_a_change_makes_way() {
 }
 
 #[test]
-fn a_leader_makes_way_for_followers_of_an_older_release() {
-    let tune = |config: &mut NodeConfig| config.level = if config.name == "a" { config.level } else { 2 };
-    tuned("abc", tune, async |scene| {
-        scene.slow("a", Some((Stage::Apply, FOREVER)));
-        scene.await_successor("b", 7).await;
-    });
-    tuned("abcd", tune, async |scene| {
-        scene.fleet.network.separate("a", &["c", "d"]);
-        scene.await_successor("c", 7).await;
-    });
-    // They call themselves fit on a stalled disk.
-    tuned("abc", tune, async |scene| {
-        let term = scene.term("a");
-        scene.slow("abc", Some((Stage::LogSynced, Duration::from_millis(3_000))));
-        scene.load("b", 15).await;
-        assert_eq!(scene.term("b"), term);
-    });
-}
-
-#[test]
 fn a_partition_leaves_a_stalled_or_slow_leader_and_does_not_return_to_it() {
     let tune = |config: &mut NodeConfig| {
         config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });

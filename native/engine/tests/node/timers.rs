@@ -210,33 +210,6 @@ fn deadlines_survive_an_election_a_snapshot_and_a_split() {
     });
 }
 
-#[test]
-fn deadlines_keep_their_slack_when_the_cluster_reaches_version_3() {
-    run(async |fleet| {
-        fleet.tune = |config| config.level = 2;
-        led_by_a(fleet).await;
-        fleet.tune = |_| {};
-        for name in ["a", "b"] {
-            fleet.close(name).await;
-            fleet.start_each(name).await;
-            pass(3).await;
-        }
-        fleet.lead("a").await;
-        let sent = put(fleet, "old", Life::Ttl(100)).await;
-        becomes(fleet.a(), b"old", 0, sent, 1_100..=1_700).await;
-
-        let sent = put(fleet, "pending", Life::Ttl(6_000)).await;
-        put(fleet, "owned", Life::Session).await;
-        fleet.close("c").await;
-        fleet.start_each("c").await;
-        await_node(fleet.a(), |node| node.report().level >= 3).await;
-        expires_punctually(fleet, "new", 100).await;
-        becomes(fleet.a(), b"pending", 0, sent, 6_000..=7_600).await;
-        pass(15).await;
-        assert_eq!(count(fleet.a(), b"owned").await, 1);
-    });
-}
-
 /// A wall clock that follows virtual time, plus an offset.
 struct Jumping(Dice, Instant, u64, AtomicI64);
 

@@ -17,7 +17,7 @@ pub struct Member {
 /// Raft knows only whether a member votes now; this records whether it should.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MemberKind {
-    /// A voter, or a server that is catching up to become one. The only kind before [`MemberKind::VERSION`].
+    /// A voter, or a server that is catching up to become one. The only kind in memberships from before 0.4.0.
     #[default]
     Regular,
     /// An operator added it without a vote, and only an operator can promote it.
@@ -30,8 +30,6 @@ pub enum MemberKind {
 }
 
 impl MemberKind {
-    /// The cluster version from which kinds may be recorded.
-    pub const VERSION: u16 = 2;
 }
 
 impl Member {

@@ -5,22 +5,23 @@
 //! problem.
 //!
 //! ```text
-//! HELLO   := "QRTP" · min u16 · max u16 · cluster · node u64 · name text · address text · to · purpose u8 · life
+//! HELLO   := "QRTP" · min u16 · max u16 · cluster · node u64 · name text · address text · to · purpose u8 · process
 //!            · group · machine
-//! WELCOME := version u16 · cluster · node u64 · name text · life · machine
+//! WELCOME := version u16 · cluster · node u64 · name text · process · machine
 //! REFUSED := code u8 · sentence in UTF-8
 //! cluster := 0 u8 | 1 u8 · 16 bytes
 //! to      := 0 u8 | 1 u8 · node u64            the node that the client means to talk to
 //! text    := length u32 · UTF-8
-//! life    := level u16 · incarnation u64 · run u64    releases of level 0 end before it
+//! process := cluster version u16 · incarnation u64 · run u64    absent from 0.2.0, which is refused
 //! group   := text                            only in a frame of `frame::NAMED`: the name of the group that is meant
-//! machine := name text · snapshot format text · has snapshot u8    absent if unknown; releases before 0.5.0 ignore it
+//! machine := name text · snapshot format text · has snapshot u8    absent if unknown
 //! ```
 
 use std::fmt::Write;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
+use quorate_base::cluster_version::BASELINE;
 use quorate_base::codec::{Reader, put_bytes};
 use quorate_base::datadir::GROUP_PREFIX;
 use quorate_base::error::{Code, Failure};
@@ -38,16 +39,14 @@ pub const PROTOCOL_MAX: u16 = 2;
 
 const MAGIC: &[u8; 4] = b"QRTP";
 
-/// The life of a node (a run of its process) and its level.
+/// One run of a node, and what its release supports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Life {
-    /// Counts the features of releases with the same protocol: new kinds of entries, calls and files are used once
-    /// every member has the level that introduced them. Releases that do not report a level have 0.
+    /// The highest cluster version of its release.
     pub level: u16,
     /// How often its data directory was started.
     pub incarnation: u64,
-    /// Drawn at random at each start: two runs of one incarnation reveal two copies of a directory. 0 when not
-    /// reported.
+    /// Drawn at random at each start: two runs of one incarnation reveal two copies of a directory.
     pub run: u64,
 }
 
@@ -76,12 +75,12 @@ pub struct Identity {
     pub name: String,
     /// Where it listens, `host:port`.
     pub address: String,
-    /// Its current life.
+    /// Its current process.
     pub life: Life,
     /// Its state machine, if that has a name.
     pub machine: Option<MachineType>,
-    /// Not sent: the minimum level that the other side must have.
-    pub least: u16,
+    /// Not sent: the cluster's active version, which the other side must support.
+    pub active_version: u16,
 }
 
 impl Identity {
@@ -106,7 +105,7 @@ pub enum Purpose {
     Append = 2,
     /// One snapshot.
     Snapshot = 3,
-    /// A connection to another member, see [`super::relay`]. Releases before 0.5.0 refuse it.
+    /// A connection to another member, see [`super::relay`].
     Relay = 4,
 }
 
@@ -124,9 +123,9 @@ pub struct Peer {
     /// False when both sides belong to the same cluster; true when one of them has none yet, so that only
     /// introductions (call kinds below [`super::MEMBER_CALLS_FROM`]) are allowed.
     pub stranger: bool,
-    /// Its current life.
+    /// Its current process.
     pub life: Life,
-    /// Its state machine; releases before 0.5.0 do not name it.
+    /// Its state machine, if that has a name.
     pub machine: Option<MachineType>,
 }
 
@@ -196,7 +195,7 @@ pub(super) async fn introduce(
     };
     let host = match answer {
         Some((_, Frame { kind: kind::WELCOME, body })) => read_welcome(body)?,
-        Some((_, Frame { kind: kind::REFUSED, body })) => return Err(read_refusal(&body, me)),
+        Some((_, Frame { kind: kind::REFUSED, body })) => return Err(read_refusal(&body)),
         Some(_) => {
             return Err(Failure::new(Code::Refused, format!("{remote} does not speak Quorate's protocol.")));
         }
@@ -222,7 +221,7 @@ fn check_host(me: &Identity, to: Option<u64>, host: &Host, remote: &str) -> Resu
     {
         return Err(other_cluster(&host.name, theirs, &me.name, mine));
     }
-    check_level(me, &host.name, host.life.level)?;
+    check_version(me, &host.name, host.life.level)?;
     match to {
         Some(to) if to != host.node => Err(wrong_node(remote, &host.name, host.node, to)),
         _ => Ok(()),
@@ -338,7 +337,7 @@ fn judge(hello: Hello, me: &Identity) -> Result<Hello, Failure> {
     {
         return Err(other_cluster(&me.name, mine, &hello.from.name, theirs));
     }
-    check_level(me, &hello.from.name, hello.from.life.level)?;
+    check_version(me, &hello.from.name, hello.from.life.level)?;
     if let Some(to) = hello.to
         && to != me.node
     {
@@ -372,16 +371,23 @@ fn other_cluster(node: &str, its: [u8; 16], asking: &str, theirs: [u8; 16]) -> F
     Failure::new(Code::Refused, message)
 }
 
-/// A node below the cluster's level would silently misread its data.
-fn check_level(me: &Identity, name: &str, level: u16) -> Result<(), Failure> {
-    if level >= me.least {
+/// A node that lacks the cluster's version would silently misread its data.
+fn check_version(me: &Identity, name: &str, supported: u16) -> Result<(), Failure> {
+    let message = if supported < BASELINE {
+        format!(
+            "Node \"{name}\" runs a release before 0.6.0, which cannot be in a cluster with the release of \"{}\". \
+             Upgrade all servers to 0.6.0 first, or stop them all and start them on the new release.",
+            me.name
+        )
+    } else if supported < me.active_version {
+        format!(
+            "Node \"{name}\" runs an older release than its cluster: it supports cluster version {supported}, and \
+             the cluster uses version {}. Start it with the release of the other members.",
+            me.active_version
+        )
+    } else {
         return Ok(());
-    }
-    let message = format!(
-        "Node \"{name}\" runs an older release than its cluster: it supports cluster version {level}, and the \
-         cluster uses version {}. Start it with the release of the other members.",
-        me.least
-    );
+    };
     Err(Failure::new(Code::Refused, message))
 }
 
@@ -444,7 +450,7 @@ fn put_life(out: &mut Vec<u8>, life: &Life) {
     out.put_u64_le(life.run);
 }
 
-/// Releases without levels end the message before this.
+/// 0.2.0 ends its message before this. It is read that far so that the refusal can name the cause.
 fn get_life(reader: &mut Reader) -> Result<Life, Failure> {
     if reader.remaining() == 0 {
         return Ok(Life::default());
@@ -502,7 +508,7 @@ fn read_hello_rest(reader: &mut Reader, number: u16, max: u16) -> Result<Hello, 
     let group = if number == NAMED { Some(reader.text()?) } else { None };
     let machine = get_machine(reader)?;
     // A later release of the same protocol may append fields.
-    Ok(Hello { max, from: Identity { cluster, group, node, name, address, life, machine, least: 0 }, to, purpose })
+    Ok(Hello { max, from: Identity { cluster, group, node, name, address, life, machine, active_version: 0 }, to, purpose })
 }
 
 fn welcome(me: &Identity, version: u16) -> Bytes {
@@ -526,12 +532,8 @@ fn read_welcome(body: Bytes) -> Result<Host, Failure> {
     Ok(Host { cluster, node, name, life: get_life(&mut reader)?, machine: get_machine(&mut reader)? })
 }
 
-fn read_refusal(body: &Bytes, me: &Identity) -> Failure {
+fn read_refusal(body: &Bytes) -> Failure {
     match body.split_first() {
-        // What releases without named groups say.
-        Some((_, sentence)) if me.group.is_some() && sentence.ends_with(format!("group {NAMED}.").as_bytes()) => {
-            Failure::new(Code::Refused, "The server runs a release without named groups. Upgrade it first.")
-        }
         Some((number, sentence)) => Failure::new(code(*number), String::from_utf8_lossy(sentence)),
         None => Failure::new(Code::Refused, "The peer refused the connection without giving a reason."),
     }
@@ -545,10 +547,10 @@ mod tests {
     const LIFE_BYTES: usize = 2 + 8 + 8;
 
     #[test]
-    fn a_release_that_does_not_say_which_life_it_is_has_level_0() {
+    fn a_release_that_does_not_describe_its_process_has_version_0() {
         let life = Life { level: 1, incarnation: 7, run: 9 };
         let (name, address) = ("a".to_string(), "b:1".to_string());
-        let me = Identity { cluster: None, group: None, node: 1, name, address, life, machine: None, least: 0 };
+        let me = Identity { cluster: None, group: None, node: 1, name, address, life, machine: None, active_version: 0 };
         let heard = |body: Bytes| read_hello(body, OWN, &me, "x").unwrap().from.life;
         let whole = hello(&me, Some(2), Purpose::Calls);
         assert_eq!(heard(whole.clone()), life);
@@ -563,7 +565,7 @@ mod tests {
     fn the_state_machine_follows_all_that_earlier_releases_read() {
         for (group, snapshot_format) in [(None, None), (Some("orders".to_string()), Some("plain".to_string()))] {
             let (name, address, life) = ("a".to_string(), "b:1".to_string(), Life::default());
-            let old = Identity { cluster: None, group, node: 1, name, address, life, machine: None, least: 0 };
+            let old = Identity { cluster: None, group, node: 1, name, address, life, machine: None, active_version: 0 };
             let machine = Some(MachineType { name: "reducer".into(), snapshot_format, has_snapshot: true });
             let new = Identity { machine, ..old.clone() };
             for me in [&old, &new] {

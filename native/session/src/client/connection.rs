@@ -18,7 +18,7 @@ use super::state::State;
 use super::watches::Watches;
 use super::writer::{Queue, Reply, Writer};
 use crate::pending::Due;
-use crate::protocol::{Inbound, Outbound, PING, Request, Response, VERSION_MIN, Written};
+use crate::protocol::{Inbound, Outbound, PING, Request, Response, Written};
 
 /// A gateway that sends nothing for this long is abandoned, so that the client has another within three seconds.
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
@@ -28,8 +28,6 @@ const SLOW: Duration = Duration::from_secs(1);
 struct Connection<'a> {
     state: &'a State,
     queue: &'a Queue,
-    /// The version of the protocol.
-    version: u16,
     /// The writes in flight by partition and id, and when they were sent.
     writing: BTreeMap<(u16, u64), (Reply, Instant)>,
     last_sent: Instant,
@@ -41,11 +39,10 @@ struct Connection<'a> {
 pub async fn run(state: &State, inbound: Inbound, outbound: Outbound, idle_max: Duration) -> Result<(), Failure> {
     *state.download.lock() = Download::new(inbound.received.clone());
     let queue = &Queue::default();
-    let version = inbound.version().unwrap_or(VERSION_MIN);
-    let writers = state.for_each_window(|window| Writer { state, window, queue, version, idle_max }.run());
+    let writers = state.for_each_window(|window| Writer { state, window, queue, idle_max }.run());
     let writing = BTreeMap::new();
     let events = Vec::new();
-    let connection = Connection { state, queue, version, writing, last_sent: Instant::now(), events };
+    let connection = Connection { state, queue, writing, last_sent: Instant::now(), events };
     tokio::select! {
         biased;
         closed = writers => closed,
@@ -100,7 +97,7 @@ impl Connection<'_> {
         let (reads, mut requests, (held, writes)) = {
             let (mut watches, mut reads) = self.watches_and_reads();
             let writes: (Vec<_>, Vec<_>) = writes.into_iter().partition(|(to, ..)| watches.is_expected_in(*to));
-            (reads.take(&routes, &self.state.requests), watches.take_requests(self.version), writes)
+            (reads.take(&routes, &self.state.requests), watches.take_requests(), writes)
         };
         self.queue.lock().extend(held);
         for (partition, write, reply) in writes {

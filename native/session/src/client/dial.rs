@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::state::State;
 use crate::config::MachineKind;
-use crate::protocol::{self, Hello, Inbound, Opening, Options, Outbound, Response, VERSION, VERSION_MIN, Welcome};
+use crate::protocol::{self, Hello, Inbound, Opening, Options, Outbound, Response, VERSION, Welcome};
 
 /// How long a server has for the handshake.
 const HANDSHAKE: Duration = Duration::from_secs(8);
@@ -199,7 +199,7 @@ impl<'a> Dialer<'a> {
                 })?;
                 reached = true;
                 let (mut inbound, mut outbound) = protocol::open(connection, WELCOME_BYTES_MAX);
-                outbound.greet_with(version, &opening(self.hello(token.clone())), self.options())?;
+                outbound.greet(version, &opening(self.hello(token.clone())), self.options())?;
                 outbound.flush().await?;
                 let welcome = inbound.next::<Welcome>().await;
                 if let (Err(Failure { code: Code::Refused, .. }), Some(older)) = (&welcome, inbound.version())
@@ -261,7 +261,6 @@ impl<'a> Dialer<'a> {
     async fn check_successor(&self, welcome: &Welcome, inbound: &mut Inbound) -> Result<(), Failure> {
         let mut ancestors = Vec::new();
         if self.state.config.rejoin
-            && inbound.version() > Some(VERSION_MIN)
             && let Response::Roster(roster) = inbound.next().await?
         {
             ancestors = roster.ancestors;

@@ -39,7 +39,7 @@ pub fn follow(state: &State, welcome: &Welcome) {
         // Partitions forget registrations in a restore, so their sessions expire by themselves.
         if had_session {
             let ignore = Reply::Call(Box::new(drop));
-            state.window(0).pending.submit_follow_up(Upkeep::End.encode(), 0, TIMEOUT_MAX, ignore);
+            state.window(0).pending.submit_follow_up(Upkeep::End.encode(), TIMEOUT_MAX, ignore);
         }
         // The backup may be older than some splits.
         state.routes.send_modify(|routes| *routes = Arc::new(welcome.routes.clone()));

@@ -8,7 +8,7 @@ use quorate_base::limits::{CLIENT_IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 
 use super::state::State;
 use crate::partitions::{ROOT_GROUP, Routes};
-use crate::pending::Pending;
+use crate::pending::{Needs, Pending};
 use crate::router::Sender;
 
 impl Sender for State {
@@ -24,7 +24,7 @@ impl Sender for State {
         &State::window(self, partition).pending
     }
 
-    fn admit(&self, partition: u16, _body: &Bytes) -> Result<u16, Failure> {
+    fn admit(&self, partition: u16, _body: &Bytes) -> Result<Needs, Failure> {
         let (count, bytes) = State::window(self, partition).pending.in_flight();
         // Leaves room for keepalives.
         if count >= IN_FLIGHT_MAX - 64 || bytes >= CLIENT_IN_FLIGHT_BYTES_MAX {
@@ -32,11 +32,7 @@ impl Sender for State {
                 format!("Too many requests in flight ({count}, {bytes} bytes). Wait for some to finish, then retry.");
             return Err(Failure::new(Code::Overloaded, message));
         }
-        Ok(0)
-    }
-
-    fn is_outdated(&self) -> bool {
-        false
+        Ok(Needs::NOTHING)
     }
 
     fn can_reach(&self, partition: u16) -> bool {

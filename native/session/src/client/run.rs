@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use quorate_base::command::UNNUMBERED_VERSION;
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::TIMEOUT_MAX;
 use quorate_raft::transport::RECONNECT;
@@ -23,7 +22,7 @@ use super::{connection, rejoin};
 use crate::coordination::keepalive::{Keepalive, more_than};
 use crate::delivery::deliver;
 use crate::partitions::ROOT_GROUP;
-use crate::pending::{Due, Reply, later};
+use crate::pending::{Needs, Due, Reply, later};
 use crate::protocol::{Description, Renew};
 use crate::requests::no_quorum;
 
@@ -112,7 +111,7 @@ async fn closed(state: &State) {
         sleep(DEADLINES).await;
     }
     for window in state.windows().filter(|window| *window.session_writes.borrow() > 0) {
-        window.pending.submit_follow_up(Upkeep::End.encode(), 0, CLOSE_TIMEOUT, Reply::Call(Box::new(drop)));
+        window.pending.submit_follow_up(Upkeep::End.encode(), CLOSE_TIMEOUT, Reply::Call(Box::new(drop)));
     }
     state.flushing.store(true, Ordering::Release);
     state.windows().for_each(|window| window.pending.wake.notify_one());
@@ -139,15 +138,15 @@ async fn renew_session(state: &State, window: &Window) {
     let submit = |command, timeout| {
         later(|reply| {
             state.check_open()?;
-            window.pending.submit(command, 0, timeout, reply).inspect(|_| state.submitted.notify_one())
+            window.pending.submit(command, Needs::NOTHING, timeout, reply).inspect(|_| state.submitted.notify_one())
         })
     };
     let bypass = |ttl_ms| async move {
         state.check_open()?;
         // Without a leader a second connection would not help, and all clients would open theirs at once.
-        let helps = |cluster: &Description| cluster.leader.is_some() && cluster.version >= UNNUMBERED_VERSION;
+        let helps = |cluster: &Description| cluster.leader.is_some();
         if !state.view.borrow().gateway().is_some_and(|welcome| helps(&welcome.description)) {
-            return Err(Failure::new(Code::Unavailable, "There is no leader that accepts it."));
+            return Err(Failure::new(Code::Unavailable, "There is no leader."));
         }
         let claims = if window.partition == ROOT_GROUP { state.session.claims.select() } else { Vec::new() };
         let keys = claims.iter().map(|(key, _)| key.clone()).collect();

@@ -15,7 +15,7 @@ use crate::config::{ClientConfig, MachineKind};
 use crate::coordination::Coordinator;
 use crate::events::{Events, HostWatches};
 use crate::parameters::parameters;
-use crate::pending::{Fate, Reply};
+use crate::pending::{Needs, Fate, Reply};
 use crate::session::{Consistency, Kind, Op, Polled, Queue, Session};
 
 struct ClientSession {
@@ -121,7 +121,7 @@ impl ClientSession {
         }
         self.events.check_room()?;
         let pending = state.cluster().map(|_| &state.window(0).pending)?;
-        let first = pending.submit_all(bundle::decode(bundle)?, 0)?;
+        let first = pending.submit_all(bundle::decode(bundle)?, Needs::NOTHING)?;
         state.submitted.notify_one();
         let room = self.events.is_half_free() && pending.is_half_free();
         Ok([&first.to_le_bytes()[..], &[room.into()]].concat())

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
+use quorate_base::cluster_version::BASELINE;
 use quorate_base::command::CLIENT_INCARNATIONS;
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::PARTITIONS_MAX;
@@ -26,8 +27,8 @@ use crate::coordination::{Leaderless, OwnSession};
 use crate::delivery::{contain, deliver};
 use crate::observer::{LeaderEvent, Observer, Role};
 use crate::partitions::Routes;
-use crate::pending::{Due, Pending};
-use crate::protocol::{REQUIRED_CLUSTER_VERSION, Welcome};
+use crate::pending::{Needs, Due, Pending};
+use crate::protocol::Welcome;
 use crate::requests::Requests;
 use crate::router::Router;
 use crate::tickets::ticket_of;
@@ -208,8 +209,8 @@ impl State {
         self.windows[usize::from(partition)].get_or_init(|| {
             let pending = Pending::with_tickets(ticket_of(partition, 0));
             pending.identify(self.id, CLIENT_INCARNATIONS);
-            // No older cluster accepts clients.
-            pending.reach(REQUIRED_CLUSTER_VERSION);
+            // A gateway admits no client before that.
+            pending.reach(Needs::version(BASELINE));
             Box::new(Window { partition, pending, ..Window::default() })
         })
     }

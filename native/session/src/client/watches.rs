@@ -12,7 +12,7 @@ use quorate_store::kv::{self, WatchSink};
 
 use crate::access::Rights;
 use crate::partitions::{Routes, end_of};
-use crate::protocol::{Changes, Query, Request, Subscription, VERSION_MIN};
+use crate::protocol::{Changes, Query, Request, Subscription};
 use crate::routed_watches::{RoutedWatches, Standing, Subscriptions};
 
 struct Watch {
@@ -209,18 +209,15 @@ impl Watches {
         self.moved |= self.routed.remove(&mut self.subscribed, id);
     }
 
-    /// The requests that bring the gateway up to date, in this `version` of the protocol.
-    pub fn take_requests(&mut self, version: u16) -> Vec<Request> {
+    /// The requests that bring the gateway up to date.
+    pub fn take_requests(&mut self) -> Vec<Request> {
         let Subscribed { partitions, last_id, sent, ended, .. } = &mut self.subscribed;
         let mut requests = mem::take(ended);
         if sent < last_id {
             for (number, partition) in (0..).zip(partitions) {
                 let new = partition.watches.range(*sent + 1..).filter(|(id, _)| !partition.denied.contains(id));
                 let new: Vec<_> = new.map(|(_, watch)| (watch.resumed(), watch.sink.wants_values())).collect();
-                requests.extend((!new.is_empty()).then(|| match version {
-                    VERSION_MIN => Request::Watch(number, new.into_iter().map(|(one, _)| one).collect()),
-                    _ => Request::WatchV2(number, new),
-                }));
+                requests.extend((!new.is_empty()).then_some(Request::Watch(number, new)));
             }
             *sent = *last_id;
         }

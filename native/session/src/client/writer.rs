@@ -11,7 +11,7 @@ use quorate_base::command::BatchBuilder;
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use quorate_base::machine::Outcome;
-use quorate_base::pipelined::{PIPELINED_VERSION, Pipelined};
+use quorate_base::pipelined::Pipelined;
 use quorate_base::planted::{self, Defect};
 use quorate_base::runtime::chance::Moment;
 use tokio::sync::oneshot;
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::pipeline::{Capacity, Flight, Pipeline};
 use super::state::{State, Window};
 use crate::partitions::ROOT_GROUP;
-use crate::protocol::{Commands, Description, Executed, VERSION_MIN, Write, Written};
+use crate::protocol::{Commands, Executed, Write, Written};
 
 const RETRY: Duration = Duration::from_millis(50);
 /// The client tries another gateway when writes have failed for this long.
@@ -36,8 +36,6 @@ pub struct Writer<'a> {
     pub state: &'a State,
     pub window: &'a Window,
     pub queue: &'a Queue,
-    /// The version of the protocol.
-    pub version: u16,
     /// A registration that has been idle for this long is refreshed first, so that no command runs into its expiry.
     pub idle_max: Duration,
 }
@@ -152,9 +150,7 @@ impl Writer<'_> {
     /// Sends a batch behind those in flight, if one is due.
     fn send_pipelined(&self, pipeline: &mut Pipeline) -> Result<(), Failure> {
         let Some(next_bytes) = self.window.pending.next_unsent_bytes() else { return Ok(()) };
-        let accepts = |cluster: &Description| cluster.leader.is_some() && cluster.version >= PIPELINED_VERSION;
-        if self.version > VERSION_MIN
-            && self.state.view.borrow().gateway().is_some_and(|welcome| accepts(&welcome.description))
+        if self.state.view.borrow().gateway().is_some_and(|welcome| welcome.description.leader.is_some())
             && let Some(incarnation) = self.fresh_registration()
             && let Some(capacity) = pipeline.capacity().filter(|capacity| next_bytes <= capacity.bytes)
         {

@@ -125,7 +125,7 @@ pub struct ClientConfig {
     pub servers: Vec<String>,
     /// The access token.
     pub token: Option<String>,
-    /// In place of `token`, a source of tokens that may change. Needs servers of release 0.5.0.
+    /// In place of `token`, a source of tokens that may change.
     pub token_source: Option<TokenSource>,
     /// Also fail over to the addresses that the cluster's current servers advertise.
     pub discover: bool,

@@ -8,10 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::map::{Map, Partition};
 use super::{Layout, Piece, ROOT_GROUP, Routes, Split, hex};
 
-/// The cluster version that splits need.
-pub const REQUIRED_VERSION: u16 = 2;
-
-/// The part of the map that releases before 0.4.0 do not know.
+/// The part of the map that is about splits. It is stored separately.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Splits {
     /// The store was created without partitions, so its servers are configured without a layout.

@@ -99,7 +99,7 @@ impl Cluster<'_> {
         let unset = voters_that(&|voter| self.is_up(voter) && !self.zones.contains_key(voter)).map(|names| {
             format!(
                 "These voters have no zone, so replicas are not rebalanced: {names}. Restart them with :zone \
-                 (QUORATE_ZONE), which needs release 0.5.0."
+                 (QUORATE_ZONE)."
             )
         });
         let all_known = self.voters.keys().all(|voter| self.zones.contains_key(voter));

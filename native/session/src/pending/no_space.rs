@@ -63,15 +63,16 @@ mod tests {
     use quorate_base::command::BatchBuilder;
     use quorate_store::kv::op::{Shortage, Txn};
 
-    use super::super::Reply;
+    use super::super::{Needs, Reply};
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn only_unsent_writes_that_add_data_are_refused_until_a_probe_succeeds() {
         let pending = Pending::default();
         pending.identify(1, 1);
+        pending.reach(Needs::version(quorate_base::cluster_version::BASELINE));
         let submit =
-            |txn: Txn| pending.submit(txn.encode().unwrap().into(), 0, Duration::from_secs(9), Reply::Observer);
+            |txn: Txn| pending.submit(txn.encode().unwrap().into(), Needs::NOTHING, Duration::from_secs(9), Reply::Observer);
         let put = || submit(Txn::put("k", "v")).unwrap();
         let refused = || Vec::from_iter(pending.refuse_growth().into_iter().map(|(ticket, ..)| ticket));
         let first = put();

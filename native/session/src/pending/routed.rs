@@ -11,7 +11,7 @@ use quorate_base::runtime::coarse;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{Due, INDEX_UNKNOWN, Pending, Reply, Slot, Window, check_size};
+use super::{Needs, Due, INDEX_UNKNOWN, Pending, Reply, Slot, Window, check_size};
 
 /// The request behind a routed command.
 #[derive(Clone, Copy)]
@@ -67,7 +67,7 @@ impl Routing {
 
 impl Pending {
     /// As [`Pending::submit`], but returns the command's ticket in this window, or the command itself on failure.
-    pub fn submit_routed(&self, command: Routed, level: u16, wake: &Arc<Notify>) -> Result<u64, (Failure, Routed)> {
+    pub fn submit_routed(&self, command: Routed, needs: Needs, wake: &Arc<Notify>) -> Result<u64, (Failure, Routed)> {
         let mut window = self.window.lock();
         let bytes = command.body.len();
         if let Err(failure) = check_size(&command.body).and_then(|()| window.check_room(1, bytes)) {
@@ -76,16 +76,16 @@ impl Pending {
         window.routing.in_flight += 1;
         window.routing.wake.get_or_insert_with(|| wake.clone());
         let Routed { origin, body, deadline, reply } = command;
-        let slot = Slot { body, level, deadline, reply, sent_at: None, origin: Some(origin) };
+        let slot = Slot { body, needs, deadline, reply, sent_at: None, origin: Some(origin) };
         Ok(self.tickets | self.push(window, bytes, iter::once(slot)))
     }
 
     /// Accepts a small command that completes earlier work, even if the window is full. A closed window drops it.
-    pub fn submit_follow_up(&self, body: Bytes, level: u16, timeout: Duration, reply: Reply) {
+    pub fn submit_follow_up(&self, body: Bytes, timeout: Duration, reply: Reply) {
         let window = self.window.lock();
         let deadline = coarse::deadline(timeout);
         if !window.closed {
-            let slot = Slot { body, level, deadline, reply, sent_at: None, origin: None };
+            let slot = Slot { body, needs: Needs::NOTHING, deadline, reply, sent_at: None, origin: None };
             self.push(window, slot.body.len(), iter::once(slot));
         }
     }

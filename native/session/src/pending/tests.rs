@@ -10,11 +10,12 @@ const LONG: Duration = Duration::from_secs(60);
 fn pending() -> Pending {
     let pending = Pending::default();
     pending.identify(7, 1);
+    pending.reach(Needs::version(BASELINE));
     pending
 }
 
 fn submit(pending: &Pending, body: &'static [u8]) -> u64 {
-    pending.submit(Bytes::from_static(body), 0, LONG, Reply::Observer).unwrap()
+    pending.submit(Bytes::from_static(body), Needs::NOTHING, LONG, Reply::Observer).unwrap()
 }
 
 fn take(pending: &Pending, count: usize, bytes: usize) -> Vec<Command> {
@@ -107,7 +108,7 @@ fn a_batch_stops_at_its_bytes_but_always_has_one() {
 #[test]
 fn each_submission_is_answered_exactly_once() {
     let pending = pending();
-    let short = pending.submit(Bytes::new(), 0, Duration::ZERO, Reply::Observer).unwrap();
+    let short = pending.submit(Bytes::new(), Needs::NOTHING, Duration::ZERO, Reply::Observer).unwrap();
     let long = submit(&pending, b"x");
     let due = pending.expire(Instant::now() + TICK_MAX * 2, |_| None);
     assert_eq!(due.len(), 1);
@@ -116,7 +117,7 @@ fn each_submission_is_answered_exactly_once() {
     assert_eq!(pending.outcome(short, 0), Fate::Applied(101));
     assert_eq!(pending.close().len(), 1);
     assert!(pending.resolve([done(long)].into_iter()).is_empty());
-    assert_eq!(pending.submit(Bytes::new(), 0, LONG, Reply::Observer).unwrap_err().code, Code::Closed);
+    assert_eq!(pending.submit(Bytes::new(), Needs::NOTHING, LONG, Reply::Observer).unwrap_err().code, Code::Closed);
 }
 
 #[test]
@@ -129,21 +130,34 @@ fn a_closed_window_has_nothing_to_send() {
 }
 
 #[test]
-fn a_command_waits_for_its_level_and_holds_up_no_other() {
+fn nothing_is_sent_before_the_baseline_and_then_everything_in_order() {
+    let pending = Pending::default();
+    pending.identify(7, 1);
+    let first = submit(&pending, b"x");
+    pending.reach(Needs::version(BASELINE - 1));
+    let second = submit(&pending, b"y");
+    assert!(take(&pending, 9, 100).is_empty());
+    pending.reach(Needs::version(BASELINE));
+    assert_eq!(sequences(&take(&pending, 9, 100)), vec![first, second]);
+}
+
+#[test]
+fn a_command_waits_for_its_version_and_holds_up_no_other() {
     let pending = pending();
-    let new = |timeout| pending.submit(Bytes::new(), 1, timeout, Reply::Observer).unwrap();
+    let next = Needs::version(BASELINE + 1);
+    let new = |timeout| pending.submit(Bytes::new(), next, timeout, Reply::Observer).unwrap();
     let (held, late, old) = (new(LONG), new(Duration::ZERO), submit(&pending, b"x"));
     assert_eq!(sequences(&take(&pending, 9, 100)), vec![old]);
     let sent = Instant::now();
     assert!(pending.rewind_stale(sent + LONG, LONG), "the oldest that was sent counts");
-    let missing = |level| (level == 1).then(|| Failure::new(Code::Unavailable, "not yet b"));
+    let missing = |needs| (needs == next).then(|| Failure::new(Code::Unavailable, "not yet b"));
     let due = pending.expire(sent + TICK_MAX * 2, missing);
     assert_eq!((due.len(), due[0].0, due[0].2.as_ref().unwrap_err().message.as_str()), (1, late, "not yet b"));
-    pending.reach(1);
+    pending.reach(next);
     assert_eq!(sequences(&take(&pending, 9, 100)), vec![held, old]);
-    pending.reach(1);
+    pending.reach(next);
     assert!(!pending.has_unsent());
-    pending.reach(2);
+    pending.reach(Needs::version(BASELINE + 2));
     assert!(!pending.has_unsent(), "nothing waited, so nothing is sent twice");
 }
 
@@ -153,13 +167,13 @@ fn a_full_window_refuses_and_registers_nothing() {
     for _ in 0..IN_FLIGHT_MAX {
         submit(&pending, b"");
     }
-    let refused = pending.submit(Bytes::new(), 0, LONG, Reply::Observer).unwrap_err();
+    let refused = pending.submit(Bytes::new(), Needs::NOTHING, LONG, Reply::Observer).unwrap_err();
     assert_eq!(refused.code, Code::Overloaded);
     assert_eq!(pending.in_flight().0, IN_FLIGHT_MAX);
     pending.resolve([done(1)].into_iter());
     assert_eq!(submit(&pending, b""), IN_FLIGHT_MAX as u64 + 1);
     let large = Bytes::from(vec![0; ENTRY_BYTES_MAX + 1]);
-    assert_eq!(pending.submit(large, 0, LONG, Reply::Observer).unwrap_err().code, Code::TooLarge);
+    assert_eq!(pending.submit(large, Needs::NOTHING, LONG, Reply::Observer).unwrap_err().code, Code::TooLarge);
 }
 
 #[test]
@@ -190,7 +204,7 @@ fn a_host_that_is_quicker_than_the_note_of_what_it_was_given_frees_slots_too() {
 #[test]
 fn a_timed_out_command_is_discarded_once_the_cluster_moved_past_it() {
     let pending = pending();
-    let sequence = pending.submit(Bytes::new(), 0, Duration::ZERO, Reply::Observer).unwrap();
+    let sequence = pending.submit(Bytes::new(), Needs::NOTHING, Duration::ZERO, Reply::Observer).unwrap();
     take(&pending, 1, 1);
     assert_eq!(pending.expire(Instant::now() + TICK_MAX * 2, |_| None)[0].2.as_ref().unwrap_err().code, Code::Timeout);
     assert_eq!(pending.outcome(sequence, 1), Fate::Pending);
@@ -201,7 +215,7 @@ fn a_timed_out_command_is_discarded_once_the_cluster_moved_past_it() {
 #[test]
 fn a_command_that_a_snapshot_covers_is_never_called_discarded() {
     let pending = pending();
-    let late = pending.submit(Bytes::new(), 0, Duration::ZERO, Reply::Observer).unwrap();
+    let late = pending.submit(Bytes::new(), Needs::NOTHING, Duration::ZERO, Reply::Observer).unwrap();
     let (covered, open) = (submit(&pending, b"x"), submit(&pending, b"y"));
     take(&pending, 9, 100);
     assert_eq!(pending.expire(Instant::now() + TICK_MAX * 2, |_| None).len(), 1);

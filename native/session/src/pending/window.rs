@@ -3,7 +3,7 @@
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 
-use super::{FLAGS, INDEX_UNKNOWN, SPAN_MAX, Slot, Window};
+use super::{INDEX_UNKNOWN, SPAN_MAX, Slot, Window};
 
 /// The commands for one batch.
 pub(super) struct Fit {
@@ -46,10 +46,7 @@ impl Window {
         let mut taken = 0;
         let mut size = 0;
         for slot in self.slots.range((from - self.base) as usize..) {
-            if self.expects_version && slot.as_ref().is_some_and(|slot| slot.level & !FLAGS > self.level & !FLAGS) {
-                break;
-            }
-            if let Some(slot) = slot.as_ref().filter(|slot| slot.is_sendable(self.level)) {
+            if let Some(slot) = slot.as_ref().filter(|slot| self.reached.covers(slot.needs)) {
                 if taken == count || (taken > 0 && size + slot.body.len() > bytes) {
                     break;
                 }

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use tokio_util::io::InspectReader;
 
-use super::{Hello, Opening, Options, VERSION, VERSION_MIN};
+use super::{Opening, Options, VERSION, VERSION_MIN};
 
 const MESSAGE: u8 = 64;
 /// The reason why the sender closes the connection. The same in all versions.
@@ -62,15 +62,6 @@ impl Inbound {
         self.version
     }
 
-    /// A client's first message, in any version. Fails as [`Inbound::next`].
-    pub async fn opening(&mut self) -> Result<(Opening, Options), Failure> {
-        let body = self.next_body().await?;
-        if self.version == Some(VERSION_MIN) {
-            return decode::<Hello>(&body).map(|hello| (Opening::Main(hello), Options::default()));
-        }
-        decode(&body)
-    }
-
     /// When bytes last arrived.
     pub fn heard_at(&self) -> Instant {
         self.frames.heard_at()
@@ -95,7 +86,7 @@ impl Inbound {
             GOODBYE => return Err(decode(&frame.body)?),
             MESSAGE => {
                 let spoken = self.version.unwrap_or(VERSION);
-                format!("Client protocol version {version} is not supported, only {spoken}. Upgrade Quorate.")
+                format!("Client protocol version {version} is not supported, only {spoken}. Upgrade the older side.")
             }
             kind::REFUSED => wrong_port("a Raft port"),
             kind::HELLO => "A member dialled the client port. List the Raft ports in its :servers.".into(),
@@ -140,24 +131,10 @@ impl Outbound {
         self.frames.admit(version, FRAME_BYTES_MAX);
     }
 
-    /// Queues a client's first message, and chooses the `version`. Fails with `Refused` if that has no such opening.
-    pub fn greet(&mut self, version: u16, opening: &Opening) -> Result<(), Failure> {
-        self.greet_with(version, opening, Options::default())
-    }
-
-    /// [`Outbound::greet`] with `options`. Version 1 ignores those that the client can do without.
-    pub fn greet_with(&mut self, version: u16, opening: &Opening, options: Options) -> Result<(), Failure> {
+    /// Queues a client's first message, and chooses the `version`. Fails as [`Outbound::push`].
+    pub fn greet(&mut self, version: u16, opening: &Opening, options: Options) -> Result<(), Failure> {
         self.speak(version);
-        match opening {
-            // The server would take the client for another one.
-            _ if version == VERSION_MIN && options.changes_token => Err(Failure::new(
-                Code::Unavailable,
-                "A token supplier or file needs release 0.5.0 on the server. Upgrade it, or pass a fixed :token.",
-            )),
-            Opening::Main(hello) if version == VERSION_MIN => self.push(hello),
-            _ if version == VERSION_MIN => Err(Failure::new(Code::Refused, "The server is of an older release.")),
-            _ => self.push(&(opening, options)),
-        }
+        self.push(&(opening, options))
     }
 
     /// Queues `message`. Fails with `TooLarge`.

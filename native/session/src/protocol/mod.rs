@@ -1,6 +1,6 @@
 //! The protocol between a client and its gateway, the server that it is connected to.
 //!
-//! The client sends a [`Hello`] and gets a [`Welcome`]. Then [`Request`]s and [`Response`]s flow in order on the one
+//! The client sends an [`Opening`] and gets a [`Welcome`]. Then [`Request`]s and [`Response`]s flow in order on the one
 //! connection. Messages are encoded with postcard, so a released type never changes: a new [`VERSION`] appends variants
 //! to the enums.
 //!
@@ -28,16 +28,14 @@ pub use renewals::{Renew, RenewalResponse, Renewed};
 
 /// The newest version of this protocol.
 pub const VERSION: u16 = 2;
-/// The oldest version, that of release 0.4.0.
-pub const VERSION_MIN: u16 = 1;
-/// The cluster version from which members understand registrations.
-pub const REQUIRED_CLUSTER_VERSION: u16 = 2;
+/// The oldest version.
+pub const VERSION_MIN: u16 = 2;
 /// The interval between a gateway's heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
 /// A client sends a ping when it has sent nothing for this long.
 pub const PING: Duration = Duration::from_secs(10);
 
-/// The client's first message. Not `Debug`, because it holds secrets.
+/// Who a client is. Not `Debug`, because it holds secrets.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Hello {
     /// The client's name, for the log.
@@ -54,7 +52,7 @@ pub struct Hello {
     pub cluster: Option<[u8; 16]>,
 }
 
-/// Replaces the bare [`Hello`] from version 2 on, and says what the connection is for.
+/// The client's first message, which says what the connection is for.
 #[derive(Clone, Serialize, Deserialize)]
 pub enum Opening {
     /// The client's main connection.
@@ -88,7 +86,7 @@ pub struct Roster {
 pub enum Advertised {
     /// The member has not answered the gateway yet.
     Unknown,
-    /// It has no client port, none that other servers' clients can use, or is of an older release.
+    /// It has no client port, or none that other servers' clients can use.
     Nothing,
     /// `host:port`.
     At(String),
@@ -139,12 +137,13 @@ pub enum Request {
     Write(u16, Write),
     /// A read or a barrier.
     Read(Query),
-    /// Starts watches on a partition, all at once. Their ids must ascend within a connection.
-    Watch(u16, Vec<Subscription>),
+    /// Only keeps the positions of the following variants.
+    Unused,
     /// Ends a watch on a partition.
     Unwatch(u16, u64),
-    /// Since version 2: [`Request::Watch`], each with whether its events need their values.
-    WatchV2(u16, Vec<(Subscription, bool)>),
+    /// Starts watches on a partition, all at once, each with whether its events need their values. Their ids must ascend
+    /// within a connection.
+    Watch(u16, Vec<(Subscription, bool)>),
 }
 
 /// A request that goes through a partition's log. All are idempotent.
@@ -156,7 +155,7 @@ pub enum Write {
     Unregister(u64),
     /// Applies commands.
     Execute(Commands),
-    /// Since version 2 and cluster version 3: applies commands if the previous batch has been applied.
+    /// Applies commands if the previous batch has been applied.
     Pipelined(Pipelined, Commands),
 }
 
@@ -255,9 +254,9 @@ pub enum Response {
     Events(Vec<(u64, Bytes)>),
     /// The routes after a split. They precede all that the gateway has applied or read since.
     Routes(Routes),
-    /// Since version 2, if the [`Options`] ask for it: follows the [`Welcome`], and is sent again when it changes.
+    /// If the [`Options`] ask for it: follows the [`Welcome`], and is sent again when it changes.
     Roster(Roster),
-    /// Since version 2: [`Response::Written`] for the pipelined write with this [id](Write::id).
+    /// [`Response::Written`] for the pipelined write with this [id](Write::id).
     Pipelined(u16, u64, Result<Written, Failure>),
 }
 

@@ -1,4 +1,4 @@
-//! The messages that follow the welcome on a connection for renewals, from version 2 on.
+//! The messages that follow the welcome on a connection for renewals.
 
 use bytes::Bytes;
 use quorate_base::error::Failure;

@@ -59,13 +59,12 @@ impl Random {
         let place = Pipelined { after: self.number(), low_water: self.number() };
         match self.number() % 9 {
             7 => Request::Write(partition, Write::Pipelined(place, Commands { incarnation: id, bodies })),
-            8 => Request::WatchV2(partition, self.list(|random| (random.subscription(), random.flag()))),
+            8 => Request::Watch(partition, self.list(|random| (random.subscription(), random.flag()))),
             0 => Request::Ping,
             1 => Request::Write(partition, Write::Register),
             2 => Request::Write(partition, Write::Unregister(id)),
             3 => Request::Write(partition, Write::Execute(Commands { incarnation: id, bodies })),
             4 => Request::Read(Query { id, consistency: id as u8, timeout_ms: id as u32, barrier: self.flag(), body }),
-            5 => Request::Watch(partition, self.list(Random::subscription)),
             _ => Request::Unwatch(partition, id),
         }
     }
@@ -187,11 +186,11 @@ fn a_truncated_message_is_never_delivered() {
 }
 
 #[test]
-fn the_encoding_of_version_1_is_stable() {
+fn frames_keep_their_layout() {
     let write = Request::Write(2, Write::Execute(Commands { incarnation: 300, bodies: vec![(5, "x".into())] }));
-    assert_eq!(encoded(&[write]), [12, 0, 0, 0, 64, 1, 0, 1, 2, 2, 172, 2, 1, 5, 1, b'x']);
+    assert_eq!(encoded(&[write]), [12, 0, 0, 0, 64, 2, 0, 1, 2, 2, 172, 2, 1, 5, 1, b'x']);
     let denied = Response::Read(9, Some(Err(Failure::new(Code::Denied, "x"))));
-    assert_eq!(encoded(&[denied]), [10, 0, 0, 0, 64, 1, 0, 2, 9, 1, 1, 19, 1, b'x']);
+    assert_eq!(encoded(&[denied]), [10, 0, 0, 0, 64, 2, 0, 2, 9, 1, 1, 19, 1, b'x']);
 }
 
 #[tokio::test]
@@ -227,8 +226,8 @@ fn fuzz_the_messages_of_a_client() {
     let token = Some("secret".into());
     let group = Some("orders".into());
     let hello = Hello { name: "app".into(), token, nonce: [1; 16], group, hosted: true, cluster: Some([2; 16]) };
-    fuzz_messages("client opening", &[Opening::Main(hello.clone()), Opening::Renewals(hello.clone())], drop);
-    fuzz_messages("client hello", &[hello], drop);
+    let openings = [Opening::Main(hello.clone()), Opening::Renewals(hello)];
+    fuzz_messages("client opening", &openings.map(|opening| (opening, Options::default())), drop);
     fuzz_messages("client renewals", &[(); 8].map(|()| random.renew()), drop);
     fuzz_messages("client requests", &[(); 40].map(|()| random.request()), drop);
 }

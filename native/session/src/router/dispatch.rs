@@ -66,12 +66,6 @@ impl Dispatch<'_> {
             return self.send(partition, command, Some(&txn)).map_err(|(failure, _)| failure);
         }
         check_size(&command.body)?;
-        if let Err(failure) = route
-            && self.sender.is_outdated()
-        {
-            let message = format!("{failure} Transactions can span partitions once all servers run 0.4.0.");
-            return Err(Failure::new(failure.code, message));
-        }
         self.state.tickets += 1;
         let ticket = ticket_of(QUEUED, self.state.tickets);
         command.origin.ticket = ticket;
@@ -90,7 +84,7 @@ impl Dispatch<'_> {
     pub fn send(&self, partition: u16, command: Routed, txn: Option<&Txn>) -> Result<u64, (Failure, Routed)> {
         debug_assert!(!self.state.holds.contains_key(&partition), "a window that must drain takes no requests");
         let ticket = match self.sender.admit(partition, &command.body) {
-            Ok(level) => self.sender.window(partition).submit_routed(command, level, self.wake)?,
+            Ok(needs) => self.sender.window(partition).submit_routed(command, needs, self.wake)?,
             Err(failure) => return Err((failure, command)),
         };
         if txn.is_some_and(needs_session) {

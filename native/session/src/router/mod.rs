@@ -43,10 +43,7 @@ use self::transactions::Transactions;
 use crate::delivery::deliver;
 use crate::observer::Observer;
 use crate::partitions::Routes;
-use crate::pending::{Due, Fate, Origin, Pending, Reply, Routed};
-
-/// The cluster version that transactions across partitions need.
-pub const REQUIRED_VERSION: u16 = 2;
+use crate::pending::{Due, Fate, Needs, Origin, Pending, Reply, Routed};
 
 /// The member or client that a router works for. Called with the router locked.
 pub trait Sender: Sync {
@@ -56,10 +53,8 @@ pub trait Sender: Sync {
     fn routes(&self) -> Arc<Routes>;
     /// The window of a partition in these routes.
     fn window(&self, partition: u16) -> &Pending;
-    /// Checks that `body` may enter this window, and returns the level that it waits for there.
-    fn admit(&self, partition: u16, body: &Bytes) -> Result<u16, Failure>;
-    /// Whether some member is known to be too old for transactions across partitions.
-    fn is_outdated(&self) -> bool;
+    /// Checks that `body` may enter this window, and returns what it waits for there.
+    fn admit(&self, partition: u16, body: &Bytes) -> Result<Needs, Failure>;
     /// Whether this partition is believed to have a leader within reach. If not, the router soon asks again.
     fn can_reach(&self, partition: u16) -> bool;
     /// Whether it may have ephemeral keys in this partition.

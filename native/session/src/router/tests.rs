@@ -22,12 +22,8 @@ impl Sender for Narrow {
         &self.0
     }
 
-    fn admit(&self, _: u16, body: &Bytes) -> Result<u16, Failure> {
-        if self.0.in_flight().1 + body.len() <= 250 { Ok(0) } else { Err(Failure::new(Code::Overloaded, "full")) }
-    }
-
-    fn is_outdated(&self) -> bool {
-        false
+    fn admit(&self, _: u16, body: &Bytes) -> Result<Needs, Failure> {
+        if self.0.in_flight().1 + body.len() <= 250 { Ok(Needs::NOTHING) } else { Err(Failure::new(Code::Overloaded, "full")) }
     }
 
     fn can_reach(&self, _: u16) -> bool {
@@ -47,6 +43,7 @@ async fn held_requests_keep_their_order_if_they_overflow_the_window() {
     let sender = Narrow::default();
     let mut sent = Vec::new();
     sender.0.identify(1, 1);
+    sender.0.reach(Needs::version(quorate_base::cluster_version::BASELINE));
     router.state.lock().holds.insert(0, Hold::default());
     let bodies = [("a", 150), ("b", 150), ("ready", 0)]
         .map(|(key, size)| Bytes::from(Txn::put(key, vec![0; size]).encode().unwrap()));

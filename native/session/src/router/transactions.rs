@@ -14,7 +14,6 @@ use quorate_base::runtime::chance::random_u64;
 use quorate_store::kv::op::{TwoPhase, Txn, TxnId, TxnOutcome, Verdict};
 use tokio::time::Instant;
 
-use super::REQUIRED_VERSION;
 use super::coordinator::{Coordinator, Next, unconfirmed};
 use super::dispatch::Dispatch;
 use super::plan::Plan;
@@ -211,7 +210,7 @@ impl Dispatch<'_> {
 
     fn follow_up(&self, partition: u16, command: &TwoPhase, timeout: Duration, reply: Reply) {
         match command.encode() {
-            Ok(body) => self.sender.window(partition).submit_follow_up(body, REQUIRED_VERSION, timeout, reply),
+            Ok(body) => self.sender.window(partition).submit_follow_up(body, timeout, reply),
             Err(failure) => tracing::error!("Cannot encode a command for partition {partition}: {failure}"),
         }
     }

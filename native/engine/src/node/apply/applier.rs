@@ -21,7 +21,7 @@ use quorate_base::runtime::worker::Worker;
 use quorate_raft::raft_types::{Entry, SnapshotMeta, StoredMembership};
 use quorate_raft::snapshot::{OpenSnapshot, SnapshotDir};
 use quorate_session::delivery::{contain, deliver};
-use quorate_session::pending::{Due, MAPPED};
+use quorate_session::pending::{Due, Needs};
 
 use self::revival::Revival;
 use self::round::Round;
@@ -484,7 +484,7 @@ impl Applier {
             }
             self.shared.placed.send_modify(|known| *known = placed.clone());
             if placed.map.is_some() {
-                self.shared.pending.reach(MAPPED);
+                self.shared.pending.reach(Needs::MAP);
             }
         }
     }
@@ -518,7 +518,7 @@ impl Applier {
             }
         });
         if raised {
-            self.shared.pending.reach(level);
+            self.shared.pending.reach(Needs::version(level));
         }
     }
 

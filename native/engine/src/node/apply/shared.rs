@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
+use quorate_base::cluster_version::BASELINE;
 use quorate_base::runtime::delays::Pace;
 use quorate_base::runtime::watch;
 use quorate_raft::consensus::log::LogStore;
@@ -52,6 +53,11 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// Whether the entry that raises the cluster version to the baseline is applied.
+    pub fn has_baseline(&self) -> bool {
+        self.level >= BASELINE
+    }
+
     /// Whether the state has neither a command nor a machine version yet.
     pub fn is_empty(&self) -> bool {
         self.index == 0 && self.machine_version == 0

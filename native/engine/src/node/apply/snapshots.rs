@@ -224,7 +224,8 @@ impl Snapshots {
                 self.shared.problems.clear(Problem::Snapshot);
                 (failed, failures) = (false, 0);
             }
-            if !due || Instant::now() < not_before {
+            // Until the baseline, the directory can still go back to the release that wrote it.
+            if !due || !progress.has_baseline() || Instant::now() < not_before {
                 continue;
             }
             let Ok(snapshot) = self.newest(&raft).await.map(|open| open.meta.last_log_id) else {

@@ -114,20 +114,6 @@ async fn write(group: Arc<Core>, view: View) -> Result<OpenSnapshot, Failure> {
     Ok(snapshot)
 }
 
-/// Opens a snapshot with everything that `group` has committed; returns the export id and a [`Head`], encoded. Fails
-/// with `Unavailable`, `NotLeader`, `Overloaded`, and as a snapshot does.
-pub async fn begin(exports: &Exports, group: Arc<Core>) -> Outcome {
-    check_state(&group)?;
-    let confirmed = timeout(group.call_timeout(), reads::barrier(&group, ReadPolicy::ReadIndex)).await;
-    confirmed.map_err(|_| group.read_timeout())??;
-    // A snapshot that was begun is finished, even if the caller gives up.
-    let taken = tokio::spawn(async move { group.snapshots.newest(&group.raft()?).await });
-    let snapshot = taken.await.map_err(|_| Failure::closed())??;
-    let id = random_u64()?;
-    exports.keep(id, Export::File(Box::new(snapshot.payload()?), 0))?;
-    encode(&(id, Head::of(snapshot)))
-}
-
 /// Whether the files of a backup would make this server short of space. It then streams from its stores instead,
 /// which keeps their frozen views for as long as the receiver takes.
 pub async fn lacks_space(core: &Core) -> Result<bool, Failure> {

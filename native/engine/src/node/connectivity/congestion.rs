@@ -111,7 +111,7 @@ impl Detector {
 /// Runs until dropped.
 pub async fn run(core: &Core) {
     let is_off = !core.config.relay || planted::is(Defect::NoRelay) || planted::is(Defect::CongestionUnreported);
-    if core.config.group.is_some() || core.config.level < 3 || is_off {
+    if core.config.group.is_some() || is_off {
         return std::future::pending().await;
     }
     let period = watchdog::period(core);
@@ -181,7 +181,7 @@ async fn report(
     let report = Congestion { target, reporter: *raft.node_id(), trial };
     let helpers = helpers?.into_iter().map(|id| Some(Target::member(id, others.get(&id)?)));
     let responses = core.network.ask_all::<ReportCongestion>(helpers.collect::<Option<Vec<_>>>()?, &report, period * 2);
-    // Older releases reject the call. If the link stays congested, there is another report.
+    // If the link stays congested, there is another report.
     responses.await.into_iter().find_map(Result::ok)
 }
 

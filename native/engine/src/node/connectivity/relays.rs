@@ -25,8 +25,6 @@ use crate::node::leadership::{check_quorum, quorum, watchdog};
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::topology::addresses;
 
-/// The first cluster version whose servers relay. Older ones would log a warning for each request.
-const VERSION: u16 = 3;
 /// A direct link is used again after this many successful probes in a row, about one per election timeout.
 const HEALED_PROBES: u32 = 8;
 /// An unanswered call makes its address suspect for this many election timeouts.
@@ -225,12 +223,10 @@ async fn reroute(core: &Core, address: &str, draining: bool) {
 
 /// The members that might relay to `target`.
 fn candidates(core: &Core, target: &str) -> Vec<Relay> {
-    let peers = &core.network.peers;
     let me = core.identity.read().node;
     let others = members(core).into_iter().filter(|(node, _)| *node != me);
     let relays = others.map(|(node, member)| Relay { node, address: address(core, node, &member), name: member.name });
-    let life = |relay: &Relay| peers.stats_of(&relay.address, relay.node).filter(|stats| stats.connected)?.life;
-    relays.filter(|relay| relay.address != target && life(relay).is_none_or(|life| life.level >= VERSION)).collect()
+    relays.filter(|relay| relay.address != target).collect()
 }
 
 /// Changes the route to `address`, and reports that in the log and the status.

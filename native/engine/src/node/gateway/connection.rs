@@ -170,10 +170,8 @@ impl<'a> Connection<'a> {
                 self.work.extend(self.reads.begin(query));
             }
             Request::Write(..) | Request::Read(_) => return Err(Failure::invalid("Too many requests are in flight.")),
-            Request::Watch(partition, all) => {
-                self.watches.add(partition, &Vec::from_iter(all.into_iter().map(|one| (one, true))))?;
-            }
-            Request::WatchV2(partition, subscriptions) => self.watches.add(partition, &subscriptions)?,
+            Request::Unused => return Err(Failure::invalid("This request is not part of the client protocol.")),
+            Request::Watch(partition, subscriptions) => self.watches.add(partition, &subscriptions)?,
             Request::Unwatch(partition, id) => self.watches.remove(partition, id),
         }
         Ok(())

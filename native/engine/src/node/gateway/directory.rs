@@ -77,7 +77,7 @@ async fn ask(core: Arc<Core>, member: Contact) -> Option<(u64, Advertised)> {
     let address = if member.name == core.config.name {
         core.clients.advertised(&core.config)
     } else {
-        core.network.ask_if_supported::<ClientAddress>(member.target(), (), CALL_TIMEOUT).await.map(Option::flatten)
+        core.network.ask::<ClientAddress>(member.target(), (), CALL_TIMEOUT).await
     };
     match address {
         Ok(address) => Some((member.id, address.map_or(Advertised::Nothing, Advertised::At))),

@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use quorate_base::cluster_version::BASELINE;
 use quorate_base::error::{Code, Failure};
 use quorate_session::access::{Rights, Tokens, client_id};
 use quorate_session::partitions::{GROUP_PREFIX, Routes};
-use quorate_session::protocol::{Hello, Options, REQUIRED_CLUSTER_VERSION, Welcome};
+use quorate_session::protocol::{Hello, Options, Welcome};
 
 use super::audit::Trail;
 use super::context::{Caller, Gateway};
@@ -116,7 +117,7 @@ fn check(target: &Core, hello: &Hello) -> Result<[u8; 16], Failure> {
         return Err(Failure::new(Code::Refused, message));
     }
     target.check_serving()?;
-    target.require(REQUIRED_CLUSTER_VERSION, "A client")?;
+    target.require(BASELINE, "A client")?;
     target.check_layout().map_err(|failure| unavailable(failure.message))?;
     if target.links().is_some() && target.map().is_none() {
         return Err(unavailable("The partitions have not been bootstrapped yet."));

@@ -21,7 +21,7 @@ use quorate_raft::transport::warnings::Warnings;
 use quorate_raft::transport::wire::{Duplex, Listener, LoopbackTcp, Tcp, Wire};
 use quorate_session::access::Tokens;
 use quorate_session::config::ClientPort;
-use quorate_session::protocol::{self, HEARTBEAT, Opening, VERSION_MIN};
+use quorate_session::protocol::{self, HEARTBEAT, Opening, Options, VERSION_MIN};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
@@ -158,7 +158,7 @@ async fn serve(connection: Duplex, gateway: Arc<Gateway>, evicted: oneshot::Rece
         let slow = || Failure::new(Code::Unavailable, "The handshake took too long.");
         let mut for_renewals = false;
         let handshake = async {
-            let opening = timeout(HELLO_TIMEOUT, inbound.opening()).await.map_err(|_| slow())?;
+            let opening = timeout(HELLO_TIMEOUT, inbound.next::<(Opening, Options)>()).await.map_err(|_| slow())?;
             outbound.speak(inbound.version().unwrap_or(VERSION_MIN));
             let (opening, options) = opening?;
             for_renewals = matches!(opening, Opening::Renewals(_));

@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use quorate_base::command::UNNUMBERED;
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{BATCH_COMMANDS_MAX, CLIENT_SESSION_MS_MAX};
-use quorate_base::pipelined::{PIPELINED_VERSION, Pipelined};
+use quorate_base::pipelined::Pipelined;
 use quorate_session::observer::AuditKind;
 use quorate_session::partitions::Routes;
 use quorate_session::pending::check_size;
@@ -78,9 +78,6 @@ async fn execute(
         || span.is_some_and(|(first, last)| last >= UNNUMBERED || place.is_some_and(|place| !place.fits(first, last)))
     {
         return Err(Failure::invalid("The batch has too many commands, or invalid sequence numbers."));
-    }
-    if place.is_some() {
-        caller.target.require(PIPELINED_VERSION, "A pipelined write")?;
     }
     let mut refused: Vec<Executed> = Vec::new();
     let mut audited = Batch::new(&caller.trail, &caller.target, caller.id, to.partition, batch.incarnation);
@@ -170,7 +167,6 @@ fn stored(core: &Core, key: &Bytes) -> Result<Option<Bytes>, Failure> {
 fn check_txn(caller: &Caller, partition: u16, txn: &Txn) -> Result<(), Failure> {
     caller.rights.check_command(txn)?;
     caller.rights.check_replaced_options(txn, |key| stored(&caller.target, key))?;
-    caller.target.require(txn.level(), "This operation")?;
     match caller.target.links() {
         Some(links) if !ever_belonged(&links.routes(), partition, txn) => {
             Err(Failure::invalid(format!("The command does not belong to partition {partition}.")))

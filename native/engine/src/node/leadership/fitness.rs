@@ -34,44 +34,22 @@ impl Call for AskFitness {
     type Response = Grades;
 }
 
-/// Asks a voter of release 0.4.0 whether it can lead. Fails if it is closing.
-pub struct CanLead;
-
-impl Call for CanLead {
-    const KIND: Kind = Kind::CanLead;
-    type Request = ();
-    type Response = bool;
-}
-
 /// The request of [`AskFitness`].
 #[derive(Serialize, Deserialize)]
 pub struct Question {
     /// The caller's own fitness.
-    caller: Fitness,
+    pub caller: Fitness,
     /// Voters that the caller cannot reach, and that the responder should ask in its place.
-    relay_to: Vec<u64>,
+    pub relay_to: Vec<u64>,
 }
 
 /// The response to [`AskFitness`].
-pub struct Grades(Survey);
-
-impl Body for Grades {
-    fn encode(self) -> Result<Bytes, Failure> {
-        let fitness = self.0.iter().map(|(id, grade)| (*id, Fitness::from(*grade))).collect();
-        encode(&Response { fitness, grades: self.0 })
-    }
-
-    fn decode(bytes: Bytes) -> Result<Grades, Failure> {
-        read_response(&bytes).map(Grades)
-    }
-}
-
-/// [`Grades`] on the wire. 0.5.0 sends and reads only the first field.
 #[derive(Serialize, Deserialize)]
-struct Response {
+pub struct Grades {
+    /// 0.6.0 sends and expects this field, but nobody reads it.
+    pub unused: BTreeMap<u64, Fitness>,
     /// Of the responder, and of the voters that it has asked.
-    fitness: BTreeMap<u64, Fitness>,
-    grades: Survey,
+    pub grades: Survey,
 }
 
 /// This replica's grade. Fails if it is closing or not running.
@@ -106,12 +84,7 @@ pub async fn answer(core: &Core, from: u64, question: Question) -> Result<Grades
     let own = grade(core)?;
     let mut grades = ask(core, &voters, |id| question.relay_to.contains(&id), &[], election_timeout(core) / 2).await;
     grades.insert(*raft.node_id(), own);
-    Ok(Grades(grades))
-}
-
-/// Answers [`CanLead`], which only earlier releases ask.
-pub fn answer_can_lead(core: &Core) -> Result<bool, Failure> {
-    Ok(grade(core)? >= Grade::Doubtful)
+    Ok(Grades { unused: BTreeMap::new(), grades })
 }
 
 /// The grade of the voter `id`. Fails if it is unreachable or closing.
@@ -150,50 +123,9 @@ async fn ask(core: &Core, voters: &Voters, whom: impl Fn(u64) -> bool, relay_to:
 async fn ask_one(core: &Core, id: u64, address: &str, relay_to: &[u64], within: Duration) -> Result<Survey, Failure> {
     let target = Target::member(id, address);
     let question = Question { caller: core.health.fitness(), relay_to: relay_to.to_vec() };
-    if let Some(Grades(grades)) = core.network.ask_if_supported::<AskFitness>(target, question, within).await? {
-        return Ok(grades);
-    }
-    // An older release knows only whether its state machine has failed.
-    let can_lead = core.network.ask_if_supported::<CanLead>(target, (), within).await?;
-    Ok(Survey::from([(id, grade_of_older_release(can_lead))]))
-}
-
-fn read_response(body: &[u8]) -> Result<Survey, Failure> {
-    if let Ok(Response { grades, .. }) = decode(body) {
-        return Ok(grades);
-    }
-    let fitness: BTreeMap<u64, Fitness> = decode(body)?;
-    Ok(fitness.into_iter().map(|(id, fitness)| (id, fitness.into())).collect())
-}
-
-/// Releases before 0.4.0 do not say whether they can lead, but accept a transfer.
-fn grade_of_older_release(can_lead: Option<bool>) -> Grade {
-    if can_lead == Some(false) { Grade::Impaired } else { Grade::Fit }
+    Ok(core.network.ask::<AskFitness>(target, question, within).await?.grades)
 }
 
 fn election_timeout(core: &Core) -> Duration {
     Duration::from_millis(core.config.election_timeout_ms)
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_voter_of_an_older_release_is_a_candidate() {
-        assert_eq!(grade_of_older_release(None), Grade::Fit);
-        assert_eq!(grade_of_older_release(Some(true)), Grade::Fit);
-        assert_eq!(grade_of_older_release(Some(false)), Grade::Impaired);
-    }
-
-    #[test]
-    fn this_release_and_0_5_0_read_the_responses_of_each_other() {
-        let fitness = BTreeMap::from([(7, Fitness::Fit)]);
-        assert_eq!(read_response(&encode(&fitness).unwrap()), Ok(Survey::from([(7, Grade::Fit)])));
-        let grades = Survey::from([(7, Grade::OnProbation)]);
-        let response = encode(&Response { fitness: fitness.clone(), grades: grades.clone() }).unwrap();
-        assert_eq!(read_response(&response), Ok(grades));
-        assert_eq!(decode(&response), Ok(fitness));
-    }
 }

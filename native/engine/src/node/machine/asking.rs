@@ -31,8 +31,8 @@ impl Call for AskHost {
 
 /// The request of [`AskHost`]: `within u64 (ms) · text`.
 pub struct Question {
-    within: Duration,
-    text: Bytes,
+    pub within: Duration,
+    pub text: Bytes,
 }
 
 impl Body for Question {

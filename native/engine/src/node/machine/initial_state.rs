@@ -19,7 +19,7 @@ use quorate_base::runtime::backoff::Backoff;
 use quorate_base::runtime::durable::blocking;
 use quorate_raft::raft_types::{Member, Membership};
 use quorate_raft::snapshot::OpenSnapshot;
-use quorate_session::pending::MACHINE_STARTED;
+use quorate_session::pending::Needs;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
@@ -59,7 +59,7 @@ pub async fn release_submissions(core: &Arc<Core>, raft: &RaftNode) {
             () = until_majority_has_started(core, raft) => {}
         }
         core.upgrade.majority_has_started.store(true, Ordering::Relaxed);
-        core.pending.reach(MACHINE_STARTED);
+        core.pending.reach(Needs::MACHINE_STARTED);
     }
     std::future::pending().await
 }
@@ -95,7 +95,7 @@ async fn until_majority_of(core: &Arc<Core>, membership: &Membership) {
 /// Returns `id` once that member has the state.
 async fn until_started(core: &Arc<Core>, id: u64, member: &Member) -> u64 {
     let mut attempts = 0;
-    while ask(core, id, member, Question::Started).await != Ok(Some(true)) {
+    while ask(core, id, member, Question::Started).await != Ok(true) {
         attempts += 1;
         sleep(MAJORITY_POLL.after(attempts)).await;
     }

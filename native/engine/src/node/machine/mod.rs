@@ -11,7 +11,7 @@
 //! - **The effective version rises only when every member has the code and has migrated a copy of its state**
 //!   (`machine::versions`). The entry names the version that it starts from, so an outdated one has no effect.
 //! - **Progress is published after the migration**, so a barrier that follows the entry sees the migrated state.
-//! - **An empty cluster logs its version before its first command** (`MACHINE_STARTED`). Otherwise it would migrate an
+//! - **An empty cluster logs its version before its first command** (`Needs::machine_started`). Otherwise it would migrate an
 //!   initial state that is already the new one.
 //! - **Only a snapshot says what a reducer's log was applied to**, since its initial state comes from its code. With a
 //!   version, each replica takes one before the first command or the first raise. A founder with newer code than the
@@ -38,7 +38,6 @@ use std::time::Duration;
 
 use quorate_base::error::Failure;
 use quorate_base::machine::{Outcome, VersionChange};
-use quorate_base::machine_version::REQUIRED_CLUSTER_VERSION;
 use quorate_raft::raft_types::Member;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -73,11 +72,6 @@ pub enum Question {
     Started,
 }
 
-/// Whether this node answers [`AskMachine`]. Tests let a node claim the cluster version of a release that does not.
-pub fn is_understood(core: &Core) -> bool {
-    core.config.level >= REQUIRED_CLUSTER_VERSION
-}
-
 /// Answers `question` about this server, without waiting for its state machine.
 pub fn answer(core: &Arc<Core>, question: Question) -> Outcome {
     match question {
@@ -90,17 +84,17 @@ pub fn answer(core: &Arc<Core>, question: Question) -> Outcome {
     }
 }
 
-/// The answer of the server `id`, which may be this one; `None` if its release does not know the question.
+/// The answer of the server `id`, which may be this one.
 async fn ask<T: DeserializeOwned>(
     core: &Arc<Core>,
     id: u64,
     member: &Member,
     question: Question,
-) -> Result<Option<T>, Failure> {
+) -> Result<T, Failure> {
     if id == core.identity.read().node {
-        return is_understood(core).then(|| decode(&answer(core, question)?)).transpose();
+        return decode(&answer(core, question)?);
     }
     let timeout = Duration::from_millis(core.config.election_timeout_ms) * 2;
-    let response = core.network.ask_if_supported::<AskMachine>(core.target(id, member), question, timeout).await?;
-    response.map(|Raw(response)| decode(&response)).transpose()
+    let Raw(response) = core.network.ask::<AskMachine>(core.target(id, member), question, timeout).await?;
+    decode(&response)
 }

@@ -31,10 +31,9 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(100);
 
 /// What a server wants to start from. Sent to other servers, so the order is fixed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-enum Origin {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
     /// What it has, and the log.
-    #[default]
     Log,
     /// The newest snapshot.
     NewestSnapshot,
@@ -42,11 +41,11 @@ enum Origin {
     OldestSnapshot,
 }
 
-/// A server's answer to [`Question::Newcomer`]. The default stands for a release that does not know the question.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+/// A server's answer to [`Question::Newcomer`].
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Newcomer {
-    machine_version: u32,
-    origin: Origin,
+    pub machine_version: u32,
+    pub origin: Origin,
 }
 
 /// This server as a newcomer.
@@ -71,7 +70,7 @@ pub async fn admit(core: &Arc<Core>, raft: &RaftNode, id: u64, member: &Member) 
     if effective == 0 && !sends_snapshot {
         return Ok(());
     }
-    let newcomer: Newcomer = once_started(|| ask(core, id, member, Question::Newcomer)).await?.unwrap_or_default();
+    let newcomer: Newcomer = once_started(|| ask(core, id, member, Question::Newcomer)).await?;
     if newcomer.machine_version < effective {
         let message = format!(
             "The server {:?} cannot join: the cluster uses machine version {effective}, but its code has version {}. \
@@ -99,7 +98,7 @@ pub async fn await_loaded(core: &Arc<Core>, id: u64, member: &Member) -> Result<
     let Some(snapshot) = progress.snapshot_log_id.filter(|_| progress.machine_version > 0) else { return Ok(()) };
     let deadline = Instant::now() + LOAD_TIMEOUT;
     let cause = loop {
-        match once_started(|| ask::<Option<u64>>(core, id, member, Question::Applied)).await?.flatten() {
+        match once_started(|| ask::<Option<u64>>(core, id, member, Question::Applied)).await? {
             None => break "is out of service; see its status",
             Some(next) if next > snapshot.index => return Ok(()),
             Some(_) if Instant::now() >= deadline => break "is still loading the cluster's state",

@@ -94,7 +94,7 @@ async fn reads(core: &Arc<Core>, id: u64, member: &Member, tag: &str) -> bool {
 async fn fetch(core: &Arc<Core>, id: u64, member: &Member) -> Vec<String> {
     loop {
         match ask(core, id, member, Question::Readers).await {
-            Ok(tags) => return tags.unwrap_or_default(),
+            Ok(tags) => return tags,
             Err(failure) => tracing::debug!("Asking {} for its readers again: {failure}", member.name),
         }
         sleep(RETRY).await;

@@ -15,11 +15,10 @@ use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use quorate_base::error::{Code, Failure};
 use quorate_base::machine::VersionChange;
-use quorate_base::machine_version::REQUIRED_CLUSTER_VERSION;
 use quorate_base::planted::{self, Defect};
 use quorate_base::runtime::aligned;
 use quorate_base::runtime::chance::wall_ms;
-use quorate_session::pending::MACHINE_STARTED;
+use quorate_session::pending::Needs;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
@@ -39,13 +38,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const SILENT: &str = "It does not answer. Start it, or remove it from the cluster.";
-const OLD_RELEASE: &str = "It runs a release of Quorate before 0.6.0. Upgrade it.";
 
 impl Core {
     /// What a command of this server's application waits for, see `Pending::submit`.
-    pub fn submission_level(&self) -> u16 {
+    pub fn submission_needs(&self) -> Needs {
         let waits = self.config.machine_version > 0 && !planted::is(Defect::SubmissionsPrecedeVersion);
-        if waits { MACHINE_STARTED } else { 0 }
+        Needs { machine_started: waits, ..Needs::NOTHING }
     }
 
     /// Fails with `Unavailable` while submissions wait for an empty cluster's first machine version.
@@ -56,7 +54,7 @@ impl Core {
 
     /// Why the machine's state may still be that of its own code rather than the cluster's, if so.
     pub fn waits_to_start(&self) -> Option<String> {
-        if self.submission_level() == 0 {
+        if !self.submission_needs().machine_started {
             return None;
         }
         let progress = *self.applier.progress.borrow();
@@ -137,15 +135,14 @@ async fn next_change(core: &Arc<Core>, raft: &RaftNode) -> Option<VersionChange>
     let mut lowest = core.config.machine_version;
     for Answer { server, answer } in &versions {
         let (version, reason) = match answer {
-            Ok(Some(version)) if *version >= core.config.machine_version => continue,
-            Ok(Some(version)) => (*version, format!("Its code has machine version {version}. Upgrade it.")),
-            Ok(None) => (0, OLD_RELEASE.into()),
+            Ok(version) if *version >= core.config.machine_version => continue,
+            Ok(version) => (*version, format!("Its code has machine version {version}. Upgrade it.")),
             Err(_) => (0, SILENT.into()),
         };
         // The cluster starts without a version, so there is nothing to wait for.
         if version == 0 && answer.is_ok() {
             core.upgrade.starts_unversioned.store(true, Ordering::Relaxed);
-            core.pending.reach(MACHINE_STARTED);
+            core.pending.reach(Needs::MACHINE_STARTED);
         }
         lowest = lowest.min(version);
         blockers.push(Blocker { server: server.clone(), reason });
@@ -153,7 +150,7 @@ async fn next_change(core: &Arc<Core>, raft: &RaftNode) -> Option<VersionChange>
     let progress = *core.applier.progress.borrow();
     let from = progress.machine_version;
     let mut ready = None;
-    if lowest > from && progress.level >= REQUIRED_CLUSTER_VERSION && !versions.is_empty() {
+    if lowest > from && core.has_baseline() && !versions.is_empty() {
         let change = VersionChange { from, to: lowest, migrate: may_have_state(core, raft, &progress).await };
         let unready = unready_members(core, raft, change).await;
         ready = unready.is_empty().then_some(change);
@@ -172,22 +169,21 @@ async fn may_have_state(core: &Arc<Core>, raft: &RaftNode, progress: &Progress) 
     if progress.is_empty() || !core.config.has_initial_state() {
         return false;
     }
-    ask_all::<bool>(core, raft, Question::Started).await.iter().any(|member| member.answer != Ok(Some(false)))
+    ask_all::<bool>(core, raft, Question::Started).await.iter().any(|member| member.answer != Ok(false))
 }
 
 async fn unready_members(core: &Arc<Core>, raft: &RaftNode, change: VersionChange) -> Vec<Blocker> {
     let blocker = |Answer { server, answer }| {
         let reason = match answer {
-            Ok(Some(Readiness::Ready)) => return None,
-            Ok(Some(Readiness::Checking)) => "It is trying the migration on a copy of its state.",
-            Ok(Some(Readiness::Behind)) => "It is still catching up, or has just been rolled back.",
-            Ok(Some(Readiness::MigrationFailed)) => {
+            Ok(Readiness::Ready) => return None,
+            Ok(Readiness::Checking) => "It is trying the migration on a copy of its state.",
+            Ok(Readiness::Behind) => "It is still catching up, or has just been rolled back.",
+            Ok(Readiness::MigrationFailed) => {
                 "The migration fails on its state, or its result cannot be written to a snapshot; see its log. Deploy \
                  corrected code, or roll back."
             }
-            Ok(Some(Readiness::SnapshotFailed)) => "It cannot take the snapshot that must come first; see its log.",
-            Ok(Some(Readiness::OutOfService)) => "It is out of service; its status has the cause and the remedy.",
-            Ok(None) => OLD_RELEASE,
+            Ok(Readiness::SnapshotFailed) => "It cannot take the snapshot that must come first; see its log.",
+            Ok(Readiness::OutOfService) => "It is out of service; its status has the cause and the remedy.",
             Err(_) => SILENT,
         };
         Some(Blocker { server, reason: reason.into() })
@@ -209,7 +205,7 @@ fn publish(core: &Core, mut blockers: Vec<Blocker>) {
 
 struct Answer<T> {
     server: String,
-    answer: Result<Option<T>, Failure>,
+    answer: Result<T, Failure>,
 }
 
 /// The answers of all members, including learners and this server.

@@ -118,10 +118,9 @@ fn is_non_voting(present: &Membership, id: u64, name: &str) -> bool {
     }
 }
 
-/// The kind to record for a member, as far as the cluster version allows.
-pub(super) fn kind_for(core: &Core, voter: bool) -> MemberKind {
-    let recordable = core.applier.progress.borrow().level >= MemberKind::VERSION;
-    if recordable && !voter { MemberKind::Learner } else { MemberKind::Regular }
+/// The kind to record for a member.
+pub(super) fn kind_for(voter: bool) -> MemberKind {
+    if voter { MemberKind::Regular } else { MemberKind::Learner }
 }
 
 pub(super) fn set_kind(id: u64, member: &Member, kind: MemberKind) -> ChangeMembers<u64, Member> {
@@ -165,9 +164,7 @@ pub(super) fn probe_timeout(core: &Core) -> Duration {
 /// Whether `member` was added without a vote by this or a former leader; `added`: it is told that it was.
 pub(super) async fn as_learner(core: &Core, member: &Member, added: bool) -> Result<bool, Failure> {
     let address = core.config.reach(&member.name, &member.address);
-    let answer = core.network.ask_if_supported::<MarkLearner>(Target::at(address), added, probe_timeout(core)).await?;
-    // An older release: it gets a vote for asking.
-    Ok(answer.unwrap_or(false))
+    core.network.ask::<MarkLearner>(Target::at(address), added, probe_timeout(core)).await
 }
 
 /// The raft id of a server that is to be added; an empty one is invited first.
@@ -222,7 +219,7 @@ async fn join_replacing(
     let present = membership(raft);
     // A new leader may not have applied the cluster version yet, but a recorded kind proves it.
     let inherits = !voter && is_non_voting(&present, id, &member.name);
-    let kind = if inherits { MemberKind::Learner } else { kind_for(core, voter) };
+    let kind = if inherits { MemberKind::Learner } else { kind_for(voter) };
     // There are several if a server lost its disk again while it was catching up.
     let namesakes = || present.nodes().filter(|(other, known)| **other != id && known.name == member.name);
     for (former, known) in namesakes() {
@@ -487,7 +484,35 @@ mod tests {
         });
     }
 
-    /// The simulation's seed 33599 found it: the cluster waited for ever for an answer of that member before it raised its level.
+    /// 0.3.0 could leave such a membership behind, which does not record whether the others are meant to be learners.
+    #[test]
+    fn a_cluster_with_one_voter_is_reported_and_the_advice_restores_the_votes() {
+        let root = tempfile::tempdir().unwrap();
+        let (servers, nodes) = start_three(root.path());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        eventually("three voters", || nodes.iter().all(|node| node.report().voters == 3));
+        let mut only = String::new();
+        eventually("the demotion", || {
+            let Some(leader) = nodes.iter().find(|node| node.core().leads()) else { return false };
+            let raft = leader.core().raft().unwrap();
+            only = leader.core().config.name.clone();
+            runtime.block_on(raft.change_membership([*raft.node_id()], true)).is_ok()
+        });
+        let (voter, others): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| node.core().config.name == only);
+        let problem = || voter[0].report().problem;
+        eventually("the advice", || problem().is_some_and(|text| text.contains("move its data directory aside")));
+        let replace = |node: Node| {
+            let name = node.core().config.name.clone();
+            drop(node);
+            std::fs::remove_dir_all(root.path().join(&name)).unwrap();
+            let config = NodeConfig::new(&name, servers.clone().into(), root.path().join(&name));
+            Node::start(config, Arc::new(Silent)).unwrap()
+        };
+        let _replaced: Vec<Node> = others.into_iter().map(replace).collect();
+        eventually("the votes", || voter[0].report().voters == 3 && problem().is_none());
+    }
+
+    /// The simulation's seed 33599 found it: the cluster waited for ever for an answer of that member before it raised its version.
     #[test]
     fn a_former_id_of_a_voter_does_not_stay_a_member() {
         let root = tempfile::tempdir().unwrap();

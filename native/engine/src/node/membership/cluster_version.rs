@@ -1,37 +1,43 @@
 //! The cluster version determines which kinds of commands, log entries and snapshots a cluster may use.
 //!
-//! Each release supports the versions up to its [`CLUSTER_VERSION`], which it sends in every handshake. The active
-//! version (`level` in the status and on disk) is replicated state: it starts at 0 and never decreases. The leader
-//! raises it once all members, including learners, report a higher one. From then on:
+//! Each release supports the versions from [`BASELINE`] up to its `CLUSTER_VERSION`, which it sends in every handshake.
+//! The active version (`level` in the status and on disk) is replicated state, and never decreases.
 //!
-//! - its features may be used: new key-value commands wait for their version ([`Core::version_for`]), and other new
-//!   features call [`Core::require`] first;
-//! - nodes of older releases are refused at the handshake (`transport::handshake`);
+//! A new group, and the data of a release before 0.6.0, begin below the baseline:
+//!
+//! - The handshake refuses peers that lack the baseline (`transport::handshake`), so a leader raises the version to it
+//!   without waiting for anybody. That entry is the whole migration of old data.
+//! - Until it is applied, the submission window, the proposer and the gateway hold everything back, and no periodic
+//!   snapshot is taken. All other code assumes the baseline.
+//!
+//! The leader raises the version further once all members, including learners, report a higher one. From then on:
+//!
+//! - its features may be used: commands wait for their version (`Needs`), and others call [`Core::require`] first;
+//! - nodes of older releases are refused at the handshake;
 //! - older releases refuse the data directory (`datadir`).
 //!
-//! So members can be upgraded one after the other, and downgraded again until the last one has the new release.
-//! Partitions follow the version of the root group.
+//! So members can be upgraded one after the other, and downgraded again until the last one has the new release. No group
+//! goes beyond the version of the root group.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
-use quorate_base::cluster_version::CLUSTER_VERSION;
+use quorate_base::cluster_version::BASELINE;
 use quorate_base::command::Batch;
 use quorate_base::error::{Code, Failure};
 use quorate_base::runtime::aligned;
 use quorate_base::runtime::chance::wall_ms;
 use quorate_base::runtime::durable::blocking;
 use quorate_raft::raft_types::Member;
-use quorate_session::pending::{FLAGS, MACHINE_STARTED, MAPPED};
-use quorate_store::kv::op::{LimitedTick, SplitOp, TwoPhase, Txn, Upkeep};
-use tokio::time::Instant;
+use quorate_session::pending::Needs;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::state::view::Leader;
+use crate::node::monitoring::state::problems::Problem;
 use crate::node::peers::Target;
 use crate::node::peers::calls::Ping;
 
@@ -41,38 +47,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const ANSWER: Duration = Duration::from_millis(500);
 /// How long to wait until the entry that raises the cluster version is applied, before the next attempt.
 const RAISE: Duration = Duration::from_secs(5);
-/// A new cluster or member has a version soon after it has a leader. One that has none after this long may have 0.2.0
-/// members, and so may never get one.
-const FIRST_VERSION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Each member's name and the cluster version of its release; `None` if it does not answer.
+type Answers = Vec<(String, Option<u16>)>;
 
 impl Core {
-    /// The cluster version that the cluster needs for the command `body`; 0 if it has every cluster version that this
-    /// release knows.
-    pub fn version_for(&self, body: &Bytes) -> u16 {
-        if self.reader.is_none() || self.applier.progress.borrow().level >= CLUSTER_VERSION {
-            return 0;
-        }
-        if Upkeep::decode(body).is_some() {
-            return LimitedTick::decode(body).map_or(1, |_| LimitedTick::VERSION);
-        }
-        if TwoPhase::decode(body).is_some() || SplitOp::decode(body).is_some() {
-            return 2;
-        }
-        // What cannot be decoded is refused by every member.
-        Txn::decode(body.clone()).map_or(0, |txn| txn.level())
-    }
-
-    /// Why a command that waited for `version` was not sent; `None` if that is not the reason.
-    pub fn missing(&self, version: u16) -> Option<Failure> {
+    /// Why a command with these `needs` was not sent; `None` if they are not the reason.
+    pub fn missing(&self, needs: Needs) -> Option<Failure> {
         self.leadership.borrow().leader.as_ref()?;
-        if version & MAPPED != 0 && self.applier.placed.borrow().map.is_none() {
+        if let Err(failure) = self.require(needs.cluster_version.max(BASELINE), "This operation") {
+            return Some(failure);
+        }
+        if needs.map && self.applier.placed.borrow().map.is_none() {
             let message = "The partitions have not been bootstrapped yet; the command was not sent.";
             return Some(Failure::new(Code::Unavailable, message));
         }
-        if version & MACHINE_STARTED != 0 {
-            return self.check_machine_started().err();
-        }
-        self.require(version & !FLAGS, "This operation").err()
+        self.check_machine_started().err().filter(|_| needs.machine_started)
     }
 
     /// The names of the members that are not known to support `version`, in order.
@@ -85,62 +75,77 @@ impl Core {
     /// Checks that the cluster uses `version`. Fails with `Unavailable` otherwise, and names the members that
     /// are behind. `what` begins that sentence.
     pub fn require(&self, version: u16, what: &str) -> Result<(), Failure> {
-        let active = self.applier.progress.borrow().level;
+        let active = self.active_version();
         if active >= version {
             return Ok(());
         }
-        let behind = self.behind(version).join(", ");
-        if behind.is_empty() && self.catching_up().is_some() {
-            let message = format!(
-                "{what} needs cluster version {version}, but this server is still catching up and has only seen \
-                 version {active} so far. Retry later, or use another server."
-            );
-            return Err(Failure::new(Code::Unavailable, message));
+        if let Some(problem) = self.problems.of(Problem::Baseline) {
+            return Err(problem);
         }
-        let who = if behind.is_empty() { "the leader has yet to check".into() } else { format!("not yet {behind}") };
-        let message = format!(
-            "{what} needs cluster version {version}, but the cluster stays at version {active} until every member \
-             is upgraded ({who})."
-        );
-        Err(Failure::new(Code::Unavailable, message))
+        let behind = self.behind(version).join(", ");
+        let cause = if behind.is_empty() || active < BASELINE {
+            format!("this server has only applied version {active} so far. Retry later, or use another server.")
+        } else {
+            format!("the cluster stays at version {active} until every member is upgraded (not yet {behind}).")
+        };
+        Err(Failure::new(Code::Unavailable, format!("{what} needs cluster version {version}, but {cause}")))
+    }
+
+    fn active_version(&self) -> u16 {
+        self.applier.progress.borrow().level
+    }
+
+    /// The highest version that this group may use at present.
+    fn version_ceiling(&self) -> u16 {
+        // Asking its members is not enough: it may move to any server, and until all are upgraded, any of them may be
+        // rolled back.
+        let root = self.parent.upgrade().map_or(u16::MAX, |server| server.active_version());
+        root.min(self.config.level).max(BASELINE)
     }
 }
 
-/// Raises the cluster version while this node leads, and keeps its directory and `Diagnostics::versions` in step.
-/// Runs until dropped.
+/// Raises the cluster version while this node leads, and keeps `Diagnostics::versions` in step. Runs until dropped.
 pub async fn run(core: &Arc<Core>, raft: RaftNode) {
-    let mut noted = 0;
-    let mut complained = false;
     let mut leadership = core.leadership.subscribe();
-    let mut first_leader = None;
+    let mut following_since = None;
     loop {
-        let active = core.applier.progress.borrow().level;
-        first_leader = first_leader.or_else(|| core.leadership.borrow().leader.as_ref().map(|_| Instant::now()));
-        let overdue = first_leader.is_some_and(|since| since.elapsed() >= FIRST_VERSION_TIMEOUT);
-        core.pending.expect_version(active == 0 && !overdue);
-        if noted < active {
-            let owner = core.clone();
-            match blocking(move || owner.data.lock().raise(active)).await {
-                Ok(()) => noted = active,
-                Err(failure) if !std::mem::replace(&mut complained, true) => {
-                    tracing::warn!("Cannot save the cluster version in the data directory yet: {failure}");
-                }
-                Err(_) => {}
-            }
-        }
-        if active < core.config.level {
+        let active = core.active_version();
+        if active < BASELINE && core.leads() {
+            reach_baseline(core, &raft).await;
+        } else if active < core.version_ceiling() {
             poll(core, &raft, active).await;
         } else {
             core.diagnostics.versions.lock().clear();
         }
-        // A new leader checks immediately, so that a new cluster starts with the right version.
-        drop(tokio::time::timeout_at(aligned::next(POLL_INTERVAL), leadership.changed()).await);
+        report_missing_baseline(core, &mut following_since);
+        // A new leader checks immediately, since nothing is served before the baseline.
+        drop(timeout_at(aligned::next(POLL_INTERVAL), leadership.changed()).await);
     }
 }
 
-/// Raises the cluster version when all members know a higher one.
+async fn reach_baseline(core: &Core, raft: &RaftNode) {
+    // The log may have the raising entry already, or commands that show that the cluster is not new.
+    let last = raft.data_metrics().borrow_watched().last_log.map_or(0, |id| id.index);
+    let mut progress = core.applier.progress.subscribe();
+    let replayed = progress.wait_for(|progress| progress.next_log_index > last || progress.has_baseline());
+    let Ok(Ok(now)) = timeout(RAISE, replayed).await.map(|now| now.map(|now| *now)) else { return };
+    if now.has_baseline() {
+        return;
+    }
+    let is_new = now.level == 0 && now.is_empty();
+    let ceiling = if is_new { core.version_ceiling() } else { BASELINE };
+    let founders = if ceiling > BASELINE { member_versions(core, raft).await } else { Answers::new() };
+    raise(core, raft, first_version(ceiling, &founders)).await;
+}
+
+/// A founder that does not answer holds nothing back; otherwise a late server would cost a new cluster its features.
+fn first_version(ceiling: u16, founders: &Answers) -> u16 {
+    founders.iter().filter_map(|(_, version)| *version).fold(ceiling, u16::min).max(BASELINE)
+}
+
+/// Raises the cluster version when all members support a higher one.
 async fn poll(core: &Arc<Core>, raft: &RaftNode, active: u16) {
-    if common(core, raft).await <= active || core.leadership.borrow().leader != Some(Leader::Me) {
+    if common(core, raft).await <= active || !core.leads() {
         return;
     }
     // No node can join between the second check and the entry. A partition need not wait for a move: its servers have
@@ -158,9 +163,7 @@ async fn poll(core: &Arc<Core>, raft: &RaftNode, active: u16) {
 /// The highest cluster version that this node and all members support. Updates `Diagnostics::versions`.
 async fn common(core: &Core, raft: &RaftNode) -> u16 {
     if core.config.is_partition() {
-        // Asking the replicas is not enough: the partition may move to any server, and until all are upgraded, any
-        // of them may be rolled back.
-        return core.parent.upgrade().map_or(0, |server| server.applier.progress.borrow().level);
+        return core.version_ceiling();
     }
     // A member that does not answer may support none.
     let answers = member_versions(core, raft).await.into_iter();
@@ -168,11 +171,10 @@ async fn common(core: &Core, raft: &RaftNode) -> u16 {
     versions.sort();
     let lowest = versions.iter().map(|(_, version)| *version).min().unwrap_or(0);
     *core.diagnostics.versions.lock() = versions;
-    lowest.min(core.config.level)
+    lowest.min(core.version_ceiling())
 }
 
-/// Each member's name and the cluster version of its release; `None` if it does not answer.
-async fn member_versions(core: &Core, raft: &RaftNode) -> Vec<(String, Option<u16>)> {
+async fn member_versions(core: &Core, raft: &RaftNode) -> Answers {
     let membership = raft.server_metrics().borrow_watched().membership_config.membership().clone();
     join_all(membership.nodes().map(|(id, member)| version_of(core, *id, member))).await
 }
@@ -193,13 +195,10 @@ async fn raise(core: &Core, raft: &RaftNode, version: u16) {
         // After a failure, the next check tries again.
         if raft.client_write(Batch::raise(wall_ms(), version)).await.is_ok() {
             drop(progress.wait_for(|progress| progress.level >= version).await);
-            tracing::info!(
-                "{}All members support cluster version {version}; it is now active.",
-                core.config.of_group()
-            );
+            tracing::info!("{}Cluster version {version} is now active.", core.config.of_group());
         }
     };
-    if tokio::time::timeout(RAISE, raised).await.is_err() {
+    if timeout(RAISE, raised).await.is_err() {
         let line = format!("Cluster version {version} was proposed, but is not applied after {} s.", RAISE.as_secs());
         if let Some(line) = core.problems.said.line("version", line) {
             tracing::info!("{}{line}", core.config.of_group());
@@ -207,6 +206,47 @@ async fn raise(core: &Core, raft: &RaftNode, version: u16) {
     }
 }
 
+/// A leader on 0.6.0 stays below the baseline for as long as a member does not answer.
+fn report_missing_baseline(core: &Core, following_since: &mut Option<Instant>) {
+    let follows = matches!(core.leadership.borrow().leader, Some(Leader::Other { .. }));
+    if !follows || core.has_baseline() || core.catching_up().is_some() {
+        *following_since = None;
+        return core.problems.clear(Problem::Baseline);
+    }
+    if following_since.get_or_insert_with(Instant::now).elapsed() < RAISE {
+        return;
+    }
+    let behind = core.behind(BASELINE).join(", ");
+    let message = format!(
+        "This server accepts no writes or clients, because its leader keeps the cluster at version {}, below \
+         {BASELINE}. Start or remove the members that do not answer{}, or upgrade the leader.",
+        core.active_version(),
+        if behind.is_empty() { behind } else { format!(" ({behind})") }
+    );
+    if let Some(line) = core.problems.said.line("baseline", message.clone()) {
+        tracing::warn!("{}{line}", core.config.of_group());
+    }
+    core.problems.set(Problem::Baseline, Failure::new(Code::Unavailable, message));
+}
+
+/// Records each version in the data directory as soon as it is applied. Runs until dropped.
+pub async fn keep_saving(core: &Arc<Core>) {
+    let mut progress = core.applier.progress.subscribe();
+    for version in BASELINE..=core.config.level {
+        // `core` keeps this channel open.
+        drop(progress.wait_for(|progress| progress.level >= version).await);
+        loop {
+            let owner = core.clone();
+            let Err(failure) = blocking(move || owner.data.lock().raise(version)).await else { break };
+            let line = format!("Cannot save the cluster version in the data directory yet: {failure}");
+            if let Some(line) = core.problems.said.line("saving the version", line) {
+                tracing::warn!("{}{line}", core.config.of_group());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+    std::future::pending().await
+}
+
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod tests;

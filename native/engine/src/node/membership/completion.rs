@@ -87,16 +87,15 @@ fn namesakes(present: &Membership) -> Option<(u64, u64, Member)> {
     })
 }
 
-/// Records the kind of learners that were added before the cluster version allowed it.
+/// Records the kind of learners that a membership from before 0.4.0 does not mark as such.
 async fn record_learners(core: &Core, raft: &RaftNode) {
     let present = membership(raft);
-    let kind = kind_for(core, false);
-    for id in present.non_write_voter_ids().filter(|_| kind == MemberKind::Learner) {
+    for id in present.non_write_voter_ids() {
         let Some(member) = present.get_node(&id).filter(|member| member.kind == MemberKind::Regular) else { continue };
         if as_learner(core, member, false).await == Ok(true)
             && let Ok(_one_at_a_time) = core.changing.try_lock()
             && membership(raft) == present
-            && let Err(failure) = continue_change(raft, set_kind(id, member, kind), false).await
+            && let Err(failure) = continue_change(raft, set_kind(id, member, MemberKind::Learner), false).await
         {
             tracing::debug!("Cannot record {} as a learner yet: {failure}", member.name);
         }

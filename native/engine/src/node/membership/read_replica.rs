@@ -68,9 +68,6 @@ async fn join(core: &Core, server: &str, id: u64, me: &Member) -> Result<(), Fai
             abandon_sent(core);
             ask(false).await
         }
-        Err(failure) if failure.code == Code::Corrupt => {
-            Err(Failure::new(Code::Refused, format!("Upgrade all members to release 0.4.0 or later. {failure}")))
-        }
         outcome => outcome,
     }
 }

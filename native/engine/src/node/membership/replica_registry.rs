@@ -30,8 +30,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The Raft id of the server at the address of `member`, if it runs as a read replica. Fails with `Unavailable`.
 pub async fn probe(core: &Core, member: &Member) -> Result<Option<u64>, Failure> {
     let address = core.config.reach(&member.name, &member.address);
-    match core.network.ask_if_supported::<ProbeReadReplica>(Target::at(address), (), probe_timeout(core)).await {
-        Ok(id) => Ok(id.flatten()),
+    match core.network.ask::<ProbeReadReplica>(Target::at(address), (), probe_timeout(core)).await {
+        Ok(id) => Ok(id),
         Err(failure) => {
             let message = format!("{} cannot reach {:?} at {address}: {failure}", core.config.name, member.name);
             Err(Failure::new(Code::Unavailable, message))
@@ -49,7 +49,6 @@ pub(super) async fn check(core: &Core, change: &Change) -> Result<(), Failure> {
     let not_yet = |failure: Failure| Failure::new(Code::Refused, failure.message);
     match change {
         Change::JoinReplica { id, member, applied, .. } => {
-            core.require(MemberKind::VERSION, "A read replica").map_err(not_yet)?;
             if probe(core, member).await.map_err(not_yet)? != Some(*id) || !member.is_read_replica() {
                 return Err(refusal(format!("Another server answers at {}; use a unique address.", member.address)));
             }

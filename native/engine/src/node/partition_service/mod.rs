@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use quorate_base::cluster_id::ClusterId;
+use quorate_base::cluster_version::BASELINE;
 use quorate_base::command::{Batch, Command, CommandId};
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::BATCH_COMMANDS_MAX;
@@ -54,32 +55,28 @@ impl Call for AskPartitions {
     type Response = Raw;
 }
 
-/// The request of [`AskPartitions`]. Numbers are those of partitions.
+/// The request of [`AskPartitions`]. Numbers are those of partitions. The `Unused` variants only keep the positions of
+/// the others.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// → a [`Report`] of each replica, by number.
-    Reports,
+    UnusedReports,
     /// → the layout that the server is configured with, if any.
     Layout,
     /// To the cluster's leader → nothing, once it is committed.
     Control(Control),
     /// To the partition's leader, as all below → its revision.
     Leads(u16),
-    /// → an [`Executed`] for each command, once they are applied.
-    Execute(u16, Batch),
+    UnusedExecute,
     /// → [`Changes`](quorate_store::kv::remote_watch::Changes) and seals, as soon as there are changes, or after a
     /// heartbeat.
     Changes(u16, Wanted),
-    /// → the replica's run and the answer. A local read may go to any replica.
-    Read(u16, Reading),
-    /// → see [`snapshot_export::begin`]. Any server can export the root group.
-    Export(u16),
+    UnusedRead,
+    UnusedExport,
     /// To the exporting server → see [`snapshot_export::piece`].
     Piece { id: u64, offset: u64 },
-    /// Replaces `Execute` from cluster version 2 on. A leader that was rolled back to 0.3.0 just as the version rose
-    /// cannot decode this request, and so cannot commit commands that it does not understand.
-    /// Only the named group executes it: after a recovery, the partition no longer recognises all duplicates.
-    ExecuteV2(u16, Option<ClusterId>, Batch),
+    /// → an [`Executed`] for each command, once they are applied. Only the named group executes them: after a recovery,
+    /// the partition no longer recognises all duplicates.
+    Execute(u16, Option<ClusterId>, Batch),
     /// The write of the client with this id, checked by its gateway → [`Written`](quorate_session::protocol::Written).
     Client(u16, u64, Write),
     /// A step for the export with this id → see [`snapshot_export::step`].
@@ -92,11 +89,11 @@ pub enum Request {
     SplitQuery(u16, Bytes),
     /// To any member → see [`splits::open_around`].
     OpenAround(Vec<u8>),
-    /// Replaces `Reports` from cluster version 2 on → its answer, and [`splits::report`].
-    ReportsV2,
-    /// Replaces `Read` from cluster version 3 on. It names the user, because users take turns.
-    ReadV3(u16, u64, Reading),
-    /// To any replica of the named group, from cluster version 3 on → as `Changes`, at once.
+    /// To any server → a [`Report`] of each replica by number, and [`splits::report`].
+    Reports,
+    /// → the replica's run and the answer. A local read may go to any replica. It names the user, since users take turns.
+    Read(u16, u64, Reading),
+    /// To any replica of the named group → as `Changes`, at once.
     PastChanges(u16, Option<ClusterId>, Wanted),
 }
 
@@ -119,8 +116,11 @@ pub struct Reading {
 pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
     match request {
         Request::Layout => encode(&core.config.partitions),
-        Request::Reports => encode(&reports(core)?),
-        Request::ReportsV2 => encode(&(reports(core)?, splits::report(core))),
+        // 0.6.0 sends these while it replays a log from below the baseline, and asks again after this failure.
+        Request::UnusedReports | Request::UnusedExecute | Request::UnusedRead | Request::UnusedExport => {
+            Err(Failure::new(Code::Unavailable, "The asking server is still replaying its log."))
+        }
+        Request::Reports => encode(&(reports(core)?, splits::report(core))),
         Request::SplitQuery(number, query) => splits::query(&leading(core, number)?, query).await,
         Request::OpenAround(key) => encode(&splits::open_around(core, &key)?),
         Request::Control(control) => {
@@ -128,8 +128,8 @@ pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
             written.map_err(|_| Failure::not_leader())?.map(|()| Bytes::new())
         }
         Request::Leads(number) => encode(&leading(core, number)?.applier.progress.borrow().index),
-        Request::ExecuteV2(number, group, _) if leading(core, number)?.cluster() != group => Err(Failure::not_leader()),
-        Request::Execute(number, batch) | Request::ExecuteV2(number, _, batch) => {
+        Request::Execute(number, group, _) if leading(core, number)?.cluster() != group => Err(Failure::not_leader()),
+        Request::Execute(number, _, batch) => {
             let replica = leading(core, number)?;
             encode(&while_leading(&replica, execute(&replica, batch)).await?)
         }
@@ -142,10 +142,7 @@ pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
             Err(Failure::not_leader())
         }
         Request::PastChanges(number, _, wanted) => known_changes(&*replica(core, number)?, &wanted),
-        Request::Read(number, reading) => read_partition(core, number, APPLICATION, reading).await,
-        Request::ReadV3(number, user, reading) => read_partition(core, number, user, reading).await,
-        Request::Export(ROOT_GROUP) => snapshot_export::begin(&links(core)?.exports, core.clone()).await,
-        Request::Export(number) => snapshot_export::begin(&links(core)?.exports, leading(core, number)?).await,
+        Request::Read(number, user, reading) => read_partition(core, number, user, reading).await,
         Request::Backup(number, id, step) => {
             let group = if number == ROOT_GROUP { Ok(core.clone()) } else { replica(core, number) };
             snapshot_export::step(&core.applier.links.exports, group, id, step).await
@@ -190,7 +187,7 @@ async fn while_leading<T>(replica: &Core, work: impl Future<Output = Result<T, F
 
 /// Commits `control` in the group that `core` leads. Fails with `NotLeader`, `Unavailable`.
 pub async fn write(core: &Core, control: &Control) -> Result<(), Failure> {
-    core.require(1, "A store with partitions")?;
+    core.require(BASELINE, "A store with partitions")?;
     core.gate.opened().await;
     let id = CommandId { node: CONTROL_NODE, incarnation: 0, sequence: 0 };
     let batch = Batch::encode(wall_ms(), 0, &[Command { id, low_water: 0, body: encode(control)? }]);
@@ -204,9 +201,6 @@ async fn execute(replica: &Core, batch: Batch) -> Result<Vec<Executed>, Failure>
     if ids.len() > BATCH_COMMANDS_MAX || !ids.iter().all(|id| users.ids.contains(&id.node)) {
         return Err(Failure::new(Code::Unavailable, "The partition does not know this server as a member yet."));
     }
-    // The entry that raises the version must come first in this log: an older replica stops there instead of diverging.
-    let version = commands.iter().map(|command| replica.version_for(&command.body)).max().unwrap_or(0);
-    replica.require(version, "This operation")?;
     let mut decided = replica.applier.kept.answers(&ids);
     if planted::is(Defect::OutcomesNotKept) {
         decided.iter_mut().for_each(|all| all.fill(result_cache::unknown()));
@@ -238,7 +232,7 @@ async fn changes(replica: Arc<Core>, wanted: Wanted) -> Outcome {
 
 fn known_changes(replica: &Core, wanted: &Wanted) -> Outcome {
     let reader = replica.reader.as_ref().ok_or_else(Failure::not_leader)?;
-    // The seals come second, so that they cover the changes. 0.3.0 ignores them.
+    // The seals come second, so that they cover the changes.
     encode(&(reader.changes(wanted), reader.sealed_ranges()))
 }
 

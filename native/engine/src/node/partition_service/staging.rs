@@ -4,6 +4,7 @@
 use std::io::Read;
 use std::path::Path;
 
+use quorate_base::cluster_version::BASELINE;
 use quorate_base::cluster_id::ClusterId;
 use quorate_base::datadir::ReplicaDirs;
 use quorate_base::error::{Code, Failure};
@@ -162,7 +163,7 @@ fn write(directories: &ReplicaDirs, group: NewGroup, index: u64, state: &mut dyn
     let last_log_id = Some(LogId { leader_id: LeaderId { term: 1, node_id: 0 }, index: 1 });
     let mut books = Books::default();
     (books.applied.log_id, books.applied.index) = (last_log_id, index);
-    books.raise(2)?;
+    books.raise(BASELINE)?;
     let path = directories.staged(group.cluster).join("group-0/snapshots");
     let meta = SnapshotMeta { last_log_id, ..SnapshotMeta::default() };
     let mut writer = SnapshotDir::open_on(directories.disk.clone(), &path)?.create(&meta, index, &books.to_notes()?)?;

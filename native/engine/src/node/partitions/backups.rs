@@ -127,8 +127,8 @@ async fn save(core: &Arc<Core>, deadline: Instant, stream: Option<&Stream>) -> O
     let busy = |_| Failure::new(Code::Overloaded, "This server is taking a backup already; wait until it is done.");
     let _one_at_a_time = links.saving.try_lock().map_err(busy)?;
     let mut job = Job { core, deadline, counter: core.snapshots.backup.begin("backup", 0), stream: None };
-    let mut saved = job.one_by_one().await?;
-    if saved.is_none() && (stream.is_none() || !snapshot_export::lacks_space(core).await?) {
+    let mut saved = None;
+    if stream.is_none() || !snapshot_export::lacks_space(core).await? {
         saved = match job.at_one_moment().await {
             // The other servers may have far more data than this one.
             Err(failure) if failure.code == Code::Io && stream.is_some() => None,
@@ -162,29 +162,6 @@ struct Job<'a> {
 }
 
 impl Job<'_> {
-    /// Servers of 0.3.0 cannot pause, but have neither splits nor transactions across partitions. `None` if the cluster
-    /// has been upgraded.
-    async fn one_by_one(&self) -> Result<Option<Saved>, Failure> {
-        let upgraded = || self.core.applier.progress.borrow().level >= 2 && !planted::is(Defect::BackupUnconfirmed);
-        let map = self.map().await?;
-        if upgraded() {
-            return Ok(None);
-        }
-        let mut writer = self.begin(&map).await?;
-        let mut index = 0;
-        for number in groups(&map) {
-            let (server, exported) = self.ask_leader(number, || Request::Export(number), self.left()).await?;
-            let (id, head): (u64, Head) = decode(&exported)?;
-            index = backup::add_index(index, head.index);
-            writer = self.copy(&Export { number, server, id }, head, writer).await?;
-        }
-        self.map().await?;
-        if upgraded() {
-            return Ok(None);
-        }
-        Ok(Some((index, blocking(move || writer.finish()).await?)))
-    }
-
     async fn at_one_moment(&self) -> Result<Saved, Failure> {
         let mut last = Failure::not_leader();
         for pause_ms in PAUSES_MS {
@@ -215,8 +192,16 @@ impl Job<'_> {
     }
 
     async fn attempt(&self, map: &Arc<Map>, exports: &[Export], pause_ms: u16) -> Result<Saved, Failure> {
-        self.round(exports, Step::Freeze { pause_ms }, CALL_TIMEOUT).await?;
-        self.round(exports, Step::Confirm, CALL_TIMEOUT).await?;
+        if planted::is(Defect::BackupUnconfirmed) {
+            for export in exports.chunks(1) {
+                self.round(export, Step::Freeze { pause_ms }, CALL_TIMEOUT).await?;
+                self.round(export, Step::Confirm, CALL_TIMEOUT).await?;
+                sleep(calls::RETRY).await;
+            }
+        } else {
+            self.round(exports, Step::Freeze { pause_ms }, CALL_TIMEOUT).await?;
+            self.round(exports, Step::Confirm, CALL_TIMEOUT).await?;
+        }
         let written = self.round(exports, Step::Write, self.left()).await?;
         let heads = written.iter().map(|head| decode(head)).collect::<Result<Vec<Head>, _>>()?;
         let frozen = heads.last().map(|root| Books::from_notes(&root.notes)).transpose()?;

@@ -31,6 +31,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_base::error::Failure;
+use quorate_session::pending::Needs;
 use tokio::runtime::Handle;
 
 use crate::node::core::Core;
@@ -89,7 +90,7 @@ async fn created(core: &Core, number: u16) -> &Link {
 /// The tasks for one partition.
 fn serve<'a>(core: &'a Arc<Core>, links: &'a Links, link: &'a Link) -> Vec<BoxFuture<'a, ()>> {
     let version = core.applier.progress.borrow().level;
-    link.pending.reach(version);
+    link.pending.reach(Needs::version(version));
     vec![
         calls::find_leader(core, link).boxed(),
         writing::run(core, link).boxed(),

@@ -193,7 +193,7 @@ impl ReadContext<'_> {
 
     async fn read(&self, read: Read) -> Outcome {
         match &read {
-            Read::Get { key } => Ok(self.ask(self.routes.owner(key), &read).await?.body),
+            Read::Get { key } | Read::Expiry { key } => Ok(self.ask(self.routes.owner(key), &read).await?.body),
             Read::Total { prefix } => Ok(self.ask(self.routes.of_prefix(prefix)?, &read).await?.body),
             Read::Count { prefix } => self.count(prefix, &read).await,
             Read::Scan { prefix, after, limit, keys_only } => {
@@ -202,28 +202,18 @@ impl ReadContext<'_> {
             }
             Read::Declared { prefix, after, limit } => {
                 let page = |after| Read::Declared { prefix: prefix.clone(), after, limit: *limit };
-                self.scan(prefix, after, page).await.map_err(|failure| self.unsupported(failure))
-            }
-            Read::Expiry { key } => {
-                let answer = self.ask(self.routes.owner(key), &read).await;
-                Ok(answer.map_err(|failure| self.unsupported(failure))?.body)
+                self.scan(prefix, after, page).await
             }
             Read::Session { key, node, incarnation } => {
                 let owner = self.routes.owner(key);
                 let node = if owner == ROOT_GROUP || *incarnation >= CLIENT_INCARNATIONS { *node } else { user(*node) };
                 let read = Read::Session { key: key.clone(), node, incarnation: *incarnation };
-                Ok(self.ask(owner, &read).await.map_err(|failure| self.unsupported(failure))?.body)
+                Ok(self.ask(owner, &read).await?.body)
             }
             Read::Walk { from, to, descending } => scan::begin(self, from, to, *descending).await,
             Read::Next { walk } => scan::next(self, *walk).await,
             Read::End { walk } => scan::end(self, *walk).await,
         }
-    }
-
-    /// Explains the `failure` of a read that a partition's leader on 0.3.0 rejects as malformed.
-    fn unsupported(&self, failure: Failure) -> Failure {
-        let missing = self.core.require(2, "This read of a partition").err();
-        missing.filter(|_| failure.code == Code::Invalid).unwrap_or(failure)
     }
 
     async fn revision(&self, barrier: &Barrier) -> Outcome {
@@ -241,25 +231,14 @@ impl ReadContext<'_> {
             if !barrier.scope.as_ref().is_some_and(Vec::is_empty) {
                 watching::in_step(self.core, link).await;
             }
-            return self.ask_encoded(owner, &self.barrier_read(barrier)).await?.revision();
+            let read = if barrier.scope.is_some() { scoped_revision_read(barrier) } else { revision_read(false, &[]) };
+            return self.ask_encoded(owner, &read).await?.revision();
         }
         // The root group has no intents, and the keys that stay there need not wait for its split.
         let revision = self.ask_encoded(owner, &revision_read(!key.is_empty(), key)).await?.revision()?;
         // A revision is readable shortly before its events are delivered.
         drop(self.core.applier.progress.subscribe().wait_for(|progress| progress.index >= revision).await);
         Ok(revision)
-    }
-
-    /// A read that overlaps the scope of `barrier` without touching a key. Older releases make it wider.
-    fn barrier_read(&self, barrier: &Barrier) -> Vec<u8> {
-        let version = self.core.applier.progress.borrow().level;
-        match barrier.scope.as_deref() {
-            _ if version < 2 => Read::Count { prefix: Bytes::new() }.encode(),
-            Some(_) if version >= Barrier::SCOPE_VERSION => scoped_revision_read(barrier),
-            // No transaction writes the empty key.
-            Some([]) => Read::Session { key: Bytes::new(), node: 0, incarnation: 0 }.encode(),
-            _ => revision_read(false, &[]),
-        }
     }
 
     async fn count(&self, prefix: &[u8], read: &Read) -> Outcome {
@@ -299,14 +278,6 @@ impl ReadContext<'_> {
         Reading { consistency: self.consistency as u8, operation, least, run, within_ms }
     }
 
-    fn request(&self, owner: u16, reading: Reading) -> Request {
-        let level = self.core.applier.progress.borrow().level;
-        match level {
-            ..3 => Request::Read(owner, reading),
-            _ => Request::ReadV3(owner, self.user(), reading),
-        }
-    }
-
     fn user(&self) -> u64 {
         user_of(self.core, self.ticket)
     }
@@ -319,7 +290,7 @@ impl ReadContext<'_> {
     pub async fn ask_at(&self, server: &str, owner: u16, reading: Reading) -> Result<Answer, Failure> {
         let answer = match owner {
             ROOT_GROUP => partition_service::read(self.core, self.user(), reading).await,
-            _ => calls::call(self.core, server, self.request(owner, reading), self.left()).await,
+            _ => calls::call(self.core, server, Request::Read(owner, self.user(), reading), self.left()).await,
         };
         Answer::of(server, &answer?)
     }

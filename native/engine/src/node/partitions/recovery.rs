@@ -150,7 +150,6 @@ async fn lookup(core: &Arc<Core>, number: u16, deadline: Instant) -> Result<Part
     core.check_layout()?;
     let none = || Failure::invalid("This store has no partitions. Stop a survivor and recover its data directory.");
     let map = core.map().ok_or_else(none)?;
-    core.require(2, "Recovering a partition")?;
     let unknown = || Failure::invalid(format!("There is no partition {number}, only 1 to {}.", map.partitions.len()));
     map.partition(number).cloned().ok_or_else(unknown)
 }

@@ -25,9 +25,6 @@ use crate::node::partitions::state::links::{Link, Links, ReplicaFailure};
 use crate::node::reads;
 use crate::node::reads::state::read_queue::Then;
 
-/// Before this cluster version, a leader may hold back the commit index that a follower's read is waiting for.
-const REQUIRED_VERSION: u16 = 4;
-
 /// A get that this server's replica is likely to answer quickly.
 pub struct ReplicaGet {
     core: Arc<Core>,
@@ -109,9 +106,7 @@ fn is_usable(core: &Core, links: &Links, link: &Link) -> bool {
         let report = heard.get(&core.config.name).and_then(|own| own.replicas.as_ref()?.get(&link.number));
         report.is_some_and(|report| report.ready)
     };
-    let version = core.applier.progress.borrow().level;
-    version >= REQUIRED_VERSION
-        && !core.problems.has(Problem::TakenOut)
+    !core.problems.has(Problem::TakenOut)
         && is_here(core, link.number)
         && has_caught_up()
 }

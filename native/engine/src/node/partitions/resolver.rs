@@ -17,7 +17,7 @@ use quorate_base::runtime::aligned;
 use quorate_base::runtime::chance::random_u64;
 use quorate_session::partitions::ROOT_GROUP;
 use quorate_session::protocol::{Commands, Write, Written};
-use quorate_session::router::REQUIRED_VERSION;
+use quorate_session::pending::Needs;
 use quorate_store::kv::op::{TwoPhase, TxnId, Verdict, unpack};
 use quorate_store::kv::{CommittedTxn, PreparedTxn};
 use tokio::time::{Instant, sleep_until};
@@ -124,7 +124,7 @@ async fn call(core: &Arc<Core>, partition: u16, command: TwoPhase) -> Outcome {
         None if !core.config.forward && !core.leads() => return call_as_client(core, command.encode()?).await,
         None => &*core.pending,
     };
-    window.call(command.encode()?, REQUIRED_VERSION, grace(core) * 2).await
+    window.call(command.encode()?, Needs::NOTHING, grace(core) * 2).await
 }
 
 /// A server that does not forward its own commands to the root group's leader still relays those of clients.

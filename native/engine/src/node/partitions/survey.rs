@@ -57,10 +57,7 @@ fn members(core: &Core, links: &Links) -> BTreeSet<String> {
 }
 
 async fn fetch(core: &Arc<Core>, server: &str) -> Result<(BTreeMap<u16, Report>, SplitReport), Failure> {
-    if core.applier.progress.borrow().level >= splits::REQUIRED_VERSION {
-        return decode(&calls::call(core, server, Request::ReportsV2, core.call_timeout()).await?);
-    }
-    Ok((decode(&calls::call(core, server, Request::Reports, core.call_timeout()).await?)?, SplitReport::default()))
+    decode(&calls::call(core, server, Request::Reports, core.call_timeout()).await?)
 }
 
 async fn ask(core: &Arc<Core>, links: &Links, server: String) -> String {

@@ -187,8 +187,8 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
 
 async fn fetch(core: &Arc<Core>, link: &Link, leader: &str, wanted: Wanted, covered: u64) -> Result<(), Failure> {
     let request = Request::Changes(link.number, wanted.clone());
-    let (mut changes, mut seals) =
-        decode_changes(&calls::call_leader(core, link, leader, request, core.call_timeout()).await?)?;
+    let (mut changes, mut seals): (Changes, Vec<SealedRange>) =
+        decode(&calls::call_leader(core, link, leader, request, core.call_timeout()).await?)?;
     if changes.from > wanted.from
         && let Some((older, known)) = ask_followers(core, link, leader, &wanted, changes.from).await
     {
@@ -203,13 +203,6 @@ async fn fetch(core: &Arc<Core>, link: &Link, leader: &str, wanted: Wanted, cove
     delivered
 }
 
-fn decode_changes(answer: &[u8]) -> Result<(Changes, Vec<SealedRange>), Failure> {
-    let (changes, rest) = postcard::take_from_bytes::<Changes>(answer)
-        .map_err(|error| Failure::new(Code::Corrupt, format!("A partition's changes cannot be read: {error}")))?;
-    // A leader on 0.3.0 appends no seals.
-    Ok((changes, if rest.is_empty() { Vec::new() } else { decode(rest)? }))
-}
-
 /// The earliest `wanted` changes that a follower has, if they begin `before` the leader's. The history is in memory, so
 /// a leader that has restarted has less of it. All watches of the partition wait for this, so it gives up soon.
 async fn ask_followers(
@@ -219,7 +212,7 @@ async fn ask_followers(
     wanted: &Wanted,
     before: u64,
 ) -> Option<(Changes, Vec<SealedRange>)> {
-    let map = core.map().filter(|_| core.applier.progress.borrow().level >= 3)?;
+    let map = core.map()?;
     let partition = map.partition(link.number)?;
     let within = Duration::from_millis(core.config.election_timeout_ms / 2);
     let mut answers = FuturesUnordered::new();
@@ -235,7 +228,7 @@ async fn ask_followers(
         && let Some(answer) = answers.next().await
     {
         if let Ok(Ok(answer)) = answer
-            && let Ok((changes, seals)) = decode_changes(&answer)
+            && let Ok((changes, seals)) = decode::<(Changes, Vec<SealedRange>)>(&answer)
             && changes.from < from
             && changes.from.max(opened) <= changes.upto
         {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use quorate_base::cluster_version::BASELINE;
 use quorate_base::command::{Batch, BatchBuilder};
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
@@ -15,8 +16,8 @@ use quorate_session::coordination::keepalive::{Keepalive, more_than};
 use quorate_session::delivery;
 use quorate_session::partitions::map::user;
 use quorate_session::partitions::{ROOT_GROUP, Routes};
-use quorate_session::pending::{MAPPED, Pending, Reply};
-use quorate_session::router::{REQUIRED_VERSION, Sender};
+use quorate_session::pending::{Needs, Pending, Reply};
+use quorate_session::router::Sender;
 use quorate_store::kv::op::Txn;
 use tokio::time::{Instant, sleep};
 
@@ -55,20 +56,12 @@ impl Sender for Core {
         self.link(partition).map_or(&self.pending, |link| &link.pending)
     }
 
-    fn admit(&self, partition: u16, body: &Bytes) -> Result<u16, Failure> {
-        let version = self.version_for(body);
+    fn admit(&self, partition: u16, _body: &Bytes) -> Result<Needs, Failure> {
         if partition != ROOT_GROUP {
-            // Partitions imply version 1. A command that waited for this node to learn that could be overtaken.
-            let version = if version > 1 { version } else { 0 };
-            return self.problems.of(Problem::TakenOut).map_or(Ok(version), Err);
+            return self.problems.of(Problem::TakenOut).map_or(Ok(Needs::NOTHING), Err);
         }
         // A command before the map would make this a store without partitions.
-        Ok(if self.config.partitions.is_some() { MAPPED | version } else { version })
-    }
-
-    fn is_outdated(&self) -> bool {
-        // A node that has just started does not know the version yet.
-        (1..REQUIRED_VERSION).contains(&self.applier.progress.borrow().level)
+        Ok(Needs { map: self.config.partitions.is_some(), ..Needs::NOTHING })
     }
 
     fn can_reach(&self, partition: u16) -> bool {
@@ -95,9 +88,9 @@ impl Sender for Core {
 /// Releases the commands that wait for a cluster version when the root group reaches it. Runs until dropped.
 pub async fn follow_cluster_version(core: &Core, links: &Links) {
     let mut progress = core.applier.progress.subscribe();
-    for version in 1..=core.config.level {
+    for version in BASELINE..=core.config.level {
         if progress.wait_for(|progress| progress.level >= version).await.is_ok() {
-            links.created().iter().for_each(|link| link.pending.reach(version));
+            links.created().iter().for_each(|link| link.pending.reach(Needs::version(version)));
         }
     }
     std::future::pending().await
@@ -154,11 +147,7 @@ async fn send(
     group: Option<[u8; 16]>,
     batch: Batch,
 ) -> Result<(), Failure> {
-    let request = if core.applier.progress.borrow().level < 2 {
-        Request::Execute(link.number, batch)
-    } else {
-        Request::ExecuteV2(link.number, group, batch)
-    };
+    let request = Request::Execute(link.number, group, batch);
     let executed: Vec<Executed> = decode(&calls::call_leader(core, link, leader, request, core.call_timeout()).await?)?;
     watching::advance_read_floor(core, link, executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0)).await;
     let failure = |(code, message)| Failure::new(Code::of(code).unwrap_or(Code::Internal), message);
@@ -194,7 +183,7 @@ pub async fn renew(core: &Core, link: &Link, owner: Owner, ttl_ms: u64) -> Resul
 /// Renews this node's session in the partition after its first ephemeral write. Runs until dropped.
 pub async fn renew_session(core: &Core, link: &Link) {
     let written = |seen| more_than(&link.session_writes, seen);
-    let submit = |command, timeout| link.pending.call(command, keepalive::REQUIRED_VERSION, timeout);
+    let submit = |command, timeout| link.pending.call(command, Needs::NOTHING, timeout);
     let bypass = |ttl_ms| async move { renew(core, link, Owner::of(&link.pending)?, ttl_ms).await };
     let next_leader = || {
         let mut leader = link.leader.subscribe();

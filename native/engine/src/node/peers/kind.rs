@@ -1,11 +1,12 @@
-//! The number of each call on the wire, and the release that introduced it.
+//! The number of each call on the wire.
 
 use quorate_base::error::Failure;
 use quorate_base::numbered::numbered;
 
 numbered! {
     "call of kind",
-    /// Calls below 16 are also served to servers of no cluster or of another one. 16 to 31 belong to Raft.
+    /// Calls below 16 are also served to servers of no cluster or of another one. 16 to 31 belong to Raft, and
+    /// 45 must not be used again.
     pub enum Kind {
         /// Who a server is, and which members it knows.
         About = 1,
@@ -41,8 +42,6 @@ numbered! {
         Partitions = 43,
         /// A member's URL and status.
         MemberReport = 44,
-        /// The predecessor of `Fitness`.
-        CanLead = 45,
         /// How good a leader a voter would be.
         Fitness = 46,
         /// Whether a voter would be a faster leader.
@@ -72,54 +71,26 @@ numbered! {
     }
 }
 
-impl Kind {
-    /// The cluster version of the first release that answers this call: 0 for 0.2.0, 1 for 0.3.0, and so on.
-    pub const fn since(self) -> u16 {
-        use Kind::*;
-        match self {
-            About | Prepare | Accept | Join | Invite | Forward | ReadIndex | Change | Ask => 0,
-            Remembered | AsLearner | Digests | GiveState | Leave | Partitions => 1,
-            ReadReplica | MemberReport | CanLead => 2,
-            Fitness | Trial | Delay | Unresponsive | Zone | Congested | Renew | LastBackup | ClientAddress
-            | FreeSpace | Reclaiming => 3,
-            Clock | Machine => 4,
-        }
-    }
-
-    /// The failure with which a release that does not know this call rejects it.
-    pub fn unknown(self) -> Failure {
-        Failure::invalid(format!("There is no call of kind {}.", self as u8))
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use quorate_base::cluster_version::CLUSTER_VERSION;
     use quorate_raft::consensus::network::is_consensus_call;
 
     use super::*;
 
     #[test]
-    fn released_calls_keep_their_numbers_and_releases() {
-        let added_in = |version| {
-            let kinds = Kind::ALL.into_iter().filter(|kind| kind.since() == version);
-            kinds.map(|kind| format!("{kind:?}={}", kind as u8)).collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(added_in(0), "About=1 Prepare=2 Accept=3 Join=4 Invite=5 Forward=32 ReadIndex=33 Change=34 Ask=35");
-        assert_eq!(added_in(1), "Remembered=6 AsLearner=7 Digests=40 GiveState=41 Leave=42 Partitions=43");
-        assert_eq!(added_in(2), "ReadReplica=8 MemberReport=44 CanLead=45");
-        assert_eq!(
-            added_in(3),
-            "Fitness=46 Trial=47 Delay=48 Unresponsive=49 Zone=50 Congested=51 Renew=52 LastBackup=53 \
-             ClientAddress=56 FreeSpace=57 Reclaiming=58"
-        );
+    fn released_calls_keep_their_numbers() {
+        let released = "About=1 Prepare=2 Accept=3 Join=4 Invite=5 Remembered=6 AsLearner=7 ReadReplica=8 Forward=32 \
+                        ReadIndex=33 Change=34 Ask=35 Digests=40 GiveState=41 Leave=42 Partitions=43 MemberReport=44 \
+                        Fitness=46 Trial=47 Delay=48 Unresponsive=49 Zone=50 Congested=51 Renew=52 LastBackup=53 \
+                        Clock=54 ClientAddress=56 FreeSpace=57 Reclaiming=58 Machine=59";
+        let all = Kind::ALL.map(|kind| format!("{kind:?}={}", kind as u8)).join(" ");
+        assert!(all.starts_with(released), "{all}");
     }
 
     #[test]
-    fn each_call_can_be_dispatched_by_this_release() {
+    fn no_call_has_the_number_of_a_consensus_message() {
         for kind in Kind::ALL {
             assert!(!is_consensus_call(kind as u8), "{kind:?}");
-            assert!(kind.since() <= CLUSTER_VERSION, "{kind:?}");
         }
     }
 }

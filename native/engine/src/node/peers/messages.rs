@@ -58,27 +58,13 @@ pub struct About {
     pub members: Vec<(u64, Member)>,
 }
 
-/// What a node remembers about another one, and what that one must know about it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Remembered {
-    /// The newest start of the other's data directory that it has seen; 0 for none.
-    pub incarnation: u64,
-    /// The voters, while this node runs as a member.
-    pub voters: Vec<u64>,
-    /// Sent by 0.3.0 while it is undecided about its own copy. Later releases never send it, since 0.3.0 makes itself
-    /// the only voter once it has one from everybody.
-    pub claim: Option<Claim>,
-}
-
-/// The former identity of a node whose directory is a copy.
+/// What a server tells one whose data directory is a copy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
-    /// Its former raft id.
-    pub node: u64,
-    /// How far its log and state reach: term and log index.
-    pub reach: (u64, u64),
-    /// Whether the copy is complete, as far as the node knows.
-    pub whole: bool,
+pub struct Recalled {
+    /// 0.6.0 sends and expects these fields, but nobody reads them.
+    pub unused: (u64, Vec<u64>, bool),
+    /// There are none until the server has read its log.
+    pub facts: Option<Facts>,
 }
 
 /// What a node knows that bears on whether copied data directories are up to date.
@@ -189,7 +175,7 @@ pub enum Change {
         /// Its name.
         name: String,
     },
-    /// A read replica asks to join. Releases before 0.4.0 cannot decode this, so they cannot give it a vote.
+    /// A read replica asks to join.
     JoinReplica {
         /// Its raft id.
         id: u64,

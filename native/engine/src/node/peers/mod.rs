@@ -7,7 +7,7 @@
 //! - A released call keeps its number and its encoding. A message may gain fields only at its end, and then needs a
 //!   [`Body`] that also reads the shorter form.
 //! - A server rejects a call that its release does not know with `Invalid`. The caller of a newer call therefore
-//!   uses [`Network::ask_if_supported`], ignores failures, or waits for the cluster version.
+//!   handles that failure, or waits for the cluster version.
 //! - A call that failed with `Timeout` or `Unavailable` may have taken effect.
 //! - Nothing here depends on a running node.
 

@@ -67,20 +67,6 @@ impl Network {
         ask_via::<C>(self.pool(C::POOL), target, request, within).await
     }
 
-    /// Like [`Network::ask`], but returns `None` if the target's release does not know the call.
-    pub async fn ask_if_supported<C: Call>(
-        &self,
-        target: Target<'_>,
-        request: C::Request,
-        within: Duration,
-    ) -> Result<Option<C::Response>, Failure> {
-        const { assert!(C::KIND.since() > 0, "Every release knows this call.") };
-        match self.ask::<C>(target, request, within).await {
-            Err(failure) if failure.code == Code::Invalid => Ok(None),
-            response => response.map(Some),
-        }
-    }
-
     /// Sends `request` to all `targets` at once. Returns their responses in the same order.
     pub fn ask_all<'a, C: Call<Request: Clone> + 'static>(
         &'a self,

@@ -190,12 +190,9 @@ fn await_intents(core: &Arc<Core>, one: Waiting) {
     };
     let Some((finished, since)) = finished else { return proceed(core, one) };
     let (core, Some(deadline)) = (core.clone(), core.requests.deadline(one.ticket)) else { return };
-    let mut limit = deadline - RETRY * 2;
     // A connection serves few calls at a time, so reads of keys that stay locked wait at their senders, which try
-    // again. Older releases would not.
-    if core.applier.progress.borrow().level >= Barrier::SCOPE_VERSION {
-        limit = limit.min(since + core.call_timeout() / 2);
-    }
+    // again.
+    let limit = (deadline - RETRY * 2).min(since + core.call_timeout() / 2);
     let waiting = async move {
         if tokio::time::timeout_at(limit, finished).await.is_ok() {
             return proceed(&core, one);

@@ -32,8 +32,6 @@ use crate::node::topology::machine_check;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a member may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Releases of a lower cluster version know nothing of digests.
-const REQUIRED_VERSION: u16 = 1;
 
 /// Sends a member this node's digests, and returns that member's.
 pub struct ExchangeDigests;
@@ -50,33 +48,14 @@ impl Body for Report {
     }
 
     fn decode(bytes: Bytes) -> Result<Report, Failure> {
-        decode_report(&bytes)
+        let (digests, positions, machine_version, inconclusive, copied_at) = decode(&bytes)?;
+        let report = Report { digests, positions, machine_version, inconclusive, copied_at };
+        let ascends = |digests: &[Digest]| digests.is_sorted_by(|one, next| one.index < next.index);
+        if !ascends(&report.digests) || !ascends(&report.positions) {
+            return Err(Failure::new(Code::Corrupt, "The digests are not in ascending order."));
+        }
+        Ok(report)
     }
-}
-
-fn decode_report(mut body: &[u8]) -> Result<Report, Failure> {
-    let report = Report {
-        digests: next_field(&mut body)?,
-        positions: next_field(&mut body)?,
-        machine_version: next_field(&mut body)?,
-        inconclusive: next_field(&mut body)?,
-        copied_at: next_field(&mut body)?,
-    };
-    if ![&report.digests, &report.positions].iter().all(|list| list.is_sorted_by(|one, next| one.index < next.index)) {
-        return Err(Failure::new(Code::Corrupt, "The digests are not in ascending order."));
-    }
-    Ok(report)
-}
-
-/// The default if `body` has ended, as that of an older release does.
-fn next_field<T: DeserializeOwned + Default>(body: &mut &[u8]) -> Result<T, Failure> {
-    if body.is_empty() {
-        return Ok(T::default());
-    }
-    let unreadable = |error| Failure::new(Code::Corrupt, format!("The digests cannot be read: {error}"));
-    let (field, rest) = postcard::take_from_bytes(body).map_err(unreadable)?;
-    *body = rest;
-    Ok(field)
 }
 
 /// Takes digests when writing stops, sends all digests to the others, and reports who differs. Runs until dropped.
@@ -137,19 +116,7 @@ async fn tell(core: &Arc<Core>, membership: &StoredMembership, told: &mut BTreeM
 
 /// Sends this node's digests to one member and returns that member's.
 async fn exchange(core: &Core, id: u64, address: &str, own: Report) -> Result<Report, Failure> {
-    if peer_version(core, id, address).await? < REQUIRED_VERSION {
-        return Err(Failure::new(Code::Unavailable, "Its release does not compare states."));
-    }
     core.network.ask::<ExchangeDigests>(Target::member(id, address), own, TIMEOUT).await
-}
-
-/// The cluster version of the release of a member, which is called if its cluster version is unknown.
-pub async fn peer_version(core: &Core, id: u64, address: &str) -> Result<u16, Failure> {
-    let known = || core.network.peers.stats_of(address, id)?.life;
-    if known().is_none() {
-        core.network.ask::<Ping>(Target::member(id, address), (), TIMEOUT).await?;
-    }
-    Ok(known().map_or(0, |life| life.level))
 }
 
 /// Accepts the digests of another member and returns this node's. Fails with `Unavailable` if this node does not know
@@ -300,21 +267,12 @@ mod tests {
     use crate::node::repair::state::divergence::Digest;
 
     #[test]
-    fn reports_are_compatible_with_earlier_releases_in_both_directions() {
-        let digests = vec![Digest { index: 3, hash: 9 }];
-        let positions = vec![Digest { index: 5, hash: 3 }];
-        let of_0_3_0 = Report { digests: digests.clone(), ..Report::default() };
-        let of_0_5_0 = Report { positions: positions.clone(), ..of_0_3_0.clone() };
-        let report = Report { machine_version: 2, inconclusive: vec![3], copied_at: 1, ..of_0_5_0.clone() };
-        let old = encode(&digests).unwrap();
-        let new = encode(&report).unwrap();
-        assert_eq!(decode(&new), Ok(digests.clone()));
-        assert_eq!(decode(&new), Ok((digests.clone(), positions.clone())));
-        assert_eq!(decode_report(&old), Ok(of_0_3_0));
-        assert_eq!(decode_report(&encode(&(digests, positions)).unwrap()), Ok(of_0_5_0));
-        assert_eq!(decode_report(&new), Ok(report));
+    fn fuzz_reports() {
+        let digests = vec![Digest { index: 3, hash: 9 }, Digest { index: 4, hash: 1 }];
+        let report = Report { digests, inconclusive: vec![3], ..Report::default() };
         let allowance = quorate_fuzz::Allowance { fixed: 4 << 20, per_byte: 64 };
-        quorate_fuzz::fuzz("digests", &[old.to_vec(), new.to_vec()], &[], allowance, |body| drop(decode_report(&body)));
+        let samples = [encode(&report).unwrap().to_vec()];
+        quorate_fuzz::fuzz("digests", &samples, &[], allowance, |body| drop(Report::decode(body.into())));
     }
 
     #[test]

@@ -36,8 +36,6 @@ const STALL: Duration = Duration::from_secs(10);
 const CATCH_UP: Duration = Duration::from_secs(10);
 /// How often to check whether the log has reached the new state.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Releases of a lower cluster version do not send their state.
-const REQUIRED_VERSION: u16 = 1;
 
 /// Asks a member to send a snapshot. It responds once the snapshot has been sent.
 pub struct GiveState;
@@ -52,8 +50,8 @@ impl Call for GiveState {
 /// Asks for a snapshot with at least the log entries below `next`, to be sent under `token`.
 #[derive(Serialize, Deserialize)]
 pub struct Wanted {
-    token: u64,
-    next: u64,
+    pub token: u64,
+    pub next: u64,
 }
 
 struct Donor {
@@ -238,10 +236,6 @@ async fn take_from_any(core: &Core, donors: &[Donor], next: u64, deadline: Insta
 
 async fn take_from(core: &Core, donor: &Donor, next: u64, deadline: Instant) -> Result<OpenSnapshot, Failure> {
     let address = core.config.reach(&donor.member.name, &donor.member.address);
-    if peer_version(core, donor.id, address).await? < REQUIRED_VERSION {
-        let message = format!("The server {:?} runs a release that is too old to send its state.", donor.member.name);
-        return Err(Failure::new(Code::Unavailable, message));
-    }
     let token = random_u64()?;
     let (taken, snapshot) = oneshot::channel();
     *core.applier.divergence.expected.lock() = Some(Expected { token, taken });

@@ -46,18 +46,6 @@ fn describe(name: &str, response: Result<MemberReport, Failure>) -> String {
         Ok(MemberReport { url, status }) => {
             edn.raw("reachable", true).text_or_nil("url", url.as_deref()).text("status", &status).end()
         }
-        // Releases before 0.4.0 reject the call as unknown.
-        Err(failure) => edn.raw("reachable", failure.code == Code::Invalid).end(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_member_of_an_older_release_is_reachable_without_a_status() {
-        let report = describe("b", Err(Failure::invalid("There is no call of kind 44.")));
-        assert!(report.contains(":reachable true") && !report.contains(":status"), "{report}");
+        Err(_) => edn.raw("reachable", false).end(),
     }
 }

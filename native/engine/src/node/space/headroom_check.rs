@@ -76,7 +76,6 @@ pub async fn run(core: &Core, raft: &RaftNode) {
     let mut leadership = core.leadership.subscribe();
     // `core` keeps these channels open.
     drop(space.wait_for(Option::is_some).await);
-    drop(core.applier.progress.subscribe().wait_for(|progress| progress.level >= Shortage::VERSION).await);
     let mut answers = Answers::new();
     let mut asked = BTreeSet::new();
     let mut calls = FuturesUnordered::new();

@@ -62,7 +62,7 @@ async fn compare_all(core: &Core) -> Vec<String> {
     join_all(comparisons).await.into_iter().flatten().collect()
 }
 
-/// How the clock of `voter` differs, if it does. One that is down, or of an older release, does not say.
+/// How the clock of `voter` differs, if it does. One that is down does not say.
 async fn compare(core: &Core, voter: Contact) -> Option<String> {
     let name = &voter.name;
     let asked = Instant::now();

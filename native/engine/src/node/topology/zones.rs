@@ -51,9 +51,8 @@ fn others(core: &Core) -> Vec<Contact> {
 async fn ask(core: &Core, member: Contact) -> String {
     let target = Target::at(&member.address);
     let response =
-        core.network.ask_if_supported::<ExchangeZones>(target, core.config.zone.clone(), core.call_timeout());
-    // An older release has no zone.
-    if let Err(failure) = response.await.and_then(|zone| note(core, &member.name, zone.flatten())) {
+        core.network.ask::<ExchangeZones>(target, core.config.zone.clone(), core.call_timeout());
+    if let Err(failure) = response.await.and_then(|zone| note(core, &member.name, zone)) {
         tracing::trace!("{} did not report its zone: {failure}", member.name);
     }
     member.name

@@ -7,9 +7,9 @@ use openraft::ReadPolicy;
 use quorate_base::command::{CLIENT_INCARNATIONS, Command, CommandId};
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::REGISTRATIONS_MAX;
-use quorate_base::pipelined::{PIPELINED_VERSION, Pipelined};
+use quorate_base::pipelined::Pipelined;
 use quorate_base::registrations::Control;
-use quorate_session::protocol::{Commands, REQUIRED_CLUSTER_VERSION, Write, Written};
+use quorate_session::protocol::{Commands, Write, Written};
 use tokio::time::{sleep, timeout};
 
 use crate::node::core::Core;
@@ -21,7 +21,6 @@ const RETRY: Duration = Duration::from_millis(20);
 
 /// Performs `write` for `client`, within a bounded time. Must run on the core thread, unless it has commands.
 pub async fn write(replica: &Arc<Core>, client: u64, write: Write) -> Result<Written, Failure> {
-    replica.require(REQUIRED_CLUSTER_VERSION, "A client")?;
     replica.applier.service.check()?;
     if matches!(write, Write::Execute(_) | Write::Pipelined(..)) {
         replica.check_machine_started()?;
@@ -38,10 +37,6 @@ pub async fn write(replica: &Arc<Core>, client: u64, write: Write) -> Result<Wri
             Some(Written::Expired)
         }
         Write::Execute(commands) => execute(replica, client, None, commands).await,
-        // A partition's version can lag behind the cluster's. The client sends the commands again.
-        Write::Pipelined(..) if replica.applier.progress.borrow().level < PIPELINED_VERSION => {
-            Some(Written::Executed(Vec::new()))
-        }
         Write::Pipelined(place, commands) => execute(replica, client, Some(place), commands).await,
     };
     written.ok_or_else(|| Failure::new(Code::Unavailable, "No leader committed the write in time."))

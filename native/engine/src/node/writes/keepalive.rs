@@ -1,5 +1,4 @@
-//! Sends session keepalives while the store has ephemeral keys (`kv::expiry`), and the ticks of cluster versions 1
-//! and 2. Later ones come from [`super::ticker`].
+//! Sends session keepalives while the store has ephemeral keys (`kv::expiry`).
 
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -12,7 +11,7 @@ use quorate_base::machine::Outcome;
 use quorate_base::runtime::watch;
 use quorate_session::coordination::keepalive::Keepalive;
 use quorate_session::partitions::ROOT_GROUP;
-use quorate_session::pending::{Pending, Reply};
+use quorate_session::pending::{Needs, Pending, Reply};
 use quorate_store::kv::Lives;
 use quorate_store::kv::op::{QueueOp, Txn, Upkeep, Write};
 use tokio::time::{Instant, sleep};
@@ -23,8 +22,6 @@ use crate::node::reads;
 use crate::node::writes::renewals::{self, Owner};
 use crate::node::writes::ticker::{self, TICK};
 
-/// The longest time between two ticks that counts.
-const TICK_MAX: Duration = Duration::from_secs(1);
 /// How long one command of this module may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long closing waits until the session is over.
@@ -32,46 +29,13 @@ const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// Before that, how often and for how long it waits for requests that the end of the session could overtake.
 const DRAIN_POLLS: u32 = 200;
 const DRAIN_POLL: Duration = Duration::from_millis(5);
-/// The cluster version of the first release that knows these commands.
-pub const REQUIRED_VERSION: u16 = 1;
 
 /// Runs until dropped.
 pub async fn run(core: &Arc<Core>) {
     if let Some(reader) = &core.reader {
-        tokio::join!(run_ticks(core, reader.lives()), renew_session(core, reader.lives()));
+        renew_session(core, reader.lives()).await;
     }
     std::future::pending().await
-}
-
-/// Tells the machine how much time has passed, while this node leads and does not stamp its batches.
-async fn run_ticks(core: &Core, mut lives: watch::Receiver<Lives>) {
-    let mut leadership = core.leadership.subscribe();
-    loop {
-        if lives.wait_for(Lives::need_time).await.is_err() {
-            return;
-        }
-        let led = leadership.wait_for(|view| view.leader == Some(Leader::Me)).await.map(|view| view.term);
-        let Ok(term) = led else { return };
-        // Time from before the first tick may have been counted by the leader before.
-        let mut since: Option<Instant> = None;
-        while is_led(&core.leadership.borrow(), term) && lives.borrow().need_time() {
-            if ticker::stamps(core) {
-                return;
-            }
-            let elapsed = since.map_or(Duration::ZERO, |since| since.elapsed().min(TICK_MAX));
-            let told = submit(core, Upkeep::Tick { term, elapsed_ms: elapsed.as_millis() as u64 }, TIMEOUT).await;
-            if let Err(failure) = told {
-                tracing::debug!("A tick of the store's clock failed; TTL expiry is delayed: {failure}");
-            }
-            // Even a tick that failed may still count. What comes after it counts with the next one.
-            since = Some(Instant::now());
-            sleep(TICK).await;
-        }
-    }
-}
-
-fn is_led(view: &View, term: u64) -> bool {
-    view.leader == Some(Leader::Me) && view.term == term
 }
 
 /// Renews this node's session while it has entries, and ends those of earlier incarnations.
@@ -91,7 +55,7 @@ async fn renew_session(core: &Arc<Core>, lives: watch::Receiver<Lives>) {
         let term = core.leadership.borrow().term;
         async move { drop(leadership.wait_for(|view| view.leader.is_some() && view.term != term).await) }
     };
-    let submit = |command, timeout| core.pending.call(command, REQUIRED_VERSION, timeout);
+    let submit = |command, timeout| core.pending.call(command, Needs::NOTHING, timeout);
     let bypass = |ttl_ms| async move {
         lag.check().await?;
         renewals::renew(core, Owner::of(&core.pending)?, ttl_ms).await
@@ -188,7 +152,7 @@ async fn submit(core: &Core, upkeep: Upkeep, time_limit: Duration) -> Outcome {
 }
 
 async fn submit_to(pending: &Pending, upkeep: Upkeep, time_limit: Duration) -> Outcome {
-    pending.call(upkeep.encode(), REQUIRED_VERSION, time_limit).await
+    pending.call(upkeep.encode(), Needs::NOTHING, time_limit).await
 }
 
 /// Where this node has a session that must end before it closes, and there is a leader to tell.
@@ -223,7 +187,7 @@ pub fn end_session(core: &Core) {
     let end = |pending: &Pending| {
         let (done, ended) = mpsc::sync_channel(1);
         let reply = Reply::Call(Box::new(move |outcome: Outcome| drop(done.try_send(outcome))));
-        pending.submit(Upkeep::End.encode(), REQUIRED_VERSION, END_TIMEOUT, reply).map(|_| ended)
+        pending.submit(Upkeep::End.encode(), Needs::NOTHING, END_TIMEOUT, reply).map(|_| ended)
     };
     let ending: Vec<_> = sessions(core).into_iter().map(end).collect();
     let begun = std::time::Instant::now();

@@ -144,8 +144,8 @@ impl Proposer {
     }
 
     async fn propose(&mut self, term: u64) {
-        while self.core.gate.is_open() && self.pace.may_go(self.flights.len()) {
-            let (mut batch, stamp) = (BatchBuilder::default(), self.ticker.stamp(&self.core));
+        while self.core.has_baseline() && self.core.gate.is_open() && self.pace.may_go(self.flights.len()) {
+            let (mut batch, stamp) = (BatchBuilder::default(), self.ticker.stamp());
             let tick = stamp.and_then(|stamp_ms| self.ticker.add_to(&self.core, &mut batch, term, stamp_ms, self.seed));
             let (batch, own, mut replies) = self.next_batch(batch, true);
             replies.extend(tick);
@@ -218,7 +218,7 @@ impl Proposer {
     }
 
     fn forward(&mut self, leader: u64, address: &str) {
-        while self.pace.may_go(self.flights.len()) {
+        while self.core.has_baseline() && self.pace.may_go(self.flights.len()) {
             let (batch, own, replies) = self.next_batch(BatchBuilder::default(), false);
             if batch.is_empty() {
                 return;

@@ -4,7 +4,7 @@
 //! is idempotent, so it needs no number. The leader answers it, since the caller's own replica may be far behind.
 
 use bytes::{Buf, Bytes};
-use quorate_base::command::{Command, CommandId, UNNUMBERED, UNNUMBERED_VERSION};
+use quorate_base::command::{Command, CommandId, UNNUMBERED};
 use quorate_base::error::{Code, Failure};
 use quorate_base::planted::{self, Defect};
 use quorate_base::runtime::chance::random_u64;
@@ -75,8 +75,7 @@ pub async fn renew(core: &Core, owner: Owner, ttl_ms: u64) -> Result<u64, Failur
 
 /// Fails unless this node may send unnumbered renewals.
 pub fn check(core: &Core) -> Result<(), Failure> {
-    foreign::refusal(core).map_or(Ok(()), Err)?;
-    core.require(UNNUMBERED_VERSION, "An unnumbered renewal")
+    foreign::refusal(core).map_or(Ok(()), Err)
 }
 
 /// Passes `renewal` to the leader at `address`, on the connection that carries no data.

@@ -20,21 +20,14 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::node::core::Core;
 
-/// The first cluster version with stamps.
-const STAMPED_VERSION: u16 = 3;
 /// The pause between two regular ticks.
-pub const TICK: Duration = Duration::from_millis(500);
+const TICK: Duration = Duration::from_millis(500);
 /// The pause shrinks so that stamps are no further apart than this. The clock would lose what exceeds a second.
 const GAP_MAX: Duration = Duration::from_millis(900);
 /// Deadlines that are closer together share a tick.
 const GAP_MIN: Duration = Duration::from_millis(20);
 /// How long to wait for a committed tick to be applied. A snapshot may have replaced it.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Whether this node stamps its batches when it leads.
-pub fn stamps(core: &Core) -> bool {
-    core.reader.is_some() && core.applier.progress.borrow().level >= STAMPED_VERSION
-}
 
 /// The last tick that was proposed.
 struct Last {
@@ -67,9 +60,9 @@ impl Ticker {
         Ticker { origin: Instant::now(), store, last: None, wanted: false }
     }
 
-    /// The stamp for a batch that is made now, if the cluster uses them.
-    pub fn stamp(&self, core: &Core) -> Option<u64> {
-        stamps(core).then(|| self.origin.elapsed().as_millis() as u64)
+    /// The stamp for a batch that is made now, if this is a store.
+    pub fn stamp(&self) -> Option<u64> {
+        self.store.is_some().then(|| self.origin.elapsed().as_millis() as u64)
     }
 
     /// Adds a tick to `batch` if one is due, and returns where to report whether the batch was committed. Ticks have
@@ -88,8 +81,7 @@ impl Ticker {
         let last = self.last.as_ref().filter(|last| last.term == term);
         let elapsed_ms = last.map_or(0, |last| stamp_ms - last.stamp_ms);
         let id = CommandId { node: CONTROL_NODE, incarnation: term, sequence: random >> 1 };
-        let has_limits = core.applier.progress.borrow().level >= LimitedTick::VERSION;
-        let tick = match core.write_budget.headroom_for_tick().filter(|_| has_limits) {
+        let tick = match core.write_budget.headroom_for_tick() {
             Some(headroom_bytes) => LimitedTick { term, elapsed_ms, headroom_bytes }.encode(),
             None => Upkeep::Tick { term, elapsed_ms }.encode(),
         };
@@ -102,11 +94,6 @@ impl Ticker {
     /// Resolves when the leader of `term` should tick, and then not again before [`Ticker::add_to`]. Cancel-safe.
     pub async fn due(&mut self, core: &Core, term: u64) {
         let Some((lives, next_tick)) = self.store.as_mut().filter(|_| !self.wanted) else { return pending().await };
-        if !stamps(core) {
-            let mut progress = core.applier.progress.subscribe();
-            // `core` keeps this channel open, and those of the store.
-            drop(progress.wait_for(|progress| progress.level >= STAMPED_VERSION).await);
-        }
         loop {
             // The tick that ended the last deadline must still be accounted for.
             if self.last.as_ref().is_none_or(|last| last.term != term || matches!(last.progress, Progress::Done(_))) {

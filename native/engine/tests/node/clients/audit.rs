@@ -159,7 +159,7 @@ fn wrong_tokens_and_missing_rights_are_reported_without_the_secret() {
         // The real client refuses such a watch by itself.
         let watch = Subscription { id: 1, from: 1, exact: true, progress: false, key: reserved };
         let mut raw = Raw::connect(fleet, 1).await;
-        raw.send(Request::Watch(0, vec![watch])).await.unwrap();
+        raw.send(Request::Watch(0, vec![(watch, true)])).await.unwrap();
         until(|| !fleet.events.1.lock().is_empty()).await;
         assert_eq!(outcomes(fleet), ["watchKeys denied"]);
     });

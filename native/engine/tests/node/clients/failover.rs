@@ -96,19 +96,6 @@ fn an_idle_client_writes_again_without_an_error() {
 }
 
 #[test]
-fn during_an_upgrade_connecting_names_the_outdated_server() {
-    run(
-        |config| config.level = if config.name == "c" { 1 } else { config.level },
-        async |fleet| {
-            let client = fleet.client(&["a", "b"]);
-            let failure = client.barrier(Consistency::Linearizable, LONG / 10).await.unwrap_err();
-            assert!(failure.code == Code::Unavailable && failure.message.contains("(not yet c)"), "{failure}");
-            assert_eq!(client.failure(), None, "it keeps trying");
-        },
-    );
-}
-
-#[test]
 fn a_retry_that_is_denied_does_not_claim_to_have_had_no_effect() {
     run(
         |config| {

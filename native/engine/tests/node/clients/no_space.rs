@@ -169,20 +169,3 @@ fn a_refused_write_is_reported_as_discarded() {
         until(|| fleet.a().outcome(fleet.a().report().incarnation, sequence) == Fate::Discarded).await;
     });
 }
-
-#[test]
-fn nothing_is_refused_until_every_member_knows_how() {
-    simulate(async {
-        let mut fleet = Fleet::new("abc", small_log);
-        fleet.tune = |config| {
-            without_room(config);
-            config.level = if config.name == "c" { 2 } else { config.level };
-        };
-        fleet.start_voters().await;
-        pass(8).await;
-        assert_eq!(put(fleet.a(), "k").await, Ok(()));
-        fleet.tune = without_room;
-        restart(&mut fleet, "c", |_| {}).await;
-        assert_eq!(put(fleet.a(), "k").await, Err(Code::NoSpace));
-    });
-}

@@ -6,7 +6,7 @@ use quorate_engine::command::{CLIENT_INCARNATIONS, UNNUMBERED};
 use quorate_engine::kv::op::{Read, Txn, Upkeep, WalkAnswer};
 use quorate_engine::limits::{CLIENT_CURSORS_MAX, FRAME_BYTES_MAX, GATEWAY_CURSORS_MAX, WALKS_MAX};
 use quorate_engine::protocol::{
-    self, Commands, Hello, Inbound, Outbound, Query, Request, Response, Welcome, Write, Written,
+    self, Commands, Hello, Inbound, Opening, Options, Outbound, Query, Request, Response, VERSION, Welcome, Write, Written,
 };
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
@@ -29,7 +29,8 @@ impl Raw {
         let name = APP.into();
         let token = Some(TOKEN.into());
         let nonce = [nonce; 16];
-        outbound.push(&Hello { name, token, nonce, group: None, hosted: false, cluster: None }).unwrap();
+        let hello = Hello { name, token, nonce, group: None, hosted: false, cluster: None };
+        outbound.greet(VERSION, &Opening::Main(hello), Options::default()).unwrap();
         outbound.flush().await.unwrap();
         inbound.next::<Welcome>().await.unwrap();
         Raw(inbound, outbound)

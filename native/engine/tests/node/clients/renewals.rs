@@ -245,19 +245,6 @@ fn a_small_write_overtakes_the_large_ones_of_other_clients() {
     });
 }
 
-#[test]
-fn below_cluster_version_3_sessions_are_renewed_in_order() {
-    run(
-        |config| config.level = 2,
-        async |fleet| {
-            let client = holder(fleet, "a").await;
-            assert_held(fleet, &client).await;
-            let mut raw = Renewer::connect(fleet, TOKEN, 1).await.unwrap();
-            assert!(raw.renew(0, TTL_MS).await.unwrap_err().message.contains("cluster version 3"));
-        },
-    );
-}
-
 /// A connection for renewals, without a client.
 struct Renewer(Inbound, Outbound);
 
@@ -269,7 +256,7 @@ impl Renewer {
         let token = Some(token.into());
         let nonce = [nonce; 16];
         let hello = Hello { name, token, nonce, group: None, hosted: false, cluster: None };
-        outbound.greet(VERSION, &Opening::Renewals(hello))?;
+        outbound.greet(VERSION, &Opening::Renewals(hello), Default::default())?;
         outbound.flush().await?;
         inbound.next::<Welcome>().await?;
         Ok(Renewer(inbound, outbound))

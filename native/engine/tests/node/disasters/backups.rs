@@ -89,21 +89,3 @@ fn a_backup_from_any_phase_of_a_split_restores_and_the_split_completes() {
         }
     });
 }
-
-#[test]
-fn a_cluster_with_an_older_server_still_takes_backups() {
-    simulate(async {
-        let mut fleet = stopped("abc", layout(&["n"]));
-        fleet.tune = |config| {
-            if config.name == "c" {
-                (config.level, config.clients) = (1, None);
-            }
-        };
-        fleet.start_each("abc").await;
-        assert_eq!(fleet.total().await, 0);
-        assert!(fleet.a().report().level == 1);
-        let file = fleet.backup().await;
-        fleet.close_each("abc").await;
-        assert_eq!(fleet.restored(&file).await.count().await, ACCOUNTS.len() as u64);
-    });
-}

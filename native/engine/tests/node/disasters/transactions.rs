@@ -40,29 +40,6 @@ fn a_restored_cluster_completes_decided_transactions_and_aborts_the_others() {
 }
 
 #[test]
-fn transactions_span_partitions_only_once_every_server_is_upgraded() {
-    simulate(async {
-        let mut fleet = stopped("abc", layout(&["m"]));
-        fleet.tune = |config| {
-            if config.name == "c" {
-                (config.level, config.clients) = (1, None);
-            }
-        };
-        fleet.start_each("abc").await;
-        // The node does not know the cluster version yet.
-        assert_refused(fleet.a().write(command(&transfer()), Duration::from_secs(5)).await, "cluster version 2");
-        assert_eq!((fleet.balance("a").await, fleet.balance("x").await), (0, 0));
-        assert_eq!(fleet.a().write(command(&transfer()), LONG).await.unwrap_err().code, Code::CrossPartition);
-        fleet.close_each("c").await;
-        fleet.tune = |_| {};
-        fleet.start_each("c").await;
-        until(|| fleet.a().report().level >= 3).await;
-        fleet.write(transfer()).await;
-        assert_eq!((fleet.balance("a").await, fleet.balance("x").await), (-1, 1));
-    });
-}
-
-#[test]
 fn a_read_only_transaction_releases_its_locks_without_its_decider() {
     simulate(async {
         let mut fleet = running("abcd", layout(&["m"])).await;

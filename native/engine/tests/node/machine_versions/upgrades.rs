@@ -43,14 +43,12 @@ fn the_version_rises_after_the_last_server_is_upgraded_and_any_can_be_rolled_bac
 }
 
 #[test]
-fn a_release_without_machine_versions_keeps_the_version_at_zero_and_holds_up_no_command() {
+fn code_without_a_machine_version_keeps_the_version_at_zero_and_holds_up_no_command() {
     run(async |fleet| {
-        fleet.tune = |config| config.level = if config.name == "c" { 3 } else { config.level };
         fleet.deploy("ab", version(1)).await;
         fleet.deploy("c", version(0)).await;
         assert_eq!(fleet.add("a").await, 1);
-        assert_eq!(blockers(fleet.node("a")), ["c: It runs a release of Quorate before 0.6.0. Upgrade it."]);
-        fleet.tune = |_| {};
+        assert_eq!(blockers(fleet.node("a")), ["c: Its code has machine version 0. Upgrade it."]);
         fleet.deploy("c", version(1)).await;
         fleet.await_version(1).await;
         assert_eq!(fleet.add("a").await, 11, "it has data, so it migrates");

@@ -113,29 +113,6 @@ async fn a_group_that_is_not_there_is_refused() {
     assert!(message.contains("\"server1\" does not run the group \"orders\". Start it there, too."), "{message}");
 }
 
-/// It would take a group's member for one of its own, and the group would join its node's cluster.
-#[tokio::test]
-async fn a_release_without_named_groups_refuses_them_and_is_named_as_what_it_is() {
-    let former = tokio::net::TcpListener::bind(HERE).await.unwrap();
-    let address = former.local_addr().unwrap().to_string();
-    let told = tokio::spawn(async move {
-        let (mut stream, _) = former.accept().await.unwrap();
-        let len = tokio::io::AsyncReadExt::read_u32_le(&mut stream).await.unwrap();
-        let mut frame = vec![0; len as usize];
-        tokio::io::AsyncReadExt::read_exact(&mut stream, &mut frame).await.unwrap();
-        // Release 31e8860 hosts group 0 only, and says so with the number in the frame.
-        let number = u16::from_le_bytes([frame[1], frame[2]]);
-        let sentence = format!("Node \"server1\" does not host group {number}.");
-        let refusal = [&[3, 0, 0, Code::Refused as u8][..], sentence.as_bytes()].concat();
-        stream.write_all(&hostile::framed(&refusal)).await.unwrap();
-        number
-    });
-    let orders = Identity { group: Some("orders".into()), ..identity(2, None) };
-    let message = refused(peers(orders).call(&address, None, ECHO, Bytes::new(), SOON).await);
-    assert!(message.contains("release without named groups"), "{message}");
-    assert_ne!(told.await.unwrap(), 0);
-}
-
 #[tokio::test]
 async fn a_server_that_never_answers_the_handshake_costs_the_callers_time_and_no_more() {
     let silent = tokio::net::TcpListener::bind(HERE).await.unwrap();

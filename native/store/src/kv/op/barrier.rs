@@ -4,7 +4,7 @@
 //! barrier := key | SCOPED · key bytes · (prefix bytes)*
 //! ```
 //!
-//! Clients of 0.4.0 send only a key, and rely on its whole partition. The other form needs cluster version 3.
+//! A bare key stands for its whole partition.
 
 use bytes::Bytes;
 use quorate_base::codec::{Reader, put_bytes};
@@ -25,9 +25,6 @@ pub struct Barrier {
 }
 
 impl Barrier {
-    /// The cluster version from which every server understands a scope.
-    pub const SCOPE_VERSION: u16 = 3;
-
     /// Anything that is not a well-formed scope is a key.
     pub fn decode(body: &Bytes) -> Barrier {
         let scoped = || {

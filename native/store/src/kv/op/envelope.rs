@@ -1,4 +1,4 @@
-//! What servers add to the reads that they route. It needs cluster version 2.
+//! What servers add to the reads that they route.
 //!
 //! ```text
 //! routed := [11 u8 · splits u16] · (read | 12 u8 · exact u8 · key | 12 u8 · 2 u8 · barrier)
@@ -36,8 +36,7 @@ pub fn revision_read(exact: bool, key: &[u8]) -> Vec<u8> {
     [&[REVISION, exact.into()], key].concat()
 }
 
-/// The [`revision_read`] of all keys, but it waits only for the transactions in the scope of `barrier`. It needs
-/// [`Barrier::SCOPE_VERSION`].
+/// The [`revision_read`] of all keys, but it waits only for the transactions in the scope of `barrier`.
 #[doc(hidden)]
 pub fn scoped_revision_read(barrier: &Barrier) -> Vec<u8> {
     [&[REVISION, 2], &barrier.encode()[..]].concat()

@@ -46,8 +46,6 @@ pub struct LimitedTick {
 }
 
 impl LimitedTick {
-    /// The cluster version from which replicas know the command.
-    pub const VERSION: u16 = 4;
     const TAG: u8 = 8;
 
     /// The command's bytes.

@@ -303,25 +303,6 @@ impl Settlement {
 }
 
 impl QueueOp {
-    /// The cluster version that it needs.
-    pub(super) fn level(&self) -> u16 {
-        let is_extended = match self {
-            QueueOp::Enqueue(job) => job.is_extended(),
-            QueueOp::Schedule(schedule) => schedule.is_extended(),
-            QueueOp::Settle { settlement, .. } => {
-                matches!(settlement, Settlement::Postpone(_) | Settlement::Skip { .. } | Settlement::LeaseTo(..))
-            }
-            QueueOp::RunSchedule(_) | QueueOp::RetryDead { .. } | QueueOp::Refresh => true,
-            QueueOp::Claim(_)
-            | QueueOp::Cancel(_)
-            | QueueOp::Reschedule(..)
-            | QueueOp::ReleaseExcept(_)
-            | QueueOp::Delete
-            | QueueOp::Purge => false,
-        };
-        if is_extended { 3 } else { 2 }
-    }
-
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         match self {
             QueueOp::Enqueue(job @ Enqueue { options, id, replace, due, value, key, successor }) => {

@@ -23,9 +23,6 @@ pub enum Shortage {
 }
 
 impl Shortage {
-    /// The cluster version from which replicas know the command.
-    pub const VERSION: u16 = 3;
-
     /// The command's bytes.
     pub fn encode(self) -> [u8; 2] {
         [TAG, self as u8]

@@ -43,13 +43,6 @@ pub enum Measure {
     AppendedWeight = 4,
 }
 
-impl Condition {
-    /// See [`Write::level`].
-    fn level(&self) -> u16 {
-        matches!(self, Condition::Unchanged(_) | Condition::AtMost(..)).into()
-    }
-}
-
 /// A condition on one key, tested before any write of the command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guard {
@@ -180,13 +173,6 @@ impl Txn {
     pub fn decode(command: Bytes) -> Result<Txn, Failure> {
         decode_txn(Reader::new(command)).map_err(|reason| malformed("command", &reason))
     }
-
-    /// The level (see [`quorate_base::cluster_version`]) that a cluster needs for this command: members of older releases would refuse it.
-    pub fn level(&self) -> u16 {
-        let guards = self.guards.iter().map(|guard| guard.condition.level());
-        let writes = self.writes.iter().chain(&self.else_writes).map(Write::level);
-        guards.chain(writes).max().unwrap_or(0)
-    }
 }
 
 fn decode_txn(mut reader: Reader) -> Result<Txn, Failure> {
@@ -295,14 +281,6 @@ mod tests {
         let results = vec![Written::Existed(true), Written::Number(258)];
         let outcome = TxnOutcome { revision: 7, failed: None, results };
         assert_eq!(outcome.encode(), b"\x01\x07\0\0\0\0\0\0\0\xff\xff\x02\0\x01\x01\x02\x02\x01\0\0\0\0\0\0");
-    }
-
-    #[test]
-    fn what_release_31e8860_does_not_know_needs_level_1() {
-        assert_eq!(Txn::put("k", "v").level(), 0);
-        assert_eq!(everything().level(), 1);
-        assert_eq!(Txn::put_if("k", Condition::Unchanged(1), "v").level(), 1);
-        assert_eq!(Txn { else_writes: Txn::add("n", 1).writes, ..Txn::put("k", "v") }.level(), 1);
     }
 
     #[test]

@@ -261,27 +261,6 @@ impl Write {
         }
     }
 
-    /// The level (see [`quorate_base::cluster_version`]) of the first release that knows this write.
-    pub(super) fn level(&self) -> u16 {
-        match self {
-            Write::Put { .. } | Write::Delete { .. } => 0,
-            Write::Add { .. }
-            | Write::DeleteRange { .. }
-            | Write::Declare { .. }
-            | Write::Get { .. }
-            | Write::PutFor { life: Life::Session | Life::Ttl(_), .. }
-            | Write::PutAside { .. }
-            | Write::Append(_)
-            | Write::Take { .. } => 1,
-            Write::PutFor { life: Life::Until(_), .. }
-            | Write::Undeclare { .. }
-            | Write::PutKeeping { .. }
-            | Write::AddFor { .. }
-            | Write::Log { .. } => 2,
-            Write::Queue { op, .. } => op.level(),
-        }
-    }
-
     /// Whether the write may bind an entry to the sender's session.
     pub fn needs_session(&self) -> bool {
         match self {

@@ -13,7 +13,7 @@ use quorate_raft::raft_types::{LogId, Membership, Payload, StoredMembership};
 
 use crate::node::apply::conflict;
 use crate::node::core::Core;
-use crate::node::peers::messages::{About, CopyState, Facts, Remembered, Stage, decode, encode};
+use crate::node::peers::messages::{CopyState, Facts, Recalled};
 use crate::node::peers::{Body, Call, Kind, Pool, Target};
 use crate::node::topology::addresses::{self, PROBE_TIMEOUT};
 
@@ -170,30 +170,6 @@ impl Call for Recall {
     type Response = Recalled;
 }
 
-/// The response to [`Recall`].
-pub enum Recalled {
-    /// From release 0.4.0 on. There are no facts until the server has read its log.
-    WithFacts(Remembered, Option<Facts>),
-    /// From release 0.3.0.
-    WithoutFacts(Remembered),
-}
-
-impl Body for Recalled {
-    fn encode(self) -> Result<Bytes, Failure> {
-        match self {
-            Recalled::WithFacts(remembered, facts) => encode(&(remembered, facts)),
-            Recalled::WithoutFacts(remembered) => encode(&remembered),
-        }
-    }
-
-    fn decode(bytes: Bytes) -> Result<Recalled, Failure> {
-        match decode(&bytes) {
-            Ok((remembered, facts)) => Ok(Recalled::WithFacts(remembered, facts)),
-            Err(_) => decode(&bytes).map(Recalled::WithoutFacts),
-        }
-    }
-}
-
 enum Reply {
     Member(Box<Answer>),
     /// The server is empty, belongs to another cluster, or is this very node.
@@ -207,36 +183,8 @@ async fn ask(core: &Core, former: &Former, address: &str) -> Option<Reply> {
     if about.cluster != Some(former.identity.cluster) || about.node == core.identity.read().node {
         return Some(Reply::Unrelated);
     }
-    let facts = match core.network.ask_if_supported::<Recall>(Target::at(address), me, PROBE_TIMEOUT).await.ok()? {
-        Some(Recalled::WithFacts(_, facts)) => facts?,
-        Some(Recalled::WithoutFacts(remembered)) => of_older_release(former, about, remembered)?,
-        None => {
-            let line = format!("{} runs release 0.2.0 and cannot tell whether the copy is up to date.", about.name);
-            if let Some(line) = core.problems.said.line("copy", line) {
-                tracing::warn!("{line}");
-            }
-            let voters = about.members.iter().map(|(id, _)| *id).collect();
-            of_older_release(former, about, Remembered { voters, ..Remembered::default() })?
-        }
-    };
-    let Facts { node, copy, seen, membership } = facts;
+    let recalled = core.network.ask::<Recall>(Target::at(address), me, PROBE_TIMEOUT).await.ok()?;
+    let Facts { node, copy, seen, membership } = recalled.facts?;
     let configured = core.config.peers().any(|(_, peer)| peer == address);
     Some(Reply::Member(Box::new(Answer { address: address.to_owned(), configured, node, copy, seen, membership })))
-}
-
-/// Releases before 0.4.0 do not say how recent their membership is, so it counts as being as recent as the copy's.
-fn of_older_release(former: &Former, about: About, remembered: Remembered) -> Option<Facts> {
-    let seen = BTreeMap::from([(former.identity.node, remembered.incarnation)]);
-    if let Some(claim) = remembered.claim {
-        // It has compared its own start with what the others have seen.
-        let copy = Some(CopyState { incarnation: u64::MAX, clean: claim.whole });
-        return Some(Facts { node: claim.node, copy, seen, membership: StoredMembership::default() });
-    }
-    if remembered.voters.is_empty() {
-        return None;
-    }
-    let members: BTreeMap<_, _> = about.members.into_iter().collect();
-    let membership = Membership::new(vec![remembered.voters.into_iter().collect()], members).ok()?;
-    let membership = StoredMembership::new(*former.membership.log_id(), membership);
-    (about.stage == Stage::Member).then_some(Facts { node: about.node, copy: None, seen, membership })
 }

@@ -9,7 +9,7 @@ use super::evidence::{Answer, Former};
 use super::verdict::Doubt::{OnlyReplica, Outdated, Silent, Twin, Unclean, Unlisted, Unreliable};
 use super::verdict::Verdict::{Rejoin, Removed, Resume, Wait};
 use super::verdict::decide;
-use crate::node::peers::messages::{CopyState, Facts, Remembered, decode, encode};
+use crate::node::peers::messages::CopyState;
 
 fn members(index: u64, voters: &[&[u64]], learners: &[u64]) -> StoredMembership {
     let member = |id: &u64| (*id, Member::new(format!("s{id}"), String::new()));
@@ -127,12 +127,4 @@ fn an_only_voter_depends_on_its_learners_its_peers_and_its_server() {
     let replica = Former { server_resumed: false, ..among(&[1], &[]) };
     assert_eq!(decide(&replica, &[]), Wait(OnlyReplica));
     assert_eq!(decide(&Former { confirmed: true, ..replica }, &[]), Resume);
-}
-
-#[test]
-fn answers_of_this_release_and_the_last_are_told_apart_and_the_last_reads_both() {
-    let old = Remembered { incarnation: 5, voters: vec![1, 2], claim: None };
-    let facts = Facts { node: 2, copy: None, seen: [(1, 5)].into(), membership: clean().membership };
-    assert_eq!(decode::<Remembered>(&encode(&(&old, Some(facts))).unwrap()).unwrap(), old);
-    assert!(decode::<(Remembered, Option<Facts>)>(&encode(&old).unwrap()).is_err());
 }

@@ -65,7 +65,6 @@ async fn grade_on_request(core: &Core, raft: &RaftNode, id: u64, address: &str) 
 /// The `reporter` of a congested link is the last resort, because this server would then depend on that link.
 async fn run_trial(core: &Core, id: u64, address: &str, trial: Trial, reporter: bool) -> Result<Grade, Failure> {
     let within = watchdog::period(core) * if reporter { 1 } else { TRIAL_PERIODS };
-    // Older releases reject the call.
     match core.network.ask::<RunTrial>(Target::member(id, address), trial, within).await {
         Ok(true) if reporter => Ok(Grade::OnProbation),
         Ok(true) => Ok(Grade::Fit),
@@ -75,9 +74,6 @@ async fn run_trial(core: &Core, id: u64, address: &str, trial: Trial, reporter: 
 
 /// Checks that the link to the voter `id` carries a load. Test entries are too small to show that it is narrow.
 async fn check_link(core: &Core, id: u64, address: &str) -> Result<(), Failure> {
-    if core.applier.progress.borrow().level < Kind::Delay.since() {
-        return Ok(());
-    }
     let load = Bytes::from(vec![0; trial::BYTES_MIN]);
     match trial::try_link(core, id, address, watchdog::period(core), load).await {
         Some(_) => Ok(()),

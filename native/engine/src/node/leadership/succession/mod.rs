@@ -60,7 +60,7 @@ pub async fn choose(core: &Core, raft: &RaftNode, reason: Reason, among: &[u64])
         |choice: &Choice| choice.demand.quorum.is_none() || voters.surplus(|id| choice.supports(id)).is_some();
     let mut objections = BTreeMap::new();
     while let Some((id, answer)) = answers.next().await {
-        // Releases before 0.5.0 call themselves fit on a stalled disk, but then they acknowledge no heartbeats.
+        // A voter may call itself fit before it has noticed a stalled disk, but it acknowledges no heartbeats.
         let is_doubtful = silent.contains(&id) && !matches!(reason, Reason::Slow(..));
         let answer = answer.map(|grade| if is_doubtful { grade.min(Grade::Doubtful) } else { grade });
         if let Ok(grade) = answer {

@@ -29,6 +29,8 @@ pub enum Problem {
     Copied,
     /// Configured servers belong to another cluster.
     ForeignPeers,
+    /// The leader leaves the cluster version below the baseline.
+    Baseline,
     /// Only one of several members votes.
     SingleVoter,
     /// The state machine: nothing is applied while it lasts.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::error::{Code, Failure};
-use quorate_session::partitions::splits::REQUIRED_VERSION;
 use quorate_session::partitions::{Routes, end_of, hex, split_keys};
 use quorate_store::kv::op::{Read, ScanAnswer, SpanSize, SplitQuery, with_splits};
 use tokio::time::{Instant, sleep};
@@ -76,7 +75,6 @@ async fn split(parent: Group<'_>, routes: &Routes, limit: u64) -> Result<(), Fai
     let core = parent.core;
     let overtaken = || Failure::new(Code::Unavailable, "Another change of the partitions came first.");
     let idle_map = || core.map().filter(|map| map.splits.current.is_none() && map.routes() == *routes);
-    core.require(REQUIRED_VERSION, "A split")?;
     rules::check_room(routes)?;
     let map = idle_map().ok_or_else(overtaken)?;
     let size = size_from(parent, routes, &[]).await?;

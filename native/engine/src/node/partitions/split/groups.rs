@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_base::error::{Code, Failure};
 use quorate_base::machine::Outcome;
 use quorate_session::partitions::Piece;
-use quorate_session::partitions::splits::REQUIRED_VERSION;
+use quorate_session::pending::Needs;
 use quorate_store::kv::op::{KeyRange, Span, SpanSize, SplitOp, SplitQuery, unpack};
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
@@ -37,7 +37,7 @@ impl Group<'_> {
     /// Commits `body`. After a failure it may still take effect.
     pub async fn submit(self, body: Bytes) -> Outcome {
         let pending = self.core.link(self.number).map_or(&*self.core.pending, |link| &link.pending);
-        pending.call(body, REQUIRED_VERSION, TIMEOUT).await
+        pending.call(body, Needs::NOTHING, TIMEOUT).await
     }
 
     /// Commits `op`, and returns its outcome.

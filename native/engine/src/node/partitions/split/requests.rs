@@ -11,7 +11,7 @@ use quorate_base::runtime::chance::wall_ms;
 use quorate_session::access::TOKENS_PREFIX;
 use quorate_session::partitions::map::{Control, Map};
 use quorate_session::partitions::placement::{self, Servers};
-use quorate_session::partitions::splits::{Begin, Phase, REQUIRED_VERSION, Step};
+use quorate_session::partitions::splits::{Begin, Phase, Step};
 use quorate_session::partitions::{SplitOptions, hex};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -87,7 +87,6 @@ type Attempt = Result<Option<Outcome>, Failure>;
 impl Call<'_> {
     async fn run(&mut self, request: &SplitRequest) -> Outcome {
         let core = self.core;
-        let begun = Instant::now();
         let mut placed = core.applier.placed.subscribe();
         loop {
             drop(placed.borrow_and_update());
@@ -95,10 +94,6 @@ impl Call<'_> {
                 Ok(Some(outcome)) => return outcome,
                 Ok(None) => drop(timeout(core.call_timeout(), placed.changed()).await),
                 Err(failure) if calls::is_retryable(&failure) || failure.code == Code::Overloaded => {
-                    // A new cluster needs a moment to agree on its version, but an upgrade is not worth waiting for.
-                    if begun.elapsed() > core.call_timeout() * 5 && !core.behind(REQUIRED_VERSION).is_empty() {
-                        core.require(REQUIRED_VERSION, "A split")?;
-                    }
                     self.waiting = failure.message;
                     sleep(core.partition_poll_interval()).await;
                 }
@@ -119,7 +114,6 @@ impl Call<'_> {
 
     /// The map, with the layout of `options` if this is the store's first split.
     fn map(&self, options: &SplitOptions) -> Result<Map, Failure> {
-        self.core.require(REQUIRED_VERSION, "A split")?;
         let mut layout = options.layout();
         // The client port reads the access tokens from the root group.
         if !layout.everywhere.iter().any(|prefix| TOKENS_PREFIX.starts_with(prefix)) {

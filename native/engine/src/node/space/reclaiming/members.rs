@@ -34,9 +34,9 @@ pub struct Report {
     /// Its consensus core runs, and its store is readable.
     pub serving: bool,
     /// The free space beyond its server's reserve, if that is known.
-    usable_bytes: Option<u64>,
+    pub usable_bytes: Option<u64>,
     /// From the root group: the `live_bytes` of the server's other groups, by name.
-    groups: Vec<(String, u64)>,
+    pub groups: Vec<(String, u64)>,
 }
 
 impl Report {
@@ -91,7 +91,7 @@ pub struct MemberReport {
     pub report: Report,
 }
 
-/// The reports of those that answer. Releases before 0.5.0 do not.
+/// The reports of those that answer.
 pub async fn ask(core: &Core) -> Vec<MemberReport> {
     let members = core.applier.membership();
     ask_among(core, &members).await

@@ -293,7 +293,6 @@ fn a_write_can_keep_the_ttl_that_the_key_was_created_with() {
     let add = Write::AddFor { key: "n".into(), number: 1, keep: true, life };
     let txn =
         Txn { writes: vec![add, Write::PutKeeping { key: "k".into(), value: "v".into(), life }], ..Txn::default() };
-    assert_eq!(txn.level(), 2);
     store.txn(&txn);
     store.pass(2_000);
     store.txn(&txn);

@@ -42,14 +42,14 @@ pub struct Digest {
     pub hash: u64,
 }
 
-/// What members tell each other about their states. Older releases send fewer fields, and ignore the later ones.
+/// What members tell each other about their states.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Report {
     /// The newest digests, by ascending index.
     pub digests: Vec<Digest>,
-    /// The newest positions, ascending. Since 0.4.0.
+    /// The newest positions, ascending.
     pub positions: Vec<Digest>,
-    /// The effective machine version of the digests. Since 0.6.0, like the next fields.
+    /// The effective machine version of the digests.
     pub machine_version: u32,
     /// The indexes of the digests that depend on the application's code, and so cannot confirm a divergence.
     pub inconclusive: Vec<u64>,
@@ -126,7 +126,7 @@ impl Divergence {
         let none = Report::default();
         let report = if report.machine_version == self.machine_version() { report } else { &none };
         self.table.lock().tell(node, &report.digests, &report.inconclusive, Instant::now());
-        // Without a version, a copy votes as in earlier releases.
+        // Without a version, a copy votes like any other state.
         if report.machine_version > 0 {
             self.table.lock().note_copy(node, report.copied_at);
         }
