@@ -94,8 +94,6 @@ bench-side-by-side bench-publish bench-store bench-partitions:
 	@PARTS=$(@:bench-%=%) $(BENCHMARK)
 profile: deps    # optional, before `make jar` or `make dist`: record a profile for profile-guided optimization (20 minutes)
 	@dev/profile.sh
-verify-data:    # check the data directory of a stopped node: DIR=
-	@cargo run --quiet --locked --release -p quorate-cli -- verify "$(DIR)"
 
 CRASH = $(call program,crash,crash crash-node)
 partitions: PROFILE ?= release

@@ -3,7 +3,7 @@
 
 # Other features would compile everything again. tests/dependencies.rs of the bridge checks that these selections agree.
 cargo_options=(--locked --profile "$QUORATE_PROFILE" --workspace --features "quorate-bridge/echo,quorate-engine/like-tests")
-[ "$tier" != quick ] || cargo_options+=(--exclude quorate-bench --exclude quorate-crash --exclude quorate-example-counter)
+[ "$tier" != quick ] || cargo_options+=(--exclude quorate-bench --exclude quorate-crash)
 
 use_built_library() {
     QUORATE_LIBRARY=$(realpath -- "${CARGO_TARGET_DIR:-target}/$QUORATE_PROFILE/libquorate.so")

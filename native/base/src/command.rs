@@ -247,7 +247,6 @@ impl Batch {
     }
 
     /// Like [`Batch::decode`], for a caller that needs no list of the commands.
-    #[doc(hidden)]
     pub fn decode_header(&self) -> Result<Decoded<Unread>, Failure> {
         let mut reader = Reader::new(self.0.clone());
         let (time_ms, seed, count) = (reader.u64()?, reader.u64()?, reader.u32()? as usize);
@@ -269,7 +268,6 @@ impl Batch {
 }
 
 /// The commands of a batch, still encoded.
-#[doc(hidden)]
 pub struct Unread {
     reader: Reader,
     count: usize,

@@ -1,6 +1,5 @@
 //! The engine's error type: a code that every layer above maps one to one, and a message for people.
 
-#[doc(hidden)]
 pub mod details;
 
 use std::fmt;

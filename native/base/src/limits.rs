@@ -175,7 +175,6 @@ pub const FJALL_OPEN_FILES_MAX: usize = 512;
 /// Requests that wait for the next compaction of a store.
 pub const COMPACTION_REQUESTS_MAX: usize = 64;
 /// Has no effect; it remains for programs that name it.
-#[doc(hidden)]
 pub const UNFLUSHED_BATCHES_MAX: u64 = 256;
 /// Damaged key-value directories that are kept for inspection; older ones are deleted.
 pub const SET_ASIDE_MAX: usize = 2;

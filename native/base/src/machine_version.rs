@@ -18,7 +18,6 @@ const ID: CommandId = CommandId { node: 0, incarnation: 0, sequence: 1 };
 
 impl VersionChange {
     /// The batch that logs this change at `time_ms`.
-    #[doc(hidden)]
     pub fn to_batch(self, time_ms: u64) -> Batch {
         let mut body = Vec::new();
         self.encode(&mut body);
@@ -26,7 +25,6 @@ impl VersionChange {
     }
 
     /// Appends the fields, as the log and the host's records have them.
-    #[doc(hidden)]
     pub fn encode(self, out: &mut Vec<u8>) {
         out.put_u32_le(self.from);
         out.put_u32_le(self.to);
@@ -34,7 +32,6 @@ impl VersionChange {
     }
 
     /// The change that `command` logs, if it is one.
-    #[doc(hidden)]
     pub fn of_command(command: &Command) -> Option<VersionChange> {
         if command.id != ID {
             return None;
@@ -44,7 +41,6 @@ impl VersionChange {
     }
 
     /// The change that `batch` logs, if it is one.
-    #[doc(hidden)]
     pub fn of_batch(batch: &Batch) -> Option<VersionChange> {
         let commands = batch.decode_header().ok()?.commands;
         let mut change = None;

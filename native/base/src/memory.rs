@@ -19,19 +19,14 @@ pub const BUDGET_BYTES_MIN: u64 = 96 << 20;
 const FIXED_BYTES: usize = 24 << 20;
 
 /// The pool of the storage engines' caches.
-#[doc(hidden)]
 pub const ENGINES: usize = 0;
 /// The pool of watch histories.
-#[doc(hidden)]
 pub const HISTORY: usize = 1;
 /// The pool of log entries that wait to be applied. The logs' caches, which mostly hold the same entries, get as much.
-#[doc(hidden)]
 pub const ENTRIES: usize = 2;
 /// The pool of changes that are not in the storage yet.
-#[doc(hidden)]
 pub const UNWRITTEN: usize = 3;
 /// The pool of previous values for snapshots and cursors.
-#[doc(hidden)]
 pub const UNDO: usize = 4;
 
 static POOLS: [Pool; 5] = [Pool::one_in(2), Pool::one_in(8), Pool::one_in(16), Pool::one_in(16), Pool::one_in(8)];
@@ -89,19 +84,16 @@ pub fn record_resident(bytes: usize) {
 }
 
 /// By how much the process can grow without being killed; unbounded without a limit.
-#[doc(hidden)]
 pub fn left_of_limit() -> usize {
     LEFT.load(Relaxed)
 }
 
 /// Whether the budget is derived from a limit, and `bytes` more would not come near that.
-#[doc(hidden)]
 pub fn can_borrow(bytes: usize) -> bool {
     allocated().saturating_add(bytes) < CEILING.load(Relaxed)
 }
 
 /// What the pools hold beyond their sizes, thanks to room below the limit.
-#[doc(hidden)]
 pub fn borrowed() -> usize {
     let beyond = |pool: &Pool| pool.size().map_or(0, |size| pool.held.load(Relaxed).saturating_sub(size));
     if DERIVED.load(Relaxed) { beyond(&POOLS[HISTORY]) + beyond(&POOLS[UNDO]) } else { 0 }
@@ -124,43 +116,36 @@ pub fn allocated() -> usize {
 }
 
 /// The part of the budget that can be used for data.
-#[doc(hidden)]
 pub fn usable() -> Option<usize> {
     budget().map(|budget| budget - FIXED_BYTES)
 }
 
 /// Whether half of that is in use, so that saving memory is worth some time.
-#[doc(hidden)]
 pub fn is_tight() -> bool {
     usable().is_some_and(|usable| allocated() > FIXED_BYTES + usable / 2 + borrowed())
 }
 
 /// Whether more than the budget is in use.
-#[doc(hidden)]
 pub fn is_exceeded() -> bool {
     budget().is_some_and(|budget| allocated() > budget)
 }
 
 /// What is left of the budget.
-#[doc(hidden)]
 pub fn unused() -> usize {
     budget().map_or(usize::MAX, |budget| (budget + borrowed()).saturating_sub(allocated()))
 }
 
 /// The part of the budget for large responses that one consumer has yet to take.
-#[doc(hidden)]
 pub fn for_responses() -> usize {
     usable().map_or(usize::MAX, |usable| RESPONSE_BYTES_MAX.min(usable / 16))
 }
 
 /// Whether a buffer that has grown to `bytes` should be freed instead of reused: every group has several.
-#[doc(hidden)]
 pub fn is_too_large_to_keep(bytes: usize) -> bool {
     budget().is_some_and(|budget| bytes > budget / 1_024)
 }
 
 /// An equal share of `pool` for each [`Reservation`].
-#[doc(hidden)]
 pub fn fair_share(pool: usize) -> usize {
     POOLS[pool].size().map_or(usize::MAX, |size| size / POOLS[pool].claims.load(Relaxed).max(1))
 }
@@ -183,14 +168,12 @@ impl Pool {
 
 /// What one cache holds of a pool.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Reservation<const POOL: usize> {
     bytes: usize,
 }
 
 impl<const POOL: usize> Reservation<POOL> {
     /// Records the present size of the cache.
-    #[doc(hidden)]
     pub fn hold(&mut self, bytes: usize) {
         if bytes != self.bytes {
             POOLS[POOL].held.fetch_add(bytes.wrapping_sub(self.bytes), Relaxed);
@@ -199,19 +182,16 @@ impl<const POOL: usize> Reservation<POOL> {
     }
 
     /// The size that was recorded last.
-    #[doc(hidden)]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// How large the cache may be now: its fair share, or what the others leave if that is more.
-    #[doc(hidden)]
     pub fn allowance(&self) -> usize {
         self.left_by_others().max(fair_share(POOL))
     }
 
     /// Its [allowance](Reservation::allowance), or more while the process has room below its limit.
-    #[doc(hidden)]
     pub fn allowance_with_borrowing(&self) -> usize {
         match CEILING.load(Relaxed) {
             0 => self.allowance(),
@@ -228,7 +208,6 @@ impl<const POOL: usize> Reservation<POOL> {
 impl Reservation<ENGINES> {
     /// Up to `wanted` bytes for one of so many `shares` of a store. An open engine cannot shrink, so it leaves at least
     /// half of what is free to those that come later, such as its own copy during a compaction.
-    #[doc(hidden)]
     pub fn for_engine(wanted: u64, shares: u64) -> Self {
         let mut claim = Self::default();
         let offered = (claim.left_by_others() / 2 / shares as usize).max(ENGINE_BYTES_MIN);

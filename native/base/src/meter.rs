@@ -22,13 +22,11 @@ pub struct Phase {
 
 impl Phase {
     /// A phase of an operation with a single part. `total` may be an estimate.
-    #[doc(hidden)]
     pub fn new(name: &'static str, done: u64, total: u64) -> Phase {
         Phase { name, done, total: if total == 0 { 0 } else { total.max(done) }, part: 1, parts: 1 }
     }
 
     /// An EDN map, or `nil`.
-    #[doc(hidden)]
     pub fn edn(phase: Option<Phase>) -> Vec<u8> {
         let Some(Phase { name, done, total, part, parts }) = phase else { return b"nil".into() };
         format!("{{:phase \"{name}\" :done {done} :total {total} :part {part} :parts {parts}}}").into()
@@ -46,7 +44,6 @@ impl Meter {
     }
 
     /// Starts a phase, which ends when the result is dropped.
-    #[doc(hidden)]
     pub fn begin(&self, name: &'static str, total: u64) -> Counter {
         *self.0.lock() = Some(Phase::new(name, 0, total));
         Counter(self.clone())
@@ -55,11 +52,9 @@ impl Meter {
 
 /// Counts the bytes of a running phase.
 #[must_use]
-#[doc(hidden)]
 pub struct Counter(Meter);
 
 impl Counter {
-    #[doc(hidden)]
     pub fn add(&self, bytes: usize) {
         if let Some(phase) = &mut *self.0.0.lock() {
             *phase = Phase::new(phase.name, phase.done + bytes as u64, phase.total);
@@ -79,7 +74,6 @@ impl Drop for Counter {
 }
 
 /// See [`Counter::wrap`].
-#[doc(hidden)]
 pub struct Counted<'a, S> {
     stream: S,
     counter: &'a Counter,

@@ -1,6 +1,5 @@
 //! The key-value state machine. [`KvMachine`] applies the commands in [`op`]; [`KvReader`] reads and watches.
 
-#[doc(hidden)]
 pub use quorate_store::kv::Recurrence;
 pub use quorate_store::kv::{
     Counting, KvMachine, KvReader, Lives, Progress, SessionId, StoreOptions, Usage, WatchSink, layout, op, storage_of,

@@ -4,9 +4,8 @@
 //! core (openraft), and answers submissions with the result of its *own* application of the entry. A
 //! [`client::Client`] uses a cluster without being a member.
 //!
-//! Programs use the items on this page; `tests/public` keeps them stable. Start with [`node::Node`] and
-//! `examples/counter`. This crate implements the member, and re-exports the rest from `quorate-base`, `quorate-store`,
-//! `quorate-raft` and `quorate-session`, which programs should not name.
+//! This crate implements the member, and re-exports the rest from `quorate-base`, `quorate-store`, `quorate-raft` and
+//! `quorate-session` for the bridge, the tools and the tests. Any item may change in any release.
 //!
 //! Invariants:
 //! - **Only `node` drives openraft.**
@@ -33,18 +32,10 @@ pub use quorate_base::{limits, machine, memory};
 pub use quorate_session::config::NodeConfig;
 pub use quorate_session::{client, config, session};
 
-// Internals, which may change in any release. They are public only for the bridge, the tools and the tests of this
-// workspace.
-#[doc(hidden)]
 pub mod hosted;
 
-#[doc(hidden)]
 pub use quorate_base::runtime::{panics, repetitions};
-#[doc(hidden)]
 pub use quorate_base::{cluster_version, codec, datadir, dedup, planted};
-#[doc(hidden)]
 pub use quorate_raft::{consensus, raft_types, snapshot, transport};
-#[doc(hidden)]
 pub use quorate_session::{access, coordination, protocol, records};
-#[doc(hidden)]
 pub use stopped::{archive, describe, offline, recovery};

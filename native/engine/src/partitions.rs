@@ -8,7 +8,6 @@ pub use quorate_session::partitions::{
 
 /// A split in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SplitStatus {
     /// The partition that is being split, or 0 while an undivided store's keys move to its first partition.
     pub partition: u16,

@@ -118,8 +118,6 @@ pub struct NodeConfig {
     pub compaction_reserve: bool,
     /// The most live data that the key-value stores on this server should have.
     pub quota_bytes: Option<u64>,
-    /// Has no effect; programs written for release 31e8860 may set it.
-    pub spin_us: u64,
     /// Only join an existing cluster; never form one.
     pub join_only: bool,
     /// Use TLS between the servers; peers need a certificate of the same CA.
@@ -148,17 +146,14 @@ pub struct NodeConfig {
     /// The client port reports every write for the audit log, not only administrative and bulk operations.
     pub audit_writes: bool,
     /// How long an idle client stays registered; tests shorten it.
-    #[doc(hidden)]
     pub client_ttl_ms: u64,
     /// Join an existing cluster without a vote, and leave it on close.
     pub read_replica: bool,
     /// How long this read replica may be silent before the leader removes it.
     pub read_replica_ttl_ms: u64,
     /// The highest cluster version that the node claims to support. Only tests lower it.
-    #[doc(hidden)]
     pub level: u16,
     /// Whether it works around broken links through other servers. Tests that need a link to stay broken turn it off.
-    #[doc(hidden)]
     pub relay: bool,
 }
 
@@ -184,10 +179,6 @@ pub const LOG_BYTES_MIN: u64 = 64 << 10;
 pub const SPLIT_BYTES_MIN: u64 = 1 << 10;
 /// Smallest [`NodeConfig::quota_bytes`] that is accepted.
 pub const QUOTA_BYTES_MIN: u64 = 1 << 10;
-/// Default of [`NodeConfig::spin_us`], which has no effect.
-pub const SPIN_US: u64 = 700;
-/// Largest [`NodeConfig::spin_us`] that release 31e8860 accepted; has no effect.
-pub const SPIN_US_MAX: u64 = 10_000;
 /// Default of [`NodeConfig::retry_ms`].
 pub const RETRY_MS: u64 = 250;
 /// Default of [`NodeConfig::session_ms`].
@@ -240,7 +231,6 @@ impl NodeConfig {
             disk_reserve_bytes: None,
             compaction_reserve: false,
             quota_bytes: None,
-            spin_us: SPIN_US,
             join_only: false,
             tls: None,
             insecure: false,
@@ -325,7 +315,6 @@ impl NodeConfig {
 
     /// Whether `keep_history` holds even on a full disk, as it did before there was a reserve. It gives way only in a
     /// key-value store that has asked for a reserve or for `history_retention_ms`.
-    #[doc(hidden)]
     pub fn pins_history(&self) -> bool {
         let has_asked = self.disk_reserve_bytes.is_some() || self.compaction_reserve || self.history_retention_ms > 0;
         self.keep_history > 0 && !has_asked
@@ -353,7 +342,6 @@ impl NodeConfig {
     }
 
     /// The configuration of this node's replica of partition `number`, but for its servers.
-    #[doc(hidden)]
     pub fn of_partition(&self, number: u16) -> NodeConfig {
         let name = group_name(number);
         NodeConfig {
@@ -370,7 +358,6 @@ impl NodeConfig {
     }
 
     /// With one of so many `shares` of the log's disk space.
-    #[doc(hidden)]
     pub fn shared_among(self, shares: u64) -> NodeConfig {
         let log_bytes = (self.log_bytes / shares).max(LOG_BYTES_MIN);
         NodeConfig { log_bytes, log_keep_bytes: self.log_keep_bytes / shares, ..self }
@@ -378,13 +365,11 @@ impl NodeConfig {
 
     /// Whether the machine's initial state comes from its code. That may differ between servers and between starts, so
     /// only a snapshot says for certain what the log was applied to.
-    #[doc(hidden)]
     pub fn has_initial_state(&self) -> bool {
         self.snapshots && self.machine_name.as_deref() == Some(REDUCER)
     }
 
     /// Whether this is the configuration of a partition's replica.
-    #[doc(hidden)]
     pub fn is_partition(&self) -> bool {
         self.group.as_ref().is_some_and(|group| group.starts_with(GROUP_PREFIX))
     }
@@ -392,11 +377,6 @@ impl NodeConfig {
     /// How lines in the log begin that are about a group; empty for the node itself.
     pub fn of_group(&self) -> String {
         self.group.as_ref().map_or_else(String::new, |group| format!("Group \"{group}\": "))
-    }
-
-    /// [`NodeConfig::spin_us`] as a duration; has no effect.
-    pub fn spin(&self) -> Duration {
-        Duration::from_micros(self.spin_us)
     }
 
     /// This node's own address in `servers`; empty when it has none.

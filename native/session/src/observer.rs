@@ -59,7 +59,6 @@ impl Role {
 }
 
 /// Why something is in the audit log. The number is the level of its LOG record.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuditKind {
     /// Credentials or rights were refused.
@@ -72,7 +71,6 @@ pub enum AuditKind {
 
 /// What has gone wrong with a replica's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum StateProblem {
     /// It differs from that of other members. That alone may be a false alarm.
     Diverged,
@@ -92,11 +90,9 @@ pub trait Observer: Send + Sync {
     fn state_problem(&self, _problem: StateProblem, _message: &str) {}
 
     /// The store was split. Precedes the answers and watch events that depend on the new routes, and may be repeated.
-    #[doc(hidden)]
     fn routes(&self, _routes: &Routes) {}
 
     /// The client port has an entry for the audit log, as an EDN map.
-    #[doc(hidden)]
     fn audited(&self, _kind: AuditKind, _entry: &str) {}
 
     /// A client with [`crate::config::TokenSource::Host`] needs a token. Repeated if none is supplied in three seconds.

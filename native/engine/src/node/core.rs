@@ -95,7 +95,6 @@ pub struct Workers {
 
 /// The oldest state that a node can rebuild from its history.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct OldestState {
     /// Its revision.
     pub revision: u64,

@@ -199,7 +199,6 @@ impl Node {
     }
 
     /// Coordinates locks, ephemeral keys and watches for a host, which receives the `notices`.
-    #[doc(hidden)]
     pub fn coordinator(&self, notices: Arc<dyn Notices>) -> Coordinator {
         let member = Member { core: self.core.clone(), runtime: self.handle.clone() };
         Coordinator::new(Arc::new(member), self.handle.clone(), notices)
@@ -341,7 +340,6 @@ impl Node {
 
     /// The store of this node's replica of partition `number`, if one runs; 0 is the root group. Only for tests: its
     /// reads bypass routing and barriers.
-    #[doc(hidden)]
     pub fn inspect_store(&self, number: u16) -> Option<quorate_store::kv::KvReader> {
         match number {
             0 => self.core.reader.clone(),

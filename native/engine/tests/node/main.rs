@@ -62,4 +62,5 @@ mod storage;
 mod timer_rules;
 mod timers;
 mod tls;
+mod verify;
 mod zones;

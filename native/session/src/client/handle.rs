@@ -123,7 +123,6 @@ impl Client {
     }
 
     /// As `Node::coordinator`.
-    #[doc(hidden)]
     pub fn coordinator(&self, notices: Arc<dyn Notices>) -> Coordinator {
         Coordinator::new(self.state.clone(), self.runtime.clone(), notices)
     }

@@ -11,7 +11,6 @@ use super::state::State;
 /// A client's connection and what it knows of its cluster. It is displayed as the EDN map of
 /// [`super::Client::status`], with a member's keys where they apply. Later releases add fields.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Status {
     /// The client's name.
     pub name: String,

@@ -71,7 +71,6 @@ impl ClientPort {
     }
 
     /// The address for clients of this port, which is `bound` on a server with the Raft address `raft`.
-    #[doc(hidden)]
     pub fn advertised(&self, bound: &str, raft: &str) -> Option<String> {
         let raft = Some(raft).filter(|raft| check_advertised(raft).is_ok());
         let host = match &self.advertise {

@@ -13,7 +13,6 @@ use super::{
 };
 
 /// Fails with `Invalid` unless `zone` can name a zone.
-#[doc(hidden)]
 pub fn check_zone(zone: &str) -> Result<(), Failure> {
     if (1..=NAME_BYTES_MAX).contains(&zone.len()) && !zone.contains(|c: char| c.is_whitespace() || c.is_control()) {
         return Ok(());

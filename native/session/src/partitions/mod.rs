@@ -60,7 +60,6 @@ pub struct SplitOptions {
 }
 
 impl SplitOptions {
-    #[doc(hidden)]
     pub fn layout(&self) -> Layout {
         const INTERNAL: [&[u8]; 3] = [b"\x01\x30\x21\x02quorate\0", b"\x01\x30\x21\x02quorate.", b"\x02_"];
         Layout {

@@ -60,7 +60,6 @@ impl Survivors {
     /// answer   := leader text (empty: none) · count u32 · survivor* · count u32 · unreachable text* · warning text
     /// survivor := server text · term u64 · last entry u64 · revision u64 · keys u64 · outdated u8
     /// ```
-    #[doc(hidden)]
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         put_bytes(&mut out, self.leader.as_deref().unwrap_or_default().as_bytes());

@@ -8,7 +8,6 @@ use super::placement::{self, Health, Servers, Zones};
 
 /// Whether a cluster survives the loss of a zone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ZoneStatus {
     /// Every voter has a zone, and the cluster and all partitions keep their quorums if any one zone fails now.
     pub survives: bool,

@@ -42,7 +42,6 @@ pub enum Fate {
 
 impl Fate {
     /// The response to [`crate::session::Op::Outcome`].
-    #[doc(hidden)]
     pub fn encode(self) -> Vec<u8> {
         match self {
             Fate::Unknown => vec![0],

@@ -34,7 +34,6 @@ mod tests;
 mod watch;
 
 pub use commands::expiry::Lives;
-#[doc(hidden)]
 pub use commands::queues::Recurrence;
 pub use commands::queues::dead_letter_queue;
 pub use commands::queues::layout;

@@ -123,7 +123,6 @@ mod write;
 pub(in crate::kv) use envelope::Routed;
 pub(in crate::kv) use packed::pack;
 pub(in crate::kv) use span::{Keys, QUEUES};
-#[doc(hidden)]
 pub use {
     barrier::Barrier,
     envelope::{open_envelope, revision_read, scoped_revision_read, with_splits},

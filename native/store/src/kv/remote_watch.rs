@@ -33,7 +33,6 @@ pub struct Changes {
     events: Vec<Bytes>,
 }
 
-#[doc(hidden)]
 impl KvReader {
     /// The ranges that have left this store, up to the revision that its watches have.
     pub fn sealed_ranges(&self) -> Vec<SealedRange> {

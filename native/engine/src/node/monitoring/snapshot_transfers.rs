@@ -16,7 +16,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A snapshot that this node is sending.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct SnapshotTransfer {
     /// The receiver.
     pub server: String,

@@ -16,7 +16,6 @@ const SCOPED: &[u8] = b"\xff\0scope";
 
 /// A read barrier.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Barrier {
     /// Selects the partition; empty for all of them.
     pub key: Bytes,

@@ -15,13 +15,11 @@ const REVISION: u8 = 12;
 
 /// Adds to `read` how many of the partition's splits its sender knows. A read fails with `Moved` if it overlaps a later
 /// one, and otherwise leaves out the keys that have moved.
-#[doc(hidden)]
 pub fn with_splits(known: u16, read: Vec<u8>) -> Vec<u8> {
     if known == 0 { read } else { [&[ENVELOPE][..], &known.to_le_bytes(), &read].concat() }
 }
 
 /// Reverses [`with_splits`].
-#[doc(hidden)]
 pub fn open_envelope(operation: &[u8]) -> (u16, &[u8]) {
     match operation {
         [ENVELOPE, low, high, read @ ..] => (u16::from_le_bytes([*low, *high]), read),
@@ -31,13 +29,11 @@ pub fn open_envelope(operation: &[u8]) -> (u16, &[u8]) {
 
 /// A read whose answer is only the revision. It fails with `Moved` like a get of `key` (`exact`) or a scan of that
 /// prefix; the empty key never moves.
-#[doc(hidden)]
 pub fn revision_read(exact: bool, key: &[u8]) -> Vec<u8> {
     [&[REVISION, exact.into()], key].concat()
 }
 
 /// The [`revision_read`] of all keys, but it waits only for the transactions in the scope of `barrier`.
-#[doc(hidden)]
 pub fn scoped_revision_read(barrier: &Barrier) -> Vec<u8> {
     [&[REVISION, 2], &barrier.encode()[..]].concat()
 }

@@ -175,7 +175,6 @@ impl TxnOutcome {
     }
 
     /// Also returns the revision in each partition, if the transaction spanned several.
-    #[doc(hidden)]
     pub fn decode_with_revisions(outcome: Bytes) -> Result<(TxnOutcome, BTreeMap<u16, u64>), Failure> {
         decode_outcome(Reader::new(outcome)).map_err(|reason| malformed("outcome", &reason))
     }

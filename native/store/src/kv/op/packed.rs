@@ -17,7 +17,6 @@ pub(in crate::kv) fn pack<T: Serialize>(head: &[u8], value: &T) -> Result<Vec<u8
 
 /// Decodes the outcome of a [`SplitOp`](super::SplitOp) or [`TwoPhase`](super::TwoPhase) command, or the answer to a
 /// [`SplitQuery`](super::SplitQuery). Fails with `Invalid` on malformed input.
-#[doc(hidden)]
 pub fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
     let reason = match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => return Ok(value),

@@ -316,7 +316,6 @@ impl ScanAnswer {
     }
 
     /// The number of entries in an encoded answer, or in an encoded [`WalkAnswer`]; 0 if it is malformed.
-    #[doc(hidden)]
     pub fn count(bytes: &Bytes) -> usize {
         let mut reader = Reader::new(bytes.clone());
         reader.u64().and_then(|_| reader.u8()).and_then(|_| reader.u32()).map_or(0, |count| count as usize)

@@ -14,7 +14,6 @@ const TAG: u8 = 7;
 
 /// What a server has run out of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum Shortage {
     /// Free space above its reserve.
     Disk = 1,

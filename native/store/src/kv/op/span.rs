@@ -9,7 +9,6 @@ pub(in crate::kv) const QUEUES: &[u8] = b"\x01\x30\x21\x02quorate.queues\0";
 
 /// A half-open range of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct KeyRange {
     /// The inclusive start.
     pub from: Vec<u8>,
@@ -47,7 +46,6 @@ impl Keys<'_> {
 /// A set of keys, as ascending ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<KeyRange>")]
-#[doc(hidden)]
 pub struct Span(Vec<KeyRange>);
 
 impl From<Vec<KeyRange>> for Span {
@@ -147,7 +145,6 @@ impl Span {
 
 /// The keys that a transaction can touch, in either branch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Footprint {
     /// Those that it can read or write.
     pub all: Span,

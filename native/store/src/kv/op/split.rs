@@ -15,7 +15,6 @@ const QUERY: u8 = 13;
 
 /// An idempotent step of a split. [`unpack`](super::unpack) decodes the outcomes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum SplitOp {
     /// Parent: starts logging which keys change.
     Track {
@@ -57,7 +56,6 @@ pub enum SplitOp {
 
 /// One fragment of an encoded page. The largest values do not fit into a command together with their metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Import {
     pub(in crate::kv) attempt: u64,
     pub(in crate::kv) step: u64,
@@ -69,7 +67,6 @@ pub struct Import {
 
 /// How far a child has copied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Cursor {
     /// The split.
     pub attempt: u64,
@@ -87,7 +84,6 @@ pub struct Cursor {
 
 /// A session that owns moved keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct MovedSession {
     /// Its node or client, as the child knows it.
     pub node: u64,
@@ -99,7 +95,6 @@ pub struct MovedSession {
 
 /// What a child needs besides the keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Opening {
     /// The revision of the seal. The child's revisions must be raised to it first.
     pub sealed: u64,
@@ -110,7 +105,6 @@ pub struct Opening {
 
 /// The answer to [`SplitQuery::Export`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Export {
     /// To be submitted to the child, in order.
     pub commands: Vec<Bytes>,
@@ -124,7 +118,6 @@ pub struct Export {
 
 /// The phases of a child, in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum ImportPhase {
     /// It deletes what an earlier attempt left.
     #[default]
@@ -139,7 +132,6 @@ pub enum ImportPhase {
 
 /// The state of a child.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct ImportState {
     /// Its phase.
     pub phase: ImportPhase,
@@ -153,7 +145,6 @@ pub struct ImportState {
 
 /// Keys that a partition has given up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Seal {
     /// The split.
     pub attempt: u64,
@@ -169,7 +160,6 @@ pub struct Seal {
 
 /// The answer to [`SplitQuery::Size`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct SpanSize {
     /// The number of keys.
     pub keys: u64,
@@ -181,7 +171,6 @@ pub struct SpanSize {
 
 /// A read of a parent. [`unpack`](super::unpack) decodes the answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum SplitQuery {
     /// The next page, as an [`Export`]. Fails with `Unavailable` on a replica that lags, and with `Invalid` if the
     /// attempt cannot go on.

@@ -11,7 +11,6 @@ const TAG: u8 = 5;
 
 /// Identifies one attempt at a transaction. It is never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct TxnId {
     /// The node or client that coordinates it.
     pub owner: u64,
@@ -23,7 +22,6 @@ pub struct TxnId {
 
 /// Which branch of a transaction takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum Verdict {
     /// The `writes`.
     Then,
@@ -35,7 +33,6 @@ pub enum Verdict {
 
 /// See [`TwoPhase::Prepare`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Prepare {
     /// The transaction.
     pub id: TxnId,
@@ -51,7 +48,6 @@ pub struct Prepare {
 
 /// The outcome of [`TwoPhase::Prepare`]. It stays true until the intent is finished.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Vote {
     /// The part's first guard that failed.
     pub failed: Option<FailedGuard>,
@@ -63,7 +59,6 @@ pub struct Vote {
 
 /// See [`TwoPhase::Decide`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Decide {
     /// The transaction.
     pub id: TxnId,
@@ -83,7 +78,6 @@ pub struct Decide {
 
 /// The outcome of [`TwoPhase::Decide`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum Decision {
     /// A resolver has aborted the transaction, or the abort epoch has changed.
     Stale {
@@ -101,7 +95,6 @@ pub enum Decision {
 
 /// A step of a transaction across partitions. [`unpack`](super::unpack) decodes the outcomes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum TwoPhase {
     /// Stores a part as an intent, which locks its keys. The outcome is a [`Vote`].
     Prepare(Prepare),

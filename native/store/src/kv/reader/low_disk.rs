@@ -15,47 +15,40 @@ use crate::kv::state::shared::{Discard, Mode};
 impl KvReader {
     /// From now on, a store without space keeps its changes in memory and stays readable, instead of failing. Applying
     /// then answers [`quorate_base::machine::Applied::Full`] when the memory is used up.
-    #[doc(hidden)]
     pub fn wait_for_space_in(&self, dir: &Path) {
         self.shared.volume.get_or_init(|| dir.to_owned());
     }
 
     /// Tells the store how much of the free space the server keeps in reserve. Changes in memory count against the
     /// rest, so the store buffers fewer of them when that is little.
-    #[doc(hidden)]
     pub fn set_disk_reserve(&self, bytes: u64) {
         self.shared.reserve_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// What the store could not write for lack of disk space, until it can.
-    #[doc(hidden)]
     pub fn lack_of_room(&self) -> Option<Failure> {
         self.shared.lack_of_room.lock().clone()
     }
 
     /// Counts the parts of layers that have been written. While it grows, a store that makes applying wait is busy, not
     /// stalled.
-    #[doc(hidden)]
     pub fn parts_written(&self) -> u64 {
         self.shared.parts_written.load(Ordering::Relaxed)
     }
 
     /// The disk space that the storage engine may take without further writes; 0 in a simulation, because that depends
     /// on real threads. May block.
-    #[doc(hidden)]
     pub fn backlog_bytes(&self) -> u64 {
         self.shared.visible.read().db.as_ref().filter(|_| !is_inline()).map_or(0, |db| db.backlog_bytes())
     }
 
     /// Whether reads work.
-    #[doc(hidden)]
     pub fn is_readable(&self) -> bool {
         self.shared.visible.try_read().is_some_and(|visible| matches!(visible.mode, Mode::Ready))
     }
 
     /// Makes as much durable as the disk has space for, verifies that state, and returns its notes. `read` gets the
     /// size of each record. Blocks. Fails with `Corrupt`, `Io`, `Unavailable`, `Closed`, and as `read` does.
-    #[doc(hidden)]
     pub fn verify_durable(&self, mut read: impl FnMut(usize) -> Result<(), Failure>) -> Result<Notes, Failure> {
         let away = || Failure::new(Code::Unavailable, "The store is closed or being reopened; try again.");
         let behind = self.writer().ok_or_else(away)?;
@@ -75,7 +68,6 @@ impl KvReader {
 
     /// Fails the machine, so that its files are deleted when it is reopened. Call this until `discard` is done. The
     /// store is rebuilt from snapshot and log once `discard` is dropped. May block.
-    #[doc(hidden)]
     pub fn discard(&self, discard: &Arc<Discard>) {
         *self.shared.discard.lock() = Arc::downgrade(discard);
         if let Some(behind) = self.writer() {

@@ -81,7 +81,6 @@ impl KvReader {
     }
 
     /// The size of the applied changes that are not in the storage yet. May wait for the disk.
-    #[doc(hidden)]
     pub fn unwritten_bytes(&self) -> u64 {
         self.shared.visible.read().layers.bytes() as u64
     }
@@ -103,14 +102,12 @@ impl KvReader {
     }
 
     /// Resizes the watch history now, and the storage engine's caches at the next compaction.
-    #[doc(hidden)]
     pub fn set_shares(&self, shares: u64) {
         self.shared.shares.store(shares, Ordering::Relaxed);
         self.watches.lock().history.set_shares(shares as usize);
     }
 
     /// Shrinks the watch history if other stores need their share of the memory budget.
-    #[doc(hidden)]
     pub fn trim_history(&self) {
         self.watches.lock().history.evict();
     }
@@ -134,7 +131,6 @@ impl KvReader {
     }
 
     /// When the next tick is needed, as far as this node has applied.
-    #[doc(hidden)]
     pub fn next_tick(&self) -> watch::Receiver<NextTick> {
         self.next_tick.subscribe()
     }

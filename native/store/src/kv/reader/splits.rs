@@ -15,7 +15,6 @@ use crate::kv::storage::Order;
 const SAMPLES_MAX: usize = 256;
 use crate::kv::state::shared::SplitUsage;
 
-#[doc(hidden)]
 impl KvReader {
     /// The keys that this partition has given up, oldest first. Never waits for the disk or for watches.
     pub fn seals(&self) -> Vec<Seal> {
@@ -27,7 +26,6 @@ impl KvReader {
         self.shared.ownership().child.as_ref().map(|child| child.state.clone())
     }
 
-    #[doc(hidden)]
     pub fn split_usage(&self) -> SplitUsage {
         *self.shared.split_usage.lock()
     }

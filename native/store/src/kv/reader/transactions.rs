@@ -31,7 +31,6 @@ pub struct CommittedTxn {
     pub participants: Vec<u16>,
 }
 
-#[doc(hidden)]
 impl KvReader {
     /// The prepared transactions.
     pub fn intents(&self) -> Vec<PreparedTxn> {

@@ -21,7 +21,6 @@ impl KvReader {
     }
 
     /// See [`crate::kv::watch::watching::Watches::watch_all`].
-    #[doc(hidden)]
     pub fn watch_all(&self, watches: Vec<Watch>) -> Result<Vec<u64>, Failure> {
         self.watches.watch_all(watches)
     }
@@ -38,7 +37,6 @@ impl KvReader {
     }
 
     /// Calls `observe` with the revision up to which the watches have their events, and delivers none meanwhile.
-    #[doc(hidden)]
     pub fn between_transactions<T>(&self, observe: impl FnOnce(u64) -> T) -> T {
         let hub = self.watches.lock();
         observe(hub.history.current())

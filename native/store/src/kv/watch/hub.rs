@@ -31,13 +31,11 @@ pub trait WatchSink: Send + Sync {
     }
 
     /// Whether the watch is limited elsewhere, as those of clients are, and so does not count towards the node's limit.
-    #[doc(hidden)]
     fn has_own_quota(&self) -> bool {
         false
     }
 
     /// [`WatchSink::event`] for an event from a partition other than the root group.
-    #[doc(hidden)]
     fn partition_event(&self, _partition: u16, event: Vec<u8>) -> bool {
         self.event(event)
     }

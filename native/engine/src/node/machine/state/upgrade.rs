@@ -17,7 +17,6 @@ const DRY_RUN_INTERVAL_COSTS: u32 = 10;
 
 /// A member that keeps the effective machine version from rising.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Blocker {
     /// Its name.
     pub server: String,

@@ -20,7 +20,6 @@ use crate::partitions::SplitStatus;
 
 /// A node's role, progress and problems. It is displayed as the EDN map of [`crate::node::Node::status`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Status {
     /// The server's name.
     pub name: String,
@@ -138,7 +137,6 @@ pub struct Status {
 
 /// A server's data, against its quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QuotaStatus {
     /// The live data of all its stores, without the temporary copy of a split.
     pub used_bytes: u64,
@@ -148,7 +146,6 @@ pub struct QuotaStatus {
 
 /// The versions of an application's state machine.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct MachineVersionStatus {
     /// The cluster's version, as far as this server has applied its log.
     pub effective: u32,
@@ -160,7 +157,6 @@ pub struct MachineVersionStatus {
 
 /// A node's client port.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ClientPortStatus {
     /// Its address.
     pub listen: String,
@@ -174,7 +170,6 @@ pub struct ClientPortStatus {
 
 /// Positions in the Raft log. These count entries, each of which may hold many commands.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct LogStatus {
     /// The last entry.
     pub last_index: Option<u64>,
@@ -192,7 +187,6 @@ pub struct LogStatus {
 
 /// A member of the cluster.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct MemberStatus {
     /// Its name.
     pub name: String,
@@ -212,7 +206,6 @@ pub struct MemberStatus {
 
 /// The partitions of a store.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Placement {
     /// The replication factor.
     pub replicas: usize,
@@ -224,7 +217,6 @@ pub struct Placement {
 
 /// A partition with its first key and size.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct PlacedPartition {
     /// Its replicas and progress.
     pub status: PartitionStatus,
@@ -238,7 +230,6 @@ pub struct PlacedPartition {
 
 /// A node's own replica of a partition.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct LocalReplica {
     /// The revision that it has applied.
     pub revision: u64,
@@ -248,7 +239,6 @@ pub struct LocalReplica {
 
 /// A configured server that belongs to another cluster.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ForeignPeer {
     /// Its name.
     pub name: String,
@@ -260,7 +250,6 @@ pub struct ForeignPeer {
 
 /// A change of leadership.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Election {
     /// See [`crate::node::LeaderEvent::cause`].
     pub cause: &'static str,
@@ -272,7 +261,6 @@ pub struct Election {
 
 /// A TLS certificate in use.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct CertificateStatus {
     /// Whose it is.
     pub kind: &'static str,

@@ -1,13 +1,12 @@
-//! The program on directories that real nodes made, sound, damaged and in use.
-#![allow(clippy::unwrap_used)]
+//! Checking and listing directories that real nodes made: sound, damaged and in use.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 
-use quorate_engine::NodeConfig;
+use quorate_engine::offline::Offline;
+use quorate_engine::{Code, NodeConfig, describe};
 use quorate_engine::kv::op::Txn;
 use quorate_engine::machine::Outcome;
 use quorate_engine::node::{LeaderEvent, Node, Observer, Reply};
@@ -48,14 +47,21 @@ fn make(dir: &Path) {
     node.close();
 }
 
-fn quorate(words: &[&str]) -> (i32, String, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_quorate")).args(words).output().unwrap();
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
+/// A line for each part.
+fn verify(dir: &Path) -> String {
+    let parts = Offline::open(dir).unwrap().verify(tempfile::tempdir().unwrap().path());
+    let lines = parts.iter().map(|part| match &part.found {
+        Ok(found) => format!("ok {} {found}\n", part.name),
+        Err(failure) => format!("WRONG {} {failure}\n", part.name),
+    });
+    lines.collect()
 }
 
-fn verify(dir: &Path) -> (i32, String, String) {
-    quorate(&["verify", dir.to_str().unwrap()])
+fn list(dir: &Path) -> String {
+    let offline = Offline::open(dir).unwrap();
+    let log = offline.log().unwrap();
+    let (first, end) = log.range();
+    (first..end).map(|index| describe::entry(&log.entry(index).unwrap().0, offline.has_store()).unwrap()).collect()
 }
 
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -75,9 +81,8 @@ fn newest(dir: &Path, suffix: &str) -> PathBuf {
 }
 
 fn wrong_line(dir: &Path) -> String {
-    let (status, out, said) = verify(dir);
-    assert_eq!(status, 1, "{out}{said}");
-    out.lines().find(|line| line.starts_with("WRONG")).unwrap().to_string()
+    let out = verify(dir);
+    out.lines().find(|line| line.starts_with("WRONG")).expect(&out).to_string()
 }
 
 #[test]
@@ -86,63 +91,45 @@ fn a_sound_directory_is_found_sound_and_stays_as_it_is() {
     let dir = root.path().join("data");
     make(&dir);
     let before = files(&dir);
-    let (status, out, said) = verify(&dir);
-    assert_eq!((status, said.as_str()), (0, ""), "{out}");
+    let out = verify(&dir);
+    assert!(!out.contains("WRONG"), "{out}");
     for part in ["node", "forming", "log", "snapshot", "state", "together"] {
         assert!(out.lines().any(|line| line.starts_with("ok ") && line.contains(part)), "{part} in\n{out}");
     }
     assert!(out.contains("no gap") && out.contains("matches its digest") && out.contains("\"solo\""), "{out}");
-    quorate(&["log", dir.to_str().unwrap()]);
+    list(&dir);
     assert!(files(&dir) == before, "looking changed the directory");
 }
 
 #[test]
-fn the_log_is_printed_whole_or_in_part() {
+fn the_log_is_listed() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("data");
     let node = start(&dir);
     (0..30).for_each(|number| put(&node, number));
     node.close();
-    let path = dir.to_str().unwrap();
-    let (status, out, _) = quorate(&["log", path]);
-    assert_eq!(status, 0);
+    let out = list(&dir);
     let lines: Vec<&str> = out.lines().collect();
     assert!(lines[0].starts_with("0 term 0 membership: voters [solo ("), "{}", lines[0]);
     assert!(out.contains(" blank\n"), "{out}");
     let commands: Vec<&&str> = lines.iter().filter(|line| line.starts_with("  ")).collect();
     assert_eq!(commands.len(), 30);
     assert!(commands[7].contains("put \"key-7\" \"value 7 xxx"), "{}", commands[7]);
-    let (status, out, _) = quorate(&["log", path, "--from", "4", "--to", "5"]);
-    let heads: Vec<&str> = out.lines().filter(|line| !line.starts_with("  ")).collect();
-    assert_eq!((status, heads.len()), (0, 2), "{out}");
-    assert!(heads[0].starts_with("4 ") && heads[1].starts_with("5 "), "{out}");
 }
 
 #[test]
-fn a_directory_in_use_and_nonsense_are_refused() {
+fn a_directory_in_use_and_a_missing_one_are_refused() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("data");
     let node = start(&dir);
-    let (status, out, said) = verify(&dir);
-    assert_eq!((status, out.as_str()), (2, ""));
-    assert!(said.contains("in use"), "{said}");
+    let refusal = Offline::open(&dir).err().unwrap();
+    assert!(refusal.code == Code::Locked && refusal.message.contains("in use"), "{refusal}");
     node.close();
     // The threads of a closed node end a moment later.
-    await_value("the lock's release", || verify(&dir), |(status, ..)| *status != 2);
-    assert_eq!(verify(&dir).0, 0);
-    assert_eq!(quorate(&["help"]).0, 0);
-    for (words, cause) in [
-        (&["verify"][..], "<DIR>"),
-        (&["check", "x"], "'check'"),
-        (&["log", "x", "--from"], "--from"),
-        (&["verify", "x", "--from", "1"], "'--from'"),
-        (&[], "Usage: quorate"),
-    ] {
-        let (status, _, said) = quorate(words);
-        assert!(status == 2 && said.contains(cause), "{words:?}: {said}");
-    }
-    let (status, _, said) = verify(&root.path().join("nothing"));
-    assert!(status == 2 && said.contains("not the data directory"), "{said}");
+    await_value("the lock's release", || Offline::open(&dir).err(), Option::is_none);
+    assert!(!verify(&dir).contains("WRONG"));
+    let refusal = Offline::open(&root.path().join("nothing")).err().unwrap();
+    assert!(refusal.message.contains("not the data directory"), "{refusal}");
     assert!(!root.path().join("nothing").exists());
 }
 
@@ -176,7 +163,7 @@ fn damage_is_told_with_file_and_offset() {
         data.extend(crc32fast::hash(data).to_le_bytes());
     });
     assert!(line.contains("sled has lost durable changes") && line.contains("rebuilds the store"), "{line}");
-    assert_eq!(verify(&dir).0, 0, "all is as it was");
+    assert!(!verify(&dir).contains("WRONG"), "all is as it was");
     let logs: Vec<&PathBuf> = sound.keys().filter(|path| path.to_str().unwrap().ends_with(".raftlog")).collect();
     let before = logs[logs.len() - 2];
     fs::remove_file(before).unwrap();
@@ -190,8 +177,8 @@ fn a_hole_between_snapshot_and_log_is_found() {
     let dir = root.path().join("data");
     make(&dir);
     fs::remove_file(newest(&dir, ".snap")).unwrap();
-    let (status, out, _) = verify(&dir);
-    assert_eq!(status, 0, "the state has it: {out}");
+    let out = verify(&dir);
+    assert!(!out.contains("WRONG"), "the state has it: {out}");
     assert!(out.contains("takes a snapshot of the state"), "{out}");
     fs::remove_dir_all(dir.join("group-0/state")).unwrap();
     let line = wrong_line(&dir);
