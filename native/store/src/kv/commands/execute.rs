@@ -5,6 +5,7 @@ use quorate_base::error::{Code, Failure};
 use quorate_base::limits::ENTRY_BYTES_MAX;
 use quorate_base::machine::{Committed, Outcome};
 
+use crate::kv::commands::legacy;
 use crate::kv::commands::admission::{self, Role};
 use crate::kv::commands::overlay::Overlay;
 use crate::kv::commands::queues::{self, entries};
@@ -122,11 +123,9 @@ fn perform(step: &mut Step, write: &Write) -> Result<Written, Abort> {
         Write::Put { key, value } => Written::Existed(step.put(key, value)?),
         Write::PutFor { key, value, life } => Written::Existed(step.put_for(key, value, Some(*life))?),
         Write::PutKeeping { key, value, life } => Written::Existed(put(step, key, value, true, *life)?),
-        Write::PutAside { key, value, ms, home } => {
-            Written::Existed(step.put_aside(key, value, Life::Ttl(*ms), home)?)
-        }
+        Write::PutAside { key, value, ms, home } => legacy::put_aside(step, key, value, *ms, home)?,
         Write::Append(append) => entries::append(step, append)?,
-        Write::Take { prefix, aside, max } => entries::take(step, prefix, aside, *max)?,
+        Write::Take { prefix, aside, max } => legacy::take(step, prefix, aside, *max)?,
         Write::Queue { name, op } => queues::queue(step, name, op)?,
         Write::Log { name, op } => queues::log(step, name, op)?,
         Write::Delete { key } => Written::Existed(step.delete(key)?),

@@ -3,6 +3,7 @@
 mod admission;
 pub mod execute;
 pub mod expiry;
+mod legacy;
 mod number;
 pub mod overlay;
 pub mod queue_heads;

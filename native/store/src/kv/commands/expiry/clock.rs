@@ -12,18 +12,12 @@ use quorate_base::planted::{self, Defect};
 use super::{ExpiryBudget, TICK_MAX_MS, backlog, sessions};
 use crate::kv::commands::overlay::Overlay;
 use crate::kv::op::ImportPhase;
-use crate::kv::record::clock::{Clock, INHERITED, Stamped};
+use crate::kv::record::clock::{Clock, Stamped};
 use crate::kv::record::mark::{AT, MARK_BYTES, Mark, SCHEDULE, UNTIL};
 use crate::kv::record::{EXPIRY, key_in};
 use crate::kv::state::agenda::NextTick;
 
-/// The key range of the TTL index, including the keyspace byte.
-const TIMED: ([u8; 2], [u8; 2]) = ([EXPIRY, AT], [EXPIRY, AT + 1]);
-
-/// The first ticks of a term expire nothing, so that sessions can be renewed after a period without a leader.
-const GRACE_TICKS: u64 = 2;
-
-/// The same for stamped ticks, which may follow each other quickly.
+/// A term expires no session for this long, so that sessions can be renewed after a period without a leader.
 const GRACE_MS: u64 = 1_000;
 
 /// The time from the last tick to the stamp of `command`; `None` unless the same leader has stamped both.
@@ -96,36 +90,4 @@ pub fn plan_next_tick(overlay: &mut Overlay, command: &Committed, backlog: bool)
 fn first_after(overlay: &Overlay, kind: u8, now: u64) -> Result<u64, Failure> {
     let [from, to] = [1, TICK_MAX_MS].map(|ms| key_in(EXPIRY, &Mark::new(kind, now.saturating_add(ms), 0).key(b"")));
     Ok(overlay.keys(&from, &to, 1)?.pop().map_or(u64::MAX, |key| (&key[2..=MARK_BYTES]).get_u64()))
-}
-
-/// The tick of cluster versions 1 and 2: advances the clock by `elapsed_ms` and expires what is overdue.
-pub fn tick(
-    overlay: &mut Overlay,
-    command: &Committed,
-    elapsed_ms: u64,
-    budget: &mut ExpiryBudget,
-) -> Result<(), Failure> {
-    let before = overlay.clock()?;
-    let term = command.term;
-    let ticks = if before.term == term { before.ticks + 1 } else { 1 };
-    let from = if ticks == 1 && planted::is(Defect::ClockBeginsAnew) { 0 } else { before.ms };
-    // The parent partition may have counted this time already.
-    let elapsed_ms = if before.term == INHERITED { 0 } else { elapsed_ms };
-    let clock = Clock { ms: from + elapsed_ms.min(TICK_MAX_MS), term, ticks, stamped: None, ..before };
-    overlay.set_clock(clock)?;
-    if ticks <= GRACE_TICKS {
-        return expire_by_wall_clock(overlay, command.time_ms, budget);
-    }
-    // The next tick expires the rest.
-    let _all = budget.remove(overlay, &TIMED.0, &key_in(EXPIRY, &Mark::at(clock.ms + 1).key(b"")))?;
-    for session in sessions::overdue(overlay, clock.ms)? {
-        sessions::end(overlay, session, budget)?;
-    }
-    expire_by_wall_clock(overlay, command.time_ms, budget)
-}
-
-/// `epoch_ms` comes from the log, so it is the same on all members.
-fn expire_by_wall_clock(overlay: &mut Overlay, epoch_ms: u64, budget: &mut ExpiryBudget) -> Result<(), Failure> {
-    let end = key_in(EXPIRY, &Mark::new(UNTIL, epoch_ms.saturating_add(1), 0).key(b""));
-    budget.remove(overlay, &[EXPIRY, UNTIL], &end).map(drop)
 }

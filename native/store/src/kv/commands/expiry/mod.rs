@@ -28,7 +28,7 @@ mod clock;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod queue_tests;
-mod sessions;
+pub(super) mod sessions;
 mod summary;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -42,6 +42,7 @@ use quorate_base::limits::{LIVES_ENDED_MAX, LIVES_MOVED_BYTES};
 use quorate_base::machine::Committed;
 use quorate_base::planted::{self, Defect};
 
+use crate::kv::commands::legacy;
 use crate::kv::commands::overlay::Overlay;
 use crate::kv::commands::split::change_log;
 use crate::kv::commands::waiters;
@@ -82,7 +83,7 @@ pub fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committed) -> R
         Upkeep::Tick { term, elapsed_ms } if *term == command.term || planted::is(Defect::LateTickCounts) => {
             match command.stamp_ms {
                 Some(stamp_ms) => clock::stamped_tick(overlay, command, stamp_ms, &mut budget)?,
-                None => clock::tick(overlay, command, *elapsed_ms, &mut budget)?,
+                None => legacy::tick(overlay, command, *elapsed_ms, &mut budget)?,
             }
             let agenda = &mut overlay.coordination.agenda;
             (agenda.next.backlog, agenda.locked) = (budget.exhausted, !budget.locked.is_empty());
@@ -178,7 +179,7 @@ fn session(id: &CommandId) -> SessionId {
 }
 
 /// How many more entries one command may expire.
-struct ExpiryBudget {
+pub(super) struct ExpiryBudget {
     revision: u64,
     left: usize,
     /// How many more value bytes may be requeued; the last value may exceed this.
@@ -193,7 +194,7 @@ struct ExpiryBudget {
 
 impl ExpiryBudget {
     /// Expires the entries indexed in `from..to` of the [`EXPIRY`] keyspace. False if some remain.
-    fn remove(&mut self, overlay: &mut Overlay, from: &[u8], to: &[u8]) -> Result<bool, Failure> {
+    pub(super) fn remove(&mut self, overlay: &mut Overlay, from: &[u8], to: &[u8]) -> Result<bool, Failure> {
         let locked = self.locked.len();
         for life in self.due(overlay, from, to)? {
             if self.left == 0 || self.bytes_left == 0 {

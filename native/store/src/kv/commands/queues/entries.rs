@@ -1,4 +1,4 @@
-//! Appending and taking entries, without the rules of a queue or log. See `op` for the semantics.
+//! Appending entries, without the rules of a queue or log. See `op` for the semantics.
 //!
 //! An appended entry's value has a header, visible to all readers:
 //!
@@ -13,6 +13,7 @@ use quorate_base::limits::{DELETE_RANGE_MAX, ENTRY_BYTES_MAX};
 use quorate_base::planted::{self, Defect};
 
 use super::layout::integer;
+use crate::kv::commands::legacy;
 use crate::kv::commands::step::{Abort, Step};
 use crate::kv::op::{Append, Due, Life, Written, check_key};
 use crate::kv::record::totals::Sums;
@@ -104,7 +105,8 @@ impl Header {
     }
 }
 
-fn has_header(value: &[u8]) -> bool {
+/// Whether `value` begins with a [`Header`].
+pub fn has_header(value: &[u8]) -> bool {
     value.len() >= HEADER_BYTES && value[0] == NUMBERED
 }
 
@@ -116,57 +118,11 @@ pub fn append(step: &mut Step, append: &Append) -> Result<Written, Abort> {
     let bytes = home.len() + HEADER_BYTES + append.value.len();
     let sums = step.overlay.count_appended(&append.prefix, bytes as u64, append.weight)?;
     let value = Header { sums, ..Header::default() }.join(&append.value);
-    let Some((aside, ms)) = &append.aside else {
-        step.put(&home, &value)?;
-        return Ok(Written::Appended(home.into()));
-    };
-    let key = [&aside[..], &place].concat();
-    check_key(&key).map_err(Abort::Refused)?;
-    step.put_aside(&key, &value, Life::Ttl(*ms), &home)?;
-    Ok(Written::Appended(key.into()))
-}
-
-/// See [`Write::Take`](crate::kv::op::Write::Take).
-pub fn take(step: &mut Step, prefix: &[u8], aside: &[u8], max: u32) -> Result<Written, Abort> {
-    let max = if max == 0 { step.budget.removals } else { step.budget.removals.min(max as usize) };
-    let found = step.overlay.first_keys(prefix, max)?;
-    let mut taken: Vec<(Bytes, Bytes)> = Vec::with_capacity(found.len());
-    if !found.is_empty() {
-        // Members running 0.3.0 extend the session even if no entry fits the budget.
-        step.mark(Life::Session)?;
+    if let Some((aside, ms)) = &append.aside {
+        return legacy::append_aside(step, &[&aside[..], &place].concat(), &value, *ms, &home);
     }
-    for full in found {
-        let home = &full[1..];
-        let Some(value) = step.value(home)? else { continue };
-        let value = taken_once_more(&value);
-        let budget = &mut step.budget;
-        // The first entry is exempt from the size budget.
-        let first = budget.found_bytes == ENTRY_BYTES_MAX && budget.removals == DELETE_RANGE_MAX;
-        if value.len() > budget.found_bytes && !first {
-            break;
-        }
-        budget.found_bytes = budget.found_bytes.saturating_sub(value.len());
-        budget.removals -= 1;
-        let key = [aside, &home[prefix.len()..]].concat();
-        check_key(&key).map_err(Abort::Refused)?;
-        if !planted::is(Defect::TakenStaysReady) {
-            step.delete(home)?;
-        }
-        step.put_aside(&key, &value, Life::Session, home)?;
-        taken.push((key.into(), value.into()));
-    }
-    Ok(Written::Taken(taken))
-}
-
-/// `value` with its delivery count incremented; unchanged if it has no header.
-fn taken_once_more(value: &[u8]) -> Vec<u8> {
-    let mut value = value.to_vec();
-    if has_header(&value)
-        && let Some(taken) = value[1..].first_chunk_mut::<4>()
-    {
-        *taken = u32::from_le_bytes(*taken).saturating_add(1).to_le_bytes();
-    }
-    value
+    step.put(&home, &value)?;
+    Ok(Written::Appended(home.into()))
 }
 
 #[cfg(test)]
