@@ -14,7 +14,7 @@
 //! are not repeated for each command. Releases up to 0.2.0 did repeat them and left the highest bit of the time
 //! clear; their logs are still read.
 //!
-//! A batch without commands raises the level of the cluster (`node::membership::cluster_version`), which is stored in bits
+//! A batch without commands raises the cluster version (`node::membership::cluster_version`), which is stored in bits
 //! 48 to 61 of the time. Releases without levels see a batch that does nothing.
 //!
 //! From cluster version 3 on, the leader of a store ends each batch with its monotonic time, and sets bit 62.
@@ -84,8 +84,8 @@ pub struct Decoded<Commands = Vec<Command>> {
     pub time_ms: u64,
     /// The leader's monotonic time, if it has stamped the batch. Only differences within a term have a meaning.
     pub stamp_ms: Option<u64>,
-    /// The level of the cluster from here on, unless it is already higher; 0 in batches of commands.
-    pub level: u16,
+    /// The cluster version from here on, unless it is already higher; 0 in batches of commands.
+    pub cluster_version: u16,
     /// A random number that the leader drew for the batch: machines can use randomness and still be equal on all
     /// nodes.
     pub seed: u64,
@@ -101,9 +101,9 @@ const IN_RUNS: u64 = 1 << 63;
 /// Flag in the time of a batch: it ends with a stamp.
 const STAMPED: u64 = 1 << 62;
 const STAMP_BYTES: usize = 8;
-/// Position of the level in the time of a batch, below [`STAMPED`]. Milliseconds will need these bits in some 9,000
+/// Position of the cluster version in the time of a batch, below [`STAMPED`]. Milliseconds will need these bits in some 9,000
 /// years.
-const LEVEL_AT: u32 = 48;
+const CLUSTER_VERSION_AT: u32 = 48;
 
 /// What the commands of a run share.
 #[derive(Debug)]
@@ -225,9 +225,9 @@ fn single(reader: &mut Reader) -> Result<Run, Failure> {
 }
 
 impl Batch {
-    /// The batch that raises the cluster to `level`, below 2^14, at `time_ms`.
-    pub fn raise(time_ms: u64, level: u16) -> Batch {
-        BatchBuilder::default().finish(time_ms | u64::from(level) << LEVEL_AT, 0)
+    /// The batch that raises the cluster to `cluster_version`, below 2^14, at `time_ms`.
+    pub fn raise(time_ms: u64, cluster_version: u16) -> Batch {
+        BatchBuilder::default().finish(time_ms | u64::from(cluster_version) << CLUSTER_VERSION_AT, 0)
     }
 
     /// Encodes `commands` with the leader's `time_ms` and `seed`.
@@ -240,10 +240,10 @@ impl Batch {
 
     /// Decodes the batch; bodies share its memory. Fails with `Corrupt` on malformed input.
     pub fn decode(&self) -> Result<Decoded, Failure> {
-        let Decoded { time_ms, stamp_ms, level, seed, commands: unread } = self.decode_header()?;
+        let Decoded { time_ms, stamp_ms, cluster_version, seed, commands: unread } = self.decode_header()?;
         let mut commands = Vec::with_capacity(unread.count());
         unread.for_each(|command| commands.push(command))?;
-        Ok(Decoded { time_ms, stamp_ms, level, seed, commands })
+        Ok(Decoded { time_ms, stamp_ms, cluster_version, seed, commands })
     }
 
     /// Like [`Batch::decode`], for a caller that needs no list of the commands.
@@ -262,8 +262,8 @@ impl Batch {
             stamp_ms = Some(reader.u64()?);
             reader = Reader::new(runs);
         }
-        let (level, time_ms) = ((time_ms & !(IN_RUNS | STAMPED)) >> LEVEL_AT, time_ms & ((1 << LEVEL_AT) - 1));
-        Ok(Decoded { time_ms, stamp_ms, level: level as u16, seed, commands: Unread { reader, count, in_runs } })
+        let (cluster_version, time_ms) = ((time_ms & !(IN_RUNS | STAMPED)) >> CLUSTER_VERSION_AT, time_ms & ((1 << CLUSTER_VERSION_AT) - 1));
+        Ok(Decoded { time_ms, stamp_ms, cluster_version: cluster_version as u16, seed, commands: Unread { reader, count, in_runs } })
     }
 }
 
@@ -319,7 +319,7 @@ mod tests {
     fn a_batch_comes_back_as_it_went() {
         let commands = vec![command(1, b""), command(2, b"two"), command(3, &[0xff; 300])];
         let decoded = Batch::encode(11, 12, &commands).decode().unwrap();
-        assert_eq!(decoded, Decoded { time_ms: 11, stamp_ms: None, level: 0, seed: 12, commands: commands.clone() });
+        assert_eq!(decoded, Decoded { time_ms: 11, stamp_ms: None, cluster_version: 0, seed: 12, commands: commands.clone() });
         let mut stamped = BatchBuilder::default();
         commands.iter().for_each(|command| stamped.push(&command.id, command.low_water, &command.body));
         assert_eq!(stamped.finish_stamped(11, 12, 13).decode().unwrap(), Decoded { stamp_ms: Some(13), ..decoded });
@@ -330,7 +330,7 @@ mod tests {
         let batch = Batch::raise(11, 7);
         assert_eq!(
             batch.decode().unwrap(),
-            Decoded { time_ms: 11, stamp_ms: None, level: 7, seed: 0, commands: Vec::new() }
+            Decoded { time_ms: 11, stamp_ms: None, cluster_version: 7, seed: 0, commands: Vec::new() }
         );
         // What that release reads: a time that it has no use for, a seed, no command, and nothing after it.
         let mut reader = Reader::new(batch.0);
@@ -367,7 +367,7 @@ mod tests {
         }
         assert_eq!(
             Batch(raw.into()).decode().unwrap(),
-            Decoded { time_ms: 11, stamp_ms: None, level: 0, seed: 12, commands }
+            Decoded { time_ms: 11, stamp_ms: None, cluster_version: 0, seed: 12, commands }
         );
     }
 

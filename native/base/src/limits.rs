@@ -121,7 +121,7 @@ pub const SCAN_BYTES_MAX: usize = 1 << 20;
 /// Counts by prefix that may run concurrently on one node.
 pub const COUNTS_MAX: usize = 4;
 /// Keys that the delete ranges of one command of the key-value store remove. Members must agree on it: another number needs a
-/// new level.
+/// new cluster version.
 pub const DELETE_RANGE_MAX: usize = 4_096;
 /// Entries of the key-value store that end by themselves with one tick; the rest follows with the next. Members must agree on it.
 pub const LIVES_ENDED_MAX: usize = 4_096;
@@ -135,7 +135,7 @@ pub const LETTER_BYTES_MAX: usize = ENTRY_BYTES_MAX + 2 * KEY_BYTES_MAX;
 pub const STORED_BYTES_MAX: usize = LETTER_BYTES_MAX + 1_024;
 /// How long the session of a node lasts after it wrote an entry that ends with it, in milliseconds. Members must agree on it.
 pub const SESSION_MS: u64 = 10_000;
-/// Prefixes of the key-value store that may be declared. Members must agree on it: another number needs a new level.
+/// Prefixes of the key-value store that may be declared. Members must agree on it: another number needs a new cluster version.
 pub const DECLARED_MAX: usize = 4_096;
 /// Transitions of the time zone that a cron schedule carries. Members must agree on it.
 pub const CRON_TRANSITIONS_MAX: u16 = 512;

@@ -161,10 +161,10 @@ fn read_node(fields: &mut Fields) -> Result<NodeConfig, Failure> {
     config.split_bytes = fields.number("split-bytes")?;
     config.clients = fields.client_port()?;
     set(&mut config.audit_writes, fields.flag("audit-writes")?);
-    let (borders, everywhere) = (fields.keys("split-at")?, fields.keys("everywhere")?);
+    let (split_keys, everywhere) = (fields.keys("split-at")?, fields.keys("everywhere")?);
     config.partitions = match fields.number("replicas")? {
-        None if !borders.is_empty() => return Err(missing("replicas")),
-        replicas => replicas.map(|replicas| Layout { replicas: replicas as usize, borders, everywhere }),
+        None if !split_keys.is_empty() => return Err(missing("replicas")),
+        replicas => replicas.map(|replicas| Layout { replicas: replicas as usize, split_keys, everywhere }),
     };
     config.tls = fields.tls()?;
     set(&mut config.insecure, fields.flag("insecure")?);

@@ -2,5 +2,5 @@
 
 pub use quorate_store::kv::Recurrence;
 pub use quorate_store::kv::{
-    Counting, KvMachine, KvReader, Lives, Progress, SessionId, StoreOptions, Usage, WatchSink, layout, op, storage_of,
+    Counting, KvMachine, KvReader, Expiries, Progress, SessionId, StoreOptions, Usage, WatchSink, layout, op, storage_of,
 };

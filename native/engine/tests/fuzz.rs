@@ -6,8 +6,8 @@ use quorate_engine::command::{Batch, Command, CommandId};
 use quorate_engine::kv::KvMachine;
 use quorate_engine::kv::layout::{Log, Place, Queue, State};
 use quorate_engine::kv::op::{
-    Append, Condition, CountAnswer, Due, Enqueue, Entry, Event, GetAnswer, Guard, JobRef, Life, LogOp, Measure,
-    QueueOp, Read, ScanAnswer, ScanEntry, Schedule, Settlement, Txn, TxnOutcome, Upkeep, WalkAnswer, Write, Written,
+    Append, Condition, CountAnswer, Due, Enqueue, Entry, Event, GetAnswer, Guard, JobRef, Lifetime, LogOp, Measure,
+    QueueOp, Read, ScanAnswer, ScanEntry, Schedule, Settlement, Txn, TxnOutcome, ExpiryOp, WalkAnswer, Write, Written,
 };
 use quorate_engine::machine::{Applied, Committed, StateMachine};
 use quorate_fuzz::{Allowance, fuzz};
@@ -169,8 +169,8 @@ fn version_2_writes() -> Vec<Write> {
         append.clone(),
         append,
         on_log(LogOp::Refresh { create: true, options: Bytes::new() }),
-        Write::PutKeeping { key: bytes("k"), value: bytes("v"), life: Some(Life::Until(5)) },
-        Write::AddFor { key: bytes("n"), number: 5, keep: true, life: Some(Life::Ttl(5)) },
+        Write::PutKeeping { key: bytes("k"), value: bytes("v"), life: Some(Lifetime::Until(5)) },
+        Write::AddFor { key: bytes("n"), number: 5, keep: true, life: Some(Lifetime::Ttl(5)) },
         Write::Undeclare { prefix: bytes("k") },
     ]
 }
@@ -235,7 +235,7 @@ fn fuzz_options_positions_and_schedules_in_a_store() {
     let allowed = Allowance { fixed: 256 << 20, per_byte: 256 };
     fuzz("queues and logs", &samples, &words, allowed, |input| {
         let overwrite = |key: Vec<u8>| Write::PutKeeping { key: key.into(), value: input.clone().into(), life: None };
-        let tick = Upkeep::Tick { term: 1, elapsed_ms: 1_000 }.encode().to_vec();
+        let tick = ExpiryOp::Tick { term: 1, elapsed_ms: 1_000 }.encode().to_vec();
         let mut bodies = vec![encoded(schedule(every_second())), encoded(schedule(input.clone()))];
         bodies.extend(keys.iter().cloned().map(overwrite).map(encoded));
         bodies.extend([tick.clone(), input]);

@@ -72,7 +72,7 @@ impl Killer {
 }
 
 fn two_partitions() -> Option<Layout> {
-    Some(Layout { replicas: 1, borders: vec![b"n".into()], everywhere: Vec::new() })
+    Some(Layout { replicas: 1, split_keys: vec![b"n".into()], everywhere: Vec::new() })
 }
 
 fn stopped(layout: Option<Layout>) -> Fleet {

@@ -152,7 +152,7 @@ pub struct NodeConfig {
     /// How long this read replica may be silent before the leader removes it.
     pub read_replica_ttl_ms: u64,
     /// The highest cluster version that the node claims to support. Only tests lower it.
-    pub level: u16,
+    pub cluster_version: u16,
     /// Whether it works around broken links through other servers. Tests that need a link to stay broken turn it off.
     pub relay: bool,
 }
@@ -247,7 +247,7 @@ impl NodeConfig {
             client_ttl_ms: CLIENT_TTL_MS,
             read_replica: false,
             read_replica_ttl_ms: READ_REPLICA_TTL_MS,
-            level: CLUSTER_VERSION,
+            cluster_version: CLUSTER_VERSION,
             relay: true,
         }
     }

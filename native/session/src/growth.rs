@@ -63,7 +63,7 @@ fn is_growth(write: &Write) -> bool {
 mod tests {
     use quorate_store::kv::layout::{Log, Queue};
     use quorate_store::kv::lock_keys::lock_key;
-    use quorate_store::kv::op::{Enqueue, Life, Prepare, Settlement, Shortage, TxnId, Upkeep, Verdict};
+    use quorate_store::kv::op::{Enqueue, Lifetime, Prepare, Settlement, Shortage, TxnId, ExpiryOp, Verdict};
 
     use super::*;
 
@@ -79,7 +79,7 @@ mod tests {
     fn only_writes_that_add_data_count() {
         let put_otherwise = Txn { else_writes: Txn::put("k", "v").writes, ..Txn::delete("k") };
         let enqueue = on_queue(QueueOp::Enqueue(Enqueue::default()));
-        for txn in [Txn::put("k", "v"), Txn::put_for("k", "", Life::Session), Txn::add("n", 1), put_otherwise, enqueue]
+        for txn in [Txn::put("k", "v"), Txn::put_for("k", "", Lifetime::Session), Txn::add("n", 1), put_otherwise, enqueue]
         {
             assert!(counts(txn.clone()), "{txn:?}");
         }
@@ -102,7 +102,7 @@ mod tests {
         assert!(adds_data(&prepare(Txn::put("k", "v")).encode().unwrap()));
         assert!(!adds_data(&prepare(Txn::delete("k")).encode().unwrap()));
         assert!(!adds_data(&TwoPhase::Finish { id, verdict: Verdict::Then, keep: false }.encode().unwrap()));
-        assert!(!adds_data(&Upkeep::Renew { last_ms: 1 }.encode()));
+        assert!(!adds_data(&ExpiryOp::Renew { last_ms: 1 }.encode()));
         assert!(!adds_data(&Shortage::Disk.encode().to_vec().into()));
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_engine::Failure;
 use quorate_engine::coordination::{Claim, Coordinator, Notice, Notices, lock_key};
-use quorate_engine::kv::op::{Condition, Guard, Life, Txn, TxnOutcome};
+use quorate_engine::kv::op::{Condition, Guard, Lifetime, Txn, TxnOutcome};
 use tokio::sync::oneshot;
 
 use crate::handle::Handle;
@@ -52,7 +52,7 @@ impl Locks {
     /// Writes `key` unless an earlier attempt has, and returns its fencing token if it is first in its queue.
     pub async fn try_lock(&self, handle: &Handle, key: Bytes) -> Result<Option<u64>, Failure> {
         let guards = vec![Guard { key: key.clone(), condition: Condition::Absent }];
-        let txn = Txn { guards, ..Txn::put_for(key.clone(), "", Life::Session) };
+        let txn = Txn { guards, ..Txn::put_for(key.clone(), "", Lifetime::Session) };
         let outcome = TxnOutcome::decode(handle.write(txn.encode()?.into(), PATIENCE).await?)?;
         let token = outcome.failed.and_then(|failed| failed.found).map_or(outcome.revision, |found| found.create);
         let id = self.last_id.fetch_add(1, Ordering::Relaxed);

@@ -154,9 +154,9 @@ fn configure(options: Options) -> (NodeConfig, Duration) {
     config.log_keep_entries = options.keep;
     config.log_bytes = options.log_bytes;
     let partitions = options.partitions;
-    let borders = (1..partitions).map(|at| format!("{}{:03}", crate::ledger::PREFIX, at * 2).into_bytes()).collect();
+    let split_keys = (1..partitions).map(|at| format!("{}{:03}", crate::ledger::PREFIX, at * 2).into_bytes()).collect();
     config.partitions =
-        (partitions > 0).then_some(Layout { replicas: REPLICAS, borders, everywhere: vec![LOCKS.into()] });
+        (partitions > 0).then_some(Layout { replicas: REPLICAS, split_keys, everywhere: vec![LOCKS.into()] });
     config.group = Some(options.group).filter(|group| !group.is_empty());
     config.clients = Some(options.client_listen).filter(|listen| !listen.is_empty()).map(ClientPort::new);
     (config, Duration::from_micros(options.slow_us))

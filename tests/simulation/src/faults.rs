@@ -14,7 +14,7 @@ use crate::bank::Target;
 use crate::damage;
 use crate::disk::Full;
 use crate::driver::Run;
-use crate::host::Life;
+use crate::host::RunningNode;
 use crate::invariants::Violation;
 use crate::network::{Belated, Blocked};
 use crate::plan::{Kind, Shape, Who};
@@ -489,7 +489,7 @@ impl Run<'_> {
         &self,
         via: usize,
         what: &'static str,
-        ask: impl FnOnce(&Life) -> BoxFuture<'static, Outcome>,
+        ask: impl FnOnce(&RunningNode) -> BoxFuture<'static, Outcome>,
     ) -> bool {
         let Some(asked) = self.hosts[via].with(ask) else { return false };
         let shared = self.shared.clone();

@@ -36,7 +36,7 @@ const WALL_MS: u64 = 1_700_000_000_000;
 const CLOSE_MS: u64 = 20_000;
 
 /// A running node with its runtime.
-pub struct Life {
+pub struct RunningNode {
     /// The number of this start of the host, called its life.
     pub number: u64,
     /// The node.
@@ -60,7 +60,7 @@ pub struct Life {
     local_ms: u64,
 }
 
-impl Life {
+impl RunningNode {
     /// The node, or a group beside it, and its state.
     pub fn member(&self, group: Option<usize>) -> (&Node, &State) {
         match group {
@@ -105,7 +105,7 @@ pub struct Host {
     /// Its power.
     pub power: Arc<Power>,
     /// The node, while it is up.
-    pub life: Option<Life>,
+    pub life: Option<RunningNode>,
     /// The time until which the process is paused, in ms.
     pub paused_until: u64,
     /// The time until which the machine is suspended and its clock stops, in ms.
@@ -232,7 +232,7 @@ impl Host {
         self.owed = 0;
         self.paused_until = 0;
         self.suspended_until = 0;
-        self.life = Some(Life {
+        self.life = Some(RunningNode {
             number: self.lives,
             servers: self.config.servers.clone(),
             locks: Locks::new(|notices| node.coordinator(notices)),
@@ -358,7 +358,7 @@ impl Host {
     }
 
     /// Runs `work` with the node, on its thread and clock.
-    pub fn with<T>(&self, work: impl FnOnce(&Life) -> T) -> Option<T> {
+    pub fn with<T>(&self, work: impl FnOnce(&RunningNode) -> T) -> Option<T> {
         let life = self.life.as_ref()?;
         let _entered = enter(life.chance.clone());
         let _runtime = life.runtime.enter();

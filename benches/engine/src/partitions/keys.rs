@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(240);
 /// A layout with the given number of partitions.
 pub fn layout(partitions: u64) -> Layout {
     let split_keys = (2..=partitions).map(start);
-    Layout { replicas: REPLICAS, borders: split_keys.collect(), everywhere: Vec::new() }
+    Layout { replicas: REPLICAS, split_keys: split_keys.collect(), everywhere: Vec::new() }
 }
 
 /// The split key at which `partition` starts.

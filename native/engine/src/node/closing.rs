@@ -130,7 +130,7 @@ async fn await_tasks(core: &Core) {
 /// Unlocks the data directory.
 fn release(core: &Core) {
     let progress = *core.applier.progress.borrow();
-    core.data.lock().unlock_at(if progress.has_baseline() { progress.level } else { 0 });
+    core.data.lock().unlock_at(if progress.has_baseline() { progress.cluster_version } else { 0 });
     if let Some(group) = &core.config.group {
         core.groups.remove(group);
     }

@@ -70,7 +70,7 @@ pub struct Identity {
     pub node: u64,
     /// Counts the starts of the data directory.
     pub incarnation: u64,
-    /// Chosen at random at each start, see [`quorate_raft::transport::Life::run`].
+    /// Chosen at random at each start, see [`quorate_raft::transport::ProcessInfo::run`].
     pub run: u64,
 }
 

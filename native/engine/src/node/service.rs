@@ -18,7 +18,7 @@ use quorate_base::machine::Outcome;
 use quorate_raft::consensus::network::{APPEND, TRANSFER, is_consensus_call};
 use quorate_raft::raft_types::MemberKind;
 use quorate_raft::transport::relay::Onward;
-use quorate_raft::transport::{Identity, Life, Peer, PeerValidator, Service};
+use quorate_raft::transport::{Identity, ProcessInfo, Peer, PeerValidator, Service};
 use quorate_session::partitions::ROOT_GROUP;
 use quorate_session::partitions::map::CONTROL_NODE;
 use tokio::time::Instant;
@@ -179,16 +179,16 @@ pub fn identity(core: &Core) -> Identity {
         node: known.node,
         name: core.config.name.clone(),
         address: core.config.address().to_string(),
-        life: Life { level: core.config.level, incarnation: known.incarnation, run: known.run },
+        process: ProcessInfo { cluster_version: core.config.cluster_version, incarnation: known.incarnation, run: known.run },
         machine: machine_check::own(core),
-        active_version: core.applier.progress.borrow().level,
+        active_version: core.applier.progress.borrow().cluster_version,
     }
 }
 
 /// The introduction of a node that is gone: no cluster, so nothing but introductions is served.
 pub fn nobody() -> Identity {
-    let (name, address, life) = (String::new(), String::new(), Life { level: CLUSTER_VERSION, ..Life::default() });
-    Identity { cluster: None, group: None, node: 0, name, address, life, machine: None, active_version: 0 }
+    let (name, address, process) = (String::new(), String::new(), ProcessInfo { cluster_version: CLUSTER_VERSION, ..ProcessInfo::default() });
+    Identity { cluster: None, group: None, node: 0, name, address, process, machine: None, active_version: 0 }
 }
 
 async fn answer(core: Arc<Core>, from: &Peer, kind: Kind, body: Bytes, report: fn(&Core) -> MemberReport) -> Outcome {

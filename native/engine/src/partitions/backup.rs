@@ -258,7 +258,7 @@ mod tests {
 
     /// The payload of a backup with one part.
     fn packed(dir: &SnapshotDir, mut state: &[u8]) -> Vec<u8> {
-        let partitioned = Layout { replicas: 3, borders: vec![b"m".into()], everywhere: Vec::new() };
+        let partitioned = Layout { replicas: 3, split_keys: vec![b"m".into()], everywhere: Vec::new() };
         let mut writer =
             Writer::begin(dir, &quorate_session::partitions::placement::first(&partitioned, &["a".into()], &[].into()))
                 .unwrap();

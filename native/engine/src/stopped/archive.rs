@@ -133,7 +133,7 @@ fn backup(file: &Path, meter: &Meter) -> Part {
 fn backup_layout(file: &Path, meter: &Meter) -> Result<Vec<u8>, Failure> {
     let layout = backup::contents(&open_metered(file, meter)?)?.and_then(|contents| contents.configured);
     let edn = Edn::map().with(layout, |edn, layout| {
-        let split_keys: Vec<String> = layout.borders.iter().map(|key| hex(key)).collect();
+        let split_keys: Vec<String> = layout.split_keys.iter().map(|key| hex(key)).collect();
         edn.raw("replicas", layout.replicas).texts("split-keys", &split_keys)
     });
     Ok(edn.end().into_bytes())

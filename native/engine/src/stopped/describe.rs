@@ -7,8 +7,8 @@ use quorate_base::error::Failure;
 use quorate_base::machine::VersionChange;
 use quorate_raft::raft_types::{Entry, Membership, Payload};
 use quorate_store::kv::op::{
-    Append, Condition, Due, Guard, JobRef, Life, LimitedTick, LogOp, QueueOp, Settlement, Shortage, SplitOp, TwoPhase,
-    Txn, Upkeep, Write as Change,
+    Append, Condition, Due, Guard, JobRef, Lifetime, LimitedTick, LogOp, QueueOp, Settlement, Shortage, SplitOp, TwoPhase,
+    Txn, ExpiryOp, Write as Change,
 };
 
 /// How many characters of a key, value or body are shown.
@@ -29,8 +29,8 @@ pub fn entry(entry: &Entry, store: bool) -> Result<String, Failure> {
         Payload::Normal(batch) => {
             let decoded = batch.decode()?;
             let (commands, bytes, time) = (decoded.commands.len(), batch.0.len(), decoded.time_ms);
-            if decoded.level > 0 {
-                return Ok(out + &format!("cluster version {}\n", decoded.level));
+            if decoded.cluster_version > 0 {
+                return Ok(out + &format!("cluster version {}\n", decoded.cluster_version));
             }
             if let Some(VersionChange { from, to, migrate }) = VersionChange::of_batch(batch) {
                 let how = if migrate { format!("migrating from {from}") } else { "of a new cluster".into() };
@@ -63,11 +63,11 @@ fn body(command: &Command, store: bool) -> String {
     if store && let Some(LimitedTick { term, elapsed_ms, headroom_bytes }) = LimitedTick::decode(&command.body) {
         return format!("{elapsed_ms} ms passed in term {term}; schedules may add {headroom_bytes} bytes");
     }
-    if store && let Some(upkeep) = Upkeep::decode(&command.body) {
+    if store && let Some(upkeep) = ExpiryOp::decode(&command.body) {
         return match upkeep {
-            Upkeep::Tick { term, elapsed_ms } => format!("{elapsed_ms} ms passed in term {term}"),
-            Upkeep::Renew { last_ms } => format!("the session lasts for {last_ms} ms more"),
-            Upkeep::End => "the session ends".into(),
+            ExpiryOp::Tick { term, elapsed_ms } => format!("{elapsed_ms} ms passed in term {term}"),
+            ExpiryOp::Renew { last_ms } => format!("the session lasts for {last_ms} ms more"),
+            ExpiryOp::End => "the session ends".into(),
         };
     }
     if store && let Ok(txn) = Txn::decode(command.body.clone()) {
@@ -146,12 +146,12 @@ fn change(change: &Change) -> String {
     }
 }
 
-fn until(life: Option<Life>, keep: bool) -> String {
+fn until(life: Option<Lifetime>, keep: bool) -> String {
     let end = match life {
         None => String::new(),
-        Some(Life::Session) => " until the session ends".into(),
-        Some(Life::Ttl(ms)) => format!(" until {ms} ms have passed"),
-        Some(Life::Until(epoch_ms)) => format!(" until time {epoch_ms} ms"),
+        Some(Lifetime::Session) => " until the session ends".into(),
+        Some(Lifetime::Ttl(ms)) => format!(" until {ms} ms have passed"),
+        Some(Lifetime::Until(epoch_ms)) => format!(" until time {epoch_ms} ms"),
     };
     if keep { end + " (an existing key keeps its expiry)" } else { end }
 }
@@ -223,13 +223,13 @@ mod tests {
         assert_eq!(shown(guarded, true), "if \"k\" is \"old\" then put \"k\" \"new\"");
         assert_eq!(shown(Txn::delete(vec![0, 255]).encode().unwrap(), true), "delete 0x00ff");
         assert_eq!(shown(Txn::add("n", -3).encode().unwrap(), true), "add -3 to \"n\"");
-        let short = Txn::put_for("k", "v", Life::Ttl(9)).encode().unwrap();
+        let short = Txn::put_for("k", "v", Lifetime::Ttl(9)).encode().unwrap();
         assert_eq!(shown(short, true), "put \"k\" \"v\" until 9 ms have passed");
         assert_eq!(shown(Txn::append("q", "v").encode().unwrap(), true), "append \"v\" below \"q\"");
         assert_eq!(shown(Txn::take("q", "h", 3).encode().unwrap(), true), "take 3 from \"q\" to \"h\"");
         let later = QueueOp::Reschedule(JobRef { id: "j".into(), ..JobRef::default() }, Due::At(9));
         assert_eq!(change(&Change::Queue { name: "q".into(), op: later }), "queue \"q\": make \"j\" due at time 9 ms");
-        assert_eq!(shown(Upkeep::Renew { last_ms: 7 }.encode().into(), true), "the session lasts for 7 ms more");
+        assert_eq!(shown(ExpiryOp::Renew { last_ms: 7 }.encode().into(), true), "the session lasts for 7 ms more");
     }
 
     #[test]

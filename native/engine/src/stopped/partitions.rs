@@ -82,7 +82,7 @@ pub(super) fn last_map(offline: &Offline, log: &OfflineLog) -> Result<Option<Arc
             Payload::Membership(membership) => books.enter_membership(entry.log_id, membership),
             Payload::Normal(batch) => {
                 let decoded = batch.decode_header()?;
-                books.raise(decoded.level)?;
+                books.raise(decoded.cluster_version)?;
                 decoded.commands.for_each(|command| _ = books.admit(&command))?;
             }
         }

@@ -53,7 +53,7 @@ fn large_responses_wait_until_the_host_has_taken_the_earlier_ones() {
     if !has_budget("budget::large_responses_wait_until_the_host_has_taken_the_earlier_ones") {
         return;
     }
-    for partitions in [None, Some(Layout { replicas: 1, borders: Vec::new(), everywhere: Vec::new() })] {
+    for partitions in [None, Some(Layout { replicas: 1, split_keys: Vec::new(), everywhere: Vec::new() })] {
         let root = tempfile::tempdir().unwrap();
         let mut out = vec![0; 2 * READS * VALUE_BYTES];
         let servers = [("a".into(), crate::support::free_address())].into();
@@ -219,7 +219,7 @@ fn a_follower_abandons_a_split_that_would_get_it_killed() {
     // The copy is led by `b`. There is room to copy all keys, or to copy half and delete all.
     let cluster = three_thousand_keys(|config| {
         sled_on_c(config);
-        config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
+        config.partitions = Some(Layout { replicas: 3, split_keys: Vec::new(), everywhere: Vec::new() });
     });
     split_needs_more_than(&cluster, 200_000);
 }

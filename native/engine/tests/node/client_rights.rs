@@ -11,7 +11,7 @@ use quorate_engine::config::{ClientConfig, ClientPort};
 use quorate_engine::kv::WatchSink;
 use quorate_engine::kv::layout::{Log, Queue, State};
 use quorate_engine::kv::op::{
-    Append, Condition, CountAnswer, Due, Enqueue, Event, Guard, JobRef, Life, LogOp, Measure, QueueOp, Read,
+    Append, Condition, CountAnswer, Due, Enqueue, Event, Guard, JobRef, Lifetime, LogOp, Measure, QueueOp, Read,
     ScanAnswer, Schedule, Settlement, Txn, WalkAnswer, Write,
 };
 use quorate_engine::machine::Outcome;
@@ -180,7 +180,7 @@ fn watch(client: &Client, exact: bool, key: &str) -> Result<Arc<Changed>, Failur
 fn blind_writes(key: Bytes) -> Vec<Write> {
     vec![
         put(key.clone(), ""),
-        Write::PutFor { key: key.clone(), value: "".into(), life: Life::Session },
+        Write::PutFor { key: key.clone(), value: "".into(), life: Lifetime::Session },
         Write::PutKeeping { key: key.clone(), value: "".into(), life: None },
         Write::Delete { key: key.clone() },
         Write::Undeclare { prefix: key.clone() },
@@ -390,10 +390,10 @@ fn turn_tickets_are_small_and_short_lived() {
     let writer = server.client("writer", &typed_grants(&[TICKETS.into()], &[b"\x01\x20a".into()]));
     let reader = server.client("reader", &typed_grants(&[TICKETS.into()], &[]));
     let ticket = |bytes, life| Write::PutFor { key: TICKETS.into(), value: vec![0; bytes].into(), life };
-    for write in [ticket(5, Life::Ttl(2_000)), Write::Delete { key: TICKETS.into() }] {
+    for write in [ticket(5, Lifetime::Ttl(2_000)), Write::Delete { key: TICKETS.into() }] {
         assert!(may(&writer, write.clone()) && !may(&reader, write));
     }
-    let abuses = [ticket(500, Life::Ttl(2_000)), ticket(5, Life::Ttl(60_000)), ticket(5, Life::Session)];
+    let abuses = [ticket(500, Lifetime::Ttl(2_000)), ticket(5, Lifetime::Ttl(60_000)), ticket(5, Lifetime::Session)];
     assert!(!abuses.into_iter().chain([put(TICKETS, "")]).any(|write| may(&writer, write)));
 }
 

@@ -12,7 +12,7 @@ use quorate_engine::node::Node;
 use quorate_engine::session::Consistency::Linearizable;
 use quorate_engine::transport::tls::{ClientTls, LOOK_EVERY, Tls};
 use quorate_engine::transport::wire::{LoopbackTcp, Wire};
-use quorate_engine::transport::{CLUSTER_VERSION, Identity, Life, Peers};
+use quorate_engine::transport::{CLUSTER_VERSION, Identity, ProcessInfo, Peers};
 use quorate_engine::{Code, Failure};
 
 use crate::support::certificates::Authority;
@@ -108,14 +108,14 @@ fn certificates_rotate_on_both_sides_without_a_restart() {
 }
 
 fn newcomer() -> Identity {
-    let life = Life { level: CLUSTER_VERSION, incarnation: 1, run: 1 };
+    let process = ProcessInfo { cluster_version: CLUSTER_VERSION, incarnation: 1, run: 1 };
     Identity {
         cluster: None,
         group: None,
         node: 7,
         name: "b".into(),
         address: "127.0.0.1:0".into(),
-        life,
+        process,
         machine: None,
         least: 0,
     }

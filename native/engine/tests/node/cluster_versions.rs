@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_engine::cluster_version::{BASELINE, CLUSTER_VERSION};
 use quorate_engine::command::Batch;
-use quorate_engine::kv::op::{Life, Txn};
+use quorate_engine::kv::op::{Lifetime, Txn};
 use quorate_engine::node::{EntryKind, Node};
 use quorate_engine::{Code, NodeConfig};
 
@@ -29,7 +29,7 @@ fn raises(node: &Node) -> Vec<u16> {
         EntryKind::Commands => Some(Batch(entry.content)),
         _ => None,
     });
-    batches.map(|batch| batch.decode().unwrap().level).collect()
+    batches.map(|batch| batch.decode().unwrap().cluster_version).collect()
 }
 
 /// A cluster used to stay at version 0 until its last founder had started, and refused TTLs and clients meanwhile.
@@ -37,9 +37,9 @@ fn raises(node: &Node) -> Vec<u16> {
 fn a_late_founder_costs_a_new_cluster_no_feature() {
     run(async |fleet| {
         fleet.start_each("ab").await;
-        let with_ttl = command(&Txn::put_for("k", "v", Life::Ttl(1_000)));
+        let with_ttl = command(&Txn::put_for("k", "v", Lifetime::Ttl(1_000)));
         fleet.node("b").write(with_ttl, TIMEOUT).await.unwrap();
-        await_node(fleet.node("a"), |node| node.report().level == CLUSTER_VERSION).await;
+        await_node(fleet.node("a"), |node| node.report().cluster_version == CLUSTER_VERSION).await;
         assert_eq!(fleet.node("a").report().problem, None);
     });
 }
@@ -76,7 +76,7 @@ fn a_server_that_is_alone_knows_the_version_from_its_state_or_its_snapshot() {
                 fs::remove_dir_all(fleet.dir("a").join("group-0/state")).unwrap();
             }
             fleet.start_each("a").await;
-            await_node(fleet.node("a"), |node| node.report().level == CLUSTER_VERSION).await;
+            await_node(fleet.node("a"), |node| node.report().cluster_version == CLUSTER_VERSION).await;
             fleet.close("a").await;
         }
     });
@@ -85,7 +85,7 @@ fn a_server_that_is_alone_knows_the_version_from_its_state_or_its_snapshot() {
 #[test]
 fn a_release_below_the_baseline_founds_nothing_with_this_one() {
     run(async |fleet| {
-        fleet.start(NodeConfig { level: BASELINE - 1, ..fleet.config("b") }).await;
+        fleet.start(NodeConfig { cluster_version: BASELINE - 1, ..fleet.config("b") }).await;
         fleet.start_each("a").await;
         fleet.await_status("b", TOO_OLD).await;
         fleet.await_status("b", "Upgrade all servers to 0.6.0 first, or stop them all").await;
@@ -97,7 +97,7 @@ fn a_release_below_the_baseline_founds_nothing_with_this_one() {
 fn a_release_below_the_baseline_is_refused_by_name_as_a_newcomer() {
     run(async |fleet| {
         fleet.start_voters().await;
-        fleet.start(NodeConfig { level: BASELINE - 1, ..fleet.config("d") }).await;
+        fleet.start(NodeConfig { cluster_version: BASELINE - 1, ..fleet.config("d") }).await;
         fleet.await_status("d", TOO_OLD).await;
         let refusal = fleet.node("a").add_member("d", &address("d"), true, TIMEOUT).await.unwrap_err();
         assert!(refusal.code == Code::Refused && refusal.message.contains(&format!("\"d\" {TOO_OLD}")), "{refusal}");
@@ -110,22 +110,22 @@ fn a_release_below_the_baseline_is_refused_by_name_as_a_newcomer() {
 #[test]
 fn a_founder_of_an_earlier_release_holds_the_version_back_and_is_named() {
     run(async |fleet| {
-        fleet.tune = |config| config.level = if config.name == "c" { CLUSTER_VERSION } else { NEXT };
+        fleet.tune = |config| config.cluster_version = if config.name == "c" { CLUSTER_VERSION } else { NEXT };
         fleet.start_each("ac").await;
         put(fleet.node("a")).await;
         fleet.start_each("b").await;
         fleet.lead("a").await;
-        await_node(fleet.node("a"), |node| node.report().level_behind == ["c"]).await;
+        await_node(fleet.node("a"), |node| node.report().members_behind == ["c"]).await;
         fleet.close("c").await;
         pass(5).await;
-        assert_eq!(fleet.node("a").report().level, CLUSTER_VERSION, "it may come back on its old release");
+        assert_eq!(fleet.node("a").report().cluster_version, CLUSTER_VERSION, "it may come back on its old release");
     });
 }
 
 #[test]
 fn a_group_that_is_founded_during_an_upgrade_stays_at_the_version_of_the_root_group() {
     run(async |fleet| {
-        fleet.tune = |config| config.level = if config.name == "c" { CLUSTER_VERSION } else { NEXT };
+        fleet.tune = |config| config.cluster_version = if config.name == "c" { CLUSTER_VERSION } else { NEXT };
         fleet.start_each("ac").await;
         put(fleet.node("a")).await;
         fleet.start_each("b").await;
@@ -135,6 +135,6 @@ fn a_group_that_is_founded_during_an_upgrade_stays_at_the_version_of_the_root_gr
         });
         put(&groups[0]).await;
         pass(5).await;
-        assert_eq!(groups[0].report().level, CLUSTER_VERSION);
+        assert_eq!(groups[0].report().cluster_version, CLUSTER_VERSION);
     });
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_engine::Code;
 use quorate_engine::coordination::{Claim, Contact, Coordinator, Notice, Usage, lock_key};
-use quorate_engine::kv::op::{Life, Txn, TxnOutcome, Write};
+use quorate_engine::kv::op::{Lifetime, Txn, TxnOutcome, Write};
 use quorate_engine::node::Node;
 use quorate_engine::partitions::Layout;
 
@@ -98,12 +98,12 @@ fn events_that_a_snapshot_replaces_are_recovered_from_a_scan_of_several_pages() 
 fn a_member_that_is_cut_off_hears_of_the_outage_once_and_then_of_the_keys_that_it_has_lost() {
     fleet::run(async |fleet| {
         fleet.tune = |config| {
-            config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: vec![b"root".into()] });
+            config.partitions = Some(Layout { replicas: 3, split_keys: Vec::new(), everywhere: vec![b"root".into()] });
         };
         fleet.start_voters().await;
         let node = fleet.node("b");
         let (coordinator, inbox) = coordinate(fleet.node("b"));
-        let ephemeral = ["root", "lost", "deleted", "taken"].map(|key| Txn::put_for(key, "", Life::Session));
+        let ephemeral = ["root", "lost", "deleted", "taken"].map(|key| Txn::put_for(key, "", Lifetime::Session));
         for txn in ephemeral.into_iter().chain([Txn::delete("deleted")]) {
             let command = Bytes::from(txn.encode().unwrap());
             coordinator.written(command.clone(), node.write(command, TIMEOUT).await.unwrap()).unwrap();

@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use crate::support::{Cluster, LONG, block_on, eventually};
 use bytes::Bytes;
 use quorate_engine::error::Code;
-use quorate_engine::kv::op::{Life, Txn};
+use quorate_engine::kv::op::{Lifetime, Txn};
 use quorate_engine::limits::SESSION_MS;
 use quorate_engine::session::{Consistency, Kind, Op, Queue};
 
-fn put_for(cluster: &Cluster, node: &str, key: &'static str, life: Life) {
+fn put_for(cluster: &Cluster, node: &str, key: &'static str, life: Lifetime) {
     let command = Txn::put_for(key, "v", life).encode().unwrap();
     block_on(cluster.node(node).write(command.into(), LONG)).unwrap();
 }
@@ -26,10 +26,10 @@ fn ends_everywhere(cluster: &Cluster, key: &str) {
 fn an_entry_ends_by_itself_on_all_members_whoever_leads_by_then() {
     let mut cluster = Cluster::start_all(&["a", "b", "c"]);
     let span = Duration::from_secs(3);
-    put_for(&cluster, "a", "short", Life::Ttl(1));
+    put_for(&cluster, "a", "short", Lifetime::Ttl(1));
     // The TTL may start before the write is acknowledged.
     let written = Instant::now();
-    put_for(&cluster, "b", "long", Life::Ttl(span.as_millis() as u64));
+    put_for(&cluster, "b", "long", Lifetime::Ttl(span.as_millis() as u64));
     let leader = cluster.leader();
     cluster.stop(&leader);
     // On a member that has yet to apply the writes, they would seem to have ended.
@@ -46,8 +46,8 @@ fn a_session_goes_on_for_as_long_as_its_node_and_not_longer() {
     ["a", "b", "c"].iter().for_each(|name| cluster.start(name));
     cluster.settle();
     let owner = cluster.follower();
-    put_for(&cluster, &owner, "owned", Life::Session);
-    put_for(&cluster, &owner, "timed", Life::Ttl(SESSION_MS + 1_500));
+    put_for(&cluster, &owner, "owned", Lifetime::Session);
+    put_for(&cluster, &owner, "timed", Lifetime::Ttl(SESSION_MS + 1_500));
     ends_everywhere(&cluster, "timed");
     assert!(has(&cluster, &owner, "owned"), "it was renewed meanwhile");
     cluster.stop(&owner);
@@ -64,7 +64,7 @@ fn a_host_that_stands_still_loses_its_session_after_the_pause_that_it_may_make()
     cluster.put("a", "k", "v").unwrap();
     let poll = || host.poll(Queue::Events, &mut [0; 4096], 0, Duration::ZERO);
     poll();
-    let command = Txn::put_for("owned", "v", Life::Session).encode().unwrap();
+    let command = Txn::put_for("owned", "v", Lifetime::Session).encode().unwrap();
     host.submit(Kind::Command, command.into(), LONG).unwrap();
     eventually("the entry", || {
         poll();
@@ -89,8 +89,8 @@ fn a_node_that_does_not_forward_refuses_what_needs_its_session() {
     let mut cluster = Cluster::new(&["a"]);
     cluster.tune = |config| config.forward = false;
     cluster.start("a");
-    put_for(&cluster, "a", "timed", Life::Ttl(3_600_000));
-    let command = Txn::put_for("owned", "v", Life::Session).encode().unwrap();
+    put_for(&cluster, "a", "timed", Lifetime::Ttl(3_600_000));
+    let command = Txn::put_for("owned", "v", Lifetime::Session).encode().unwrap();
     let refused = block_on(cluster.node("a").write(command.into(), LONG)).unwrap_err();
     assert_eq!(refused.code, Code::Invalid);
     assert!(has(&cluster, "a", "timed") && !has(&cluster, "a", "owned"));
@@ -104,10 +104,10 @@ fn a_server_that_is_removed_gives_up_its_session_before() {
     ["a", "b", "c"].iter().for_each(|name| cluster.start(name));
     cluster.settle();
     for owner in [cluster.follower(), cluster.leader()] {
-        put_for(&cluster, &owner, "owned", Life::Session);
+        put_for(&cluster, &owner, "owned", Lifetime::Session);
         let stays = cluster.nodes.keys().find(|name| **name != owner).unwrap().clone();
         block_on(cluster.node(&stays).remove_member(&owner, LONG)).unwrap();
-        let command = Txn::put_for("more", "v", Life::Session).encode().unwrap();
+        let command = Txn::put_for("more", "v", Lifetime::Session).encode().unwrap();
         assert!(block_on(cluster.node(&owner).write(command.into(), LONG)).is_err());
         assert_eq!(cluster.get(&stays, "owned").unwrap(), None);
         cluster.stop(&owner);
@@ -118,7 +118,7 @@ fn a_server_that_is_removed_gives_up_its_session_before() {
 fn nothing_ticks_while_nothing_ends() {
     let cluster = Cluster::start_all(&["a"]);
     cluster.put("a", "k", "v").unwrap();
-    put_for(&cluster, "a", "timed", Life::Ttl(1));
+    put_for(&cluster, "a", "timed", Lifetime::Ttl(1));
     ends_everywhere(&cluster, "timed");
     // A local read can see the end before the index of its tick is published.
     cluster.get("a", "timed").unwrap();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::support::inline::{Dice, Memory, NAMES, SlowSync, TIMEOUT, config};
 use quorate_engine::disk::OsDisk;
 use quorate_engine::hosted::Bounds;
-use quorate_engine::kv::op::{Life, Read, ScanAnswer, Txn};
+use quorate_engine::kv::op::{Lifetime, Read, ScanAnswer, Txn};
 use quorate_engine::node::{Machine, Node};
 use quorate_engine::session::Consistency;
 use quorate_engine::surroundings::{Surroundings, enter};
@@ -77,11 +77,11 @@ impl Story<'_> {
             0..9 => {
                 let ms = self.below(6_000);
                 let until = Instant::now() + Duration::from_millis(ms);
-                let txn = Txn::put_for(key.clone(), "v", Life::Ttl(ms));
+                let txn = Txn::put_for(key.clone(), "v", Lifetime::Ttl(ms));
                 self.write(index, key, Term::Until(until), txn).await;
             }
             9..13 => {
-                let txn = Txn::put_for(key.clone(), "v", Life::Session);
+                let txn = Txn::put_for(key.clone(), "v", Lifetime::Session);
                 self.write(index, key, Term::With(index, self.nodes[index].1), txn).await;
             }
             13..15 => {

@@ -59,7 +59,7 @@ fn lone_servers_refuse_writes() {
 #[test]
 fn lone_servers_refuse_writes_to_partitions() {
     lone_servers_refuse_writes_until_one_cluster_is_left(|config| {
-        config.partitions = Some(Layout { replicas: 1, borders: Vec::new(), everywhere: Vec::new() });
+        config.partitions = Some(Layout { replicas: 1, split_keys: Vec::new(), everywhere: Vec::new() });
     });
 }
 

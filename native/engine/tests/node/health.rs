@@ -38,7 +38,7 @@ fn local_revision(node: &Node) -> Option<u64> {
 fn a_stalled_replica_of_a_partition_is_named_and_falls_behind() {
     run(async |fleet| {
         fleet.tune = |config| {
-            config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
+            config.partitions = Some(Layout { replicas: 3, split_keys: Vec::new(), everywhere: Vec::new() });
         };
         let disk = Disk::default();
         fleet.start_each("ab").await;

@@ -26,9 +26,9 @@ async fn start_late(fleet: &mut Fleet) {
 }
 
 async fn await_joined(fleet: &Fleet) {
-    let version = fleet.config("a").level;
+    let version = fleet.config("a").cluster_version;
     for name in NAMES {
-        await_node(fleet.node(name), |node| members(node) == "a b c" && node.report().level == version).await;
+        await_node(fleet.node(name), |node| members(node) == "a b c" && node.report().cluster_version == version).await;
     }
     put(fleet.node("c")).await;
 }

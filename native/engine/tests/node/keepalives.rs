@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_engine::kv::op::{GetAnswer, Life, Read, Txn};
+use quorate_engine::kv::op::{GetAnswer, Lifetime, Read, Txn};
 use quorate_engine::limits::SESSION_MS;
 use quorate_engine::node::{Node, Reply};
 use quorate_engine::partitions::Layout;
@@ -15,7 +15,7 @@ use crate::support::inline::TIMEOUT;
 const FIVE_MINUTES_MS: u64 = 300_000;
 
 fn ephemeral(key: &'static str) -> Bytes {
-    Txn::put_for(key, "", Life::Session).encode().unwrap().into()
+    Txn::put_for(key, "", Lifetime::Session).encode().unwrap().into()
 }
 
 async fn outlasts_the_default_ttl(node: &Node, key: &'static str) -> bool {
@@ -30,7 +30,7 @@ fn a_long_session_in_a_partition_survives_the_failure_of_its_first_renewal() {
     fleet::run(async |fleet| {
         fleet.tune = |config| {
             config.session_ms = FIVE_MINUTES_MS;
-            config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
+            config.partitions = Some(Layout { replicas: 3, split_keys: Vec::new(), everywhere: Vec::new() });
         };
         fleet.start_voters().await;
         let node = fleet.node("a");

@@ -53,7 +53,7 @@ fn with_a_key(names: &[&str], tune: fn(&mut NodeConfig)) -> Cluster {
 }
 
 fn partitioned<const REPLICAS: usize>(config: &mut NodeConfig) {
-    config.partitions = Some(Layout { replicas: REPLICAS, borders: Vec::new(), everywhere: Vec::new() });
+    config.partitions = Some(Layout { replicas: REPLICAS, split_keys: Vec::new(), everywhere: Vec::new() });
 }
 
 fn move_partition(cluster: &Cluster, to: &str) {

@@ -13,7 +13,7 @@ async fn start<const ROUND_TRIP_MS: u64, const ELECTION_TIMEOUT_MS: u64>(fleet: 
     fleet.network.set_latency(|to| Duration::from_millis(if to == "d" { ROUND_TRIP_MS / 2 } else { 0 }));
     fleet.tune = |config| {
         let defaults = NodeConfig::new(&config.name, config.servers.clone(), &config.data_dir);
-        let partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
+        let partitions = Some(Layout { replicas: 3, split_keys: Vec::new(), everywhere: Vec::new() });
         *config = NodeConfig { partitions, join_only: config.join_only, insecure: true, relay: false, ..defaults };
         (config.election_timeout_ms, config.log_bytes) = (ELECTION_TIMEOUT_MS, 8 << 20);
     };

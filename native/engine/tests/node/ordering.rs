@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_engine::kv::op::{Life, Txn, TxnOutcome};
+use quorate_engine::kv::op::{Lifetime, Txn, TxnOutcome};
 use quorate_engine::node::Node;
 use tokio::time::sleep;
 
@@ -57,7 +57,7 @@ fn writes_keep_their_order_while_the_cluster_is_bootstrapped() {
 
 #[test]
 fn a_write_that_waits_for_the_first_cluster_version_is_not_overtaken() {
-    let mixed = |number| if number % 2 == 0 { Txn::put_for("key", "value", Life::Ttl(60_000)) } else { plain(number) };
+    let mixed = |number| if number % 2 == 0 { Txn::put_for("key", "value", Lifetime::Ttl(60_000)) } else { plain(number) };
     run(async |fleet| bootstrap(fleet, mixed).await);
 }
 

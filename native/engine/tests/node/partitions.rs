@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_engine::kv::WatchSink;
-use quorate_engine::kv::op::{CountAnswer, Event, Life, Read, ScanAnswer, Txn, TxnOutcome, WalkAnswer, Write, Written};
+use quorate_engine::kv::op::{CountAnswer, Event, Lifetime, Read, ScanAnswer, Txn, TxnOutcome, WalkAnswer, Write, Written};
 use quorate_engine::node::Node;
 use quorate_engine::partitions::{Layout, PartitionStatus};
 use quorate_engine::session::{Consistency, Op};
@@ -19,9 +19,9 @@ use crate::support::{Cluster, Events, LONG, block_on, code, eventually, free_add
 
 /// Partitions from "", "g" and "n" on; every server has the keys below "i/".
 pub fn configure_partitions(config: &mut NodeConfig) {
-    let borders = vec![b"g".into(), b"n".into()];
+    let split_keys = vec![b"g".into(), b"n".into()];
     let everywhere = vec![b"i/".into()];
-    config.partitions = Some(Layout { replicas: 3, borders, everywhere });
+    config.partitions = Some(Layout { replicas: 3, split_keys, everywhere });
     config.log_bytes = 4 << 20;
     config.session_ms = 1_000;
 }
@@ -214,7 +214,7 @@ fn replicas_follow_servers_that_come_lose_their_disk_or_a_log_and_go() {
 fn servers_that_lost_a_partition_do_not_begin_it_empty_and_the_others_go_on() {
     let mut cluster = partitioned(&["a"]);
     cluster.put("a", "g", "lost").unwrap();
-    write(cluster.node("a"), Txn::put_for("alive", "yes", Life::Session)).unwrap();
+    write(cluster.node("a"), Txn::put_for("alive", "yes", Lifetime::Session)).unwrap();
     cluster.stop("a");
     std::fs::remove_dir_all(cluster.data_dir("a").join("group-partition-2")).unwrap();
     cluster.start("a");
@@ -235,7 +235,7 @@ fn servers_that_lost_a_partition_do_not_begin_it_empty_and_the_others_go_on() {
 
 #[test]
 fn a_server_with_other_borders_or_none_neither_reads_nor_writes() {
-    let other = Layout { replicas: 3, borders: vec![b"m".into()], everywhere: Vec::new() };
+    let other = Layout { replicas: 3, split_keys: vec![b"m".into()], everywhere: Vec::new() };
     let start = |cluster: &mut Cluster, name: &str, partitions| {
         let config = NodeConfig { partitions, ..cluster.config(name) };
         cluster.nodes.insert(name.into(), Node::start(config, Arc::new(Events::default())).unwrap());
@@ -287,7 +287,7 @@ fn a_backup_has_all_partitions_and_founds_a_cluster_that_spreads_them_again() {
     let entries = [("a", large.as_str()), ("b", &large), ("g", "2"), ("i/k", "everywhere"), ("z", "3")];
     backup(cluster.node("d"));
     entries.iter().for_each(|(key, value)| drop(cluster.put("a", key, value).unwrap()));
-    write(cluster.node("a"), Txn::put_for("alive", "yes", Life::Session)).unwrap();
+    write(cluster.node("a"), Txn::put_for("alive", "yes", Lifetime::Session)).unwrap();
     let file = backup(cluster.node("d"));
     let lost = |key| (0..30).map(|_| cluster.put("a", key, "later").unwrap().revision).max().unwrap();
     let revisions = entries.map(|(key, _)| lost(key));

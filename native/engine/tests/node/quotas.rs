@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 
 use quorate_engine::kv::layout::{Queue, State};
-use quorate_engine::kv::op::{CountAnswer, Life, QueueOp, Read, Schedule, Txn, Write};
+use quorate_engine::kv::op::{CountAnswer, Lifetime, QueueOp, Read, Schedule, Txn, Write};
 use quorate_engine::node::Node;
 use quorate_engine::partitions::SplitOptions;
 use quorate_engine::session::Consistency;
@@ -49,7 +49,7 @@ async fn jobs(fleet: &Fleet) -> u64 {
 fn schedules_wait_at_the_quota_while_keys_expire_and_resume_below_it() {
     simulate(async {
         let fleet = limited("abc", |_| {}).await;
-        fleet.write(Txn::put_for("brief", "v", Life::Ttl(17_000))).await;
+        fleet.write(Txn::put_for("brief", "v", Lifetime::Ttl(17_000))).await;
         fleet.write(every_second()).await;
         pass(20).await;
         let status = fleet.a().report();

@@ -333,7 +333,7 @@ fn a_split_without_space_for_its_copy_is_abandoned() {
 #[test]
 fn a_partition_is_not_moved_to_a_server_without_space() {
     let cluster = Cluster::start_tuned(&["a", "b"], |config| {
-        config.partitions = Some(Layout { replicas: 1, borders: Vec::new(), everywhere: Vec::new() });
+        config.partitions = Some(Layout { replicas: 1, split_keys: Vec::new(), everywhere: Vec::new() });
         config.disk_reserve_bytes = (config.name == "b").then_some(1 << 60);
     });
     let node = cluster.node("a");

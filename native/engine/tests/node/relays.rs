@@ -11,7 +11,7 @@ use quorate_engine::partitions::Layout;
 use quorate_engine::session::Consistency;
 use quorate_engine::transport::relay::{Relay, Relayed};
 use quorate_engine::transport::wire::Wire;
-use quorate_engine::transport::{CLUSTER_VERSION, Identity, Life};
+use quorate_engine::transport::{CLUSTER_VERSION, Identity, ProcessInfo};
 use quorate_engine::{Code, NodeConfig};
 
 use crate::support::fleet::{Fleet, address, logged, pass, pause, put, simulate};
@@ -49,15 +49,15 @@ fn problem(fleet: &Fleet, name: &str) -> String {
 pub fn outsider(member: &Node) -> Identity {
     let name = "x".to_string();
     let address = address("x");
-    let life = Life { level: CLUSTER_VERSION, incarnation: 1, run: 1 };
-    Identity { cluster: member.inspect().cluster, group: None, node: 7, name, address, life, machine: None, least: 0 }
+    let process = ProcessInfo { cluster_version: CLUSTER_VERSION, incarnation: 1, run: 1 };
+    Identity { cluster: member.inspect().cluster, group: None, node: 7, name, address, process, machine: None, least: 0 }
 }
 
 /// The next incarnation of `member`, which the test then stops.
 pub fn successor(member: &Node) -> Identity {
     let known = member.inspect();
-    let life = Life { level: CLUSTER_VERSION, incarnation: known.incarnation + 1, run: 1 };
-    Identity { node: known.node, life, address: String::new(), ..outsider(member) }
+    let process = ProcessInfo { cluster_version: CLUSTER_VERSION, incarnation: known.incarnation + 1, run: 1 };
+    Identity { node: known.node, process, address: String::new(), ..outsider(member) }
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn slow_relays_behind_large_buffers_do_not_take_turns_for_ever() {
 #[test]
 fn a_partition_is_served_across_a_broken_link_that_the_root_group_does_not_use() {
     let tune = |config: &mut NodeConfig| {
-        config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
+        config.partitions = Some(Layout { replicas: 3, split_keys: Vec::new(), everywhere: Vec::new() });
     };
     led_by_a("abcd", tune, async |fleet| {
         fleet.a().move_partition(1, ["b", "a", "c"].map(String::from).into(), TIMEOUT).await.unwrap();

@@ -43,7 +43,7 @@ struct Servers {
 /// Starts a store with one partition. The follower leads no group, so that stalling it causes no election.
 async fn start(fleet: &mut Fleet) -> Servers {
     fleet.tune = |config| {
-        config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
+        config.partitions = Some(Layout { replicas: 3, split_keys: Vec::new(), everywhere: Vec::new() });
         config.log_bytes = 8 << 20;
     };
     let probes = NAMES.map(|_| Arc::new(Probe::default()));

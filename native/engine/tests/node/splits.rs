@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_engine::kv::WatchSink;
-use quorate_engine::kv::op::{CountAnswer, Entry, Event, GetAnswer, Life, Read, Txn, TxnOutcome, Write};
+use quorate_engine::kv::op::{CountAnswer, Entry, Event, GetAnswer, Lifetime, Read, Txn, TxnOutcome, Write};
 use quorate_engine::machine::Outcome;
 use quorate_engine::node::Node;
 use quorate_engine::partitions::{Layout, SplitOptions};
@@ -22,7 +22,7 @@ use crate::support::inline::{NAMES, TIMEOUT};
 const LONG: Duration = Duration::from_secs(120);
 
 fn partitioned(config: &mut NodeConfig) {
-    config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: vec![b"own/".into()] });
+    config.partitions = Some(Layout { replicas: 3, split_keys: Vec::new(), everywhere: vec![b"own/".into()] });
 }
 
 fn forced() -> SplitOptions {
@@ -113,7 +113,7 @@ fn an_undivided_store_is_split_under_load_and_needs_no_new_configuration() {
             fill(a, prefix, 10).await;
         }
         write(a, Txn::add("own/zero", 0)).await;
-        write(b, Txn::put_for("session", "", Life::Session)).await;
+        write(b, Txn::put_for("session", "", Lifetime::Session)).await;
         let before = get(a, "k").await;
         let splits = async {
             assert_eq!(split(a, "m").await.unwrap(), [2, 0][..]);
@@ -312,9 +312,9 @@ fn partitions_are_split_by_size_but_never_inside_what_may_be_a_map() {
 /// A single server whose store starts with so many `partitions`. Printable keys are in the last.
 fn alone(fleet: &Fleet, partitions: u8) -> NodeConfig {
     let mut config = fleet.config("a");
-    let borders = (1..partitions).map(|at| vec![3, at]).collect();
+    let split_keys = (1..partitions).map(|at| vec![3, at]).collect();
     config.servers.retain(|name, _| name == "a");
-    NodeConfig { partitions: Some(Layout { replicas: 1, borders, everywhere: Vec::new() }), ..config }
+    NodeConfig { partitions: Some(Layout { replicas: 1, split_keys, everywhere: Vec::new() }), ..config }
 }
 
 #[test]

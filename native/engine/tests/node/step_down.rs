@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_engine::NodeConfig;
-use quorate_engine::kv::op::{Life, Read, Txn};
+use quorate_engine::kv::op::{Lifetime, Read, Txn};
 use quorate_engine::node::Node;
 use quorate_engine::partitions::Layout;
 use quorate_engine::session::Consistency;
@@ -297,7 +297,7 @@ fn a_leader_that_lacks_one_of_the_two_quorums_of_a_change_makes_way() {
 #[test]
 fn a_partition_leaves_a_stalled_or_slow_leader_and_does_not_return_to_it() {
     let tune = |config: &mut NodeConfig| {
-        config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
+        config.partitions = Some(Layout { replicas: 3, split_keys: Vec::new(), everywhere: Vec::new() });
     };
     for takes in [FOREVER, Duration::from_millis(1_800)] {
         tuned("abc", tune, async |scene| {
@@ -366,7 +366,7 @@ fn a_member_that_applies_nothing_stops_renewing_its_session() {
         "abc",
         |config| config.session_ms = 2_000,
         async |scene| {
-            let owned = Txn::put_for("owned", "", Life::Session).encode().unwrap().into();
+            let owned = Txn::put_for("owned", "", Lifetime::Session).encode().unwrap().into();
             let revision = outcome(scene.fleet.node("b").write(owned, T).await).revision;
             let coordinator = scene.fleet.node("b").coordinator(Arc::new(Inbox::default()));
             pass(1).await;
@@ -404,7 +404,7 @@ fn a_leader_whose_link_carries_heartbeats_but_not_the_load_hands_over() {
 /// Runs `test` on a cluster with one partition, whose preferred leader b leads it.
 fn preferring_b(test: impl AsyncFnOnce(&mut Scene)) {
     let tune = |config: &mut NodeConfig| {
-        config.partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
+        config.partitions = Some(Layout { replicas: 3, split_keys: Vec::new(), everywhere: Vec::new() });
     };
     tuned("abc", tune, async |scene| {
         scene.fleet.a().move_partition(1, ["b", "a", "c"].map(String::from).into(), T * 40).await.unwrap();

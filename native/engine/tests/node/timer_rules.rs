@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_engine::command::CommandId;
 use quorate_engine::kv::layout::{Queue, State};
-use quorate_engine::kv::op::{CountAnswer, Due, Enqueue, GetAnswer, Life, QueueOp, Read, Txn, Upkeep, Write};
+use quorate_engine::kv::op::{CountAnswer, Due, Enqueue, GetAnswer, Lifetime, QueueOp, Read, Txn, ExpiryOp, Write};
 use quorate_engine::kv::{KvMachine, KvReader};
 use quorate_engine::machine::{Applied, Committed, StateMachine};
 
@@ -49,19 +49,19 @@ impl Store {
 
     fn tick(&mut self, after_ms: u64) {
         self.now += after_ms;
-        self.run(0, Upkeep::Tick { term: self.term, elapsed_ms: after_ms }.encode());
+        self.run(0, ExpiryOp::Tick { term: self.term, elapsed_ms: after_ms }.encode());
     }
 
-    fn put(&mut self, key: &'static str, life: Life) {
+    fn put(&mut self, key: &'static str, life: Lifetime) {
         self.run(1, command(&Txn::put_for(key, "", life)));
     }
 
     /// A session of `node` with so many keys, which ends in `ms` plus the second of slack.
     fn session(&mut self, node: u64, keys: usize, ms: u64) {
         let writes: Vec<_> =
-            (0..keys).flat_map(|key| Txn::put_for(format!("{node}/{key}"), "", Life::Session).writes).collect();
+            (0..keys).flat_map(|key| Txn::put_for(format!("{node}/{key}"), "", Lifetime::Session).writes).collect();
         self.write(node, &writes);
-        self.run(node, Upkeep::Renew { last_ms: ms }.encode());
+        self.run(node, ExpiryOp::Renew { last_ms: ms }.encode());
     }
 
     fn enqueue(&mut self, queue: Queue, jobs: usize, due: Due) {
@@ -91,7 +91,7 @@ fn a_ttl_counts_from_its_own_stamp_and_neither_an_outage_nor_a_restart_shortens_
     for idle in [0, 400, 60_000] {
         let mut store = Store::new();
         store.now += idle;
-        store.put("k", Life::Ttl(1_500));
+        store.put("k", Lifetime::Ttl(1_500));
         assert_eq!(store.expiry("k"), "\u{1}{:ttl-ms 1500}");
         store.tick(0);
         store.tick(3_600_000);
@@ -107,11 +107,11 @@ fn a_ttl_counts_from_its_own_stamp_and_neither_an_outage_nor_a_restart_shortens_
 #[test]
 fn neither_the_stamps_nor_the_ticks_of_another_term_count() {
     let mut store = Store::new();
-    store.put("k", Life::Ttl(100));
+    store.put("k", Lifetime::Ttl(100));
     store.term += 1;
     store.tick(900);
     store.now += 900;
-    store.run(0, Upkeep::Tick { term: 1, elapsed_ms: 900 }.encode());
+    store.run(0, ExpiryOp::Tick { term: 1, elapsed_ms: 900 }.encode());
     assert_eq!(store.expiry("k"), "\u{1}{:ttl-ms 100}");
 }
 
@@ -124,7 +124,7 @@ fn sessions_get_a_second_of_grace_after_an_election_or_an_outage_however_many_ti
         let mut store = store.reopened();
         store.term += terms;
         store.tick(gap);
-        store.put("ttl", Life::Ttl(10));
+        store.put("ttl", Lifetime::Ttl(10));
         (0..49).for_each(|_| store.tick(20));
         assert_eq!((store.count("7/"), store.count("ttl")), (1, 0));
         store.tick(20);
@@ -143,7 +143,7 @@ fn sessions_expire_although_every_tick_is_slow() {
 #[test]
 fn a_backlog_holds_up_neither_sessions_nor_other_queues_nor_ttls() {
     let [first, second, small] = [b"\x20a\0", b"\x20b\0", b"\x20c\0"].map(|name| Queue(name));
-    for (due, later) in [(Due::At(2_000), Life::Until(2_010)), (Due::After(999), Life::Ttl(1_009))] {
+    for (due, later) in [(Due::At(2_000), Lifetime::Until(2_010)), (Due::After(999), Lifetime::Ttl(1_009))] {
         let mut store = Store::new();
         for (queue, jobs) in [(first, 4_000), (second, 1_000), (small, 1)] {
             store.enqueue(queue, jobs, due);

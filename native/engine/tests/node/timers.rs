@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_engine::kv::layout::{Queue, State};
 use quorate_engine::kv::op::{
-    CountAnswer, Due, Enqueue, Life, Prepare, QueueOp, Read, Schedule, TwoPhase, Txn, TxnId, Verdict, Write,
+    CountAnswer, Due, Enqueue, Lifetime, Prepare, QueueOp, Read, Schedule, TwoPhase, Txn, TxnId, Verdict, Write,
 };
 use quorate_engine::node::{Node, Reply};
 use quorate_engine::partitions::SplitOptions;
@@ -38,14 +38,14 @@ async fn becomes(node: &Node, prefix: &[u8], keys: u64, since: Instant, within: 
 }
 
 /// Returns when the write was sent.
-async fn put(fleet: &Fleet, key: &'static str, life: Life) -> Instant {
+async fn put(fleet: &Fleet, key: &'static str, life: Lifetime) -> Instant {
     let sent = Instant::now();
     fleet.write(Txn::put_for(key, "", life)).await;
     sent
 }
 
 async fn expires_punctually(fleet: &Fleet, key: &'static str, ms: u64) {
-    let sent = put(fleet, key, Life::Ttl(ms)).await;
+    let sent = put(fleet, key, Lifetime::Ttl(ms)).await;
     becomes(fleet.a(), key.as_bytes(), 0, sent, ms..=ms + PUNCTUAL).await;
 }
 
@@ -73,7 +73,7 @@ fn ttls_delays_and_schedules_fire_on_time_whether_the_clock_runs_or_not() {
             pause(idle).await;
             expires_punctually(fleet, "ttl", ms).await;
         }
-        let sent = put(fleet, "until", Life::Until(wall_ms() + 1_234)).await;
+        let sent = put(fleet, "until", Lifetime::Until(wall_ms() + 1_234)).await;
         becomes(fleet.a(), b"until", 0, sent, 1_233..=1_234 + PUNCTUAL).await;
 
         let sent = Instant::now();
@@ -100,7 +100,7 @@ fn a_long_ttl_does_not_drift_when_commits_are_slow() {
     run(async |fleet| {
         fleet.network.set_latency(|_| Duration::from_millis(20));
         led_by_a(fleet).await;
-        let sent = put(fleet, "ttl", Life::Ttl(20_000)).await;
+        let sent = put(fleet, "ttl", Lifetime::Ttl(20_000)).await;
         pass(19).await;
         becomes(fleet.a(), b"ttl", 0, sent, 20_000..=20_250).await;
     });
@@ -110,14 +110,14 @@ fn a_long_ttl_does_not_drift_when_commits_are_slow() {
 fn an_idle_cluster_ticks_twice_a_second_and_once_for_each_deadline() {
     run(async |fleet| {
         led_by_a(fleet).await;
-        put(fleet, "far", Life::Ttl(3_600_000)).await;
+        put(fleet, "far", Lifetime::Ttl(3_600_000)).await;
         pause(100).await;
         assert!((19..=20).contains(&entries_in(fleet.a(), 10_000).await));
         for (key, ms) in [("1", 1_100), ("2", 1_200), ("3", 7_777)] {
-            put(fleet, key, Life::Ttl(ms)).await;
+            put(fleet, key, Lifetime::Ttl(ms)).await;
         }
         assert!(entries_in(fleet.a(), 10_000).await <= 23);
-        let writes = (0..200).flat_map(|ms| Txn::put_for(format!("close/{ms}"), "", Life::Ttl(100 + ms)).writes);
+        let writes = (0..200).flat_map(|ms| Txn::put_for(format!("close/{ms}"), "", Lifetime::Ttl(100 + ms)).writes);
         fleet.write(Txn { writes: writes.collect(), ..Txn::default() }).await;
         assert!(entries_in(fleet.a(), 340).await <= 13, "a tick every 20 ms at most");
         assert_eq!(count(fleet.a(), b"close/").await, 0);
@@ -130,7 +130,7 @@ fn an_idle_cluster_ticks_twice_a_second_and_once_for_each_deadline() {
 fn a_due_key_that_is_locked_causes_no_ticks_and_expires_when_it_is_released() {
     run(async |fleet| {
         led_by_a(fleet).await;
-        put(fleet, "locked", Life::Ttl(100)).await;
+        put(fleet, "locked", Lifetime::Ttl(100)).await;
         let id = TxnId { owner: 1, run: 1, number: 1 };
         let prepare = Prepare { id, decider: 1, epoch: 0, extension_ms: 60_000, part: Txn::put("locked", "") };
         fleet.a().write(TwoPhase::Prepare(prepare).encode().unwrap(), TIMEOUT).await.unwrap();
@@ -148,8 +148,8 @@ fn a_backlog_is_worked_off_without_a_pause_and_the_clock_keeps_pace() {
     simulate(async {
         let mut fleet = Fleet::new("a", |_| {});
         fleet.start_voters().await;
-        let sent = put(&fleet, "later", Life::Ttl(1_500)).await;
-        let due = Life::Until(wall_ms() + 1_000);
+        let sent = put(&fleet, "later", Lifetime::Ttl(1_500)).await;
+        let due = Lifetime::Until(wall_ms() + 1_000);
         for part in 0..7 {
             let writes = (0..1_000).flat_map(|key| Txn::put_for(format!("many/{part}/{key}"), "", due).writes);
             fleet.write(Txn { writes: writes.collect(), ..Txn::default() }).await;
@@ -166,7 +166,7 @@ fn ticks_do_not_wait_behind_the_leaders_own_writes() {
     simulate(async {
         let mut fleet = Fleet::new("a", |_| {});
         fleet.start_voters().await;
-        let sent = put(&fleet, "ttl", Life::Ttl(100)).await;
+        let sent = put(&fleet, "ttl", Lifetime::Ttl(100)).await;
         pause(90).await;
         // The window is full whenever the tick is due.
         let filler = command(&Txn::put("filler", vec![0; 512 << 10]));
@@ -183,15 +183,15 @@ fn ticks_do_not_wait_behind_the_leaders_own_writes() {
 fn deadlines_survive_an_election_a_snapshot_and_a_split() {
     run(async |fleet| {
         led_by_a(fleet).await;
-        put(fleet, "far", Life::Ttl(3_600_000)).await;
+        put(fleet, "far", Lifetime::Ttl(3_600_000)).await;
         // Each change of leader or partition loses the time since the last tick.
         pause(400).await;
-        let sent = put(fleet, "elected", Life::Ttl(1_500)).await;
+        let sent = put(fleet, "elected", Lifetime::Ttl(1_500)).await;
         fleet.lead("b").await;
         becomes(fleet.a(), b"elected", 0, sent, 1_500..=2_100).await;
 
         fleet.close("c").await;
-        let sent = put(fleet, "installed", Life::Ttl(8_000)).await;
+        let sent = put(fleet, "installed", Lifetime::Ttl(8_000)).await;
         for _ in 0..100 {
             fleet.put("k", "v").await;
         }
@@ -201,7 +201,7 @@ fn deadlines_survive_an_election_a_snapshot_and_a_split() {
         fleet.lead("c").await;
         becomes(fleet.a(), b"installed", 0, sent, 8_000..=8_600).await;
 
-        let sent = put(fleet, "z/moved", Life::Ttl(10_000)).await;
+        let sent = put(fleet, "z/moved", Lifetime::Ttl(10_000)).await;
         let options = SplitOptions { force: true, replicas: 3, everywhere: Vec::new() };
         fleet.a().split(b"m".to_vec(), options, TIMEOUT * 4).await.unwrap();
         let split = sent.elapsed().as_millis() as u64;
@@ -230,8 +230,8 @@ fn a_jump_of_the_wall_clock_moves_only_deadlines_by_the_wall_clock() {
         let clock = Arc::new(Jumping(Dice(AtomicU64::new(9)), Instant::now(), wall_ms(), AtomicI64::new(0)));
         let _entered = enter(clock.clone());
         for (jump, until) in [(3_600_000, 0..=500 + PUNCTUAL), (-1_000, 1_799..=1_800 + PUNCTUAL)] {
-            let sent = put(fleet, "until", Life::Until(wall_ms() + 800)).await;
-            let ttl_sent = put(fleet, "ttl", Life::Ttl(2_000)).await;
+            let sent = put(fleet, "until", Lifetime::Until(wall_ms() + 800)).await;
+            let ttl_sent = put(fleet, "ttl", Lifetime::Ttl(2_000)).await;
             clock.3.fetch_add(jump, Ordering::Relaxed);
             becomes(fleet.a(), b"until", 0, sent, until).await;
             becomes(fleet.a(), b"ttl", 0, ttl_sent, 2_000..=2_000 + PUNCTUAL).await;
@@ -245,7 +245,7 @@ fn losing_and_regaining_a_quorum_within_a_term_expires_no_session() {
         // Neither of two servers can be elected while they are apart.
         let mut fleet = Fleet::new("ab", |config| config.session_ms = 1_000);
         led_by_a(&mut fleet).await;
-        fleet.node("b").write(command(&Txn::put_for("owned", "", Life::Session)), TIMEOUT).await.unwrap();
+        fleet.node("b").write(command(&Txn::put_for("owned", "", Lifetime::Session)), TIMEOUT).await.unwrap();
         let term = fleet.a().inspect().term;
         let mut within_the_term = 0;
         for ms in [600, 900, 1_100, 1_900, 15_000] {
@@ -269,7 +269,7 @@ fn a_session_outlasts_its_owners_belief_in_it_by_a_second() {
         fleet.tune = |config| config.session_ms = 2_000;
         led_by_a(fleet).await;
         let sent = Instant::now();
-        fleet.node("b").write(command(&Txn::put_for("owned", "", Life::Session)), TIMEOUT).await.unwrap();
+        fleet.node("b").write(command(&Txn::put_for("owned", "", Lifetime::Session)), TIMEOUT).await.unwrap();
         // The first renewal follows at once.
         pause(100).await;
         fleet.network.separate("b", &["a", "c"]);

@@ -41,9 +41,9 @@ const MAGIC: &[u8; 4] = b"QRTP";
 
 /// One run of a node, and what its release supports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Life {
+pub struct ProcessInfo {
     /// The highest cluster version of its release.
-    pub level: u16,
+    pub cluster_version: u16,
     /// How often its data directory was started.
     pub incarnation: u64,
     /// Drawn at random at each start: two runs of one incarnation reveal two copies of a directory.
@@ -76,7 +76,7 @@ pub struct Identity {
     /// Where it listens, `host:port`.
     pub address: String,
     /// Its current process.
-    pub life: Life,
+    pub process: ProcessInfo,
     /// Its state machine, if that has a name.
     pub machine: Option<MachineType>,
     /// Not sent: the cluster's active version, which the other side must support.
@@ -90,8 +90,8 @@ impl Identity {
     }
 
     fn seen_by(self, me: &Identity) -> Peer {
-        let Identity { cluster, node, name, address, life, machine, .. } = self;
-        Peer { node, name, address, cluster, stranger: strangers(me.cluster, cluster), life, machine }
+        let Identity { cluster, node, name, address, process, machine, .. } = self;
+        Peer { node, name, address, cluster, stranger: strangers(me.cluster, cluster), process, machine }
     }
 }
 
@@ -124,7 +124,7 @@ pub struct Peer {
     /// introductions (call kinds below [`super::MEMBER_CALLS_FROM`]) are allowed.
     pub stranger: bool,
     /// Its current process.
-    pub life: Life,
+    pub process: ProcessInfo,
     /// Its state machine, if that has a name.
     pub machine: Option<MachineType>,
 }
@@ -135,7 +135,7 @@ pub(super) struct Host {
     pub cluster: Option<[u8; 16]>,
     pub node: u64,
     pub name: String,
-    pub life: Life,
+    pub process: ProcessInfo,
     pub machine: Option<MachineType>,
 }
 
@@ -149,14 +149,14 @@ struct Hello {
 impl Host {
     /// The same as a [`Peer`], reached by `me` at `address`.
     pub(super) fn peer(&self, me: &Identity, address: &str) -> Peer {
-        let Host { cluster, node, name, life, machine } = self.clone();
+        let Host { cluster, node, name, process, machine } = self.clone();
         Peer {
             node,
             name,
             address: address.to_owned(),
             cluster,
             stranger: strangers(me.cluster, cluster),
-            life,
+            process,
             machine,
         }
     }
@@ -221,7 +221,7 @@ fn check_host(me: &Identity, to: Option<u64>, host: &Host, remote: &str) -> Resu
     {
         return Err(other_cluster(&host.name, theirs, &me.name, mine));
     }
-    check_version(me, &host.name, host.life.level)?;
+    check_version(me, &host.name, host.process.cluster_version)?;
     match to {
         Some(to) if to != host.node => Err(wrong_node(remote, &host.name, host.node, to)),
         _ => Ok(()),
@@ -337,7 +337,7 @@ fn judge(hello: Hello, me: &Identity) -> Result<Hello, Failure> {
     {
         return Err(other_cluster(&me.name, mine, &hello.from.name, theirs));
     }
-    check_version(me, &hello.from.name, hello.from.life.level)?;
+    check_version(me, &hello.from.name, hello.from.process.cluster_version)?;
     if let Some(to) = hello.to
         && to != me.node
     {
@@ -438,24 +438,24 @@ fn hello(me: &Identity, to: Option<u64>, purpose: Purpose) -> Bytes {
     out.put_u8(to.is_some() as u8);
     to.into_iter().for_each(|to| out.put_u64_le(to));
     out.put_u8(purpose as u8);
-    put_life(&mut out, &me.life);
+    put_process(&mut out, &me.process);
     me.group.iter().for_each(|group| put_bytes(&mut out, group.as_bytes()));
     me.machine.iter().for_each(|machine| put_machine(&mut out, machine));
     Bytes::from(out)
 }
 
-fn put_life(out: &mut Vec<u8>, life: &Life) {
-    out.put_u16_le(life.level);
-    out.put_u64_le(life.incarnation);
-    out.put_u64_le(life.run);
+fn put_process(out: &mut Vec<u8>, process: &ProcessInfo) {
+    out.put_u16_le(process.cluster_version);
+    out.put_u64_le(process.incarnation);
+    out.put_u64_le(process.run);
 }
 
 /// 0.2.0 ends its message before this. It is read that far so that the refusal can name the cause.
-fn get_life(reader: &mut Reader) -> Result<Life, Failure> {
+fn get_process(reader: &mut Reader) -> Result<ProcessInfo, Failure> {
     if reader.remaining() == 0 {
-        return Ok(Life::default());
+        return Ok(ProcessInfo::default());
     }
-    Ok(Life { level: reader.u16()?, incarnation: reader.u64()?, run: reader.u64()? })
+    Ok(ProcessInfo { cluster_version: reader.u16()?, incarnation: reader.u64()?, run: reader.u64()? })
 }
 
 fn put_machine(out: &mut Vec<u8>, machine: &MachineType) {
@@ -504,11 +504,11 @@ fn read_hello_rest(reader: &mut Reader, number: u16, max: u16) -> Result<Hello, 
             return Err(Failure::new(Code::Corrupt, format!("Unknown purpose {other}.")));
         }
     };
-    let life = get_life(reader)?;
+    let process = get_process(reader)?;
     let group = if number == NAMED { Some(reader.text()?) } else { None };
     let machine = get_machine(reader)?;
     // A later release of the same protocol may append fields.
-    Ok(Hello { max, from: Identity { cluster, group, node, name, address, life, machine, active_version: 0 }, to, purpose })
+    Ok(Hello { max, from: Identity { cluster, group, node, name, address, process, machine, active_version: 0 }, to, purpose })
 }
 
 fn welcome(me: &Identity, version: u16) -> Bytes {
@@ -517,7 +517,7 @@ fn welcome(me: &Identity, version: u16) -> Bytes {
     put_cluster(&mut out, me.cluster);
     out.put_u64_le(me.node);
     put_bytes(&mut out, me.name.as_bytes());
-    put_life(&mut out, &me.life);
+    put_process(&mut out, &me.process);
     me.machine.iter().for_each(|machine| put_machine(&mut out, machine));
     Bytes::from(out)
 }
@@ -529,7 +529,7 @@ fn read_welcome(body: Bytes) -> Result<Host, Failure> {
         return Err(Failure::new(Code::Refused, format!("The peer chose version {version} of the protocol.")));
     }
     let (cluster, node, name) = (get_cluster(&mut reader)?, reader.u64()?, reader.text()?);
-    Ok(Host { cluster, node, name, life: get_life(&mut reader)?, machine: get_machine(&mut reader)? })
+    Ok(Host { cluster, node, name, process: get_process(&mut reader)?, machine: get_machine(&mut reader)? })
 }
 
 fn read_refusal(body: &Bytes) -> Failure {
@@ -544,28 +544,28 @@ fn read_refusal(body: &Bytes) -> Failure {
 mod tests {
     use super::*;
 
-    const LIFE_BYTES: usize = 2 + 8 + 8;
+    const PROCESS_BYTES: usize = 2 + 8 + 8;
 
     #[test]
     fn a_release_that_does_not_describe_its_process_has_version_0() {
-        let life = Life { level: 1, incarnation: 7, run: 9 };
+        let process = ProcessInfo { cluster_version: 1, incarnation: 7, run: 9 };
         let (name, address) = ("a".to_string(), "b:1".to_string());
-        let me = Identity { cluster: None, group: None, node: 1, name, address, life, machine: None, active_version: 0 };
-        let heard = |body: Bytes| read_hello(body, OWN, &me, "x").unwrap().from.life;
+        let me = Identity { cluster: None, group: None, node: 1, name, address, process, machine: None, active_version: 0 };
+        let heard = |body: Bytes| read_hello(body, OWN, &me, "x").unwrap().from.process;
         let whole = hello(&me, Some(2), Purpose::Calls);
-        assert_eq!(heard(whole.clone()), life);
-        assert_eq!(heard(whole.slice(..whole.len() - LIFE_BYTES)), Life::default());
+        assert_eq!(heard(whole.clone()), process);
+        assert_eq!(heard(whole.slice(..whole.len() - PROCESS_BYTES)), ProcessInfo::default());
         assert!(read_hello(whole.slice(..whole.len() - 1), OWN, &me, "x").is_err(), "cut off");
         let whole = welcome(&me, PROTOCOL_MAX);
-        assert_eq!(read_welcome(whole.clone()).unwrap().life, life);
-        assert_eq!(read_welcome(whole.slice(..whole.len() - LIFE_BYTES)).unwrap().life, Life::default());
+        assert_eq!(read_welcome(whole.clone()).unwrap().process, process);
+        assert_eq!(read_welcome(whole.slice(..whole.len() - PROCESS_BYTES)).unwrap().process, ProcessInfo::default());
     }
 
     #[test]
     fn the_state_machine_follows_all_that_earlier_releases_read() {
         for (group, snapshot_format) in [(None, None), (Some("orders".to_string()), Some("plain".to_string()))] {
-            let (name, address, life) = ("a".to_string(), "b:1".to_string(), Life::default());
-            let old = Identity { cluster: None, group, node: 1, name, address, life, machine: None, active_version: 0 };
+            let (name, address, process) = ("a".to_string(), "b:1".to_string(), ProcessInfo::default());
+            let old = Identity { cluster: None, group, node: 1, name, address, process, machine: None, active_version: 0 };
             let machine = Some(MachineType { name: "reducer".into(), snapshot_format, has_snapshot: true });
             let new = Identity { machine, ..old.clone() };
             for me in [&old, &new] {

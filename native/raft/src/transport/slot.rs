@@ -13,7 +13,7 @@ use tokio::time::{Duration, Instant};
 use super::MEMBER_CALLS_FROM;
 use super::RECONNECT;
 use super::dialer::Dialer;
-use super::handshake::{Host, Life, MachineType, Purpose};
+use super::handshake::{Host, ProcessInfo, MachineType, Purpose};
 use super::link::Link;
 
 /// Timeout for a connection attempt for calls, including the handshake.
@@ -31,7 +31,7 @@ pub struct PeerStats {
     /// Its name.
     pub name: Option<String>,
     /// The life in which it answered.
-    pub life: Option<Life>,
+    pub process: Option<ProcessInfo>,
     /// Whether a connection to it is open, for calls or for appends.
     pub connected: bool,
     /// The last error, as a sentence; it stays after a recovery.
@@ -281,7 +281,7 @@ impl Slot {
             address: self.address.clone(),
             node: state.host.as_ref().map(|host| host.node),
             name: state.host.as_ref().map(|host| host.name.clone()),
-            life: state.host.as_ref().map(|host| host.life),
+            process: state.host.as_ref().map(|host| host.process),
             connected,
             last_error: state.last_error.clone(),
             round_trip_us: (connected && round_trip_us > 0).then_some(round_trip_us),

@@ -8,7 +8,7 @@ use quorate_base::error::Failure;
 use quorate_store::kv::dead_letter_queue;
 use quorate_store::kv::layout::{Log, Queue};
 use quorate_store::kv::lock_keys::lock_of;
-use quorate_store::kv::op::{Append, Condition, Enqueue, Guard, Life, LogOp, QueueOp, Schedule, Txn, Write};
+use quorate_store::kv::op::{Append, Condition, Enqueue, Guard, Lifetime, LogOp, QueueOp, Schedule, Txn, Write};
 
 use super::key_set::{ESCAPE, Range, TYPED};
 use super::rights::{QUEUES, Right, Rights};
@@ -117,7 +117,7 @@ impl Rights {
 
     fn takes_turn(&self, write: &Write) -> bool {
         let (key, bytes) = match write {
-            Write::PutFor { key, value, life: Life::Ttl(..=TICKET_MS_MAX) } => (key, key.len() + value.len()),
+            Write::PutFor { key, value, life: Lifetime::Ttl(..=TICKET_MS_MAX) } => (key, key.len() + value.len()),
             Write::Delete { key } => (key, key.len()),
             _ => return false,
         };
@@ -128,7 +128,7 @@ impl Rights {
     /// Whether `write` joins or leaves the queue of a lock in `:lock-prefixes`. Such a key ends with its session, so it
     /// cannot outlast the token.
     fn contends(&self, write: &Write) -> bool {
-        let (Write::PutFor { key, life: Life::Session, .. } | Write::Delete { key }) = write else { return false };
+        let (Write::PutFor { key, life: Lifetime::Session, .. } | Write::Delete { key }) = write else { return false };
         self.local.locks.contains(key) && lock_of(key).is_some()
     }
 

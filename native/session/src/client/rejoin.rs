@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use quorate_base::cluster_id::short;
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::TIMEOUT_MAX;
-use quorate_store::kv::op::Upkeep;
+use quorate_store::kv::op::ExpiryOp;
 
 use super::state::{State, Window};
 use crate::delivery::contain;
@@ -39,7 +39,7 @@ pub fn follow(state: &State, welcome: &Welcome) {
         // Partitions forget registrations in a restore, so their sessions expire by themselves.
         if had_session {
             let ignore = Reply::Call(Box::new(drop));
-            state.window(0).pending.submit_follow_up(Upkeep::End.encode(), TIMEOUT_MAX, ignore);
+            state.window(0).pending.submit_follow_up(ExpiryOp::End.encode(), TIMEOUT_MAX, ignore);
         }
         // The backup may be older than some splits.
         state.routes.send_modify(|routes| *routes = Arc::new(welcome.routes.clone()));

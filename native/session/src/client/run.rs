@@ -12,7 +12,7 @@ use quorate_base::error::{Code, Failure};
 use quorate_base::limits::TIMEOUT_MAX;
 use quorate_raft::transport::RECONNECT;
 use quorate_raft::transport::wire::Wire;
-use quorate_store::kv::op::Upkeep;
+use quorate_store::kv::op::ExpiryOp;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::dial::Dialer;
@@ -111,7 +111,7 @@ async fn closed(state: &State) {
         sleep(DEADLINES).await;
     }
     for window in state.windows().filter(|window| *window.session_writes.borrow() > 0) {
-        window.pending.submit_follow_up(Upkeep::End.encode(), CLOSE_TIMEOUT, Reply::Call(Box::new(drop)));
+        window.pending.submit_follow_up(ExpiryOp::End.encode(), CLOSE_TIMEOUT, Reply::Call(Box::new(drop)));
     }
     state.flushing.store(true, Ordering::Release);
     state.windows().for_each(|window| window.pending.wake.notify_one());

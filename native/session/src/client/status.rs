@@ -33,7 +33,7 @@ pub struct Status {
     /// The newest revision that it has seen.
     pub index: u64,
     /// The cluster version in use.
-    pub level: u16,
+    pub cluster_version: u16,
     /// The kind of the cluster's state machine.
     pub machine: Option<String>,
     /// The name and address of each member, and whether it votes.
@@ -67,7 +67,7 @@ impl fmt::Display for Status {
             .raw("term", self.term)
             .text_or_nil("cluster-id", self.cluster_id.as_deref())
             .raw("index", self.index)
-            .raw("level", self.level)
+            .raw("level", self.cluster_version)
             .text_or_nil("machine", self.machine.as_deref())
             .maps("members", members)
             .raw("in-flight", self.in_flight)
@@ -99,7 +99,7 @@ pub fn status(state: &State) -> Status {
         term: view.term(),
         cluster_id: state.cluster.get().map(|cluster| short(&cluster.id())),
         index,
-        level: description.map_or(0, |description| description.version),
+        cluster_version: description.map_or(0, |description| description.version),
         machine: view.welcome.as_ref().and_then(|welcome| welcome.machine.clone()),
         members: description.map(|description| description.members.clone()).unwrap_or_default(),
         in_flight,
@@ -142,7 +142,7 @@ mod tests {
             term: 1,
             cluster_id: Some(s("c1")),
             index: 2,
-            level: 3,
+            cluster_version: 3,
             machine: Some(s("kv")),
             members: vec![(s("a"), s("a:1"), true)],
             in_flight: 4,

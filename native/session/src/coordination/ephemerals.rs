@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_base::error::Failure;
-use quorate_store::kv::op::{CountAnswer, GetAnswer, Life, Read, Txn, TxnOutcome, Write, Written};
+use quorate_store::kv::op::{CountAnswer, GetAnswer, Lifetime, Read, Txn, TxnOutcome, Write, Written};
 
 use super::Notice;
 use super::store::Context;
@@ -104,7 +104,7 @@ impl Ephemerals {
                 _ => continue,
             };
             let owner = state.routes.owner(key);
-            if life == Some(Life::Session) && !key.starts_with(INTERNAL) {
+            if life == Some(Lifetime::Session) && !key.starts_with(INTERNAL) {
                 // If a split has moved the key since, a revision that is too high at least reports no false loss.
                 let revision = revisions.get(&owner).or(revisions.values().max()).unwrap_or(&outcome.revision);
                 state.list(Bytes::copy_from_slice(key), *revision);

@@ -12,7 +12,7 @@ use quorate_base::machine::Outcome;
 use quorate_base::planted::{self, Defect};
 use quorate_base::runtime::chance::Moment;
 use quorate_base::runtime::watch;
-use quorate_store::kv::op::Upkeep;
+use quorate_store::kv::op::ExpiryOp;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -56,7 +56,7 @@ impl Keepalive<'_> {
     {
         let ttl = self.session.ttl;
         let is_root = self.partition == ROOT_GROUP;
-        let renewal = Upkeep::Renew { last_ms: ttl.as_millis() as u64 }.encode();
+        let renewal = ExpiryOp::Renew { last_ms: ttl.as_millis() as u64 }.encode();
         let mut ended = 0;
         loop {
             let writes = written(ended).await;

@@ -20,7 +20,7 @@ pub struct Layout {
     /// The replication factor, capped by the number of servers.
     pub replicas: usize,
     /// The split keys: the first key of each partition but the first, ascending.
-    pub borders: Vec<Vec<u8>>,
+    pub split_keys: Vec<Vec<u8>>,
     /// Keys with these prefixes are in no partition: every server has them, as in a store without partitions.
     pub everywhere: Vec<Vec<u8>>,
 }
@@ -28,7 +28,7 @@ pub struct Layout {
 impl Layout {
     /// The number of partitions.
     pub fn partitions(&self) -> u16 {
-        self.borders.len() as u16 + 1
+        self.split_keys.len() as u16 + 1
     }
 
     /// Fails with `Invalid` unless the layout is valid.
@@ -36,29 +36,29 @@ impl Layout {
         if !(1..=MEMBERS_MAX).contains(&self.replicas) {
             return Err(Failure::invalid(format!(":replicas is {}; it must be 1 to {MEMBERS_MAX}.", self.replicas)));
         }
-        if self.borders.len() >= PARTITIONS_MAX {
-            let given = self.borders.len();
+        if self.split_keys.len() >= PARTITIONS_MAX {
+            let given = self.split_keys.len();
             let most = PARTITIONS_MAX - 1;
             return Err(Failure::invalid(format!(":split-at has {given} split keys; the limit is {most}.")));
         }
-        if !self.borders.is_sorted_by(|one, next| one < next) {
+        if !self.split_keys.is_sorted_by(|one, next| one < next) {
             return Err(Failure::invalid("The split keys in :split-at must be distinct and in ascending order."));
         }
-        self.borders.iter().chain(&self.everywhere).try_for_each(|key| check_key(key))
+        self.split_keys.iter().chain(&self.everywhere).try_for_each(|key| check_key(key))
     }
 
     fn owner(&self, key: &[u8]) -> u16 {
         if self.everywhere.iter().any(|prefix| key.starts_with(prefix)) {
             return ROOT_GROUP;
         }
-        self.borders.partition_point(|split_key| split_key.as_slice() <= key) as u16 + 1
+        self.split_keys.partition_point(|split_key| split_key.as_slice() <= key) as u16 + 1
     }
 }
 
 impl fmt::Display for Layout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let borders: Vec<String> = self.borders.iter().map(|split_key| format!("#x{}", hex(split_key))).collect();
-        write!(f, "replicas {}, split at [{}]", self.replicas, borders.join(" "))
+        let split_keys: Vec<String> = self.split_keys.iter().map(|split_key| format!("#x{}", hex(split_key))).collect();
+        write!(f, "replicas {}, split at [{}]", self.replicas, split_keys.join(" "))
     }
 }
 
@@ -139,8 +139,8 @@ impl Routes {
     /// The routes of `layout`.
     pub fn of(layout: &Layout) -> Routes {
         let ends = layout.everywhere.iter().filter_map(|prefix| end_of(prefix));
-        let bounds = layout.borders.iter().chain(&layout.everywhere).cloned().chain(ends).collect();
-        let starts = [Vec::new()].into_iter().chain(layout.borders.iter().cloned()).collect();
+        let bounds = layout.split_keys.iter().chain(&layout.everywhere).cloned().chain(ends).collect();
+        let starts = [Vec::new()].into_iter().chain(layout.split_keys.iter().cloned()).collect();
         Routes { pieces: pieces(bounds, |key| layout.owner(key)), starts, splits: Vec::new() }
     }
 
@@ -342,7 +342,7 @@ mod tests {
     use super::*;
 
     fn layout() -> Layout {
-        Layout { replicas: 3, borders: vec![b"b".into(), b"ca".into()], everywhere: vec![b"bb".into(), vec![0xff]] }
+        Layout { replicas: 3, split_keys: vec![b"b".into(), b"ca".into()], everywhere: vec![b"bb".into(), vec![0xff]] }
     }
 
     #[test]
@@ -366,7 +366,7 @@ mod tests {
     fn a_queue_command_needs_all_queues_in_one_group() {
         let claim = Write::Queue { name: "q".into(), op: quorate_store::kv::op::QueueOp::Claim(1) };
         let txn = Txn { guards: Vec::new(), writes: vec![claim], else_writes: Vec::new() };
-        let split = Layout { borders: vec![quorate_store::kv::layout::Queue(b"z").prefix()], ..layout() };
+        let split = Layout { split_keys: vec![quorate_store::kv::layout::Queue(b"z").prefix()], ..layout() };
         assert_eq!(Routes::of(&split).of_txn(&txn).unwrap_err().code, Code::CrossPartition);
         assert_eq!(Routes::of(&Layout { everywhere: vec![QUEUES.into()], ..split }).of_txn(&txn), Ok(ROOT_GROUP));
     }

@@ -64,7 +64,7 @@ impl SplitOptions {
         const INTERNAL: [&[u8]; 3] = [b"\x01\x30\x21\x02quorate\0", b"\x01\x30\x21\x02quorate.", b"\x02_"];
         Layout {
             replicas: if self.replicas == 0 { 3 } else { self.replicas },
-            borders: Vec::new(),
+            split_keys: Vec::new(),
             everywhere: if self.everywhere.is_empty() {
                 INTERNAL.map(Vec::from).into()
             } else {

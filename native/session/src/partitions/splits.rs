@@ -197,7 +197,7 @@ mod tests {
     use crate::partitions::map::Control;
 
     fn layout() -> Layout {
-        Layout { replicas: 1, borders: Vec::new(), everywhere: vec![b"l".into(), b"x".into()] }
+        Layout { replicas: 1, split_keys: Vec::new(), everywhere: vec![b"l".into(), b"x".into()] }
     }
 
     #[test]
@@ -232,7 +232,7 @@ mod tests {
                 |epoch| if partition == 1 { Step::Continue { epoch, servers: servers.clone() } } else { Step::Finish };
             apply(&|map| step(next(map.epoch))(map));
         }
-        let created = Routes::of(&Layout { borders: vec![b"m".into()], ..layout() });
+        let created = Routes::of(&Layout { split_keys: vec![b"m".into()], ..layout() });
         assert_eq!(map.routes().between(&[], None), created.between(&[], None));
         assert_eq!(map.routes().in_key_order(), created.in_key_order());
     }

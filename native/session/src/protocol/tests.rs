@@ -109,7 +109,7 @@ fn welcome() -> Welcome {
     Welcome {
         server: "a".into(),
         cluster: [7; 16],
-        routes: Routes::of(&Layout { replicas: 3, borders: vec![b"m".into()], everywhere: vec![b"_".into()] }),
+        routes: Routes::of(&Layout { replicas: 3, split_keys: vec![b"m".into()], everywhere: vec![b"_".into()] }),
         rights: Tokens::new(0, Vec::new(), &[]).unwrap().authenticate(None, true).unwrap().for_client(),
         machine: None,
         registration_ttl_ms: 600_000,

@@ -33,7 +33,7 @@ mod tests;
 #[allow(missing_docs)]
 mod watch;
 
-pub use commands::expiry::Lives;
+pub use commands::expiry::Expiries;
 pub use commands::queues::Recurrence;
 pub use commands::queues::dead_letter_queue;
 pub use commands::queues::layout;

@@ -135,13 +135,13 @@ pub use {
 };
 
 pub use event::Event;
-pub use keepalive::{LimitedTick, Upkeep};
+pub use keepalive::{LimitedTick, ExpiryOp};
 pub use outcome::{Entry, FailedGuard, TxnOutcome, Written};
 pub(in crate::kv) use query::ScanWriter;
 pub use query::{CountAnswer, GetAnswer, Read, ScanAnswer, ScanEntry, WalkAnswer};
 pub use queue::{Due, Enqueue, JobRef, LogOp, QueueOp, Schedule, Settlement};
 pub use txn::{Condition, Guard, Measure, Txn};
-pub use write::{Append, Life, Write};
+pub use write::{Append, Lifetime, Write};
 
 use quorate_base::error::Failure;
 use quorate_base::limits::KEY_BYTES_MAX;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use futures_util::future::join_all;
-use quorate_engine::kv::op::{GetAnswer, Life, Read, Txn, Write, Written};
+use quorate_engine::kv::op::{GetAnswer, Lifetime, Read, Txn, Write, Written};
 use quorate_engine::session::Consistency::Local;
 use quorate_engine::{Code, Failure};
 
@@ -89,7 +89,7 @@ impl Teller {
     /// Succeeds once all keys that expire are gone, except the ephemeral keys of the `running` processes.
     pub async fn find_overdue(self, running: Vec<usize>) -> Result<(), Failure> {
         let mut left: Vec<_> = self.scan(b"", 0).await?.into_iter().map(|one| one.key).collect();
-        let is_due = |one: &Expiring| one.life != Life::Session || !running.contains(&one.process);
+        let is_due = |one: &Expiring| one.life != Lifetime::Session || !running.contains(&one.process);
         self.ledger(|ledger| left.retain(|key| ledger.expiring.get(key).is_some_and(is_due)));
         if left.is_empty() { Ok(()) } else { Err(unsettled(format!("{left:?} do not expire"))) }
     }

@@ -65,6 +65,6 @@ pub fn everywhere() -> Vec<Vec<u8>> {
 
 /// The initial layout, unless the store begins undivided.
 pub fn layout(bank: Bank) -> Option<Layout> {
-    let borders = (1..bank.partitions).map(|place| key(place * ACCOUNTS / bank.partitions, "").into()).collect();
-    (bank.partitions > 0).then(|| Layout { replicas: bank.replicas, borders, everywhere: everywhere() })
+    let split_keys = (1..bank.partitions).map(|place| key(place * ACCOUNTS / bank.partitions, "").into()).collect();
+    (bank.partitions > 0).then(|| Layout { replicas: bank.replicas, split_keys, everywhere: everywhere() })
 }

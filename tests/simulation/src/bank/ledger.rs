@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_engine::kv::op::Life;
+use quorate_engine::kv::op::Lifetime;
 
 use super::keys::{self, LOCK, VERSION};
 use super::watches::Watch;
@@ -62,7 +62,7 @@ impl Transfer {
 pub(super) struct Expiring {
     /// It must last until this time, in ms.
     pub earliest: u64,
-    pub life: Life,
+    pub life: Lifetime,
     pub process: usize,
     pub fate: Fate,
 }

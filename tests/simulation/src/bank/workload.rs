@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use quorate_engine::kv::layout::State;
 use quorate_engine::kv::op::{
-    Condition, CountAnswer, Enqueue, GetAnswer, Guard, Life, QueueOp, Read, Settlement, Txn, TxnOutcome, Write, Written,
+    Condition, CountAnswer, Enqueue, GetAnswer, Guard, Lifetime, QueueOp, Read, Settlement, Txn, TxnOutcome, Write, Written,
 };
 use quorate_engine::session::Consistency::{self, Lease, Linearizable, Local};
 use quorate_engine::{Code, Failure};
@@ -106,7 +106,7 @@ impl Teller {
         // It favours the last account, which nearly always moves.
         let account = (rng.range(1, 2 * ACCOUNTS as u64) as usize).min(ACCOUNTS - 1);
         let alive = keys::key(account, format_args!("alive/{}", self.process));
-        while self.is_open() && self.put_expiring(alive.clone(), Life::Session).await.is_err() {
+        while self.is_open() && self.put_expiring(alive.clone(), Lifetime::Session).await.is_err() {
             sleep(Duration::from_millis(100)).await;
         }
         if self.is_open() && rng.chance(50) {
@@ -165,7 +165,7 @@ impl Teller {
                 44..53 => self.touch(account).await.map(drop),
                 53..58 => {
                     let key = keys::key(account, format_args!("ttl/{}", self.begin("put with a TTL")));
-                    self.put_expiring(key, Life::Ttl(rng.range(200, 3_000))).await
+                    self.put_expiring(key, Lifetime::Ttl(rng.range(200, 3_000))).await
                 }
                 58..62 => self.list_keys().await,
                 62..66 => self.count_keys().await,
@@ -358,11 +358,11 @@ impl Teller {
         Ok(())
     }
 
-    async fn put_expiring(&self, key: Bytes, life: Life) -> Done {
+    async fn put_expiring(&self, key: Bytes, life: Lifetime) -> Done {
         let id = self.begin(format_args!("put {key:?} for {life:?}"));
         let earliest = match life {
             // Clocks run at less than 110 %.
-            Life::Ttl(ms) => self.now() + ms * 10 / 11,
+            Lifetime::Ttl(ms) => self.now() + ms * 10 / 11,
             _ if self.bank.calm => u64::MAX,
             _ => 0,
         };
@@ -388,7 +388,7 @@ impl Teller {
     /// A split must neither drop nor extend a TTL.
     async fn check_ttl(&self, key: Bytes) -> Done {
         let life = self.ledger(|ledger| ledger.expiring.get(&key).map(|one| one.life));
-        let Some(Life::Ttl(ms)) = life else { return Ok(()) };
+        let Some(Lifetime::Ttl(ms)) = life else { return Ok(()) };
         let answer = GetAnswer::decode(self.read(Local, Read::Expiry { key: key.clone() }).await?)?;
         let Some(expiry) = answer.found.map(|entry| entry.value) else { return Ok(()) };
         let left = expiry.strip_prefix(b"\x01{:ttl-ms ").and_then(|rest| rest.strip_suffix(b"}")).map(number);

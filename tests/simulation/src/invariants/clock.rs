@@ -1,6 +1,6 @@
 //! A model of the store's replicated clock, for the checks of expiry and of queues.
 
-use quorate_engine::kv::op::Upkeep;
+use quorate_engine::kv::op::ExpiryOp;
 
 use super::{Stored, What};
 
@@ -50,7 +50,7 @@ impl Clock {
 
     /// Advances the clock if the command is a tick.
     pub fn tick(&mut self, stored: &Stored) -> Option<Tick> {
-        let What::Upkeep { upkeep: Upkeep::Tick { term, elapsed_ms }, .. } = stored.what else { return None };
+        let What::ExpiryOp { upkeep: ExpiryOp::Tick { term, elapsed_ms }, .. } = stored.what else { return None };
         if term != stored.term {
             return Some(Tick::default());
         }

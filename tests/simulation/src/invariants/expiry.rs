@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_engine::kv::SessionId;
 use quorate_engine::kv::layout::{Queue, State};
-use quorate_engine::kv::op::{Event, Life, QueueOp, Upkeep, Write};
+use quorate_engine::kv::op::{Event, Lifetime, QueueOp, ExpiryOp, Write};
 use quorate_engine::limits::SESSION_MS;
 
 use super::clock::{Clock, TICK_MAX_MS, Tick};
@@ -90,10 +90,10 @@ impl Expiry {
                 writes.iter().for_each(|write| self.wrote(write, stored));
                 Ok(())
             }
-            What::Upkeep { upkeep, began } => {
+            What::ExpiryOp { upkeep, began } => {
                 let tick = self.clock.tick(stored).unwrap_or_default();
                 let holds = self.ended(*upkeep, tick, stored);
-                if let Upkeep::Renew { last_ms } = upkeep
+                if let ExpiryOp::Renew { last_ms } = upkeep
                     && *began > 0
                 {
                     self.sessions.insert(stored.by, self.session_end(stored, *last_ms));
@@ -130,11 +130,11 @@ impl Expiry {
 
     fn wrote(&mut self, write: &Write, stored: &Stored) {
         match write {
-            Write::PutFor { key, life: Life::Ttl(ms), .. } => {
+            Write::PutFor { key, life: Lifetime::Ttl(ms), .. } => {
                 let end = self.end(stored, *ms, self.clock.start(stored) + ms);
                 self.terms.insert(key.clone(), Term::Lasts(end, stored.at, *ms));
             }
-            Write::PutFor { key, life: Life::Session, .. } => self.of_session(key, stored),
+            Write::PutFor { key, life: Lifetime::Session, .. } => self.of_session(key, stored),
             Write::Take { aside, .. } => self.taken(aside, stored),
             Write::Queue { name, op: QueueOp::Claim(_) } => self.taken(&Queue(name).jobs(State::Held), stored),
             Write::Queue { name, op: QueueOp::Settle { place, .. } } => {
@@ -166,7 +166,7 @@ impl Expiry {
     }
 
     /// Checks that all entries that `upkeep` has ended were due.
-    fn ended(&mut self, upkeep: Upkeep, tick: Tick, stored: &Stored) -> Holds {
+    fn ended(&mut self, upkeep: ExpiryOp, tick: Tick, stored: &Stored) -> Holds {
         for change in stored.changes {
             let Event::Delete { key, .. } = change else { continue };
             self.ended += 1;
@@ -175,19 +175,19 @@ impl Expiry {
                 // Delays, leases and retention are checked by the models of queues and logs.
                 (_, None) if queues::owns(key) => continue,
                 (_, None) => None,
-                (Upkeep::Tick { .. }, Some(Term::Lasts(end, ..))) => {
+                (ExpiryOp::Tick { .. }, Some(Term::Lasts(end, ..))) => {
                     (tick.ttls && end.due <= self.clock.ms).then_some(end.earliest)
                 }
-                (Upkeep::Tick { .. }, Some(Term::With(session))) => {
+                (ExpiryOp::Tick { .. }, Some(Term::With(session))) => {
                     self.sessions.get(session).filter(|_| tick.sessions).map(|end| end.earliest)
                 }
-                (Upkeep::Renew { .. }, Some(Term::With(session))) => {
+                (ExpiryOp::Renew { .. }, Some(Term::With(session))) => {
                     (session.node == stored.by.node && session.incarnation < stored.by.incarnation).then_some(0)
                 }
-                (Upkeep::End, Some(Term::With(session))) => {
+                (ExpiryOp::End, Some(Term::With(session))) => {
                     (session.node == stored.by.node && session.incarnation <= stored.by.incarnation).then_some(0)
                 }
-                (Upkeep::Renew { .. } | Upkeep::End, Some(Term::Lasts(..))) => None,
+                (ExpiryOp::Renew { .. } | ExpiryOp::End, Some(Term::Lasts(..))) => None,
             };
             if due.is_none_or(|due| stored.at < due) {
                 let index = stored.index;
@@ -229,13 +229,13 @@ mod tests {
     use super::*;
 
     const ME: SessionId = SessionId { node: 1, incarnation: 2 };
-    const TICK: Upkeep = Upkeep::Tick { term: 1, elapsed_ms: 500 };
+    const TICK: ExpiryOp = ExpiryOp::Tick { term: 1, elapsed_ms: 500 };
 
     fn stored(at: u64, by: SessionId, what: What, changes: &[Event]) -> Stored<'_> {
         Stored { at, index: 1, term: 1, stamp_ms: None, by, body: 0, what, changes }
     }
 
-    fn with(life: Life) -> Expiry {
+    fn with(life: Lifetime) -> Expiry {
         let mut expiry = Expiry::new(1_000, 0);
         let writes = vec![Write::PutFor { key: "k".into(), value: "v".into(), life }];
         expiry.stored(&stored(1_000, ME, What::Written { guards: Vec::new(), writes }, &[])).unwrap();
@@ -243,38 +243,38 @@ mod tests {
     }
 
     /// Whether `upkeep` may end the entry at `at`, after the grace period and a second of ticks.
-    fn ends(mut expiry: Expiry, at: u64, by: SessionId, upkeep: Upkeep) -> bool {
-        (0..2).for_each(|_| drop(expiry.stored(&stored(at, by, What::Upkeep { upkeep: TICK, began: 0 }, &[]))));
+    fn ends(mut expiry: Expiry, at: u64, by: SessionId, upkeep: ExpiryOp) -> bool {
+        (0..2).for_each(|_| drop(expiry.stored(&stored(at, by, What::ExpiryOp { upkeep: TICK, began: 0 }, &[]))));
         let ended = [Event::Delete { revision: 1, key: "k".into() }];
-        expiry.stored(&stored(at, by, What::Upkeep { upkeep, began: 0 }, &ended)).is_ok()
+        expiry.stored(&stored(at, by, What::ExpiryOp { upkeep, began: 0 }, &ended)).is_ok()
     }
 
     #[test]
     fn an_entry_that_ends_before_its_time_is_found() {
-        assert!(ends(with(Life::Ttl(500)), 1_500, ME, TICK));
-        assert!(!ends(with(Life::Ttl(500)), 1_498, ME, TICK));
-        assert!(!ends(with(Life::Ttl(500)), 1_500, ME, Upkeep::End));
+        assert!(ends(with(Lifetime::Ttl(500)), 1_500, ME, TICK));
+        assert!(!ends(with(Lifetime::Ttl(500)), 1_498, ME, TICK));
+        assert!(!ends(with(Lifetime::Ttl(500)), 1_500, ME, ExpiryOp::End));
         assert!(!ends(Expiry::new(1_000, 0), 9_999, ME, TICK), "it had no time");
     }
 
     #[test]
     fn an_entry_of_a_session_that_goes_on_is_found() {
         let later = SessionId { incarnation: 3, ..ME };
-        let renew = Upkeep::Renew { last_ms: 2_000 };
-        assert!(ends(with(Life::Session), 1_000, ME, Upkeep::End));
-        assert!(ends(with(Life::Session), 1_000, later, renew) && !ends(with(Life::Session), 1_000, ME, renew));
-        assert!(ends(with(Life::Session), 1_000 + SESSION_MS, ME, TICK));
-        assert!(!ends(with(Life::Session), SESSION_MS, ME, TICK));
-        let mut renewed = with(Life::Session);
-        renewed.stored(&stored(5_000, ME, What::Upkeep { upkeep: renew, began: 1 }, &[])).unwrap();
+        let renew = ExpiryOp::Renew { last_ms: 2_000 };
+        assert!(ends(with(Lifetime::Session), 1_000, ME, ExpiryOp::End));
+        assert!(ends(with(Lifetime::Session), 1_000, later, renew) && !ends(with(Lifetime::Session), 1_000, ME, renew));
+        assert!(ends(with(Lifetime::Session), 1_000 + SESSION_MS, ME, TICK));
+        assert!(!ends(with(Lifetime::Session), SESSION_MS, ME, TICK));
+        let mut renewed = with(Lifetime::Session);
+        renewed.stored(&stored(5_000, ME, What::ExpiryOp { upkeep: renew, began: 1 }, &[])).unwrap();
         assert!(ends(renewed, 7_000, ME, TICK));
     }
 
     #[test]
     fn what_outlives_its_tick_is_found_and_ticks_of_an_old_term_count_nothing() {
-        let mut expiry = with(Life::Ttl(500));
+        let mut expiry = with(Lifetime::Ttl(500));
         let mut tick = |term, elapsed_ms| {
-            let what = What::Upkeep { upkeep: Upkeep::Tick { term, elapsed_ms }, began: 0 };
+            let what = What::ExpiryOp { upkeep: ExpiryOp::Tick { term, elapsed_ms }, began: 0 };
             expiry.stored(&stored(2_000, ME, what, &[])).is_ok()
         };
         assert!(tick(0, 1_000) && tick(0, 1_000) && tick(0, 1_000));
@@ -289,8 +289,8 @@ mod tests {
             let stamped =
                 |at, stamp_ms, what, changes| Stored { stamp_ms: Some(stamp_ms), ..stored(at, ME, what, changes) };
             let mut expiry = Expiry::new(1_000, 0);
-            let tick = || What::Upkeep { upkeep: TICK, began: 0 };
-            let writes = vec![Write::PutFor { key: "k".into(), value: "v".into(), life: Life::Ttl(100) }];
+            let tick = || What::ExpiryOp { upkeep: TICK, began: 0 };
+            let writes = vec![Write::PutFor { key: "k".into(), value: "v".into(), life: Lifetime::Ttl(100) }];
             expiry.stored(&stamped(0, 0, tick(), &[])).unwrap();
             expiry.sent(0, 300);
             expiry.stored(&stamped(310, 300, What::Written { guards: Vec::new(), writes }, &[])).unwrap();
@@ -304,11 +304,11 @@ mod tests {
     #[test]
     fn what_stays_for_too_long_is_found_unless_its_session_runs() {
         let running = BTreeSet::from([ME]);
-        let expiry = with(Life::Ttl(1_000));
+        let expiry = with(Lifetime::Ttl(1_000));
         assert!(!expiry.are_over(&running));
         assert_eq!(expiry.overdue(2_000, 2_000 + LATE_MS, &running), Ok(()));
         assert!(expiry.overdue(2_000, 9_999, &running).is_err());
-        let expiry = with(Life::Session);
+        let expiry = with(Lifetime::Session);
         assert!(expiry.are_over(&running) && !expiry.are_over(&BTreeSet::new()));
         assert_eq!(expiry.overdue(0, 99_999, &running), Ok(()));
         assert!(expiry.overdue(0, 99_999, &BTreeSet::new()).is_err());

@@ -39,7 +39,7 @@ use members::Members;
 use one_holder::OneHolder;
 use one_leader::OneLeader;
 use quorate_engine::kv::SessionId;
-use quorate_engine::kv::op::{Event, Guard, Upkeep, Write};
+use quorate_engine::kv::op::{Event, Guard, ExpiryOp, Write};
 use quorate_engine::machine::{Committed, Outcome};
 use readers::Readers;
 use same_everywhere::{SameEverywhere, Step};
@@ -109,7 +109,7 @@ pub enum What {
     /// These writes were executed. All `guards` held.
     Written { guards: Vec<Guard>, writes: Vec<Write> },
     /// It kept time or a session, which `began` at that revision (0: there is none).
-    Upkeep { upkeep: Upkeep, began: u64 },
+    ExpiryOp { upkeep: ExpiryOp, began: u64 },
 }
 
 /// The invariants that are checked continuously, and the first violation.

@@ -38,8 +38,8 @@ impl Run<'_> {
         self.await_that(100, |run| {
             let is_current = |host: &Host| {
                 let groups = (0..run.plan.groups).map(Some).chain([None]);
-                let lowest = host.with(|life| groups.map(|group| life.member(group).0.report().level).min());
-                lowest.flatten() == Some(host.config.level)
+                let lowest = host.with(|life| groups.map(|group| life.member(group).0.report().cluster_version).min());
+                lowest.flatten() == Some(host.config.cluster_version)
             };
             require(have_voters(run) && run.hosts.iter().all(is_current), || "the cluster does not form".into())
         })?;

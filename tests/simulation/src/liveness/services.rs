@@ -16,7 +16,7 @@ use quorate_engine::coordination::{Notice, lock_key};
 use quorate_engine::kv::WatchSink;
 use quorate_engine::kv::layout::{Queue, State};
 use quorate_engine::kv::op::{
-    Condition, CountAnswer, Due, Enqueue, Event, Guard, Life, QueueOp, Read, Settlement, Txn, Write, Written,
+    Condition, CountAnswer, Due, Enqueue, Event, Guard, Lifetime, QueueOp, Read, Settlement, Txn, Write, Written,
 };
 use quorate_engine::session::Consistency::{Linearizable, Local};
 use tokio::time::sleep;
@@ -100,7 +100,7 @@ impl Probe {
                 self.repeat(|| self.write(across([group, other], user, "both"))).await
             }
             Service::Session => {
-                self.write(Txn::put_for(self.key("session"), "", Life::Session)).await?;
+                self.write(Txn::put_for(self.key("session"), "", Lifetime::Session)).await?;
                 self.repeat(|| self.check_session()).await
             }
             Service::Expiry | Service::Delay | Service::Flood | Service::DeadLetter | Service::Operation => {
@@ -133,7 +133,7 @@ impl Probe {
     async fn use_timers(&self) -> Result<(), Failure> {
         let key = self.key("ttl");
         let name = text(format_args!("\x20{:?}\0", self.id.user));
-        let mut timers = vec![(Service::Expiry, Txn::put_for(key.clone(), "", Life::Ttl(TIMER_MS)), key)];
+        let mut timers = vec![(Service::Expiry, Txn::put_for(key.clone(), "", Lifetime::Ttl(TIMER_MS)), key)];
         if self.id.group == Group::Root {
             let delay = on_queue(&name, [enqueue("only", Due::After(TIMER_MS))]);
             timers.push((Service::Delay, delay, Bytes::from(Queue(&name).jobs(State::Later))));
@@ -180,7 +180,7 @@ impl Probe {
     /// Acquires the lock `name`. Returns its key in the lock's queue, and the fencing token.
     pub async fn acquire(&self, locks: &Locks, name: &[u8]) -> Result<(Bytes, u64), Failure> {
         let entry = lock_key(name, hash(&self.key("")).into());
-        let enter = guarded(&entry, Condition::Absent, Txn::put_for(entry.clone(), "", Life::Session));
+        let enter = guarded(&entry, Condition::Absent, Txn::put_for(entry.clone(), "", Lifetime::Session));
         let entered = self.write(enter).await?;
         // An attempt with an unknown outcome may have created the key.
         let token = entered.failed.and_then(|failed| failed.found).map_or(entered.revision, |found| found.create);

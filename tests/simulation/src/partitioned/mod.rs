@@ -41,8 +41,8 @@ pub struct Partitioning {
 impl Partitioning {
     /// Keys begin with the number of their partition; those of locks, or that begin with a letter, are in none.
     pub fn layout(&self) -> Layout {
-        let borders = (2..=self.partitions).map(|number| number.to_string().into()).collect();
+        let split_keys = (2..=self.partitions).map(|number| number.to_string().into()).collect();
         let everywhere = [LOCKS.to_vec()].into_iter().chain((b'a'..=b'z').map(|letter| vec![letter])).collect();
-        Layout { replicas: self.replicas, borders, everywhere }
+        Layout { replicas: self.replicas, split_keys, everywhere }
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use quorate_engine::Failure;
-use quorate_engine::kv::op::{Condition, Life, Read, Txn};
+use quorate_engine::kv::op::{Condition, Lifetime, Read, Txn};
 use quorate_engine::machine::Outcome;
 use quorate_engine::node::Node;
 use quorate_engine::session::Consistency;
@@ -87,7 +87,7 @@ impl Call {
                 write(txn)
             }
             Operation::Count(how) => read(how, Read::Get { key: at("count") }),
-            Operation::PutEphemeral => write(Txn::put_for(alive(self.partition, self.era, self.on), "", Life::Session)),
+            Operation::PutEphemeral => write(Txn::put_for(alive(self.partition, self.era, self.on), "", Lifetime::Session)),
             Operation::ScanEphemeral => read(Consistency::Linearizable, scan("alive/")),
             Operation::Audit => read(Consistency::Linearizable, scan("add/")),
         }

@@ -90,7 +90,7 @@ impl Expected {
             self.queues.iter_mut().for_each(|queue| queue.correct_clock(seen));
             self.latest_ms = seen.wall_ms;
         }
-        if matches!(seen.stored.what, What::Upkeep { .. }) {
+        if matches!(seen.stored.what, What::ExpiryOp { .. }) {
             self.queues.iter_mut().try_for_each(|queue| queue.pass_time(seen))?;
         } else if let Ok(outcome) = outcome {
             let decoded =

@@ -11,7 +11,7 @@ use std::fmt::Display;
 use bytes::Bytes;
 use quorate_engine::Failure;
 use quorate_engine::coordination::lock_key;
-use quorate_engine::kv::op::{Condition, Guard, Life, Read, Txn, Write};
+use quorate_engine::kv::op::{Condition, Guard, Lifetime, Read, Txn, Write};
 use quorate_engine::session::Consistency;
 
 use crate::command::{Ask, Deed};
@@ -71,8 +71,8 @@ impl Call {
                 txn.writes.extend(Txn::add(at(&format!("sum/id/{}", self.id)), 1).writes);
                 txn
             }
-            Action::Announce => Txn::put_for(at(&format!("alive/{}", self.process)), "", Life::Session),
-            Action::Lock => if_lock(Condition::Absent, Txn::put_for(place.clone(), "", Life::Session)),
+            Action::Announce => Txn::put_for(at(&format!("alive/{}", self.process)), "", Lifetime::Session),
+            Action::Lock => if_lock(Condition::Absent, Txn::put_for(place.clone(), "", Lifetime::Session)),
             Action::Fenced(token) => if_lock(Condition::CreateRevision(token), Txn::put(at("fenced"), text(token))),
             Action::Unlock(token) => if_lock(Condition::CreateRevision(token), Txn::delete(place.clone())),
         };

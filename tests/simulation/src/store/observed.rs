@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_engine::kv::op::{Event, Txn, TxnOutcome, Upkeep};
+use quorate_engine::kv::op::{Event, Txn, TxnOutcome, ExpiryOp};
 use quorate_engine::kv::{SessionId, WatchSink};
 use quorate_engine::machine::{
     Alarm, Applied, Committed, Digested, Frozen, Note, Notes, Outcome, Reviver, StateMachine,
@@ -185,7 +185,7 @@ fn step(command: &Committed, outcome: &Outcome) -> Step {
     let own = [command.id.node, command.id.incarnation, command.id.sequence].map(u64::to_le_bytes).concat();
     let (body, state) = match outcome {
         // Each tick has the same bytes.
-        Ok(bytes) if Upkeep::decode(&command.body).is_some() => (hash(&own), hash(bytes)),
+        Ok(bytes) if ExpiryOp::decode(&command.body).is_some() => (hash(&own), hash(bytes)),
         Ok(bytes) => (hash(&command.body), hash(bytes)),
         // So has each write that the leader replaced by its refusal.
         Err(failure) if failure.code == Code::NoSpace => (hash(&own), hash(failure.message.as_bytes())),
@@ -197,8 +197,8 @@ fn step(command: &Committed, outcome: &Outcome) -> Step {
 
 fn what(command: &Committed, outcome: &Outcome) -> What {
     let Ok(outcome) = outcome else { return What::Nothing };
-    if let Some(upkeep) = Upkeep::decode(&command.body) {
-        return What::Upkeep { upkeep, began: (&outcome[..]).try_get_u64_le().unwrap_or(0) };
+    if let Some(upkeep) = ExpiryOp::decode(&command.body) {
+        return What::ExpiryOp { upkeep, began: (&outcome[..]).try_get_u64_le().unwrap_or(0) };
     }
     let decoded =
         Txn::decode(command.body.clone()).and_then(|txn| Ok((txn, TxnOutcome::decode(Bytes::clone(outcome))?)));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_engine::coordination::{Notice, lock_key};
-use quorate_engine::kv::op::{Condition, Guard, Life, ScanAnswer, Txn, TxnOutcome, Write, Written};
+use quorate_engine::kv::op::{Condition, Guard, Lifetime, ScanAnswer, Txn, TxnOutcome, Write, Written};
 use quorate_engine::machine::Outcome;
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
@@ -155,13 +155,13 @@ impl Owners {
                 let lock = rng.below(LOCKS);
                 let entry = entry(lock, number, *process);
                 let guard = Guard { key: entry.clone(), condition: Condition::Absent };
-                (Errand::Enter { lock }, vec![guard], vec![put_for(entry, Life::Session)])
+                (Errand::Enter { lock }, vec![guard], vec![put_for(entry, Lifetime::Session)])
             }
             30..75 => {
-                let life = Life::Ttl(*rng.pick(&[0, 500, 500, 1_000, 1_000, 1_500, 3_000]).unwrap_or(&500));
+                let life = Lifetime::Ttl(*rng.pick(&[0, 500, 500, 1_000, 1_000, 1_500, 3_000]).unwrap_or(&500));
                 (Errand::Other, Vec::new(), (0..rng.range(1, 4)).map(|_| put_for(key(rng), life)).collect())
             }
-            75..90 => (Errand::Other, Vec::new(), vec![put_for(key(rng), Life::Session)]),
+            75..90 => (Errand::Other, Vec::new(), vec![put_for(key(rng), Lifetime::Session)]),
             // A plain put clears the expiry.
             _ => (Errand::Other, Vec::new(), vec![Write::Put { key: key(rng), value: text(id) }]),
         };

@@ -240,7 +240,7 @@ impl Applier {
             openraft::EntryPayload::Normal(batch) => {
                 let decoded = batch.decode_header()?;
                 round.ends_period = self.clock.passes(decoded.time_ms, self.shared.divergence.own.period_ms());
-                self.books.raise(decoded.level)?;
+                self.books.raise(decoded.cluster_version)?;
                 round.commands.reserve(decoded.commands.count());
                 round.clients.reserve(if self.books.clients.all.is_empty() { 0 } else { decoded.commands.count() });
                 decoded.commands.for_each(|command| {
@@ -502,7 +502,7 @@ impl Applier {
             let window = self.books.sessions.window(node)?;
             (window.incarnation == incarnation).then_some(window.low)
         });
-        let (next, level) = (self.next_log_index(), self.books.level());
+        let (next, cluster_version) = (self.next_log_index(), self.books.cluster_version());
         let (mut raised, data_bytes) = (false, self.machine.data_bytes());
         self.shared.progress.send_modify(|progress| {
             // A reopened machine may be behind for a while, but published progress never goes back.
@@ -512,13 +512,13 @@ impl Applier {
                 progress.machine_version = self.machine_version;
                 progress.initial_state = self.initial_state;
                 progress.data_bytes = data_bytes;
-                raised = level > progress.level;
-                progress.level = level;
+                raised = cluster_version > progress.cluster_version;
+                progress.cluster_version = cluster_version;
                 progress.own_low = own_low.unwrap_or(0);
             }
         });
         if raised {
-            self.shared.pending.reach(Needs::version(level));
+            self.shared.pending.reach(Needs::version(cluster_version));
         }
     }
 

@@ -15,7 +15,7 @@ use quorate_raft::raft_types::encoding::{Encoded, Encoding};
 use quorate_raft::raft_types::{LogId, Membership, StoredMembership};
 use quorate_session::partitions::map::{CONTROL_NODE, Control, Map, Users};
 use quorate_session::partitions::splits::Splits;
-use quorate_store::kv::op::Upkeep;
+use quorate_store::kv::op::ExpiryOp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,7 @@ use crate::node::apply::placed::Placed;
 
 const APPLIED_KEY: &[u8] = b"applied";
 const MEMBERSHIP_KEY: &[u8] = b"membership";
-const LEVEL_KEY: &[u8] = b"level";
+const CLUSTER_VERSION_KEY: &[u8] = b"level";
 const MACHINE_VERSION_KEY: &[u8] = b"machine-version";
 const PLACED_KEY: &[u8] = b"partitions";
 const SPLITS_KEY: &[u8] = b"splits";
@@ -62,15 +62,15 @@ pub struct Books {
     pub placed: Placed,
     /// The clusters that the state has belonged to, oldest first. Only snapshots store a change of it.
     pub lineage: Vec<[u8; 16]>,
-    /// The cluster's level, see `node::membership::cluster_version`; stored from level 1 on, because releases without levels do not know this
+    /// See `node::membership::cluster_version`. Stored from version 1 on, because 0.2.0 does not know this
     /// note.
-    level: u16,
+    cluster_version: u16,
     /// The effective version of the application's state machine; stored once it is above 0.
     machine_version: u32,
     /// Nodes whose window changed since the last [`Books::changes`].
     touched: Vec<u64>,
     membership_changed: bool,
-    level_changed: bool,
+    cluster_version_changed: bool,
     machine_version_changed: bool,
     placed_changed: bool,
 }
@@ -86,7 +86,7 @@ impl Books {
                 MEMBERSHIP_KEY => books.membership = decode::<Encoded<_>>(value)?.0,
                 PLACED_KEY => (map, users) = decode(value)?,
                 SPLITS_KEY => splits = decode(value)?,
-                LEVEL_KEY => books.level = known(decode(value)?)?,
+                CLUSTER_VERSION_KEY => books.cluster_version = known(decode(value)?)?,
                 MACHINE_VERSION_KEY => books.machine_version = decode(value)?,
                 LINEAGE_KEY => books.lineage = decode(value)?,
                 CLIENTS_KEY => books.clients.counters = decode(value)?,
@@ -112,8 +112,8 @@ impl Books {
         if let Some(splits) = self.placed.splits() {
             notes.push((SPLITS_KEY.to_vec(), encode(splits)?));
         }
-        if self.level > 0 {
-            notes.push((LEVEL_KEY.to_vec(), encode(&self.level)?));
+        if self.cluster_version > 0 {
+            notes.push((CLUSTER_VERSION_KEY.to_vec(), encode(&self.cluster_version)?));
         }
         if self.machine_version > 0 {
             notes.push((MACHINE_VERSION_KEY.to_vec(), encode(&self.machine_version)?));
@@ -145,8 +145,8 @@ impl Books {
                 notes.push((SPLITS_KEY.to_vec(), Some(encode(splits)?)));
             }
         }
-        if std::mem::take(&mut self.level_changed) {
-            notes.push((LEVEL_KEY.to_vec(), Some(encode(&self.level)?)));
+        if std::mem::take(&mut self.cluster_version_changed) {
+            notes.push((CLUSTER_VERSION_KEY.to_vec(), Some(encode(&self.cluster_version)?)));
         }
         if std::mem::take(&mut self.machine_version_changed) {
             notes.push((MACHINE_VERSION_KEY.to_vec(), Some(encode(&self.machine_version)?)));
@@ -180,23 +180,23 @@ impl Books {
 
     /// Adds `cluster` to the lineage, so that a cluster that is restored from a snapshot of this state knows of it.
     pub fn belong_to(&mut self, cluster: Option<[u8; 16]>) {
-        let new = cluster.filter(|id| self.level >= LINEAGE_VERSION && !self.lineage.contains(id));
+        let new = cluster.filter(|id| self.cluster_version >= LINEAGE_VERSION && !self.lineage.contains(id));
         self.lineage.extend(new);
         if self.lineage.len() > LINEAGE_MAX {
             self.lineage.remove(1);
         }
     }
 
-    /// The cluster's level.
-    pub fn level(&self) -> u16 {
-        self.level
+    /// The active cluster version.
+    pub fn cluster_version(&self) -> u16 {
+        self.cluster_version
     }
 
-    /// Records a committed level; the level never goes back. Fails with `Corrupt` if this release does not know it.
-    pub fn raise(&mut self, level: u16) -> Result<(), Failure> {
-        if level > self.level {
-            self.level = known(level)?;
-            self.level_changed = true;
+    /// Records a committed version, which never goes back. Fails with `Corrupt` if this release does not know it.
+    pub fn raise(&mut self, cluster_version: u16) -> Result<(), Failure> {
+        if cluster_version > self.cluster_version {
+            self.cluster_version = known(cluster_version)?;
+            self.cluster_version_changed = true;
         }
         Ok(())
     }
@@ -264,14 +264,14 @@ impl Books {
 
     /// The place of `command` in its client's pipeline, unless its batch begins with the oldest unanswered command.
     pub fn pipelined(&self, command: &Command) -> Option<Pipelined> {
-        Pipelined::of(command).filter(|_| command.id.is_client() && self.level >= PIPELINED_VERSION)
+        Pipelined::of(command).filter(|_| command.id.is_client() && self.cluster_version >= PIPELINED_VERSION)
     }
 
     /// Whether `command` is a renewal that no submission window knows about.
     pub fn is_unnumbered(&self, command: &Command) -> bool {
         command.id.sequence >= UNNUMBERED
-            && self.level >= UNNUMBERED_VERSION
-            && matches!(Upkeep::decode(&command.body), Some(Upkeep::Renew { .. }))
+            && self.cluster_version >= UNNUMBERED_VERSION
+            && matches!(ExpiryOp::decode(&command.body), Some(ExpiryOp::Renew { .. }))
     }
 
     /// Accepts it from the same senders as a numbered one, but records no number.
@@ -314,12 +314,12 @@ impl Books {
     }
 }
 
-fn known(level: u16) -> Result<u16, Failure> {
-    if level <= CLUSTER_VERSION {
-        return Ok(level);
+fn known(cluster_version: u16) -> Result<u16, Failure> {
+    if cluster_version <= CLUSTER_VERSION {
+        return Ok(cluster_version);
     }
     let message = format!(
-        "This state has cluster version {level}, but this release of Quorate supports cluster versions up to \
+        "This state has cluster version {cluster_version}, but this release of Quorate supports cluster versions up to \
          {CLUSTER_VERSION}: use a newer one."
     );
     Err(Failure::new(Code::Corrupt, message))
@@ -427,8 +427,8 @@ mod tests {
         books.raise(0).unwrap();
         store(&mut notes, books.changes().unwrap());
         let stored: Vec<_> = notes.into_iter().collect();
-        assert_eq!(Books::from_notes(&stored).unwrap().level(), CLUSTER_VERSION);
-        assert_eq!(Books::from_notes(&books.to_notes().unwrap()).unwrap().level(), CLUSTER_VERSION);
+        assert_eq!(Books::from_notes(&stored).unwrap().cluster_version(), CLUSTER_VERSION);
+        assert_eq!(Books::from_notes(&books.to_notes().unwrap()).unwrap().cluster_version(), CLUSTER_VERSION);
     }
 
     #[test]
@@ -460,7 +460,7 @@ mod tests {
         let newer = CLUSTER_VERSION + 1;
         let refused = Books::default().raise(newer).unwrap_err();
         assert!(refused.message.contains("use a newer one"), "{refused}");
-        assert_eq!(Books::from_notes(&[(LEVEL_KEY.to_vec(), encode(&newer).unwrap())]).unwrap_err(), refused);
+        assert_eq!(Books::from_notes(&[(CLUSTER_VERSION_KEY.to_vec(), encode(&newer).unwrap())]).unwrap_err(), refused);
     }
 
     #[test]
@@ -469,7 +469,7 @@ mod tests {
         books.raise(UNNUMBERED_VERSION).unwrap();
         books.enter_membership(log_id(1), members(&[1]));
         books.admit(&quorate_base::registrations::Control::Register.command(7));
-        let body = Upkeep::Renew { last_ms: 1 }.encode();
+        let body = ExpiryOp::Renew { last_ms: 1 }.encode();
         let mut admit = |node, incarnation, sequence| {
             books.admit(&Command { id: CommandId { node, incarnation, sequence }, low_water: 0, body: body.clone() })
         };

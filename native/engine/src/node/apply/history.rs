@@ -81,7 +81,7 @@ pub fn state_before(source: &dyn Source, request: Bytes) -> Result<Vec<u8>, Fail
 /// Enters `entry` into `books`, and returns those of its commands that took effect. Fails with `Corrupt`.
 pub fn commands_of(entry: Entry, books: &mut Books) -> Result<Vec<Committed>, Failure> {
     books.applied.log_id = Some(entry.log_id);
-    let Decoded { time_ms, stamp_ms, level, seed, commands } = match entry.payload {
+    let Decoded { time_ms, stamp_ms, cluster_version, seed, commands } = match entry.payload {
         Payload::Blank => return Ok(Vec::new()),
         Payload::Membership(membership) => {
             books.enter_membership(entry.log_id, membership);
@@ -89,7 +89,7 @@ pub fn commands_of(entry: Entry, books: &mut Books) -> Result<Vec<Committed>, Fa
         }
         Payload::Normal(batch) => batch.decode()?,
     };
-    books.raise(level)?;
+    books.raise(cluster_version)?;
     let term = entry.log_id.leader_id.term;
     let mut new = Vec::with_capacity(commands.len());
     for command in commands {

@@ -47,7 +47,7 @@ impl Subject {
         books.placed.users = Arc::default();
         let Subject::Partition { version, .. } = self else { return Ok(()) };
         books.raise(*version)?;
-        if books.level() >= 2 {
+        if books.cluster_version() >= 2 {
             // Running clients hold incarnations that only the lost entries had issued.
             books.clients.restart_above(books.applied.index);
         }
@@ -59,7 +59,7 @@ impl Subject {
             Subject::Machine => io::copy(&mut former.payload()?, out)
                 .map(drop)
                 .map_err(|error| Failure::io("Copying a snapshot", &error)),
-            Subject::Partition { number, map, .. } if books.level() >= 2 => {
+            Subject::Partition { number, map, .. } if books.cluster_version() >= 2 => {
                 kv::reshape_snapshot(|| former.payload(), books.applied.index, &shape(map, *number), out)
             }
             _ => kv::renumber_snapshot(&mut former.payload()?, books.applied.index, out),

@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn a_map_never_hides_keys_of_the_own_group() {
-        let layout = Layout { replicas: 1, borders: Vec::new(), everywhere: vec![b"own".into()] };
+        let layout = Layout { replicas: 1, split_keys: Vec::new(), everywhere: vec![b"own".into()] };
         let found = Control::Bootstrap(placement::first(&layout, &["a".into()], &[].into()));
         let put = |key: &'static str| Bytes::from(Txn::put(key, "").encode().unwrap());
         let mut placed = Placed::default();

@@ -34,8 +34,8 @@ pub struct Progress {
     pub next_log_index: u64,
     /// The user-visible index.
     pub index: u64,
-    /// The cluster's level, see `node::membership::cluster_version`.
-    pub level: u16,
+    /// The active version, see `node::membership::cluster_version`.
+    pub cluster_version: u16,
     /// The effective version of the application's state machine.
     pub machine_version: u32,
     /// Only a reducer with a machine version is ever without it.
@@ -55,7 +55,7 @@ pub struct Progress {
 impl Progress {
     /// Whether the entry that raises the cluster version to the baseline is applied.
     pub fn has_baseline(&self) -> bool {
-        self.level >= BASELINE
+        self.cluster_version >= BASELINE
     }
 
     /// Whether the state has neither a command nor a machine version yet.

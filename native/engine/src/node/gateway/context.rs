@@ -90,7 +90,7 @@ impl Caller {
     /// The present state of its group.
     pub fn describe(&self, gateway: &Gateway) -> Description {
         let view = self.target.leadership.borrow().clone();
-        let version = self.target.applier.progress.borrow().level;
+        let version = self.target.applier.progress.borrow().cluster_version;
         let membership = self.target.applier.membership();
         let members = membership.nodes().map(|(id, member)| {
             (member.name.clone(), member.address.clone(), membership.voter_ids().any(|voter| voter == *id))

@@ -14,7 +14,7 @@ use quorate_session::observer::AuditKind;
 use quorate_session::partitions::Routes;
 use quorate_session::pending::check_size;
 use quorate_session::protocol::{Commands, Executed, Response, Write, Written};
-use quorate_store::kv::op::{Decide, GetAnswer, KeyRange, Prepare, Read, TwoPhase, Txn, TxnId, Upkeep};
+use quorate_store::kv::op::{Decide, GetAnswer, KeyRange, Prepare, Read, TwoPhase, Txn, TxnId, ExpiryOp};
 use tokio::time::{sleep, timeout};
 
 use super::audit::Batch;
@@ -98,7 +98,7 @@ async fn execute(
         return Ok(Written::Executed(refused));
     }
     // A keepalive must not wait for watches.
-    to.watched &= batch.bodies.iter().any(|(_, body)| Upkeep::decode(body).is_none());
+    to.watched &= batch.bodies.iter().any(|(_, body)| ExpiryOp::decode(body).is_none());
     let write = match place {
         Some(place) => Write::Pipelined(place, batch),
         None => Write::Execute(batch),
@@ -121,10 +121,10 @@ fn admit(caller: &Caller, partition: u16, body: &mut Bytes) -> Result<bool, Fail
     if caller.target.reader.is_none() {
         return Ok(caller.trail.wants(AuditKind::Write));
     }
-    match Upkeep::decode(body) {
-        Some(Upkeep::End) => return Ok(false),
-        Some(Upkeep::Renew { last_ms }) => return check_session_ttl(last_ms).map(|()| false),
-        Some(Upkeep::Tick { .. }) => return Err(Failure::new(Code::Denied, "Only the leader advances the clock.")),
+    match ExpiryOp::decode(body) {
+        Some(ExpiryOp::End) => return Ok(false),
+        Some(ExpiryOp::Renew { last_ms }) => return check_session_ttl(last_ms).map(|()| false),
+        Some(ExpiryOp::Tick { .. }) => return Err(Failure::new(Code::Denied, "Only the leader advances the clock.")),
         None => {}
     }
     if let Some(mut step) = TwoPhase::decode(body) {

@@ -68,7 +68,7 @@ impl Core {
     /// The names of the members that are not known to support `version`, in order.
     pub fn behind(&self, version: u16) -> Vec<String> {
         let versions = self.diagnostics.versions.lock();
-        let lacking = versions.iter().filter(|(_, supported)| *supported < version.min(self.config.level));
+        let lacking = versions.iter().filter(|(_, supported)| *supported < version.min(self.config.cluster_version));
         lacking.map(|(name, _)| name.clone()).collect()
     }
 
@@ -92,7 +92,7 @@ impl Core {
     }
 
     fn active_version(&self) -> u16 {
-        self.applier.progress.borrow().level
+        self.applier.progress.borrow().cluster_version
     }
 
     /// The highest version that this group may use at present.
@@ -100,7 +100,7 @@ impl Core {
         // Asking its members is not enough: it may move to any server, and until all are upgraded, any of them may be
         // rolled back.
         let root = self.parent.upgrade().map_or(u16::MAX, |server| server.active_version());
-        root.min(self.config.level).max(BASELINE)
+        root.min(self.config.cluster_version).max(BASELINE)
     }
 }
 
@@ -132,7 +132,7 @@ async fn reach_baseline(core: &Core, raft: &RaftNode) {
     if now.has_baseline() {
         return;
     }
-    let is_new = now.level == 0 && now.is_empty();
+    let is_new = now.cluster_version == 0 && now.is_empty();
     let ceiling = if is_new { core.version_ceiling() } else { BASELINE };
     let founders = if ceiling > BASELINE { member_versions(core, raft).await } else { Answers::new() };
     raise(core, raft, first_version(ceiling, &founders)).await;
@@ -181,12 +181,12 @@ async fn member_versions(core: &Core, raft: &RaftNode) -> Answers {
 
 async fn version_of(core: &Core, id: u64, member: &Member) -> (String, Option<u16>) {
     if id == core.identity.read().node {
-        return (member.name.clone(), Some(core.config.level));
+        return (member.name.clone(), Some(core.config.cluster_version));
     }
     let address = core.config.reach(&member.name, &member.address);
     let answers = core.network.ask::<Ping>(Target::member(id, address), (), ANSWER).await.is_ok();
     let known = core.network.peers.stats_of(address, id).filter(|_| answers);
-    (member.name.clone(), known.and_then(|peer| peer.life).map(|life| life.level))
+    (member.name.clone(), known.and_then(|peer| peer.process).map(|process| process.cluster_version))
 }
 
 async fn raise(core: &Core, raft: &RaftNode, version: u16) {
@@ -194,7 +194,7 @@ async fn raise(core: &Core, raft: &RaftNode, version: u16) {
     let raised = async {
         // After a failure, the next check tries again.
         if raft.client_write(Batch::raise(wall_ms(), version)).await.is_ok() {
-            drop(progress.wait_for(|progress| progress.level >= version).await);
+            drop(progress.wait_for(|progress| progress.cluster_version >= version).await);
             tracing::info!("{}Cluster version {version} is now active.", core.config.of_group());
         }
     };
@@ -232,9 +232,9 @@ fn report_missing_baseline(core: &Core, following_since: &mut Option<Instant>) {
 /// Records each version in the data directory as soon as it is applied. Runs until dropped.
 pub async fn keep_saving(core: &Arc<Core>) {
     let mut progress = core.applier.progress.subscribe();
-    for version in BASELINE..=core.config.level {
+    for version in BASELINE..=core.config.cluster_version {
         // `core` keeps this channel open.
-        drop(progress.wait_for(|progress| progress.level >= version).await);
+        drop(progress.wait_for(|progress| progress.cluster_version >= version).await);
         loop {
             let owner = core.clone();
             let Err(failure) = blocking(move || owner.data.lock().raise(version)).await else { break };

@@ -89,7 +89,7 @@ async fn created(core: &Core, number: u16) -> &Link {
 
 /// The tasks for one partition.
 fn serve<'a>(core: &'a Arc<Core>, links: &'a Links, link: &'a Link) -> Vec<BoxFuture<'a, ()>> {
-    let version = core.applier.progress.borrow().level;
+    let version = core.applier.progress.borrow().cluster_version;
     link.pending.reach(Needs::version(version));
     vec![
         calls::find_leader(core, link).boxed(),

@@ -88,8 +88,8 @@ impl Sender for Core {
 /// Releases the commands that wait for a cluster version when the root group reaches it. Runs until dropped.
 pub async fn follow_cluster_version(core: &Core, links: &Links) {
     let mut progress = core.applier.progress.subscribe();
-    for version in BASELINE..=core.config.level {
-        if progress.wait_for(|progress| progress.level >= version).await.is_ok() {
+    for version in BASELINE..=core.config.cluster_version {
+        if progress.wait_for(|progress| progress.cluster_version >= version).await.is_ok() {
             links.created().iter().for_each(|link| link.pending.reach(Needs::version(version)));
         }
     }

@@ -37,24 +37,24 @@ impl PeerValidator for IncarnationValidator {
 
 async fn validate(core: Arc<Core>, peer: Peer) -> Result<(), Failure> {
     machine_check::warn_if_different(&core, &peer);
-    let life = Incarnation {
-        incarnation: peer.life.incarnation,
-        run: peer.life.run,
+    let process = Incarnation {
+        incarnation: peer.process.incarnation,
+        run: peer.process.run,
         name: peer.name.clone(),
         address: peer.address.clone(),
     };
     let members = members(&core);
     {
         let mut incarnations = core.memory.incarnations.lock();
-        match incarnations.compare(peer.node, &life) {
+        match incarnations.compare(peer.node, &process) {
             Comparison::Same => return Ok(()),
             Comparison::Known => {
-                incarnations.note(peer.node, life, &members);
+                incarnations.note(peer.node, process, &members);
                 return Ok(());
             }
-            Comparison::New => incarnations.note(peer.node, life, &members),
+            Comparison::New => incarnations.note(peer.node, process, &members),
             Comparison::Other => {
-                let failure = twice(incarnations.of(peer.node), &life);
+                let failure = twice(incarnations.of(peer.node), &process);
                 drop(incarnations);
                 report(&core, &failure);
                 return Err(failure);

@@ -12,8 +12,8 @@ use quorate_base::runtime::watch;
 use quorate_session::coordination::keepalive::Keepalive;
 use quorate_session::partitions::ROOT_GROUP;
 use quorate_session::pending::{Needs, Pending, Reply};
-use quorate_store::kv::Lives;
-use quorate_store::kv::op::{QueueOp, Txn, Upkeep, Write};
+use quorate_store::kv::Expiries;
+use quorate_store::kv::op::{QueueOp, Txn, ExpiryOp, Write};
 use tokio::time::{Instant, sleep};
 
 use crate::node::core::Core;
@@ -33,19 +33,19 @@ const DRAIN_POLL: Duration = Duration::from_millis(5);
 /// Runs until dropped.
 pub async fn run(core: &Arc<Core>) {
     if let Some(reader) = &core.reader {
-        renew_session(core, reader.lives()).await;
+        renew_session(core, reader.expiries()).await;
     }
     std::future::pending().await
 }
 
 /// Renews this node's session while it has entries, and ends those of earlier incarnations.
-async fn renew_session(core: &Arc<Core>, lives: watch::Receiver<Lives>) {
+async fn renew_session(core: &Arc<Core>, expiries: watch::Receiver<Expiries>) {
     let lag = &Lag { core, target: Mutex::default() };
     let written = |_| {
-        let mut lives = lives.clone();
+        let mut expiries = expiries.clone();
         async move {
             // The store outlives this task.
-            drop(lives.wait_for(|lives| has_session(core, lives)).await);
+            drop(expiries.wait_for(|expiries| has_session(core, expiries)).await);
             lag.await_recovery().await;
             0
         }
@@ -104,9 +104,9 @@ impl Lag<'_> {
 }
 
 /// Whether this node has a session, of this start or an earlier one.
-fn has_session(core: &Core, lives: &Lives) -> bool {
+fn has_session(core: &Core, expiries: &Expiries) -> bool {
     let me = core.pending.identity();
-    me.is_some_and(|(me, _)| lives.sessions.binary_search_by_key(&me, |session| session.node).is_ok())
+    me.is_some_and(|(me, _)| expiries.sessions.binary_search_by_key(&me, |session| session.node).is_ok())
 }
 
 /// Rejects ephemeral writes if this node cannot hold a session: with `Invalid` if it does not forward, and so could
@@ -141,23 +141,23 @@ pub fn check_session(core: &Core, command: &Bytes) -> Result<(), Failure> {
 pub async fn leave(core: &Core) {
     let Some(reader) = &core.reader else { return };
     core.own_session.give_up();
-    let owns = has_session(core, &reader.lives().borrow());
-    if owns && let Err(failure) = submit(core, Upkeep::End, TIMEOUT).await {
+    let owns = has_session(core, &reader.expiries().borrow());
+    if owns && let Err(failure) = submit(core, ExpiryOp::End, TIMEOUT).await {
         tracing::debug!("The session of this node could not be ended before its removal: {failure}");
     }
 }
 
-async fn submit(core: &Core, upkeep: Upkeep, time_limit: Duration) -> Outcome {
+async fn submit(core: &Core, upkeep: ExpiryOp, time_limit: Duration) -> Outcome {
     submit_to(&core.pending, upkeep, time_limit).await
 }
 
-async fn submit_to(pending: &Pending, upkeep: Upkeep, time_limit: Duration) -> Outcome {
+async fn submit_to(pending: &Pending, upkeep: ExpiryOp, time_limit: Duration) -> Outcome {
     pending.call(upkeep.encode(), Needs::NOTHING, time_limit).await
 }
 
 /// Where this node has a session that must end before it closes, and there is a leader to tell.
 fn sessions(core: &Core) -> Vec<&Pending> {
-    let owns = core.reader.as_ref().is_some_and(|reader| has_session(core, &reader.lives().borrow()));
+    let owns = core.reader.as_ref().is_some_and(|reader| has_session(core, &reader.expiries().borrow()));
     let own = (owns && core.leadership.borrow().leader.is_some()).then_some(&*core.pending);
     let links = core.all_links().filter(|link| *link.session_writes.borrow() > 0 && link.leader.borrow().is_some());
     own.into_iter().chain(links.map(|link| &link.pending)).collect()
@@ -176,7 +176,7 @@ pub async fn end_session_inline(core: &Core) -> Outcome {
         sleep(pause).await;
     }
     for pending in sessions(core) {
-        submit_to(pending, Upkeep::End, END_TIMEOUT).await?;
+        submit_to(pending, ExpiryOp::End, END_TIMEOUT).await?;
     }
     Ok(Bytes::new())
 }
@@ -187,7 +187,7 @@ pub fn end_session(core: &Core) {
     let end = |pending: &Pending| {
         let (done, ended) = mpsc::sync_channel(1);
         let reply = Reply::Call(Box::new(move |outcome: Outcome| drop(done.try_send(outcome))));
-        pending.submit(Upkeep::End.encode(), Needs::NOTHING, END_TIMEOUT, reply).map(|_| ended)
+        pending.submit(ExpiryOp::End.encode(), Needs::NOTHING, END_TIMEOUT, reply).map(|_| ended)
     };
     let ending: Vec<_> = sessions(core).into_iter().map(end).collect();
     let begun = std::time::Instant::now();

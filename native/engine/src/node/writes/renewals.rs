@@ -11,7 +11,7 @@ use quorate_base::runtime::chance::random_u64;
 use quorate_session::coordination::keepalive::TIMEOUT;
 use quorate_session::partitions::ROOT_GROUP;
 use quorate_session::pending::Pending;
-use quorate_store::kv::op::Upkeep;
+use quorate_store::kv::op::ExpiryOp;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -101,7 +101,7 @@ pub async fn commit(group: &Core, renewal: Renewal) -> Result<u64, Failure> {
     let Some(id) = id_for(group, renewal.owner)? else { return Ok(0) };
     let renewals = &group.applier.renewals;
     let (_expected, outcome) = renewals.expect(id);
-    let body = Upkeep::Renew { last_ms: renewal.ttl_ms }.encode();
+    let body = ExpiryOp::Renew { last_ms: renewal.ttl_ms }.encode();
     let committed = renewals.queue.push(vec![Command { id, low_water: 0, body }])?;
     group.pending.wake.notify_one();
     let applied = async {

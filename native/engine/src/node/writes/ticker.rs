@@ -13,8 +13,8 @@ use quorate_base::error::Failure;
 use quorate_base::runtime::chance::wall_ms;
 use quorate_base::runtime::watch;
 use quorate_session::partitions::map::CONTROL_NODE;
-use quorate_store::kv::op::{LimitedTick, Upkeep};
-use quorate_store::kv::{Lives, NextTick};
+use quorate_store::kv::op::{LimitedTick, ExpiryOp};
+use quorate_store::kv::{Expiries, NextTick};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
@@ -48,7 +48,7 @@ pub struct Ticker {
     /// Stamps count from here, so they never include time from before this proposer.
     origin: Instant,
     /// `None` without a store.
-    store: Option<(watch::Receiver<Lives>, watch::Receiver<NextTick>)>,
+    store: Option<(watch::Receiver<Expiries>, watch::Receiver<NextTick>)>,
     last: Option<Last>,
     /// The next batch gets a tick.
     wanted: bool,
@@ -56,7 +56,7 @@ pub struct Ticker {
 
 impl Ticker {
     pub fn new(core: &Core) -> Ticker {
-        let store = core.reader.as_ref().map(|reader| (reader.lives(), reader.next_tick()));
+        let store = core.reader.as_ref().map(|reader| (reader.expiries(), reader.next_tick()));
         Ticker { origin: Instant::now(), store, last: None, wanted: false }
     }
 
@@ -83,7 +83,7 @@ impl Ticker {
         let id = CommandId { node: CONTROL_NODE, incarnation: term, sequence: random >> 1 };
         let tick = match core.write_budget.headroom_for_tick() {
             Some(headroom_bytes) => LimitedTick { term, elapsed_ms, headroom_bytes }.encode(),
-            None => Upkeep::Tick { term, elapsed_ms }.encode(),
+            None => ExpiryOp::Tick { term, elapsed_ms }.encode(),
         };
         batch.push(&id, 0, &tick);
         let (report, committed) = oneshot::channel();
@@ -93,11 +93,11 @@ impl Ticker {
 
     /// Resolves when the leader of `term` should tick, and then not again before [`Ticker::add_to`]. Cancel-safe.
     pub async fn due(&mut self, core: &Core, term: u64) {
-        let Some((lives, next_tick)) = self.store.as_mut().filter(|_| !self.wanted) else { return pending().await };
+        let Some((expiries, next_tick)) = self.store.as_mut().filter(|_| !self.wanted) else { return pending().await };
         loop {
             // The tick that ended the last deadline must still be accounted for.
             if self.last.as_ref().is_none_or(|last| last.term != term || matches!(last.progress, Progress::Done(_))) {
-                drop(lives.wait_for(Lives::need_time).await);
+                drop(expiries.wait_for(Expiries::need_time).await);
             }
             let Some(last) = self.last.as_mut().filter(|last| last.term == term) else { break };
             let next = *next_tick.borrow_and_update();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use quorate_engine::Code;
-use quorate_engine::kv::op::{Barrier, Life, Read, Txn, scoped_revision_read};
+use quorate_engine::kv::op::{Barrier, Lifetime, Read, Txn, scoped_revision_read};
 use quorate_engine::limits::{CALLS_SERVED_MAX, READS_MAX};
 use quorate_engine::machine::Outcome;
 use quorate_engine::node::Node;
@@ -23,8 +23,8 @@ const SOON: Duration = Duration::from_millis(500);
 fn run_apart(test: impl AsyncFnOnce(&mut Fleet)) {
     run(
         |config| {
-            let borders = vec![b"m".into(), b"t".into()];
-            config.partitions = Some(Layout { replicas: 1, borders, everywhere: vec![b"lock".into()] });
+            let split_keys = vec![b"m".into(), b"t".into()];
+            config.partitions = Some(Layout { replicas: 1, split_keys, everywhere: vec![b"lock".into()] });
         },
         async |fleet| {
             fleet.lead("a").await;
@@ -133,7 +133,7 @@ fn reads_that_wait_for_a_dead_partition_take_only_a_part_of_a_servers_room() {
 fn sessions_watches_splits_and_moves_continue_in_the_other_partitions() {
     run_apart(async |fleet| {
         let client = fleet.connect(&["a"]).await;
-        let ephemeral = |key: &'static str| command(&Txn::put_for(key, "", Life::Session));
+        let ephemeral = |key: &'static str| command(&Txn::put_for(key, "", Lifetime::Session));
         for (of_member, of_client) in [("a1", "a2"), ("n1", "n2"), ("lock1", "lock2")] {
             fleet.a().write(ephemeral(of_member), LONG).await.unwrap();
             client.write(ephemeral(of_client), LONG).await.unwrap();

@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use quorate_engine::coordination::lock_key;
-use quorate_engine::kv::op::{Life, Txn};
+use quorate_engine::kv::op::{Lifetime, Txn};
 use quorate_engine::node::{Fate, Node, Reply};
 use quorate_engine::{Code, NodeConfig};
 
@@ -58,7 +58,7 @@ fn a_full_store_refuses_only_growth_and_resumes_after_deletes() {
                 restart(fleet, name, with_quota).await;
             }
             let client = fleet.connect(&["b"]).await;
-            let ephemeral = Txn::put_for("y", "alive", Life::Session);
+            let ephemeral = Txn::put_for("y", "alive", Lifetime::Session);
             outcome(client.write(command(&ephemeral), LONG).await);
             let keys = fill(fleet.a()).await;
             for node in fleet.nodes.values() {
@@ -69,7 +69,7 @@ fn a_full_store_refuses_only_growth_and_resumes_after_deletes() {
             let both = Txn { writes: [Txn::delete("z/0").writes, Txn::put("b", "").writes].concat(), ..Txn::default() };
             let refused = client.write(command(&both), LONG).await.unwrap_err();
             assert!(refused.code == Code::NoSpace && refused.message.contains("quota"), "{refused}");
-            outcome(client.write(command(&Txn::put_for(lock_key(b"l", 1), "", Life::Session)), LONG).await);
+            outcome(client.write(command(&Txn::put_for(lock_key(b"l", 1), "", Lifetime::Session)), LONG).await);
             pass(30).await;
             assert!(get_locally(&client, "y").await.found.is_some());
             assert_eq!((fleet.get("b").await, fleet.count_at("c", "z").await), (None, keys.len() as u64));

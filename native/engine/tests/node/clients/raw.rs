@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_engine::client::Client;
 use quorate_engine::command::{CLIENT_INCARNATIONS, UNNUMBERED};
-use quorate_engine::kv::op::{Read, Txn, Upkeep, WalkAnswer};
+use quorate_engine::kv::op::{Read, Txn, ExpiryOp, WalkAnswer};
 use quorate_engine::limits::{CLIENT_CURSORS_MAX, FRAME_BYTES_MAX, GATEWAY_CURSORS_MAX, WALKS_MAX};
 use quorate_engine::protocol::{
     self, Commands, Hello, Inbound, Opening, Options, Outbound, Query, Request, Response, VERSION, Welcome, Write, Written,
@@ -95,8 +95,8 @@ fn ticks_long_sessions_misrouted_keys_and_foreign_ids_are_refused() {
         let own = raw.register().await;
         let before = fleet.nodes["a"].index();
         for (body, code) in [
-            (Upkeep::Tick { term: 1, elapsed_ms: 1_000 }.encode(), Code::Denied),
-            (Upkeep::Renew { last_ms: u64::MAX }.encode(), Code::Invalid),
+            (ExpiryOp::Tick { term: 1, elapsed_ms: 1_000 }.encode(), Code::Denied),
+            (ExpiryOp::Renew { last_ms: u64::MAX }.encode(), Code::Invalid),
             (command(&Txn::put("of a partition", "")), Code::Invalid),
             ("malformed".into(), Code::Invalid),
         ] {

@@ -9,7 +9,7 @@ use quorate_engine::client::Client;
 use quorate_engine::config::ClientConfig;
 use quorate_engine::coordination::Notice;
 use quorate_engine::kv::WatchSink;
-use quorate_engine::kv::op::{Life, Txn};
+use quorate_engine::kv::op::{Lifetime, Txn};
 use quorate_engine::limits::{CLIENT_SESSION_MS_MAX, FRAME_BYTES_MAX, IN_FLIGHT_MAX};
 use quorate_engine::node::Reply;
 use quorate_engine::protocol::{self, Hello, Inbound, Opening, Outbound, Renew, RenewalResponse, VERSION, Welcome};
@@ -32,7 +32,7 @@ const TTL_MS: u64 = 2_000;
 const OWNED: [&str; 2] = ["lock", "owned"];
 
 fn ephemeral(key: &'static str) -> Bytes {
-    command(&Txn::put_for(key, "", Life::Session))
+    command(&Txn::put_for(key, "", Lifetime::Session))
 }
 
 /// Writes that keep a link of this `rate` busy for five seconds. They go to the partition of "owned".

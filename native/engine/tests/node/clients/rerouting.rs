@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use quorate_engine::kv::op::{Life, Txn, Write, Written};
+use quorate_engine::kv::op::{Lifetime, Txn, Write, Written};
 use quorate_engine::node::{Fate, Reply};
 use quorate_engine::partitions::SplitOptions;
 use tokio::sync::oneshot;
@@ -64,7 +64,7 @@ fn sessions_are_renewed_and_ended_where_their_keys_have_moved() {
         let client = fleet.connect(&["b"]).await;
         let member = &fleet.nodes["c"];
         for (sender, key) in [(Sender::Client(&client), "x/client"), (Sender::Member(member), "x/member")] {
-            sender.write(&Txn::put_for(key, "", Life::Session)).await.unwrap();
+            sender.write(&Txn::put_for(key, "", Lifetime::Session)).await.unwrap();
         }
         split(fleet, "m").await;
         pause(25_000).await;

@@ -8,7 +8,7 @@ use quorate_engine::NodeConfig;
 use quorate_engine::client::Client;
 use quorate_engine::config::{ClientConfig, ClientPort};
 use quorate_engine::coordination::{Claim, Coordinator, LOCKS, lock_key};
-use quorate_engine::kv::op::{GetAnswer, Life, Read, Txn};
+use quorate_engine::kv::op::{GetAnswer, Lifetime, Read, Txn};
 use quorate_engine::machine::Outcome;
 use quorate_engine::partitions::Layout;
 use quorate_engine::session::Consistency;
@@ -26,7 +26,7 @@ pub const LAYOUTS: [fn(&mut NodeConfig); 2] = [|_| {}, partitioned];
 
 fn partitioned(config: &mut NodeConfig) {
     let everywhere = vec![LOCKS.into(), b"lock".into()];
-    config.partitions = Some(Layout { replicas: 3, borders: vec![b"m".into()], everywhere });
+    config.partitions = Some(Layout { replicas: 3, split_keys: vec![b"m".into()], everywhere });
 }
 
 pub fn accept_clients(config: &mut NodeConfig) {
@@ -100,7 +100,7 @@ pub fn increment(client: &Client) -> impl Future<Output = Outcome> + use<> {
 
 /// Writes an ephemeral key, as a lock does.
 pub async fn lock(client: &Client) -> u64 {
-    let txn = Txn::put_for(format!("lock/{}", client.id()), "", Life::Session);
+    let txn = Txn::put_for(format!("lock/{}", client.id()), "", Lifetime::Session);
     outcome(client.write(command(&txn), LONG).await).revision
 }
 
@@ -108,7 +108,7 @@ pub async fn lock(client: &Client) -> u64 {
 pub async fn acquire(client: &Client, coordinator: &Coordinator, id: u8) -> (Bytes, u64) {
     let key = lock_key(&[id], id.into());
     coordinator.track(id.into(), key.clone()).unwrap();
-    let token = outcome(client.write(command(&Txn::put_for(key.clone(), "", Life::Session)), LONG).await).revision;
+    let token = outcome(client.write(command(&Txn::put_for(key.clone(), "", Lifetime::Session)), LONG).await).revision;
     coordinator.claim(id.into(), Claim { token, permits: 1, now: false });
     (key, token)
 }

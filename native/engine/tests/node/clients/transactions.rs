@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_engine::kv::op::{
-    Condition, Decide, Decision, Guard, Life, Prepare, TwoPhase, Txn, TxnId, Verdict, Write, Written, unpack,
+    Condition, Decide, Decision, Guard, Lifetime, Prepare, TwoPhase, Txn, TxnId, Verdict, Write, Written, unpack,
 };
 use quorate_engine::machine::Outcome;
 use quorate_engine::node::{Fate, Reply};
@@ -221,7 +221,7 @@ fn a_lock_is_checked_at_the_commit_point() {
         fleet.put_at("a", "lock").await;
         let revision = outcome(sender.write(&under_lock(Txn::put("y", "1"))).await).revision;
         assert!(outcome(sender.write(&Txn::put_if("y", Condition::ModRevision(revision), "2")).await).succeeded());
-        sender.write(&Txn::put_for("lock", "", Life::Ttl(100))).await.unwrap();
+        sender.write(&Txn::put_for("lock", "", Lifetime::Ttl(100))).await.unwrap();
         let stalled = sender.write(&under_lock(Txn::put("x", "")));
         pause(1).await;
         fleet.network.hold(APP, "a");
@@ -266,7 +266,7 @@ fn closing_completes_the_writes_under_a_lock_before_it_releases_the_lock() {
         let client = fleet.connect(&["a"]).await;
         let member = &fleet.nodes["b"];
         for sender in [Sender::Client(&client), Sender::Member(member)] {
-            sender.write(&Txn::put_for("lock", "", Life::Session)).await.unwrap();
+            sender.write(&Txn::put_for("lock", "", Lifetime::Session)).await.unwrap();
             let pending: Vec<_> = (0..5).map(|_| sender.write(&under_lock(transfer()))).collect();
             match sender {
                 Sender::Client(client) => client.close_inline().await,
@@ -323,7 +323,7 @@ fn a_burst_of_transactions_is_not_retried() {
 fn each_part_needs_the_rights_to_its_keys() {
     let tune = |config: &mut NodeConfig| {
         LAYOUTS[1](config);
-        config.partitions.as_mut().unwrap().borders = vec![b"\x01m".into()];
+        config.partitions.as_mut().unwrap().split_keys = vec![b"\x01m".into()];
         let record = &mut config.clients.as_mut().unwrap().tokens[0];
         *record = record.replace(":admin? true", r#":read-hex ["0161" "0178"], :write-hex ["0161" "0178"]"#);
     };
@@ -344,7 +344,7 @@ fn a_transaction_that_is_slower_than_the_grace_period_commits() {
     const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
     let tune = |config: &mut NodeConfig| {
         LAYOUTS[1](config);
-        config.partitions.as_mut().unwrap().borders = KEYS[1..].iter().map(|key| key.as_bytes().into()).collect();
+        config.partitions.as_mut().unwrap().split_keys = KEYS[1..].iter().map(|key| key.as_bytes().into()).collect();
     };
     run(tune, async |fleet| {
         let client = fleet.connect(&["a"]).await;

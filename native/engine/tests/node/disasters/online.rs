@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use quorate_engine::kv::WatchSink;
-use quorate_engine::kv::op::{Event, Life, Read, Txn};
+use quorate_engine::kv::op::{Event, Lifetime, Read, Txn};
 use quorate_engine::partitions::{RecoverFrom, Survivors};
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
@@ -119,7 +119,7 @@ fn a_backup_that_is_older_than_a_split_recovers_its_parent_and_its_child() {
         let mut fleet = running("a", layout(&["b"])).await;
         for key in ["anna", "hugo", "zoe"] {
             fleet.put(key, "saved").await;
-            fleet.write(Txn::put_for(format!("{key}/online"), "", Life::Session)).await;
+            fleet.write(Txn::put_for(format!("{key}/online"), "", Lifetime::Session)).await;
         }
         let file = fleet.backup().await;
         fleet.split("n").await;

@@ -19,8 +19,8 @@ pub const LONG: Duration = Duration::from_secs(120);
 pub const ACCOUNTS: [&str; 4] = ["_bank", "anna", "hugo", "zoe"];
 
 pub fn layout(split_keys: &[&str]) -> Option<Layout> {
-    let borders = split_keys.iter().map(|key| key.as_bytes().into()).collect();
-    Some(Layout { replicas: 3, borders, everywhere: vec![b"_".into()] })
+    let split_keys = split_keys.iter().map(|key| key.as_bytes().into()).collect();
+    Some(Layout { replicas: 3, split_keys, everywhere: vec![b"_".into()] })
 }
 
 pub fn forced() -> SplitOptions {

@@ -40,7 +40,7 @@ fn identity(node: u64, cluster: Option<u8>) -> Identity {
         node,
         name: format!("server{node}"),
         address: String::new(),
-        life: Life { level: CLUSTER_VERSION, incarnation: 3, run: node },
+        process: ProcessInfo { cluster_version: CLUSTER_VERSION, incarnation: 3, run: node },
         machine: None,
         least: 0,
     }

@@ -6,7 +6,7 @@ use super::*;
 use crate::partitions::splits::{Phase, Plan};
 
 fn bootstrapped(partitions: u8, replicas: usize, servers: usize) -> (Map, Servers) {
-    let layout = Layout { replicas, borders: (1..partitions).map(|at| vec![at]).collect(), everywhere: vec![] };
+    let layout = Layout { replicas, split_keys: (1..partitions).map(|at| vec![at]).collect(), everywhere: vec![] };
     let names: Vec<String> = (0..servers).map(|at| format!("s{at}")).collect();
     let mut map = first(&layout, &names, &Zones::new());
     (1..=partitions.into()).for_each(|partition| map.apply(Control::Bootstrapped { partition, cluster: [1; 16] }));

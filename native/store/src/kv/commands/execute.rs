@@ -12,7 +12,7 @@ use crate::kv::commands::queues::{self, entries};
 use crate::kv::commands::step::{Abort, Step};
 use crate::kv::commands::{expiry, number, split, two_phase};
 use crate::kv::op::{
-    Condition, Entry, FailedGuard, Guard, Life, LimitedTick, Shortage, SplitOp, TwoPhase, Txn, TxnOutcome, Upkeep,
+    Condition, Entry, FailedGuard, Guard, Lifetime, LimitedTick, Shortage, SplitOp, TwoPhase, Txn, TxnOutcome, ExpiryOp,
     Write, Written,
 };
 use crate::kv::record::Record;
@@ -44,9 +44,9 @@ impl Outcomes {
 /// The outcome of `command`, which may be a refusal. `Err` means that the store failed.
 pub fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut Outcomes) -> Result<Outcome, Failure> {
     overlay.begin();
-    if let Some(upkeep) = Upkeep::decode(&command.body) {
+    if let Some(upkeep) = ExpiryOp::decode(&command.body) {
         let outcome = expiry::execute(overlay, &upkeep, command)?;
-        if matches!(upkeep, Upkeep::Tick { .. }) {
+        if matches!(upkeep, ExpiryOp::Tick { .. }) {
             let headroom_bytes = LimitedTick::decode(&command.body).map_or(u64::MAX, |tick| tick.headroom_bytes);
             let fired = queues::on_tick(&mut Step::new(overlay, command, 0), headroom_bytes)?;
             expiry::plan_next_tick(overlay, command, fired.backlog)?;
@@ -144,7 +144,7 @@ fn perform(step: &mut Step, write: &Write) -> Result<Written, Abort> {
 }
 
 /// With `keep`, an existing key keeps its expiry and only a new one gets `life`. Returns whether the key existed.
-fn put(step: &mut Step, key: &[u8], value: &[u8], keep: bool, life: Option<Life>) -> Result<bool, Abort> {
+fn put(step: &mut Step, key: &[u8], value: &[u8], keep: bool, life: Option<Lifetime>) -> Result<bool, Abort> {
     if keep && let Some(stored) = step.overlay.get(key)? {
         expiry::overwrite(step.overlay, key, &stored, value, step.command.index)?;
         return Ok(true);
@@ -164,7 +164,7 @@ fn get(step: &mut Step, key: &[u8]) -> Result<Written, Abort> {
     Ok(Written::Found(found.as_ref().map(entry).transpose()?))
 }
 
-fn add(step: &mut Step, key: &[u8], number: i64, keep: bool, life: Option<Life>) -> Result<Written, Abort> {
+fn add(step: &mut Step, key: &[u8], number: i64, keep: bool, life: Option<Lifetime>) -> Result<Written, Abort> {
     let refused = |why| Err(Abort::Refused(Failure::new(Code::NoNumber, format!("{why} Nothing was changed."))));
     let Some(former) = step.value(key)?.map_or(Some(0), |value| number::parse(&value)) else {
         return refused("The key's value is not a 64-bit integer, so nothing can be added to it.");

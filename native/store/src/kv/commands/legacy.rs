@@ -10,7 +10,7 @@ use super::expiry::{ExpiryBudget, TICK_MAX_MS, sessions};
 use super::overlay::Overlay;
 use super::queues::entries::has_header;
 use super::step::{Abort, Step};
-use crate::kv::op::{Life, Written, check_key};
+use crate::kv::op::{Lifetime, Written, check_key};
 use crate::kv::record::clock::{Clock, INHERITED};
 use crate::kv::record::mark::{AT, Mark, UNTIL};
 use crate::kv::record::{EXPIRY, key_in};
@@ -55,13 +55,13 @@ fn expire_by_wall_clock(overlay: &mut Overlay, epoch_ms: u64, budget: &mut Expir
 
 /// See [`Write::PutAside`](crate::kv::op::Write::PutAside).
 pub fn put_aside(step: &mut Step, key: &[u8], value: &[u8], ms: u64, home: &[u8]) -> Result<Written, Abort> {
-    Ok(Written::Existed(step.put_aside(key, value, Life::Ttl(ms), home)?))
+    Ok(Written::Existed(step.put_aside(key, value, Lifetime::Ttl(ms), home)?))
 }
 
 /// The end of an append with [`Append::aside`](crate::kv::op::Append::aside).
 pub fn append_aside(step: &mut Step, key: &[u8], value: &[u8], ms: u64, home: &[u8]) -> Result<Written, Abort> {
     check_key(key).map_err(Abort::Refused)?;
-    step.put_aside(key, value, Life::Ttl(ms), home)?;
+    step.put_aside(key, value, Lifetime::Ttl(ms), home)?;
     Ok(Written::Appended(Bytes::copy_from_slice(key)))
 }
 
@@ -72,7 +72,7 @@ pub fn take(step: &mut Step, prefix: &[u8], aside: &[u8], max: u32) -> Result<Wr
     let mut taken: Vec<(Bytes, Bytes)> = Vec::with_capacity(found.len());
     if !found.is_empty() {
         // The session is extended even if no entry fits the budget.
-        step.mark(Life::Session)?;
+        step.mark(Lifetime::Session)?;
     }
     for full in found {
         let home = &full[1..];
@@ -91,7 +91,7 @@ pub fn take(step: &mut Step, prefix: &[u8], aside: &[u8], max: u32) -> Result<Wr
         if !planted::is(Defect::TakenStaysReady) {
             step.delete(home)?;
         }
-        step.put_aside(&key, &value, Life::Session, home)?;
+        step.put_aside(&key, &value, Lifetime::Session, home)?;
         taken.push((key.into(), value.into()));
     }
     Ok(Written::Taken(taken))

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::kv::commands::expiry;
 use crate::kv::commands::overlay::Overlay;
-use crate::kv::op::{Entry, Life, pack};
+use crate::kv::op::{Entry, Lifetime, pack};
 use crate::kv::record::Record;
 use crate::kv::record::SharedBytes;
 use crate::kv::record::mark::Mark;
@@ -107,13 +107,13 @@ impl<'s, 'a> Step<'s, 'a> {
     }
 
     /// Sets a key that expires after `life`; returns whether it existed.
-    pub fn put_for(&mut self, key: &[u8], value: &[u8], life: Option<Life>) -> Result<bool, Abort> {
+    pub fn put_for(&mut self, key: &[u8], value: &[u8], life: Option<Lifetime>) -> Result<bool, Abort> {
         let mark = life.map(|life| self.mark(life)).transpose()?;
         Ok(self.overlay.put_until(key, value, mark, self.command.index)?)
     }
 
     /// Sets a key whose entry moves to `home` after `life`; returns whether it existed.
-    pub fn put_aside(&mut self, key: &[u8], value: &[u8], life: Life, home: &[u8]) -> Result<bool, Abort> {
+    pub fn put_aside(&mut self, key: &[u8], value: &[u8], life: Lifetime, home: &[u8]) -> Result<bool, Abort> {
         let mark = self.mark(life)?;
         let existed = self.overlay.put_until(key, value, Some(mark), self.command.index)?;
         expiry::requeue_on_expiry(self.overlay, mark, key, home)?;
@@ -126,7 +126,7 @@ impl<'s, 'a> Step<'s, 'a> {
     }
 
     /// The expiry mark of an entry that is written now with `life`.
-    pub fn mark(&mut self, life: Life) -> Result<Mark, Abort> {
+    pub fn mark(&mut self, life: Lifetime) -> Result<Mark, Abort> {
         expiry::begin(self.overlay, life, self.command)?.map_err(Abort::Refused)
     }
 }

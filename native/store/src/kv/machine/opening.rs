@@ -10,7 +10,7 @@ use quorate_base::machine::{Reviver, StateMachine};
 use quorate_base::runtime::chance::is_inline;
 
 use super::KvMachine;
-use crate::kv::commands::expiry::Lives;
+use crate::kv::commands::expiry::Expiries;
 use crate::kv::commands::summaries::Summaries;
 use crate::kv::reader::KvReader;
 use crate::kv::record::totals::Declared;
@@ -26,14 +26,14 @@ use crate::kv::storage::{Check, Reader, StoreOptions};
 struct Caches {
     notes: HashMap<Vec<u8>, u64>,
     declared: Declared,
-    lives: Lives,
+    lives: Expiries,
     coordination: Coordination,
 }
 
 impl Caches {
     fn load(db: &Arc<dyn Reader>) -> Result<Caches, Failure> {
         let view = View { layers: &Layers::default(), db };
-        let lives = Lives::of(&view)?;
+        let lives = Expiries::of(&view)?;
         let coordination = Coordination::load(&view)?;
         let mut caches = Caches { notes: HashMap::new(), declared: Declared::default(), lives, coordination };
         for item in view.range(&[NOTE], &[NOTE_END]) {

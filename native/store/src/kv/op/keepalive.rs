@@ -16,7 +16,7 @@ use quorate_base::error::Failure;
 
 /// A clock tick or a session command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Upkeep {
+pub enum ExpiryOp {
     /// Time has passed.
     Tick {
         /// The term of the leader that measured it; in another term the tick has no effect.
@@ -34,12 +34,12 @@ pub enum Upkeep {
 }
 
 /// A tick whose schedules may add only so much data, because the cluster is short of space. The others wait, as they do
-/// for a full queue. In all else it is an [`Upkeep::Tick`], and decodes as one.
+/// for a full queue. In all else it is an [`ExpiryOp::Tick`], and decodes as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LimitedTick {
-    /// See [`Upkeep::Tick`].
+    /// See [`ExpiryOp::Tick`].
     pub term: u64,
-    /// See [`Upkeep::Tick`].
+    /// See [`ExpiryOp::Tick`].
     pub elapsed_ms: u64,
     /// The most that the jobs which it enqueues may add up to.
     pub headroom_bytes: u64,
@@ -65,39 +65,39 @@ impl LimitedTick {
     }
 }
 
-impl Upkeep {
+impl ExpiryOp {
     /// The command's bytes.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(17);
         match self {
-            Upkeep::Tick { term, elapsed_ms } => {
+            ExpiryOp::Tick { term, elapsed_ms } => {
                 out.put_u8(2);
                 out.put_u64_le(*term);
                 out.put_u64_le(*elapsed_ms);
             }
-            Upkeep::Renew { last_ms } => {
+            ExpiryOp::Renew { last_ms } => {
                 out.put_u8(3);
                 out.put_u64_le(*last_ms);
             }
-            Upkeep::End => out.put_u8(4),
+            ExpiryOp::End => out.put_u8(4),
         }
         out.into()
     }
 
     /// The command, if `body` is one of these.
-    pub fn decode(body: &Bytes) -> Option<Upkeep> {
+    pub fn decode(body: &Bytes) -> Option<ExpiryOp> {
         if !matches!(body.first(), Some(2..=4)) {
-            return LimitedTick::decode(body).map(|tick| Upkeep::Tick { term: tick.term, elapsed_ms: tick.elapsed_ms });
+            return LimitedTick::decode(body).map(|tick| ExpiryOp::Tick { term: tick.term, elapsed_ms: tick.elapsed_ms });
         }
         decode(Reader::new(body.clone())).ok()
     }
 }
 
-fn decode(mut reader: Reader) -> Result<Upkeep, Failure> {
+fn decode(mut reader: Reader) -> Result<ExpiryOp, Failure> {
     let upkeep = match reader.u8()? {
-        2 => Upkeep::Tick { term: reader.u64()?, elapsed_ms: reader.u64()? },
-        3 => Upkeep::Renew { last_ms: reader.u64()? },
-        _ => Upkeep::End,
+        2 => ExpiryOp::Tick { term: reader.u64()?, elapsed_ms: reader.u64()? },
+        3 => ExpiryOp::Renew { last_ms: reader.u64()? },
+        _ => ExpiryOp::End,
     };
     reader.end()?;
     Ok(upkeep)
@@ -109,13 +109,13 @@ mod tests {
 
     #[test]
     fn upkeep_comes_back_as_it_went_and_nothing_else_is_taken_for_it() {
-        for upkeep in [Upkeep::Tick { term: 3, elapsed_ms: 500 }, Upkeep::Renew { last_ms: 10_000 }, Upkeep::End] {
+        for upkeep in [ExpiryOp::Tick { term: 3, elapsed_ms: 500 }, ExpiryOp::Renew { last_ms: 10_000 }, ExpiryOp::End] {
             let body = upkeep.encode();
-            assert_eq!(Upkeep::decode(&body), Some(upkeep));
-            assert_eq!(Upkeep::decode(&[&body[..], b"x"].concat().into()), None);
-            assert_eq!(Upkeep::decode(&body.slice(..body.len() - 1)), None);
+            assert_eq!(ExpiryOp::decode(&body), Some(upkeep));
+            assert_eq!(ExpiryOp::decode(&[&body[..], b"x"].concat().into()), None);
+            assert_eq!(ExpiryOp::decode(&body.slice(..body.len() - 1)), None);
         }
-        assert_eq!(Upkeep::decode(&Bytes::from_static(b"\x01\0\0\0\0\0\0")), None);
+        assert_eq!(ExpiryOp::decode(&Bytes::from_static(b"\x01\0\0\0\0\0\0")), None);
     }
 
     #[test]
@@ -123,8 +123,8 @@ mod tests {
         let tick = LimitedTick { term: 3, elapsed_ms: 500, headroom_bytes: 7 };
         let body = tick.encode();
         assert_eq!(LimitedTick::decode(&body), Some(tick));
-        assert_eq!(Upkeep::decode(&body), Some(Upkeep::Tick { term: 3, elapsed_ms: 500 }));
-        assert_eq!(Upkeep::decode(&[&body[..], b"x"].concat().into()), None);
-        assert_eq!(Upkeep::decode(&body.slice(..body.len() - 8)), None);
+        assert_eq!(ExpiryOp::decode(&body), Some(ExpiryOp::Tick { term: 3, elapsed_ms: 500 }));
+        assert_eq!(ExpiryOp::decode(&[&body[..], b"x"].concat().into()), None);
+        assert_eq!(ExpiryOp::decode(&body.slice(..body.len() - 8)), None);
     }
 }

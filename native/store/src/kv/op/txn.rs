@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes};
 use quorate_base::codec::{Reader, put_bytes};
 use quorate_base::error::Failure;
 
-use super::write::{Append, Life, Write};
+use super::write::{Append, Lifetime, Write};
 use super::{check_key, malformed};
 
 const VERSION: u8 = 1;
@@ -138,7 +138,7 @@ impl Txn {
     }
 
     /// An unconditional put that ends by itself.
-    pub fn put_for(key: impl Into<Bytes>, value: impl Into<Bytes>, life: Life) -> Txn {
+    pub fn put_for(key: impl Into<Bytes>, value: impl Into<Bytes>, life: Lifetime) -> Txn {
         Txn { writes: vec![Write::PutFor { key: key.into(), value: value.into(), life }], ..Txn::default() }
     }
 
@@ -243,8 +243,8 @@ mod tests {
                 Write::DeleteRange { from: bytes("a"), to: bytes("b"), limit: 9 },
                 Write::Declare { prefix: bytes("p/") },
                 Write::Get { key: bytes("a") },
-                Write::PutFor { key: bytes("a"), value: bytes("v"), life: Life::Session },
-                Write::PutFor { key: bytes("a"), value: bytes("v"), life: Life::Ttl(9) },
+                Write::PutFor { key: bytes("a"), value: bytes("v"), life: Lifetime::Session },
+                Write::PutFor { key: bytes("a"), value: bytes("v"), life: Lifetime::Ttl(9) },
                 Write::PutAside { key: bytes("a"), value: bytes("v"), ms: 9, home: bytes("b") },
                 Write::Append(Append { prefix: bytes("q"), value: bytes("v"), weight: 3, ..Append::default() }),
                 Write::Append(Append { prefix: bytes("q"), aside: Some((bytes("w"), 9)), ..Append::default() }),

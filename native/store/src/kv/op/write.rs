@@ -9,7 +9,7 @@ use super::{check_key, check_prefix, flag};
 
 /// When an entry ends by itself. Another write of its key replaces that, too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Life {
+pub enum Lifetime {
     /// With the session of the node that submitted the write: when that node closes, starts again, or does not answer
     /// for [`SESSION_MS`](quorate_base::limits::SESSION_MS).
     Session,
@@ -67,7 +67,7 @@ pub enum Write {
         /// Its new value.
         value: Bytes,
         /// When it ends.
-        life: Life,
+        life: Lifetime,
     },
     /// Sets the key for a limited time, after which the entry goes to another key.
     PutAside {
@@ -104,7 +104,7 @@ pub enum Write {
         /// Its new value.
         value: Bytes,
         /// The expiry of a new key.
-        life: Option<Life>,
+        life: Option<Lifetime>,
     },
     /// [`Write::Add`] with an expiry.
     AddFor {
@@ -115,7 +115,7 @@ pub enum Write {
         /// An existing key keeps its expiry.
         keep: bool,
         /// The expiry otherwise.
-        life: Option<Life>,
+        life: Option<Lifetime>,
     },
     /// A command on a queue.
     Queue {
@@ -177,7 +177,7 @@ impl Write {
             Write::PutFor { key, value, life } => {
                 put_head(out, 9, key)?;
                 put_bytes(out, value);
-                Life::encode(Some(*life), out);
+                Lifetime::encode(Some(*life), out);
             }
             Write::PutAside { key, value, ms, home } => {
                 check_key(home)?;
@@ -197,13 +197,13 @@ impl Write {
             Write::PutKeeping { key, value, life } => {
                 put_head(out, 12, key)?;
                 put_bytes(out, value);
-                Life::encode(*life, out);
+                Lifetime::encode(*life, out);
             }
             Write::AddFor { key, number, keep, life } => {
                 put_head(out, 13, key)?;
                 out.put_i64_le(*number);
                 out.put_u8((*keep).into());
-                Life::encode(*life, out);
+                Lifetime::encode(*life, out);
             }
             Write::Queue { name, op } => {
                 put_head(out, 14, name)?;
@@ -240,7 +240,7 @@ impl Write {
             8 => Ok(Write::Get { key }),
             9 => {
                 let value = reader.bytes()?;
-                let life = Life::decode(reader)?;
+                let life = Lifetime::decode(reader)?;
                 Ok(Write::PutFor { key, value, life: life.ok_or_else(|| Failure::invalid("the expiry is missing."))? })
             }
             10 => {
@@ -251,9 +251,9 @@ impl Write {
                 Ok(Write::PutAside { key, value, ms, home })
             }
             11 => Ok(Write::Undeclare { prefix: key }),
-            12 => Ok(Write::PutKeeping { key, value: reader.bytes()?, life: Life::decode(reader)? }),
+            12 => Ok(Write::PutKeeping { key, value: reader.bytes()?, life: Lifetime::decode(reader)? }),
             13 => {
-                Ok(Write::AddFor { key, number: reader.i64()?, keep: flag(reader.u8()?)?, life: Life::decode(reader)? })
+                Ok(Write::AddFor { key, number: reader.i64()?, keep: flag(reader.u8()?)?, life: Lifetime::decode(reader)? })
             }
             14 => Ok(Write::Queue { name: key, op: QueueOp::decode(reader)? }),
             15 => Ok(Write::Log { name: key, op: LogOp::decode(reader)? }),
@@ -264,8 +264,8 @@ impl Write {
     /// Whether the write may bind an entry to the sender's session.
     pub fn needs_session(&self) -> bool {
         match self {
-            Write::PutFor { life, .. } => *life == Life::Session,
-            Write::PutKeeping { life, .. } | Write::AddFor { life, .. } => *life == Some(Life::Session),
+            Write::PutFor { life, .. } => *life == Lifetime::Session,
+            Write::PutKeeping { life, .. } | Write::AddFor { life, .. } => *life == Some(Lifetime::Session),
             Write::Take { .. } | Write::Queue { op: QueueOp::Claim(_), .. } => true,
             _ => false,
         }
@@ -307,28 +307,28 @@ impl Append {
     }
 }
 
-impl Life {
-    fn encode(life: Option<Life>, out: &mut Vec<u8>) {
+impl Lifetime {
+    fn encode(life: Option<Lifetime>, out: &mut Vec<u8>) {
         match life {
             None => out.put_u8(0),
-            Some(Life::Session) => out.put_u8(1),
-            Some(Life::Ttl(ms)) => {
+            Some(Lifetime::Session) => out.put_u8(1),
+            Some(Lifetime::Ttl(ms)) => {
                 out.put_u8(2);
                 out.put_u64_le(ms);
             }
-            Some(Life::Until(epoch_ms)) => {
+            Some(Lifetime::Until(epoch_ms)) => {
                 out.put_u8(3);
                 out.put_u64_le(epoch_ms);
             }
         }
     }
 
-    fn decode(reader: &mut Reader) -> Result<Option<Life>, Failure> {
+    fn decode(reader: &mut Reader) -> Result<Option<Lifetime>, Failure> {
         match reader.u8()? {
             0 => Ok(None),
-            1 => Ok(Some(Life::Session)),
-            2 => Ok(Some(Life::Ttl(reader.u64()?))),
-            3 => Ok(Some(Life::Until(reader.u64()?))),
+            1 => Ok(Some(Lifetime::Session)),
+            2 => Ok(Some(Lifetime::Ttl(reader.u64()?))),
+            3 => Ok(Some(Lifetime::Until(reader.u64()?))),
             other => Err(Failure::invalid(format!("unknown expiry kind {other}."))),
         }
     }

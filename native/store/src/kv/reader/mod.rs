@@ -22,7 +22,7 @@ use quorate_base::runtime::watch;
 pub use transactions::{CommittedTxn, PreparedTxn};
 
 use crate::kv::commands::execute::entry;
-use crate::kv::commands::expiry::{self, Lives};
+use crate::kv::commands::expiry::{self, Expiries};
 use crate::kv::commands::queues;
 use crate::kv::op::{CountAnswer, Entry, GetAnswer, Keys, Read, Routed, ScanWriter};
 use crate::kv::record::clock::{CLOCK, Clock};
@@ -50,7 +50,7 @@ pub struct KvReader {
     pub(super) shared: Arc<Shared>,
     pub(super) watches: Arc<Watches>,
     /// What ends by itself in the present state.
-    pub(super) lives: Arc<watch::Sender<Lives>>,
+    pub(super) lives: Arc<watch::Sender<Expiries>>,
     pub(super) next_tick: watch::Sender<NextTick>,
     pub(super) unsettled: watch::Sender<Unsettled>,
     /// The writer of the current machine.
@@ -66,7 +66,7 @@ impl KvReader {
         KvReader {
             shared: Arc::new(Shared::new(shares)),
             watches: Arc::new(Watches::new(revision, shares)),
-            lives: Arc::new(watch::channel(Lives::default()).0),
+            lives: Arc::new(watch::channel(Expiries::default()).0),
             next_tick: watch::channel(NextTick::default()).0,
             unsettled: watch::channel(Unsettled::default()).0,
             behind: Arc::default(),
@@ -126,7 +126,7 @@ impl KvReader {
     }
 
     /// What ends by itself, as far as this node has applied.
-    pub fn lives(&self) -> watch::Receiver<Lives> {
+    pub fn expiries(&self) -> watch::Receiver<Expiries> {
         self.lives.subscribe()
     }
 

@@ -9,7 +9,7 @@ use quorate_base::machine::{Applied, StateMachine};
 
 use super::support::*;
 use crate::kv::KvMachine;
-use crate::kv::op::{Condition, Event, Guard, Read, ScanAnswer, Txn, TxnOutcome, Upkeep, Write, Written};
+use crate::kv::op::{Condition, Event, Guard, Read, ScanAnswer, Txn, TxnOutcome, ExpiryOp, Write, Written};
 
 #[test]
 fn random_commands_do_what_the_model_does() {
@@ -207,7 +207,7 @@ fn rubbish_never_panics_and_never_breaks_the_machine() {
         let done = apply_noting(&mut machine, &[committed(revision, bytes.clone())], &[]).remove(0);
         match Txn::decode(bytes.clone().into()) {
             Ok(txn) => assert_eq!(outcome(done), model.apply(&txn, revision)),
-            Err(_) if Upkeep::decode(&bytes.clone().into()).is_some() => assert!(done.is_ok()),
+            Err(_) if ExpiryOp::decode(&bytes.clone().into()).is_some() => assert!(done.is_ok()),
             Err(refusal) => assert_eq!(done.unwrap_err(), refusal),
         }
         let _either = (reader.read(&bytes), Event::decode(bytes.clone().into()), TxnOutcome::decode(bytes.into()));

@@ -104,7 +104,7 @@ impl Partition {
     }
 
     pub fn pass_seconds(&mut self, seconds: usize) {
-        self.apply_all(vec![Upkeep::Tick { term: 1, elapsed_ms: 1_000 }.encode(); seconds]);
+        self.apply_all(vec![ExpiryOp::Tick { term: 1, elapsed_ms: 1_000 }.encode(); seconds]);
     }
 
     pub fn read(&self, operation: &[u8]) -> Result<Bytes, Code> {

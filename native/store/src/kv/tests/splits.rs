@@ -185,17 +185,17 @@ fn moving_makes_no_events_and_the_childs_history_starts_after_the_seal() {
 fn moved_keys_expire_in_the_child_and_never_early() {
     let mut split = Split { from_root: true, ..Split::of(&[]) };
     split.parent.pass_seconds(100);
-    split.parent.txn(&Txn::put_for("ttl", "", Life::Ttl(30_000))).unwrap();
+    split.parent.txn(&Txn::put_for("ttl", "", Lifetime::Ttl(30_000))).unwrap();
     let client = (9, CLIENT_INCARNATIONS);
     for (sender, key) in [((1, 1), "server"), (client, "user"), ((2, 1), "silent"), ((3, 1), "quit")] {
         split.parent.sender = sender;
-        split.parent.txn(&Txn::put_for(key, "", Life::Session)).unwrap();
+        split.parent.txn(&Txn::put_for(key, "", Lifetime::Session)).unwrap();
     }
     split.parent.pass_seconds(9);
     split.begin(from_m());
     split.seal().unwrap();
-    split.parent.apply(Upkeep::End.encode()).unwrap();
-    split.parent.txn(&Txn::put_for("a new session", "", Life::Session)).unwrap();
+    split.parent.apply(ExpiryOp::End.encode()).unwrap();
+    split.parent.txn(&Txn::put_for("a new session", "", Lifetime::Session)).unwrap();
     let sealed = split.open();
     let Split { parent, child, .. } = &mut split;
     for partition in [&mut *parent, &mut *child] {
@@ -203,13 +203,13 @@ fn moved_keys_expire_in_the_child_and_never_early() {
         assert_eq!(partition.keys(), "quit server silent ttl user");
     }
     parent.complete(SplitOp::Purge { sealed, max_keys: 0 });
-    assert!(!parent.reader().lives().borrow().need_time());
+    assert!(!parent.reader().expiries().borrow().need_time());
     child.split::<()>(SplitOp::Activate).unwrap();
     child.pass_seconds(11);
     assert_eq!(child.keys(), "server silent ttl user");
     for sender in [(!1, 1), client] {
         child.sender = sender;
-        child.apply(Upkeep::Renew { last_ms: 60_000 }.encode()).unwrap();
+        child.apply(ExpiryOp::Renew { last_ms: 60_000 }.encode()).unwrap();
     }
     for (seconds, left) in [(11, "server ttl user"), (1, "server user"), (60, "")] {
         child.pass_seconds(seconds);
@@ -262,11 +262,11 @@ fn late_commands_of_a_cancelled_split_are_harmless() {
 #[test]
 fn an_unpublished_child_can_start_over() {
     let mut split = Split::of(&["a", "b", "m"]);
-    split.parent.txn(&Txn::put_for("n", "", Life::Session)).unwrap();
+    split.parent.txn(&Txn::put_for("n", "", Lifetime::Session)).unwrap();
     split.begin(from_m());
     split.open();
     split.child.complete(SplitOp::Clear { attempt: 2 });
-    assert_eq!((split.child.keys(), split.child.reader().lives().borrow().need_time()), (String::new(), false));
+    assert_eq!((split.child.keys(), split.child.reader().expiries().borrow().need_time()), (String::new(), false));
     (split.child, split.attempt) = (Partition::new(), 0);
     split.begin(from_m());
     let opening = split.copy().opening.unwrap();

@@ -14,7 +14,7 @@ use quorate_base::machine::{Applied, Committed, Note, Outcome, StateMachine};
 use quorate_base::storage::Storage;
 
 use crate::kv::op::{
-    Append, Condition, CountAnswer, Entry, FailedGuard, GetAnswer, Guard, Life, Measure, Read, ScanAnswer, ScanEntry,
+    Append, Condition, CountAnswer, Entry, FailedGuard, GetAnswer, Guard, Lifetime, Measure, Read, ScanAnswer, ScanEntry,
     Txn, TxnOutcome, Write, Written,
 };
 use crate::kv::record::totals::{Sums, Total};
@@ -237,12 +237,12 @@ fn random_write(rng: &mut Rng, keys: usize) -> Write {
         },
         0 | 1 => Write::Delete { key },
         2 if rng.one_in(3) => {
-            Write::AddFor { key, number: random_number(rng), keep: rng.one_in(2), life: Some(Life::Until(9)) }
+            Write::AddFor { key, number: random_number(rng), keep: rng.one_in(2), life: Some(Lifetime::Until(9)) }
         }
-        5 if rng.one_in(4) => Write::PutKeeping { key, value: random_value(rng), life: Some(Life::Ttl(9)) },
+        5 if rng.one_in(4) => Write::PutKeeping { key, value: random_value(rng), life: Some(Lifetime::Ttl(9)) },
         2 => Write::Add { key, number: random_number(rng) },
         3 if rng.one_in(2) => {
-            let life = if rng.one_in(2) { Life::Session } else { Life::Ttl(rng.below(3) as u64) };
+            let life = if rng.one_in(2) { Lifetime::Session } else { Lifetime::Ttl(rng.below(3) as u64) };
             Write::PutFor { key, value: random_value(rng), life }
         }
         4 if rng.one_in(3) => Write::PutAside { key, value: random_value(rng), ms: 9, home: random_key(rng, keys) },

@@ -148,10 +148,10 @@ fn a_wide_transaction_gets_its_turn_unless_it_stops_retrying() {
 #[test]
 fn expiry_waits_for_an_intent_that_outlives_its_session() {
     let mut partition = Partition::new();
-    partition.txn(&Txn::put_for("held", "", Life::Session)).unwrap();
-    partition.txn(&Txn::put_for("other", "", Life::Ttl(1))).unwrap();
+    partition.txn(&Txn::put_for("held", "", Lifetime::Session)).unwrap();
+    partition.txn(&Txn::put_for("other", "", Lifetime::Ttl(1))).unwrap();
     let guards = vec![Guard { key: "held".into(), condition: Condition::Exists }];
-    partition.prepare(1, Txn { guards: guards.clone(), ..Txn::put_for("new", "", Life::Session) }).unwrap();
+    partition.prepare(1, Txn { guards: guards.clone(), ..Txn::put_for("new", "", Lifetime::Session) }).unwrap();
     partition.pass_seconds(20);
     assert_eq!(partition.keys(), "held");
     partition.sender = (2, 1);

@@ -107,7 +107,7 @@ pub struct Heard {
 pub struct OpenCursor {
     pub partition: u16,
     pub server: String,
-    /// See [`quorate_raft::transport::Life::run`]: after a restart the number of the walk may be another's.
+    /// See [`quorate_raft::transport::ProcessInfo::run`]: after a restart the number of the walk may be another's.
     pub run: u64,
     pub walk: u64,
 }

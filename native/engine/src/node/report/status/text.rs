@@ -43,8 +43,8 @@ fn progress(edn: Edn, status: &Status) -> Edn {
         .raw("in-flight-bytes", status.in_flight_bytes)
         .raw("requests", status.requests)
         .with(status.clients.as_ref(), |edn, clients| edn.raw("clients", client_port(clients).end()))
-        .raw("level", status.level)
-        .when(!status.level_behind.is_empty(), |edn| edn.texts("level-behind", &status.level_behind))
+        .raw("level", status.cluster_version)
+        .when(!status.members_behind.is_empty(), |edn| edn.texts("level-behind", &status.members_behind))
         .with(status.machine_version.as_ref(), machine_version)
 }
 

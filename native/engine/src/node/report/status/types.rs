@@ -62,9 +62,9 @@ pub struct Status {
     /// Its client port, if it has one.
     pub clients: Option<ClientPortStatus>,
     /// The cluster version in use.
-    pub level: u16,
+    pub cluster_version: u16,
     /// The members that hold back the next cluster version.
-    pub level_behind: Vec<String>,
+    pub members_behind: Vec<String>,
     /// The versions of the application's state machine, if it has any.
     pub machine_version: Option<MachineVersionStatus>,
     /// Its log, once it belongs to a cluster.

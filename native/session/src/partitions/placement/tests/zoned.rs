@@ -22,7 +22,7 @@ struct World {
 impl World {
     /// The first letter of a server's name is its zone.
     fn new(names: &str, partitions: u8, replicas: usize) -> World {
-        let layout = Layout { replicas, borders: (1..partitions).map(|at| vec![at]).collect(), everywhere: vec![] };
+        let layout = Layout { replicas, split_keys: (1..partitions).map(|at| vec![at]).collect(), everywhere: vec![] };
         let names: Vec<String> = names.split(' ').map(String::from).collect();
         let zones = names.iter().map(|name| (name.clone(), name[..1].to_owned())).collect();
         let mut map = first(&layout, &names, &zones);

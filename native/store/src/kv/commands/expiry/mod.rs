@@ -46,7 +46,7 @@ use crate::kv::commands::legacy;
 use crate::kv::commands::overlay::Overlay;
 use crate::kv::commands::split::change_log;
 use crate::kv::commands::waiters;
-use crate::kv::op::{Footprint, ImportPhase, KeyRange, Keys, Life, Upkeep};
+use crate::kv::op::{Footprint, ImportPhase, KeyRange, Keys, Lifetime, ExpiryOp};
 use crate::kv::record::SharedBytes;
 use crate::kv::record::clock::Clock;
 use crate::kv::record::coordination::Waiting;
@@ -55,7 +55,7 @@ use crate::kv::record::{EXPIRY, Record, end_of_prefix, key_in};
 
 pub use clock::plan_next_tick;
 pub use sessions::{ALL as SESSIONS, export_sessions, import_sessions, session_start};
-pub use summary::Lives;
+pub use summary::Expiries;
 pub use summary::SummaryUpdate;
 pub use timers::Timer;
 
@@ -68,7 +68,7 @@ pub const LOG_STATE: u8 = 8;
 pub const LATEST_SCHEDULED: &[u8] = &[9];
 
 /// Executes a tick or a session command and returns its outcome. `Err` means that the store failed.
-pub fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committed) -> Result<Bytes, Failure> {
+pub fn execute(overlay: &mut Overlay, upkeep: &ExpiryOp, command: &Committed) -> Result<Bytes, Failure> {
     let mut budget = ExpiryBudget {
         revision: command.index,
         left: LIVES_ENDED_MAX,
@@ -79,8 +79,8 @@ pub fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committed) -> R
     };
     match upkeep {
         // Sessions cannot be renewed in a new partition before its split is published.
-        Upkeep::Tick { .. } if overlay.coordination.ownership.phase() != ImportPhase::Active => {}
-        Upkeep::Tick { term, elapsed_ms } if *term == command.term || planted::is(Defect::LateTickCounts) => {
+        ExpiryOp::Tick { .. } if overlay.coordination.ownership.phase() != ImportPhase::Active => {}
+        ExpiryOp::Tick { term, elapsed_ms } if *term == command.term || planted::is(Defect::LateTickCounts) => {
             match command.stamp_ms {
                 Some(stamp_ms) => clock::stamped_tick(overlay, command, stamp_ms, &mut budget)?,
                 None => legacy::tick(overlay, command, *elapsed_ms, &mut budget)?,
@@ -91,27 +91,27 @@ pub fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committed) -> R
             queue(overlay, Waiting::Expiry, Footprint::exclusive(budget.locked.into()), command.time_ms)?;
         }
         // A stale tick: the new leader's ticks account for the time.
-        Upkeep::Tick { .. } => {}
-        Upkeep::Renew { last_ms } => {
+        ExpiryOp::Tick { .. } => {}
+        ExpiryOp::Renew { last_ms } => {
             let began = sessions::renew(overlay, command, *last_ms, &mut budget)?;
             return Ok(Bytes::copy_from_slice(&began.to_le_bytes()));
         }
-        Upkeep::End => sessions::end_up_to(overlay, session(&command.id), &mut budget)?,
+        ExpiryOp::End => sessions::end_up_to(overlay, session(&command.id), &mut budget)?,
     }
     Ok(Bytes::new())
 }
 
 /// The expiry mark of an entry that `writer` writes now with `life`. The inner error rejects the command.
-pub fn begin(overlay: &mut Overlay, life: Life, writer: &Committed) -> Result<Result<Mark, Failure>, Failure> {
+pub fn begin(overlay: &mut Overlay, life: Lifetime, writer: &Committed) -> Result<Result<Mark, Failure>, Failure> {
     match life {
-        Life::Ttl(ms) if writer.stamp_ms.is_some() => {
+        Lifetime::Ttl(ms) if writer.stamp_ms.is_some() => {
             // Stamps are rounded down.
             let deadline = clock::now(overlay, writer)?.saturating_add(ms).saturating_add(1);
             Ok(Ok(Mark::exactly_at(deadline, ms)))
         }
-        Life::Ttl(ms) => Ok(Ok(Mark::at(overlay.clock()?.ms.saturating_add(ms).saturating_add(TICK_MAX_MS)))),
-        Life::Until(epoch_ms) => Ok(Ok(Mark::new(mark::UNTIL, epoch_ms, 0))),
-        Life::Session => {
+        Lifetime::Ttl(ms) => Ok(Ok(Mark::at(overlay.clock()?.ms.saturating_add(ms).saturating_add(TICK_MAX_MS)))),
+        Lifetime::Until(epoch_ms) => Ok(Ok(Mark::new(mark::UNTIL, epoch_ms, 0))),
+        Lifetime::Session => {
             let session = session(&writer.id);
             if sessions::begin(overlay, writer)? || overlay.finishing {
                 return Ok(Ok(Mark::with(session)));

@@ -5,7 +5,7 @@ use quorate_base::limits::{DELETE_RANGE_MAX, FRONT_KEYS_MAX, FRONTS_MAX, LIVES_M
 use quorate_base::machine::StateMachine;
 
 use super::tests::{Store, store};
-use crate::kv::op::{Append, Condition, Guard, Life, Measure, Txn, Upkeep, Write, Written};
+use crate::kv::op::{Append, Condition, Guard, Lifetime, Measure, Txn, ExpiryOp, Write, Written};
 use crate::kv::tests::support::{Rng, count, get, scan_all};
 
 /// The size of an appended entry's header.
@@ -53,7 +53,7 @@ fn what_was_taken_goes_back_to_its_place_when_its_session_ends() {
     assert_eq!(store.take(2), []);
     assert_eq!(count(&store.reader, b"held/").count, 3);
     store.append("d");
-    store.run(1, 1, Upkeep::End.encode()).unwrap();
+    store.run(1, 1, ExpiryOp::End.encode()).unwrap();
     assert_eq!(store.under("q/"), all(&[("a", 1), ("b", 1), ("c", 1), ("d", 0)]));
     assert_eq!(store.under("held/"), []);
     assert_eq!(store.take(0), all(&[("a", 2), ("b", 2), ("c", 2), ("d", 1)]));
@@ -71,7 +71,7 @@ fn a_snapshot_has_what_was_taken_and_where_it_belongs() {
     restored.machine.install(store.revision, &mut &snapshot[..], &[]).unwrap();
     restored.revision = store.revision;
     for store in [&mut store, &mut restored] {
-        store.run(1, 1, Upkeep::End.encode()).unwrap();
+        store.run(1, 1, ExpiryOp::End.encode()).unwrap();
         assert_eq!((store.under("q/"), store.under("held/")), (all(&[("a", 1), ("b", 0)]), vec![]));
     }
     assert_eq!(restored.machine.meta.entries, store.machine.meta.entries);
@@ -84,7 +84,7 @@ fn what_is_done_or_written_anew_does_not_come_back() {
     let taken = store.taken(0);
     store.txn(&Txn::delete(taken[0].0.clone()));
     store.txn(&Txn::put(taken[1].0.clone(), taken[1].1.clone()));
-    store.txn(&Txn::put_for(taken[2].0.clone(), taken[2].1.clone(), Life::Session));
+    store.txn(&Txn::put_for(taken[2].0.clone(), taken[2].1.clone(), Lifetime::Session));
     store.pass(SESSION_MS + 1_000);
     assert_eq!(store.under("q/"), []);
     assert_eq!(store.under("held/"), all(&[("b", 1)]));
@@ -105,7 +105,7 @@ fn an_entry_can_wait_before_it_comes_to_its_place() {
     store.tick(1);
     assert_eq!((store.under("later/"), store.under("q/")), (vec![], all(&[("late", 0), ("soon", 0)])));
     assert_eq!(get(&store.reader, b"home").found.unwrap().value, "new");
-    assert!(!store.has("k") && !store.lives().timed);
+    assert!(!store.has("k") && !store.expiries().timed);
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn large_entries_go_back_in_portions() {
     let count = LIVES_MOVED_BYTES / (4 << 20) + 2;
     (0..count).for_each(|_| drop(store.txn(&Txn::append("q/", vec![b'x'; 4 << 20]))));
     (0..count).for_each(|_| assert_eq!(store.taken(1).len(), 1));
-    store.run(1, 1, Upkeep::End.encode()).unwrap();
+    store.run(1, 1, ExpiryOp::End.encode()).unwrap();
     let back = store.under("q/").len();
     assert!(0 < back && back < count, "{back}");
     store.pass(0);

@@ -14,19 +14,19 @@ use crate::kv::state::shared::View;
 
 /// A summary of the store's TTLs and sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lives {
+pub struct Expiries {
     /// Whether any entry has a TTL.
     pub timed: bool,
     /// The sessions with entries, in order.
     pub sessions: Vec<SessionId>,
 }
 
-impl Lives {
+impl Expiries {
     /// The summary of a state that was just opened or installed. Reads all sessions.
-    pub(in crate::kv) fn of(view: &View) -> Result<Lives, Failure> {
+    pub(in crate::kv) fn of(view: &View) -> Result<Expiries, Failure> {
         let timed = Clock::of(&view.get(&key_in(EXPIRY, CLOCK))?)?.timed > 0;
         let sessions = view.range(&ALL.0, &ALL.1).map(|item| sessions::parse_key(&item?.0));
-        Ok(Lives { timed, sessions: sessions.collect::<Result<_, Failure>>()? })
+        Ok(Expiries { timed, sessions: sessions.collect::<Result<_, Failure>>()? })
     }
 
     /// Whether the clock must keep ticking.
@@ -35,7 +35,7 @@ impl Lives {
     }
 }
 
-/// How one `apply` call changes [`Lives`]. Renewals and ticks usually change nothing.
+/// How one `apply` call changes [`Expiries`]. Renewals and ticks usually change nothing.
 #[derive(Default)]
 pub struct SummaryUpdate {
     timed: Option<bool>,
@@ -60,7 +60,7 @@ impl SummaryUpdate {
         Ok(update)
     }
 
-    pub fn publish(self, summary: &watch::Sender<Lives>) {
+    pub fn publish(self, summary: &watch::Sender<Expiries>) {
         if self.timed.is_none() && self.begun.is_empty() && self.ended.is_empty() {
             return;
         }

@@ -7,8 +7,8 @@ use quorate_base::error::Code;
 use quorate_base::limits::{LIVES_ENDED_MAX, SESSION_MS};
 use quorate_base::machine::{Committed, Outcome, StateMachine};
 
-use super::{Lives, SessionId};
-use crate::kv::op::{Event, Life, Read, Txn, TxnOutcome, Upkeep, Write};
+use super::{Expiries, SessionId};
+use crate::kv::op::{Event, Lifetime, Read, Txn, TxnOutcome, ExpiryOp, Write};
 use crate::kv::tests::support::{apply_noting, committed, copy_store, count, get, open};
 use crate::kv::{KvMachine, KvReader, WatchSink};
 
@@ -43,13 +43,13 @@ impl Store {
         TxnOutcome::decode(self.run(1, 1, txn.encode().unwrap()).unwrap()).unwrap()
     }
 
-    fn put(&mut self, key: &'static str, life: Life) -> TxnOutcome {
+    fn put(&mut self, key: &'static str, life: Lifetime) -> TxnOutcome {
         self.txn(&Txn::put_for(key, "v", life))
     }
 
     /// One tick of the current leader.
     pub fn tick(&mut self, elapsed_ms: u64) {
-        let tick = Upkeep::Tick { term: self.term, elapsed_ms };
+        let tick = ExpiryOp::Tick { term: self.term, elapsed_ms };
         self.stamp_ms = self.stamp_ms.map(|ms| ms + elapsed_ms);
         assert_eq!(self.run(9, 1, tick.encode()), Ok(bytes::Bytes::new()));
     }
@@ -63,7 +63,7 @@ impl Store {
     }
 
     fn renew(&mut self, incarnation: u64, last_ms: u64) -> u64 {
-        let began = self.run(1, incarnation, Upkeep::Renew { last_ms }.encode()).unwrap();
+        let began = self.run(1, incarnation, ExpiryOp::Renew { last_ms }.encode()).unwrap();
         u64::from_le_bytes(began[..].try_into().unwrap())
     }
 
@@ -71,8 +71,8 @@ impl Store {
         get(&self.reader, key.as_bytes()).found.is_some()
     }
 
-    pub fn lives(&self) -> Lives {
-        self.reader.lives().borrow().clone()
+    pub fn expiries(&self) -> Expiries {
+        self.reader.expiries().borrow().clone()
     }
 }
 
@@ -86,7 +86,7 @@ pub fn store() -> (tempfile::TempDir, Store) {
 fn an_entry_ends_after_its_time_and_never_before() {
     let (_dir, mut store) = store();
     store.pass(700);
-    store.put("k", Life::Ttl(2_000));
+    store.put("k", Lifetime::Ttl(2_000));
     // This tick may count a second from before the write.
     store.tick(1_000);
     store.tick(1_000);
@@ -100,10 +100,10 @@ fn an_entry_ends_after_its_time_and_never_before() {
 fn a_tick_counts_a_second_at_most_and_nothing_in_another_term() {
     let (_dir, mut store) = store();
     store.pass(0);
-    store.put("k", Life::Ttl(500));
+    store.put("k", Lifetime::Ttl(500));
     store.tick(1_000_000);
     assert!(store.has("k"));
-    let late = Upkeep::Tick { term: store.term - 1, elapsed_ms: 1_000 }.encode();
+    let late = ExpiryOp::Tick { term: store.term - 1, elapsed_ms: 1_000 }.encode();
     (0..9).for_each(|_| assert!(store.run(9, 1, late.clone()).is_ok()));
     assert!(store.has("k"));
     store.tick(500);
@@ -113,7 +113,7 @@ fn a_tick_counts_a_second_at_most_and_nothing_in_another_term() {
 #[test]
 fn the_first_two_ticks_of_a_term_end_nothing() {
     let (_dir, mut store) = store();
-    store.put("k", Life::Ttl(0));
+    store.put("k", Lifetime::Ttl(0));
     store.pass(999);
     store.term += 1;
     store.tick(1_000);
@@ -127,14 +127,14 @@ fn the_first_two_ticks_of_a_term_end_nothing() {
 fn a_plain_write_ends_the_former_life() {
     let (_dir, mut store) = store();
     for key in ["put", "left", "deleted", "extended"] {
-        store.put(key, Life::Ttl(0));
+        store.put(key, Lifetime::Ttl(0));
     }
-    store.put("owned", Life::Session);
+    store.put("owned", Lifetime::Session);
     store.txn(&Txn::put("put", "v"));
     store.txn(&Txn::delete("deleted"));
     store.txn(&Txn::put("deleted", "again"));
     store.txn(&Txn::put("owned", "v"));
-    store.put("extended", Life::Ttl(20_000));
+    store.put("extended", Lifetime::Ttl(20_000));
     store.pass(19_000);
     assert_eq!(
         ["put", "deleted", "owned", "extended", "left"].map(|key| store.has(key)),
@@ -145,15 +145,15 @@ fn a_plain_write_ends_the_former_life() {
 #[test]
 fn a_refused_transaction_leaves_every_life_as_it_was() {
     let (_dir, mut store) = store();
-    store.put("k", Life::Ttl(0));
+    store.put("k", Lifetime::Ttl(0));
     let mut txn = Txn::put("k", "no number");
-    txn.writes.push(Write::PutFor { key: "new".into(), value: "v".into(), life: Life::Session });
+    txn.writes.push(Write::PutFor { key: "new".into(), value: "v".into(), life: Lifetime::Session });
     txn.writes.push(Write::Add { key: "k".into(), number: 1 });
     assert_eq!(store.run(1, 1, txn.encode().unwrap()).unwrap_err().code, Code::NoNumber);
-    assert_eq!(store.lives(), Lives { timed: true, sessions: vec![] });
+    assert_eq!(store.expiries(), Expiries { timed: true, sessions: vec![] });
     store.pass(1_000);
     assert!(!store.has("k"));
-    assert_eq!(store.lives(), Lives::default());
+    assert_eq!(store.expiries(), Expiries::default());
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn what_is_overdue_ends_in_portions_with_one_event_each_and_stays_readable_until
     let (_dir, mut store) = store();
     let sink = std::sync::Arc::new(Counted(parking_lot::Mutex::default()));
     store.reader.watch(0, false, b"", sink.clone()).unwrap();
-    let entry = |n: usize| Write::PutFor { key: format!("{n}").into(), value: "v".into(), life: Life::Ttl(0) };
+    let entry = |n: usize| Write::PutFor { key: format!("{n}").into(), value: "v".into(), life: Lifetime::Ttl(0) };
     store.txn(&Txn { writes: (0..LIVES_ENDED_MAX + 2).map(entry).collect(), ..Txn::default() });
     store.pass(999);
     store.tick(1);
@@ -187,23 +187,23 @@ fn what_is_overdue_ends_in_portions_with_one_event_each_and_stays_readable_until
 #[test]
 fn a_session_lasts_as_long_as_it_is_renewed() {
     let (_dir, mut store) = store();
-    let began = store.put("k", Life::Session).revision;
-    assert_eq!(store.lives().sessions, [SessionId { node: 1, incarnation: 1 }]);
+    let began = store.put("k", Lifetime::Session).revision;
+    assert_eq!(store.expiries().sessions, [SessionId { node: 1, incarnation: 1 }]);
     store.pass(SESSION_MS);
     assert_eq!(store.renew(1, 3_000), began);
     store.pass(3_999);
     assert!(store.has("k"));
     store.tick(1);
     assert!(!store.has("k"));
-    assert_eq!(store.lives(), Lives::default());
+    assert_eq!(store.expiries(), Expiries::default());
     assert_eq!(store.renew(1, 3_000), 0, "nothing comes back");
-    assert_eq!(store.lives(), Lives::default());
+    assert_eq!(store.expiries(), Expiries::default());
 }
 
 #[test]
 fn renewals_that_waited_for_a_leader_come_in_time() {
     let (_dir, mut store) = store();
-    store.put("k", Life::Session);
+    store.put("k", Lifetime::Session);
     store.pass(SESSION_MS + 999);
     store.term += 1;
     store.tick(0);
@@ -216,45 +216,45 @@ fn renewals_that_waited_for_a_leader_come_in_time() {
 #[test]
 fn a_session_ends_at_once_when_its_node_closes_or_starts_again() {
     let (_dir, mut store) = store();
-    store.put("k", Life::Session);
-    store.run(2, 1, Upkeep::End.encode()).unwrap();
-    store.run(2, 5, Upkeep::Renew { last_ms: 1 }.encode()).unwrap();
+    store.put("k", Lifetime::Session);
+    store.run(2, 1, ExpiryOp::End.encode()).unwrap();
+    store.run(2, 5, ExpiryOp::Renew { last_ms: 1 }.encode()).unwrap();
     assert!(store.has("k"), "another node's");
-    store.run(1, 1, Upkeep::End.encode()).unwrap();
+    store.run(1, 1, ExpiryOp::End.encode()).unwrap();
     assert!(!store.has("k"));
-    store.put("k", Life::Session);
-    store.run(1, 2, Txn::put_for("mine", "v", Life::Session).encode().unwrap()).unwrap();
+    store.put("k", Lifetime::Session);
+    store.run(1, 2, Txn::put_for("mine", "v", Lifetime::Session).encode().unwrap()).unwrap();
     let began = store.revision;
     assert_eq!(store.renew(2, SESSION_MS), began);
     assert!(!store.has("k") && store.has("mine"));
-    assert_eq!(store.lives().sessions, [SessionId { node: 1, incarnation: 2 }]);
+    assert_eq!(store.expiries().sessions, [SessionId { node: 1, incarnation: 2 }]);
 }
 
 #[test]
 fn a_session_with_very_many_entries_is_not_revived_while_they_end() {
     let (_dir, mut store) = store();
-    let entry = |n: usize| Write::PutFor { key: format!("{n}").into(), value: "v".into(), life: Life::Session };
+    let entry = |n: usize| Write::PutFor { key: format!("{n}").into(), value: "v".into(), life: Lifetime::Session };
     store.txn(&Txn { writes: (0..LIVES_ENDED_MAX + 2).map(entry).collect(), ..Txn::default() });
-    store.run(1, 1, Upkeep::End.encode()).unwrap();
+    store.run(1, 1, ExpiryOp::End.encode()).unwrap();
     assert_eq!(count(&store.reader, b"").count, 2);
-    let refused = store.run(1, 1, Txn::put_for("k", "v", Life::Session).encode().unwrap()).unwrap_err();
+    let refused = store.run(1, 1, Txn::put_for("k", "v", Lifetime::Session).encode().unwrap()).unwrap_err();
     assert_eq!(refused.code, Code::Unavailable);
     assert_eq!(store.renew(1, SESSION_MS), 0);
     store.pass(0);
     assert_eq!(count(&store.reader, b"").count, 0);
-    store.put("k", Life::Session);
+    store.put("k", Lifetime::Session);
     assert!(store.has("k"));
 }
 
 #[test]
 fn lives_survive_a_crash_a_reopening_and_a_snapshot() {
     let (dir, mut store) = store();
-    store.put("k", Life::Ttl(3_000));
-    store.put("mine", Life::Session);
+    store.put("k", Lifetime::Ttl(3_000));
+    store.put("mine", Lifetime::Session);
     store.txn(&Txn { writes: vec![Write::Declare { prefix: "k".into() }], ..Txn::default() });
     store.pass(2_000);
     let digest = store.machine.meta.entries;
-    let lives = store.lives();
+    let lives = store.expiries();
     store.machine.checkpoint().unwrap();
     let crashed = tempfile::tempdir().unwrap();
     copy_store(dir.path(), crashed.path());
@@ -262,18 +262,18 @@ fn lives_survive_a_crash_a_reopening_and_a_snapshot() {
     store.machine.freeze().unwrap().write_to(&mut snapshot).unwrap();
     let installed = tempfile::tempdir().unwrap();
     let mut third = Store::open(installed.path());
-    third.put("gone", Life::Session);
+    third.put("gone", Lifetime::Session);
     third.machine.install(store.revision, &mut &snapshot[..], &[]).unwrap();
     third.revision = store.revision;
     drop(store);
     for mut store in [Store::open(dir.path()), Store::open(crashed.path()), third] {
-        assert_eq!((store.machine.meta.entries, store.lives()), (digest, lives.clone()));
+        assert_eq!((store.machine.meta.entries, store.expiries()), (digest, lives.clone()));
         store.pass(1_999);
         assert!(store.has("k"));
         store.tick(1);
         assert!(!store.has("k") && store.has("mine") && !store.has("gone"));
-        store.run(1, 1, Upkeep::End.encode()).unwrap();
-        assert_eq!((store.has("mine"), store.lives()), (false, Lives::default()));
+        store.run(1, 1, ExpiryOp::End.encode()).unwrap();
+        assert_eq!((store.has("mine"), store.expiries()), (false, Expiries::default()));
     }
 }
 
@@ -289,7 +289,7 @@ fn an_entry_without_a_life_costs_no_record() {
 #[test]
 fn a_write_can_keep_the_ttl_that_the_key_was_created_with() {
     let (_dir, mut store) = store();
-    let life = Some(Life::Ttl(3_000));
+    let life = Some(Lifetime::Ttl(3_000));
     let add = Write::AddFor { key: "n".into(), number: 1, keep: true, life };
     let txn =
         Txn { writes: vec![add, Write::PutKeeping { key: "k".into(), value: "v".into(), life }], ..Txn::default() };
@@ -299,18 +299,18 @@ fn a_write_can_keep_the_ttl_that_the_key_was_created_with() {
     let answer = store.reader.read(&Read::Expiry { key: "n".into() }.encode()).unwrap();
     assert!(answer.ends_with(b"{:ttl-ms 1000}"));
     store.pass(2_000);
-    assert!(!store.has("n") && !store.has("k") && !store.lives().timed);
+    assert!(!store.has("n") && !store.has("k") && !store.expiries().timed);
 }
 
 #[test]
 fn wall_clock_expiry_counts_the_time_of_an_outage() {
     let (_dir, mut store) = store();
-    store.put("k", Life::Until(5_000));
+    store.put("k", Lifetime::Until(5_000));
     store.pass(9_000);
     assert!(store.has("k"));
     (store.time_ms, store.term) = (5_000, 2);
     store.tick(0);
-    assert!(!store.has("k") && !store.lives().timed);
+    assert!(!store.has("k") && !store.expiries().timed);
 }
 
 #[test]
@@ -320,26 +320,26 @@ fn among_thousands_of_sessions_only_the_ended_and_the_overdue_go() {
     let all = nodes.flat_map(|node| [0, 7, u64::MAX].map(|incarnation| SessionId { node, incarnation }));
     let mut expected: Vec<_> = all.filter(|id| id.incarnation == 7 || id.node % 5 == 0).collect();
     for id in expected.iter().rev() {
-        let put = Txn::put_for(format!("{id:?}"), "v", Life::Session).encode().unwrap();
+        let put = Txn::put_for(format!("{id:?}"), "v", Lifetime::Session).encode().unwrap();
         store.run(id.node, id.incarnation, put).unwrap();
     }
     let check = |store: &Store, expected: &[SessionId]| {
-        assert_eq!(store.lives().sessions, expected);
+        assert_eq!(store.expiries().sessions, expected);
         store
             .reader
             .lives
-            .send_modify(|lives| *lives = Lives::of(&store.reader.shared.visible.read().view().unwrap()).unwrap());
-        assert_eq!(store.lives().sessions, expected, "after a full scan");
+            .send_modify(|lives| *lives = Expiries::of(&store.reader.shared.visible.read().view().unwrap()).unwrap());
+        assert_eq!(store.expiries().sessions, expected, "after a full scan");
     };
     check(&store, &expected);
     for (node, incarnation) in [(0, 0), (5, 7), (10, u64::MAX), (11, 6), (u64::MAX, u64::MAX)] {
-        store.run(node, incarnation, Upkeep::End.encode()).unwrap();
+        store.run(node, incarnation, ExpiryOp::End.encode()).unwrap();
         expected.retain(|id| id.node != node || id.incarnation > incarnation);
         check(&store, &expected);
     }
     expected.retain(|id| id.node % 2 == 0 && id.incarnation == 7);
     for id in &expected {
-        store.run(id.node, 7, Upkeep::Renew { last_ms: 2 * SESSION_MS }.encode()).unwrap();
+        store.run(id.node, 7, ExpiryOp::Renew { last_ms: 2 * SESSION_MS }.encode()).unwrap();
     }
     store.pass(SESSION_MS + 1_000);
     check(&store, &expected);

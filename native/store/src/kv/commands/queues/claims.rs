@@ -16,7 +16,7 @@ use super::options::QueueOptions;
 use super::{catalog, dead_letters, flow, isolation, jobs};
 use crate::kv::commands::expiry;
 use crate::kv::commands::step::{Abort, Step};
-use crate::kv::op::{Due, Life, Settlement, Written, check_key};
+use crate::kv::op::{Due, Lifetime, Settlement, Written, check_key};
 
 const CRASHED: &[u8] = b"\x01\"The job's process exited or lost its session during the last attempt.\"";
 const EXHAUSTED: &[u8] = b"\x01\"The job was not finished in any of its attempts.\"";
@@ -160,7 +160,7 @@ impl Claim<'_> {
         if !planted::is(Defect::TakenStaysReady) {
             step.delete(&ready)?;
         }
-        step.put_aside(&held, &value, Life::Session, &ready)?;
+        step.put_aside(&held, &value, Lifetime::Session, &ready)?;
         if isolate {
             isolation::begin(step, &held)?;
         }
@@ -193,7 +193,7 @@ pub fn settle(step: &mut Step, queue: Queue, place: &[u8], settlement: &Settleme
             if let Settlement::LeaseTo(_, holder) = settlement {
                 Details::update(step, queue, place, |details| details.note_holder(holder))?;
             }
-            step.put_aside(&held, &settled.join(payload), Life::Ttl(*ms), &ready)?;
+            step.put_aside(&held, &settled.join(payload), Lifetime::Ttl(*ms), &ready)?;
             return Ok(Settled::Pending);
         }
         Settlement::Release => (refunded, Due::Now),

@@ -15,7 +15,7 @@ use quorate_base::planted::{self, Defect};
 use super::layout::integer;
 use crate::kv::commands::legacy;
 use crate::kv::commands::step::{Abort, Step};
-use crate::kv::op::{Append, Due, Life, Written, check_key};
+use crate::kv::op::{Append, Due, Lifetime, Written, check_key};
 use crate::kv::record::totals::Sums;
 
 /// The first byte of a value that is EDN text.

@@ -17,7 +17,7 @@ use super::entries::{BYTE_ARRAY, Header};
 use super::layout::{self, Queue, State};
 use crate::kv::commands::expiry;
 use crate::kv::commands::step::{Abort, Step};
-use crate::kv::op::Life;
+use crate::kv::op::Lifetime;
 
 const ISOLATION_MS: u64 = 60_000;
 /// A job that has run for this long without a crash is presumed harmless.
@@ -93,13 +93,13 @@ pub fn highest_suspect(step: &mut Step, queue: Queue) -> Result<u32, Failure> {
 
 fn mark(step: &mut Step, job: &[u8], ms: u64) -> Result<(), Abort> {
     let marker = [&[BYTE_ARRAY], job].concat();
-    step.put_for(&layout::isolated(step.command.id.node), &marker, Some(Life::Ttl(ms))).map(drop)
+    step.put_for(&layout::isolated(step.command.id.node), &marker, Some(Lifetime::Ttl(ms))).map(drop)
 }
 
 /// Withholds other queues' jobs from the sender's session, so that the ready `job` gets its turn in a busy process.
 pub fn reserve(step: &mut Step, queue: Queue, job: &[u8]) -> Result<(), Abort> {
     let node = sender(step);
-    step.put_for(&layout::reserver(queue), &node, Some(Life::Ttl(RESERVATION_MS)))?;
+    step.put_for(&layout::reserver(queue), &node, Some(Lifetime::Ttl(RESERVATION_MS)))?;
     mark(step, job, RESERVATION_MS)
 }
 

@@ -12,7 +12,7 @@ use super::options::{self, QueueOptions};
 use super::ordering::Ordered;
 use super::{flow, successors};
 use crate::kv::commands::step::{Abort, Step};
-use crate::kv::op::{Due, Enqueue, JobRef, Life, check_key};
+use crate::kv::op::{Due, Enqueue, JobRef, Lifetime, check_key};
 use crate::kv::record::Record;
 use crate::kv::record::SharedBytes;
 use crate::kv::record::totals::{Sums, Total};
@@ -115,8 +115,8 @@ pub fn store(step: &mut Step, queue: Queue, place: &[u8], value: &[u8], due: Due
     let ready = queue.job(State::Ready, place);
     check_key(&ready).map_err(Abort::Refused)?;
     let delay = match due {
-        Due::After(ms) if ms > 0 => Some(Life::Ttl(ms)),
-        Due::At(epoch_ms) if epoch_ms > step.command.time_ms => Some(Life::Until(epoch_ms)),
+        Due::After(ms) if ms > 0 => Some(Lifetime::Ttl(ms)),
+        Due::At(epoch_ms) if epoch_ms > step.command.time_ms => Some(Lifetime::Until(epoch_ms)),
         _ => None,
     };
     match delay {

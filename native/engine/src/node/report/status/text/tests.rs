@@ -103,8 +103,8 @@ fn full() -> Status {
             connected: 12,
             registered: 13,
         }),
-        level: 2,
-        level_behind: vec![s("b")],
+        cluster_version: 2,
+        members_behind: vec![s("b")],
         log: Some(LogStatus {
             last_index: Some(14),
             committed_index: Some(15),

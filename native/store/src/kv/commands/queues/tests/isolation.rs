@@ -17,7 +17,7 @@ fn add_suspect(store: &mut Store) {
     store.writes([edn(MAIL.options(), "{:attempts 2}"), enqueue(job("healthy"))]);
     store.claim(1);
     store.crash();
-    store.run(1, 1, Upkeep::Renew { last_ms: 100_000 }.encode()).unwrap();
+    store.run(1, 1, ExpiryOp::Renew { last_ms: 100_000 }.encode()).unwrap();
 }
 
 #[test]

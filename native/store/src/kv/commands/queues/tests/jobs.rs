@@ -73,7 +73,7 @@ fn a_long_isolated_job_does_not_stall_its_queue() {
     }
     assert_eq!(store.claim(9).len(), 1);
     assert_eq!(store.write(on_queue(MAIL, QueueOp::Claim(9))), Written::Claimed { jobs: vec![], again: true });
-    store.run(1, 1, Upkeep::Renew { last_ms: 100_000 }.encode()).unwrap();
+    store.run(1, 1, ExpiryOp::Renew { last_ms: 100_000 }.encode()).unwrap();
     store.pass(61_000);
     assert!(matches!(&store.claim(9)[..], [job] if job.name == "fresh"));
 }

@@ -45,7 +45,7 @@ fn entries_are_kept_for_the_slowest_reader_and_an_idle_log_needs_no_ticks() {
     store.commit("slow", 3);
     assert_eq!(store.retained_after(2000), 9_997);
     store.writes([Write::Delete { key: EVENTS.reader(b"slow").into() }, refresh()]);
-    assert_eq!((store.retained_after(2000), store.lives().timed), (10, false));
+    assert_eq!((store.retained_after(2000), store.expiries().timed), (10, false));
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn entries_age_out_by_the_current_options_across_a_restart() {
     drop(store);
     let mut store = Store::open(dir.path());
     assert_eq!([5000, 2000, 3000, 2000].map(|ms| store.retained_after(ms)), [5, 2, 2, 0]);
-    assert!(!store.lives().timed);
+    assert!(!store.expiries().timed);
 }
 
 #[test]

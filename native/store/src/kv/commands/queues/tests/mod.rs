@@ -18,7 +18,7 @@ use super::entries::Header;
 use super::layout::{Log, Queue, State};
 use crate::kv::commands::expiry::tests::{Store, store};
 use crate::kv::op::{
-    Due, Enqueue, JobRef, LogOp, QueueOp, Schedule, Settlement, Txn, TxnOutcome, Upkeep, Write, Written,
+    Due, Enqueue, JobRef, LogOp, QueueOp, Schedule, Settlement, Txn, TxnOutcome, ExpiryOp, Write, Written,
 };
 use crate::kv::record::{DATA, EXPIRY, STATE_END};
 use crate::kv::tests::support::scan_all;
@@ -154,7 +154,7 @@ impl Store {
     }
 
     fn crash(&mut self) {
-        self.run(1, 1, Upkeep::End.encode()).unwrap();
+        self.run(1, 1, ExpiryOp::End.encode()).unwrap();
     }
 
     fn payloads(&self, prefix: &[u8]) -> Vec<String> {
@@ -200,6 +200,6 @@ impl Store {
         let keys = view.range(&[DATA], &[STATE_END]).map(|item| item.unwrap().0);
         let left: Vec<_> = keys.filter(|key| !matches!(key[..], [EXPIRY, 3 | 4 | 9, ..])).collect();
         assert!(left.is_empty(), "{:?}", left.iter().map(|key| String::from_utf8_lossy(key)).collect::<Vec<_>>());
-        assert!(!self.lives().timed);
+        assert!(!self.expiries().timed);
     }
 }

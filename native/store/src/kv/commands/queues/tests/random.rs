@@ -54,7 +54,7 @@ fn random_write(rng: &mut Rng, store: &Store) -> Write {
 
 fn random_command(rng: &mut Rng, store: &Store) -> Bytes {
     if rng.one_in(5) {
-        return if rng.one_in(4) { Upkeep::End } else { Upkeep::Tick { term: 1, elapsed_ms: 700 } }.encode();
+        return if rng.one_in(4) { ExpiryOp::End } else { ExpiryOp::Tick { term: 1, elapsed_ms: 700 } }.encode();
     }
     let txn = Txn { writes: (0..=rng.below(3)).map(|_| random_write(rng, store)).collect(), ..Txn::default() };
     let mut body = txn.encode().unwrap();
