@@ -336,6 +336,11 @@ impl Core {
         self.applier.progress.borrow().has_baseline()
     }
 
+    /// Whether its state machine is the key-value store.
+    pub fn is_store(&self) -> bool {
+        self.reader.is_some()
+    }
+
     /// Whether this node leads, and a majority follows it.
     pub fn leads(&self) -> bool {
         self.leadership.borrow().leader == Some(Leader::Me)

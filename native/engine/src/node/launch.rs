@@ -407,7 +407,7 @@ fn probes(wire: &Arc<dyn Wire>, core: &Weak<Core>) -> Peers {
 
 /// Binds the node's address and starts its threads. Fails with `AddressInUse`, `Io`.
 pub fn launch(core: &Arc<Core>, applier: Applier, snapshots: SnapshotDir) -> Result<Handle, Failure> {
-    let threads = DISK_THREADS + if core.reader.is_some() { PARTITIONS_MAX } else { 0 };
+    let threads = DISK_THREADS + if core.is_store() { PARTITIONS_MAX } else { 0 };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(threads).build();
     let runtime = runtime.map_err(|error| Failure::io("Starting the runtime", &error))?;
     let transport = runtime.block_on(listen(core))?;

@@ -6,6 +6,7 @@
 //! Each subject has a folder. Its `state` holds data and depends on no task; `core` gathers the state of all subjects;
 //! the subjects' tasks work on the core. Dependencies point one way, in the order of `tests/node/layers.rs`.
 
+mod api;
 pub(crate) mod apply;
 mod backup;
 pub(crate) mod bootstrap;
@@ -39,7 +40,6 @@ mod run;
 mod service;
 mod session;
 mod space;
-mod start;
 mod topology;
 pub(crate) mod writes;
 
@@ -56,7 +56,7 @@ pub use self::report::status::types::{
     MemberStatus, PlacedPartition, Placement, QuotaStatus, Status,
 };
 pub use self::session::start;
-pub use self::start::Node;
+pub use self::api::Node;
 pub use quorate_base::runtime::disk::DiskSpace;
 pub use quorate_session::observer::{AuditKind, LeaderEvent, Observer, Role, StateProblem};
 pub use quorate_session::pending::{Fate, Reply};

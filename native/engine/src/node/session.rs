@@ -31,7 +31,7 @@ use crate::node::peers::messages::Change;
 use crate::node::reads::state::unread::Consumer;
 use crate::node::reads::tokens;
 use crate::node::report::members;
-use crate::node::start::Node;
+use crate::node::api::Node;
 
 /// A node and its two queues.
 struct NodeSession {
@@ -229,7 +229,7 @@ impl NodeSession {
     }
 
     fn read(&self, body: Bytes, timeout: Duration) -> Result<u64, Failure> {
-        if self.node.core().reader.is_none() {
+        if !self.node.core().is_store() {
             return Err(Failure::invalid("This node has no key-value store to read from."));
         }
         let mut reader = Reader::new(body);

@@ -19,7 +19,7 @@ const KV: &str = "op lock_keys prefixes record storage state watch commands snap
 /// `state` stands for the `state` folders of all subjects.
 const NODE: &str = "peers state apply core topology monitoring leadership connectivity repair space \
                     reads writes machine backup partition_service membership bootstrap service history report run \
-                    machine_kind closing launch partitions gateway coordinated start session";
+                    machine_kind closing launch partitions gateway coordinated api session";
 
 fn native() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")

@@ -56,7 +56,7 @@ pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
 /// A partition waits until the map names its new `cluster`: an older map may lack splits.
 async fn subject(core: &Core, cluster: ClusterId) -> Result<Subject, Failure> {
     if !core.config.is_partition() {
-        return Ok(if core.reader.is_some() { Subject::Store } else { Subject::Machine });
+        return Ok(if core.is_store() { Subject::Store } else { Subject::Machine });
     }
     let node = core.parent.upgrade().ok_or_else(Failure::closed)?.applier.clone();
     let mut placed = node.placed.subscribe();

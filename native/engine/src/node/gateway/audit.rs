@@ -205,7 +205,7 @@ impl<'a> Batch<'a> {
         };
         let resent = command.logged || command.applied;
         let id = format!("{:x}-{:x}-{}-{}", self.client, self.incarnation, self.partition, command.sequence);
-        if self.group.reader.is_none() {
+        if !self.group.is_store() {
             let operation = Operation::new("submitCommand", AuditKind::Write, Target::None);
             self.trail.report(operation, answer.err().unwrap_or(OK), |entry| identify(entry, &id, resent));
         } else if let Some(step) = TwoPhase::decode(&command.body) {

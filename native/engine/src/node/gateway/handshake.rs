@@ -109,7 +109,7 @@ fn check(target: &Core, hello: &Hello) -> Result<[u8; 16], Failure> {
              caches are invalid. Close it and connect again.",
         ));
     }
-    if hello.hosted == target.reader.is_some() {
+    if hello.hosted == target.is_store() {
         let message = match hello.hosted {
             true => "This is a key-value store. Use kv/connect, or name a state machine with :group.",
             false => "This is an application's state machine, not a key-value store. Use raft/connect.",

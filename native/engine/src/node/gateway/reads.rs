@@ -98,7 +98,7 @@ impl<'a> Reads<'a> {
             check_prefix(&query.body)?;
             return self.run(terms, Question::Revision(query.body), reply).map(|()| None);
         }
-        if self.caller.target.reader.is_none() {
+        if !self.caller.target.is_store() {
             return Err(Failure::invalid("There is no key-value store to read from."));
         }
         let read = Read::decode(&query.body)?;

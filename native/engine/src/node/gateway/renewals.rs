@@ -122,7 +122,7 @@ async fn renew(gateway: &Gateway, caller: &Caller, request: Renew) -> Result<Ren
 async fn token_of(gateway: &Gateway, caller: &Caller, key: Bytes) -> Result<u64, Failure> {
     let is_lock = key.starts_with(LOCKS);
     let read = Read::Get { key };
-    if !is_lock || caller.target.reader.is_none() || caller.rights.check_read(&read).is_err() {
+    if !is_lock || !caller.target.is_store() || caller.rights.check_read(&read).is_err() {
         return Ok(0);
     }
     let (reply, answer) = oneshot::channel();

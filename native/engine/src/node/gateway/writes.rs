@@ -118,7 +118,7 @@ async fn execute(
 /// Checks a command, and returns whether it belongs in the audit log.
 fn admit(caller: &Caller, partition: u16, body: &mut Bytes) -> Result<bool, Failure> {
     check_size(body)?;
-    if caller.target.reader.is_none() {
+    if !caller.target.is_store() {
         return Ok(caller.trail.wants(AuditKind::Write));
     }
     match ExpiryOp::decode(body) {

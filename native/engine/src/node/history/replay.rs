@@ -39,7 +39,7 @@ impl Replay {
     /// Checks that this server can rebuild the state `at`. Fails with `Invalid` if none can, with `Compacted`,
     /// `Unavailable`, `Corrupt` and `Io`.
     pub fn prepare(core: &Core, at: At) -> Result<Replay, Failure> {
-        if core.reader.is_none() {
+        if !core.is_store() {
             return Err(Failure::invalid("Only a key-value store has keys to export."));
         }
         let newest = core.applier.progress.borrow().index;

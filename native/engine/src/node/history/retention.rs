@@ -64,7 +64,7 @@ struct Retention {
 /// Runs until dropped.
 pub async fn run(core: &Core) {
     // Only a store refuses writes for lack of space, so only its `keep_history` yields to them.
-    let yields = core.config.keep_history > 0 && core.reader.is_some() && !core.config.pins_history();
+    let yields = core.config.keep_history > 0 && core.is_store() && !core.config.pins_history();
     if core.config.history_retention_ms == 0 && !yields {
         return pending().await;
     }
@@ -110,7 +110,7 @@ impl Retention {
         let Some(latest) = core.space.assessment().filter(|latest| !latest.sample.compacting) else { return };
         let own_bytes = core.applier.progress.borrow().data_bytes.unwrap_or(latest.sample.data_bytes);
         let copy = copy_bytes(own_bytes.max(self.bases.last().map_or(0, |base| base.bytes)));
-        if spare_bytes(core) > copy || core.reader.is_none() {
+        if spare_bytes(core) > copy || !core.is_store() {
             return core.problems.clear(Problem::Export);
         }
         let message = format!(

@@ -82,7 +82,7 @@ fn streamed(index: u64, id: u64) -> Bytes {
 
 /// Streams the snapshot of a store without partitions, if it has no space for one.
 async fn stream_undivided(core: &Core) -> Outcome {
-    if core.reader.is_none() || !snapshot_export::lacks_space(core).await? {
+    if !core.is_store() || !snapshot_export::lacks_space(core).await? {
         return Ok(Bytes::new());
     }
     let FrozenState { meta, index, notes, view } = freezing::begin(&core.applier).view().await?;

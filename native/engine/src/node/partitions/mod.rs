@@ -40,7 +40,7 @@ use crate::node::partitions::state::links::{Link, Links};
 
 /// Starts the tasks of a node's key-value store, which idle until it has partitions. They end with the node.
 pub fn start(core: &Arc<Core>, handle: &Handle) {
-    if core.reader.is_none() {
+    if !core.is_store() {
         return;
     }
     let core = core.clone();

@@ -213,7 +213,7 @@ fn proceed(core: &Arc<Core>, one: Waiting) {
             return reroute(core, one);
         }
         let mut answer = index.to_le_bytes().to_vec();
-        if core.reader.is_none() && key == BARRIER_KEY {
+        if !core.is_store() && key == BARRIER_KEY {
             answer.put_u32_le(core.applier.progress.borrow().machine_version);
         }
         core.answer(ticket, Ok(answer.into()));

@@ -85,7 +85,7 @@ pub async fn catch_up(group: &Arc<Core>) -> Result<(), Failure> {
     group.out_of_service().map_or(Ok(()), Err)?;
     group.raft()?;
     group.problems.of(Problem::TakenOut).map_or(Ok(()), Err)?;
-    if group.reader.is_some() && !planted::is(Defect::ClientGatewayLags) {
+    if group.is_store() && !planted::is(Defect::ClientGatewayLags) {
         return reads::patient_barrier(group, ReadPolicy::ReadIndex, patience(group)).await;
     }
     let confirmed = timeout(patience(group), reads::read_index(group, ReadPolicy::ReadIndex));
@@ -95,7 +95,7 @@ pub async fn catch_up(group: &Arc<Core>) -> Result<(), Failure> {
 /// Reads through the reading thread, because this one must not wait for the disk.
 async fn read_stored(core: &Core) -> Result<Vec<ScanEntry>, Failure> {
     let mut stored = Vec::<ScanEntry>::new();
-    let mut more = core.reader.is_some();
+    let mut more = core.is_store();
     while more {
         let after = stored.last().map(|last| last.key.clone());
         let scan = Read::Scan { prefix: Bytes::from_static(TOKENS_PREFIX), after, limit: 0, keys_only: false };

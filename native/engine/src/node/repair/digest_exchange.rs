@@ -192,7 +192,7 @@ fn evaluate(core: &Core, membership: &StoredMembership) {
         report(core, &former, &diverged);
     }
     // Without a machine version, an upgrade of the application may change the digest of the same state.
-    if core.reader.is_some() || core.applier.divergence.machine_version() > 0 {
+    if core.is_store() || core.applier.divergence.machine_version() > 0 {
         let me = core.identity.read().node;
         set_service(core, core.applier.divergence.judge_own(me, &voters));
     }
@@ -234,7 +234,7 @@ fn remedy(core: &Core) -> &'static str {
     if core.config.is_partition() {
         "To replace the replica, move the partition off that server with kv/move! or `quorate move`. If no other \
          server can take it, replace the server."
-    } else if core.reader.is_some() {
+    } else if core.is_store() {
         "To replace a wrong state by another member's, call (quorate.raft/rebuild! node) on its server. Replace a \
          standalone server instead: stop it, move its data directory aside, and start it again."
     } else if core.config.machine_name.as_deref() == Some(machine_check::STATE_MACHINE) {

@@ -78,7 +78,7 @@ fn own(core: &Core) -> String {
         let help = "When the cluster's last backup was taken; 0 if it has none.";
         gauge(&mut out, "quorate_last_backup_timestamp_seconds", help, seconds);
     }
-    if core.reader.is_some() {
+    if core.is_store() {
         let help = "Writes that this node has refused as the leader, for lack of disk space or quota.";
         counter(&mut out, "quorate_no_space_refusals_total", help, core.write_budget.refusals() as f64);
         let help = "Sessions that expired with locks, jobs or ephemeral keys while this node led their group.";

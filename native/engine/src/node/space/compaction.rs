@@ -44,7 +44,7 @@ pub fn progress(core: &Arc<Core>) -> Option<Phase> {
 }
 
 async fn compact(core: &Arc<Core>) -> Outcome {
-    if core.reader.is_none() {
+    if !core.is_store() {
         return Err(Failure::invalid("Only a key-value store can be compacted; take a snapshot instead."));
     }
     wait_until(core, START_TIMEOUT, || is_running(core)).await?;

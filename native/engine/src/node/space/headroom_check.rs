@@ -69,7 +69,7 @@ fn is_running_out(latest: &Option<Assessment>) -> bool {
 
 /// Runs until dropped.
 pub async fn run(core: &Core, raft: &RaftNode) {
-    if core.reader.is_none() {
+    if !core.is_store() {
         return pending().await;
     }
     let mut space = core.space.latest.subscribe();

@@ -112,7 +112,7 @@ fn has_session(core: &Core, expiries: &Expiries) -> bool {
 /// Rejects ephemeral writes if this node cannot hold a session: with `Invalid` if it does not forward, and so could
 /// renew only as the leader; with `Unavailable` if it is being removed.
 pub fn check_session(core: &Core, command: &Bytes) -> Result<(), Failure> {
-    if core.reader.is_none() {
+    if !core.is_store() {
         return Ok(());
     }
     let leaves = core.own_session.is_given_up();

@@ -94,7 +94,7 @@ pub async fn commit(group: &Core, renewal: Renewal) -> Result<u64, Failure> {
     if !group.leads() {
         return Err(Failure::not_leader());
     }
-    if group.reader.is_none() {
+    if !group.is_store() {
         return Err(Failure::invalid("Only a key-value store has sessions."));
     }
     check(group)?;

@@ -50,7 +50,7 @@ impl SplitRequest {
 
 /// Carries `request` out, retrying until `deadline`.
 pub async fn serve(core: &Arc<Core>, request: SplitRequest, deadline: Instant) -> Outcome {
-    if core.reader.is_none() || core.config.group.is_some() {
+    if !core.is_store() || core.config.group.is_some() {
         return Err(Failure::invalid("Only a node's key-value store can be split, not a group or a state machine."));
     }
     let mut call =

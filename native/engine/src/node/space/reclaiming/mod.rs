@@ -150,7 +150,7 @@ async fn watch(core: &Arc<Core>) {
         core.applier.links.exports.expire();
         let lack = core.reader.as_ref().and_then(|store| store.lack_of_room());
         let lack = lack.or_else(|| core.snapshots.directory().lack_of_room());
-        let stuck = core.reader.is_some() && (lack.is_some() || steps::is_down(core));
+        let stuck = core.is_store() && (lack.is_some() || steps::is_down(core));
         // Only this says how much the others must delete.
         let lack = unfetched.clone().filter(|failure| stuck && failure.code == Code::Io).or(lack);
         match lack.or_else(|| core.reclaiming.obstacle.lock().clone().filter(|_| core.space.is_short())) {

@@ -59,7 +59,7 @@ pub async fn renew_snapshot(core: &Arc<Core>) -> Result<(), Failure> {
 
 /// Whether a snapshot can be taken in the usual way.
 fn is_ordinary(core: &Core, found: &Footprint) -> bool {
-    core.reader.is_none() || found.room.is_none() || (found.fits_snapshot() && !is_stuck(core))
+    !core.is_store() || found.room.is_none() || (found.fits_snapshot() && !is_stuck(core))
 }
 
 async fn take_snapshot(core: &Arc<Core>, found: &Footprint) -> Result<(), Failure> {

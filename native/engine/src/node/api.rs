@@ -126,7 +126,7 @@ impl Node {
     pub fn submit(&self, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
         let _clock = self.clock();
         keepalive::check_session(&self.core, &body)?;
-        if self.core.reader.is_some() {
+        if self.core.is_store() {
             return writing::submit(&self.core, body, timeout, reply);
         }
         self.core.pending.submit(body, self.core.submission_needs(), timeout, reply)
