@@ -262,8 +262,15 @@ impl Batch {
             stamp_ms = Some(reader.u64()?);
             reader = Reader::new(runs);
         }
-        let (cluster_version, time_ms) = ((time_ms & !(IN_RUNS | STAMPED)) >> CLUSTER_VERSION_AT, time_ms & ((1 << CLUSTER_VERSION_AT) - 1));
-        Ok(Decoded { time_ms, stamp_ms, cluster_version: cluster_version as u16, seed, commands: Unread { reader, count, in_runs } })
+        let (cluster_version, time_ms) =
+            ((time_ms & !(IN_RUNS | STAMPED)) >> CLUSTER_VERSION_AT, time_ms & ((1 << CLUSTER_VERSION_AT) - 1));
+        Ok(Decoded {
+            time_ms,
+            stamp_ms,
+            cluster_version: cluster_version as u16,
+            seed,
+            commands: Unread { reader, count, in_runs },
+        })
     }
 }
 
@@ -319,7 +326,10 @@ mod tests {
     fn a_batch_comes_back_as_it_went() {
         let commands = vec![command(1, b""), command(2, b"two"), command(3, &[0xff; 300])];
         let decoded = Batch::encode(11, 12, &commands).decode().unwrap();
-        assert_eq!(decoded, Decoded { time_ms: 11, stamp_ms: None, cluster_version: 0, seed: 12, commands: commands.clone() });
+        assert_eq!(
+            decoded,
+            Decoded { time_ms: 11, stamp_ms: None, cluster_version: 0, seed: 12, commands: commands.clone() }
+        );
         let mut stamped = BatchBuilder::default();
         commands.iter().for_each(|command| stamped.push(&command.id, command.low_water, &command.body));
         assert_eq!(stamped.finish_stamped(11, 12, 13).decode().unwrap(), Decoded { stamp_ms: Some(13), ..decoded });

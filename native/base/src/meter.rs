@@ -55,6 +55,7 @@ impl Meter {
 pub struct Counter(Meter);
 
 impl Counter {
+    /// Counts `bytes` more as done.
     pub fn add(&self, bytes: usize) {
         if let Some(phase) = &mut *self.0.0.lock() {
             *phase = Phase::new(phase.name, phase.done + bytes as u64, phase.total);

@@ -3,8 +3,8 @@
 use std::fmt::Debug;
 use std::path::Path;
 
-use quorate_engine::cluster_version::BASELINE;
 use quorate_engine::access::{Action, Resource};
+use quorate_engine::cluster_version::BASELINE;
 use quorate_engine::coordination::{Contact, NoticeKind};
 use quorate_engine::records::{ApplyRecord, EventRecord};
 use quorate_engine::session::{Consistency, Kind, Op, Queue};

@@ -2,5 +2,6 @@
 
 pub use quorate_store::kv::Recurrence;
 pub use quorate_store::kv::{
-    Counting, KvMachine, KvReader, Expiries, Progress, SessionId, StoreOptions, Usage, WatchSink, layout, op, storage_of,
+    Counting, Expiries, KvMachine, KvReader, Progress, SessionId, StoreOptions, Usage, WatchSink, layout, op,
+    storage_of,
 };

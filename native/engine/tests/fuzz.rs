@@ -6,8 +6,8 @@ use quorate_engine::command::{Batch, Command, CommandId};
 use quorate_engine::kv::KvMachine;
 use quorate_engine::kv::layout::{Log, Place, Queue, State};
 use quorate_engine::kv::op::{
-    Append, Condition, CountAnswer, Due, Enqueue, Entry, Event, GetAnswer, Guard, JobRef, Lifetime, LogOp, Measure,
-    QueueOp, Read, ScanAnswer, ScanEntry, Schedule, Settlement, Txn, TxnOutcome, ExpiryOp, WalkAnswer, Write, Written,
+    Append, Condition, CountAnswer, Due, Enqueue, Entry, Event, ExpiryOp, GetAnswer, Guard, JobRef, Lifetime, LogOp,
+    Measure, QueueOp, Read, ScanAnswer, ScanEntry, Schedule, Settlement, Txn, TxnOutcome, WalkAnswer, Write, Written,
 };
 use quorate_engine::machine::{Applied, Committed, StateMachine};
 use quorate_fuzz::{Allowance, fuzz};

@@ -5,7 +5,6 @@ mod validation;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use quorate_base::cluster_version::CLUSTER_VERSION;
 use quorate_base::datadir::group_dir;

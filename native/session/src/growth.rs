@@ -63,7 +63,7 @@ fn is_growth(write: &Write) -> bool {
 mod tests {
     use quorate_store::kv::layout::{Log, Queue};
     use quorate_store::kv::lock_keys::lock_key;
-    use quorate_store::kv::op::{Enqueue, Lifetime, Prepare, Settlement, Shortage, TxnId, ExpiryOp, Verdict};
+    use quorate_store::kv::op::{Enqueue, ExpiryOp, Lifetime, Prepare, Settlement, Shortage, TxnId, Verdict};
 
     use super::*;
 
@@ -79,7 +79,8 @@ mod tests {
     fn only_writes_that_add_data_count() {
         let put_otherwise = Txn { else_writes: Txn::put("k", "v").writes, ..Txn::delete("k") };
         let enqueue = on_queue(QueueOp::Enqueue(Enqueue::default()));
-        for txn in [Txn::put("k", "v"), Txn::put_for("k", "", Lifetime::Session), Txn::add("n", 1), put_otherwise, enqueue]
+        for txn in
+            [Txn::put("k", "v"), Txn::put_for("k", "", Lifetime::Session), Txn::add("n", 1), put_otherwise, enqueue]
         {
             assert!(counts(txn.clone()), "{txn:?}");
         }

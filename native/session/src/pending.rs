@@ -22,8 +22,8 @@ use quorate_base::runtime::coarse;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::no_space::NoSpace;
 pub use self::needs::Needs;
+use self::no_space::NoSpace;
 pub use self::reply::{Due, Fate, Reply, later};
 use self::routed::Routing;
 pub use self::routed::{Origin, Routed};

@@ -401,7 +401,8 @@ fn probes(wire: &Arc<dyn Wire>, core: &Weak<Core>) -> Peers {
     let core = core.clone();
     Peers::over(wire.clone(), move || {
         let known = core.upgrade().map_or_else(service::nobody, |core| service::identity(&core));
-        Identity { cluster: None, least: 0, ..known }
+        // Also a server that is too old must be able to say that it has a cluster, or empty ones would found another.
+        Identity { cluster: None, required_version: 0, ..known }
     })
 }
 

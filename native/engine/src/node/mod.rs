@@ -43,6 +43,7 @@ mod space;
 mod topology;
 pub(crate) mod writes;
 
+pub use self::api::Node;
 pub use self::core::OldestState;
 pub use self::gateway::state::client_port::ClientConnection;
 pub use self::machine::state::upgrade::Blocker;
@@ -56,7 +57,6 @@ pub use self::report::status::types::{
     MemberStatus, PlacedPartition, Placement, QuotaStatus, Status,
 };
 pub use self::session::start;
-pub use self::api::Node;
 pub use quorate_base::runtime::disk::DiskSpace;
 pub use quorate_session::observer::{AuditKind, LeaderEvent, Observer, Role, StateProblem};
 pub use quorate_session::pending::{Fate, Reply};

@@ -112,8 +112,8 @@ fn calls_on_leadership_reads_and_sessions() {
 
 #[test]
 fn calls_on_state_machines_and_disks() {
-    use machine::Question::*;
     use Readiness::*;
+    use machine::Question::*;
     check("ask-host", asking::Question { within: Duration::from_millis(300), text: "q".into() });
     let change = VersionChange { from: 1, to: 2, migrate: true };
     check("machine-questions", [Version, Prepare(change), Newcomer, Readers, Applied, Started]);

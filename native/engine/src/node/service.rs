@@ -11,14 +11,13 @@ use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
-use quorate_base::cluster_version::CLUSTER_VERSION;
+use quorate_base::cluster_version::BASELINE;
 use quorate_base::command::Batch;
 use quorate_base::error::{Code, Failure};
 use quorate_base::machine::Outcome;
 use quorate_raft::consensus::network::{APPEND, TRANSFER, is_consensus_call};
-use quorate_raft::raft_types::MemberKind;
 use quorate_raft::transport::relay::Onward;
-use quorate_raft::transport::{Identity, ProcessInfo, Peer, PeerValidator, Service};
+use quorate_raft::transport::{Identity, Peer, PeerValidator, ProcessInfo, Service};
 use quorate_session::partitions::ROOT_GROUP;
 use quorate_session::partitions::map::CONTROL_NODE;
 use tokio::time::Instant;
@@ -26,12 +25,12 @@ use tokio::time::Instant;
 use crate::node::backup::last_backup;
 use crate::node::backup::last_backup::AnnounceBackup;
 use crate::node::bootstrap::forming::{SendAccept, SendPrepare};
-use crate::node::bootstrap::returning::evidence::{Recall, Recalled};
+use crate::node::bootstrap::returning::evidence::Recall;
 use crate::node::bootstrap::{forming, startup};
 use crate::node::connectivity::congestion::ReportCongestion;
 use crate::node::connectivity::{congestion, relays};
 use crate::node::core::{Core, Running};
-use crate::node::leadership::fitness::{AskFitness, CanLead};
+use crate::node::leadership::fitness::AskFitness;
 use crate::node::leadership::trial::RecentDelay;
 use crate::node::leadership::unresponsive::IsUnresponsive;
 use crate::node::leadership::{fitness, trial};
@@ -179,16 +178,20 @@ pub fn identity(core: &Core) -> Identity {
         node: known.node,
         name: core.config.name.clone(),
         address: core.config.address().to_string(),
-        process: ProcessInfo { cluster_version: core.config.cluster_version, incarnation: known.incarnation, run: known.run },
+        process: ProcessInfo {
+            cluster_version: core.config.cluster_version,
+            incarnation: known.incarnation,
+            run: known.run,
+        },
         machine: machine_check::own(core),
-        active_version: core.applier.progress.borrow().cluster_version,
+        required_version: core.applier.progress.borrow().cluster_version.max(BASELINE),
     }
 }
 
 /// The introduction of a node that is gone: no cluster, so nothing but introductions is served.
 pub fn nobody() -> Identity {
-    let (name, address, process) = (String::new(), String::new(), ProcessInfo { cluster_version: CLUSTER_VERSION, ..ProcessInfo::default() });
-    Identity { cluster: None, group: None, node: 0, name, address, process, machine: None, active_version: 0 }
+    let (name, address, process) = (String::new(), String::new(), ProcessInfo::default());
+    Identity { cluster: None, group: None, node: 0, name, address, process, machine: None, required_version: 0 }
 }
 
 async fn answer(core: Arc<Core>, from: &Peer, kind: Kind, body: Bytes, report: fn(&Core) -> MemberReport) -> Outcome {

@@ -21,6 +21,7 @@ use quorate_session::requests::{APPLICATION, Effect};
 use quorate_session::session::{Consistency, Kind, Op, Polled, Queue, Session};
 
 use crate::hosted::host_failure;
+use crate::node::api::Node;
 use crate::node::apply::history;
 use crate::node::closing;
 use crate::node::history::exports::PastExports;
@@ -31,7 +32,6 @@ use crate::node::peers::messages::Change;
 use crate::node::reads::state::unread::Consumer;
 use crate::node::reads::tokens;
 use crate::node::report::members;
-use crate::node::api::Node;
 
 /// A node and its two queues.
 struct NodeSession {

@@ -7,8 +7,8 @@ use quorate_base::error::Failure;
 use quorate_base::machine::VersionChange;
 use quorate_raft::raft_types::{Entry, Membership, Payload};
 use quorate_store::kv::op::{
-    Append, Condition, Due, Guard, JobRef, Lifetime, LimitedTick, LogOp, QueueOp, Settlement, Shortage, SplitOp, TwoPhase,
-    Txn, ExpiryOp, Write as Change,
+    Append, Condition, Due, ExpiryOp, Guard, JobRef, Lifetime, LimitedTick, LogOp, QueueOp, Settlement, Shortage,
+    SplitOp, TwoPhase, Txn, Write as Change,
 };
 
 /// How many characters of a key, value or body are shown.

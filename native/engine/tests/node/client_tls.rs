@@ -12,7 +12,7 @@ use quorate_engine::node::Node;
 use quorate_engine::session::Consistency::Linearizable;
 use quorate_engine::transport::tls::{ClientTls, LOOK_EVERY, Tls};
 use quorate_engine::transport::wire::{LoopbackTcp, Wire};
-use quorate_engine::transport::{CLUSTER_VERSION, Identity, ProcessInfo, Peers};
+use quorate_engine::transport::{CLUSTER_VERSION, Identity, Peers, ProcessInfo};
 use quorate_engine::{Code, Failure};
 
 use crate::support::certificates::Authority;
@@ -117,7 +117,7 @@ fn newcomer() -> Identity {
         address: "127.0.0.1:0".into(),
         process,
         machine: None,
-        least: 0,
+        required_version: 0,
     }
 }
 

@@ -94,6 +94,18 @@ fn a_release_below_the_baseline_founds_nothing_with_this_one() {
 }
 
 #[test]
+fn new_servers_found_no_second_cluster_beside_one_below_the_baseline() {
+    run(async |fleet| {
+        let alone = [("a".to_string(), address("a"))].into();
+        put(fleet.start(NodeConfig { servers: alone, cluster_version: BASELINE - 1, ..fleet.config("a") }).await).await;
+        fleet.start_each("bc").await;
+        fleet.await_status("b", TOO_OLD).await;
+        pass(10).await;
+        assert_eq!(["b", "c"].map(|name| fleet.node(name).leader()), [None, None]);
+    });
+}
+
+#[test]
 fn a_release_below_the_baseline_is_refused_by_name_as_a_newcomer() {
     run(async |fleet| {
         fleet.start_voters().await;

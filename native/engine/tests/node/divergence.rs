@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_engine::error::Failure;
 use quorate_engine::machine::{Applied, Committed, Digested, Frozen, Note, Notes, StateMachine};
 use quorate_engine::node::{Machine, Node};
-use quorate_engine::raft_types::LogId;
+use quorate_engine::raft_types::encoding::Encoded;
 use quorate_engine::snapshot::{SnapshotDir, open_whole};
 
 /// Sums up the lengths of commands. A wrong one counts one more at `wrong_at`.
@@ -179,7 +179,7 @@ fn an_idle_member_with_another_index_at_the_same_log_entry_is_named_until_it_is_
     let path = crate::restore::backup_of(&cluster, "c");
     let mut snapshot = open_whole(&path).unwrap();
     std::fs::remove_file(&path).unwrap();
-    let applied: (Option<LogId>, u64) = (snapshot.meta.last_log_id, 4);
+    let applied = (Encoded(snapshot.meta.last_log_id), 4_u64);
     snapshot.notes.iter_mut().find(|(key, _)| key == b"applied").unwrap().1 = postcard::to_stdvec(&applied).unwrap();
     let directory = SnapshotDir::open(path.parent().unwrap()).unwrap();
     let mut writer = directory.create(&snapshot.meta, 4, &snapshot.notes).unwrap();

@@ -27,7 +27,10 @@ fn native() -> PathBuf {
 
 /// The code of a file or a folder, without comments and tests.
 fn code(path: &Path) -> String {
-    if ["tests", "queue_tests", "fuzz", "core_panics", "released_messages"].iter().any(|tests| path.file_stem().unwrap() == *tests) {
+    if ["tests", "queue_tests", "fuzz", "core_panics", "released_messages"]
+        .iter()
+        .any(|tests| path.file_stem().unwrap() == *tests)
+    {
         return String::new();
     }
     if path.is_dir() {

@@ -57,7 +57,8 @@ fn writes_keep_their_order_while_the_cluster_is_bootstrapped() {
 
 #[test]
 fn a_write_that_waits_for_the_first_cluster_version_is_not_overtaken() {
-    let mixed = |number| if number % 2 == 0 { Txn::put_for("key", "value", Lifetime::Ttl(60_000)) } else { plain(number) };
+    let mixed =
+        |number| if number % 2 == 0 { Txn::put_for("key", "value", Lifetime::Ttl(60_000)) } else { plain(number) };
     run(async |fleet| bootstrap(fleet, mixed).await);
 }
 

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_engine::kv::WatchSink;
-use quorate_engine::kv::op::{CountAnswer, Event, Lifetime, Read, ScanAnswer, Txn, TxnOutcome, WalkAnswer, Write, Written};
+use quorate_engine::kv::op::{
+    CountAnswer, Event, Lifetime, Read, ScanAnswer, Txn, TxnOutcome, WalkAnswer, Write, Written,
+};
 use quorate_engine::node::Node;
 use quorate_engine::partitions::{Layout, PartitionStatus};
 use quorate_engine::session::{Consistency, Op};

@@ -50,7 +50,16 @@ pub fn outsider(member: &Node) -> Identity {
     let name = "x".to_string();
     let address = address("x");
     let process = ProcessInfo { cluster_version: CLUSTER_VERSION, incarnation: 1, run: 1 };
-    Identity { cluster: member.inspect().cluster, group: None, node: 7, name, address, process, machine: None, least: 0 }
+    Identity {
+        cluster: member.inspect().cluster,
+        group: None,
+        node: 7,
+        name,
+        address,
+        process,
+        machine: None,
+        required_version: 0,
+    }
 }
 
 /// The next incarnation of `member`, which the test then stops.

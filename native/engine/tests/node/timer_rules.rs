@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_engine::command::CommandId;
 use quorate_engine::kv::layout::{Queue, State};
-use quorate_engine::kv::op::{CountAnswer, Due, Enqueue, GetAnswer, Lifetime, QueueOp, Read, Txn, ExpiryOp, Write};
+use quorate_engine::kv::op::{CountAnswer, Due, Enqueue, ExpiryOp, GetAnswer, Lifetime, QueueOp, Read, Txn, Write};
 use quorate_engine::kv::{KvMachine, KvReader};
 use quorate_engine::machine::{Applied, Committed, StateMachine};
 

@@ -15,7 +15,7 @@ use quorate_engine::session::Consistency;
 use quorate_engine::surroundings::{Chance, enter, wall_ms};
 use tokio::time::Instant;
 
-use crate::support::fleet::{Fleet, await_node, pass, pause, run, simulate};
+use crate::support::fleet::{Fleet, pass, pause, run, simulate};
 use crate::support::inline::{Dice, TIMEOUT};
 use crate::support::store::command;
 

@@ -5,11 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_engine::offline::Offline;
-use quorate_engine::{Code, NodeConfig, describe};
 use quorate_engine::kv::op::Txn;
 use quorate_engine::machine::Outcome;
 use quorate_engine::node::{LeaderEvent, Node, Observer, Reply};
+use quorate_engine::offline::Offline;
+use quorate_engine::{Code, NodeConfig, describe};
 use quorate_fixtures::{PATIENCE, await_value};
 
 const WRITES: u64 = 600;

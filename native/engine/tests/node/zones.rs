@@ -27,8 +27,9 @@ fn in_its_zone(config: &mut NodeConfig) {
 
 async fn start(voters: &'static str, split_keys: &'static [&str], tune: fn(&mut NodeConfig)) -> Fleet {
     let mut fleet = Fleet::new(voters, move |config| {
-        let split_keys = split_keys.iter().map(|key| key.as_bytes().into()).collect();
-        config.partitions = (!split_keys.is_empty()).then(|| Layout { replicas: 3, split_keys, everywhere: Vec::new() });
+        let split_keys: Vec<_> = split_keys.iter().map(|key| key.as_bytes().into()).collect();
+        config.partitions =
+            (!split_keys.is_empty()).then(|| Layout { replicas: 3, split_keys, everywhere: Vec::new() });
         config.log_bytes = 256 << 10;
     });
     fleet.tune = tune;

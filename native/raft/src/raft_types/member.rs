@@ -29,8 +29,7 @@ pub enum MemberKind {
     },
 }
 
-impl MemberKind {
-}
+impl MemberKind {}
 
 impl Member {
     /// A regular member.

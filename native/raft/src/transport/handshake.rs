@@ -79,8 +79,8 @@ pub struct Identity {
     pub process: ProcessInfo,
     /// Its state machine, if that has a name.
     pub machine: Option<MachineType>,
-    /// Not sent: the cluster's active version, which the other side must support.
-    pub active_version: u16,
+    /// Not sent: the cluster version that the other side must support.
+    pub required_version: u16,
 }
 
 impl Identity {
@@ -373,20 +373,21 @@ fn other_cluster(node: &str, its: [u8; 16], asking: &str, theirs: [u8; 16]) -> F
 
 /// A node that lacks the cluster's version would silently misread its data.
 fn check_version(me: &Identity, name: &str, supported: u16) -> Result<(), Failure> {
+    if supported >= me.required_version {
+        return Ok(());
+    }
     let message = if supported < BASELINE {
         format!(
             "Node \"{name}\" runs a release before 0.6.0, which cannot be in a cluster with the release of \"{}\". \
              Upgrade all servers to 0.6.0 first, or stop them all and start them on the new release.",
             me.name
         )
-    } else if supported < me.active_version {
+    } else {
         format!(
             "Node \"{name}\" runs an older release than its cluster: it supports cluster version {supported}, and \
              the cluster uses version {}. Start it with the release of the other members.",
-            me.active_version
+            me.required_version
         )
-    } else {
-        return Ok(());
     };
     Err(Failure::new(Code::Refused, message))
 }
@@ -508,7 +509,12 @@ fn read_hello_rest(reader: &mut Reader, number: u16, max: u16) -> Result<Hello, 
     let group = if number == NAMED { Some(reader.text()?) } else { None };
     let machine = get_machine(reader)?;
     // A later release of the same protocol may append fields.
-    Ok(Hello { max, from: Identity { cluster, group, node, name, address, process, machine, active_version: 0 }, to, purpose })
+    Ok(Hello {
+        max,
+        from: Identity { cluster, group, node, name, address, process, machine, required_version: 0 },
+        to,
+        purpose,
+    })
 }
 
 fn welcome(me: &Identity, version: u16) -> Bytes {
@@ -550,7 +556,16 @@ mod tests {
     fn a_release_that_does_not_describe_its_process_has_version_0() {
         let process = ProcessInfo { cluster_version: 1, incarnation: 7, run: 9 };
         let (name, address) = ("a".to_string(), "b:1".to_string());
-        let me = Identity { cluster: None, group: None, node: 1, name, address, process, machine: None, active_version: 0 };
+        let me = Identity {
+            cluster: None,
+            group: None,
+            node: 1,
+            name,
+            address,
+            process,
+            machine: None,
+            required_version: 0,
+        };
         let heard = |body: Bytes| read_hello(body, OWN, &me, "x").unwrap().from.process;
         let whole = hello(&me, Some(2), Purpose::Calls);
         assert_eq!(heard(whole.clone()), process);
@@ -565,7 +580,8 @@ mod tests {
     fn the_state_machine_follows_all_that_earlier_releases_read() {
         for (group, snapshot_format) in [(None, None), (Some("orders".to_string()), Some("plain".to_string()))] {
             let (name, address, process) = ("a".to_string(), "b:1".to_string(), ProcessInfo::default());
-            let old = Identity { cluster: None, group, node: 1, name, address, process, machine: None, active_version: 0 };
+            let old =
+                Identity { cluster: None, group, node: 1, name, address, process, machine: None, required_version: 0 };
             let machine = Some(MachineType { name: "reducer".into(), snapshot_format, has_snapshot: true });
             let new = Identity { machine, ..old.clone() };
             for me in [&old, &new] {

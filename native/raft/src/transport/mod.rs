@@ -37,7 +37,7 @@ use std::time::Duration;
 use quorate_base::runtime::backoff::Backoff;
 
 pub use append::{AppendReceiver, AppendSender};
-pub use handshake::{Identity, ProcessInfo, MachineType, PROTOCOL_MAX, PROTOCOL_MIN, Peer, Purpose};
+pub use handshake::{Identity, MachineType, PROTOCOL_MAX, PROTOCOL_MIN, Peer, ProcessInfo, Purpose};
 pub use peer_validator::{AcceptAll, PeerValidator};
 pub use peers::Peers;
 pub use quorate_base::cluster_version::CLUSTER_VERSION;

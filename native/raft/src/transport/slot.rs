@@ -13,7 +13,7 @@ use tokio::time::{Duration, Instant};
 use super::MEMBER_CALLS_FROM;
 use super::RECONNECT;
 use super::dialer::Dialer;
-use super::handshake::{Host, ProcessInfo, MachineType, Purpose};
+use super::handshake::{Host, MachineType, ProcessInfo, Purpose};
 use super::link::Link;
 
 /// Timeout for a connection attempt for calls, including the handshake.

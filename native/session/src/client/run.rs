@@ -22,7 +22,7 @@ use super::{connection, rejoin};
 use crate::coordination::keepalive::{Keepalive, more_than};
 use crate::delivery::deliver;
 use crate::partitions::ROOT_GROUP;
-use crate::pending::{Needs, Due, Reply, later};
+use crate::pending::{Due, Needs, Reply, later};
 use crate::protocol::{Description, Renew};
 use crate::requests::no_quorum;
 

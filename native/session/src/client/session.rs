@@ -15,7 +15,7 @@ use crate::config::{ClientConfig, MachineKind};
 use crate::coordination::Coordinator;
 use crate::events::{Events, HostWatches};
 use crate::parameters::parameters;
-use crate::pending::{Needs, Fate, Reply};
+use crate::pending::{Fate, Needs, Reply};
 use crate::session::{Consistency, Kind, Op, Polled, Queue, Session};
 
 struct ClientSession {

@@ -27,7 +27,7 @@ use crate::coordination::{Leaderless, OwnSession};
 use crate::delivery::{contain, deliver};
 use crate::observer::{LeaderEvent, Observer, Role};
 use crate::partitions::Routes;
-use crate::pending::{Needs, Due, Pending};
+use crate::pending::{Due, Needs, Pending};
 use crate::protocol::Welcome;
 use crate::requests::Requests;
 use crate::router::Router;

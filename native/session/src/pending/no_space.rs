@@ -71,8 +71,9 @@ mod tests {
         let pending = Pending::default();
         pending.identify(1, 1);
         pending.reach(Needs::version(quorate_base::cluster_version::BASELINE));
-        let submit =
-            |txn: Txn| pending.submit(txn.encode().unwrap().into(), Needs::NOTHING, Duration::from_secs(9), Reply::Observer);
+        let submit = |txn: Txn| {
+            pending.submit(txn.encode().unwrap().into(), Needs::NOTHING, Duration::from_secs(9), Reply::Observer)
+        };
         let put = || submit(Txn::put("k", "v")).unwrap();
         let refused = || Vec::from_iter(pending.refuse_growth().into_iter().map(|(ticket, ..)| ticket));
         let first = put();

@@ -11,7 +11,7 @@ use quorate_base::runtime::coarse;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{Needs, Due, INDEX_UNKNOWN, Pending, Reply, Slot, Window, check_size};
+use super::{Due, INDEX_UNKNOWN, Needs, Pending, Reply, Slot, Window, check_size};
 
 /// The request behind a routed command.
 #[derive(Clone, Copy)]

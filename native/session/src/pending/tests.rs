@@ -242,7 +242,7 @@ fn what_was_sent_once_is_not_refused_as_if_it_had_no_effect() {
 fn a_bundle_gets_consecutive_numbers_and_each_command_its_own_deadline() {
     let pending = pending();
     submit(&pending, b"a");
-    assert_eq!(pending.submit_all(vec![("b".into(), LONG), ("c".into(), TICK_MAX)], 0).unwrap(), 2);
+    assert_eq!(pending.submit_all(vec![("b".into(), LONG), ("c".into(), TICK_MAX)], Needs::NOTHING).unwrap(), 2);
     assert_eq!(submit(&pending, b"d"), 4);
     let bodies: Vec<Bytes> = take(&pending, 9, 99).into_iter().map(|command| command.body).collect();
     assert_eq!(bodies, ["a", "b", "c", "d"]);
@@ -266,9 +266,9 @@ fn a_command_that_was_sent_times_out_whatever_holds_back_the_others() {
 fn a_bundle_is_accepted_whole_or_not_at_all() {
     let pending = pending();
     let bundle = |count| vec![(Bytes::from_static(b"x"), LONG); count];
-    pending.submit_all(bundle(IN_FLIGHT_MAX / 2), 0).unwrap();
+    pending.submit_all(bundle(IN_FLIGHT_MAX / 2), Needs::NOTHING).unwrap();
     assert!(pending.is_half_free());
-    assert_eq!(pending.submit_all(bundle(IN_FLIGHT_MAX / 2 + 1), 0).unwrap_err().code, Code::Overloaded);
+    assert_eq!(pending.submit_all(bundle(IN_FLIGHT_MAX / 2 + 1), Needs::NOTHING).unwrap_err().code, Code::Overloaded);
     assert_eq!(pending.in_flight(), (IN_FLIGHT_MAX / 2, IN_FLIGHT_MAX / 2));
     submit(&pending, b"x");
     assert!(!pending.is_half_free());
@@ -276,11 +276,12 @@ fn a_bundle_is_accepted_whole_or_not_at_all() {
 
 #[test]
 fn neither_the_partition_map_nor_the_cluster_version_stands_in_for_the_other() {
-    for steps in [[1, MAPPED, 2], [1, 2, MAPPED]] {
+    let [next, later] = [1, 2].map(|ahead| Needs::version(BASELINE + ahead));
+    for steps in [[next, Needs::MAP, later], [next, later, Needs::MAP]] {
         let pending = pending();
-        let held = pending.submit(Bytes::new(), MAPPED | 2, LONG, Reply::Observer).unwrap();
+        let held = pending.submit(Bytes::new(), Needs { map: true, ..later }, LONG, Reply::Observer).unwrap();
         for step in steps {
-            assert!(take(&pending, 9, 100).is_empty(), "sent before {step}");
+            assert!(take(&pending, 9, 100).is_empty(), "sent before {step:?}");
             pending.reach(step);
         }
         assert_eq!(sequences(&take(&pending, 9, 100)), vec![held]);

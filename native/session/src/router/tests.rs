@@ -23,7 +23,11 @@ impl Sender for Narrow {
     }
 
     fn admit(&self, _: u16, body: &Bytes) -> Result<Needs, Failure> {
-        if self.0.in_flight().1 + body.len() <= 250 { Ok(Needs::NOTHING) } else { Err(Failure::new(Code::Overloaded, "full")) }
+        if self.0.in_flight().1 + body.len() <= 250 {
+            Ok(Needs::NOTHING)
+        } else {
+            Err(Failure::new(Code::Overloaded, "full"))
+        }
     }
 
     fn can_reach(&self, _: u16) -> bool {

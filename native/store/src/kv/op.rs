@@ -135,7 +135,7 @@ pub use {
 };
 
 pub use event::Event;
-pub use keepalive::{LimitedTick, ExpiryOp};
+pub use keepalive::{ExpiryOp, LimitedTick};
 pub use outcome::{Entry, FailedGuard, TxnOutcome, Written};
 pub(in crate::kv) use query::ScanWriter;
 pub use query::{CountAnswer, GetAnswer, Read, ScanAnswer, ScanEntry, WalkAnswer};

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use quorate_engine::kv::layout::State;
 use quorate_engine::kv::op::{
-    Condition, CountAnswer, Enqueue, GetAnswer, Guard, Lifetime, QueueOp, Read, Settlement, Txn, TxnOutcome, Write, Written,
+    Condition, CountAnswer, Enqueue, GetAnswer, Guard, Lifetime, QueueOp, Read, Settlement, Txn, TxnOutcome, Write,
+    Written,
 };
 use quorate_engine::session::Consistency::{self, Lease, Linearizable, Local};
 use quorate_engine::{Code, Failure};

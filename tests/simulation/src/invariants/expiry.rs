@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_engine::kv::SessionId;
 use quorate_engine::kv::layout::{Queue, State};
-use quorate_engine::kv::op::{Event, Lifetime, QueueOp, ExpiryOp, Write};
+use quorate_engine::kv::op::{Event, ExpiryOp, Lifetime, QueueOp, Write};
 use quorate_engine::limits::SESSION_MS;
 
 use super::clock::{Clock, TICK_MAX_MS, Tick};

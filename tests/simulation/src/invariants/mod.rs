@@ -39,7 +39,7 @@ use members::Members;
 use one_holder::OneHolder;
 use one_leader::OneLeader;
 use quorate_engine::kv::SessionId;
-use quorate_engine::kv::op::{Event, Guard, ExpiryOp, Write};
+use quorate_engine::kv::op::{Event, ExpiryOp, Guard, Write};
 use quorate_engine::machine::{Committed, Outcome};
 use readers::Readers;
 use same_everywhere::{SameEverywhere, Step};

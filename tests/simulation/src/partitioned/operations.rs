@@ -87,7 +87,9 @@ impl Call {
                 write(txn)
             }
             Operation::Count(how) => read(how, Read::Get { key: at("count") }),
-            Operation::PutEphemeral => write(Txn::put_for(alive(self.partition, self.era, self.on), "", Lifetime::Session)),
+            Operation::PutEphemeral => {
+                write(Txn::put_for(alive(self.partition, self.era, self.on), "", Lifetime::Session))
+            }
             Operation::ScanEphemeral => read(Consistency::Linearizable, scan("alive/")),
             Operation::Audit => read(Consistency::Linearizable, scan("add/")),
         }

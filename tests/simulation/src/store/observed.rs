@@ -9,7 +9,7 @@ use std::sync::mpsc;
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_engine::kv::op::{Event, Txn, TxnOutcome, ExpiryOp};
+use quorate_engine::kv::op::{Event, ExpiryOp, Txn, TxnOutcome};
 use quorate_engine::kv::{SessionId, WatchSink};
 use quorate_engine::machine::{
     Alarm, Applied, Committed, Digested, Frozen, Note, Notes, Outcome, Reviver, StateMachine,

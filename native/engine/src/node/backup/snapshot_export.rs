@@ -8,7 +8,6 @@ use openraft::ReadPolicy;
 use quorate_base::error::{Code, Failure};
 use quorate_base::machine::Outcome;
 use quorate_base::planted::{self, Defect};
-use quorate_base::runtime::chance::random_u64;
 use quorate_base::runtime::durable::blocking;
 use quorate_base::runtime::free_space::VolumeSpace;
 use quorate_base::runtime::pipe::{PipeWriter, pipe};
@@ -192,7 +191,7 @@ mod tests {
         let exported = |node_id: u64| {
             let diverged = Diverged { node: node_id, server: "a".into(), from: 0, to: 1, certain: true };
             *node.core().applier.divergence.diverged.lock() = vec![diverged];
-            runtime.block_on(begin(&Exports::default(), node.core().clone()))
+            runtime.block_on(step(&Exports::default(), Ok(node.core().clone()), 1, Step::Check))
         };
         let me = node.inspect().node;
         // The node's own verdict replaces this one every second.

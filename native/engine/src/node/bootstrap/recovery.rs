@@ -66,7 +66,8 @@ async fn subject(core: &Core, cluster: ClusterId) -> Result<Subject, Failure> {
             && let Some((number, _)) = map.numbered().find(|(_, partition)| partition.cluster == Some(cluster))
         {
             // The map is published before the progress that has it.
-            let version = node.progress.borrow().cluster_version.max(if map.splits == Splits::default() { 0 } else { 2 });
+            let version =
+                node.progress.borrow().cluster_version.max(if map.splits == Splits::default() { 0 } else { 2 });
             return Ok(Subject::Partition { number, map: map.clone(), version });
         }
         placed.changed().await.map_err(|_| Failure::closed())?;

@@ -14,7 +14,7 @@ use quorate_session::observer::AuditKind;
 use quorate_session::partitions::Routes;
 use quorate_session::pending::check_size;
 use quorate_session::protocol::{Commands, Executed, Response, Write, Written};
-use quorate_store::kv::op::{Decide, GetAnswer, KeyRange, Prepare, Read, TwoPhase, Txn, TxnId, ExpiryOp};
+use quorate_store::kv::op::{Decide, ExpiryOp, GetAnswer, KeyRange, Prepare, Read, TwoPhase, Txn, TxnId};
 use tokio::time::{sleep, timeout};
 
 use super::audit::Batch;

@@ -340,7 +340,7 @@ mod tests {
             address: address.into(),
             node: None,
             name: None,
-            life: None,
+            process: None,
             connected,
             last_error: None,
             round_trip_us: us,

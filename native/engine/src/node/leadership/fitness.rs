@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_base::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
@@ -14,8 +13,7 @@ use crate::node::core::Core;
 use crate::node::leadership::quorum::Voters;
 use crate::node::leadership::state::health::{Fitness, Grade};
 use crate::node::monitoring::state::problems::Problem;
-use crate::node::peers::messages::{decode, encode};
-use crate::node::peers::{Body, Call, Kind, Target};
+use crate::node::peers::{Call, Kind, Target};
 
 /// An unfit member's report counts for this many election timeouts. It repeats it at least every three.
 const REPORT_TIMEOUTS: u32 = 4;

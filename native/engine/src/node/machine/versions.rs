@@ -96,7 +96,9 @@ pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
         }
         poll(core, raft).await;
         // A new cluster should not wait for the next poll.
-        let has_risen = |now: &Progress| now.cluster_version != before.cluster_version || now.machine_version != before.machine_version;
+        let has_risen = |now: &Progress| {
+            now.cluster_version != before.cluster_version || now.machine_version != before.machine_version
+        };
         tokio::select! {
             biased;
             () = aligned::tick(POLL_INTERVAL) => {}

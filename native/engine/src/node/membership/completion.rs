@@ -8,7 +8,7 @@ use openraft::ChangeMembers;
 use quorate_base::runtime::aligned;
 use quorate_raft::raft_types::{Member, MemberKind, Membership};
 
-use super::changes::{about, as_learner, continue_change, is_half_way, join, kind_for, membership, set_kind};
+use super::changes::{about, as_learner, continue_change, is_half_way, join, membership, set_kind};
 use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::state::view::Leader;

@@ -23,7 +23,7 @@ use quorate_session::partitions::map::{CONTROL_NODE, Control};
 use quorate_session::partitions::{Layout, ROOT_GROUP, group_name};
 use quorate_session::pending::Reply;
 use quorate_session::protocol::Write;
-use quorate_session::requests::{APPLICATION, Effect};
+use quorate_session::requests::Effect;
 use quorate_session::session::Consistency;
 use quorate_store::kv::remote_watch::Wanted;
 use serde::{Deserialize, Serialize};
@@ -73,7 +73,10 @@ pub enum Request {
     UnusedRead,
     UnusedExport,
     /// To the exporting server → see [`snapshot_export::piece`].
-    Piece { id: u64, offset: u64 },
+    Piece {
+        id: u64,
+        offset: u64,
+    },
     /// → an [`Executed`] for each command, once they are applied. Only the named group executes them: after a recovery,
     /// the partition no longer recognises all duplicates.
     Execute(u16, Option<ClusterId>, Batch),

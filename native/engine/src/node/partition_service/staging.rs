@@ -4,8 +4,8 @@
 use std::io::Read;
 use std::path::Path;
 
-use quorate_base::cluster_version::BASELINE;
 use quorate_base::cluster_id::ClusterId;
+use quorate_base::cluster_version::BASELINE;
 use quorate_base::datadir::ReplicaDirs;
 use quorate_base::error::{Code, Failure};
 use quorate_base::revision;

@@ -37,7 +37,7 @@ pub async fn call(core: &Arc<Core>, server: &str, request: Request, within: Dura
     // Small, urgent calls must not queue behind bulk data.
     let urgent = matches!(request, Request::Reports | Request::Control(_) | Request::Leads(_));
     let urgent = urgent || matches!(request, Request::Backup(_, _, Step::Freeze { .. } | Step::Confirm | Step::Close));
-    let urgent = urgent || matches!(request, Request::ReportsV2 | Request::OpenAround(_));
+    let urgent = urgent || matches!(request, Request::OpenAround(_));
     let peers = if urgent { &core.network.peers } else { &core.network.bulk };
     let Raw(response) = ask_via::<AskPartitions>(peers, Target::at(&address(core, server)?), request, within).await?;
     Ok(response)

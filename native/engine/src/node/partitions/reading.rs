@@ -336,7 +336,7 @@ impl ReadContext<'_> {
             return false;
         }
         let patience = self.core.partition_poll_interval().min(self.left() / 2);
-        let read = self.barrier_read(&Barrier { key: Bytes::new(), scope: None });
+        let read = revision_read(false, &[]);
         let passed = matches!(timeout(patience, self.linearizable().ask_and_show(link, &read, 0)).await, Ok(Ok(_)));
         if passed {
             link.caught_up.fetch_max(due, Ordering::AcqRel);
@@ -371,7 +371,7 @@ impl ReadContext<'_> {
             let leader = timeout_at(self.deadline - calls::RETRY, calls::leader(link)).await;
             let leader =
                 leader.map_err(|_| self.core.check_layout().err().unwrap_or_else(|| calls::no_leader(link)))?;
-            let request = self.request(link.number, self.reading(link.number, read, least, None));
+            let request = Request::Read(link.number, self.user(), self.reading(link.number, read, least, None));
             match calls::call_leader(self.core, link, &leader, request, self.left()).await {
                 Err(failure) if calls::is_retryable(&failure) => sleep(calls::RETRY).await,
                 Err(Failure { code: Code::Busy, .. }) if self.left() > calls::RETRY * 5 => {

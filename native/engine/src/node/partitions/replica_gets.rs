@@ -106,9 +106,7 @@ fn is_usable(core: &Core, links: &Links, link: &Link) -> bool {
         let report = heard.get(&core.config.name).and_then(|own| own.replicas.as_ref()?.get(&link.number));
         report.is_some_and(|report| report.ready)
     };
-    !core.problems.has(Problem::TakenOut)
-        && is_here(core, link.number)
-        && has_caught_up()
+    !core.problems.has(Problem::TakenOut) && is_here(core, link.number) && has_caught_up()
 }
 
 /// After a failure, the replica gets no reads for a while, and none for as long as it seems to be stuck.

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use quorate_base::error::Failure;
 use quorate_session::partitions::placement::{Health, Servers};
-use quorate_session::partitions::splits;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::calls;

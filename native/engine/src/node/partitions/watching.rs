@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use quorate_base::error::{Code, Failure};
+use quorate_base::error::Failure;
 use quorate_session::routed_watches::{Standing, Subscriptions, WatchSource};
 use quorate_store::kv::remote_watch::{Changes, Wanted};
 use quorate_store::kv::{SealedRange, Watch, WatchSink};

@@ -28,7 +28,6 @@ use crate::node::partition_service::{self, Executed, Request};
 use crate::node::partitions::state::links::{Link, Links};
 use crate::node::peers::messages::decode;
 use crate::node::topology::foreign;
-use crate::node::writes::keepalive;
 use crate::node::writes::renewals::{self, Owner, Renewal};
 
 /// Accepts a command for the key-value store, and returns its ticket. Fails as [`crate::node::Node::submit`].

@@ -1,6 +1,5 @@
 //! The number of each call on the wire.
 
-use quorate_base::error::Failure;
 use quorate_base::numbered::numbered;
 
 numbered! {

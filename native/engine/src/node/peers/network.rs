@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, JoinAll, join_all};
-use quorate_base::error::{Code, Failure};
+use quorate_base::error::Failure;
 use quorate_raft::transport::Peers;
 use quorate_raft::transport::carried::Carried;
 use quorate_raft::transport::relay::Relayed;

@@ -13,7 +13,6 @@ use quorate_base::error::{Code, Failure};
 use quorate_base::machine_version::BARRIER_KEY;
 use quorate_base::planted::{self, Defect};
 use quorate_session::session::Consistency;
-use quorate_store::kv::op::Barrier;
 use tokio::time::timeout;
 
 use super::rounds;

@@ -13,7 +13,6 @@ use quorate_base::runtime::durable::blocking;
 use quorate_raft::raft_types::StoredMembership;
 use quorate_session::delivery;
 use quorate_session::observer::StateProblem;
-use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use crate::node::apply::apply_queue::Work;
@@ -21,11 +20,10 @@ use crate::node::apply::raft_node::RaftNode;
 use crate::node::apply::shared::Progress;
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
-use crate::node::peers::calls::Ping;
-use crate::node::peers::messages::encode;
+use crate::node::peers::messages::{decode, encode};
 use crate::node::peers::{Body, Call, Kind, Target, members};
 use crate::node::repair::rebuild;
-use crate::node::repair::state::divergence::{Diverged, Range, Report};
+use crate::node::repair::state::divergence::{Digest, Diverged, Range, Report};
 use crate::node::topology::machine_check;
 
 /// How often to check whether there is work; new digests are sent at once.
@@ -263,8 +261,6 @@ fn sentence(one: &Diverged, remedy: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::peers::messages::decode;
-    use crate::node::repair::state::divergence::Digest;
 
     #[test]
     fn fuzz_reports() {

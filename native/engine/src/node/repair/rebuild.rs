@@ -25,7 +25,7 @@ use crate::node::apply::machine_code::no_initial_state;
 use crate::node::core::Core;
 use crate::node::leadership::succession::{self, Reason};
 use crate::node::peers::{Call, Kind, Pool, Raw, Target};
-use crate::node::repair::digest_exchange::{peer_version, state_replaced};
+use crate::node::repair::digest_exchange::state_replaced;
 use crate::node::repair::state::divergence::Expected;
 
 /// How long a leadership transfer may take.

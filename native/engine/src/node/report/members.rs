@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::edn::Edn;
-use quorate_base::error::{Code, Failure};
+use quorate_base::error::Failure;
 
 use crate::node::core::Core;
 use crate::node::peers::calls::{MemberReport, ReportStatus};

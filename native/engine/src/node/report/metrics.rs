@@ -37,7 +37,12 @@ fn own(core: &Core) -> String {
     let led = u64::from(view.leader.is_some()) as f64;
     gauge(&mut out, "quorate_quorum", "1 if this node knows a leader with a majority.", led);
     gauge(&mut out, "quorate_term", "Current Raft term.", view.term as f64);
-    gauge(&mut out, "quorate_level", "The cluster version, which all members support.", progress.cluster_version as f64);
+    gauge(
+        &mut out,
+        "quorate_level",
+        "The cluster version, which all members support.",
+        progress.cluster_version as f64,
+    );
     gauge(&mut out, "quorate_applied_index", "Index of the last applied command.", progress.index as f64);
     gauge(&mut out, "quorate_snapshot_index", "Index of the newest snapshot.", progress.snapshot_index as f64);
     gauge(&mut out, "quorate_in_flight", "Commands in flight: submitted, and without an outcome.", in_flight as f64);

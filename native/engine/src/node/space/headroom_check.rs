@@ -14,7 +14,6 @@ use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX};
 use quorate_base::planted::{self, Defect};
 use quorate_base::runtime::aligned;
-use quorate_store::kv::op::Shortage;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::node::apply::raft_node::RaftNode;

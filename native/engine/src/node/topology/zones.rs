@@ -50,8 +50,7 @@ fn others(core: &Core) -> Vec<Contact> {
 
 async fn ask(core: &Core, member: Contact) -> String {
     let target = Target::at(&member.address);
-    let response =
-        core.network.ask::<ExchangeZones>(target, core.config.zone.clone(), core.call_timeout());
+    let response = core.network.ask::<ExchangeZones>(target, core.config.zone.clone(), core.call_timeout());
     if let Err(failure) = response.await.and_then(|zone| note(core, &member.name, zone)) {
         tracing::trace!("{} did not report its zone: {failure}", member.name);
     }

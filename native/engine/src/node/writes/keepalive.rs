@@ -13,14 +13,12 @@ use quorate_session::coordination::keepalive::Keepalive;
 use quorate_session::partitions::ROOT_GROUP;
 use quorate_session::pending::{Needs, Pending, Reply};
 use quorate_store::kv::Expiries;
-use quorate_store::kv::op::{QueueOp, Txn, ExpiryOp, Write};
+use quorate_store::kv::op::{ExpiryOp, QueueOp, Txn, Write};
 use tokio::time::{Instant, sleep};
 
 use crate::node::core::Core;
-use crate::node::leadership::state::view::{Leader, View};
 use crate::node::reads;
 use crate::node::writes::renewals::{self, Owner};
-use crate::node::writes::ticker::{self, TICK};
 
 /// How long one command of this module may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

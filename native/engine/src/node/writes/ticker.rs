@@ -13,7 +13,7 @@ use quorate_base::error::Failure;
 use quorate_base::runtime::chance::wall_ms;
 use quorate_base::runtime::watch;
 use quorate_session::partitions::map::CONTROL_NODE;
-use quorate_store::kv::op::{LimitedTick, ExpiryOp};
+use quorate_store::kv::op::{ExpiryOp, LimitedTick};
 use quorate_store::kv::{Expiries, NextTick};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};

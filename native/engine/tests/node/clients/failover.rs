@@ -5,7 +5,6 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use quorate_engine::Code;
-use quorate_engine::session::Consistency;
 
 use super::support::{LAYOUTS, LONG, increment, lock, run};
 use crate::support::fleet::{logged, pause};

@@ -7,8 +7,7 @@ use quorate_engine::node::{Fate, Node, Reply};
 use quorate_engine::{Code, NodeConfig};
 
 use super::support::{LAYOUTS, LONG, get_locally, run};
-use crate::support::fleet::{Fleet, pass, pause, simulate, until};
-use crate::support::inline::small_log;
+use crate::support::fleet::{Fleet, pass, pause, until};
 use crate::support::store::{command, number, outcome};
 
 const QUOTA: u64 = 100_000;

@@ -3,10 +3,11 @@
 use bytes::Bytes;
 use quorate_engine::client::Client;
 use quorate_engine::command::{CLIENT_INCARNATIONS, UNNUMBERED};
-use quorate_engine::kv::op::{Read, Txn, ExpiryOp, WalkAnswer};
+use quorate_engine::kv::op::{ExpiryOp, Read, Txn, WalkAnswer};
 use quorate_engine::limits::{CLIENT_CURSORS_MAX, FRAME_BYTES_MAX, GATEWAY_CURSORS_MAX, WALKS_MAX};
 use quorate_engine::protocol::{
-    self, Commands, Hello, Inbound, Opening, Options, Outbound, Query, Request, Response, VERSION, Welcome, Write, Written,
+    self, Commands, Hello, Inbound, Opening, Options, Outbound, Query, Request, Response, VERSION, Welcome, Write,
+    Written,
 };
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_engine::kv::op::Txn;
 
-use super::support::{ACCOUNTS, LONG, layout, running, stopped};
+use super::support::{ACCOUNTS, LONG, layout, running};
 use crate::support::fleet::{pause, simulate, until};
 
 #[test]

@@ -114,7 +114,9 @@ fn a_prefix_comes_in_pages_with_its_expiries_and_damage_yields_nothing() {
         for key in ["p", "p/a", "p/b", "p/c", "p0"] {
             fleet.write(Txn::put(key, "v".repeat(600_000))).await;
         }
-        for (key, life) in [("t/1", Lifetime::Ttl(60_000)), ("t/2", Lifetime::Until(1 << 50)), ("t/3", Lifetime::Session)] {
+        for (key, life) in
+            [("t/1", Lifetime::Ttl(60_000)), ("t/2", Lifetime::Until(1 << 50)), ("t/3", Lifetime::Session)]
+        {
             fleet.write(Txn::put_for(key, "", life)).await;
         }
         pause(10_000).await;

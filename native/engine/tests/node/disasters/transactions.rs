@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use quorate_engine::Code;
 use quorate_engine::kv::op::{Prepare, TwoPhase, Txn, TxnId, Write};
 
-use super::support::{LONG, assert_refused, layout, running, stopped};
+use super::support::{LONG, layout, running, stopped};
 use crate::clients::transactions::{Manual, decide, prepare, transfer};
 use crate::support::fleet::{Fleet, simulate, until};
 use crate::support::store::{command, outcome};

@@ -93,7 +93,7 @@ impl Relayed {
     /// Whether a server at `address` completes a handshake `within` the timeout, through `relay` or directly.
     pub async fn probe(&self, address: &str, relay: Option<&Relay>, within: Duration) -> bool {
         // As a stranger, so that the answer does not wait for the server's disk.
-        let me = Identity { cluster: None, least: 0, ..(self.0.identity)() };
+        let me = Identity { cluster: None, required_version: 0, ..(self.0.identity)() };
         let handshake = async {
             let connection = self.open(address, relay).await.ok()?;
             introduce(connection, &me, None, Purpose::Calls, within).await.ok()

@@ -26,11 +26,11 @@ fn hellos() -> Vec<Vec<u8>> {
     (1..=3).map(|purpose| hostile::hello(hostile::NOW, hostile::NOW, purpose)).collect()
 }
 
-/// For the group "orders".
+/// For the group "orders", after a life of level 1.
 fn hello_of_group() -> Vec<u8> {
     let mut body = hostile::hello(hostile::NOW, hostile::NOW, 1).split_off(4);
     body[1..3].copy_from_slice(&u16::MAX.to_le_bytes());
-    body.extend([&[6, 0, 0, 0][..], b"orders"].concat());
+    body.extend([&[1, 0][..], &[3; 16], &[6, 0, 0, 0], b"orders"].concat());
     hostile::framed(&body)
 }
 

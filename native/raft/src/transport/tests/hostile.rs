@@ -22,8 +22,6 @@ pub(super) fn hello(min: u16, max: u16, purpose: u8) -> Vec<u8> {
     body.put_u8(1);
     body.put_u64_le(1);
     body.put_u8(purpose);
-    body.put_u16_le(CLUSTER_VERSION);
-    body.put_slice(&[3; 16]);
     framed(&body)
 }
 

@@ -42,7 +42,7 @@ fn identity(node: u64, cluster: Option<u8>) -> Identity {
         address: String::new(),
         process: ProcessInfo { cluster_version: CLUSTER_VERSION, incarnation: 3, run: node },
         machine: None,
-        least: 0,
+        required_version: 0,
     }
 }
 

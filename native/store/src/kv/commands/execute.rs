@@ -5,15 +5,15 @@ use quorate_base::error::{Code, Failure};
 use quorate_base::limits::ENTRY_BYTES_MAX;
 use quorate_base::machine::{Committed, Outcome};
 
-use crate::kv::commands::legacy;
 use crate::kv::commands::admission::{self, Role};
+use crate::kv::commands::legacy;
 use crate::kv::commands::overlay::Overlay;
 use crate::kv::commands::queues::{self, entries};
 use crate::kv::commands::step::{Abort, Step};
 use crate::kv::commands::{expiry, number, split, two_phase};
 use crate::kv::op::{
-    Condition, Entry, FailedGuard, Guard, Lifetime, LimitedTick, Shortage, SplitOp, TwoPhase, Txn, TxnOutcome, ExpiryOp,
-    Write, Written,
+    Condition, Entry, ExpiryOp, FailedGuard, Guard, Lifetime, LimitedTick, Shortage, SplitOp, TwoPhase, Txn,
+    TxnOutcome, Write, Written,
 };
 use crate::kv::record::Record;
 use crate::kv::record::SharedBytes;

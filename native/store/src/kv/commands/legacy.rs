@@ -107,3 +107,20 @@ fn taken_once_more(value: &[u8]) -> Vec<u8> {
     }
     value
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::commands::queues::entries::Header;
+    use crate::kv::record::totals::Sums;
+
+    #[test]
+    fn only_numbered_values_count_how_often_they_were_taken() {
+        let header = Header { sums: Sums { count: 1, bytes: 2, weight: 3 }, suspect: true, ..Header::default() };
+        let taken = taken_once_more(&taken_once_more(&header.join(b"x")));
+        assert_eq!(Header::split(&taken), (Header { taken: 2, ..header }, &b"x"[..]));
+        for other in [&b""[..], b"\x04", b"\x01plain text that is longer than the numbers"] {
+            assert_eq!(taken_once_more(other), other);
+        }
+    }
+}

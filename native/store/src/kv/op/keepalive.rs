@@ -87,7 +87,8 @@ impl ExpiryOp {
     /// The command, if `body` is one of these.
     pub fn decode(body: &Bytes) -> Option<ExpiryOp> {
         if !matches!(body.first(), Some(2..=4)) {
-            return LimitedTick::decode(body).map(|tick| ExpiryOp::Tick { term: tick.term, elapsed_ms: tick.elapsed_ms });
+            return LimitedTick::decode(body)
+                .map(|tick| ExpiryOp::Tick { term: tick.term, elapsed_ms: tick.elapsed_ms });
         }
         decode(Reader::new(body.clone())).ok()
     }
@@ -109,7 +110,8 @@ mod tests {
 
     #[test]
     fn upkeep_comes_back_as_it_went_and_nothing_else_is_taken_for_it() {
-        for upkeep in [ExpiryOp::Tick { term: 3, elapsed_ms: 500 }, ExpiryOp::Renew { last_ms: 10_000 }, ExpiryOp::End] {
+        for upkeep in [ExpiryOp::Tick { term: 3, elapsed_ms: 500 }, ExpiryOp::Renew { last_ms: 10_000 }, ExpiryOp::End]
+        {
             let body = upkeep.encode();
             assert_eq!(ExpiryOp::decode(&body), Some(upkeep));
             assert_eq!(ExpiryOp::decode(&[&body[..], b"x"].concat().into()), None);

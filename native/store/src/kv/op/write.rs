@@ -252,9 +252,12 @@ impl Write {
             }
             11 => Ok(Write::Undeclare { prefix: key }),
             12 => Ok(Write::PutKeeping { key, value: reader.bytes()?, life: Lifetime::decode(reader)? }),
-            13 => {
-                Ok(Write::AddFor { key, number: reader.i64()?, keep: flag(reader.u8()?)?, life: Lifetime::decode(reader)? })
-            }
+            13 => Ok(Write::AddFor {
+                key,
+                number: reader.i64()?,
+                keep: flag(reader.u8()?)?,
+                life: Lifetime::decode(reader)?,
+            }),
             14 => Ok(Write::Queue { name: key, op: QueueOp::decode(reader)? }),
             15 => Ok(Write::Log { name: key, op: LogOp::decode(reader)? }),
             other => Err(Failure::invalid(format!("there is no write {other}."))),

@@ -26,6 +26,7 @@ impl KvReader {
         self.shared.ownership().child.as_ref().map(|child| child.state.clone())
     }
 
+    /// What splits occupy in this store.
     pub fn split_usage(&self) -> SplitUsage {
         *self.shared.split_usage.lock()
     }

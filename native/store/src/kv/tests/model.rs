@@ -9,7 +9,7 @@ use quorate_base::machine::{Applied, StateMachine};
 
 use super::support::*;
 use crate::kv::KvMachine;
-use crate::kv::op::{Condition, Event, Guard, Read, ScanAnswer, Txn, TxnOutcome, ExpiryOp, Write, Written};
+use crate::kv::op::{Condition, Event, ExpiryOp, Guard, Read, ScanAnswer, Txn, TxnOutcome, Write, Written};
 
 #[test]
 fn random_commands_do_what_the_model_does() {

@@ -14,8 +14,8 @@ use quorate_base::machine::{Applied, Committed, Note, Outcome, StateMachine};
 use quorate_base::storage::Storage;
 
 use crate::kv::op::{
-    Append, Condition, CountAnswer, Entry, FailedGuard, GetAnswer, Guard, Lifetime, Measure, Read, ScanAnswer, ScanEntry,
-    Txn, TxnOutcome, Write, Written,
+    Append, Condition, CountAnswer, Entry, FailedGuard, GetAnswer, Guard, Lifetime, Measure, Read, ScanAnswer,
+    ScanEntry, Txn, TxnOutcome, Write, Written,
 };
 use crate::kv::record::totals::{Sums, Total};
 use crate::kv::record::{Record, TOTAL, TOTAL_END};

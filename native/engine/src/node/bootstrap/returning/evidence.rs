@@ -3,18 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::storage::RaftLogReader;
 use quorate_base::datadir::NodeIdentity;
 use quorate_base::error::{Code, Failure};
 use quorate_raft::consensus::log::LogStore;
-use quorate_raft::raft_types::{LogId, Membership, Payload, StoredMembership};
+use quorate_raft::raft_types::{LogId, Payload, StoredMembership};
 
 use crate::node::apply::conflict;
 use crate::node::core::Core;
 use crate::node::peers::messages::{CopyState, Facts, Recalled};
-use crate::node::peers::{Body, Call, Kind, Pool, Target};
+use crate::node::peers::{Call, Kind, Pool, Target};
 use crate::node::topology::addresses::{self, PROBE_TIMEOUT};
 
 /// Entries read at a time in the search for the last membership.

@@ -13,9 +13,9 @@ use crate::node::apply::raft_node::RaftNode;
 use crate::node::core::Core;
 use crate::node::leadership::state::health::{Bottleneck, Grade};
 use crate::node::leadership::{fitness, quorum, trial, watchdog};
+use crate::node::peers::Target;
 use crate::node::peers::calls::{Ping, RunTrial};
 use crate::node::peers::messages::Trial;
-use crate::node::peers::{Kind, Target};
 
 /// An operator's candidate has this long to answer: a slow server must not be mistaken for a dead one.
 const REQUESTED_TIMEOUT_MIN: Duration = Duration::from_secs(2);

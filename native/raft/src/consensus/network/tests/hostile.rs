@@ -110,7 +110,7 @@ async fn a_newer_snapshot_takes_the_place_of_one_that_is_stuck() {
         address: String::new(),
         cluster: None,
         stranger: false,
-        life: Default::default(),
+        process: Default::default(),
         machine: None,
     };
     let head = encode(&SnapshotHead { leader: vote(9, true), meta: meta(900) }).unwrap();

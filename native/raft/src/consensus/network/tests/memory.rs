@@ -14,6 +14,7 @@ use quorate_base::error::{Code, Failure};
 
 use crate::consensus::Snapshot;
 use crate::consensus::network::{SnapshotReceiver, SnapshotSink};
+use crate::raft_types::encoding::Encoded;
 use crate::raft_types::*;
 use crate::snapshot::SnapshotFile;
 
@@ -56,7 +57,7 @@ impl Directory {
 
     pub fn write(&self, meta: &SnapshotMeta, data: &[u8]) -> SnapshotFile {
         let (path, mut file) = self.create();
-        let meta = postcard::to_stdvec(meta).unwrap();
+        let meta = postcard::to_stdvec(&Encoded(meta.clone())).unwrap();
         file.write_all(&(meta.len() as u32).to_le_bytes()).unwrap();
         file.write_all(&meta).unwrap();
         file.write_all(data).unwrap();
@@ -75,7 +76,7 @@ fn read(file: &SnapshotFile) -> (SnapshotMeta, Vec<u8>) {
     File::open(&file.path).unwrap().read_to_end(&mut all).unwrap();
     let (len, rest) = all.split_first_chunk::<4>().unwrap();
     let (meta, data) = rest.split_at(u32::from_le_bytes(*len) as usize);
-    (postcard::from_bytes(meta).unwrap(), data.to_vec())
+    (postcard::from_bytes::<Encoded<_>>(meta).unwrap().0, data.to_vec())
 }
 
 struct Receiver(PathBuf, Option<File>);

@@ -26,8 +26,8 @@ fn identity(node: u64) -> Identity {
         node,
         name: format!("server{node}"),
         address: String::new(),
-        life: Default::default(),
+        process: Default::default(),
         machine: None,
-        least: 0,
+        required_version: 0,
     }
 }

@@ -46,7 +46,7 @@ use crate::kv::commands::legacy;
 use crate::kv::commands::overlay::Overlay;
 use crate::kv::commands::split::change_log;
 use crate::kv::commands::waiters;
-use crate::kv::op::{Footprint, ImportPhase, KeyRange, Keys, Lifetime, ExpiryOp};
+use crate::kv::op::{ExpiryOp, Footprint, ImportPhase, KeyRange, Keys, Lifetime};
 use crate::kv::record::SharedBytes;
 use crate::kv::record::clock::Clock;
 use crate::kv::record::coordination::Waiting;

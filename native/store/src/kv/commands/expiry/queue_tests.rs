@@ -5,7 +5,7 @@ use quorate_base::limits::{DELETE_RANGE_MAX, FRONT_KEYS_MAX, FRONTS_MAX, LIVES_M
 use quorate_base::machine::StateMachine;
 
 use super::tests::{Store, store};
-use crate::kv::op::{Append, Condition, Guard, Lifetime, Measure, Txn, ExpiryOp, Write, Written};
+use crate::kv::op::{Append, Condition, ExpiryOp, Guard, Lifetime, Measure, Txn, Write, Written};
 use crate::kv::tests::support::{Rng, count, get, scan_all};
 
 /// The size of an appended entry's header.

@@ -8,7 +8,7 @@ use quorate_base::limits::{LIVES_ENDED_MAX, SESSION_MS};
 use quorate_base::machine::{Committed, Outcome, StateMachine};
 
 use super::{Expiries, SessionId};
-use crate::kv::op::{Event, Lifetime, Read, Txn, TxnOutcome, ExpiryOp, Write};
+use crate::kv::op::{Event, ExpiryOp, Lifetime, Read, Txn, TxnOutcome, Write};
 use crate::kv::tests::support::{apply_noting, committed, copy_store, count, get, open};
 use crate::kv::{KvMachine, KvReader, WatchSink};
 

@@ -8,14 +8,12 @@
 //!
 //! The two highest bits of `taken` are [`Header::unsettled`] and [`Header::suspect`].
 
-use bytes::{Buf, BufMut, Bytes};
-use quorate_base::limits::{DELETE_RANGE_MAX, ENTRY_BYTES_MAX};
-use quorate_base::planted::{self, Defect};
+use bytes::{Buf, BufMut};
 
 use super::layout::integer;
 use crate::kv::commands::legacy;
 use crate::kv::commands::step::{Abort, Step};
-use crate::kv::op::{Append, Due, Lifetime, Written, check_key};
+use crate::kv::op::{Append, Due, Written, check_key};
 use crate::kv::record::totals::Sums;
 
 /// The first byte of a value that is EDN text.
@@ -123,19 +121,4 @@ pub fn append(step: &mut Step, append: &Append) -> Result<Written, Abort> {
     }
     step.put(&home, &value)?;
     Ok(Written::Appended(home.into()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_numbered_values_count_how_often_they_were_taken() {
-        let header = Header { sums: Sums { count: 1, bytes: 2, weight: 3 }, suspect: true, ..Header::default() };
-        let taken = taken_once_more(&taken_once_more(&header.join(b"x")));
-        assert_eq!(Header::split(&taken), (Header { taken: 2, ..header }, &b"x"[..]));
-        for other in [&b""[..], b"\x04", b"\x01plain text that is longer than the numbers"] {
-            assert_eq!(taken_once_more(other), other);
-        }
-    }
 }

@@ -170,7 +170,7 @@ fn full() -> Status {
             address: s("p:1"),
             node: None,
             name: None,
-            life: None,
+            process: None,
             connected: true,
             last_error: Some(s("e")),
             round_trip_us: Some(40),

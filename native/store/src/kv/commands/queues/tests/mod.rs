@@ -18,7 +18,7 @@ use super::entries::Header;
 use super::layout::{Log, Queue, State};
 use crate::kv::commands::expiry::tests::{Store, store};
 use crate::kv::op::{
-    Due, Enqueue, JobRef, LogOp, QueueOp, Schedule, Settlement, Txn, TxnOutcome, ExpiryOp, Write, Written,
+    Due, Enqueue, ExpiryOp, JobRef, LogOp, QueueOp, Schedule, Settlement, Txn, TxnOutcome, Write, Written,
 };
 use crate::kv::record::{DATA, EXPIRY, STATE_END};
 use crate::kv::tests::support::scan_all;
