@@ -22,8 +22,10 @@ test:    ## test every feature, in about five minutes after the build; any singl
 	@dev/test.sh $(if $(ONLY),only $(foreach name,$(ONLY),'$(name)'),quick)
 verify:    ## check format, lints, reflection and docs; changes no file
 	@dev/deps.sh ci && dev/verify.sh
-ci:    ## run all tests and the linters, as CI does
+ci:    ## run the linters and all tests but those in tests/full.txt, as CI does
 	@.ci/run
+ci-full:    ## run the linters and all tests, with the browser's and the slow ones
+	@.ci/run full
 release-check:    ## run everything long, for hours: PARTS="seeds mutants torture disks models fuzz upgrades ..."
 	@dev/release-check.sh $(PARTS)
 bench:    ## run benchmarks and write target/bench/report.md: PARTS="engine side-by-side ..." QUICK=1; see benches/README.md

@@ -1,19 +1,29 @@
 #!/usr/bin/env bash
 # Builds and runs a tier of tests, and ends with "N passed, N failed, N skipped"; see tests/README.md.
 #   dev/test.sh quick           the tests in tests/quick.txt
+#   dev/test.sh full            the tests in tests/full.txt
 #   dev/test.sh rest            all other tests, and the linters
 #   dev/test.sh only PREFIX...  the tests whose names begin with a PREFIX
 # shellcheck disable=SC2317  # `start` calls functions
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
-tier=${1:?Name the tier: quick, rest or only}
+tier=${1:?Name the tier: quick, rest, full or only}
 shift
 run=$PWD/target/tests/$tier
 rm -rf "$run"
 mkdir -p "$run"/{failures,logs,taken}
-touch "$run/results"
-if [ "$tier" = only ]; then printf '%s\n' "$@"; else sed 's/#.*//' tests/quick.txt | xargs -n 1; fi >"$run/rules"
+touch "$run"/{phases,results}
+
+words() { sed 's/#.*//' "$@" | xargs -n 1; }
+
+# The longest match in both files decides, so each test is in exactly one tier. `rest` runs what its rules do not select.
+case $tier in
+    quick) words tests/quick.txt; words tests/full.txt | sed 's/^!*/!/' ;;
+    full) words tests/full.txt; words tests/quick.txt | sed 's/^!*/!/' ;;
+    rest) words tests/quick.txt tests/full.txt ;;
+    *) printf '%s\n' "$@" ;;
+esac >"$run/rules"
 
 # QUORATE_PROFILE=release tests the build that users run.
 export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
@@ -62,7 +72,7 @@ quick() {
     build build_named_rust
     build list_named_rust_tests
     build await
-    phase "Testing"
+    phase build
     start_jvms 3
     rust_tests 2 <"$run/rust"
     await
@@ -71,24 +81,36 @@ quick() {
 
 rest() {
     build dev/deps.sh ci
-    build build_rust
-    build build_classes
-    list_rust_tests --tests >"$run/rust"
-    phase "Testing"
     # The linters get only the processor time that the tests leave.
-    start script lint nice -n 19 dev/verify.sh
-    start one_after_another
-    start_jvms 3
+    start script lint nice -n 19 dev/verify.sh others
+    start_jvms_and_build_rust
+    # Only now, because Cargo builds one thing at a time in a directory.
+    start script lint-rust nice -n 19 dev/verify.sh rust
+    start rust_then_scripts
     await
 }
 
-one_after_another() {
-    script compiled tests/compiled/run.sh
+rust_then_scripts() {
+    listed_rust_tests
     script bridge tests/bridge/run.sh
-    grep -v ^rust/simulation/ "$run/rust" | rust_tests 2
-    # The simulation never waits, so it comes last and yields to the clusters that are still running in real time.
-    renice -n 5 -p "$BASHPID" >/dev/null
-    grep ^rust/simulation/ "$run/rust" | rust_tests 2
+    script compiled tests/compiled/run.sh
+}
+
+full() {
+    build dev/deps.sh full
+    start_jvms_and_build_rust
+    listed_rust_tests
+    script compiled tests/compiled/run.sh full
+    await
+    check_rules
+}
+
+# The JVMs' tests mostly wait, which leaves the processors to the compiler.
+start_jvms_and_build_rust() {
+    build build_library
+    build build_classes
+    start_jvms 3
+    build yielding list_all_rust_tests
 }
 
 only() {
@@ -113,7 +135,8 @@ only() {
 case $tier in
     quick) quick ;;
     rest) rest ;;
+    full) full ;;
     *) only "$@" ;;
 esac
-phase "Done"
+phase tests
 finish

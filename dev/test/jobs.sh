@@ -6,7 +6,13 @@ trap 'kill -- "${groups[@]/#/-}" 2>/dev/null' EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 
-phase() { printf '%s after %d s.\n' "$1" $SECONDS; }
+# phase NAME: notes that a phase has ended, with the seconds since the start and the processor time of ended children.
+phase() {
+    times >"$run/times"
+    awk -F'[ms ]+' -v OFS='\t' -v name="$tier: $1" -v seconds=$SECONDS 'NR == 2 { print name, seconds, ($1 + $3) * 60 + $2 + $4 }' \
+        "$run/times" >>"$run/phases"
+    printf 'Finished the %s after %d s.\n' "$1" $SECONDS
+}
 
 # start COMMAND...: runs it in the background, in a process group that is killed if this script is.
 start() {
@@ -15,6 +21,9 @@ start() {
     groups+=($!)
     set +m
 }
+
+# yielding COMMAND...: runs it, or a function, at a lower priority.
+yielding() (renice -n 5 -p "$BASHPID" >/dev/null && "$@")
 
 # Waits for everything that `start` started. Fails if one of them did.
 await() {

@@ -27,12 +27,13 @@ use_sources() {
 
 # jvm NUMBER [show]
 jvm() {
-    local log=$run/logs/jvm-$1 copy=/dev/null archive servers classpath
+    local log=$run/logs/jvm-$1 copy=/dev/null check_jni='' archive servers classpath
     [ -z "${2:-}" ] || copy=/dev/stdout
+    # It slows every native call, and one JVM's share of the tests makes them all.
+    [ -z "${2:-}" ] && [ "$1" != 2 ] || check_jni=-Xcheck:jni
     { read -r archive; read -r servers; read -r classpath; } <"$classes"
-    # With fewer threads in the common pool than most machines have, CompletableFuture starts one for each task.
     # shellcheck disable=SC2086  # a list of options
-    java $short_jvm -Xcheck:jni -Djava.util.concurrent.ForkJoinPool.common.parallelism=2 -Dclojure.spec.skip-macros=true \
+    java $short_jvm $check_jni -Dclojure.spec.skip-macros=true \
         -Djava.util.logging.config.file="$PWD/clj/resources/quorate/logging.properties" \
         -Dclojure.tools.logging.factory=clojure.tools.logging.impl/jul-factory \
         -Dquorate.library="$QUORATE_LIBRARY" -Dquorate.server.options="$short_jvm" -Dquorate.server.classpath="$servers" \

@@ -3,15 +3,17 @@
 
 # Other features would compile everything again. tests/dependencies.rs of the bridge checks that these selections agree.
 cargo_options=(--locked --profile "$QUORATE_PROFILE" --workspace --features "quorate-bridge/echo,quorate-engine/like-tests")
-[ "$tier" != quick ] || cargo_options+=(--exclude quorate-bench --exclude quorate-crash)
+case $tier in
+    quick) cargo_options+=(--exclude quorate-bench --exclude quorate-crash) ;;
+    rest) cargo_options+=(--exclude quorate-bench) ;;
+esac
+[ "$QUORATE_PROFILE" != checks ] || export RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/dev/test/rustc.sh}
 
 use_built_library() {
     QUORATE_LIBRARY=$(realpath -- "${CARGO_TARGET_DIR:-target}/$QUORATE_PROFILE/libquorate.so")
     QUORATE_CHECK_HISTORY=$(dirname -- "$QUORATE_LIBRARY")/check-history
     export QUORATE_LIBRARY QUORATE_CHECK_HISTORY
 }
-
-build_rust() { cargo build "${cargo_options[@]}" --lib --bins --tests --example next-ticks && use_built_library; }
 
 # Only the test programs that the rules name.
 build_named_rust() {
@@ -20,7 +22,7 @@ build_named_rust() {
         use_built_library
 }
 
-# What the JVM needs. The small test makes Cargo enable the same features as for `build_rust`.
+# What the JVM needs. The small test makes Cargo enable the same features as for all tests.
 build_library() {
     [ -z "${QUORATE_LIBRARY:-}" ] || return 0
     cargo build "${cargo_options[@]}" --lib --bin check-history --example next-ticks --test dependencies && use_built_library
@@ -86,4 +88,12 @@ rust_tests() {
     export -f rust_test record record_failure file_name
     # shellcheck disable=SC2016  # for the inner shell
     xargs -r -d '\n' -n 1 -P "$1" bash -c 'rust_test "$0"' || echo "A test was killed." | record_failure rust
+}
+
+list_all_rust_tests() { list_rust_tests --tests >"$run/rust"; }
+
+# The simulation never waits, so it comes last and yields to the clusters that run in real time.
+listed_rust_tests() {
+    grep -v ^rust/simulation/ "$run/rust" | rust_tests 2
+    grep ^rust/simulation/ "$run/rust" | yielding rust_tests 2
 }

@@ -8,6 +8,14 @@ with() { awk -F'\t' -v status="$1" '$1 == status' <<<"$results"; }
 # CI installs every tool. Only what the kernel or a container forbids, such as loop devices, may be skipped there.
 [ -z "${QUORATE_CI:-}" ] || results=$(sed -E 's/^skipped(\t.*not installed)/failed\1/' <<<"$results")
 
+printf '\nMinutes by phase:  elapsed  processor\n'
+for run; do
+    awk -F'\t' '{ printf "  %-16s %7.1f %10.1f\n", $1, ($2 - elapsed) / 60, ($3 - used) / 60; elapsed = $2; used = $3 }' "$run/phases"
+done
+printf '\nMinutes by group, summed over tests that run side by side:\n'
+awk -F'\t' '{ match($3, /^(rust\/[^\/]*|quorate\.(cluster|console|ring|cli|released)[.-]|[^.\/]*)/)
+              group = substr($3, 1, RLENGTH); sub(/[.-]$/, "", group); ms[group] += $2; tests[group]++ }
+            END { for (group in ms) printf "%7.1f  %s (%d)\n", ms[group] / 60000, group, tests[group] }' <<<"$results" | sort -nr
 printf '\nSlowest tests (all durations are in %s):\n' "$(realpath --relative-to=. "$1")/results"
 sort -t$'\t' -k2,2nr <<<"$results" | awk -F'\t' 'NR <= 5 { printf "%7.1f s  %s\n", $2 / 1000, $3 }'
 if [ -n "$(with skipped)" ]; then

@@ -152,6 +152,9 @@
 (def ^:const watches-max 16384)
 (def ^:const timeout-ms-max 86400000)
 
+;; cluster_version.rs
+(def ^:const baseline-cluster-version 4)
+
 ;; Code in error.rs
 (def ^:const code-closed 1)
 (def ^:const code-invalid 2)
@@ -198,6 +201,3 @@
    code-cross-partition :raft/cross-partition
    code-denied :raft/denied
    code-no-space :raft/no-space})
-
-;; cluster_version.rs
-(def ^:const baseline-cluster-version 4)
