@@ -15,8 +15,6 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private logger-name "As released, since logging configurations name it." "quorate.impl.node.kv-entries")
-
 (defn- check-open [scan]
   (when-let [reason @(:ended scan)]
     (throw (errors/error :raft/compacted
@@ -108,7 +106,7 @@
     (node/request! rt abi/kind-read :entries (read/end-request walk) timeout-ms (constantly nil))
     (catch ExceptionInfo e
       ;; A closed engine has no cursors, and an overloaded one evicts idle cursors when it needs room.
-      (log/log logger-name :debug e "The engine's cursor was not closed."))))
+      (log/debug e "The engine's cursor was not closed."))))
 
 (defn entries
   "Returns a reducible, seqable, Iterable and Closeable view of `request`, a [[kv-read/walk-request]] within `prefix`.

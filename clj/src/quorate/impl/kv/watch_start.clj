@@ -24,8 +24,6 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private logger-name "As released, since logging configurations name it." "quorate.impl.node.kv-watch-start")
-
 (def ^:private wait-ms "The longest that a new watch waits for the cluster." 2000)
 
 (def ^:private read-ms
@@ -48,8 +46,7 @@
   [rt k]
   (let [ended       (promise)
         failed!     (fn [reason]
-                      (log/log logger-name :debug nil
-                               (print-str "A watch starts from the last known revision:" reason))
+                      (log/debug "A watch starts from the last known revision:" reason)
                       (deliver ended true))
         [kind body] (request rt k)]
     (try
