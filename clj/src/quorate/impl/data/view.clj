@@ -7,8 +7,9 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
   (:import (clojure.lang ExceptionInfo IPersistentMap)
+           (java.io Serializable)
            (java.nio ByteBuffer)
-           (java.util Arrays)
+           (java.util Arrays Comparator)
            (quorate.impl.data Cell EntryMap EntrySet LazyEntry NewCell Notes)))
 
 (set! *warn-on-reflection* true)
@@ -84,12 +85,16 @@
                          "Keys of maps and sets cannot be byte arrays, which compare by identity; use quorate.kv.")))
   (keys/encode kv-op/typed-space (conj structure entry)))
 
-(defn- by-key
-  "Compares keys as the store does."
-  [a b]
-  (if (and (instance? Long a) (instance? Long b))
-    (Long/compare (.longValue ^Long a) (.longValue ^Long b))
-    (Arrays/compareUnsigned ^bytes (keys/encode 0 a) ^bytes (keys/encode 0 b))))
+;; Compares keys as the store does. A sorted value is serialized with it, and Clojure does not deserialize functions.
+(deftype-once KeyOrder []
+  Serializable
+  Comparator
+  (compare [_ a b]
+    (if (and (instance? Long a) (instance? Long b))
+      (Long/compare (.longValue ^Long a) (.longValue ^Long b))
+      (Arrays/compareUnsigned ^bytes (keys/encode 0 a) ^bytes (keys/encode 0 b)))))
+
+(def ^:private by-key (KeyOrder.))
 
 (defn- empty-cells [sorted?]
   (if sorted?
