@@ -13,9 +13,10 @@ require() {
     # With these variables, a JVM would first repeat its options.
     said=$(env -u JAVA_TOOL_OPTIONS -u JDK_JAVA_OPTIONS -u _JAVA_OPTIONS "$@" 2>&1) ||
         { printf '%s does not run:\n%s\n' "$(command -v "$1")" "$said" >&2; return 1; }
-    [[ $said =~ [0-9]+(\.[0-9]+)* ]] || { echo "$* names no version: $said" >&2; return 1; }
-    printf '%s\n' "$minimum" "${BASH_REMATCH[0]}" | sort -C -t . -k 1,1n -k 2,2n && return
-    echo "$name $minimum or newer is needed, but $(command -v "$1") is ${BASH_REMATCH[0]}." \
+    # Not the numbers of a terminal's escape sequences, which some Mavens print even in batch mode.
+    [[ $said =~ (^|[^[0-9\;])([0-9]+(\.[0-9]+)*) ]] || { echo "$* names no version: $said" >&2; return 1; }
+    printf '%s\n' "$minimum" "${BASH_REMATCH[2]}" | sort -C -t . -k 1,1n -k 2,2n && return
+    echo "$name $minimum or newer is needed, but $(command -v "$1") is ${BASH_REMATCH[2]}." \
         "Put a newer one first on the PATH." >&2
     return 1
 }

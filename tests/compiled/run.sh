@@ -95,7 +95,7 @@ on_the_module_path() {
     echo 'module app { requires quorate; }' >module-info.java
     javac --module-path "$library:${dependencies%:}" -d app ./*.java
     java --module-path "$library:${dependencies}app" --module app/app.FirstUse | grep -x 'stored Ada'
-    java --module-path "$library:$server:$(jars '/(jetty|slf4j|jackson)')${dependencies}app" \
+    java --module-path "$library:$server:$(jars '/(jetty|slf4j|commons-io|jackson)')${dependencies}app" \
         --add-modules ALL-MODULE-PATH,java.net.http --module app/app.Serves | grep -x 'HTTP 200'
     if java --module-path "$library:${dependencies}app" --module app/app.Serves 2>said; then return 1; fi
     grep 'Add the dependency quorate-server' said
@@ -173,7 +173,7 @@ the_others() {
     check "a Java program logs to java.util.logging" java_logs_by_jul
     check "with SLF4J it logs there" java_logs_by_slf4j
     check "first use works concurrently and under any context class loader" \
-        class_loaders foreign "$(jars '/(jetty|slf4j|jackson|tools.cli)')"
+        class_loaders foreign "$(jars '/(jetty|slf4j|commons-io|jackson|tools.cli)')"
     check "redeploying leaks no class loader, native library or file" class_loaders redeploy
     check "a module that requires quorate runs" on_the_module_path
     check "the tests with Ring's own adapter pass" lein with-profile stock-ring test
