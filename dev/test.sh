@@ -101,6 +101,7 @@ full() {
     start_jvms_and_build_rust
     listed_rust_tests
     script compiled tests/compiled/run.sh full
+    script lint dev/verify.sh chromium
     await
     check_rules
 }

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs all checks that are not tests, then names those that failed. Changes no source file.
 # Usage: dev/verify.sh [rust|others]. The others need nothing that Cargo builds. CLJ_KONDO=1 adds clj-kondo.
+# `dev/verify.sh chromium` only tries the manual's site in a browser, for `make ci-full`.
 # `dev/deps.sh ci` installs the linters. A check fails if its linter is missing.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
@@ -178,6 +179,11 @@ slow() {
     check "javadoc and the manual's site" env QUORATE_CLASSPATH="$classpath" dev/docs/test.sh
 }
 
-[ "${1:-}" = rust ] || { quick; slow; }
-[ "${1:-}" = others ] || rust
+case ${1:-all} in
+    all) quick; slow; rust ;;
+    others) quick; slow ;;
+    rust) rust ;;
+    chromium) check "the manual's site in Chromium" dev/docs/test.sh chromium ;;
+    *) echo "Usage: $0 [rust|others|chromium]" >&2; exit 2 ;;
+esac
 [ ${#failed[@]} -eq 0 ] || { printf 'Failed: %s\n' "$(IFS=,; echo "${failed[*]}")"; exit 1; }

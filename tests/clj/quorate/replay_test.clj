@@ -10,7 +10,7 @@
             [quorate.raft :as raft]
             [quorate.replay :as replay])
   (:import (clojure.lang ExceptionInfo)
-           (java.io File RandomAccessFile)
+           (java.io RandomAccessFile)
            (java.nio.file Files)
            (java.util.concurrent Semaphore)))
 
