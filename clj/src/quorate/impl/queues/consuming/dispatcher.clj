@@ -193,7 +193,8 @@
     ;; Not with `failure`: a client that fails times out its polls, but that is not why its consumers stop waiting.
     (node/closed? rt)           (fail-all! dispatcher (node/closed-error rt))
     ;; The cluster's failures are ex-info, and routine in an outage.
-    :else                       (log/log (if (ex-data failure) :debug :error) failure "Taking jobs failed; trying again.")))
+    :else                       (log/log (if (ex-data failure) :debug :error) failure
+                                         "Taking jobs failed; trying again.")))
 
 (defn- polled! [dispatcher {:keys [^long asked number ticket]} {:keys [entries again?]}]
   (arrivals/polled! (:arrivals dispatcher) (when-not again? ticket) (seq entries))
