@@ -1,6 +1,5 @@
 (ns quorate.load.tally
   "Statistics of a run: latencies (HdrHistogram, three digits), errors by kind, and both over time."
-  (:require [quorate.impl.lambdas :as lambdas])
   (:import (java.util.concurrent ConcurrentHashMap)
            (java.util.concurrent.atomic LongAdder)
            (org.HdrHistogram AbstractHistogram Histogram Recorder)))
@@ -25,8 +24,8 @@
 (defn- recorder ^Recorder []
   (Recorder. (long longest-ns) (int digits)))
 
-(def ^:private new-adder
-  (lambdas/function (fn [_] (LongAdder.))))
+(defn- new-adder [_]
+  (LongAdder.))
 
 (defn- add-one! [^ConcurrentHashMap counters k]
   (.increment ^LongAdder (.computeIfAbsent counters k new-adder)))

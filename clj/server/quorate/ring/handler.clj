@@ -5,7 +5,6 @@
   missing quorum makes all other requests wait for their timeout."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.futures :refer [then-compose]]
-            [quorate.impl.lambdas :as lambdas]
             [quorate.ring.access.admission :as admission]
             [quorate.ring.access.audit :as audit]
             [quorate.ring.formats.values :as values]
@@ -90,7 +89,7 @@
   "Calls `finish` with the answer: on the thread that completes `future`, or, if `finish` may block, on a thread of
   `executor`."
   [^CompletableFuture future ^Executor executor blocks? finish]
-  (let [both (lambdas/bi-consumer (fn [answer thrown] (finish (if thrown (response/failure thrown) answer))))]
+  (let [both (fn [answer thrown] (finish (if thrown (response/failure thrown) answer)))]
     (if blocks?
       (.whenCompleteAsync future both executor)
       (.whenComplete future both))))

@@ -3,11 +3,9 @@
 
   A function always gets the failure itself, never a CompletionException around it. The [[Answer]]s that are returned
   also fail with the failure itself, so they can be handed to programs."
-  (:require [quorate.impl.lambdas :as lambdas])
   (:import (java.util.concurrent CompletableFuture CompletionException ScheduledThreadPoolExecutor ThreadFactory
                                  TimeUnit TimeoutException)
-           (java.util.concurrent.atomic AtomicLong)
-           (java.util.function BiConsumer)
+           (java.util.function BiConsumer Function)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
@@ -75,12 +73,12 @@
   "The future that `(f result)` returns. Unlike with [[then]], a long recursion needs no stack when it completes, but
   Java code sees its failure in a CompletionException."
   ^CompletableFuture [^CompletableFuture future f]
-  (.thenCompose future (lambdas/function f)))
+  (^[Function] CompletableFuture/.thenCompose future f))
 
 (defn otherwise
   "`future`, or a future of the value `(f failure)` if it fails."
   ^CompletableFuture [^CompletableFuture future f]
-  (.exceptionally future (lambdas/function #(f (unwrapped %)))))
+  (.exceptionally future #(f (unwrapped %))))
 
 (defn iterate!
   "Calls `(step state)`, a future of the next state, until that is `reduced`. Returns a future of the final state."
@@ -104,9 +102,7 @@
 (defn daemon-threads
   "A factory of daemon threads named `quorate-NAME-1` and so on."
   ^ThreadFactory [thread-name]
-  (let [number (AtomicLong.)]
-    (lambdas/thread-factory #(doto (Thread. ^Runnable % (str "quorate-" thread-name "-" (.incrementAndGet number)))
-                               (.setDaemon true)))))
+  (-> (Thread/ofPlatform) .daemon (.name (str "quorate-" thread-name "-") 1) .factory))
 
 (def ^:private ^ScheduledThreadPoolExecutor timer
   "Its thread ends when idle. The one behind `orTimeout` never does, and would pin an application's class loader."

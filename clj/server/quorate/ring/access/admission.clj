@@ -2,7 +2,6 @@
   "Applies `quorate.ring.access` to a routed request: waits until the tokens are known, and checks again whenever the
   request has waited, which it may do only for a limited time."
   (:require [quorate.impl.futures :refer [done fail-after otherwise then then-compose]]
-            [quorate.impl.lambdas :as lambdas]
             [quorate.ring.access :as access]
             [quorate.ring.http.long-polls :as long-polls]
             [quorate.ring.http.response :as response])
@@ -67,8 +66,7 @@
                                 request)
           (nil? store) (starting context)
           :else        (.thenComposeAsync (tokens-later context request)
-                                          (lambdas/function
-                                           #(as-future (admit-by (assoc context :tokens %) request proceed)))
+                                          #(as-future (admit-by (assoc context :tokens %) request proceed))
                                           ^Executor executor))))
 
 (defn admit

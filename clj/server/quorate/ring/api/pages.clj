@@ -2,7 +2,6 @@
   "Health, status and metrics."
   (:require [quorate.common.text :as text]
             [quorate.impl.futures :refer [done fail-after handle otherwise then then-compose]]
-            [quorate.impl.lambdas :as lambdas]
             [quorate.ring.access :as access]
             [quorate.ring.access.redaction :as redaction]
             [quorate.ring.access.sites :as sites]
@@ -78,8 +77,7 @@
     (-> (.copy ^CompletableFuture (confirm-fn ms))
         (fail-after (+ ms 100))
         (handle (fn [_ failure] failure))
-        (.thenApplyAsync (lambdas/function #(if % (unhealthy context ms) (some-> (problem-fn) response/unavailable)))
-                         executor)
+        (.thenApplyAsync #(if % (unhealthy context ms) (some-> (problem-fn) response/unavailable)) executor)
         (then-compose #(if % (done %) (then host answer))))))
 
 (defn health

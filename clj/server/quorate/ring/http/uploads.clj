@@ -2,7 +2,6 @@
   "Reads request bodies within the server's memory budget. When that is used up, the largest unfinished upload makes
   way for much smaller ones."
   (:require [quorate.impl.futures :refer [attempt done on-complete! relay! then-compose]]
-            [quorate.impl.lambdas :as lambdas]
             [quorate.ring.access.admission :as admission]
             [quorate.ring.http.request :as request]
             [quorate.ring.http.response :as response])
@@ -75,7 +74,7 @@
   [{:keys [executor] :as context} {:keys [small-body keyspace] :as request} use]
   ;; Encoding a typed value may block, which the thread that has read the body must not.
   (let [use (if keyspace
-              #(.thenComposeAsync (done %) (lambdas/function use) ^Executor executor)
+              (fn [body] (.thenComposeAsync (done body) #(use %) ^Executor executor))
               use)]
     (if small-body
       (use small-body)

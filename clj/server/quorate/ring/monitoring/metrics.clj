@@ -1,7 +1,6 @@
 (ns quorate.ring.monitoring.metrics
   "Counts requests, for Prometheus (text format 0.0.4)."
-  (:require [clojure.string :as str]
-            [quorate.impl.lambdas :as lambdas])
+  (:require [clojure.string :as str])
   (:import (java.util Arrays)
            (java.util.concurrent ConcurrentHashMap)
            (java.util.concurrent.atomic LongAdder)))
@@ -35,9 +34,10 @@
   (let [found (long (Arrays/binarySearch ^longs bounds-ns nanos))]
     (if (neg? found) (bit-not found) found)))
 
-(def ^:private new-adders
+(defn- new-adders
   "For the number of answers in each bucket, and their nanoseconds."
-  (lambdas/function (fn [_] [(mapv (fn [_] (LongAdder.)) bounds) (LongAdder.)])))
+  [_]
+  [(mapv (fn [_] (LongAdder.)) bounds) (LongAdder.)])
 
 (defn began!
   "Counts a new request; returns the current time for `ended!`."

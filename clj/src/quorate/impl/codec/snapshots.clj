@@ -185,7 +185,7 @@
                      ;; The reader has closed its end, and has the reason.
                      (catch java.io.IOException _ nil)
                      (catch Throwable t (deliver failure t)))))]
-    (doto (Thread. ^Runnable run "quorate-snapshot-check") (.setDaemon true) .start)
+    (-> (Thread/ofPlatform) .daemon (.name "quorate-snapshot-check") (.start run))
     in))
 
 (defn dry-run!

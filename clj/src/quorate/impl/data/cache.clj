@@ -19,7 +19,6 @@
             [quorate.impl.data.view :as view]
             [quorate.impl.futures :as futures]
             [quorate.impl.kv.ranges :as ranges]
-            [quorate.impl.lambdas :as lambdas]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.per-node :as per-node :refer [defstate]]
             [quorate.impl.reloadable :refer [deftype-once]]
@@ -231,7 +230,7 @@
       (vreset! (.-frozen source) nil)
       (vswap! (.-sources cache) dissoc (.-id source))
       (vswap! (.-states cache) dissoc source)
-      (let [own? (lambdas/predicate #(identical? source (.-source ^Event %)))]
+      (let [own? #(identical? source (.-source ^Event %))]
         (run! #(.removeIf ^ArrayList % own?) (.-arrived cache)))
       true)))
 

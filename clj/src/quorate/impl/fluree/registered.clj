@@ -4,7 +4,6 @@
 
   They are kept by id until the entry is applied, their timeout is over, or the node is closed. Each is called once."
   (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.lambdas :as lambdas]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang Atom)
@@ -22,7 +21,7 @@
 (defn- timers
   "One daemon thread for all timeouts of a node."
   [thread-name]
-  (doto (ScheduledThreadPoolExecutor. 1 (lambdas/thread-factory #(runner/daemon thread-name %)))
+  (doto (ScheduledThreadPoolExecutor. 1 (.factory (runner/daemons thread-name)))
     (.setRemoveOnCancelPolicy true)))
 
 ;; The initial value. As long as the atom holds it, there is nothing to look up.

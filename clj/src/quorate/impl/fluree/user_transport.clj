@@ -11,7 +11,6 @@
             [quorate.impl.config :as config]
             [quorate.impl.config.conventions :as conventions]
             [quorate.impl.engine :as engine]
-            [quorate.impl.lambdas :as lambdas]
             [quorate.impl.log-queue :as log-queue]
             [quorate.impl.machine :as machine]
             [quorate.impl.reloadable :refer [deftype-once]]
@@ -68,8 +67,7 @@
 
 (defn- lane [^Courier c server]
   (.computeIfAbsent ^ConcurrentHashMap (.-lanes c) server
-                    (lambdas/function
-                     #(runner/runner (str thread-prefix (:name (.-runtime c)) "-" %) messages-max))))
+                    #(runner/runner (str thread-prefix (:name (.-runtime c)) "-" %) messages-max)))
 
 (defn- failed! [^Courier c server t]
   (let [^AtomicLong reported (.-reported c)

@@ -6,10 +6,10 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.futures :as futures]
-            [quorate.impl.lambdas :as lambdas]
             [quorate.impl.threads.interrupts :as interrupts])
-  (:import (java.util.concurrent CompletableFuture ForkJoinPool ForkJoinPool$ForkJoinWorkerThreadFactory
-                                 ScheduledThreadPoolExecutor TimeUnit)
+  (:import (java.lang Thread$Builder)
+           (java.util.concurrent CompletableFuture ForkJoinPool ForkJoinPool$ForkJoinWorkerThreadFactory
+                                 ScheduledThreadPoolExecutor ThreadFactory TimeUnit)
            (quorate.impl Items Runner)))
 
 (set! *warn-on-reflection* true)
@@ -23,11 +23,15 @@
        (log/error t# ~what)
        nil)))
 
+(defn daemons
+  "A builder of daemon threads named `thread-name`."
+  ^Thread$Builder [^String thread-name]
+  (-> (Thread/ofPlatform) .daemon (.name thread-name)))
+
 (defn daemon
   "A daemon thread named `thread-name` that runs `f`; not started yet."
-  ^Thread [^String thread-name ^Runnable f]
-  (doto (Thread. f thread-name)
-    (.setDaemon true)))
+  ^Thread [thread-name f]
+  (.unstarted (daemons thread-name) f))
 
 (def ^:private ^:const idle-ms "Idle timer threads exit after this time, releasing Quorate's class loader." 2000)
 
@@ -35,8 +39,10 @@
 
 (def ^:private ^ScheduledThreadPoolExecutor scheduler
   "Replaces CompletableFuture's delay scheduler, whose thread never exits and pins the class loader that started it."
-  (doto (ScheduledThreadPoolExecutor. 1 (lambdas/thread-factory #(doto (daemon "quorate-scheduler" %)
-                                                                   (.setContextClassLoader own-loader))))
+  (doto (ScheduledThreadPoolExecutor. 1 (reify ThreadFactory
+                                          (newThread [_ task]
+                                            (doto (daemon "quorate-scheduler" task)
+                                              (.setContextClassLoader own-loader)))))
     (.setRemoveOnCancelPolicy true)
     (.setKeepAliveTime idle-ms TimeUnit/MILLISECONDS)
     (.allowCoreThreadTimeOut true)))

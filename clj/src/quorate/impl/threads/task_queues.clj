@@ -2,12 +2,12 @@
   "Lanes: bounded queues of tasks. The tasks of a lane run in order, different lanes in parallel. A slow task only
   delays its own lane, and an idle lane uses no thread."
   (:require [clojure.tools.logging :as log]
-            [quorate.impl.lambdas :as lambdas]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.util.concurrent Executors ExecutorService LinkedBlockingQueue RejectedExecutionException TimeUnit)
-           (java.util.concurrent.atomic AtomicBoolean AtomicLong)))
+  (:import (java.util.concurrent Executors ExecutorService LinkedBlockingQueue RejectedExecutionException
+                                 ThreadFactory TimeUnit)
+           (java.util.concurrent.atomic AtomicBoolean)))
 
 (set! *warn-on-reflection* true)
 
@@ -18,13 +18,11 @@
 (defn pool
   "A pool of threads for lanes, named `thread-name` and a number."
   [thread-name]
-  (let [numbers (AtomicLong.)
+  (let [threads (.factory (.name (runner/daemons thread-name) (str thread-name "-") 1))
         mine    (ThreadLocal.)
-        factory (lambdas/thread-factory (fn [^Runnable task]
-                                          (runner/daemon (str thread-name "-" (.incrementAndGet numbers))
-                                                         (fn []
-                                                           (.set mine true)
-                                                           (.run task)))))]
+        factory (reify ThreadFactory
+                  (newThread [_ task]
+                    (.newThread threads (fn [] (.set mine true) (.run task)))))]
     (Pool. (Executors/newCachedThreadPool factory) mine)))
 
 (defn mine?

@@ -14,7 +14,6 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.visibility :as visibility]
             [quorate.impl.futures :as futures]
-            [quorate.impl.lambdas :as lambdas]
             [quorate.impl.node :as node]
             [quorate.impl.node.claims :as claims]
             [quorate.impl.queues.active :as active]
@@ -60,7 +59,7 @@
   (.isDone ^Answer (:out taker)))
 
 (defn- prune! [^ArrayDeque waiting]
-  (.removeIf waiting (lambdas/predicate done?)))
+  (.removeIf waiting done?))
 
 (defn- next-taker!
   "Dequeues the next consumer that is still waiting, or returns nil."
@@ -166,7 +165,7 @@
           (let [once      (filterv :once? waiting)
                 dismissed (into [] (comp (filter #(< (long (:sent %)) (long number))) (take missing)) once)]
             (when-let [outs (not-empty (into #{} (map :out) dismissed))]
-              (.removeIf waiting (lambdas/predicate #(contains? outs (:out %)))))
+              (.removeIf waiting #(contains? outs (:out %))))
             [dismissed (< (count dismissed) (count once))]))]
     (when (seq dismissed)
       (runner/offer-each! (:callbacks rt) #(.complete ^Answer (:out %) result) dismissed))
@@ -431,7 +430,7 @@
   "Polls once more for a taker that times out while a job waits out the backoff. Returns the taker that now waits."
   [{:keys [arrivals ^ArrayDeque waiting]} {:keys [queue ^Answer out] :as taker}]
   (if (and (arrivals/pending? arrivals)
-           (locking waiting (.removeIf waiting (lambdas/predicate #(identical? out (:out %))))))
+           (locking waiting (.removeIf waiting #(identical? out (:out %)))))
     (let [taker (assoc taker :found-empty (CompletableFuture.), :last? true)]
       (try
         (poll! (enqueue! queue taker))

@@ -3,7 +3,6 @@
 
   Its job is acknowledged all the same: many handlers return one by chance, and it may never complete."
   (:require [clojure.tools.logging :as log]
-            [quorate.impl.lambdas :as lambdas]
             [quorate.impl.queues.consuming.job :as job])
   (:import (java.util.concurrent CancellationException CompletionException CompletionStage ExecutionException Future)))
 
@@ -41,7 +40,7 @@
   (cond
     (instance? CompletionStage result)
     ;; Not on the completing thread, which may be the store's.
-    (.whenCompleteAsync ^CompletionStage result (lambdas/bi-consumer (fn [_ failure] (some-> failure cause failed!))))
+    (.whenCompleteAsync ^CompletionStage result (fn [_ failure] (some-> failure cause failed!)))
 
     (instance? Future result)
     (if (.isDone ^Future result)

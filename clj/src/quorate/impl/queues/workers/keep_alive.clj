@@ -45,10 +45,10 @@
   [rt pool-name {:keys [ended drain! flushed?]}]
   (let [hook (Thread. ^Runnable (fn [] (drain!) (flush! rt flushed?)) (str "quorate-drain-" pool-name))]
     (.addShutdownHook (Runtime/getRuntime) hook)
-    (doto (Thread. ^Runnable (fn []
-                               (await-end! rt ended)
-                               (flush! rt flushed?)
-                               (remove-hook! hook))
-                   (str "quorate-keep-alive-" pool-name))
-      (.setDaemon false)
-      .start)))
+    (-> (Thread/ofPlatform)
+        (.daemon false)
+        (.name (str "quorate-keep-alive-" pool-name))
+        (.start (fn []
+                  (await-end! rt ended)
+                  (flush! rt flushed?)
+                  (remove-hook! hook))))))
