@@ -1,6 +1,6 @@
 ;; The project's own tasks live beside this file; they need no plugin.
 (doseq [task ["native_library" "native_resources" "compiled_classes" "server_classes" "ring_server" "published"
-              "notices" "plain_repl"]]
+              "notices" "plain_repl" "class_path"]]
   (load-file (str (.getParent (clojure.java.io/file *file*)) "/dev/lein/" task ".clj")))
 
 ;; What the ring server and the loader need; programs that use the library do not get it.

@@ -1,6 +1,6 @@
 (ns quorate.version-test
   "Every place that states the version states the same one."
-  (:require [clojure.test :refer [are deftest]]
+  (:require [clojure.test :refer [are deftest is]]
             [quorate.impl.version :as version]))
 
 (set! *warn-on-reflection* true)
@@ -14,3 +14,7 @@
     "docs/spring-boot.md"     #"<version>(.+)</version>"
     "docs/deployment.md"      #"quorate-(\d+\.\d+\.\d+)"
     "docs/installation.md"    #"(?:quorate[-a-z :{/\"]*|<version>)(\d+\.\d+\.\d+)"))
+
+;; A manifest of one of Debian's jars once put its Clojure 1.11 first on the class path.
+(deftest the-tests-run-on-the-clojure-that-the-project-names
+  (is (= (clojure-version) (second (re-find #"org.clojure/clojure \"(.+?)\"" (slurp "project.clj"))))))
