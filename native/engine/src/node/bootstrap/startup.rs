@@ -20,7 +20,7 @@ use crate::node::monitoring::state::problems::Problem;
 use crate::node::peers::calls::Introduce;
 use crate::node::peers::messages::{About, Stage};
 use crate::node::peers::{Target, ids};
-use crate::node::topology::machine_check;
+use crate::node::topology::{addresses, machine_check};
 
 /// How long a node waits for another to introduce itself.
 const ABOUT_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -33,7 +33,7 @@ const GRACE_RETRIES: u32 = 10;
 struct Survey {
     found: Vec<About>,
     silent: Vec<String>,
-    /// The servers whose state machine this node cannot share a cluster with. They are not among `found`.
+    /// The servers whose state machine or release this node cannot share a cluster with. Not among `found`.
     incompatible: Vec<(About, Failure)>,
 }
 
@@ -104,6 +104,13 @@ async fn survey(core: &Arc<Core>) -> Survey {
                 Ok(()) => survey.found.push(about),
                 Err(refusal) => survey.incompatible.push((about, refusal)),
             },
+            // Its release may be too old to talk to, and yet it may have the cluster.
+            Err(refusal)
+                if refusal.code == Code::Refused
+                    && let Some(about) = addresses::probe(core, address).await =>
+            {
+                survey.incompatible.push((about, refusal));
+            }
             Err(_) => survey.silent.push(name.clone()),
         }
     }
