@@ -27,7 +27,7 @@
 ;; The classes are the same for all tasks, so they are compiled without further profiles, such as :repl.
 (def compile-classes ["with-profile" "default,compiled" "compiled-classes"])
 
-(defproject quorate "0.6.0"
+(defproject quorate "0.7.0"
   :description "Replicated, durable state inside a JVM: Raft in Rust, driven from Clojure."
   :license {:name "Eclipse Public License 2.0" :url "https://www.eclipse.org/legal/epl-2.0/"}
 

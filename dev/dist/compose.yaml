@@ -1,5 +1,5 @@
 # Three servers with TLS and an admin token, published on this machine's loopback only. In the unpacked archive:
-#   docker build -t quorate:0.6.0 .
+#   docker build -t quorate:0.7.0 .
 #   ./make-certs.sh tls quorate-1 quorate-2 quorate-3
 #   chmod 644 tls/tls.key    # for the container's user; the directory stays private
 #   (umask 077; echo "ADMIN_TOKEN=$(openssl rand -hex 24)" > .env)
@@ -28,7 +28,7 @@ x-environment: &environment
   JAVA_OPTS: -Xmx512m
 
 x-server: &server
-  image: quorate:0.6.0
+  image: quorate:0.7.0
   pull_policy: never
   command: [serve]
   restart: unless-stopped

@@ -41,7 +41,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
-              image: registry.example/quorate:0.6.0
+              image: registry.example/quorate:0.7.0
               args: [backup, /backups, --keep, "7"]
               env:
                 - name: NAMESPACE

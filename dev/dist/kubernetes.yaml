@@ -80,7 +80,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: quorate}
       containers:
         - name: quorate
-          image: registry.example/quorate:0.6.0
+          image: registry.example/quorate:0.7.0
           args: [serve]
           env:
             - name: NAME

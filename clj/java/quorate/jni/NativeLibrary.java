@@ -23,7 +23,7 @@ import java.util.stream.Collectors;
  */
 public final class NativeLibrary {
     /** The version of the native library that these classes need. */
-    public static final String VERSION = "0.6.0";
+    public static final String VERSION = "0.7.0";
     /** The system property that names the library's file. */
     public static final String PROPERTY = "quorate.library";
 
