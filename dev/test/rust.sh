@@ -94,6 +94,6 @@ list_all_rust_tests() { list_rust_tests --tests >"$run/rust"; }
 
 # The simulation never waits, so it comes last and yields to the clusters that run in real time.
 listed_rust_tests() {
-    grep -v ^rust/simulation/ "$run/rust" | rust_tests 2
+    grep -v ^rust/simulation/ "$run/rust" | rust_tests 3
     grep ^rust/simulation/ "$run/rust" | yielding rust_tests 2
 }

@@ -4,6 +4,6 @@
 /// peers must know.
 pub const CLUSTER_VERSION: u16 = 4;
 
-/// The lowest one that a running cluster uses, that of 0.6.0. Lower ones occur only in stored data: peers that lack this
-/// version are refused, and a leader logs it before anything else.
+/// The lowest one that a running cluster uses, that of 0.6.0. Lower ones occur only in stored data: peers that lack
+/// this version are refused, and a leader logs it before anything else.
 pub const BASELINE: u16 = 4;

@@ -210,7 +210,7 @@ impl BatchBuilder {
         Batch(Bytes::from(self.encoded))
     }
 
-    /// [`BatchBuilder::finish`] with the leader's monotonic time. Needs cluster version 3.
+    /// [`BatchBuilder::finish`] with the leader's monotonic time.
     pub fn finish_stamped(mut self, time_ms: u64, seed: u64, stamp_ms: u64) -> Batch {
         self.encoded.resize(self.encoded.len().max(BATCH_HEADER_BYTES), 0);
         self.encoded.put_u64_le(stamp_ms);

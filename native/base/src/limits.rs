@@ -135,7 +135,8 @@ pub const LETTER_BYTES_MAX: usize = ENTRY_BYTES_MAX + 2 * KEY_BYTES_MAX;
 pub const STORED_BYTES_MAX: usize = LETTER_BYTES_MAX + 1_024;
 /// How long the session of a node lasts after it wrote an entry that ends with it, in milliseconds. Members must agree on it.
 pub const SESSION_MS: u64 = 10_000;
-/// Prefixes of the key-value store that may be declared. Members must agree on it: another number needs a new cluster version.
+/// Prefixes of the key-value store that may be declared. Members must agree on it: another number needs a new
+/// cluster version.
 pub const DECLARED_MAX: usize = 4_096;
 /// Transitions of the time zone that a cron schedule carries. Members must agree on it.
 pub const CRON_TRANSITIONS_MAX: u16 = 512;

@@ -27,7 +27,7 @@ pub struct Committed {
     pub term: u64,
     /// The leader's wall-clock time for its batch, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The leader's monotonic time for its batch, in milliseconds; only in a store with cluster version 3 or later.
+    /// The leader's monotonic time for its batch, in milliseconds; only in a store, and not in old logs.
     pub stamp_ms: Option<u64>,
     /// The leader's random number for its batch.
     pub seed: u64,

@@ -254,8 +254,8 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
          * Sets the codecs for commands and states. Required. The transition function must not depend on anything that
          * a codec loses; {@link #check} tests for that.
          *
-         * <p>With {@link Codec#record}, the maps and sets of a command lose their order. Those of the state keep it,
-         * once all servers run Quorate 0.6.0 or later. With a {@link #machineVersion}, a snapshot is refused if it
+         * <p>With {@link Codec#record}, the maps and sets of a command lose their order. Those of the state keep it.
+         * With a {@link #machineVersion}, a snapshot is refused if it
          * would lose a custom comparator, and is not loaded if it has a value for a component that the record lacks.
          *
          * @param codec both codecs

@@ -1,6 +1,6 @@
 //! Failures that programs take apart, and the only code that writes or parses their messages.
 //!
-//! A [`Failure`] is a code and a message, both in the public API and on the wire, where peers of 0.4.0 send it too. So
+//! A [`Failure`] is a code and a message, also on the wire, where its encoding is fixed. So
 //! the details travel inside the message, and these wordings must not change. Hosts get them as data from the bridge.
 
 use crate::edn::Edn;

@@ -7,7 +7,7 @@
 //! - **A server trusts its tokens, or their absence, for one second after a linearizable read.** Creating or revoking a
 //!   token waits that long (`access/lease.rs`).
 //! - **Only the engine parses tokens and matches their grants.** The HTTP server asks it through `quorate.spi.tokens`,
-//!   and keeps the host checks and the policy without a quorum (`quorate.ring.known-tokens`).
+//!   and keeps the host checks and the policy without a quorum (`quorate.ring.access.known-tokens`).
 
 mod commands;
 mod description;

@@ -141,8 +141,8 @@ pub enum Request {
     Unused,
     /// Ends a watch on a partition.
     Unwatch(u16, u64),
-    /// Starts watches on a partition, all at once, each with whether its events need their values. Their ids must ascend
-    /// within a connection.
+    /// Starts watches on a partition, all at once, each with whether its events need their values. Their ids must
+    /// ascend within a connection.
     Watch(u16, Vec<(Subscription, bool)>),
 }
 

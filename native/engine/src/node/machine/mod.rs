@@ -11,8 +11,8 @@
 //! - **The effective version rises only when every member has the code and has migrated a copy of its state**
 //!   (`machine::versions`). The entry names the version that it starts from, so an outdated one has no effect.
 //! - **Progress is published after the migration**, so a barrier that follows the entry sees the migrated state.
-//! - **An empty cluster logs its version before its first command** (`Needs::machine_started`). Otherwise it would migrate an
-//!   initial state that is already the new one.
+//! - **An empty cluster logs its version before its first command** (`Needs::machine_started`). Otherwise it would
+//!   migrate an initial state that is already the new one.
 //! - **Only a snapshot says what a reducer's log was applied to**, since its initial state comes from its code. With a
 //!   version, each replica takes one before the first command or the first raise. A founder with newer code than the
 //!   cluster starts with fetches one instead (`machine::initial_state`). No server submits before a majority has

@@ -16,8 +16,8 @@
 //! - nodes of older releases are refused at the handshake;
 //! - older releases refuse the data directory (`datadir`).
 //!
-//! So members can be upgraded one after the other, and downgraded again until the last one has the new release. No group
-//! goes beyond the version of the root group.
+//! So members can be upgraded one after the other, and downgraded again until the last one has the new release. No
+//! group goes beyond the version of the root group.
 
 use std::sync::Arc;
 use std::time::Duration;

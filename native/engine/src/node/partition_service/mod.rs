@@ -94,7 +94,8 @@ pub enum Request {
     OpenAround(Vec<u8>),
     /// To any server → a [`Report`] of each replica by number, and [`splits::report`].
     Reports,
-    /// → the replica's run and the answer. A local read may go to any replica. It names the user, since users take turns.
+    /// → the replica's run and the answer. A local read may go to any replica. It names the user, because users
+    /// take turns.
     Read(u16, u64, Reading),
     /// To any replica of the named group → as `Changes`, at once.
     PastChanges(u16, Option<ClusterId>, Wanted),

@@ -16,7 +16,7 @@ fn reported<T>(core: &Core, pick: impl Fn(&SplitReport) -> Option<T>) -> Vec<T> 
     heard.values().filter(|heard| is_fresh(core, heard)).filter_map(|heard| pick(&heard.splits)).collect()
 }
 
-/// The live data of the largest replica of partition `number`; 0 before cluster version 2.
+/// The live data of the largest replica of partition `number`; 0 until one has reported.
 pub fn bytes(core: &Core, number: u16) -> u64 {
     reported(core, |report| report.bytes.get(&number).copied()).into_iter().max().unwrap_or(0)
 }

@@ -35,7 +35,7 @@ const GAP: Duration = Duration::from_millis(5);
 /// Each voter's last answer; `None` if it gave none.
 type Answers = BTreeMap<u64, Option<Limit>>;
 
-/// Asks a voter how much more data its server can take. Needs cluster version 3.
+/// Asks a voter how much more data its server can take.
 pub struct FreeSpace;
 
 impl Call for FreeSpace {

@@ -180,8 +180,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
             if !self.heartbeats {
                 return self.append(input, &option).await;
             }
-            // openraft sends no further heartbeat until this one has ended. A follower whose answers are late, as those
-            // of 0.5.0 are on a slow disk, would meanwhile stand for election.
+            // openraft sends no further heartbeat until this one has ended. A follower whose answers are late
+            // would meanwhile stand for election.
             let answer = self.append_one(input, &option).await?;
             let answers: BoxStream<'s, RpcResult<Answer>> = Box::pin(stream::iter([Ok(answer)]));
             Ok(answers)

@@ -1,4 +1,4 @@
-//! Commands on queues and logs. They need cluster version 2; kinds above 8 and settlements above 5 need version 3.
+//! Commands on queues and logs. Kinds above 8 and settlements above 5 came with cluster version 3.
 //!
 //! ```text
 //! queue-op := 1 u8 · options bytes · id bytes · replace u8 · due · value bytes     (enqueue)

@@ -1,4 +1,4 @@
-//! What the leader logs in place of a write for which there is no space. It needs cluster version 3.
+//! What the leader logs in place of a write for which there is no space.
 //!
 //! ```text
 //! command := 7 u8 · shortage u8   (1 disk space, 2 quota)

@@ -1,5 +1,5 @@
 //! The commands (the byte 6, then postcard) and queries (the byte 13) that move keys from a parent partition to a
-//! child. They need cluster version 2.
+//! child.
 //!
 //! Each split has a higher *attempt* number than those before it, which makes late commands harmless.
 

@@ -1,4 +1,4 @@
-//! The commands of two-phase commit across partitions: the byte 5, then postcard. They need cluster version 2.
+//! The commands of two-phase commit across partitions: the byte 5, then postcard.
 
 use bytes::Bytes;
 use quorate_base::error::Failure;

@@ -1,4 +1,4 @@
-//! What a server tells the others about sizes and splits, from cluster version 2 on.
+//! What a server tells the others about sizes and splits.
 
 use std::collections::BTreeMap;
 
