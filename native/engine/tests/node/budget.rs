@@ -67,7 +67,8 @@ fn large_responses_wait_until_the_host_has_taken_the_earlier_ones() {
         std::thread::sleep(Duration::from_millis(500));
         while waiting > 0 {
             let taken = completions(&*session, &mut out);
-            assert!(taken.len() <= 4 && taken.iter().all(|one| one.0 == 0 && one.1 > VALUE_BYTES), "{taken:?}");
+            // Two fit. Each of the last two polls may have freed the room of two more that were still on their way.
+            assert!(taken.len() <= 6 && taken.iter().all(|one| one.0 == 0 && one.1 > VALUE_BYTES), "{taken:?}");
             waiting -= taken.len();
         }
         // A close answers those that wait.
