@@ -8,7 +8,8 @@
 //! - The handshake refuses peers that lack the baseline (`transport::handshake`), so a leader raises the version to it
 //!   without waiting for anybody. That entry is the whole migration of old data.
 //! - Until it is applied, the submission window, the proposer and the gateway hold everything back, and no periodic
-//!   snapshot is taken. All other code assumes the baseline.
+//!   snapshot is taken. (A store takes a requested one, which its former release can read.) All other code assumes the
+//!   baseline.
 //!
 //! The leader raises the version further once all members, including learners, report a higher one. From then on:
 //!
@@ -107,7 +108,7 @@ impl Core {
 /// Raises the cluster version while this node leads, and keeps `Diagnostics::versions` in step. Runs until dropped.
 pub async fn run(core: &Arc<Core>, raft: RaftNode) {
     let mut leadership = core.leadership.subscribe();
-    let mut following_since = None;
+    let mut patience = Patience::default();
     loop {
         let active = core.active_version();
         if active < BASELINE && core.leads() {
@@ -117,7 +118,7 @@ pub async fn run(core: &Arc<Core>, raft: RaftNode) {
         } else {
             core.diagnostics.versions.lock().clear();
         }
-        report_missing_baseline(core, &mut following_since);
+        report_missing_baseline(core, &raft, &mut patience);
         // A new leader checks immediately, since nothing is served before the baseline.
         drop(timeout_at(aligned::next(POLL_INTERVAL), leadership.changed()).await);
     }
@@ -206,14 +207,32 @@ async fn raise(core: &Core, raft: &RaftNode, version: u16) {
     }
 }
 
+/// Tells a follower that is catching up from one whose leader keeps the cluster below the baseline.
+#[derive(Default)]
+struct Patience {
+    /// When it first heard the leader's commit index, and that index.
+    began: Option<(Instant, u64)>,
+}
+
+impl Patience {
+    /// Whether it has applied what was `committed` at first, and the leader has had its time. Later commits do not
+    /// count, since the follower of a busy leader is always a little behind.
+    fn has_run_out(&mut self, committed: Option<u64>, next_log_index: u64, now: Instant) -> bool {
+        self.began = self.began.or(committed.map(|index| (now, index)));
+        self.began.is_some_and(|(at, index)| next_log_index > index && now >= at + RAISE)
+    }
+}
+
 /// A leader on 0.6.0 stays below the baseline for as long as a member does not answer.
-fn report_missing_baseline(core: &Core, following_since: &mut Option<Instant>) {
+fn report_missing_baseline(core: &Core, raft: &RaftNode, patience: &mut Patience) {
     let follows = matches!(core.leadership.borrow().leader, Some(Leader::Other { .. }));
-    if !follows || core.has_baseline() || core.catching_up().is_some() {
-        *following_since = None;
+    let progress = *core.applier.progress.borrow();
+    if !follows || progress.has_baseline() {
+        *patience = Patience::default();
         return core.problems.clear(Problem::Baseline);
     }
-    if following_since.get_or_insert_with(Instant::now).elapsed() < RAISE {
+    let committed = raft.data_metrics().borrow_watched().cluster_committed.map(|id| id.index);
+    if !patience.has_run_out(committed, progress.next_log_index, Instant::now()) {
         return;
     }
     let behind = core.behind(BASELINE).join(", ");
