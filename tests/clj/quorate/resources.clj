@@ -1,6 +1,7 @@
 (ns quorate.resources
   "Counts what a store holds on to, for leak checks."
   (:require [quorate.data :as d]
+            [quorate.impl.locks.java-lock :as java-lock]
             [quorate.impl.node.coordination :as coordination]
             [quorate.kv :as kv]))
 
@@ -9,7 +10,7 @@
 (defn usage
   "The resources that `store` is using. Most have no public API, so they are read from its runtime."
   [store]
-  (let [{:keys [kv-watches gauges at-close wait-queues queues background] :as rt} (:quorate.raft/runtime store)]
+  (let [{:keys [kv-watches gauges at-close queues background] :as rt} (:quorate.raft/runtime store)]
     {:keys        (kv/count-keys!! store nil)
      :declared    (count (kv/declared!! store))
      :structures  (count (d/opened store))
@@ -17,7 +18,7 @@
      :gauges      (count @gauges)
      :close-hooks (count @at-close)
      :engine      (reduce + (vals (coordination/usage rt)))
-     :lock-holds  (count @wait-queues)
+     :lock-holds  (count @(java-lock/holds rt))
      :queues      (count @queues)
      :timers      (count (:timers background))
      :threads     (count (:threads background))}))
