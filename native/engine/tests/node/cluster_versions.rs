@@ -99,8 +99,9 @@ fn new_servers_found_no_second_cluster_beside_one_below_the_baseline() {
         let alone = [("a".to_string(), address("a"))].into();
         put(fleet.start(NodeConfig { servers: alone, cluster_version: BASELINE - 1, ..fleet.config("a") }).await).await;
         fleet.start_each("bc").await;
-        fleet.await_status("b", TOO_OLD).await;
         pass(10).await;
+        fleet.await_status("b", "a, which already belongs to a cluster").await;
+        fleet.await_status("b", TOO_OLD).await;
         assert_eq!(["b", "c"].map(|name| fleet.node(name).leader()), [None, None]);
     });
 }

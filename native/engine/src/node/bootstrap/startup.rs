@@ -1,9 +1,11 @@
 //! How a node without a cluster gets one: it joins an existing cluster, or founds one with a majority of the configured
 //! servers, or waits and says for whom. A node with an empty data directory never votes on a guess.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_base::cluster_id::ClusterId;
 use quorate_base::cluster_id::short;
 use quorate_base::datadir::{DataDir, NodeIdentity};
@@ -32,8 +34,8 @@ const GRACE_RETRIES: u32 = 10;
 /// What the other configured servers say about themselves.
 struct Survey {
     found: Vec<About>,
-    silent: Vec<String>,
-    /// The servers whose state machine or release this node cannot share a cluster with. Not among `found`.
+    silent: BTreeMap<String, Failure>,
+    /// The servers whose state machine this node cannot share a cluster with. They are not among `found`.
     incompatible: Vec<(About, Failure)>,
 }
 
@@ -97,21 +99,14 @@ async fn attempt(core: &Arc<Core>, grace: Instant) -> Result<(), Failure> {
 async fn survey(core: &Arc<Core>) -> Survey {
     let targets = Vec::from_iter(core.config.peers().map(|(_, address)| Target::at(address)));
     let answers = core.network.ask_all::<Introduce>(targets, &(), ABOUT_TIMEOUT).await;
-    let mut survey = Survey { found: Vec::new(), silent: Vec::new(), incompatible: Vec::new() };
+    let mut survey = Survey { found: Vec::new(), silent: BTreeMap::new(), incompatible: Vec::new() };
     for ((name, address), answer) in core.config.peers().zip(answers) {
         match answer {
             Ok(about) => match machine_check::join(core, name, core.network.peers.machine_at(address).as_ref()) {
                 Ok(()) => survey.found.push(about),
                 Err(refusal) => survey.incompatible.push((about, refusal)),
             },
-            // Its release may be too old to talk to, and yet it may have the cluster.
-            Err(refusal)
-                if refusal.code == Code::Refused
-                    && let Some(about) = addresses::probe(core, address).await =>
-            {
-                survey.incompatible.push((about, refusal));
-            }
-            Err(_) => survey.silent.push(name.clone()),
+            Err(failure) => drop(survey.silent.insert(name.clone(), failure)),
         }
     }
     survey
@@ -159,13 +154,17 @@ async fn consider_founding(core: &Arc<Core>, survey: Survey, grace: Instant) -> 
             core.wait_for(format!(
                 "Waiting for a majority of {}: no answer from {}.",
                 names(core),
-                survey.silent.join(", ")
+                Vec::from_iter(survey.silent.into_keys()).join(", ")
             ));
         }
         return Ok(());
     }
     let missing = agreeing.len() + 1 < core.config.servers.len();
     if missing && Instant::now() < grace {
+        return Ok(());
+    }
+    if let Some((name, failure)) = silent_member(core, &survey).await? {
+        core.wait_for(format!("Waiting for {name}, which already belongs to a cluster: {failure}"));
         return Ok(());
     }
     for (about, refusal) in &survey.incompatible {
@@ -177,13 +176,26 @@ async fn consider_founding(core: &Arc<Core>, survey: Survey, grace: Instant) -> 
     }
 }
 
+/// A server that failed the survey, but tells a probe that it has a cluster, as one of too old a release does. Without
+/// it, the empty servers would found a second one.
+async fn silent_member<'a>(core: &Core, survey: &'a Survey) -> Result<Option<(&'a String, &'a Failure)>, Failure> {
+    let accepted = forming::accepted(core)?;
+    let mut probes = Vec::new();
+    for name in survey.silent.keys() {
+        probes.push(addresses::probe(core, &core.config.servers[name]));
+    }
+    let has_cluster = |about: &About| about.cluster.is_some() && about.cluster != accepted;
+    let mut answers = survey.silent.iter().zip(join_all(probes).await);
+    Ok(answers.find_map(|(server, about)| about.filter(has_cluster).map(|_| server)))
+}
+
 /// A configured server that is known to be a read replica.
 async fn listed_replica<'a>(core: &'a Core, survey: &Survey) -> Option<&'a String> {
     let root = core.parent.upgrade().map(|node| node.applier.membership()).unwrap_or_default();
     for (name, address) in core.config.peers().filter(|_| !core.config.is_partition()) {
         let server = Member::new(name.clone(), address.clone());
         if root.nodes().any(|(_, member)| member.name == *name && member.is_read_replica())
-            || !survey.silent.contains(name) && matches!(replica_registry::probe(core, &server).await, Ok(Some(_)))
+            || !survey.silent.contains_key(name) && matches!(replica_registry::probe(core, &server).await, Ok(Some(_)))
         {
             return Some(name);
         }
@@ -280,7 +292,7 @@ mod tests {
             },
             About { name: "a".into(), node: 2, cluster, stage, servers: Vec::new(), members: Vec::new() },
         ];
-        Survey { found, silent: Vec::new(), incompatible: Vec::new() }
+        Survey { found, silent: BTreeMap::new(), incompatible: Vec::new() }
     }
 
     /// Right after its start, before its core runs, a node with data says that it is joining its cluster: the empty ones took
