@@ -268,6 +268,12 @@
       (is (= [3] (read! r 1)))
       (is (= 17 (:behind (:r (q/readers log))))))))
 
+;; With Clojure 1.12, each batch waited for one more entry, and seen! covered that one.
+(deftest a-batch-is-complete-without-the-entry-after-it
+  (let [log (log-of (range 4))]
+    (with-open [r (q/reader log :r manual)]
+      (is (= [[0 1] [2 3]] (result (future (outcome (doall (take 2 (partition-all 2 r)))))))))))
+
 (deftest starting-at-a-future-offset-is-not-a-gap
   (let [log  (log-of [])
         from (+ 20 (q/append!! log :first))]

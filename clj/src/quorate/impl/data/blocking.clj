@@ -1,6 +1,7 @@
 (ns quorate.impl.data.blocking
   "Traversal of a blocking source: a function `next!` that returns `[element]`, or nil at the end."
-  (:import (java.util Iterator NoSuchElementException)))
+  (:import (java.util Iterator NoSuchElementException)
+           (quorate.impl Unchunked)))
 
 (set! *warn-on-reflection* true)
 
@@ -33,4 +34,4 @@
   "A seq that realizes one element at a time; `iterator-seq` would block until it had 32."
   [next!]
   (when-let [[x] (next!)]
-    (cons x (lazy-seq (unchunked-seq next!)))))
+    (Unchunked. nil x (lazy-seq (unchunked-seq next!)))))
