@@ -4,7 +4,8 @@
             [clojure.java.io :as io]
             [quorate.data :as d]
             [quorate.kv :as kv]
-            [quorate.queues :as q])
+            [quorate.queues :as q]
+            [quorate.raft :as raft])
   (:import (java.lang.management ManagementFactory)
            (java.net InetAddress ServerSocket)
            (java.util List)
@@ -38,6 +39,7 @@
         orders (q/queue store :orders {:timeout-ms 60000})
         packed (d/map store :packed {:timeout-ms 60000})]
     (with-open [_ (q/work! orders (partial pack! store packed who) {:threads 3})]
+      (kv/put!! store [:at-work who] true {:timeout-ms 60000})
       (while (read-line)))
     (kv/close store)))
 
@@ -61,6 +63,16 @@
     (run! #(.close ^ServerSocket %) sockets)
     (map #(str "127.0.0.1:" (.getLocalPort ^ServerSocket %)) sockets)))
 
+(defn- await-packers
+  "Two servers are a cluster already, but it survives the loss of one only once the third has its vote."
+  [store]
+  (let [deadline (+ (System/currentTimeMillis) patience-ms)]
+    (while (not (and (= 2 (kv/count-keys!! store [:at-work] {:timeout-ms 60000}))
+                     (= [true true true] (map :voter (:members (raft/status store))))))
+      (when (< deadline (System/currentTimeMillis))
+        (throw (ex-info "The packers did not start in time; see their logs." {})))
+      (Thread/sleep 50))))
+
 (defn- await-packed [packed n]
   (when-not (d/wait-for packed #(<= (long n) (count %)) patience-ms nil)
     (throw (ex-info (str "Only " (count @packed) " orders were packed in time.") {}))))
@@ -76,6 +88,7 @@
     (try
       (let [orders (q/queue store :orders {:timeout-ms 60000})
             packed (d/map store :packed {:timeout-ms 60000})]
+        (await-packers store)
         (dotimes [i orders-count]
           (q/put!! orders {:number i}))
         (println orders-count "orders were taken; Ann and Ben pack them.")
