@@ -83,34 +83,37 @@ rest() {
     build dev/deps.sh ci
     # The linters get only the processor time that the tests leave.
     start script lint nice -n 19 dev/verify.sh others
-    start_jvms_and_build_rust
+    start_jvms_and_build_rust scripts_of_rest
     # Only now, because Cargo builds one thing at a time in a directory.
     start script lint-rust nice -n 19 dev/verify.sh rust
-    start rust_then_scripts
+    start listed_rust_tests
     await
 }
 
-rust_then_scripts() {
-    listed_rust_tests
+scripts_of_rest() {
     script bridge tests/bridge/run.sh
     script compiled tests/compiled/run.sh
 }
 
 full() {
     build dev/deps.sh full
-    start_jvms_and_build_rust
-    listed_rust_tests
-    script compiled tests/compiled/run.sh full
-    script lint dev/verify.sh chromium
+    start_jvms_and_build_rust scripts_of_full
+    start listed_rust_tests
     await
     check_rules
 }
 
-# The JVMs' tests mostly wait, which leaves the processors to the compiler.
+scripts_of_full() {
+    script compiled tests/compiled/run.sh full
+    script site dev/verify.sh chromium
+}
+
+# start_jvms_and_build_rust SCRIPTS: the JVMs' tests mostly wait, which leaves the processors to the compiler.
 start_jvms_and_build_rust() {
     build build_library
     build build_classes
     start_jvms 3
+    start "$1"
     build yielding list_all_rust_tests
 }
 
