@@ -11,7 +11,7 @@ cd "$(dirname "$0")/../.."
 root=$PWD
 release=$(mktemp -d)
 trap 'rm -rf "$release"' EXIT
-git archive "$(commit_of "$(last_release)")" README.md docs examples | tar -x -C "$release"
+git archive "$(commit_of "$(last_release)")" README.md docs examples tests/workers | tar -x -C "$release"
 
 # Without the current examples, so that none can stand in for a released one.
 current=$(lein with-profile +test "do" native-library, javac, classpath | tail -n 1 | tr : '\n' | grep -v "^$root/examples/" | paste -sd:)

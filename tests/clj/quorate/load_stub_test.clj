@@ -99,15 +99,10 @@
         store   (stub/storing stored)
         asked   (AtomicInteger.)
         release (promise)
-        input   (proxy [InputStream] []
-                  (read ([] -1)
-                    ([octets] (.read ^InputStream this octets 0 (alength ^bytes octets)))
-                    ([octets offset _length]
-                     (if (realized? release)
-                       -1
-                       (let [line (.getBytes (str "k" (rand-int 1000000) " v\n"))]
-                         (System/arraycopy line 0 octets (int offset) (alength line))
-                         (alength line))))))]
+        input   (java.io.SequenceInputStream.
+                 (reify java.util.Enumeration
+                   (hasMoreElements [_] (not (realized? release)))
+                   (nextElement [_] (java.io.ByteArrayInputStream. (.getBytes (str "k" (rand-int 1000000) " v\n"))))))]
     (with-server (fn [request]
                    (if @ill?
                      (do (when (= "PUT" (:method request)) (.incrementAndGet asked))
