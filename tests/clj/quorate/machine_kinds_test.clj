@@ -98,5 +98,5 @@
             :let [file (str (io/file root "state"))
                   m    (machine/reducer-machine "n" nil ::initial)]]
       (codec/write-file! state file)
-      (machine/replace! m file)
+      (machine/replace! m file 1)
       (is (= state (machine/current m))))))

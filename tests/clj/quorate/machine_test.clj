@@ -74,7 +74,7 @@
                                     (fn [^Entry e] {:this-server "s", :index (.-index e)}))]
     (is (= [[1 "s"] {:error "State machine error: boom"} [2 "s"]] (run-all m 1 :bad 2)))
     (is (= :raft/no-snapshots (:error (ex-data (snapshot m "nowhere")))))
-    (is (thrown-with-msg? ExceptionInfo #"no snapshot" (machine/replace! m "nowhere")))))
+    (is (thrown-with-msg? ExceptionInfo #"no snapshot" (machine/replace! m "nowhere" 1)))))
 
 (deftest every-entry-that-fails-is-reported-with-its-index-and-id
   (let [told    (atom [])
@@ -123,7 +123,7 @@
       (machine/step! m (entry 3 3))
       (is (nil? (deref ended 60000 ::never)))
       (let [other (machine/reducer-machine "n" (fn [s e _] [(conj s e) :ok]) nil)]
-        (machine/replace! other (.getPath file))
+        (machine/replace! other (.getPath file) 2)
         (is (= [1 2] (machine/current other))))
       (is (= ["a" "java.lang.NullPointerException"] (map machine/said [(Exception. "a") (NullPointerException.)])) "a failure always says something")
       (is (instance? java.io.IOException (snapshot m (str file "/no/such"))) "and what goes wrong is told")

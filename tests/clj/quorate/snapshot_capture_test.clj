@@ -134,7 +134,7 @@
         (dotimes [_ 2]
           (is (re-find explanation (str (ex-message (snapshot-failure m (io/file root "bad")))))))
         (codec/write-file! {:items []} good)
-        (machine/replace! m (str good))
+        (machine/replace! m (str good) 1)
         (is (nil? (snapshot-failure m good)) "until its state is replaced")))
     (testing "a digest"
       (let [m (machine/reducer-machine "n" (fn [s _ _] [s nil]) (nested-lazily))

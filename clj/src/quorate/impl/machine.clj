@@ -25,7 +25,7 @@
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang IPersistentVector)
            (java.util.concurrent.atomic AtomicLong AtomicReference)
-           (quorate.impl LazyMap UnknownRecord$ClassMissing)
+           (quorate.impl LazyMap StateView UnknownRecord$ClassMissing)
            (quorate.impl.codec.records Entry)))
 
 (set! *warn-on-reflection* true)
@@ -39,7 +39,8 @@
   (begin-snapshot! [_ path finish!]
     "Starts to write the current state to `path`, on another thread. Calls `finish!` once, with nil or with the
     exception. Never throws.")
-  (replace! [_ path] "Replaces the state by that in the file `path`. Throws on failure; then it is called again.")
+  (replace! [_ path index]
+    "Replaces the state by that of `index` in the file `path`. Throws on failure; then it is called again.")
   (current [_] "The state after the last applied entry; throws ex-info if the node does not keep it.")
   (digest-failed! [_ t] "Reports that hashing the state threw `t`, which may have damaged a lazy sequence in it.")
   (pending-index [_] "The index of the snapshot that the user's functions are writing, or nil.")
@@ -148,19 +149,19 @@
 
 (defn- reduced-by
   "`[state' result]`; on failure the old state and the exception."
-  [types report! reducer state version ^Entry e]
+  [types report! reducer ^StateView view ^Entry e]
   (try
-    (let [pair (reducer state (value-of types e) (context e (.get ^AtomicLong version)))]
+    (let [pair (reducer (.-state view) (value-of types e) (context e (.-version view)))]
       (if (and (instance? IPersistentVector pair) (== 2 (.length ^IPersistentVector pair)))
         pair
         (let [failure (machine-failure (.-index e) (rubbish pair) nil)]
           (failed! report! e failure)
-          [state failure])))
+          [(.-state view) failure])))
     (catch Throwable t
       (stop-when-class-missing! e t)
       (stop-when-reader-missing! types e t)
       (failed! report! e t)
-      [state (machine-failure (.-index e) (said t) t)])))
+      [(.-state view) (machine-failure (.-index e) (said t) t)])))
 
 (defn apart!
   "Runs `f`, which never throws, on a new daemon thread for a snapshot of the node `node-name`."
@@ -217,47 +218,59 @@
                                   " diverge. It must not use a clock, random numbers or anything outside the"
                                   " state.")))))))
 
+(defn- view-in ^StateView [^AtomicReference latest]
+  (.get latest))
+
 (deftype-once ReducerMachine
-  [node-name types report! reducer migrate ^AtomicReference state ^AtomicLong effective overflowed]
+  [node-name types report! reducer migrate ^AtomicReference latest overflowed]
   Machine
   (step! [_ entry]
-    (let [^IPersistentVector pair (reduced-by types report! reducer (.get state) effective entry)]
+    (let [^StateView old          (.leave ^StateView (.get latest))
+          ^IPersistentVector pair (reduced-by types report! reducer old entry)]
       ;; Without the fence of a volatile write. Who learns of the entry does so by a later write of this thread.
-      (.setRelease state (.nth pair 0))
+      (.setRelease latest (StateView. (.nth pair 0) (.-index ^Entry entry) (.-version old) false))
       (.nth pair 1)))
-  (begin-snapshot! [_ path finish!]
+  (begin-snapshot! [this path finish!]
     (let [captured (volatile! nil)
           encode!  #(codec/begin-file! types % path)]
-      (if-let [t (failure-of (fn [] (vreset! captured (capture/capture! overflowed types #(.get state) encode!))))]
+      (if-let [t (failure-of (fn [] (vreset! captured (capture/capture! overflowed types #(current this) encode!))))]
         (finish! t)
         (apart! node-name (fn [] (finish! (failure-of (:finish! @captured))))))))
-  (replace! [_ path]
-    (.set state (files/read-state types path))
+  (replace! [this path index]
+    (.set latest (StateView. (files/read-state types path) (long index) (long (version this)) true))
     (reset! overflowed nil))
   (digest-failed! [_ t] (capture/note-failure! overflowed t))
-  (current [_] (.get state))
+  (current [_] (.-state (view-in latest)))
   (pending-index [_] nil)
-  (version [_] (.get effective))
-  (set-version! [_ to] (.set effective (long to)))
+  (version [_] (.-version (view-in latest)))
+  (set-version! [_ to]
+    (let [old (.leave (view-in latest))]
+      (.set latest (StateView. (.-state old) (.-index old) (long to) false))))
   (migrate! [_ to]
-    (.set state (migrated migrate (.get state) (.get effective) to))
-    (.set effective (long to)))
-  (try-migration! [_ to digest finish!]
-    (let [from (.get effective)
+    (let [old (.leave (view-in latest))]
+      (.set latest (StateView. (migrated migrate (.-state old) (.-version old) to) (.-index old) (long to) false))))
+  (try-migration! [this to digest finish!]
+    (let [from (version this)
           copy (volatile! nil)
           ;; A migration may change its argument in place, so each run gets its own copy.
           try! (fn []
                  (dry-run! types #(migrated migrate % from to) digest #(private-copy overflowed types @copy)))]
       (if-not migrate
         (finish! nil)
-        (if-let [t (failure-of #(vreset! copy (private-copy overflowed types (.get state))))]
+        (if-let [t (failure-of #(vreset! copy (private-copy overflowed types (current this))))]
           (finish! t)
           (apart! node-name #(finish! (failure-of try!))))))))
+
+(defn view
+  "The state of the reducer's `machine`, with its index and version. For any thread."
+  ^StateView [^ReducerMachine machine]
+  (view-in (.-latest machine)))
 
 (defn reset-reducer!
   "Makes `state` that of the reducer's `machine`. Call it on the apply thread."
   [^ReducerMachine machine state]
-  (.set ^AtomicReference (.-state machine) state))
+  (let [old (view machine)]
+    (.set ^AtomicReference (.-latest machine) (StateView. state (.-index old) (.-version old) false))))
 
 (defn reducer-machine
   "A machine of the node `node-name` that starts with `initial-state` and applies the pure `reducer`,
@@ -269,7 +282,8 @@
   ([node-name reducer initial-state types report!]
    (reducer-machine node-name reducer initial-state types report! nil))
   ([node-name reducer initial-state types report! migrate]
-   (ReducerMachine. node-name types report! reducer migrate (AtomicReference. initial-state) (AtomicLong.) (atom nil))))
+   (ReducerMachine. node-name types report! reducer migrate (AtomicReference. (StateView. initial-state 0 0 false))
+                    (atom nil))))
 
 ;; ------------------------------------------------------------------------------------------ fluree's state machine
 
@@ -294,7 +308,7 @@
         (failed! report! entry t)
         {:error (str "State machine error: " (said t))})))
   (begin-snapshot! [_ _ finish!] (finish! (no-snapshots)))
-  (replace! [_ _] (throw (no-snapshots)))
+  (replace! [_ _ _] (throw (no-snapshots)))
   (digest-failed! [_ _] nil)
   (current [_]
     (throw (errors/error :raft/invalid

@@ -104,7 +104,7 @@
     (case kind
       :source (source/begin! context path finish!)
       :readme (readme/begin! context path finish!)))
-  (replace! [_ path]
+  (replace! [_ path _index]
     (try
       (restore-marker! context kind (files/read-marker (:types context) path))
       (catch Throwable t

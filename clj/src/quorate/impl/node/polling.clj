@@ -259,7 +259,7 @@
     (write-snapshot! node ticket index path)))
 
 (defn- install-snapshot! [{:keys [machine on-installed ^AtomicLong applied] :as node} ticket index path]
-  (let [failure (machine/failure-of #(machine/replace! machine path))]
+  (let [failure (machine/failure-of #(machine/replace! machine path index))]
     (if failure
       (log-failure (str "Installing the snapshot " path " failed on " (:name node)) failure)
       (.set applied (long index)))

@@ -235,7 +235,7 @@
         base    (with-temporary (fn [file]
                                   (when-let [{base :index, :keys [version]} (using #(state-before! % index file))]
                                     (versions/assume! m config version)
-                                    (machine/replace! m (str file))
+                                    (machine/replace! m (str file) base)
                                     base)))
         reached (apply-from! m source (or base 0) index)]
     (when (< reached (long index))
