@@ -53,7 +53,8 @@ public interface Codec<T> {
     /**
      * Declares that whatever is stored under one key is the same record, so that every {@code put} or {@code set} keeps
      * the unknown fields of the previous value, unless their {@link Id}s differ. Use it if you read a record and write
-     * it back outside a transaction; see {@link Codec#record}. It has no effect on a nested record.
+     * it back outside a transaction; see {@link Codec#record}. It has no effect on a nested record. On a sealed
+     * interface, it applies to each case.
      */
     @Documented
     @Retention(RetentionPolicy.RUNTIME)
@@ -62,8 +63,8 @@ public interface Codec<T> {
 
     /**
      * Names former components of a record, which {@link Codec#record} and the Spring starter's JSON codecs drop on
-     * every write instead of keeping them. It has no effect on the state of a {@link ReplicatedState}, where only a
-     * migration can drop a value.
+     * every write instead of keeping them. In the state of a {@link ReplicatedState}, their values are discarded when a
+     * snapshot is loaded; a snapshot with any other unknown component is refused.
      */
     @Documented
     @Retention(RetentionPolicy.RUNTIME)
@@ -243,8 +244,14 @@ public interface Codec<T> {
     /**
      * Stores records as Clojure maps, like {@link #edn}: the component {@code unitPrice} becomes {@code :unit-price},
      * and the enum constant {@code ON_HOLD} becomes {@code :on-hold}. Reading ignores unknown keys; a missing key is
-     * null or an empty {@code Optional}, and an error for a primitive. Sets and maps lose their order. The state
-     * of a {@link ReplicatedState} has {@linkplain ReplicatedState.Builder#codec stricter rules}.
+     * null or an empty {@code Optional}, and an error for a primitive. A {@code Set} or {@code Map} loses its order; a
+     * {@code SequencedSet} or {@code SequencedMap} keeps it. The state of a {@link ReplicatedState} has
+     * {@linkplain ReplicatedState.Builder#codec stricter rules}.
+     *
+     * <p>A value of a sealed interface is tagged with the simple name of its record or enum: {@code new HoldSeat(1)}
+     * becomes {@code {:hold-seat {:seat 1}}}. So renaming a case changes the stored data, but moving it to another
+     * package or a nested sealed interface does not. A case that this code lacks is
+     * {@link QuorateException.Reason#UNDECODABLE}.
      *
      * <p>Old and new versions of a record can share a {@link SharedMap} or {@link SharedValue}. Comparisons ignore
      * unknown keys, and updates that are given or compare the old value keep them, as does a {@code put} or {@code set}
@@ -256,13 +263,15 @@ public interface Codec<T> {
      * another key. They do follow a record to another component of the same type. To drop keys deliberately, declare
      * them {@link Retired}, or remove the value before you write it.
      *
-     * @param type a record of primitives, strings, numbers, enums, byte arrays, UUIDs, URIs, {@code java.time} values,
-     *     other records, and any {@code List}, {@code Set}, {@code Map} or {@code Optional} of these
+     * @param type a record, or a sealed interface of records, enums and further such interfaces. Components may be
+     *     those, primitives, strings, numbers, byte arrays, UUIDs, URIs, {@code java.time} values, and any
+     *     {@code Optional}, {@code List}, {@code Set}, {@code Map}, {@code SequencedCollection}, {@code SequencedSet}
+     *     or {@code SequencedMap} of these
      * @param <T> the type of the values
      * @return the codec
-     * @throws QuorateException if a component has another type
+     * @throws QuorateException if a component has another type, or two cases have the same simple name
      */
-    static <T extends Record> Codec<T> record(Class<T> type) {
+    static <T> Codec<T> record(Class<T> type) {
         Args.given(type, "type");
         return RecordMapper.codec(type);
     }

@@ -2,6 +2,7 @@ package quorate.java;
 
 import clojure.lang.BigInt;
 import clojure.lang.IPersistentMap;
+import clojure.lang.Keyword;
 import clojure.lang.PersistentHashSet;
 import clojure.lang.TaggedLiteral;
 import java.lang.invoke.MethodType;
@@ -29,6 +30,9 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
+import java.util.SequencedCollection;
+import java.util.SequencedMap;
+import java.util.SequencedSet;
 import java.util.Set;
 import java.util.UUID;
 import java.util.function.Function;
@@ -47,6 +51,15 @@ final class RecordMapper {
             Long.class, BigDecimal::longValueExact,
             BigInteger.class, BigDecimal::toBigIntegerExact,
             BigDecimal.class, number -> number);
+
+    private static final Set<Type> CONTAINERS = Set.of(
+            Optional.class,
+            List.class,
+            Set.class,
+            Map.class,
+            SequencedCollection.class,
+            SequencedSet.class,
+            SequencedMap.class);
 
     /** Converts the values of one type. The functions never see null; {@code absent} stands for nil. */
     private record Mapping(
@@ -83,8 +96,10 @@ final class RecordMapper {
         }
     }
 
-    /** Includes the records still being analyzed, so that a record can refer to itself. */
-    private final Map<Class<?>, Mapping> records = new HashMap<>();
+    private record Case(Object tag, Mapping mapping) {}
+
+    /** Records and sealed interfaces. Includes those still being analyzed, so that they can refer to themselves. */
+    private final Map<Class<?>, Mapping> analyzed = new HashMap<>();
 
     /** Null unless the values are states in snapshots. */
     private final StateRules state;
@@ -94,6 +109,10 @@ final class RecordMapper {
     }
 
     static <T> Codec<T> codec(Class<T> type) {
+        if (!type.isRecord() && !Cases.isSealedInterface(type)) {
+            throw QuorateException.invalid("Codec.record takes a record or a sealed interface, but got "
+                    + type.getTypeName() + ". Wrap it in a record, or use another codec.");
+        }
         return codec(type, null);
     }
 
@@ -101,8 +120,8 @@ final class RecordMapper {
         Mapping mapping = new RecordMapper(state).of(type, type.getSimpleName());
         return new EdnCodec<>(
                 data -> {
-                    if (state == null && mapping.unknown() instanceof UnknownFields.OfRecord record) {
-                        LetterCodecs.refuseAsJob(data, type, record.components().keySet());
+                    if (state == null) {
+                        LetterCodecs.refuseAsJob(data, type, mapping.unknown().keys());
                     }
                     return type.cast(mapping.read(data));
                 },
@@ -130,8 +149,14 @@ final class RecordMapper {
         if (!(type instanceof Class<?> plain)) {
             throw unsupported(type, where);
         }
+        if (analyzed.containsKey(plain)) {
+            return analyzed.get(plain);
+        }
         if (plain.isRecord()) {
-            return records.containsKey(plain) ? records.get(plain) : record(plain);
+            return record(plain);
+        }
+        if (Cases.isSealedInterface(plain)) {
+            return sealed(plain);
         }
         return scalar(MethodType.methodType(plain).wrap().returnType(), where);
     }
@@ -195,7 +220,7 @@ final class RecordMapper {
 
     private Mapping container(ParameterizedType type, String where) {
         Type raw = type.getRawType();
-        if (!List.of(Optional.class, List.class, Set.class, Map.class).contains(raw)) {
+        if (!CONTAINERS.contains(raw)) {
             throw unsupported(type, where);
         }
         Type firstType = type.getActualTypeArguments()[0];
@@ -207,17 +232,66 @@ final class RecordMapper {
                     Optional.empty(),
                     first.unknown());
         }
-        if (raw == List.class) {
+        if (raw == List.class || raw == SequencedCollection.class) {
             return new Mapping(
                     data -> each(data, first::read, where),
-                    value -> Clj.vector(each(value, first::write, where).toArray()),
+                    value -> vector(value, first, where),
                     new UnknownFields.OfList(first.part()));
+        }
+        if (raw == SequencedSet.class) {
+            return state == null ? sequencedSet(first, where) : sequenced(stateSet(firstType, first, where));
         }
         if (raw == Set.class) {
             return state == null ? set(first, where) : stateSet(firstType, first, where);
         }
         Mapping second = of(type.getActualTypeArguments()[1], where);
+        if (raw == SequencedMap.class) {
+            return state == null
+                    ? sequencedMap(first, second, where)
+                    : sequenced(stateMap(firstType, first, second, where));
+        }
         return state == null ? map(first, second, where) : stateMap(firstType, first, second, where);
+    }
+
+    private static Object vector(Object items, Mapping elements, String where) {
+        return Clj.vector(each(items, elements::write, where).toArray());
+    }
+
+    private static Mapping sequencedSet(Mapping elements, String where) {
+        return new Mapping(
+                data -> Collections.unmodifiableSequencedSet(new LinkedHashSet<>(each(data, elements::read, where))),
+                value -> vector(value, elements, where),
+                new UnknownFields.OfSet(elements.part()));
+    }
+
+    private static Mapping sequencedMap(Mapping keys, Mapping values, String where) {
+        return new Mapping(
+                data -> {
+                    List<Map.Entry<?, ?>> entries = Pairs.entries(data);
+                    if (entries == null) {
+                        throw mismatch("pairs of a key and a value", data, where);
+                    }
+                    SequencedMap<Object, Object> map = new LinkedHashMap<>();
+                    entries.forEach(entry -> map.put(keys.read(entry.getKey()), values.read(entry.getValue())));
+                    return Collections.unmodifiableSequencedMap(map);
+                },
+                map -> Clj.vector(((Map<?, ?>) map).entrySet().stream()
+                        .map(entry -> Clj.vector(keys.write(entry.getKey()), values.write(entry.getValue())))
+                        .toArray()),
+                new UnknownFields.OfMap(keys.part(), values.part()));
+    }
+
+    /** A state's maps and sets keep their order anyway, but may come back behind a wrapper that hides it. */
+    private static Mapping sequenced(Mapping collection) {
+        return new Mapping(
+                data -> switch (collection.read(data)) {
+                    case Map<?, ?> map when !(map instanceof SequencedMap) ->
+                        Collections.unmodifiableSequencedMap(new LinkedHashMap<>(map));
+                    case Set<?> set when !(set instanceof SequencedSet) ->
+                        Collections.unmodifiableSequencedSet(new LinkedHashSet<>(set));
+                    case Object sequenced -> sequenced;
+                },
+                collection.toData());
     }
 
     private static Mapping set(Mapping elements, String where) {
@@ -268,6 +342,53 @@ final class RecordMapper {
                 new UnknownFields.OfMap(keys.part(), values.part()));
     }
 
+    private Mapping sealed(Class<?> type) {
+        if (type.isAnnotationPresent(Codec.Retired.class)) {
+            throw QuorateException.invalid("@Codec.Retired names components, so it cannot mark the interface "
+                    + type.getSimpleName() + ". Move it to the record that had them.");
+        }
+        Map<Object, Class<?>> classes = new LinkedHashMap<>();
+        Map<Class<?>, Case> cases = new HashMap<>();
+        var unknown = new UnknownFields.OfCases(new HashMap<>(), type.isAnnotationPresent(Codec.IdentifiedByKey.class));
+        Mapping mapping = new Mapping(
+                data -> {
+                    Map.Entry<?, ?> entry = Cases.entry(data);
+                    Class<?> found = entry == null ? null : classes.get(entry.getKey());
+                    if (found == null) {
+                        throw noSuchCase(type, classes.keySet(), entry);
+                    }
+                    return cases.get(found).mapping().read(entry.getValue());
+                },
+                value -> {
+                    Case found = cases.get(Cases.caseOf(type.cast(value)));
+                    return Cases.tagged(found.tag(), found.mapping().write(value));
+                },
+                unknown);
+        analyzed.put(type, mapping);
+        for (Class<?> permitted : Cases.of(type)) {
+            Object tag = keyword(permitted.getSimpleName());
+            Class<?> other = classes.put(tag, permitted);
+            if (other != null) {
+                throw QuorateException.invalid(other.getName() + " and " + permitted.getName() + " would both be stored"
+                        + " as the case " + tag + " of " + type.getSimpleName() + "; rename the newer one.");
+            }
+            Mapping inner = of(permitted, permitted.getSimpleName());
+            cases.put(permitted, new Case(tag, inner));
+            unknown.cases().put(tag, inner.unknown());
+        }
+        return mapping;
+    }
+
+    private static QuorateException noSuchCase(Class<?> type, Set<Object> tags, Map.Entry<?, ?> entry) {
+        // Any other key is the user's data.
+        if (entry != null && entry.getKey() instanceof Keyword tag) {
+            return QuorateException.undecodable(type.getSimpleName() + " has no case " + tag + ", only " + tags
+                    + ". Read the value with code that has this case.");
+        }
+        return QuorateException.undecodable(type.getSimpleName() + " expects a map with exactly one of the keys " + tags
+                + ". Use the codec that wrote the value.");
+    }
+
     private Mapping record(Class<?> type) {
         Constructor<?> constructor = canonicalConstructor(type);
         List<Component> components = new ArrayList<>();
@@ -278,12 +399,12 @@ final class RecordMapper {
                 new ArrayList<>(),
                 new HashSet<>(),
                 type.isAnnotationPresent(Codec.IdentifiedByKey.class));
-        Set<Object> keys = unknown.components().keySet();
+        Set<Object> keys = unknown.keys();
         Mapping mapping = new Mapping(
-                data -> construct(constructor, components, keys, data),
+                data -> construct(constructor, components, unknown, data),
                 value -> deconstruct(components, value),
                 unknown);
-        records.put(type, mapping);
+        analyzed.put(type, mapping);
         boolean marked = Arrays.stream(type.getRecordComponents()).anyMatch(RecordMapper::markedAsId);
         for (RecordComponent component : type.getRecordComponents()) {
             String where = type.getSimpleName() + "." + component.getName();
@@ -326,11 +447,12 @@ final class RecordMapper {
         }
     }
 
-    private Object construct(Constructor<?> constructor, List<Component> components, Set<Object> keys, Object data) {
+    private Object construct(
+            Constructor<?> constructor, List<Component> components, UnknownFields.OfRecord unknown, Object data) {
         String name = constructor.getDeclaringClass().getSimpleName();
         Map<?, ?> fields = expect(Map.class, untagged(data), name);
         if (state != null) {
-            state.checkFields(constructor.getDeclaringClass(), keys, fields);
+            state.checkFields(constructor.getDeclaringClass(), unknown::isUnknown, fields);
         }
         try {
             return constructor.newInstance(
@@ -378,10 +500,13 @@ final class RecordMapper {
         return member;
     }
 
-    /** Both {@code unitPrice} and {@code UNIT_PRICE} become {@code :unit-price}. */
+    /** {@code unitPrice}, {@code UnitPrice} and {@code UNIT_PRICE} all become {@code :unit-price}. */
+    private static Object keyword(String name) {
+        return Edn.keyword(name.replaceAll("(?<=[a-z0-9])(?=[A-Z])|(?<=.)_", "-").toLowerCase(Locale.ROOT));
+    }
+
     private static Object keyword(String name, Collection<Object> taken, Class<?> owner) {
-        Object keyword = Edn.keyword(
-                name.replaceAll("(?<=[a-z0-9])(?=[A-Z])|(?<=.)_", "-").toLowerCase(Locale.ROOT));
+        Object keyword = keyword(name);
         if (taken.contains(keyword)) {
             throw QuorateException.invalid(
                     "Two names in " + owner.getSimpleName() + " would be stored as " + keyword + "; rename one.");
@@ -391,14 +516,19 @@ final class RecordMapper {
 
     private static <T> T expect(Class<T> type, Object data, String where) {
         if (!type.isInstance(data)) {
-            throw QuorateException.undecodable(where + " expects " + type.getSimpleName() + ", but the store has "
-                    + data.getClass().getSimpleName() + ". Change the record, or use the codec that wrote the value.");
+            throw mismatch(type.getSimpleName(), data, where);
         }
         return type.cast(data);
     }
 
+    private static QuorateException mismatch(String expected, Object data, String where) {
+        return QuorateException.undecodable(where + " expects " + expected + ", but the store has "
+                + data.getClass().getSimpleName() + ". Change the record, or use the codec that wrote the value.");
+    }
+
     private static QuorateException unsupported(Type type, String where) {
         return QuorateException.invalid("Codec.record does not support " + type.getTypeName() + " in " + where
-                + ". Change the type, or use Codec.of with a serialization library.");
+                + ". Declare a record, a sealed interface of records, or a List, Set, Map, SequencedSet or SequencedMap"
+                + " with its type arguments; or use Codec.of with a serialization library.");
     }
 }

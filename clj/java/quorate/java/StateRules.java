@@ -17,11 +17,12 @@ import java.util.SortedMap;
 import java.util.SortedSet;
 import java.util.TreeMap;
 import java.util.TreeSet;
+import java.util.function.Predicate;
 import java.util.function.UnaryOperator;
 
 /**
  * What {@link Codec#record} does differently for the state in a snapshot: it keeps the order of maps and sets, and with
- * a machine version it drops no field.
+ * a machine version it drops no field that is not {@link Codec.Retired}.
  *
  * <p>Maps and sets are written as Java collections, whose order a typed snapshot keeps. A sorted or enum collection has
  * one of the markers below as an extra key or element. No data looks like that, since its keywords have no namespace.
@@ -137,19 +138,20 @@ final class StateRules {
         });
     }
 
-    /** Throws if reading {@code fields} as {@code record}, which has the keys {@code known}, would drop a value. */
-    void checkFields(Class<?> record, Set<Object> known, Map<?, ?> fields) {
+    /** Throws if reading {@code fields} as {@code record} would drop the value of a key that is {@code unknown}. */
+    void checkFields(Class<?> record, Predicate<Object> unknown, Map<?, ?> fields) {
         if (!versioned) {
             return;
         }
         fields.forEach((key, value) -> {
-            if (value != null && !known.contains(key)) {
+            if (value != null && unknown.test(key)) {
                 // Any other key is the user's data.
                 String name = key instanceof Keyword ? key.toString() : "a key";
                 throw QuorateException.undecodable("The snapshot has a value for " + name + ", but "
                         + record.getSimpleName() + " has no such component. Restart this server with code that has it."
                         + " To rename or remove a component, keep it until a migration has set it to null and every"
-                        + " server has taken a snapshot (see docs/changing-a-reducer.md).");
+                        + " server has taken a snapshot (see docs/changing-a-reducer.md). If no server uses the value"
+                        + " any more, name the component in @Codec.Retired to discard it.");
             }
         });
     }

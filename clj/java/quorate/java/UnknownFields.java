@@ -1,5 +1,6 @@
 package quorate.java;
 
+import clojure.lang.IPersistentCollection;
 import clojure.lang.IPersistentMap;
 import clojure.lang.PersistentHashSet;
 import java.util.ArrayList;
@@ -35,6 +36,11 @@ interface UnknownFields {
 
     /** Returns {@code written}, which may be null, with the unknown fields of {@code stored}. */
     Object keep(Object stored, Object written);
+
+    /** The keys that this version knows at the top of the data. */
+    default Set<Object> keys() {
+        return Set.of();
+    }
 
     /** The value of a record's {@link Codec.Id}; null if there is none. */
     default Object id(Object data) {
@@ -77,6 +83,15 @@ interface UnknownFields {
             boolean identifiedByKey)
             implements UnknownFields {
         @Override
+        public Set<Object> keys() {
+            return components.keySet();
+        }
+
+        boolean isUnknown(Object key) {
+            return !components.containsKey(key) && !retired.contains(key);
+        }
+
+        @Override
         public boolean in(Object stored) {
             if (RecordMapper.untagged(stored) instanceof Map<?, ?> fields) {
                 for (Map.Entry<?, ?> field : fields.entrySet()) {
@@ -100,7 +115,7 @@ interface UnknownFields {
             }
             IPersistentMap kept = (IPersistentMap) written;
             for (Map.Entry<?, ?> field : fields.entrySet()) {
-                if (!components.containsKey(field.getKey()) && !retired.contains(field.getKey())) {
+                if (isUnknown(field.getKey())) {
                     kept = kept.assoc(field.getKey(), field.getValue());
                 }
             }
@@ -147,6 +162,59 @@ interface UnknownFields {
         }
     }
 
+    /**
+     * A sealed interface. Records of different cases are never the same record, whatever their ids are.
+     *
+     * @param cases by tag; filled in later, because a case can contain its interface
+     * @param identifiedByKey see {@link Codec.IdentifiedByKey}
+     */
+    record OfCases(Map<Object, UnknownFields> cases, boolean identifiedByKey) implements UnknownFields {
+        @Override
+        public Set<Object> keys() {
+            return cases.keySet();
+        }
+
+        /** Null unless {@code data} is a case that this version has. */
+        private Map.Entry<?, ?> known(Object data) {
+            Map.Entry<?, ?> entry = Cases.entry(data);
+            return entry != null && cases.containsKey(entry.getKey()) ? entry : null;
+        }
+
+        private static boolean sameCase(Map.Entry<?, ?> before, Map.Entry<?, ?> after) {
+            return before != null && after != null && before.getKey().equals(after.getKey());
+        }
+
+        @Override
+        public boolean in(Object stored) {
+            Map.Entry<?, ?> entry = known(stored);
+            return entry != null && cases.get(entry.getKey()).in(entry.getValue());
+        }
+
+        @Override
+        public Object keep(Object stored, Object written) {
+            Map.Entry<?, ?> before = known(stored);
+            Map.Entry<?, ?> after = known(written);
+            return sameCase(before, after)
+                    ? Cases.tagged(after.getKey(), cases.get(after.getKey()).keep(before.getValue(), after.getValue()))
+                    : written;
+        }
+
+        @Override
+        public boolean sameRecord(Object stored, Object written) {
+            Map.Entry<?, ?> before = known(stored);
+            Map.Entry<?, ?> after = known(written);
+            return sameCase(before, after)
+                    && (identifiedByKey || cases.get(after.getKey()).sameRecord(before.getValue(), after.getValue()));
+        }
+
+        @Override
+        public Object id(Object data) {
+            Map.Entry<?, ?> entry = known(data);
+            Object id = entry == null ? null : cases.get(entry.getKey()).id(entry.getValue());
+            return id == null ? null : List.of(entry.getKey(), id);
+        }
+    }
+
     /** A list. */
     record OfList(Part element) implements UnknownFields {
         @Override
@@ -168,7 +236,10 @@ interface UnknownFields {
         }
     }
 
-    /** A set. Stored elements that differ only in unknown fields are read as one, and stay or go together. */
+    /**
+     * A set, or the vector of a sequenced one. Stored elements that differ only in unknown fields are read as one, and
+     * stay or go together.
+     */
     record OfSet(Part element) implements UnknownFields {
         @Override
         public boolean in(Object stored) {
@@ -192,17 +263,21 @@ interface UnknownFields {
                     kept.add(element.unknown().keep(before.get(from), after.get(to)));
                 }
             }
-            return PersistentHashSet.create(kept);
+            return written instanceof Set ? PersistentHashSet.create(kept) : Clj.vector(kept.toArray());
         }
     }
 
-    /** A map. Its keys are treated like the elements of a set. */
+    /** A map, or the {@link Pairs} of a sequenced one. Its keys are treated like the elements of a set. */
     record OfMap(Part key, Part value) implements UnknownFields {
         @Override
         public boolean in(Object stored) {
-            return stored instanceof Map<?, ?> all
-                    && (all.keySet().stream().anyMatch(key.unknown()::in)
-                            || all.values().stream().anyMatch(value.unknown()::in));
+            Collection<? extends Map.Entry<?, ?>> entries =
+                    stored instanceof Map<?, ?> map ? map.entrySet() : Pairs.entries(stored);
+            return entries != null && entries.stream().anyMatch(this::inEntry);
+        }
+
+        private boolean inEntry(Map.Entry<?, ?> entry) {
+            return key.unknown().in(entry.getKey()) || value.unknown().in(entry.getValue());
         }
 
         @Override
@@ -210,28 +285,31 @@ interface UnknownFields {
             if (written == null || !in(stored)) {
                 return written;
             }
-            Map<?, ?> old = (Map<?, ?>) stored;
-            Map<?, ?> fresh = (Map<?, ?>) written;
-            List<Object> before = new ArrayList<>(old.keySet());
-            List<Object> after = new ArrayList<>(fresh.keySet());
-            List<List<Integer>> matches = key.identities(before, after).matches();
-            IPersistentMap kept = Clj.map();
+            List<Map.Entry<?, ?>> before = Pairs.entries(stored);
+            List<Map.Entry<?, ?>> after = Pairs.entries(written);
+            List<List<Integer>> matches = key.identities(keysOf(before), keysOf(after)).matches();
+            // A map takes a pair as an entry.
+            IPersistentCollection kept = written instanceof Map ? Clj.map() : Clj.vector();
             for (int to = 0; to < after.size(); to++) {
-                Object name = after.get(to);
+                Map.Entry<?, ?> fresh = after.get(to);
                 List<Integer> found = matches.get(to);
                 if (found.isEmpty()) {
-                    kept = kept.assoc(name, fresh.get(name));
+                    kept = kept.cons(Clj.vector(fresh.getKey(), fresh.getValue()));
                 }
                 for (int from : found) {
-                    Object present = old.get(before.get(from));
+                    Map.Entry<?, ?> old = before.get(from);
                     // Of the keys that are read as one, only the last one's value is visible.
                     boolean visible = from == found.getLast();
-                    kept = kept.assoc(
-                            key.unknown().keep(before.get(from), name),
-                            visible ? value.unknown().keep(present, fresh.get(name)) : present);
+                    kept = kept.cons(Clj.vector(
+                            key.unknown().keep(old.getKey(), fresh.getKey()),
+                            visible ? value.unknown().keep(old.getValue(), fresh.getValue()) : old.getValue()));
                 }
             }
             return kept;
+        }
+
+        private static List<Object> keysOf(List<Map.Entry<?, ?>> entries) {
+            return entries.stream().<Object>map(Map.Entry::getKey).toList();
         }
     }
 }

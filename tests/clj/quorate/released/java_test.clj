@@ -14,8 +14,13 @@
 
 (set! *warn-on-reflection* true)
 
+(def ^:private widened
+  "Released members that now accept more, with the same erasure, so that sources and classes that use them still work."
+  (let [line #(str "quorate.java.Codec:  public static " % " quorate.java.Codec<T> record(java.lang.Class<T>);")]
+    {(line "<T extends java.lang.Record>") (line "<T>")}))
+
 (deftest released-java-types-are-frozen
-  (let [lines (str/split-lines (slurp (io/file fixtures/latest "java.txt")))
+  (let [lines (replace widened (str/split-lines (slurp (io/file fixtures/latest "java.txt"))))
         types (edn/read-string (slurp (io/file fixtures/latest "java-types.edn")))]
     (is (every? (set (keys types)) (keys (java-api/by-class lines))) "both files are complete")
     (is (= [] (java-api/breaking-changes lines types (clojure.lang.RT/baseLoader))))))

@@ -2,12 +2,14 @@ package quorate.java;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import clojure.java.api.Clojure;
 import clojure.lang.IFn;
 import java.nio.file.Path;
+import java.util.ArrayDeque;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.Comparator;
@@ -19,6 +21,9 @@ import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.SequencedCollection;
+import java.util.SequencedMap;
+import java.util.SequencedSet;
 import java.util.Set;
 import java.util.SortedMap;
 import java.util.SortedSet;
@@ -27,6 +32,7 @@ import java.util.TreeSet;
 import java.util.UUID;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Function;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import quorate.java.ReplicatedState.Builder;
@@ -66,12 +72,33 @@ class RecordStateTest {
 
     private record Moving(long total, String owner, String holder) {}
 
-    @Codec.Retired("owner")
     private record Moved(long total, String holder) {}
+
+    @Codec.Retired("owner")
+    private record Total(long total) {}
 
     private record Owners(List<Owned> all) {}
 
     private record Holders(List<Moved> all) {}
+
+    private record Totals(List<Total> all) {}
+
+    private sealed interface Seat {}
+
+    private record Held(String by) implements Seat {}
+
+    private record Sold(String by) implements Seat {}
+
+    private record Free() implements Seat {}
+
+    private enum Closed implements Seat {
+        BROKEN
+    }
+
+    private record Hall(List<Seat> row, Map<Seat, Seat> swaps, Set<Seat> seen) {}
+
+    private record Lines(
+            List<SequencedMap<Key, Long>> maps, List<SequencedSet<Key>> sets, SequencedCollection<String> turns) {}
 
     private static Set<String> ignoringCase(Collection<String> names) {
         Set<String> sorted = new TreeSet<>(String.CASE_INSENSITIVE_ORDER);
@@ -79,12 +106,12 @@ class RecordStateTest {
         return sorted;
     }
 
-    private static Map<Key, Long> filled(Map<Key, Long> map) {
+    private static <M extends Map<Key, Long>> M filled(M map) {
         NAMES.forEach(name -> map.put(new Key(name), 1L));
         return map;
     }
 
-    private static Set<Key> filled(Set<Key> set) {
+    private static <S extends Set<Key>> S filled(S set) {
         NAMES.forEach(name -> set.add(new Key(name)));
         return set;
     }
@@ -153,10 +180,67 @@ class RecordStateTest {
     }
 
     @Test
-    void aDerivedCodecKeepsTheOrderWithoutAMachineVersion() {
+    void aDerivedCodecKeepsTheOrder() {
         Codec<Set<String>> codec = Codec.record(Index.class).as(Index::names, Index::new);
         keeping(new LinkedHashSet<>(NAMES), codec, Object::toString).check(List.of(1L, 2L));
-        keeping(ignoringCase(NAMES), codec, Object::toString).check(List.of(1L, 2L));
+    }
+
+    private static Object config(Builder<?, ?, ?> builder) throws Exception {
+        var config = Builder.class.getDeclaredMethod("config");
+        config.setAccessible(true);
+        return config.invoke(builder);
+    }
+
+    /** The digest of the builder's initial state, which a snapshot must not change. */
+    private static Object digest(Builder<?, ?, ?> builder) throws Exception {
+        IFn digests = (IFn) Clojure.var("clojure.core", "load-string").invoke("""
+                (require 'quorate.impl.machine.digests)
+                (fn [{:keys [initial-state] :as config}]
+                  (mapv #(:hash (quorate.impl.machine.digests/digest config 1 %))
+                        [initial-state (quorate.impl.codec/through-snapshot (quorate.impl.codec/machine-types config)
+                                                                            initial-state Long/MAX_VALUE)]))""");
+        List<?> found = (List<?>) digests.invoke(config(builder.machineVersion(1)));
+        assertEquals(found.get(0), found.get(1));
+        return found.get(0);
+    }
+
+    @Test
+    void casesSurviveASnapshotAndDifferInTheirDigests() throws Exception {
+        List<Seat> seats = List.of(
+                new Held("Ann"), new Sold("Ann"), new Held(null), new Sold(null), new Free(), Closed.BROKEN);
+        Set<Object> digests = new HashSet<>();
+        for (Seat seat : seats) {
+            digests.add(digest(keeping(seat, Codec.record(Seat.class), Object::toString)));
+            digests.add(digest(keeping(new Hall(List.of(seat), Map.of(), Set.of()))));
+        }
+        assertEquals(2 * seats.size(), digests.size());
+
+        Map<Seat, Seat> swaps = Map.of(new Held("Ann"), new Free(), new Sold("Ann"), new Free());
+        Hall hall = new Hall(seats, swaps, Set.copyOf(seats));
+        run(keeping(hall).machineVersion(1));
+        assertEquals(hall, run(keeping(new Hall(null, null, null)).machineVersion(1)));
+    }
+
+    @Test
+    void sequencedComponentsKeepTheirOrderWhichDigestsCompare() throws Exception {
+        SequencedMap<Key, Long> map = filled(new LinkedHashMap<Key, Long>());
+        SequencedSet<Key> set = filled(new LinkedHashSet<Key>());
+        Lines lines = new Lines(
+                List.of(map, map.reversed(), Collections.unmodifiableSequencedMap(map), new TreeMap<>(map).reversed()),
+                List.of(set, set.reversed(), Collections.unmodifiableSequencedSet(set), new TreeSet<>(set).reversed()),
+                new ArrayDeque<>(NAMES));
+        run(keeping(lines).machineVersion(1));
+        Lines after = run(keeping(new Lines(null, null, null)).machineVersion(1));
+        assertEquals(lines.toString(), after.toString());
+        assertEquals(
+                List.of("z", "f", "z", "z", "z", "f", "z", "z"),
+                Stream.concat(after.maps.stream().map(SequencedMap::sequencedKeySet), after.sets.stream())
+                        .map(keys -> keys.getFirst().name)
+                        .toList());
+        assertNotEquals(
+                digest(keeping(new Lines(List.of(map), null, null))),
+                digest(keeping(new Lines(List.of(map.reversed()), null, null))));
+        assertEquals(digest(keeping(lines)), digest(keeping(after)));
     }
 
     @Test
@@ -171,9 +255,7 @@ class RecordStateTest {
                         out   (java.io.ByteArrayOutputStream.)]
                     (quorate.impl.codec.snapshots/write! types (:initial-state config) out)
                     [(str out) ((:quorate/state-data config) (:initial-state config))]))""");
-        var config = Builder.class.getDeclaredMethod("config");
-        config.setAccessible(true);
-        List<?> found = (List<?>) forms.invoke(config.invoke(keeping(state).machineVersion(1)));
+        List<?> found = (List<?>) forms.invoke(config(keeping(state).machineVersion(1)));
         assertEquals("\1#quorate.java/state " + plain, found.get(0));
         assertEquals(plain, Edn.write(found.get(1)));
     }
@@ -219,10 +301,10 @@ class RecordStateTest {
     }
 
     @Test
-    void aNestedComponentIsDroppedOnlyWithoutAMachineVersion() throws Exception {
-        run(keeping(new Owners(List.of(new Owned(7, "Ann")))));
+    void aNestedComponentIsDroppedOnlyIfItIsRetired() throws Exception {
+        run(keeping(new Owners(List.of(new Owned(7, "Ann")))).machineVersion(1));
         assertNotLoaded(keeping(new Holders(List.of())).machineVersion(1));
-        assertEquals(new Holders(List.of(new Moved(7, null))), run(keeping(new Holders(List.of()))));
+        assertEquals(new Totals(List.of(new Total(7))), run(keeping(new Totals(List.of())).machineVersion(1)));
     }
 
     @Test
