@@ -84,7 +84,7 @@
              :dev {:source-paths ["clj/fluree" "examples/orders/src" "examples/kv-fluree/src" "examples/kv-reducer/src"
                                   "examples/branches/src"]
                    :dependencies [[org.clojure/test.check "1.1.3"] ~core-async]}
-             ;; For the JUnit extension; programs that use the library do not get JUnit.
+             ;; For the artifact quorate-junit; programs that use the library do not get JUnit.
              :provided {:java-source-paths ["clj/junit"]
                         :dependencies [[org.junit.jupiter/junit-jupiter-api "6.1.3"]]}
              ;; `lein run`, `lein ring` and `lein repl` start from compiled classes.

@@ -6,10 +6,8 @@ open module quorate {
     // Clojure and tools.logging need these, but as automatic modules they cannot declare it.
     requires java.logging;
     requires java.sql;
-    requires static org.junit.jupiter.api;
 
     exports quorate.impl.fields to quorate.spring.boot.starter;
     exports quorate.java;
-    exports quorate.java.junit;
     exports quorate.jni;
 }

@@ -20,10 +20,16 @@
   [path]
   (re-find #"^quorate/((ring|http|load|cli|tools|common|page)/|logging\.)" path))
 
+(defn- junit-file?
+  "In the library, its module would need JUnit's. Maven would then put JUnit on the module path, where the tests of a
+  modular project cannot read it."
+  [path]
+  (str/starts-with? path "quorate/java/junit/"))
+
 (defn- library-file?
   "Excludes the classes of dependencies, which AOT compilation writes too."
   [path]
-  (not (or (server-file? path) (re-find #"^(?!quorate/).*\.class$|^done$" path))))
+  (not (or (server-file? path) (junit-file? path) (re-find #"^(?!quorate/).*\.class$|^done$" path))))
 
 (defn- javadoc! [{:keys [java-source-paths target-path] :as project}]
   (jars/delete-tree! (io/file target-path "javadoc"))
@@ -34,8 +40,7 @@
                           (mapcat (comp file-seq io/file) java-source-paths))))
 
 (defn- module-descriptor! [{:keys [root version compile-path target-path] :as project}]
-  (let [modules (filter #(re-find #"/(clojure|junit|opentest4j|apiguardian|jspecify)-[^/]*\.jar$" %)
-                        (classpath/get-classpath project))]
+  (let [modules (filter #(re-find #"/clojure-[^/]*\.jar$" %) (classpath/get-classpath project))]
     (jars/jdk-tool! "javac" "-proc:none" "--release" "25" "--module-version" version
                     "--module-path" (str/join File/pathSeparator modules)
                     "--patch-module" (str "quorate=" compile-path)
@@ -67,6 +72,14 @@
       :sources      sources
       :docs         (io/file root "docs")
       :include?     server-file?}
+     {:name         "quorate-junit"
+      :description  "A JUnit extension that starts Quorate clusters."
+      ;; Projects choose their own version of JUnit.
+      :dependencies (map #(if (vector? %) (conj % :scope "provided") %) (library-and :provided))
+      :contents     compiled
+      :sources      sources
+      :docs         (io/file target-path "javadoc")
+      :include?     junit-file?}
      {:name         "quorate-fluree"
       :description  "The namespaces of fluree/raft, implemented by Quorate."
       :dependencies (library-and :fluree)

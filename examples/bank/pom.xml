@@ -18,6 +18,12 @@
       <version>0.7.0</version>
     </dependency>
     <dependency>
+      <groupId>quorate</groupId>
+      <artifactId>quorate-junit</artifactId>
+      <version>0.7.0</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter</artifactId>
       <version>6.1.3</version>

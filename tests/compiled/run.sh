@@ -20,6 +20,7 @@ lein "do" update-in : assoc :target-path "\"$work\"" -- published, with-profile 
 repl=$(tail -n 1 "$work/lein")
 library=$(echo "$work"/quorate-[0-9]*[0-9].jar)
 server=$(echo "$work"/quorate-server-[0-9]*[0-9].jar)
+junit=$(echo "$work"/quorate-junit-[0-9]*[0-9].jar)
 
 jars() { # those on the class path whose names match a pattern
     tr : '\n' <<<"$repl" | grep -E "$1.*\.jar$" | tr '\n' :
@@ -39,8 +40,17 @@ no_class_is_missing() {
     in_empty_folder
     jar xf "$library" quorate
     jar xf "$server" quorate
+    jar xf "$junit" quorate
     jdeps --multi-release 25 --missing-deps -cp "$(jars /)" . | tee "$work/missing"
     [ ! -s "$work/missing" ]
+}
+
+# Maven would put JUnit on the module path, where the tests of a module that requires quorate cannot read it.
+junit_is_apart() {
+    jar tf "$junit" | grep -x quorate/java/junit/ClusterExtension.class
+    (jar tf "$library" && jar --describe-module --file "$library") >"$work/module"
+    grep -x 'exports quorate.java' "$work/module"
+    ! grep junit "$work/module"
 }
 
 cat >"$work/store.clj" <<END
@@ -162,6 +172,7 @@ in_ci() {
     # A protocol's interface, for example, is in no jar if its library is not compiled.
     check "the jars refer only to classes that are in jars" no_class_is_missing
     check "the library needs Clojure and tools.logging only" only_the_library
+    check "the library's module does not need JUnit" junit_is_apart
     check "a program with the jar opens a store, with the native library inside and from compiled classes" \
         java -cp "$library:$dependencies" clojure.main "$work/store.clj"
     check "a fluree/raft program runs with quorate-fluree" fluree_program

@@ -165,7 +165,7 @@ END
 
 ## Maven and Gradle
 
-# maven_project NAME PLUGINS: an application whose main class is app.FirstUse.
+# maven_project NAME PLUGINS [DEPENDENCIES]: an application whose main class is app.FirstUse.
 maven_project() {
     here "$1"
     mkdir -p src/main/java/app
@@ -176,10 +176,15 @@ maven_project() {
   <groupId>hello</groupId><artifactId>hello</artifactId><version>1</version>
   <properties><maven.compiler.release>25</maven.compiler.release></properties>
   <repositories><repository><id>here</id><url>file://$published</url></repository></repositories>
-  <dependencies><dependency><groupId>quorate</groupId><artifactId>quorate</artifactId><version>$version</version></dependency></dependencies>
-  <build><plugins><plugin><artifactId>maven-compiler-plugin</artifactId><version>3.13.0</version></plugin>$2</plugins></build>
+  <dependencies><dependency><groupId>quorate</groupId><artifactId>quorate</artifactId><version>$version</version></dependency>${3:-}</dependencies>
+  <build><plugins><plugin><artifactId>maven-compiler-plugin</artifactId><version>3.16.0</version></plugin>$2</plugins></build>
 </project>
 END
+}
+
+test_dependency() {
+    echo "<dependency><groupId>$1</groupId><artifactId>$2</artifactId><version>$3</version>"
+    echo "<scope>test</scope></dependency>"
 }
 
 maven_build() { mvn --quiet --batch-mode -Dmaven.repo.local="$m2" "$@"; }
@@ -195,6 +200,16 @@ jpms() {
     echo 'module app { requires quorate; }' >src/main/java/module-info.java
     maven_build compile dependency:build-classpath -Dmdep.outputFile=path
     stored java --module-path "target/classes:$(cat path)" --module app/app.FirstUse
+}
+
+jpms_tests() {
+    maven_project jpms-tests "<plugin><artifactId>maven-surefire-plugin</artifactId><version>3.7.0</version></plugin>" \
+        "$(test_dependency quorate quorate-junit "$version")$(test_dependency org.junit.jupiter junit-jupiter 6.1.3)"
+    echo 'module app { requires quorate; }' >src/main/java/module-info.java
+    mkdir -p src/test/java/app
+    { echo 'package app;'; cat "$root/tests/packages/InAModuleTest.java"; } >src/test/java/app/InAModuleTest.java
+    maven_build test
+    grep 'Tests run: 1, Failures: 0, Errors: 0, Skipped: 0' target/surefire-reports/app.InAModuleTest.txt
 }
 
 # fat_jar NAME CONFIGURATION CLASSES: runs a Spring Boot jar, which must not compile classes that match the pattern.
@@ -316,6 +331,7 @@ check "an application's uberjar" leiningen_uberjar
 check "the HTTP server as a dependency" server
 check "Maven" maven
 check "a JPMS module" jpms
+check "its JUnit tests, with the default settings of Surefire" jpms_tests
 check "a Spring Boot fat jar" fat_jar boot "" 'quorate\.'
 check "a Spring Boot fat jar that unpacks Clojure" fat_jar boot-unpacked \
     "$(sed -n '/^<requiresUnpack>/,/^<.requiresUnpack>/p' docs/*.md)" 'quorate\.|clojure\.core[$]'
