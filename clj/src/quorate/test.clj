@@ -66,6 +66,7 @@
       :entries      the shrunk sequence of entries
       :difference   the `get-in` path to the first difference, starting with :state or :result
       :values       the two replicas' values there, with :quorate.test/absent for a missing one
+      :exception    what the reducer, a migration or a snapshot threw at that point, if anything
 
   As on a node, an exception becomes the entry's result; a warning is logged if every entry throws. A coarse clock is
   detected only if it ticks during the check. Throws ex-info `:raft/unreadable` or `:raft/too-large` for an entry that

@@ -40,6 +40,10 @@
     (is (= [:state (:id (first entries)) :paid-at] difference))
     (is (apply not= values))))
 
+(deftest the-report-has-the-exception-that-only-one-replica-got
+  (let [counted (fn [state _ _] [(vary-meta state update :n inc) :ok])]
+    (is (instance? NullPointerException (:exception (found counted {:initial-state (with-meta {} {:n 0})}))))))
+
 (deftest random-numbers-are-found
   (doseq [[what random] {"a number" #(rand-int 1000000)
                          "an id"    random-uuid

@@ -15,7 +15,8 @@
             [quorate.states :as states])
   (:import (clojure.lang MapEntry PersistentHashMap PersistentTreeMap)
            (java.io ByteArrayInputStream ByteArrayOutputStream)
-           (java.util ArrayList Collection Currency Date HashMap HashSet Map WeakHashMap)
+           (java.util ArrayList Collection Collections Currency Date HashMap HashSet LinkedHashMap LinkedHashSet Map
+                      WeakHashMap)
            (quorate.impl StateCopy)))
 
 (set! *warn-on-reflection* true)
@@ -122,8 +123,54 @@
 (deftest the-deepest-state-that-can-be-written-loads
   (doseq [wrap [vector array-list #(sorted-map 1 %)]
           :let [nested #(nth (iterate wrap (int 1)) %)]]
-    (is (= (nested 512) (back (typed) (nested 512))))
-    (is (re-find #"nested at most 512" (:message (failure (back (typed) (nested 513))))))))
+    (is (= (nested 576) (back (typed) (nested 576))))
+    (is (= (digest (nested 576)) (digest (back (typed) (nested 576)))))
+    (is (re-find #"nested at most 576" (:message (failure (back (typed) (nested 577))))))))
+
+;; States had the limit of entries, so one such entry made all snapshots and backups fail.
+(deftest a-state-has-room-for-the-deepest-entry
+  (in-directory [root]
+    (let [entry (nth (iterate vector 1) 512)
+          state {:orders {"a" [(codec/decode (codec/encode entry))]}}
+          file  (io/file root "state")]
+      (is (= :raft/unreadable (:error (failure (codec/encode [entry])))))
+      (is (identical? state (StateCopy/of state)))
+      (doseq [types [(typed) (plain)]]
+        (is (nil? (snapshot! types state file)))
+        (is (= state (files/read-state types file)))
+        (is (nil? (snapshots/flaw #(io/input-stream file))))))))
+
+;; ---------------------------------------------------------------------------------------- sequenced collections
+
+(def ^:private customers (mapv #(str "customer-" %) (range 20)))
+
+(defn- waiting ^LinkedHashMap []
+  (let [line (LinkedHashMap.)]
+    (run! #(.put line % true) customers)
+    line))
+
+;; They came back as Clojure's hash maps and sets.
+(deftest unmodifiable-sequenced-collections-keep-their-order-under-the-tags-of-0-6-0
+  (let [m (Collections/unmodifiableSequencedMap (waiting))
+        s (Collections/unmodifiableSequencedSet (LinkedHashSet. ^Collection customers))]
+    (doseq [[state kind tag] [[m LinkedHashMap "#quorate/java-linked-hash-map "]
+                              [(.reversed m) LinkedHashMap "#quorate/java-linked-hash-map "]
+                              [s LinkedHashSet "#quorate/java-linked-hash-set "]
+                              [(.reversed s) LinkedHashSet "#quorate/java-linked-hash-set "]]
+            :let             [loaded (back (typed) state)]]
+      (is (= [kind (str state) (digest state)] [(class loaded) (str loaded) (digest loaded)]))
+      (is (str/starts-with? (second (text (typed) state)) tag))
+      (is (re-find #"lose its order" (:message (failure (back (plain) state))))))))
+
+;; A copy would add elements at the other end, or stop evicting them.
+(deftest other-sequenced-views-are-refused
+  (doseq [view [(.reversed (waiting))
+                (.sequencedKeySet (waiting))
+                (.reversed (LinkedHashSet. ^Collection customers))
+                (Collections/newSequencedSetFromMap (LinkedHashMap.))]
+          :let [{:keys [error path message]} (failure (back (typed) {:line view}))]]
+    (is (= [:raft/unreadable [:line]] [error path]))
+    (is (re-find #"lose its order.*copy it into a LinkedHashMap" message))))
 
 ;; ----------------------------------------------------------------------------------------------------- checking
 

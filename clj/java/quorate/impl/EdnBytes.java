@@ -19,9 +19,6 @@ public class EdnBytes extends EdnScalars {
     /** The result of {@link #read} if {@code clojure.edn} must read the bytes. */
     public static final Object NOT_HERE = new Object();
 
-    /** Tags count as levels here, and the writer may put one before each collection and before a scalar. */
-    private static final int DEPTH_MAX = 2 * EdnWriter.DEPTH_MAX + 1;
-
     /** What the next value belongs to. */
     static final int TOP = 0, TAG = 1, VECTOR = 2, MAP = 3, LIST = 4, SET = 5;
 
@@ -36,6 +33,7 @@ public class EdnBytes extends EdnScalars {
     }
 
     private final IFn tagged;
+    private final int depthMax;
 
     /** The elements of all open collections; those of the innermost one start at {@link #base}. */
     Object[] stack = new Object[16];
@@ -50,12 +48,19 @@ public class EdnBytes extends EdnScalars {
     private EdnBytes(byte[] bytes, int from, int to, IFn tagged) {
         super(bytes, from, to, null);
         this.tagged = tagged;
+        this.depthMax = levels(EdnWriter.ENTRY_DEPTH_MAX);
     }
 
     /** A reader of {@code in}, which must override {@link #tagged}. */
     EdnBytes(InputStream in, int bufferBytes) {
         super(new byte[bufferBytes], 0, 0, in);
         this.tagged = null;
+        this.depthMax = levels(EdnWriter.STATE_DEPTH_MAX);
+    }
+
+    /** Tags count as levels here, and the writer may put one before each collection and before a scalar. */
+    private static int levels(int collections) {
+        return 2 * collections + 1;
     }
 
     /**
@@ -178,10 +183,10 @@ public class EdnBytes extends EdnScalars {
     /** Opens a level of that kind. */
     void enter(int opened) {
         if (depth == outer.length) {
-            if (depth == DEPTH_MAX) {
+            if (depth == depthMax) {
                 throw Elsewhere.INSTANCE;
             }
-            outer = Arrays.copyOf(outer, Math.min(2 * depth, DEPTH_MAX));
+            outer = Arrays.copyOf(outer, Math.min(2 * depth, depthMax));
         }
         outer[depth++] = (long) base << Integer.SIZE | kind;
         base = held;

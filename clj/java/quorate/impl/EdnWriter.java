@@ -22,7 +22,12 @@ import java.util.Set;
  */
 public final class EdnWriter extends TextSink {
     /** Collections nested deeper than this are refused, because readers are recursive and their stack is limited. */
-    public static final int DEPTH_MAX = 512;
+    public static final int ENTRY_DEPTH_MAX = 512;
+    /**
+     * The same for a state, which must have room for the deepest entry below its own collections. Writing one takes up
+     * to 900 KiB of a thread's default stack of 1 MiB.
+     */
+    public static final int STATE_DEPTH_MAX = ENTRY_DEPTH_MAX + 64;
 
     /** Bytes that are buffered before they go to the stream, if there is one. */
     private static final int SPILL_BYTES = 65536;
@@ -62,6 +67,7 @@ public final class EdnWriter extends TextSink {
     private final OutputStream stream;
     private final Others others;
     private final boolean typed;
+    private final int depthMax;
     /** Current nesting depth of collections. */
     private int depth;
     /** Current nesting depth of map keys and set elements. */
@@ -77,6 +83,7 @@ public final class EdnWriter extends TextSink {
         this.stream = stream;
         this.others = others;
         this.typed = typed;
+        this.depthMax = stream == null ? ENTRY_DEPTH_MAX : STATE_DEPTH_MAX;
         this.recordClasses = stream == null ? null : new HashSet<>();
     }
 
@@ -121,6 +128,11 @@ public final class EdnWriter extends TextSink {
     /** The current nesting depth of collections. */
     public int depth() {
         return depth;
+    }
+
+    /** How deeply collections may be nested. */
+    public int depthMax() {
+        return depthMax;
     }
 
     /** True inside a map key or a set element. */
@@ -188,7 +200,7 @@ public final class EdnWriter extends TextSink {
     // --------------------------------------------------------------------------------------------- collections
 
     private void map(IKVReduce entries) {
-        if (depth >= DEPTH_MAX) {
+        if (depth >= depthMax) {
             others.write(this, entries);
             return;
         }
@@ -245,7 +257,7 @@ public final class EdnWriter extends TextSink {
     }
 
     private void vector(PersistentVector items) {
-        if (depth >= DEPTH_MAX) {
+        if (depth >= depthMax) {
             others.write(this, items);
             return;
         }

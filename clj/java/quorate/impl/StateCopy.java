@@ -128,7 +128,7 @@ public final class StateCopy {
 
     private Object nested(Object x) {
         // This also ends cycles. The writer explains the limit.
-        if (++depth > EdnWriter.DEPTH_MAX) {
+        if (++depth > EdnWriter.STATE_DEPTH_MAX) {
             throw new Impossible();
         }
         Object copy;

@@ -255,8 +255,8 @@ public final class StateHash {
     }
 
     private void enter(Object x) {
-        if (++depth > EdnWriter.DEPTH_MAX) {
-            throw new Refusal(x, "collections may be nested at most " + EdnWriter.DEPTH_MAX + " deep");
+        if (++depth > EdnWriter.STATE_DEPTH_MAX) {
+            throw new Refusal(x, "collections may be nested at most " + EdnWriter.STATE_DEPTH_MAX + " deep");
         }
     }
 

@@ -233,12 +233,12 @@ public interface Codec<T> {
     /**
      * Stores values as Clojure data instead of bytes, as do the codecs derived from this one. {@link Edn} lists the
      * types. Called directly, it converts to and from EDN text in UTF-8, with maps and sets in no particular order.
+     * The state of a {@link ReplicatedState} keeps the classes and the order of the JDK's usual collections.
      *
      * @return the codec
      */
     static Codec<Object> edn() {
-        return new EdnCodec<>(
-                data -> data instanceof byte[] bytes ? bytes.clone() : data, Edn::copy, UnknownFields.NONE, null);
+        return EdnCodec.ofData();
     }
 
     /**

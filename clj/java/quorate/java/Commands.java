@@ -10,15 +10,16 @@ import quorate.impl.Answer;
 record Commands<C, R>(Object node, Codec<C> commands, Codec<R> results) {
     private static final IFn NEW_ENTRY = Clj.function("quorate.raft", "new-entry");
 
-    /** Replaces a result that its codec rejected. Throwing instead would let that codec affect the state. */
-    private record UnencodableResult(Throwable cause) {}
-
     /** What the state machine returns to Clojure for {@code result}. */
     static <R> Object encoded(Codec<R> results, R result) {
         try {
             return results == null ? result : Bytes.write(results, result);
         } catch (Throwable failure) {
-            return new UnencodableResult(failure);
+            // Returned, because throwing would let this codec affect the state.
+            return new ExceptionInfo(
+                    "The command was applied, but its result cannot be encoded. Fix the codec passed to results(..).",
+                    Clj.map("error", Clj.key("raft/no-result")),
+                    failure);
         }
     }
 
@@ -44,19 +45,14 @@ record Commands<C, R>(Object node, Codec<C> commands, Codec<R> results) {
                     && QuorateException.of(failure).code().startsWith(":raft/")) {
                 return future.completeExceptionally(QuorateException.of(failure));
             }
-            if (outcome instanceof UnencodableResult result) {
-                return failApplied("encoded. Fix the codec passed to results(..).", result.cause());
-            }
             try {
                 return future.complete(results == null ? outcome : Bytes.read(results, outcome));
             } catch (Throwable failure) {
-                return failApplied("decoded. Pass the same codec to the servers' results(..).", failure);
+                return future.completeExceptionally(QuorateException.noResult(
+                        "The command was applied, but its result cannot be decoded. Pass the same codec to the"
+                                + " servers' results(..).",
+                        failure));
             }
-        }
-
-        private boolean failApplied(String problem, Throwable cause) {
-            return future.completeExceptionally(
-                    QuorateException.noResult("The command was applied, but its result cannot be " + problem, cause));
         }
     }
 }

@@ -5,7 +5,7 @@ import java.util.function.Function;
 /**
  * A codec whose values are stored as Clojure data instead of bytes. Used directly, it reads and writes EDN text.
  *
- * @param forState makes the variant for the state in a snapshot; null if there is none
+ * @param forState makes the variant for the state in a snapshot or, given null, in a digest; null if there is none
  */
 record EdnCodec<T>(
         Function<Object, T> fromData,
@@ -13,6 +13,19 @@ record EdnCodec<T>(
         UnknownFields unknown,
         Function<StateRules, Codec<T>> forState)
         implements Codec<T> {
+    /** A state needs no copy: snapshots and digests read it as it is, so it keeps its types and its order. */
+    private static final Codec<Object> OF_STATE =
+            new EdnCodec<>(Function.identity(), Function.identity(), UnknownFields.NONE, null);
+
+    /** See {@link Codec#edn}. */
+    static Codec<Object> ofData() {
+        return new EdnCodec<>(
+                data -> data instanceof byte[] bytes ? bytes.clone() : data,
+                Edn::copy,
+                UnknownFields.NONE,
+                _ -> OF_STATE);
+    }
+
     @Override
     public byte[] encode(T value) {
         return Edn.print(toData.apply(value));

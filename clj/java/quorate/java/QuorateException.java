@@ -5,6 +5,7 @@ import clojure.lang.Keyword;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 
 /** A failed or rejected operation. The message states the cause and the remedy. */
 public final class QuorateException extends RuntimeException {
@@ -36,7 +37,7 @@ public final class QuorateException extends RuntimeException {
         REFUSED(":raft/refused"),
         /** The membership change was rejected. */
         MEMBERSHIP(":raft/membership"),
-        /** The function of a replicated state threw an exception, which is the cause. */
+        /** The function of a replicated state threw an exception; see {@link QuorateException#causeClassName}. */
         STATE_MACHINE(":raft/state-machine"),
         /** Every attempt conflicted with another writer. Nothing was written. */
         CONTENDED(":data/contended"),
@@ -133,8 +134,12 @@ public final class QuorateException extends RuntimeException {
     }
 
     /** The first cause that is not a Clojure wrapper, such as the exception from a user function. */
-    private static Throwable behind(Throwable failure) {
-        return failure instanceof ExceptionInfo ? behind(failure.getCause()) : failure;
+    static Throwable behind(Throwable failure) {
+        if (!(failure instanceof ExceptionInfo info)) {
+            return failure;
+        }
+        RemoteFailure remote = RemoteFailure.of(info);
+        return remote == null ? behind(info.getCause()) : remote;
     }
 
     static QuorateException invalid(String message) {
@@ -185,6 +190,17 @@ public final class QuorateException extends RuntimeException {
      */
     public String code() {
         return code;
+    }
+
+    /**
+     * Returns the class of the cause, such as the exception of a transition function. On a server, {@link #getCause} is
+     * that exception. On a client, it is a stand-in with the same message and causes, but without a stack trace.
+     *
+     * @return a name such as {@code java.lang.ArithmeticException}; empty if there is no cause
+     */
+    public Optional<String> causeClassName() {
+        return Optional.ofNullable(getCause())
+                .map(cause -> cause instanceof RemoteFailure remote ? remote.className() : cause.getClass().getName());
     }
 
     /**

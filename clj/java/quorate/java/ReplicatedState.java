@@ -200,7 +200,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         }
 
         Object plain(Object held) {
-            return Bytes.write(states, Held.<S>unwrap(held));
+            return Bytes.write(under(null), Held.<S>unwrap(held));
         }
 
         @Override
@@ -254,7 +254,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
          * Sets the codecs for commands and states. Required. The transition function must not depend on anything that
          * a codec loses; {@link #check} tests for that.
          *
-         * <p>With {@link Codec#record}, the maps and sets of a command lose their order. Those of the state keep it.
+         * <p>With {@link Codec#record}, a command's {@code Map} or {@code Set} loses its order. The state's keeps it.
          * With a {@link #machineVersion}, a snapshot is refused if it
          * would lose a custom comparator, and is not loaded if it has a value for a component that the record lacks.
          *
@@ -362,7 +362,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
          *
          * @param examples varied sample commands, in any order
          * @throws IllegalStateException if the function is not deterministic, or a state does not survive encoding and
-         *     decoding. The message shows the shortest failing sequence
+         *     decoding. The message shows the shortest failing sequence, and the cause is what your code threw
          */
         public void check(List<C> examples) {
             check(examples, Clj.map("initial-state", new Held<>(initial)));
@@ -404,10 +404,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
                             "readers", config.valAt(Clj.key("readers")),
                             "writers", config.valAt(Clj.key("writers")))));
             if (!Clj.truth(report, "ok?")) {
-                throw new IllegalStateException(Clj.text(report, "message") + " Commands: "
-                        + Clj.<List<Object>>get(report, "entries").stream()
-                                .map(entry -> Bytes.read(commands, entry))
-                                .toList());
+                throw CheckFailure.of(report, commands);
             }
         }
 

@@ -15,9 +15,12 @@ final class Failures {
 
     /** Why {@code future} fails, which it must. */
     static Reason reasonOf(CompletableFuture<?> future) {
-        return ((QuorateException)
-                        assertThrows(ExecutionException.class, future::get).getCause())
-                .reason();
+        return failureOf(future).reason();
+    }
+
+    /** The exception with which {@code future} fails, which it must. */
+    static QuorateException failureOf(CompletableFuture<?> future) {
+        return (QuorateException) assertThrows(ExecutionException.class, future::get).getCause();
     }
 
     /** Asserts that {@code call} throws for this reason, with a message that contains {@code words}. */

@@ -204,6 +204,28 @@ class RecordStateTest {
         return found.get(0);
     }
 
+    // It came back as an entry does: with Longs, and with hash maps and sets.
+    @Test
+    void anEdnStateKeepsItsTypesAndOrder() throws Exception {
+        Map<String, Integer> line = new LinkedHashMap<>();
+        NAMES.forEach(name -> line.put(name, 1));
+        List<Object> state = List.of(line, new TreeSet<>(NAMES), new ArrayDeque<>(NAMES));
+        run(keeping(state, Codec.edn(), Object::toString));
+        List<?> after = (List<?>) run(keeping(List.of(), Codec.edn(), Object::toString));
+        assertEquals(state.toString(), after.toString());
+        assertEquals(line, after.getFirst());
+        digest(keeping(state, Codec.edn(), Object::toString));
+
+        Codec<Set<?>> derived = Codec.edn().as(names -> (Set<?>) names, names -> names);
+        keeping(new LinkedHashSet<>(NAMES), derived, Object::toString).check(List.of(1L, 2L));
+    }
+
+    @Test
+    void anEdnCodecThatExpectsTheTypesOfAnEntryGetsThem() {
+        Codec<Integer> codec = Codec.edn().as(data -> ((Long) data).intValue(), count -> count);
+        keeping(7, codec, Object::toString).check(List.of(1L));
+    }
+
     @Test
     void casesSurviveASnapshotAndDifferInTheirDigests() throws Exception {
         List<Seat> seats = List.of(

@@ -143,7 +143,8 @@
 (def ^:private java-sets
   (let [of (partial java-type :elements)]
     [(of "hash-set" #(HashSet.))
-     (of "linked-hash-set" #(LinkedHashSet.))
+     ;; The wrappers of SequencedSet and SequencedMap have no tags of their own, which release 0.6.0 could not read.
+     (of "linked-hash-set" #(LinkedHashSet.) :like [(Collections/unmodifiableSequencedSet (LinkedHashSet.))])
      (of "tree-set" #(TreeSet.) :if ascending?)
      (of "descending-tree-set" #(TreeSet. (Comparator/reverseOrder)) :if descending?)
      (of "skip-list-set" #(ConcurrentSkipListSet.) :if ascending?)
@@ -158,7 +159,7 @@
   (let [of (partial java-type :entries)]
     [(of "hash-map" #(HashMap.))
      (of "access-order-map" #(LinkedHashMap. 16 0.75 true) :if access-order?)
-     (of "linked-hash-map" #(LinkedHashMap.))
+     (of "linked-hash-map" #(LinkedHashMap.) :like [(Collections/unmodifiableSequencedMap (LinkedHashMap.))])
      (of "tree-map" #(TreeMap.) :if ascending?)
      (of "descending-tree-map" #(TreeMap. (Comparator/reverseOrder)) :if descending?)
      (of "skip-list-map" #(ConcurrentSkipListMap.) :if ascending?)

@@ -33,7 +33,7 @@
            (java.io OutputStream)
            (java.math BigDecimal BigInteger)
            (java.time Instant)
-           (java.util Base64 Date Iterator LinkedHashMap LinkedHashSet List Map Set SortedMap SortedSet UUID)
+           (java.util Base64 Collection Date Iterator List Map SequencedMap SequencedSet Set UUID)
            (java.util.concurrent.atomic AtomicBoolean)
            (quorate.impl Dates EdnWriter EdnWriter$Others LazyMap Refusal Sequences TypedWriter UnknownRecord)))
 
@@ -62,16 +62,32 @@
   [path]
   (binding [*print-length* 16 *print-level* 3] (pr-str path)))
 
+(def ^:private add-a-writer "add its type to :writers and :readers")
+
+(defn- refusal-text [^Refusal refusal path]
+  (str "The value cannot be read back: it has " (described (.value refusal))
+       (when (seq path) (str " at " (path-text path)))
+       "; " (or (ex-message refusal) (str "convert it to plain data, or " add-a-writer))
+       "."))
+
+(defn- refusal-text-for-java
+  "A ReplicatedState has codecs instead of `:writers`. It only writes results, and its state, within a tag."
+  [refusal path state?]
+  (cond
+    (not state?)       (str/replace (refusal-text refusal path) add-a-writer
+                                    "pass a codec for it to results(..) on every server")
+    (ex-cause refusal) (str "The codec cannot encode the state. " (ex-cause refusal))
+    :else              (str/replace (refusal-text refusal (vec (rest path))) add-a-writer
+                                    "pass another codec for the state to codecs(..)")))
+
 (defn- refused
   "The user's ex-info for `refusal`."
-  [^Refusal refusal]
-  (let [path    (vec (.path refusal))
-        because (ex-message refusal)]
+  [types ^EdnWriter out ^Refusal refusal]
+  (let [path (vec (.path refusal))]
     (errors/error :raft/unreadable
-                  (str "The value cannot be read back: it has " (described (.value refusal))
-                       (when (seq path) (str " at " (path-text path)))
-                       "; " (or because "convert it to plain data, or add its type to :writers and :readers")
-                       ".")
+                  (if (:java? types)
+                    (refusal-text-for-java refusal path (.streams out))
+                    (refusal-text refusal path))
                   {:path path, :class (class (.value refusal))}
                   (ex-cause refusal))))
 
@@ -117,7 +133,7 @@
 
 (defn- write-date [^EdnWriter out ^Date date]
   (when-not (identical? Date (class date))
-    (refuse! date "use java.util.Date or java.time.Instant, or add its type to :writers and :readers"))
+    (refuse! date (str "use java.util.Date or java.time.Instant, or " add-a-writer)))
   (let [ms (.getTime date)]
     (if (and (>= ms inst-first-ms) (<= ms inst-last-ms))
       (do (.append out "#inst \"")
@@ -152,14 +168,16 @@
   (if (or (instance? IPersistentMap x) (instance? IPersistentSet x))
     (not (or (str/starts-with? (.getName (class x)) "clojure.lang.")
              (instance? LazyMap x)))
-    (or (instance? SortedMap x) (instance? SortedSet x) (instance? LinkedHashMap x) (instance? LinkedHashSet x))))
+    (or (instance? SequencedMap x) (instance? SequencedSet x))))
 
 (defn- check-kind
   "In a snapshot, refuses the map or set `x` if it would be read back as another kind. In an entry, every node gets the
   same ordinary one."
   [^EdnWriter out x]
   (when (and (.streams out) (own-kind? x))
-    (refuse! x "it would lose its order when read back; add its type to :writers and :readers")))
+    (refuse! x (str "it would lose its order when read back; "
+                    (when (and (.isTyped out) (not (coll? x))) "copy it into a LinkedHashMap or LinkedHashSet, or ")
+                    add-a-writer))))
 
 (defn- write-map [^EdnWriter out ^Iterable m]
   (check-kind out m)
@@ -232,8 +250,8 @@
     (.form out (.-form literal))))
 
 (defn- check-depth [^EdnWriter out x]
-  (when (>= (.depth out) EdnWriter/DEPTH_MAX)
-    (refuse! x (str "collections may be nested at most " EdnWriter/DEPTH_MAX " deep"))))
+  (when (>= (.depth out) (.depthMax out))
+    (refuse! x (str "collections may be nested at most " (.depthMax out) " deep"))))
 
 (defn- iterator-of ^Iterator [^EdnWriter out items]
   (if (.streams out) (Sequences/iterator items) (clojure.lang.SeqIterator. items)))
@@ -328,7 +346,10 @@
     (.suspect out))
   (if-let [type (when (.isTyped out) (typed/type-of x))]
     (write-typed out type x)
-    (do (write-other out tags gate x)
+    ;; Collections recurse, and the large frame of write-other would fill the stack before the deepest state is written.
+    (do (if (or (coll? x) (instance? Map x) (instance? Collection x))
+          (write-collection out tags x)
+          (write-other out tags gate x))
         (when (.isTyped out)
           (warn-if-lost! (class x))))))
 
@@ -399,7 +420,10 @@
   ([readers writers strict?] (types readers writers strict? nil))
   ([readers writers strict? gate]
    (let [tags (reader/tags readers strict?)]
-     {:tags tags, :others (others tags (not-empty writers) gate), :written (vec (keys writers))})))
+     {:tags    tags
+      :others  (others tags (not-empty writers) gate)
+      :written (vec (keys writers))
+      :java?   (boolean (some #(instance? TypedWriter %) (vals writers)))})))
 
 (def plain
   "The built-in types."
@@ -409,11 +433,11 @@
 
 (defn- write!
   "Appends the whole value `x`. Throws ex-info `:raft/unreadable` or `:raft/too-large`."
-  [^EdnWriter out x]
+  [types ^EdnWriter out x]
   (try
     (.write out x)
     (.check out)
-    (catch Refusal refusal (throw (refused refusal)))))
+    (catch Refusal refusal (throw (refused types out refusal)))))
 
 (defn text
   "`x` as EDN text in UTF-8, at most `limit` bytes, after the byte `format`, unless that is nil. Throws ex-info
@@ -423,7 +447,7 @@
   (let [out (EdnWriter/holding limit (:others types))]
     (when format
       (.raw out (int format)))
-    (write! out x)
+    (write! types out x)
     (let [bytes (.finish out)]
       (when (.isSuspect out)
         (reader/check-readable #(reader/from-bytes (:tags types) bytes (if format 1 0) (alength bytes))))
@@ -436,6 +460,6 @@
   the caller must do that. Throws ex-info `:raft/unreadable`, and exceptions of the stream."
   [types typed? x ^OutputStream stream]
   (let [out (EdnWriter/streaming stream (:others types) (boolean typed?))]
-    (write! out x)
+    (write! types out x)
     (.spill out stream)
     (.isSuspect out)))

@@ -154,8 +154,10 @@
 
 (defn- report [rules seed entries variant found]
   (let [variant         (confirmed rules seed entries variant)
-        [entries found] (minimize rules seed entries variant found)]
+        [entries found] (minimize rules seed entries variant found)
+        thrown          (or (:refusal found) (ex-cause (:failure found)))]
     (merge {:ok? false, :seed seed, :entries entries}
+           (when thrown {:exception thrown})
            (explained rules seed entries variant found))))
 
 ;; ---------------------------------------------------------------------------------------------------- the check

@@ -116,9 +116,13 @@
 (defn- differs
   "The difference at the entry `i` between the steps of two replicas, or nil."
   [i one other]
-  (cond
-    (not= (:state-hash one) (:state-hash other))   {:at i, :part :state, :values [(:state one) (:state other)]}
-    (not= (:result-hash one) (:result-hash other)) {:at i, :part :result, :values [(:result one) (:result other)]}))
+  (when-let [part (cond
+                    (not= (:state-hash one) (:state-hash other))   :state
+                    (not= (:result-hash one) (:result-hash other)) :result)]
+    {:at      i
+     :part    part
+     :values  [(part one) (part other)]
+     :failure (first (filter machine/failure? [(:result other) (:result one)]))}))
 
 (defn- changed-state
   "Applies `variant` and returns `[state' difference]`; the difference is nil if the hash is unchanged."
@@ -129,8 +133,9 @@
 
 (defn difference
   "Replays `reference` on a second replica under `variant`. Returns nil or the first difference: `:at` (the entry's
-  position), `:part` (`:state` or `:result`), both `:values`, and `:at-once? true` if the variant itself changed the
-  state. If the state cannot be serialized, `:refusal`, an ex-info, replaces `:values`."
+  position), `:part` (`:state` or `:result`), both `:values`, the entry's `:failure` on either replica, and
+  `:at-once? true` if the variant itself changed the state. If the state cannot be serialized, `:refusal`, an ex-info,
+  replaces `:values`."
   [{:keys [rules steps checkpoint?] :as reference} variant]
   (or (:difference reference)
       (loop [i 0, machine (first-machine rules)]
