@@ -19,7 +19,7 @@
 //!   DATAGRAM   6 := server (u16 length, UTF-8) · datagram: carry it to that server, where it goes into Op::Deliver.
 //!                   Only with a transport of the host's (NodeConfig::transport). May be lost, doubled, late
 //!   ASK        7 := ticket u64 · from (u16 length, UTF-8) · question: the host of the server `from` asks this one;
-//!                   answer with Op::Answered
+//!                   answer with Op::Answered. Without a `from` it is a client's: time left u32 (ms) · query
 //!   ROUTES     8 := EDN map in UTF-8, with the routing keys of Op::Parameters: the store was split
 //!   NOTICE     9 := see coordination/notice.rs
 //!   PROBLEM   10 := EDN map in UTF-8, with :problem (:diverged or :out-of-service) and :message
@@ -56,7 +56,8 @@ numbered! {
         /// Replicate the body as a command. Completes with the machine's outcome. A machine in the host knows the
         /// outcome when it applies the entry, so it gets completions only for failures.
         Command = 1,
-        /// Read from the engine's key-value store: `consistency u8 · read operation` (see `kv::op`).
+        /// Read from the engine's key-value store: `consistency u8 · read operation` (see `kv::op`). A client of an
+        /// application's state machine sends a query instead of the operation, which its gateway's host gets as an ASK.
         Read = 2,
         /// Wait until this node has applied everything committed before the call: `consistency u8`. Completes with the
         /// applied index as `u64`. A key may follow: in a store with partitions, only its partition is waited for then,

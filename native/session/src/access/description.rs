@@ -43,6 +43,8 @@ pub fn describe(name: &[u8], record: &[u8]) -> String {
     edn.text("hash", &hex(&record.hash))
         .raw("admin?", record.admin)
         .flag("metrics?", record.metrics)
+        .flag("query?", record.query)
+        .flag("submit?", record.submit)
         .texts("allows", &allows(&record))
         .texts("warnings", &warnings(&record))
         .end()
@@ -123,6 +125,13 @@ fn allows(record: &Record) -> Vec<String> {
     let locks = matching(prefixes, "all locks whose names are strings", "the locks whose names start with");
     lines.extend(locks.map(|locks| format!("Use {locks}.")));
     lines.extend(record.texts(":groups").iter().map(|group| format!("Do everything in the group {group:?}.")));
+    for (root, groups, verb) in
+        [(record.query, ":query-groups", "Query"), (record.submit, ":submit-groups", "Submit any entry to")]
+    {
+        lines.extend(root.then(|| format!("{verb} the root group's state machine.")));
+        let named = record.texts(groups).iter();
+        lines.extend(named.map(|group| format!("{verb} the state machine of the group {group:?}.")));
+    }
     lines.push(match record.metrics {
         true => "See the cluster's status and metrics, including those of all queues and logs.".into(),
         false => "See the cluster's status and metrics, without those of queues and logs that it may not read.".into(),

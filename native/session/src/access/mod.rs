@@ -26,5 +26,5 @@ mod tokens;
 pub use description::describe;
 pub use lease::{Confirmation, RENEWAL, TokenLease};
 pub use questions::{Action, Resource, authorize};
-pub use rights::Rights;
+pub use rights::{MachineUse, Rights};
 pub use tokens::{TOKENS_PREFIX, Tokens, client_id};

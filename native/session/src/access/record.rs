@@ -4,7 +4,8 @@
 //! {:hash "SHA-256 in hex", :admin? false, :read ["raw prefix" ..], :write [..]                   since 0.3.0
 //!  :read-hex ["typed prefix" ..], :write-hex [..], :groups ["name" ..], :name "if configured"    since 0.4.0
 //!  :read-keys ["raw prefix" ..], :write-keys [..], :lock-prefixes ["text" ..], :metrics? true    since 0.5.0
-//!  :produce-hex ["prefix of a queue or log" ..], :consume-hex [..], :administer-hex [..]}
+//!  :produce-hex ["prefix of a queue or log" ..], :consume-hex [..], :administer-hex [..]
+//!  :query? true, :submit? true, :query-groups ["name" ..], :submit-groups [..]}                  since 0.7.0
 //! ```
 //!
 //! Only the JVM can encode typed keys and names, so `quorate.impl.tokens` writes them in hex, and once more as EDN for
@@ -20,7 +21,8 @@ use super::roles::Channel;
 type Parsed<T> = Result<T, &'static str>;
 
 /// The fields that grant something as text, as typed prefixes, and as queues or logs.
-const TEXTS: [&str; 6] = [":read", ":write", ":read-keys", ":write-keys", ":lock-prefixes", ":groups"];
+const TEXTS: [&str; 8] =
+    [":read", ":write", ":read-keys", ":write-keys", ":lock-prefixes", ":groups", ":query-groups", ":submit-groups"];
 const PREFIXES: [&str; 2] = [":read-hex", ":write-hex"];
 const CHANNELS: [&str; 3] = [":produce-hex", ":consume-hex", ":administer-hex"];
 /// The fields that only say what the ones in hex mean, and so cannot make a record malformed.
@@ -45,6 +47,9 @@ pub struct Record {
     pub name: Option<String>,
     pub admin: bool,
     pub metrics: bool,
+    /// For the root group's state machine, like `submit`.
+    pub query: bool,
+    pub submit: bool,
     /// The known fields that hold a vector.
     pub lists: BTreeMap<&'static str, Vec<String>>,
 }
@@ -58,6 +63,8 @@ impl Record {
             name: fields.text(":name")?,
             admin: fields.flag(":admin?")?,
             metrics: fields.flag(":metrics?")?,
+            query: fields.flag(":query?")?,
+            submit: fields.flag(":submit?")?,
             lists: BTreeMap::new(),
         };
         for key in TEXTS.into_iter().chain(PREFIXES).chain(CHANNELS) {

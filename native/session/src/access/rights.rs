@@ -43,6 +43,36 @@ pub(super) struct Local {
     /// The prefixes of `:read` and `:write`, including reserved ones.
     read_paths: KeySet,
     write_paths: KeySet,
+    /// What is allowed with the state machine of a named group, or with that of the root group.
+    machines: BTreeSet<(MachineUse, Option<String>)>,
+}
+
+/// What a client does with an application's state machine. Neither grant implies the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MachineUse {
+    /// Runs a query.
+    Query,
+    /// Submits an entry, and gets its result.
+    Submit,
+}
+
+impl MachineUse {
+    const ALL: [MachineUse; 2] = [MachineUse::Query, MachineUse::Submit];
+
+    /// As in the names of fields and options.
+    fn word(self) -> &'static str {
+        match self {
+            MachineUse::Query => "query",
+            MachineUse::Submit => "submit",
+        }
+    }
+
+    /// The groups for which `record` grants it.
+    fn granted(self, record: &Record) -> impl Iterator<Item = (MachineUse, Option<String>)> {
+        let root = if self == MachineUse::Query { record.query } else { record.submit };
+        let named = record.texts(&format!(":{}-groups", self.word())).to_vec();
+        named.into_iter().map(Some).chain(root.then_some(None)).map(move |group| (self, group))
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -90,6 +120,7 @@ impl Rights {
                 locks: ranges(&locks),
                 read_paths: ranges(&raw_prefixes(record, ":read")),
                 write_paths: ranges(&raw_prefixes(record, ":write")),
+                machines: MachineUse::ALL.into_iter().flat_map(|usage| usage.granted(record)).collect(),
             },
         }
     }
@@ -101,19 +132,41 @@ impl Rights {
     }
 
     /// The rights in `group`, or in the root group for `None`, whose machine is `hosted` or a store. Key grants apply
-    /// only to the root store; elsewhere a token allows everything or nothing.
+    /// only to the root store; another store allows everything or nothing.
     pub fn for_target(&self, group: Option<&str>, hosted: bool) -> Result<Rights, Failure> {
+        let has_grant = hosted && MachineUse::ALL.into_iter().any(|usage| self.may_use_machine(usage, group));
         match group {
-            None if self.admin || !hosted => Ok(self.clone()),
-            None => Err(self.denied("use the root group's state machine. Use an admin token")),
+            None if has_grant || !hosted => Ok(self.clone()),
+            None => Err(self.denied("use the root group's state machine. Grant it with :query? or :submit?")),
             Some(group) if group.starts_with(GROUP_PREFIX) => {
                 Err(self.denied("use a partition as a group. Connect without :group"))
             }
             Some(group) if self.admin || self.groups.iter().any(|granted| granted == group) => {
                 Ok(Rights::all(self.name.clone()))
             }
-            Some(group) => Err(self.denied(&format!("use the group {group:?}. Grant it with --group or :groups"))),
+            Some(_) if has_grant => Ok(self.clone()),
+            Some(group) => {
+                let narrower = if hosted { ", or only --query-group or --submit-group" } else { "" };
+                Err(self.denied(&format!("use the group {group:?}. Grant it with --group or :groups{narrower}")))
+            }
         }
+    }
+
+    fn may_use_machine(&self, usage: MachineUse, group: Option<&str>) -> bool {
+        self.admin || self.local.machines.iter().any(|(granted, name)| *granted == usage && name.as_deref() == group)
+    }
+
+    /// Checks a `usage` of the state machine of `group`, with the rights from [`Rights::for_target`].
+    pub fn check_machine(&self, usage: MachineUse, group: Option<&str>) -> Result<(), Failure> {
+        if self.may_use_machine(usage, group) {
+            return Ok(());
+        }
+        let word = usage.word();
+        let action = if usage == MachineUse::Query { "query" } else { "submit entries to" };
+        Err(self.denied(&match group {
+            None => format!("{action} the state machine. Grant it with :{word}?"),
+            Some(group) => format!("{action} the group {group:?}. Grant it with --{word}-group or :{word}-groups"),
+        }))
     }
 
     pub(super) fn may_read(&self, key: &[u8]) -> bool {

@@ -119,6 +119,8 @@ fn groups_need_their_own_grant_and_partitions_are_no_groups() {
     assert_eq!(allowed(":admin? true"), [true, true, true, false]);
     assert_eq!(allowed(":groups [\"orders\" \"partition-1\" \"\"]"), [false, true, false, false]);
     assert_eq!(allowed(":write [\"\"], :write-hex [\"01\"]"), [false; 4]);
+    assert_eq!(allowed(":query? true"), [true, false, false, false]);
+    assert_eq!(allowed(":submit-groups [\"orders\" \"partition-1\"]"), [false, true, false, false]);
 }
 
 #[test]

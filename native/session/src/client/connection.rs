@@ -17,8 +17,9 @@ use super::reads::Reads;
 use super::state::State;
 use super::watches::Watches;
 use super::writer::{Queue, Reply, Writer};
+use crate::config::MachineKind;
 use crate::pending::Due;
-use crate::protocol::{Inbound, Outbound, PING, Request, Response, Written};
+use crate::protocol::{Inbound, Outbound, PING, Query, Request, Response, VERSION_QUERIES, Written};
 
 /// A gateway that sends nothing for this long is abandoned, so that the client has another within three seconds.
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
@@ -31,6 +32,8 @@ struct Connection<'a> {
     /// The writes in flight by partition and id, and when they were sent.
     writing: BTreeMap<(u16, u64), (Reply, Instant)>,
     last_sent: Instant,
+    /// The client is one of an application's state machine, and the gateway is too old to answer its queries.
+    lacks_queries: bool,
     /// Events that wait for the rest of their transactions. The gateway's budget bounds them.
     events: Vec<(u64, Bytes)>,
 }
@@ -42,7 +45,8 @@ pub async fn run(state: &State, inbound: Inbound, outbound: Outbound, idle_max: 
     let writers = state.for_each_window(|window| Writer { state, window, queue, idle_max }.run());
     let writing = BTreeMap::new();
     let events = Vec::new();
-    let connection = Connection { state, queue, writing, last_sent: Instant::now(), events };
+    let lacks_queries = state.config.machine == MachineKind::Hosted && inbound.version() < Some(VERSION_QUERIES);
+    let connection = Connection { state, queue, writing, last_sent: Instant::now(), lacks_queries, events };
     tokio::select! {
         biased;
         closed = writers => closed,
@@ -104,7 +108,12 @@ impl Connection<'_> {
             self.writing.insert((partition, write.id()), (reply, Instant::now()));
             requests.push(Request::Write(partition, write));
         }
-        requests.extend(reads.into_iter().map(Request::Read));
+        for query in reads {
+            match self.lacks_queries && !query.barrier {
+                true => self.refuse(&query),
+                false => requests.push(Request::Read(query)),
+            }
+        }
         let probe = |partition| probe(&routes, self.state.config.machine, self.state.id, partition);
         requests.extend(self.state.probes.lock().take(probe).into_iter().map(Request::Read));
         if self.last_sent.elapsed() >= PING {
@@ -114,6 +123,19 @@ impl Connection<'_> {
             self.last_sent = Instant::now();
         }
         requests.iter().try_for_each(|request| outbound.push(request))
+    }
+
+    fn refuse(&self, query: &Query) {
+        let state = self.state;
+        let server = state.view.borrow().welcome.as_ref().map(|welcome| welcome.server.clone()).unwrap_or_default();
+        let message = format!(
+            "The server {server:?} runs a release without queries (client protocol {VERSION_QUERIES}). Upgrade the \
+             servers, and submit the query as an entry until then."
+        );
+        state.reads.lock().answered(query.id, |_| false);
+        state.answer(Vec::from_iter(state.requests.finish(query.id, Err(Failure::new(Code::Unavailable, message)))));
+        // Others may have been waiting for its place in the window.
+        state.outgoing.notify_one();
     }
 
     fn written(&mut self, partition: u16, id: u64, result: Result<Written, Failure>) -> Result<(), Failure> {

@@ -17,7 +17,7 @@ use crate::config::MachineKind;
 use crate::coordination::{Leader, Leaderless, OwnSession, Store};
 use crate::partitions::Routes;
 use crate::pending::Reply;
-use crate::pending::later;
+use crate::pending::{check_size, later};
 use crate::protocol::{Query, too_many_watches};
 use crate::requests::Effect;
 use crate::routed_watches::{Standing, WatchSource};
@@ -34,7 +34,11 @@ impl State {
         reply: Reply,
     ) -> Result<u64, Failure> {
         self.check_open()?;
-        let body = if barrier { check_prefix(&body).map(|()| body)? } else { self.with_incarnation(body)? };
+        let body = match self.config.machine {
+            _ if barrier => check_prefix(&body).map(|()| body)?,
+            MachineKind::Hosted => check_size(&body).map(|()| body)?,
+            MachineKind::KeyValue => self.with_incarnation(body)?,
+        };
         let id =
             self.requests.open(timeout, reply, Effect::None).or_else(|refusal| self.check_open().and(Err(refusal)))?;
         let routes = self.routes();

@@ -88,7 +88,8 @@ impl Client {
         later(|reply| self.submit(body, timeout, reply))
     }
 
-    /// As `Node::read`. A local read sees the gateway's state, and never goes back in time.
+    /// As `Node::read`. A local read sees the gateway's state, and never goes back in time. For an
+    /// application's state machine, `operation` is a query for the gateway's host.
     pub fn read(&self, consistency: Consistency, operation: Bytes, timeout: Duration) -> BoxFuture<'static, Outcome> {
         later(|reply| self.query(consistency, false, operation, timeout, reply))
     }

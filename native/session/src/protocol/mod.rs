@@ -1,8 +1,8 @@
 //! The protocol between a client and its gateway, the server that it is connected to.
 //!
 //! The client sends an [`Opening`] and gets a [`Welcome`]. Then [`Request`]s and [`Response`]s flow in order on the one
-//! connection. Messages are encoded with postcard, so a released type never changes: a new [`VERSION`] appends variants
-//! to the enums.
+//! connection. Messages are encoded with postcard, so a released type never changes: a new [`VERSION`] can only append
+//! variants to the enums.
 //!
 //! The client's first frame chooses the version. A server that does not know it says goodbye in the newest version that
 //! it does know, and the client dials again with that. Every connection begins with the newest.
@@ -27,9 +27,11 @@ pub use quorate_base::pipelined::Pipelined;
 pub use renewals::{Renew, RenewalResponse, Renewed};
 
 /// The newest version of this protocol.
-pub const VERSION: u16 = 2;
+pub const VERSION: u16 = 3;
 /// The oldest version.
 pub const VERSION_MIN: u16 = 2;
+/// The first version in which a [`Query`] can be for an application's state machine. It changes no message.
+pub const VERSION_QUERIES: u16 = 3;
 /// The interval between a gateway's heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
 /// A client sends a ping when it has sent nothing for this long.
@@ -200,7 +202,7 @@ pub struct Query {
     pub timeout_ms: u32,
     /// Whether `body` is the key of a [`crate::session::Kind::Barrier`] instead of a read operation.
     pub barrier: bool,
-    /// The operation or the key.
+    /// The operation or the key. The operation for an application's state machine is a query that its host answers.
     pub body: Bytes,
 }
 

@@ -1,4 +1,4 @@
-//! Checks a client's reads, and runs them as reads of this node.
+//! Checks a client's reads, and runs them as reads of this node, or as queries of its host.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::TIMEOUT_MAX;
 use quorate_base::machine::Outcome;
+use quorate_session::access::MachineUse;
 use quorate_session::pending::Reply;
 use quorate_session::protocol::{Query, Response};
 use quorate_session::requests::Effect;
@@ -23,7 +24,9 @@ use tokio::time::Instant;
 use super::budget::{Allowance, Held};
 use super::context::{Caller, Gateway};
 use super::cursors::{self, Cursors};
+use super::operations::Target;
 use super::outbox::Outbox;
+use crate::node::machine::asking;
 use crate::node::partitions::reading::{self, Question};
 
 /// Listings of one connection that run at a time, besides one for each [`Lane`]. Their pages are filtered before they
@@ -99,7 +102,10 @@ impl<'a> Reads<'a> {
             return self.run(terms, Question::Revision(query.body), reply).map(|()| None);
         }
         if !self.caller.target.is_store() {
-            return Err(Failure::invalid("There is no key-value store to read from."));
+            let allowed =
+                self.caller.rights.check_machine(MachineUse::Query, self.caller.target.config.group.as_deref());
+            allowed.inspect_err(|failure| self.caller.trail.refused("runQuery", Target::None, failure))?;
+            return Ok(Some(self.query(terms, query.body).map(reply).boxed()));
         }
         let read = Read::decode(&query.body)?;
         self.check(&read).inspect_err(|failure| self.caller.trail.refused_read(&read, failure))?;
@@ -115,6 +121,14 @@ impl<'a> Reads<'a> {
             listing => return Ok(Some(self.list(terms, listing).map(move |()| drop(reply)).boxed())),
         }
         Ok(None)
+    }
+
+    /// The host has applied all that the barrier waited for, so any later state of it will do.
+    async fn query(&self, terms: Terms, query: Bytes) -> Outcome {
+        let (reply, passed) = oneshot::channel();
+        self.run(terms, Question::Revision(Bytes::new()), move |index| drop(reply.send(index)))?;
+        passed.await.map_err(|_| Failure::closed())??;
+        asking::query(&self.caller.target, &query, terms.deadline).await
     }
 
     fn check(&self, read: &Read) -> Result<(), Failure> {

@@ -10,6 +10,7 @@ use quorate_base::command::UNNUMBERED;
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::{BATCH_COMMANDS_MAX, CLIENT_SESSION_MS_MAX};
 use quorate_base::pipelined::Pipelined;
+use quorate_session::access::MachineUse;
 use quorate_session::observer::AuditKind;
 use quorate_session::partitions::Routes;
 use quorate_session::pending::check_size;
@@ -19,6 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use super::audit::Batch;
 use super::context::{Caller, Gateway};
+use super::operations::Target;
 use super::outbox::Outbox;
 use crate::node::core::Core;
 use crate::node::partition_service::Request;
@@ -89,7 +91,10 @@ async fn execute(
             true
         }
         Err(failure) => {
-            caller.trail.refused_command(body, &failure);
+            match caller.target.is_store() {
+                true => caller.trail.refused_command(body, &failure),
+                false => caller.trail.refused("submitCommand", Target::None, &failure),
+            }
             refused.push((*sequence, 0, Err(failure)));
             false
         }
@@ -119,6 +124,7 @@ async fn execute(
 fn admit(caller: &Caller, partition: u16, body: &mut Bytes) -> Result<bool, Failure> {
     check_size(body)?;
     if !caller.target.is_store() {
+        caller.rights.check_machine(MachineUse::Submit, caller.target.config.group.as_deref())?;
         return Ok(caller.trail.wants(AuditKind::Write));
     }
     match ExpiryOp::decode(body) {

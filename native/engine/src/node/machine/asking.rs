@@ -1,5 +1,5 @@
-//! Questions between the hosts of a cluster: one node's host asks, another's answers. The engine carries both and
-//! understands neither.
+//! Questions that a node's host answers: those of another node's host, and the queries of clients. The engine carries
+//! questions and answers, and understands neither.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,9 +77,22 @@ pub async fn receive(core: &Arc<Core>, from: &str, question: Question) -> Result
     serve(core, from, question.text, question.within).await.map(Raw)
 }
 
+/// Has this node's host run a client's `query`. Fails with `Unavailable` after `deadline`, and with `Overloaded`.
+pub async fn query(core: &Core, query: &[u8], deadline: Instant) -> Outcome {
+    let left_ms = u32::try_from((deadline - Instant::now()).as_millis()).unwrap_or(u32::MAX);
+    let (open, answer) = core.asks.open()?;
+    core.observer.asked(open.ticket, "", [&left_ms.to_le_bytes(), query].concat().into())?;
+    let late = |_| {
+        let name = &core.config.name;
+        let message = format!("The query did not finish in time on {name:?}. Allow more time, or make it cheaper.");
+        Failure::new(Code::Unavailable, message)
+    };
+    tokio::time::timeout_at(deadline, answer).await.map_err(late)?.map_err(|_| Failure::closed())?
+}
+
 /// Puts a question of `from` to this node's host and waits for the answer.
 async fn serve(core: &Arc<Core>, from: &str, question: Bytes, within: Duration) -> Outcome {
-    let (open, answer) = core.asks.open()?;
+    let (open, answer) = core.asks.open_for_peer()?;
     core.observer.asked(open.ticket, from, question)?;
     match tokio::time::timeout(within, answer).await {
         Ok(Ok(outcome)) => outcome,

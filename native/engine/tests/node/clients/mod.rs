@@ -12,6 +12,7 @@ mod no_space;
 mod ordering;
 mod outages;
 mod pipelining;
+mod queries;
 mod raw;
 mod rejoining;
 mod renewals;

@@ -1,6 +1,6 @@
 //! Upgrades of an application's state machine, and replicas that are out of service, in virtual time.
 
-mod counter;
+pub mod counter;
 mod divergence;
 mod initial_state;
 mod readers;

@@ -36,9 +36,9 @@ use tempfile::TempDir;
 /// Long enough for anything that works.
 pub const LONG: Duration = Duration::from_secs(30);
 
-/// Keeps the leader events and the audit entries of a node.
+/// Keeps a node's leader events, its audit entries, and its clients' queries with their tickets.
 #[derive(Default)]
-pub struct Events(pub Mutex<Vec<LeaderEvent>>, pub Mutex<Vec<(AuditKind, String)>>);
+pub struct Events(pub Mutex<Vec<LeaderEvent>>, pub Mutex<Vec<(AuditKind, String)>>, pub Mutex<Vec<(u64, Bytes)>>);
 
 impl Observer for Events {
     fn completed(&self, outcomes: Vec<(u64, Outcome)>) {
@@ -51,6 +51,14 @@ impl Observer for Events {
 
     fn audited(&self, kind: AuditKind, entry: &str) {
         self.1.lock().push((kind, entry.into()));
+    }
+
+    fn asked(&self, ticket: u64, from: &str, question: Bytes) -> Result<(), Failure> {
+        if !from.is_empty() {
+            return Err(Failure::new(Code::Unavailable, "This server's application does not accept peer requests."));
+        }
+        self.2.lock().push((ticket, question));
+        Ok(())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Open questions between hosts: those that this node's host asked, and those that it must answer.
+//! Open questions: those that this node's host asked another, and those of peers and clients that it must answer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,15 +59,20 @@ impl Asks {
         state.open.clear();
     }
 
-    /// Registers a question for this node's host. Fails with `Closed`, `Unavailable`.
+    /// Registers a peer's question for this node's host. Fails with `Closed`, `Unavailable`.
+    pub fn open_for_peer(&self) -> Result<(Open<'_>, oneshot::Receiver<Outcome>), Failure> {
+        if self.answering.lock().open.len() >= ASKS_MAX {
+            let message = format!("This server's host has {ASKS_MAX} pending peer requests. Try again later.");
+            return Err(Failure::new(Code::Unavailable, message));
+        }
+        self.open()
+    }
+
+    /// Registers a question whose asker has a budget of its own, as a client has. Fails with `Closed`.
     pub fn open(&self) -> Result<(Open<'_>, oneshot::Receiver<Outcome>), Failure> {
         let mut state = self.answering.lock();
         if state.closed {
             return Err(Failure::closed());
-        }
-        if state.open.len() >= ASKS_MAX {
-            let message = format!("This server's host has {ASKS_MAX} pending peer requests. Try again later.");
-            return Err(Failure::new(Code::Unavailable, message));
         }
         let ticket = state.next;
         state.next += 1;
