@@ -32,6 +32,7 @@ outages       no    30  bench.outages
 partitions    no    60  -
 drop-in       no     7  drop-in
 data          no     7  bench.data
+queries       no     7  bench.queries
 queues        no    14  bench.queues
 jobs          no    14  bench.jobs
 java          no     7  bench.java

@@ -33,7 +33,8 @@ interface ServerEvent { time_ms: number; text: string }
 type Measure = 'applied' | 'reads' | 'writes' | 'read_ms' | 'write_ms' | 'sync_ms' | 'term';
 type Trends = Record<Measure, (number | null)[]> & { time_ms: number[] };
 
-type Grant = `${'read' | 'write'}${'' | '_keys' | '_edn'}` | 'data' | 'locks' | 'lock_prefixes' | 'groups'
+type Grant = `${'read' | 'write'}${'' | '_keys' | '_edn'}` | 'data' | 'locks' | 'lock_prefixes'
+  | `${'' | 'query_' | 'submit_'}groups`
   | `${'' | 'produce_' | 'consume_' | 'administer_'}${'queues' | 'logs'}`;
 interface Token extends Partial<Record<Grant, string[]>> {
   name: string | null; admin: boolean; allows?: string[]; warnings?: string[];

@@ -66,6 +66,8 @@ nav:
           - queues.md
       - Your own state:
           - state-machines.md
+          - queries.md
+          - recipes.md
           - changing-a-reducer.md
           - replay.md
           - from-fluree-raft.md

@@ -17,7 +17,7 @@
 (def ^:private ports-per-node "Aeron needs the most." 5)
 
 (defn jvm
-  "Describes a Quorate node in a JVM with `options`. `kind` is `:bytes`, `:edn`, `:registers` or `:kv`."
+  "Describes a Quorate node in a JVM with `options`. `kind` is `:bytes`, `:edn`, `:registers`, `:lookups` or `:kv`."
   [kind options]
   {:dialect :jvm, :kind kind, :command (process/clojure options "bench.node")})
 

@@ -2,7 +2,7 @@
   "A process of a benchmark: a node of a cluster in a JVM, which on request leads and drives the load. The benchmarks
   start it. It answers EDN questions on stdin until that ends.
 
-      {:op :start :name :servers {name address} :dir :machine :bytes|:edn|:registers|:kv :config {...}}
+      {:op :start :name :servers {name address} :dir :machine :bytes|:edn|:registers|:lookups|:kv :config {...}}
       {:op :lead}  {:op :facts}
       {:op :load :kind :bytes|:edn|:kv :n :seconds :warm-up :bytes}
       {:op :keys :count :bytes :n}
@@ -30,10 +30,21 @@
   [state {:keys [key value]} _ctx]
   [(assoc state key value) true])
 
+(defn- look-up [state {:keys [key]} _ctx]
+  (get state key))
+
+(defn- lookups
+  "Registers that an entry can also read."
+  [state entry ctx]
+  (if (= :get (:op entry))
+    [state (look-up state entry ctx)]
+    (registers state entry ctx)))
+
 (defn- machine [kind]
   (case kind
     (:bytes :edn) {:reducer counting, :initial-state 0}
     :registers    {:reducer registers, :initial-state {}}
+    :lookups      {:reducer lookups, :query look-up, :initial-state {}}
     :kv           {:machine :kv}))
 
 (defn- start! [{:keys [name servers dir machine-kind config]}]

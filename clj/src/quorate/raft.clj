@@ -13,7 +13,8 @@
   - The **callback** gets the result from the state machine of the node that you called, after it applied the entry.
   - The **index** counts entries from 1 and is the same on every node. The **term** counts elections.
   - A reducer's node is a **reference**, like an atom: `@node` is its [[state]], and `add-watch` follows it.
-  - One node **leads** at a time; a **leader watch** reports changes.
+  - A **query** reads that state without an entry, from a node or a client; see [[query]].
+  - One node **leads** at a time; a **leader watch** reports changes, and [[lead!]] runs work only there.
 
   This namespace is also a drop-in replacement for `fluree.raft`: its functions, its configuration and both conventions
   of its callbacks work unchanged; see the table in `docs/from-fluree-raft.md`.
@@ -30,9 +31,9 @@
       :raft/not-leader       with :forward? false: another node leads
       :raft/unavailable      no quorum, or no leader, in time, or the server is out of service; nothing was done
       :raft/shutdown         the node was closed
-      :raft/state-machine    the reducer threw, or did not return a pair; its state is unchanged
+      :raft/state-machine    the reducer threw, or did not return a pair, or a query threw; the state is unchanged
       :raft/denied           a client's token is unknown, or lacks a right; nothing was done
-      :raft/no-result        a client's entry was applied, but its result could not be encoded or decoded
+      :raft/no-result        a client's entry or query ran, but its result could not be encoded or decoded
       :raft/membership       impossible membership change; from fluree's operations it is
                              :raft/cannot-add-server or :raft/cannot-remove-server
       :raft/cross-partition  the keys are in several partitions of a store, and must be in one; nothing was done
@@ -42,7 +43,7 @@
       :raft/locked :raft/address-in-use :raft/io :raft/corrupt :raft/refused   start: the message says what to do
       :raft/internal         a bug in Quorate
 
-  Functions that send a request to the cluster (`submit`, `add-server!`, `remove-server!`, `transfer-leader!`,
+  Functions that send a request to the cluster (`submit`, `query`, `add-server!`, `remove-server!`, `transfer-leader!`,
   `snapshot!`) return a CompletableFuture: `@` waits and throws the failure itself. The callbacks and futures of a node
   run in order on its callbacks thread. A callback may block, even on another callback or future of the node: after some
   50 ms the following ones continue, in order, on another thread. Up to 256 callbacks can block at a time; the log has a
@@ -64,11 +65,13 @@
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.commands :as commands]
             [quorate.impl.node.describing :as describing]
+            [quorate.impl.node.leading :as leading]
             [quorate.impl.node.machine-version :as machine-version]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.outcomes :as outcomes]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.printing]
+            [quorate.impl.node.queries :as queries]
             [quorate.impl.node.rpc :as rpc]
             [quorate.impl.node.snapshots :as snapshots]
             [quorate.impl.node.state-ref :as state-ref]
@@ -141,6 +144,7 @@
       :reducer         (fn [state entry ctx] [state' result]), pure. `ctx`: `:index :term :time-ms` (the leader's clock)
                        `:seed` (a random long, the same on every node) `:id` (a string, see `outcome`)
       :initial-state   the reducer's first state (nil)
+      :query           (fn [state query ctx] result), for `query`
       :machine-version the version of the state machine's code (0); see `machine-version`
       :migrate         (fn [state to] state'), pure; converts a reducer's state when that version rises
       :state-machine   instead of a reducer: fluree's (fn [entry raft-state] result), which keeps its own state, with
@@ -168,8 +172,8 @@
   "Connects to a cluster's state machine as a client, which needs no disk, port or vote. `config` and errors are those
   of `quorate.kv/connect`; `:group` selects a group of [[start-group]].
 
-  Returns a node for [[submit]], [[new-entry]], [[sync]], [[status]], leader watches and [[close]]. Each
-  entry is applied once, even across a failover. A client has no [[state]]: submit queries as entries. The members'
+  Returns a node for [[submit]], [[new-entry]], [[query]], [[sync]], [[status]], leader watches and [[close]]. Each
+  entry is applied once, even across a failover. A client has no [[state]]: use [[query]]. The members'
   `:validate` does not see a client's entries; pass one here. An entry with a record fails unless the members have
   its class name in `:readers`.
 
@@ -228,7 +232,7 @@
 
 ;; ------------------------------------------------------------------------------------------------------ entries
 
-(defn new-command
+(defn ^:fluree new-command
   "Sends a [[RaftCommand]], `{:entry :id :timeout :callback}`, to the log, like [[new-entry]]. Its `:id`, any EDN value
   or nil, is stored in the log, see [[register-callback]]. Its `:timeout` is in ms (nil: 5000). Returns true at once.
 
@@ -257,6 +261,9 @@
                              outcome within `timeout-ms` (default :default-command-timeout); ask `(outcome node id)`
       :raft/state-machine :raft/not-leader :raft/unavailable :raft/shutdown
 
+  If the node has a `:state-machine` and functions as in fluree/raft's README, `callback` gets false instead, as that
+  README says, and `:error-fn` gets the ex-info. False includes a timeout, after which the entry may still take effect.
+
   `node` may also be a map with only a command channel, `{:config {:command-chan ch}}`: then the command is put there.
   If 512 commands are waiting already, the call blocks for up to `timeout-ms`, then throws `:raft/overloaded`.
 
@@ -267,7 +274,7 @@
    (new-entry node entry callback (commands/default-timeout node)))
   ([node entry callback timeout-ms]
    (if-let [rt (commands/runtime node)]
-     (commands/submit! rt entry nil callback nil timeout-ms ->RaftCommand)
+     (commands/submit! rt entry nil (submissions/callback-for rt callback) nil timeout-ms ->RaftCommand)
      (commands/put! node (->RaftCommand entry (str (random-uuid)) timeout-ms callback) nil))))
 
 (defn submit
@@ -277,7 +284,8 @@
   threw is a value.
 
   `opts`: `:timeout-ms` (default :default-command-timeout); `:id`, any EDN value, stored in the log, see
-  [[register-callback]].
+  [[register-callback]]. `:id` does not deduplicate: two submissions with the same one are both applied. To retry
+  safely, put a key into the entry, as in `docs/recipes.md`.
 
   Throws ex-info like [[new-entry]], and then the entry was not sent."
   (^java.util.concurrent.CompletableFuture [node entry] (submit node entry nil))
@@ -291,7 +299,7 @@
   ([node entry] @(submit node entry))
   ([node entry opts] @(submit node entry opts)))
 
-(defn register-callback
+(defn ^:fluree register-callback
   "Calls `callback` once, when this node applies the command with `id`, sent from any node, with the result of this
   node's state machine; or with ex-info `:raft/command-timeout` after `timeout-ms` (nil: 5000), `:raft/shutdown`, or
   `:raft/overloaded` (65,536 callbacks are waiting). Register before the command is sent: commands that were already
@@ -391,7 +399,7 @@
     (= :leader (:role (status node)))
     (= :leader (:status node))))
 
-(defn raft-state
+(defn ^:fluree raft-state
   "The current state of `node` as fluree's raft state: a map with `:id :watch-fns :config :this-server :other-servers
   :status :leader :log-file :term :index :snapshot-index :snapshot-term :snapshot-pending :commit :latest-index
   :voted-for :servers :msg-queue :timeout :timeout-ms :timeout-at`, and, if present, `:command-callbacks` `{id n}`,
@@ -405,7 +413,7 @@
   [node]
   (describing/raft-state (runtime node)))
 
-(defn get-raft-state
+(defn ^:fluree get-raft-state
   "Calls `callback` with the [[raft-state]], on the callbacks thread. Returns true. Throws ex-info `:raft/overloaded` when 65,536
   such calls wait."
   [node callback]
@@ -413,19 +421,19 @@
     (rpc/raft-state! rt callback)
     (rpc/put! node :raft-state nil callback)))
 
-(defn raft-state-async
+(defn ^:fluree raft-state-async
   "A core.async promise channel of the [[raft-state]]. Throws ex-info `:raft/invalid` without core.async on the class path."
   [node]
   (let [ch (channels/promise-chan)]
     (get-raft-state node (fn [state] (channels/give! ch state)))
     ch))
 
-(defn logfile
+(defn ^:fluree logfile
   "The directory of the log files, a java.io.File."
   [node]
   (raft-state/log-file (:config (node/member (runtime node) "read the log"))))
 
-(defn latest-stored-snapshot
+(defn ^:fluree latest-stored-snapshot
   "The index of the last snapshot listed by `:snapshot-list-indexes` of `config`, in either convention; nil without that
   function or without snapshots. Exceptions of the function pass through."
   [{:keys [snapshot-list-indexes] :as config}]
@@ -434,7 +442,7 @@
             (snapshot-list-indexes (config/snapshot-directory config))
             (snapshot-list-indexes)))))
 
-(defn event-chan
+(defn ^:fluree event-chan
   "The event channel of `node`; nil without core.async on the class path. See [[invoke-rpc]] for its events."
   [node]
   (get-in node [:config :event-chan]))
@@ -471,6 +479,27 @@
        (sync node opts))
      (state-ref/local rt))))
 
+(defn query
+  "Runs the configuration's `:query`, `(fn [state q ctx] result)`, on the reducer's state of one server: this one, or
+  the one that a client is connected to. Returns a CompletableFuture of the result. A query takes no log entry, and runs
+  beside the reducer without holding it up. `ctx` has the `:index` and the `:machine-version` of `state`.
+
+  `opts`: `:timeout-ms` (default :default-command-timeout); `:consistency`, `:linearizable` (default), `:lease` or
+  `:local`, as for [[state]]. From a client, `q` and the result must be values that an entry can hold, and the query may
+  run again after a failover.
+
+  Fails with ex-info `:raft/state-machine` if the function threw; `:raft/unavailable` without a quorum or a result in
+  time, or while the server replays its log or is out of service; `:raft/overloaded`, `:raft/shutdown`; on a client also
+  `:raft/denied`, `:raft/no-result`, and `:raft/invalid` if the server has no `:query`. A member without one throws."
+  (^java.util.concurrent.CompletableFuture [node q] (query node q nil))
+  (^java.util.concurrent.CompletableFuture [node q opts]
+   (queries/query! (runtime node) q (options/check! `query #{:timeout-ms :consistency} opts))))
+
+(defn query!!
+  "[[query]], and waits: returns the result, or throws."
+  ([node q] @(query node q))
+  ([node q opts] @(query node q opts)))
+
 ;; ------------------------------------------------------------------------------------------------------ versions
 
 (defn machine-version
@@ -501,8 +530,8 @@
 ;; ------------------------------------------------------------------------------------------------------- history
 
 (defn history
-  "The entries that took effect, in order, as far back as this server's log reaches; `:keep-history` in its
-  configuration keeps more. A reducible of
+  "The committed entries, including those that the reducer refused or threw on, in order, as far back as this server's
+  log reaches; `:keep-history` in its configuration keeps more. Their results are not kept. A reducible of
 
       :index :term   of the entry
       :time-ms       the leader's clock when it sent the entry, in ms since 1970
@@ -577,7 +606,21 @@
   [node key]
   (watches/remove! (runtime node) key))
 
-(defn monitor-raft
+(defn lead!
+  "Calls `(f {:term n})` on a thread of its own whenever this server leads and has applied everything that earlier
+  leaders committed, and interrupts that thread when the server no longer leads or goes out of service. Call it on every
+  server, for timers and side effects; see `docs/recipes.md`. If `f` returns or throws while the server still leads, it
+  is called again after a second. Exceptions go to `:error-fn`.
+
+  A deposed leader takes a moment to notice, so two servers may briefly run `f`. Make its effects idempotent, or fence
+  them with `:term`, which rises with each leader.
+
+  Returns a Closeable that interrupts `f` and waits for it to return; [[close]] stops it too. Throws ex-info
+  `:raft/invalid` for a client, `:raft/shutdown`."
+  ^java.io.Closeable [node f]
+  (leading/lead! (runtime node) f))
+
+(defn ^:fluree monitor-raft
   "Calls `f` with each of the events of `node` listed here, in order, on its own thread. Replaces an earlier monitor;
   nil removes it. Returns true. For debugging: with a monitor, each event costs building two raft states; without one it
   costs nothing. When 4,096 events are waiting for `f`, further ones are dropped and counted as `:monitor-dropped` in
@@ -601,7 +644,7 @@
 
 ;; -------------------------------------------------------------------------------------------------------- events
 
-(defn invoke-rpc
+(defn ^:fluree invoke-rpc
   "Carries out the operation `op` on `node`, like fluree's event loop. Returns true at once and never throws: errors are
   passed to `callback` (may be nil) as an ex-info. `op`, `data` and the argument of `callback`:
 
@@ -624,7 +667,7 @@
     (rpc/dispatch! rt op data callback false)
     (rpc/put! node op data callback)))
 
-(defn invoke-rpc*
+(defn ^:fluree invoke-rpc*
   "[[invoke-rpc]] for callers that only have the event channel. Returns true; throws ex-info `:raft/shutdown` when it is
   closed, `:raft/overloaded` when 512 events are waiting and none is taken for 5000 ms."
   [event-chan op data callback]

@@ -27,6 +27,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     private static final IFn CLOSE = Clj.function("quorate.raft", "close");
     private static final IFn SYNC = Clj.function("quorate.raft", "sync");
     private static final IFn STATE = Clj.function("quorate.raft", "state");
+    private static final IFn LEAD = Clj.function("quorate.raft", "lead!");
     private static final IFn LISTEN = Clj.function("quorate.impl.node.state-watches", "listen!");
     private static final Symbol TAG = Symbol.intern("quorate.java", "state");
 
@@ -89,6 +90,34 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
          */
         Step<S, R> apply(S state, C command, Context context);
     }
+
+    /**
+     * Answers queries. It runs on one server, beside the transition function, and may run more than once for a query.
+     *
+     * @param <S> the type of the state
+     * @param <Q> the type of the queries
+     * @param <A> the type of their answers
+     */
+    @FunctionalInterface
+    public interface Query<S, Q, A> {
+        /**
+         * Computes the answer. If it throws, only this query fails.
+         *
+         * @param state must not be mutated
+         * @param query the query
+         * @param context describes {@code state}
+         * @return may be null
+         */
+        A answer(S state, Q query, QueryContext context);
+    }
+
+    /**
+     * Describes the state that a {@link Query} reads.
+     *
+     * @param index the position of the last command in it
+     * @param machineVersion its version, which during an upgrade is the old one until the cluster switches
+     */
+    public record QueryContext(long index, long machineVersion) {}
 
     /**
      * Converts the state when the machine version rises.
@@ -291,6 +320,22 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         }
 
         /**
+         * Sets the function that answers {@link ReplicatedState#query} and {@link StateClient#query}. For several
+         * kinds of query, use a sealed interface.
+         *
+         * @param codec encodes the queries and their answers
+         * @param function the function
+         * @param <Q> the type of the queries
+         * @param <A> the type of their answers
+         * @return this object
+         */
+        public <Q, A> Builder<S, C, R> query(QueryCodec<Q, A> codec, Query<S, Q, A> function) {
+            Args.given(codec, "codec");
+            Args.given(function, "function");
+            return set("query", Queries.function(codec, Held::<S>unwrap, function));
+        }
+
+        /**
          * Sets the version of this server's code. To upgrade, raise it and restart the servers one by one. Once every
          * member has the new code, and a dry run of its {@link #migrate migration} has succeeded, the cluster switches
          * at one position of its log; see {@link Context#machineVersion}. Until then any server can be rolled back.
@@ -461,6 +506,50 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     public S current() {
         Clj.call(() -> SYNC.invoke(node));
         return local();
+    }
+
+    /**
+     * Runs a query linearizably on this server, without a log entry.
+     *
+     * @param codec the one that was passed to {@link ReplicatedState.Builder#query}
+     * @param query the query
+     * @param <Q> the type of the queries
+     * @param <A> the type of their answers
+     * @return the answer. It fails with {@code STATE_MACHINE} if the function threw, and with {@code UNAVAILABLE}
+     *     without a quorum or an answer in time
+     */
+    public <Q, A> CompletableFuture<A> query(QueryCodec<Q, A> codec, Q query) {
+        return query(codec, query, Consistency.LINEARIZABLE);
+    }
+
+    /**
+     * Like {@link #query(QueryCodec, Object)}, with a choice of consistency.
+     *
+     * @param codec the one that was passed to {@link ReplicatedState.Builder#query}
+     * @param query the query
+     * @param consistency {@code LOCAL} reads this server's state, which may be stale
+     * @param <Q> the type of the queries
+     * @param <A> the type of their answers
+     * @return the answer
+     */
+    public <Q, A> CompletableFuture<A> query(QueryCodec<Q, A> codec, Q query, Consistency consistency) {
+        return Queries.ask(node, codec, query, consistency);
+    }
+
+    /**
+     * Runs an action whenever this server leads and has applied all that earlier leaders committed. Call it on every
+     * server, for timers and side effects. A deposed leader takes a moment to notice, so two servers may briefly run
+     * it: make its effects idempotent.
+     *
+     * @param action gets the Raft term. It runs on its own thread, which is interrupted when this server no longer
+     *     leads. If it returns or throws before that, it runs again after a second. Its exceptions go to
+     *     {@link ServerOptions#onError}
+     * @return a handle whose {@code close} interrupts the action and waits for it
+     */
+    public Registration lead(Action<Long> action) {
+        Args.given(action, "action");
+        Object campaign = Clj.call(() -> LEAD.invoke(node, Clj.action(grant -> Clj.number(grant, "term"), action)));
+        return () -> Clj.close(campaign);
     }
 
     /**

@@ -4,8 +4,8 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * A client of a {@link ReplicatedState} or a Clojure reducer. It has no copy of the state, so submit queries as
- * commands. Thread-safe. See {@link ClientOptions#openState}.
+ * A client of a {@link ReplicatedState} or a Clojure reducer. It has no copy of the state, and reads it with
+ * {@link #query}. Thread-safe. See {@link ClientOptions#openState}.
  *
  * @param <C> the type of the commands
  * @param <R> the type of their results
@@ -25,6 +25,34 @@ public final class StateClient<C, R> implements AutoCloseable {
      */
     public CompletableFuture<R> submit(C command) {
         return commands.submit(command);
+    }
+
+    /**
+     * Runs a query linearizably on the server that this client is connected to, without a log entry.
+     *
+     * @param codec the one that was passed to {@link ReplicatedState.Builder#query}
+     * @param query the query
+     * @param <Q> the type of the queries
+     * @param <A> the type of their answers
+     * @return the answer. It fails with {@code STATE_MACHINE} if the function threw, and with {@code UNAVAILABLE}
+     *     without a quorum or an answer in time
+     */
+    public <Q, A> CompletableFuture<A> query(QueryCodec<Q, A> codec, Q query) {
+        return query(codec, query, Consistency.LINEARIZABLE);
+    }
+
+    /**
+     * Like {@link #query(QueryCodec, Object)}, with a choice of consistency.
+     *
+     * @param codec the one that was passed to {@link ReplicatedState.Builder#query}
+     * @param query the query
+     * @param consistency {@code LOCAL} reads that server's state, which may be stale
+     * @param <Q> the type of the queries
+     * @param <A> the type of their answers
+     * @return the answer
+     */
+    public <Q, A> CompletableFuture<A> query(QueryCodec<Q, A> codec, Q query, Consistency consistency) {
+        return Queries.ask(commands.node(), codec, query, consistency);
     }
 
     /**

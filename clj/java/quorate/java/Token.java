@@ -241,6 +241,44 @@ public final class Token {
         return grant("groups", names, "names", text -> text);
     }
 
+    /**
+     * Allows querying the state machine of the root group, with {@link StateClient#query}.
+     *
+     * @return a new token
+     */
+    public Token query() {
+        return new Token(Clj.with(fields, "query?", true), keys);
+    }
+
+    /**
+     * Allows submitting any command to the state machine of the root group. It does not include {@link #query}.
+     *
+     * @return a new token
+     */
+    public Token submit() {
+        return new Token(Clj.with(fields, "submit?", true), keys);
+    }
+
+    /**
+     * Like {@link #query}, for the state machines of named Raft groups.
+     *
+     * @param names their names
+     * @return a new token
+     */
+    public Token queryGroups(String... names) {
+        return grant("query-groups", names, "names", text -> text);
+    }
+
+    /**
+     * Like {@link #submit}, for the state machines of named Raft groups.
+     *
+     * @param names their names
+     * @return a new token
+     */
+    public Token submitGroups(String... names) {
+        return grant("submit-groups", names, "names", text -> text);
+    }
+
     private Token grant(String right, String[] texts, String argument, Function<String, Object> convert) {
         Args.given(texts, argument);
         IPersistentVector all = (IPersistentVector) fields.valAt(Clj.key(right), Clj.vector());

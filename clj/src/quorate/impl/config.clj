@@ -232,7 +232,9 @@
   (when (and (:storage config) (nil? machine))
     (refuse! :storage "Only the key-value store has a storage engine: leave out :storage."))
   (when (and (contains? config :initial-state) (nil? reducer))
-    (refuse! :initial-state ":initial-state needs a :reducer.")))
+    (refuse! :initial-state ":initial-state needs a :reducer."))
+  (when (and (:query config) (nil? reducer))
+    (refuse! :query ":query needs a :reducer, whose state it reads.")))
 
 (defn migrate
   "The `:migrate` of `config`, which counts only with a `:machine-version`."

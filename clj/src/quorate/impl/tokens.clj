@@ -82,7 +82,8 @@
 
 ;; --------------------------------------------------------------------------------------------------- validation
 
-(def ^:private known-keys (into (sorted-set :token :name) (map :key) (concat grants/lists grants/flags)))
+(def ^:private flags (concat grants/flags grants/root-flags))
+(def ^:private known-keys (into (sorted-set :token :name) (map :key) (concat grants/lists flags)))
 
 (defn- invalid! [k & message]
   (throw (errors/error :raft/invalid (apply str message) {:key k})))
@@ -110,7 +111,7 @@
     (invalid! :token "A token needs a :token, a secret string of 1 to " token-bytes-max " bytes."))
   (when-not (or (nil? token-name) (and (string? token-name) (re-matches #"[A-Za-z0-9._-]{1,100}" token-name)))
     (invalid! :name "A token's :name must be a string of 1 to 100 letters, digits and . _ -"))
-  (doseq [{k :key} grants/flags :when (not (contains? #{nil true false} (spec k)))]
+  (doseq [{k :key} flags :when (not (contains? #{nil true false} (spec k)))]
     (invalid! k "A token's " k " must be true or false."))
   (doseq [{kind :key} grants/lists]
     (check-grants! kind (spec kind))))
@@ -133,13 +134,16 @@
   (binding [*print-length* nil, *print-level* nil, *print-meta* false, *print-dup* false, *print-readably* true]
     (pr-str (into (cond-> {:read [], :write [], :admin? (= true (:admin? fields)), :hash hash}
                     (:metrics? fields) (assoc :metrics? true)
+                    (:query? fields)   (assoc :query? true)
+                    (:submit? fields)  (assoc :submit? true)
                     (:name fields)     (assoc :name (:name fields)))
                   (for [k (concat (map :key grants/lists) compiled-keys) :when (seq (get fields k))]
                     [k (vec (get fields k))])))))
 
 (defn record
-  "The record of `spec`, which has a `:token`, and optionally a `:name` and the keys of [[grants/lists]] and
-  [[grants/flags]], as EDN text. Only the token's hash is kept. Throws ex-info `:raft/invalid`."
+  "The record of `spec`, which has a `:token`, and optionally a `:name` and the keys of [[grants/lists]],
+  [[grants/flags]] and [[grants/root-flags]], as EDN text. Only the token's hash is kept. Throws ex-info
+  `:raft/invalid`."
   ^String [spec]
   (when-not (map? spec)
     (invalid! :tokens "A token must be a map, such as {:token \"secret\", :admin? true}."))

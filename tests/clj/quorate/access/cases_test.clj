@@ -86,6 +86,7 @@
   [[{}                                       []]
    [{:admin true}                            (keys actions)]
    [{:metrics true}                          []]
+   [{:query_groups ["g"], :submit_groups ["g"]} []]
    [{:read ["a/"]}                           read-raw]
    [{:write ["a/"]}                          [:put-raw]]
    [{:read_keys ["a/"]}                      read-raw]

@@ -40,6 +40,8 @@
                                    "Read all locks, which are stored under typed keys."
                                    "Read the typed keys under []."]
     {:produce-queues [:mail]}     ["Enqueue jobs in the queue :mail, and replace waiting ones by their id."]
+    {:query-groups ["g"]}         ["Query the state machine of the group \"g\"."]
+    {:submit? true}               ["Submit any entry to the root group's state machine."]
     {:lock-prefixes ["order-"]}   ["Use the locks whose names start with \"order-\"."])
   (are [n spec] (= n (count (:warnings (described spec))))
     1 {:read [""], :write [""]}

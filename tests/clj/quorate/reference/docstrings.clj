@@ -64,15 +64,23 @@
     [(some->> (seq arglists) (map #(pr-str (cons name %))) (str/join "\n") (md/fence "clojure"))
      (markdown ns-symbol doc)]))
 
+(defn- sections [ns-symbol vars]
+  (for [vars (->> (sort-by (comp count title) vars)
+                  (group-by (comp md/anchor title))
+                  vals
+                  (sort-by (comp title first)))]
+    [(str "### " (title (first vars))) (map (partial described ns-symbol) vars)]))
+
 (defn page []
   (run! (comp require first) namespaces)
   (md/page "Clojure API" "the docstrings of the public namespaces"
            (md/table ["Namespace" "Alias"] (for [[n alias] namespaces] [(md/link (md/code n) (str n)) (md/code alias)]))
-           (for [[n] namespaces]
+           (for [[n] namespaces
+                 :let [{own false, fluree true} (group-by (comp boolean :fluree meta) (publics n))]]
              [(str "## " n)
               (markdown n (:doc (meta (the-ns n))))
-              (for [vars (->> (sort-by (comp count title) (publics n))
-                              (group-by (comp md/anchor title))
-                              vals
-                              (sort-by (comp title first)))]
-                [(str "### " (title (first vars))) (map (partial described n) vars)])])))
+              (sections n own)
+              (when fluree
+                [(str "## " n " for fluree/raft")
+                 "Only programs that were [written for fluree/raft](from-fluree-raft.md) need these functions."
+                 (sections n fluree)])])))

@@ -15,7 +15,8 @@ import { change } from './changes.js';
 const kinds = [
   ['read_keys', 'Read raw keys'], ['write_keys', 'Write raw keys'], ['read_edn', 'Read typed keys'],
   ['write_edn', 'Write typed keys'], ['data', 'Atoms, maps and sets'], ['locks', 'Locks'],
-  ['lock_prefixes', 'Locks by prefix'], ['groups', 'Groups'],
+  ['lock_prefixes', 'Locks by prefix'], ['groups', 'Full use of groups'],
+  ['query_groups', 'Query groups'], ['submit_groups', 'Submit to groups'],
   ['produce_queues', 'Produce for queues'], ['consume_queues', 'Consume from queues'],
   ['administer_queues', 'Administer queues'], ['queues', 'Full use of queues'],
   ['produce_logs', 'Produce for logs'], ['consume_logs', 'Consume from logs'],

@@ -148,6 +148,9 @@
     :doc "A pure `(fn [state entry ctx] [state' result])`; see [State machines](state-machines.md). `ctx` has
           `:index`, `:term`, `:id`, `:time-ms` (the leader's clock) and `:seed` (random, but the same on every node). It
           has `:machine-version` while the effective one is above 0"}
+   {:key :query, :in #{:node :group}, :valid ["a function (fn [state query ctx] result)" ifn?]
+    :doc "`(fn [state query ctx] result)`, which answers [queries](queries.md) of a reducer's state without a log entry.
+          `ctx` has the `:index` and `:machine-version` of that state"}
    {:key :initial-state, :in #{:node :group}, :type :any, :default-text "nil"
     :doc "The reducer's initial state"}
    {:key :machine-version, :in #{:node :group}, :type :count, :range [0 2147483647], :default 0, :engine true

@@ -1,7 +1,6 @@
 (ns quorate.impl.locks.election
   "Leader election on top of locks."
   (:require [clojure.tools.logging :as log]
-            [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.observer :as observer]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.grant :as grant]
@@ -10,8 +9,7 @@
             [quorate.impl.node :as node]
             [quorate.impl.printing :as printing]
             [quorate.impl.reloadable :refer [deftype-once]]
-            [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.interrupts :as interrupts]
+            [quorate.impl.threads.campaigns :as campaigns]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (clojure.lang IDeref IMeta IRef)
@@ -21,79 +19,23 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const pause-ms "Delay before campaigning again." 1000)
-
 ;; ---------------------------------------------------------------------------------------------------- campaigns
-
-(defn- resign! [term ^Thread thread]
-  (locking term
-    (reset! term :over)
-    (.interrupt thread)))
-
-;; `term` is an atom holding the grant under which `thread` runs the user's function, :over, or nil.
-(deftype-once Campaign [^Thread thread term]
-  Closeable
-  (close [_]
-    (resign! term thread)
-    (when-not (identical? thread (Thread/currentThread))
-      (interrupts/join! thread))))
-
-(defn- interrupt-if! [^Thread thread term grant]
-  (locking term
-    (when (identical? grant @term)
-      (.interrupt thread))))
-
-(defn- end-term!
-  "Ends the term and clears any interrupt it caused. Returns nil if the campaign is closed."
-  [term]
-  (locking term
-    (when-not (= :over @term)
-      (reset! term nil)
-      (Thread/interrupted)
-      true)))
-
-(defn- begin-term!
-  "Starts a term, during which losing `grant` interrupts this thread. Returns nil if the campaign is closed."
-  [term grant]
-  (locking term
-    (when-not (= :over @term)
-      (reset! term grant)
-      true)))
 
 (defn- lead-once!
   "Waits to be elected, then calls `f`."
-  [store lock-name term f opts]
-  (let [grant @(grant/acquire! store lock-name grant/no-deadline (assoc opts :election? true))]
+  [store lock-name f opts campaign]
+  (let [on-lost (fn [lost] (campaigns/interrupt-if! campaign #(identical? lost %)))
+        grant   @(grant/acquire! store lock-name grant/no-deadline (assoc opts :election? true, :on-lost on-lost))]
     (try
-      ;; A loss before the term began has interrupted nobody.
-      (when (and (begin-term! term grant) (grant/held? grant))
-        (report/reported [(:quorate.raft/runtime store) :lead]
-                         ;; An interrupt is the normal way to stop `f`.
-                         (try (f grant) (catch InterruptedException _ nil))))
+      (campaigns/serve! campaign grant grant/held? f)
       (finally
         (grant/release-and-wait! grant)))))
-
-(defn- campaign! [store lock-name term f opts]
-  (when (try
-          (lead-once! store lock-name term f opts)
-          true
-          (catch clojure.lang.ExceptionInfo e
-            (when-not (errors/closed? e)
-              (report/report! (:quorate.raft/runtime store) :lead e))
-            (not (or (errors/closed? e) (= :raft/denied (:error (ex-data e)))))))
-    (when (and (end-term! term) (not (node/closed? (:quorate.raft/runtime store))))
-      (Thread/sleep (long pause-ms))
-      (recur store lock-name term f opts))))
 
 (defn lead!
   "See [[quorate.locks/lead!]]."
   ^Closeable [store lock-name f opts]
-  (let [term (atom nil)
-        run  #(let [on-lost (partial interrupt-if! (Thread/currentThread) term)]
-                (campaign! store lock-name term f (assoc opts :on-lost on-lost)))]
-    (Campaign. (background/start-thread! (:quorate.raft/runtime store) (str "quorate-lead-" lock-name) run
-                                         (partial resign! term))
-               term)))
+  (campaigns/start! (:quorate.raft/runtime store) (str "quorate-lead-" lock-name)
+                    (partial lead-once! store lock-name f opts)))
 
 ;; ---------------------------------------------------------------------------------------------------- the leader
 

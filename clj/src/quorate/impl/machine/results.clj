@@ -37,32 +37,34 @@
   (let [chain (into [] (comp (take-while some?) (take causes-max) (map #(describe types %))) (iterate ex-cause t))]
     (-> (wire/sink) (wire/u8! exception-format) (wire/raw! (codec/encode types chain)) wire/built)))
 
-(defn- no-result [why data cause]
-  (errors/error :raft/no-result (str "The entry was applied, so do not submit it again, but " why) data cause))
+(def ^:private applied "The entry was applied, so do not submit it again, but ")
 
 (defn encode
-  "The payload for the `result` of the entry at `index`."
-  ^bytes [types index result]
-  (try
-    (if (machine/failure? result)
-      (encode-exception types result)
-      (codec/encode types result))
-    ;; Encoding runs user code: lazy sequences and :writers.
-    (catch Throwable t
-      (encode-exception types (no-result (str "its result cannot be sent to a client. " (machine/said t))
-                                         {:index index} t)))))
+  "The payload for the `result` of the entry at `index`, or of whatever else has `happened`, the start of a sentence."
+  (^bytes [types index result] (encode types index result applied))
+  (^bytes [types index result happened]
+   (try
+     (if (machine/failure? result)
+       (encode-exception types result)
+       (codec/encode types result))
+     ;; Encoding runs user code: lazy sequences and :writers.
+     (catch Throwable t
+       (encode-exception types (errors/error :raft/no-result
+                                             (str happened "its result cannot be sent to a client. " (machine/said t))
+                                             (when index {:index index}) t))))))
 
 (defn decode
-  "The result in `payload`, or an ex-info `:raft/no-result`."
-  [types ^bytes payload]
-  (try
-    (if (== exception-format (aget payload 0))
-      (reduce (fn [cause {:keys [message data]}] (ex-info message data cause))
-              nil
-              (rseq (codec/decode types payload 1 (alength payload))))
-      (codec/decode types payload))
-    (catch Throwable t
-      (no-result (str "this client cannot decode its result. " (machine/said t)) nil t))))
+  "The result in `payload`, or an ex-info `:raft/no-result`. `happened` as for [[encode]]."
+  ([types payload] (decode types payload applied))
+  ([types ^bytes payload happened]
+   (try
+     (if (== exception-format (aget payload 0))
+       (reduce (fn [cause {:keys [message data]}] (ex-info message data cause))
+               nil
+               (rseq (codec/decode types payload 1 (alength payload))))
+       (codec/decode types payload))
+     (catch Throwable t
+       (errors/error :raft/no-result (str happened "this client cannot decode its result. " (machine/said t)) nil t)))))
 
 (defprotocol-once Batch
   "Results that wait to be sent together."

@@ -15,6 +15,7 @@
             [quorate.impl.node.migrations :as migrations]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
+            [quorate.impl.node.queries :as queries]
             [quorate.impl.node.snapshots :as snapshots]
             [quorate.impl.node.state-watches :as state-watches]
             [quorate.impl.optional :as optional]
@@ -224,6 +225,7 @@
       (interrupts/uninterrupted #(flush! audit-ms))))
   (user-transport/stop! (:courier rt) join-ms)
   (transfer/stop! rt join-ms)
+  (queries/stop! rt join-ms)
   (answer-the-rest! rt)
   (state-watches/stop! rt join-ms)
   (run! (fn [f] (runner/guarded "A close hook failed." (f)))

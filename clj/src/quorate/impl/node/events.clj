@@ -15,10 +15,12 @@
             [quorate.impl.machine.user-snapshots :as user-snapshots]
             [quorate.impl.node :as node]
             [quorate.impl.node.closing :as closing]
+            [quorate.impl.node.leading :as leading]
             [quorate.impl.node.loading :as loading]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.migrations :as migrations]
             [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.node.queries :as queries]
             [quorate.impl.node.state-watches :as state-watches]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
@@ -111,13 +113,16 @@
   "The functions that `polling/start-events!` and `polling/start-applies!` call for `rt`."
   [{:keys [machine courier dispatch-notice!] :as rt}]
   (let [answer-to (user-snapshots/answer-to machine)]
-    {:on-leader    (fn [text] (leader-event! rt text))
+    {:on-leader    (fn [text] (leading/changed! rt) (leader-event! rt text))
      :on-routes    (fn [edn] (partitions/reroute! rt (:routes (codec/read-text edn))))
      :on-watch     (fn [watch event] (watch-event! rt watch event))
      :on-notice    (fn [notice] (when dispatch-notice! (dispatch-notice! rt notice)))
      :on-datagram  (fn [server data] (when courier (user-transport/send! courier server data)))
-     :on-ask       (fn [ticket from question] (transfer/asked! rt answer-to ticket from question))
-     :on-problem   (fn [edn] (problem! rt (codec/read-text edn)))
+     :on-ask       (fn [ticket from question]
+                     (if (= "" from)
+                       (queries/asked! rt ticket question)
+                       (transfer/asked! rt answer-to ticket from question)))
+     :on-problem   (fn [edn] (leading/changed! rt) (problem! rt (codec/read-text edn)))
      :on-version   (fn [change] (migrations/change! rt change))
      :on-dry-run   (fn [change] (migrations/dry-run! rt change))
      :on-applied   (fn [body result] (entry-applied! rt body result))

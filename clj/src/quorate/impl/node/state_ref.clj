@@ -11,7 +11,7 @@
 (defn with-reducer
   "Returns `rt`. Throws ex-info `:raft/invalid` unless it is a server with a reducer."
   [{:keys [machine config] :as rt}]
-  (node/member rt "read the state directly" "Submit a query as an entry.")
+  (node/member rt "read the state directly" "Use quorate.raft/query.")
   (when-not (:reducer config)
     (throw (errors/error :raft/invalid
                          (if machine

@@ -23,9 +23,16 @@
    {:key :produce-logs,      :option "--produce-log",      :value "NAME",   :typed? true}
    {:key :consume-logs,      :option "--consume-log",      :value "NAME",   :typed? true}
    {:key :administer-logs,   :option "--administer-log",   :value "NAME",   :typed? true}
-   {:key :groups,            :option "--group",            :value "NAME"}])
+   {:key :groups,            :option "--group",            :value "NAME"}
+   {:key :query-groups,      :option "--query-group",      :value "NAME"}
+   {:key :submit-groups,     :option "--submit-group",     :value "NAME"}])
 
 (def flags
   "The grants that are true or false."
   [{:key :admin?, :option "--admin"}
    {:key :metrics?, :option "--metrics"}])
+
+(def root-flags
+  "The grants for a state machine in the root group. Such a cluster has no store to keep tokens in, so only configured
+  tokens have these."
+  [{:key :query?} {:key :submit?}])

@@ -1,0 +1,216 @@
+(ns quorate.impl.node.queries
+  "Runs the user's `:query` on a reducer's state, for this node's program and for clients. Neither the log nor the apply
+  thread is involved: the barrier is the engine's, and the state is a value.
+
+  A state that is changed in place is no value. A query's outcome therefore counts only if no entry began meanwhile, or
+  if the state has no mutable part; otherwise the query runs again."
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.reader :as reader]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.engine :as engine]
+            [quorate.impl.futures :as futures]
+            [quorate.impl.machine :as machine]
+            [quorate.impl.machine.results :as results]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.loading :as loading]
+            [quorate.impl.per-node :refer [defstate]]
+            [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.runner :as runner])
+  (:import (clojure.lang ExceptionInfo)
+           (java.util.concurrent.atomic AtomicLong)
+           (java.util.concurrent.locks LockSupport)
+           (quorate.impl Answer Mutability StateCopy StateView)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(def ^:private ^:const waiting-bytes-max "The memory of the queries that wait for their thread." (* 64 1024 1024))
+(def ^:private ^:const overhead-bytes "What a waiting query costs besides its text." 1024)
+(def ^:private ^:const retry-ns "The pause before a query that overlapped an entry runs again." 100000)
+(def ^:private ^:const retrying-ns-max "For how long it does, unless that is over half of its time." 1000000000)
+(def ^:private ^:const query-at "A client's question is the time left, u32 in ms, and then its query." 4)
+(def ^:private ran "Begins the error for a result that cannot reach its client." "The query ran, but ")
+
+(defstate ^:private queries
+  "The `:thread`, a delay, is a relay, so that a slow query holds up the others only for a moment. `:confirmed` is the
+  index of the last snapshot whose version is known."
+  [{:keys [config name]}]
+  {:thread     (delay (runner/relay (str "quorate-queries-" name) Integer/MAX_VALUE))
+   :waiting    (AtomicLong.)
+   :confirmed  (AtomicLong. -1)
+   :mutability (Mutability.)
+   :types      (update (codec/machine-types config) :tags reader/without-classes)})
+
+(defn stop!
+  "Ends the query thread of `rt`, if it has one, and waits up to `ms` for that."
+  [rt ms]
+  (let [{:keys [thread]} (queries rt)]
+    (when (realized? thread)
+      (runner/stop! @thread ms))))
+
+;; ------------------------------------------------------------------------------------------------------- running
+
+(defn- deadline-after ^long [^long ms]
+  (+ (System/nanoTime) (* 1000000 (min ms abi/timeout-ms-max))))
+
+(defn- ns-until ^long [^long deadline]
+  (- deadline (System/nanoTime)))
+
+(defn- shutdown [rt]
+  (node/closed-error rt (errors/error :raft/shutdown "The node is closed.")))
+
+(defn- view-of
+  "The current state. Throws like a local read."
+  ^StateView [{:keys [machine config] :as rt} deadline]
+  (loading/state rt)
+  (let [view                  (machine/view machine)
+        ^AtomicLong confirmed (:confirmed (queries rt))]
+    ;; During an upgrade, a snapshot's version may still be on its way. A barrier waits for it.
+    (if (and (.-loaded view)
+             (< (.-version view) (long (:machine-version config 0)))
+             (not= (.-index view) (.get confirmed)))
+      (do @(node/immediate-barrier! rt {:timeout-ms (max 1 (quot (ns-until deadline) 1000000))} nil)
+          (.set confirmed (.-index view))
+          (recur rt deadline))
+      view)))
+
+(defn- attempt
+  "`(finish result)`, or the ex-info for what either threw."
+  [f ^StateView view query finish]
+  (try
+    (finish (f (.-state view) query {:index (.-index view), :machine-version (.-version view)}))
+    (catch Throwable t
+      (errors/error :raft/state-machine (str "The query failed: " (machine/said t)) {:index (.-index view)} t))))
+
+(defn- overlapping [^Class mutable]
+  (errors/error :raft/unavailable
+                (str "The query kept overlapping with entries, which may change the state's " (.getTypeName mutable)
+                     " in place. Make the state immutable, or submit this query as an entry.")
+                {:class (.getTypeName mutable)}))
+
+(defn- outcome
+  "The [[attempt]] at `query` on a state that did not change under it. `finish` must detach the result from that state.
+  Throws ex-info if this server cannot answer."
+  [{:keys [config] :as rt} query finish ^long deadline]
+  (let [^Mutability mutability (:mutability (queries rt))
+        give-up                (+ (System/nanoTime) (min retrying-ns-max (quot (ns-until deadline) 2)))
+        changing               (fn [^StateView view] (when-not (.isIntact view) (.find mutability (.-state view))))]
+    (loop []
+      (let [view    (view-of rt deadline)
+            before  (changing view)
+            result  (when-not before (attempt (:query config) view query finish))
+            mutable (or before (changing view))]
+        (cond
+          (nil? mutable)            result
+          (neg? (ns-until give-up)) (throw (overlapping mutable))
+          :else                     (do (LockSupport/parkNanos retry-ns)
+                                        (recur)))))))
+
+(defn- check-query-fn [{:keys [config name]}]
+  (when-not (:query config)
+    (throw (errors/error :raft/invalid
+                         (str "The server " name " has no :query function. Start it with a :reducer and :query"
+                              " (fn [state query ctx] result); in Java, call query(..) on its builder.")))))
+
+(defn- enqueue!
+  "Calls `(reply! (run))` on the query thread, or `(reply! exception)`. Calls neither once `deadline` has passed, since
+  the caller has been told then. Throws ex-info `:raft/overloaded`, `:raft/shutdown`."
+  [rt bytes deadline run reply!]
+  (let [{:keys [thread ^AtomicLong waiting]} (queries rt)
+        cost    (+ (long bytes) overhead-bytes)
+        refuse! (fn [error]
+                  (.addAndGet waiting (- cost))
+                  (throw error))
+        task    (fn []
+                  (.addAndGet waiting (- cost))
+                  (when (and (pos? (ns-until deadline)) (not (node/closed? rt)))
+                    (reply! (try (run) (catch Throwable t t)))))]
+    (when (< waiting-bytes-max (.addAndGet waiting cost))
+      (refuse! (errors/error :raft/overloaded
+                             (str "Too many queries are waiting on " (:name rt) ". Send fewer at a time, or make them"
+                                  " cheaper."))))
+    (when (or (node/closed? rt) (not (runner/offer! @thread task)))
+      (refuse! (shutdown rt)))))
+
+;; ------------------------------------------------------------------------------------------ for the node's program
+
+(defn- detached
+  "`result` with its sequences realized and its mutable parts copied, as far as that is possible."
+  [result]
+  (let [copy (StateCopy/of result)]
+    (if (identical? StateCopy/IMPOSSIBLE copy) result copy)))
+
+(defn- complete! [^Answer answer outcome]
+  (if (machine/failure? outcome)
+    (.completeExceptionally answer outcome)
+    (.complete answer outcome)))
+
+(defn- too-late [{:keys [name] :as rt}]
+  (if (node/closed? rt)
+    (shutdown rt)
+    (errors/error :raft/unavailable
+                  (str "The query did not finish in time on " (pr-str name) ". Allow more time, or make it cheaper."))))
+
+(defn- run-here! [{:keys [callbacks] :as rt} query ^long deadline]
+  (let [answer (node/answer rt)
+        reply! (fn [outcome] (runner/offer-each! callbacks #(complete! answer %) [outcome]))]
+    (enqueue! rt 0 deadline #(outcome rt query detached deadline) reply!)
+    (runner/cancel-with! answer (background/later! rt (max 0 (quot (ns-until deadline) 1000000))
+                                                   #(complete! answer (too-late rt))))
+    answer))
+
+(defn- on-member! [rt query opts]
+  (check-query-fn rt)
+  (let [deadline (deadline-after (node/timeout-of rt opts))]
+    (if (= :local (:consistency opts))
+      (run-here! rt query deadline)
+      (futures/then (node/barrier! rt opts) (fn [_] (run-here! rt query deadline))))))
+
+(defn- on-gateway! [{:keys [types] :as rt} query opts]
+  (let [body (-> (wire/sink) (wire/u8! (node/consistency-of opts)) (wire/raw! (codec/encode types query)) wire/built)]
+    (node/request! rt abi/kind-read :query body (node/timeout-of rt opts)
+                   (fn [payload]
+                     (let [result (results/decode types payload ran)]
+                       (if (machine/failure? result) (throw result) result))))))
+
+(defn query!
+  "See [[quorate.raft/query]]."
+  ^Answer [{:keys [client? config] :as rt} query opts]
+  (when (= :kv (:machine config))
+    (throw (errors/error :raft/invalid "This node runs the key-value store: use quorate.kv.")))
+  (if client?
+    (on-gateway! rt query opts)
+    (on-member! rt query opts)))
+
+;; --------------------------------------------------------------------------------------------------- for clients
+
+(defn- answer! [{:keys [handle]} ticket payload]
+  (try
+    (engine/control handle abi/op-answered (wire/answered-body ticket true payload))
+    (catch ExceptionInfo e
+      ;; The client has timed out or left, or the node has closed. The engine has told whoever is still there.
+      (log/debug e "The engine rejected the result of a query."))))
+
+(defn- decoded [types ^bytes question]
+  (try
+    (codec/decode types question query-at (alength question))
+    (catch Throwable t
+      (throw (errors/error :raft/invalid (str "The server cannot decode the query. " (machine/said t)) nil t)))))
+
+(defn asked!
+  "Answers a client's `question` under `ticket`, on the query thread. Never blocks and never throws."
+  [rt ticket ^bytes question]
+  (let [{:keys [types]} (queries rt)
+        deadline (deadline-after (Integer/toUnsignedLong (.getInt (wire/buffer question))))
+        encode   #(results/encode types nil % ran)
+        reply!   #(answer! rt ticket (if (bytes? %) % (encode %)))]
+    (try
+      (check-query-fn rt)
+      (enqueue! rt (alength question) deadline #(outcome rt (decoded types question) encode deadline) reply!)
+      (catch ExceptionInfo refusal
+        ;; A closing server drops the connection instead, so that the client repeats the query elsewhere.
+        (when-not (errors/closed? refusal)
+          (reply! refusal))))))
