@@ -81,7 +81,7 @@
                                                   [ring/ring-core "1.8.2"]
                                                   [ring/ring-codec "1.2.0"]
                                                   [ring/ring-servlet "1.8.2"]]}]
-             :dev {:source-paths ["clj/fluree" "examples/orders/src" "examples/kv-fluree/src" "examples/kv-reducer/src"
+             :dev {:source-paths ["clj/fluree" "examples/orders/src" "examples/kv-fluree/src" "examples/tickets/src"
                                   "examples/branches/src"]
                    :dependencies [[org.clojure/test.check "1.1.3"] ~core-async]}
              ;; For the artifact quorate-junit; programs that use the library do not get JUnit.

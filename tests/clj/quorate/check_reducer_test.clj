@@ -3,8 +3,8 @@
   (:require [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [clojure.test.check.generators :as gen]
-            [examples.kv-reducer :as kv-reducer]
-            [quorate.test :as qt])
+            [quorate.test :as qt]
+            [tickets.office :as office])
   (:import (java.util Random)))
 
 (set! *warn-on-reflection* true)
@@ -157,12 +157,13 @@
 (deftest a-sound-reducer-passes
   (is (= {:ok? true} (qt/check-reducer sound {:entries orders, :initial-state {:sorted (sorted-map)}, :seeds 50})))
   (testing "the example, with a generator of test.check"
-    (let [key   (gen/elements ["tea" "milk" "sugar"])
-          value (gen/one-of [gen/small-integer gen/string-alphanumeric (gen/return nil)])
-          entry (gen/hash-map :op (gen/elements [:put :delete :cas :other]), :key key, :value value, :expected value)]
-      (is (= {:ok? true} (qt/check-reducer kv-reducer/apply-entry {:entries entry, :initial-state {}}))
+    (let [entry (gen/hash-map :op (gen/elements [:hold :buy :settle :tick :other]), :seat (gen/choose 0 3)
+                              :customer (gen/elements ["ann" "bob" nil]), :for-ms gen/small-integer
+                              :payment gen/nat, :approved? gen/boolean)
+          check #(qt/check-reducer office/apply-entry {:entries %, :initial-state office/initial-state})]
+      (is (= {:ok? true} (check entry))
           "of single entries")
-      (is (= {:ok? true} (qt/check-reducer kv-reducer/apply-entry {:entries (gen/vector entry), :initial-state {}}))
+      (is (= {:ok? true} (check (gen/vector entry)))
           "of sequences"))))
 
 (deftest entries-can-be-given-as-they-are

@@ -4,7 +4,6 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [examples.kv-fluree :as kv-fluree]
-            [examples.kv-reducer :as kv-reducer]
             [quorate.clusters :as clusters])
   (:import (java.io File StringWriter)
            (java.util List)
@@ -13,31 +12,11 @@
 
 (set! *warn-on-reflection* true)
 
-;; ------------------------------------------------------------------------------------------------------ kv-reducer
-
-(deftest the-reducer-is-a-plain-function
-  (let [put (first (kv-reducer/apply-entry {} {:op :put, :key :k, :value 1} {:index 7}))]
-    (is (= {:k {:value 1, :index 7}} put))
-    (is (= [put {:swapped? false, :current 1}] (kv-reducer/apply-entry put {:op :cas, :key :k, :expected 2, :value 3} {:index 8})))
-    (is (= [{} {:deleted? true}] (kv-reducer/apply-entry put {:op :delete, :key :k} {:index 8})))
-    (is (= [put {:error "There is no operation :drop."}] (kv-reducer/apply-entry put {:op :drop} {:index 8})))))
-
 (defmacro ^:private with-output
   "The result of `body` and its output."
   [& body]
   `(let [out# (StringWriter.)]
      [(binding [*out* out#] ~@body) (str out#)]))
-
-(deftest one-node-and-three-keep-the-store
-  (clusters/with-directory
-   (fn [directory]
-     (let [[value said] (with-output (kv-reducer/one-node (io/file directory "solo")))]
-       (is (= "black" value) "the second cas found another value, and the restart lost nothing")
-       (is (str/includes? said "{:swapped? false, :current black}") said))
-     (let [[states said] (with-output (kv-reducer/three-nodes directory))]
-       (is (= 3 (count states)) said)
-       (is (apply = states) said)
-       (is (= {"a" "was here", "b" "was here", "c" "was here"} (update-vals (first states) :value)))))))
 
 ;; ------------------------------------------------------------------------------------------------------- kv-fluree
 

@@ -3,8 +3,8 @@
   five functions that write, load, list, send and receive its snapshots.
 
   `lein run -m examples.kv-fluree` runs it on three nodes in this JVM, in temporary directories: it writes past the
-  snapshot threshold, restarts one node, and adds a fourth with an empty disk. `examples/kv-reducer` is the same store
-  as a pure function, which needs none of the five functions."
+  snapshot threshold, restarts one node, and adds a fourth with an empty disk. A reducer, as in
+  `examples/tickets`, needs none of the five functions."
   (:require [clojure.edn :as edn]
             [clojure.java.io :as io]
             [quorate.raft :as raft])
