@@ -79,7 +79,7 @@ public final class Mutability {
         }
         Optional<List<Field>> fields = SHAPES.get(x.getClass());
         // The limit also ends cycles, which no immutable value has.
-        if (fields.isEmpty() || depth > EdnWriter.DEPTH_MAX) {
+        if (fields.isEmpty() || depth > EdnWriter.STATE_DEPTH_MAX) {
             return x.getClass();
         }
         try {
