@@ -205,6 +205,8 @@ pub enum Defect {
     SplitCountsTwice = 131,
     /// A partition returns to its preferred leader after a time, whether or not that server has recovered.
     FailbackWithoutEvidence = 132,
+    /// A leader whose transfer has failed waits for another server to stand for election.
+    FailedTransferPersists = 133,
     /// A job is ready although an earlier one with its ordering key is unfinished.
     KeyRunsTwice = 105,
     /// The end of a job does not unblock the next one with its ordering key.

@@ -16,6 +16,9 @@ pub(crate) enum Act {
     Heal(u64),
     Calm,
     Readmit(usize),
+    Rebuild(usize),
+    /// Counts whether this host, the leader of that term, has succeeded itself as the only voter.
+    CountReelection(usize, u64),
     /// Shuts this host down for so long, in ms.
     Close(usize, u64),
     Kill(usize),

@@ -61,6 +61,17 @@ impl Run<'_> {
             }
             Act::Calm => self.network.set_weather(self.plan.weather),
             Act::Readmit(host) => self.readmit(host),
+            Act::Rebuild(host) => {
+                if let Some(seen) = self.inspect(host) {
+                    self.agenda.later(self.now + 3 * self.plan.election_ms, Act::CountReelection(host, seen.term));
+                    self.ask(host, "rebuilt", |life| life.node.rebuild(Duration::from_millis(CHANGE_MS)));
+                }
+            }
+            Act::CountReelection(host, term) => {
+                if self.inspect(host).is_some_and(|seen| seen.term == term + 1 && seen.members.len() == 1) {
+                    *self.report.faults.entry("failed transfer ended").or_default() += 1;
+                }
+            }
             Act::Close(host, down_ms) => {
                 self.close(host);
                 self.agenda.later(self.now + down_ms, Act::Start(host));
@@ -73,6 +84,10 @@ impl Run<'_> {
             Act::Outdate(step, ms) => self.outdate_further(step, ms)?,
         }
         Ok(())
+    }
+
+    fn inspect(&self, host: usize) -> Option<Inspection> {
+        self.hosts[host].with(|life| life.node.inspect())
     }
 
     /// Starts the node of `host` if it is down, unless the operator keeps it so.
@@ -291,6 +306,14 @@ impl Run<'_> {
                 self.agenda.later(self.now + ms, Act::Calm);
             }
             Kind::Transfer { .. } | Kind::Snapshot { .. } | Kind::Remove { .. } => return Ok(self.ask_for(kind)),
+            Kind::RemoveSuccessor { after_ms, ms } => {
+                if self.agenda.removed.is_some() || self.agenda.wiped.is_some() {
+                    return Ok(false);
+                }
+                let leader = self.who(Who::Leader);
+                self.agenda.later(self.now + after_ms, Act::Rebuild(leader));
+                return Ok(self.remove(self.who(Who::Follower(0)), leader, ms));
+            }
             Kind::Wipe { who, down_ms } => {
                 let host = self.who(who);
                 if !self.may_lose(host) {
@@ -462,16 +485,21 @@ impl Run<'_> {
                 if self.agenda.removed.is_some() || self.agenda.wiped.is_some() || self.agenda.present.len() < 3 {
                     return false;
                 }
-                self.agenda.removed = Some(host);
-                self.agenda.taken_out.insert(host);
-                self.shared.lock().versions.members.remove(&host);
-                self.shared.lock().judge.voters.dismiss(&self.hosts[host].name);
-                self.agenda.later(self.now + ms, Act::Readmit(host));
-                let (name, via) = (self.hosts[host].name.clone(), self.who(Who::Any(self.now)));
-                self.ask(via, "removed", |life| life.node.remove_member(&name, limit))
+                self.remove(host, self.who(Who::Any(self.now)), ms)
             }
             _ => false,
         }
+    }
+
+    /// Has `via` remove `host` for `ms`. Returns false if `via` is down.
+    fn remove(&mut self, host: usize, via: usize, ms: u64) -> bool {
+        self.agenda.removed = Some(host);
+        self.agenda.taken_out.insert(host);
+        self.shared.lock().versions.members.remove(&host);
+        self.shared.lock().judge.voters.dismiss(&self.hosts[host].name);
+        self.agenda.later(self.now + ms, Act::Readmit(host));
+        let name = self.hosts[host].name.clone();
+        self.ask(via, "removed", |life| life.node.remove_member(&name, Duration::from_millis(CHANGE_MS)))
     }
 
     /// Adds `host` to the cluster again.

@@ -145,6 +145,7 @@ pub const ALL: &[Mutant] = &[
     Mutant { number: 130, name: "schedules enqueue jobs without room", focus: Focus::Space },
     Mutant { number: 131, name: "a split's copy counts towards the quota", focus: Focus::Space },
     Mutant { number: 132, name: "a partition returns to a slow server", focus: Focus::Liveness },
+    Mutant { number: 133, name: "a leader never ends a failed transfer", focus: Focus::Members },
 ];
 
 /// How a defect was found.
@@ -160,6 +161,9 @@ pub struct Caught {
 
 /// The plan of `seed` for finding `mutant`. Every second one is ordinary; with a range of seeds for its focus, all are.
 pub fn plan(mutant: &Mutant, seed: u64) -> Plan {
+    if mutant.number == 133 {
+        return Plan::removed_successor(seed);
+    }
     if mutant.focus == Focus::Partitions {
         return Plan::new(PARTITIONED.start - 1 + seed);
     }

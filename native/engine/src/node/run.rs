@@ -38,7 +38,7 @@ use crate::node::core::{Core, Running};
 use crate::node::history::retention;
 use crate::node::leadership::state::view::View;
 use crate::node::leadership::{
-    bottleneck, elections, heartbeats, replication_lag, step_down, tracker, unresponsive, watchdog,
+    bottleneck, elections, heartbeats, replication_lag, step_down, succession, tracker, unresponsive, watchdog,
 };
 use crate::node::machine;
 use crate::node::machine::out_of_service;
@@ -253,6 +253,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(keepalive::run(core).boxed(), "Session renewals ended."),
         ends(client_expiry::run(core).boxed(), "Client expiry ended."),
         ends(step_down::when_unfit(core, raft).boxed(), "The fitness check ended."),
+        ends(succession::overdue::run(core, raft).boxed(), "The check of transfers ended."),
         ends(unresponsive::run(core, raft).boxed(), "The leader check ended."),
         ends(bottleneck::run(core, raft).boxed(), "The speed check ended."),
         ends(replication_lag::run(core, raft).boxed(), "The replication check ended."),

@@ -62,5 +62,6 @@ mod storage;
 mod timer_rules;
 mod timers;
 mod tls;
+mod transfers;
 mod verify;
 mod zones;

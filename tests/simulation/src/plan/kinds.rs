@@ -90,6 +90,9 @@ pub enum Kind {
     Snapshot { who: Who },
     /// A member is removed, and added again.
     Remove { who: Who, ms: u64 },
+    /// A follower is removed, and added again. `after_ms` later, the leader is told to rebuild its state, for which it
+    /// transfers its leadership without waiting for the removal.
+    RemoveSuccessor { after_ms: u64, ms: u64 },
     /// A disk is wiped.
     Wipe { who: Who, down_ms: u64 },
     /// A partition of the store is moved by hand; `choice` says which, and where to.
@@ -120,7 +123,14 @@ impl Kind {
     /// Whether it changes who is a member, or costs one its disk. The agenda allows one such change at a time, and looks at the
     /// cluster of the nodes only.
     pub fn is_of_members(&self) -> bool {
-        matches!(self, Kind::Remove { .. } | Kind::Wipe { .. } | Kind::Grow { .. } | Kind::Damage { .. })
+        matches!(
+            self,
+            Kind::Remove { .. }
+                | Kind::RemoveSuccessor { .. }
+                | Kind::Wipe { .. }
+                | Kind::Grow { .. }
+                | Kind::Damage { .. }
+        )
     }
 
     /// Its name in the summary.
@@ -163,6 +173,7 @@ impl Kind {
             Kind::Transfer { .. } => "leadership transferred",
             Kind::Snapshot { .. } => "snapshot requested",
             Kind::Remove { .. } => "member removed",
+            Kind::RemoveSuccessor { .. } => "successor removed",
             Kind::Wipe { .. } => "disk wiped",
             Kind::Grow { .. } => "member added",
             Kind::Move { .. } => "move requested",

@@ -14,6 +14,7 @@ mod procedures;
 mod queued;
 mod scarce;
 mod stale;
+mod succession;
 mod upgraded;
 
 use std::fmt;

@@ -80,3 +80,11 @@ fn a_slow_disk_causes_no_election_storm_in_its_partition() {
 fn leaders_and_clients_stay_away_from_a_server_with_slow_links() {
     stays_stable(9, LastingFault::SlowLinks);
 }
+
+/// The leader was left as the only voter in the middle of a transfer, and refused everything until a restart.
+#[test]
+fn a_leader_whose_successor_is_removed_leads_again() {
+    let reports = Vec::from_iter((1..=4).map(|seed| hold(&Plan::removed_successor(seed))));
+    let has_met_the_race = |report: &Report| report.faults.contains_key("failed transfer ended");
+    assert!(reports.iter().any(has_met_the_race), "no seed has met the race");
+}

@@ -6,7 +6,7 @@
 //! - **A restarted leader must be elected again** (`raft_config`). It may lack entries that the others committed.
 //! - **A heartbeat may take half an election timeout**, whatever its interval (`heartbeats`).
 //! - **Elections start 1.05 to 1.45 timeouts after the last heartbeat**, or 1.2 to 1.8 on the host's transport, and 1
-//!   to 2 timeouts after a lost round (`elections`). openraft's own timer is off.
+//!   to 2 timeouts after a lost round (`elections`). openraft's own timer is off, except after a failed transfer.
 //! - **A leader that cannot reach a quorum is considered lost after one election timeout**, unless three round trips
 //!   exceed it: then only an election decides. openraft never steps down (`tracker`).
 //! - **A partition returns to its preferred leader on evidence**: that server has stored test entries as fast as a
@@ -22,6 +22,7 @@
 //!   cannot see that one server's link to it is congested, so that server tells it (`connectivity::congestion`), unless
 //!   its log falls behind (`replication_lag`).
 //! - **A closing leader hands over first**, for a bounded time, unless no quorum would remain (`graceful_shutdown`).
+//! - **A leader whose successor does not take over stands for election itself** (`succession::overdue`).
 //! - **Leadership is never transferred to the leader itself**: openraft would give up its lease (`succession`).
 
 pub mod bottleneck;

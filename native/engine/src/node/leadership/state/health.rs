@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_base::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::node::peers::messages::Congestion;
@@ -76,6 +77,14 @@ pub struct Probation {
     pub cause: Bottleneck,
 }
 
+/// A transfer of this replica's leadership.
+#[derive(Clone, Copy, Debug)]
+pub struct Transfer {
+    pub term: u64,
+    /// The Raft id of the voter that is to take over.
+    pub successor: u64,
+}
+
 /// See the module.
 #[derive(Default)]
 pub struct Health {
@@ -95,8 +104,9 @@ pub struct Health {
     slow_links: Mutex<Option<Instant>>,
     overdue_index: Mutex<Option<u64>>,
     probation: Mutex<Option<Probation>>,
-    /// The last term whose leadership this replica has begun to transfer.
-    transferred: Mutex<Option<u64>>,
+    /// The last transfer that this replica has begun.
+    transfer: Mutex<Option<Transfer>>,
+    transfer_begun: Notify,
 }
 
 impl Health {
@@ -178,9 +188,25 @@ impl Health {
         *self.probation.lock() = probation;
     }
 
-    /// Notes that the leadership of `term` is being transferred. False if it already was.
-    pub fn begin_transfer(&self, term: u64) -> bool {
-        self.transferred.lock().replace(term) != Some(term)
+    /// Notes a `transfer`. False if its term already has one.
+    pub fn begin_transfer(&self, transfer: Transfer) -> bool {
+        let mut last = self.transfer.lock();
+        let is_first = last.is_none_or(|last| last.term != transfer.term);
+        if is_first {
+            *last = Some(transfer);
+            self.transfer_begun.notify_one();
+        }
+        is_first
+    }
+
+    /// Waits for a transfer that no earlier call has returned.
+    pub async fn next_transfer(&self) -> Transfer {
+        loop {
+            self.transfer_begun.notified().await;
+            if let Some(transfer) = *self.transfer.lock() {
+                return transfer;
+            }
+        }
     }
 
     /// On a leader: a log index that every working voter has had ample time to receive.

@@ -1,10 +1,11 @@
 //! Every voluntary change of leader: one choice of a successor ([`choose`]), and one transfer ([`transfer`]).
 //!
 //! Callers decide only that the leader should go, and give the [`Reason`]. The leadership of a term is transferred at
-//! most once, and never to the leader itself.
+//! most once, and never to the leader itself. [`overdue`] ends a transfer that fails.
 
 mod choice;
 mod evidence;
+pub mod overdue;
 mod reason;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,7 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use self::choice::{Choice, Voter};
 pub use self::reason::Reason;
@@ -24,7 +25,7 @@ use crate::node::core::Core;
 use crate::node::leadership::check_quorum::{self, led_term};
 use crate::node::leadership::fitness;
 use crate::node::leadership::quorum::{self, Voters};
-use crate::node::leadership::state::health::Grade;
+use crate::node::leadership::state::health::{Grade, Transfer};
 use crate::node::leadership::state::view::View;
 use crate::node::monitoring::state::event_log::Kind;
 
@@ -98,8 +99,8 @@ fn no_successor(raft: &RaftNode, objections: BTreeMap<u64, Failure>) -> Failure 
     Failure::new(Code::Membership, format!("Leadership was not transferred. {why}"))
 }
 
-/// Transfers the leadership to `successor`, and returns the view with the next leader, who may be another. That can
-/// take for ever, so the caller sets a timeout. Fails with `NotLeader`, `Closed`.
+/// Transfers the leadership to `successor`, and returns the view with the next leader, who may be another, or this
+/// one again. Without a quorum that takes for ever, so the caller sets a timeout. Fails with `NotLeader`, `Closed`.
 pub async fn transfer(core: &Core, raft: &RaftNode, reason: Reason, successor: u64) -> Result<View, Failure> {
     // openraft would give up its lease and its heartbeats, and another server would be elected.
     debug_assert_ne!(successor, *raft.node_id(), "a leader is not its own successor");
@@ -109,17 +110,13 @@ pub async fn transfer(core: &Core, raft: &RaftNode, reason: Reason, successor: u
         let is_next = |view: &View| view.leader_id().is_some_and(|leader| leader == successor || view.term > term);
         Ok(leadership.wait_for(is_next).await.map_err(|_| Failure::closed())?.clone())
     };
-    if !core.health.begin_transfer(term) {
+    if !core.health.begin_transfer(Transfer { term, successor }) {
         return elected.await;
     }
     announce(core, raft, reason, successor, term);
     let transfer = async {
-        let election_timeout = Duration::from_millis(core.config.election_timeout_ms);
         // A core that is blocked or has stopped sends no heartbeats either, so an election follows anyway.
-        drop(timeout(election_timeout, raft.trigger().transfer_leader(successor)).await);
-        // The successor has this long to catch up. If it fails, replication must not keep the others from voting.
-        sleep(election_timeout).await;
-        fall_silent(core, raft, term, std::future::pending()).await;
+        drop(raft.trigger().transfer_leader(successor).await);
         std::future::pending().await
     };
     tokio::select! {

@@ -71,6 +71,8 @@ pub enum Problem {
     Clock,
     /// The history is retained, but an export of it would not fit on the disk.
     Export,
+    /// This leader refuses requests, because its successor has not taken over.
+    Transfer,
 }
 
 #[derive(Default)]
