@@ -11,8 +11,8 @@
   `:split-at` needs them again. Newer releases can read older backups. The new cluster's revisions jump to a number
   derived from that node's clock, so no revision is reused.
 
-  A node's backup does not include groups started with `quorate.raft/start-group`. Save each one separately, and
-  restore it into `group-NAME` in the node's directory.
+  A node's backup includes the groups that `quorate.raft/start-group` has started on it. A group's own backup is
+  restored into `group-NAME` in the node's directory.
 
   [[save!]], [[restore!]] and [[verify]] take the option `:progress-fn`. It is called on the caller's thread, about ten
   times a second, with `{:phase :done :total}`: the name of the current phase and its bytes. A total of 0 is unknown."
@@ -35,21 +35,13 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private groups-warning
-  "Logged once per process."
-  (delay (log/warn "A node's backup does not include its groups; back up each of (quorate.raft/groups node) too.")))
-
-(defn- left-out [rt]
-  (when-let [groups (keys @(:groups rt))]
-    @groups-warning
-    {:groups-left-out (vec groups)}))
-
 (defn- runtime [node what]
   (or (:quorate.raft/runtime node)
       (throw (errors/error :raft/invalid (str what " needs a running node or store as its first argument.")))))
 
 (defn- open-snapshot [rt timeout-ms progress-fn]
-  (let [opened (backups/open! rt (or timeout-ms (if (partitions/partitioned? rt) 600000 60000)))]
+  (let [several? (or (partitions/partitioned? rt) (seq (some-> (:groups rt) deref)))
+        opened   (backups/open! rt (or timeout-ms (if several? 600000 60000)))]
     (when progress-fn
       (progress/follow! (:handle rt) opened progress-fn))
     @opened))
@@ -66,35 +58,39 @@
   acknowledged before the call. Blocks the caller; the node keeps serving. A file appears only after it has been
   verified and synced. Once the backup is complete, all members report its time as `:last-backup-ms` in their status.
 
-  Returns `{:index :bytes}`, plus the names of the node's groups, if any, as `:groups-left-out`. A partitioned store is
-  saved as of one moment, which pauses its writes briefly, through a temporary file in the node's data directory. A
-  store whose disk has no room for that, or for a snapshot, is streamed instead.
+  Returns `{:index :bytes}`, plus `:disputed? true` if the backup is [[disputed?]]. A partitioned store is saved as of
+  one moment, which pauses its writes briefly, through a temporary file in the node's data directory. A store whose disk
+  has no room for that, or for a snapshot, is streamed instead. The node's groups are saved one after another; if one
+  cannot be, or has data here but does not run, the backup fails and names it.
 
-  `opts`: `:timeout-ms` for the snapshot (default 60000, or 600000 in total for a partitioned store).
+  `opts`: `:timeout-ms` for the snapshots (default 60000, or 600000 with partitions or groups).
 
   Throws ex-info `:raft/no-snapshots` for a `:state-machine`, which manages its own snapshots, `:raft/unavailable` if
-  this node has `:diverged`, `:raft/corrupt` if its snapshot is damaged, and the errors of `quorate.raft/sync` and
-  `quorate.raft/snapshot!`."
+  this node's state differs from the majority's, `:raft/corrupt` if its snapshot is damaged, and the errors of
+  `quorate.raft/sync` and `quorate.raft/snapshot!`."
   ([node target] (save! node target nil))
   ([node target opts]
    (let [opts (options/check! `save! #{:timeout-ms :progress-fn} opts)
          rt   (runtime node "A backup")
          f    (progress/guarded (:progress-fn opts))
-         {:keys [index time-ms] :as opened} (open-snapshot rt (:timeout-ms opts) f)
-         {:keys [stream bytes]}             (backups/content opened)
+         {:keys [index time-ms disputed?] :as opened} (open-snapshot rt (:timeout-ms opts) f)
+         {:keys [stream bytes]}                       (backups/content opened)
          size (with-open [^InputStream stream stream]
                 (if (instance? OutputStream target)
                   (backup-files/copy! stream target {:progress-fn f, :total bytes})
                   (do (backup-files/write! stream target {:progress-fn f, :total bytes})
                       (.length (io/file target)))))]
      (record! rt time-ms)
-     (merge {:index index, :bytes size} (left-out rt)))))
+     (when disputed?
+       (log/warn "The backup is disputed: the members' states differ, and no majority shows which is right."
+                 "It has this server's; keep your earlier backups."))
+     (cond-> {:index index, :bytes size} disputed? (assoc :disputed? true)))))
 
 (defn restore!
   "Restores `backup`, a file or an InputStream, into `dir`, which may exist but must not contain data. Returns
   `{:index n}`. Changes nothing and throws ex-info `:raft/corrupt` if the backup is damaged, or `:raft/invalid` if `dir`
-  contains data. A stream stays open. It is first copied to a temporary file in `dir`, and so is a gzipped
-  backup.
+  contains data. Each group in the backup is restored too, and continues once it is started there. A stream stays open.
+  It is first copied to a temporary file in `dir`, and so is a gzipped backup.
 
   `opts`: `:revision`, the revision the new cluster continues from, for machines with a wrong clock. It must exceed
   every revision ever used. Throws `:raft/invalid` if it (or the clock) is behind the backup or too close to 2^53."
@@ -105,12 +101,21 @@
      {:index (backup-files/with-plain-file backup {:restore-into dir, :progress-fn f}
                                            #(archive/restore! % dir revision f))})))
 
+(defn- stamp [backup]
+  (with-open [in (io/input-stream (io/file backup))]
+    (gzip/unpacking in backup-format/stamp)))
+
 (defn taken-at
   "The Instant at which the file `backup` was taken: it has every write acknowledged before then. Nil if the file does
   not record that, as before release 0.5.0. Reads only its header; throws ex-info `:raft/corrupt` if that is damaged."
   [backup]
-  (with-open [in (io/input-stream (io/file backup))]
-    (some-> (gzip/unpacking in backup-format/taken-ms) Instant/ofEpochMilli)))
+  (some-> (:time-ms (stamp backup)) Instant/ofEpochMilli))
+
+(defn disputed?
+  "Whether the file `backup` was taken while the members' states differed, and no majority showed which was right. It
+  then has the state of the server that took it, which may be wrong. Reads and throws like [[taken-at]]."
+  [backup]
+  (boolean (:disputed? (stamp backup))))
 
 (defn survey
   "A dry run of [[recover!]]. Describes what a cluster bootstrapped from the stopped server's `dir` would contain:
@@ -198,7 +203,8 @@
 
 (defn verify
   "Verifies a backup, or all files in a stopped server's data directory, without modifying them. Returns
-  `[{:part :ok? :found} ..]`, where `:found` describes the result. A gzipped backup is unpacked to a temporary file.
+  `[{:part :ok? :found} ..]`, where `:found` describes the result. The parts of a group begin with its name and a slash.
+  A gzipped backup is unpacked to a temporary file.
 
   The newest snapshot of a reducer is also parsed. If it cannot be loaded, as with equal keys in a map, there is a
   failed part \"contents\". That check does not cover your record classes and `:readers`."

@@ -140,7 +140,7 @@
 
 (defn backup-content
   "`{:stream :bytes}` for a result of [[open-backup!]], with its time in it. Closing the stream closes the channel.
-  `:bytes` is nil if the backup is streamed for lack of disk space."
+  `:bytes` is nil if the backup is streamed: for its named groups, or for lack of disk space."
   [opened]
   (backups/content opened))
 

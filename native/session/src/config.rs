@@ -11,9 +11,9 @@ use quorate_base::datadir::group_dir;
 use quorate_base::error::Failure;
 use quorate_base::storage::Storage;
 
-use self::validation::check_group;
 use crate::partitions::{GROUP_PREFIX, Layout, group_name};
 
+pub use self::validation::check_group;
 pub use client::{
     CLIENT_SESSION_MS_MAX, CLIENT_TTL_MS, CLIENTS_MAX, ClientConfig, ClientPort, TOKEN_BYTES_MAX, TokenSource,
 };

@@ -85,7 +85,7 @@ numbered! {
         /// Write the backup of a store in partitions, see `Node::backup`: empty body. Completes with
         /// `index u64 · path in UTF-8`. With the body `1 u8`, a server without room for files completes with
         /// `index u64 · 0 u8 · id u64` for [`Op::ReadBackup`] instead, also without partitions; if such a store has
-        /// room, the payload is empty.
+        /// room, the payload is empty. A node with named groups and no partitions always streams.
         Backup = 9,
         /// Query every other member, with or without a quorum: empty body. Completes with an EDN vector of maps with
         /// `:name` and `:reachable`; reachable members also give `:url` and `:status` (EDN in a string).

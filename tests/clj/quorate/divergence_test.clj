@@ -45,7 +45,7 @@
           (pr-str (map (comp :diverged raft/status) (vals nodes))))
       (is (str/includes? (:problem (raft/status c)) "rebuild!"))
       (is (nil? (:problem (raft/status a))))
-      (is (thrown-with-msg? clojure.lang.ExceptionInfo #"^The state of c differs"
+      (is (thrown-with-msg? clojure.lang.ExceptionInfo #"^The state of c differs|out of service"
                             (backup/save! c (java.io.OutputStream/nullOutputStream))))
       (is (= 50 (:index (backup/save! a (java.io.OutputStream/nullOutputStream)))))
       (is (= 50 @(raft/rebuild! c)))

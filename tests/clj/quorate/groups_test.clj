@@ -73,8 +73,7 @@
          (kv/put!! store :k "the node's" long-enough)
          (is (= 1 (:revision (kv/put!! stock :k "the group's" long-enough))))
          (is (= ["the node's" "the group's"] (map #(:value (kv/get!! % :k)) [store stock])))
-         (is (= [1 nil] ((juxt :index :groups-left-out) (backup/save! group (io/file directory "stock.backup")))))
-         (is (= ["stock"] (:groups-left-out (backup/save! store (io/file directory "s.backup")))))
+         (is (= 1 (:index (backup/save! group (io/file directory "stock.backup")))))
          (is (= "group-stock" (.getName (.getParentFile (.getParentFile ^java.io.File (raft/logfile group)))))))))))
 
 (defn- with-three
@@ -99,19 +98,17 @@
                                         (concat nodes orders)))
                         "those that join do not miss the former servers of their names"))]
        (with-three directory false
-         (fn [[node] [orders]]
+         (fn [[node b] [orders]]
            (raft/submit!! node 1 long-enough)
            (raft/submit!! orders 7 long-enough)
-           (backup/save! node (place "node.backup"))
-           (backup/save! orders (place "orders.backup"))))
+           (backup/save! b (place "node.backup"))))
        (testing "with their node's directory"
          (run! (comp clusters/delete-tree place) ["b" "c"])
          (is (= ["orders"] (:groups (backup/survey (place "a"))) (:groups (backup/recover! (place "a")))))
          (with-three directory true states))
-       (testing "from their backups"
+       (testing "from their node's backup"
          (run! (comp clusters/delete-tree place) ["a" "b" "c"])
          (backup/restore! (place "node.backup") (place "a"))
-         (backup/restore! (place "orders.backup") (place "a/group-orders"))
          (with-three directory true states))))))
 
 (deftest what-belongs-to-the-node-or-cannot-be-is-refused-with-the-way-out

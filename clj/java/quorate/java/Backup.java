@@ -20,6 +20,7 @@ public record Backup(long index, long bytes) {
     private static final IFn RESTORE = Clj.function("quorate.backup", "restore!");
     private static final IFn VERIFY = Clj.function("quorate.backup", "verify");
     private static final IFn TAKEN_AT = Clj.function("quorate.backup", "taken-at");
+    private static final IFn DISPUTED = Clj.function("quorate.backup", "disputed?");
     private static final IFn RECOVER = Clj.function("quorate.backup", "recover!");
     private static final IFn SURVEY_PARTITION = Clj.function("quorate.backup", "survey-partition");
     private static final IFn RECOVER_PARTITION = Clj.function("quorate.backup", "recover-partition!");
@@ -47,8 +48,8 @@ public record Backup(long index, long bytes) {
     }
 
     /**
-     * Restores a backup. The next server opened in the directory bootstraps a new cluster, which the others
-     * {@link ServerOptions#join join} with empty directories.
+     * Restores a backup, with its named groups. The next server opened in the directory bootstraps a new cluster, which
+     * the others {@link ServerOptions#join join} with empty directories.
      *
      * @param file the backup
      * @param directory must not contain data
@@ -83,6 +84,18 @@ public record Backup(long index, long bytes) {
     public static Optional<Instant> takenAt(Path file) throws IOException {
         Args.given(file, "file");
         return Optional.ofNullable((Instant) Clj.call(() -> TAKEN_AT.invoke(file.toFile())));
+    }
+
+    /**
+     * Tells whether a backup was taken while the members' states differed, and no majority showed which was right.
+     *
+     * @param file the backup; only its header is read
+     * @return true if its state, that of the server that took it, may be wrong
+     * @throws IOException if the file cannot be read
+     */
+    public static boolean isDisputed(Path file) throws IOException {
+        Args.given(file, "file");
+        return (Boolean) Clj.call(() -> DISPUTED.invoke(file.toFile()));
     }
 
     /**

@@ -162,6 +162,7 @@ public final class Cluster {
 
     /**
      * Backs up the whole cluster, including every write acknowledged before the call. Blocks; the server keeps serving.
+     * The backup includes this server's named groups, and fails if one of them cannot be saved.
      *
      * @param file appears only after it has been verified and synced
      * @return the backup's index and size

@@ -50,11 +50,18 @@
                             (ex-message e))))))
 
 (defn- take-backup!
-  "Returns the result of `store!`; see [[download!]]."
+  "`{:stored :disputed?}`, with the result of `store!`; see [[download!]]."
   [context store!]
-  (let [{:keys [header body]} (progress/showing "Backing up" #(download! context (progress/wanted %) store!))]
+  (let [{:keys [header body]} (progress/showing "Backing up" #(download! context (progress/wanted %) store!))
+        disputed?             (some? (header "Backup-Disputed"))]
     (record! context (header "Backup-Id"))
-    body))
+    (when disputed?
+      (answers/warn (str "Warning: the backup is disputed. The members' states differ, and no majority shows which is "
+                         "right; see quorate status. Keep your earlier backups.")))
+    {:stored body, :disputed? disputed?}))
+
+(defn- summary [file bytes disputed?]
+  (cond-> {:file file, :bytes bytes} disputed? (assoc :disputed true)))
 
 (defn- write-file!
   "Only a failure of the connection is a reason to try another server."
@@ -66,8 +73,8 @@
            (stop 1 "Writing " file " failed: " (ex-message e) " (" (.getSimpleName (class e)) ").")))))
 
 (defn- to-file! [context file]
-  (take-backup! context (partial write-file! file))
-  {:file file, :bytes (.length (io/file file))})
+  (let [{:keys [disputed?]} (take-backup! context (partial write-file! file))]
+    (summary file (.length (io/file file)) disputed?)))
 
 (defn- saved-line [{:keys [file bytes]}]
   (str "Saved the backup to " file ", " bytes " bytes."))
@@ -89,10 +96,12 @@
         _       (retention/delete-abandoned! directory id)
         file    (retention/new-file directory id (Instant/now))
         saved   (to-file! context (str file))
-        deleted (mapv str (answers/explaining (constantly (saved-line saved))
-                                              #(try (retention/delete-older! file id n usable?)
-                                                    (catch IOException e
-                                                      (stop 1 "Deleting an old backup failed: " e ".")))))]
+        delete! #(try (retention/delete-older! file id n usable?)
+                      (catch IOException e
+                        (stop 1 "Deleting an old backup failed: " e ".")))
+        ;; The older ones may be the last with the right state.
+        deleted (mapv str (when-not (:disputed saved)
+                            (answers/explaining (constantly (saved-line saved)) delete!)))]
     (apply say context (assoc saved :deleted deleted) (saved-line saved) (map #(str "Deleted " % ".") deleted))))
 
 (defn- standard-output
@@ -113,7 +122,8 @@
 (defn- to-output! [context]
   (when (terminal/terminal? 1)
     (stop 2 "Standard output is a terminal; pipe the backup into another command, or name a file."))
-  (let [saved {:file "-", :bytes (take-backup! context write-output!)}]
+  (let [{:keys [stored disputed?]} (take-backup! context write-output!)
+        saved                      (summary "-" stored disputed?)]
     (binding [*out* *err*]
       (say context saved (saved-line (assoc saved :file "standard output")))
       (flush))))

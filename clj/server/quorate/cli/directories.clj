@@ -25,14 +25,21 @@
     (str "It was taken at " (tables/time-and-age (.toEpochMilli taken)) ".")
     "It does not record when it was taken; releases before 0.5.0 did not."))
 
+(def ^:private disputed-warning
+  "The backup is disputed: the members' states differed, and no majority showed that this one was right.")
+
 (defn- verify-path [context ^String path]
   (let [parts   (refusing (progress/showing "Verifying" #(backup/verify path {:progress-fn (progress/wanted %)})))
         backup? (and (.isFile (File. path)) (every? :ok? parts))
-        taken   (when backup? (refusing (backup/taken-at path)))]
-    (apply say context (cond-> parts backup? (assoc-in [0 :taken-at] (some-> taken str)))
+        taken   (when backup? (refusing (backup/taken-at path)))
+        doubt?  (and backup? (refusing (backup/disputed? path)))]
+    (apply say context (cond-> parts
+                         backup? (assoc-in [0 :taken-at] (some-> taken str))
+                         doubt?  (assoc-in [0 :disputed] true))
            (concat (for [{:keys [part ok? found]} parts]
                      (text/fmt "%-6s %-9s %s" (if ok? "ok" "WRONG") part found))
-                   (when backup? [(taken-line taken)])))
+                   (when backup? [(taken-line taken)])
+                   (when doubt? [disputed-warning])))
     (when-not (every? :ok? parts)
       (stop 1 "Corruption was found."))))
 
@@ -72,7 +79,8 @@
 (defn- restore-file [context opts directory file]
   (let [restore! #(backup/restore! file directory (assoc opts :progress-fn (progress/wanted %)))
         restored (refusing (progress/showing "Restoring" restore!))
-        notes    (remove nil? [bootstrap-advice
+        notes    (remove nil? [(when (refusing (backup/disputed? file)) disputed-warning)
+                               bootstrap-advice
                                (some-> (refusing (spi/backup-layout file)) layout-advice)
                                (token-warning "the backup")])]
     (apply say context (assoc restored :notes notes)

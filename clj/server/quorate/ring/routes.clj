@@ -149,7 +149,8 @@
               [:get "/_progress" :admin compaction/progress "getProgress" "Poll a running compaction or backup"
                {:query :none, :returns (ok :Progress)}]
               [:get "/_backup" :admin backups/download "downloadBackup" "Download a backup"
-               {:query :own, :returns {200 ["The backup" :bytes "Content-Disposition" "Backup-Id"]}, :errors [409]}]
+               {:query   :own, :errors [409]
+                :returns {200 ["The backup" :bytes "Content-Disposition" "Backup-Id" "Backup-Disputed"]}}]
               [:post "/_backup" :admin backups/record! "recordBackup" "Confirm that a backup has been stored"
                {:takes [:backup/id], :errors [409]}]
               [:get "/_clients" :admin callers/clients "listClients" "List the connections to all client ports"

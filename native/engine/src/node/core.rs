@@ -341,6 +341,13 @@ impl Core {
         self.reader.is_some()
     }
 
+    /// The named groups that run beside this node; none if it is a group itself.
+    pub fn named_groups(&self) -> Vec<Arc<Core>> {
+        let mut groups = self.groups.all();
+        groups.retain(|group| self.config.group.is_none() && !group.config.is_partition());
+        groups
+    }
+
     /// Whether this node leads, and a majority follows it.
     pub fn leads(&self) -> bool {
         self.leadership.borrow().leader == Some(Leader::Me)

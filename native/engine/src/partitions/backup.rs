@@ -1,15 +1,16 @@
-//! The backup of a partitioned store: a snapshot file whose payload is the snapshots of all its groups.
+//! The backup of a node with partitions or named groups: a snapshot file whose payload is the snapshots of all its
+//! groups.
 //!
 //! ```text
-//! payload := part*                                     the partitions, ascending, and then the nodes' own group
+//! payload := part*                                     the partitions, the nodes' own group, the named groups
 //! part    := head bytes · (piece bytes)* · 0 u32       a `Head` as postcard, then the state
 //! ```
 //!
-//! The file's own header has only notes: the initial layout and, after a split, the lineage. Its checksums cover
-//! everything, so it is checked like any snapshot. The *index* of such a backup is the sum of those of its parts: the
-//! number of all writes. But see [`add_index`].
+//! The file's own header has only notes: the initial layout, the lineage after a split, and the names of the groups.
+//! Its checksums cover everything, so it is checked like any snapshot. The *index* of such a backup is the sum of those
+//! of its parts, without the named groups: the number of all writes. But see [`add_index`].
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufWriter, Read, Write};
 use std::path::PathBuf;
 
 use quorate_base::error::{Code, Failure};
@@ -18,13 +19,15 @@ use quorate_base::machine::Notes;
 use quorate_base::runtime::pipe::PipeWriter;
 use quorate_raft::raft_types::SnapshotMeta;
 use quorate_raft::snapshot::{OpenSnapshot, Payload, SnapshotDir, SnapshotWriter};
+use quorate_session::config::check_group;
 use quorate_session::partitions::map::Map;
 use quorate_session::partitions::splits::Splits;
-use quorate_session::partitions::{Layout, ROOT_GROUP, Routes};
+use quorate_session::partitions::{GROUP_PREFIX, Layout, ROOT_GROUP, Routes};
 use serde::{Deserialize, Serialize};
 
 const LAYOUT_KEY: &[u8] = b"backup of partitions";
 const SPLITS_KEY: &[u8] = b"splits";
+const GROUPS_KEY: &[u8] = b"named groups";
 
 /// A snapshot's metadata.
 #[derive(Debug, Serialize, Deserialize)]
@@ -46,20 +49,26 @@ impl Head {
 pub struct Writer(SnapshotWriter);
 
 impl Writer {
-    /// Begins a temporary file in `dir`.
-    pub fn begin(dir: &SnapshotDir, map: &Map) -> Result<Writer, Failure> {
-        dir.create(&SnapshotMeta::default(), 0, &Writer::notes(map)?).map(Writer)
+    /// Begins a temporary file in `dir`, for the partitions in `map` and the named `groups`.
+    pub fn begin(dir: &SnapshotDir, map: Option<&Map>, groups: &[String]) -> Result<Writer, Failure> {
+        dir.create(&SnapshotMeta::default(), 0, &Writer::notes(map, groups)?).map(Writer)
     }
 
     /// Begins to send the bytes of that file to `pipe`.
-    pub(crate) fn piped(pipe: PipeWriter, map: &Map) -> Result<Writer, Failure> {
-        SnapshotWriter::piped(pipe, &SnapshotMeta::default(), 0, &Writer::notes(map)?).map(Writer)
+    pub(crate) fn piped(pipe: PipeWriter, map: Option<&Map>, groups: &[String]) -> Result<Writer, Failure> {
+        SnapshotWriter::piped(pipe, &SnapshotMeta::default(), 0, &Writer::notes(map, groups)?).map(Writer)
     }
 
-    fn notes(map: &Map) -> Result<Notes, Failure> {
-        let mut notes = vec![(LAYOUT_KEY.to_vec(), encode(&map.layout)?)];
-        if map.splits != Splits::default() {
-            notes.push((SPLITS_KEY.to_vec(), encode(&(map.splits.began_undivided, &map.splits.published))?));
+    fn notes(map: Option<&Map>, groups: &[String]) -> Result<Notes, Failure> {
+        let mut notes = Vec::new();
+        if let Some(map) = map {
+            notes.push((LAYOUT_KEY.to_vec(), encode(&map.layout)?));
+            if map.splits != Splits::default() {
+                notes.push((SPLITS_KEY.to_vec(), encode(&(map.splits.began_undivided, &map.splits.published))?));
+            }
+        }
+        if !groups.is_empty() {
+            notes.push((GROUPS_KEY.to_vec(), encode(&groups)?));
         }
         Ok(notes)
     }
@@ -78,9 +87,40 @@ impl Writer {
         written.map_err(|error| Failure::io("Writing a backup", &error))
     }
 
+    /// Adds a whole part, whose state `write` produces. Also fails as that does.
+    pub fn part(
+        &mut self,
+        head: &Head,
+        write: impl FnOnce(&mut dyn Write) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        self.head(head)?;
+        let mut state = BufWriter::with_capacity(BACKUP_PIECE_BYTES_MAX, Pieces(self));
+        write(&mut state)?;
+        state.flush().map_err(|error| Failure::io("Writing a backup", &error))?;
+        drop(state);
+        self.piece(&[])
+    }
+
     /// The path of the complete file, which the caller deletes.
     pub fn finish(self) -> Result<PathBuf, Failure> {
         self.0.finish_apart()
+    }
+}
+
+/// Writes the state of the current part.
+struct Pieces<'a>(&'a mut Writer);
+
+impl Write for Pieces<'_> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        let piece = &data[..data.len().min(BACKUP_PIECE_BYTES_MAX)];
+        if !piece.is_empty() {
+            self.0.piece(piece)?;
+        }
+        Ok(piece.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -91,11 +131,13 @@ pub fn cut_piece(state: &mut impl Read) -> Result<Vec<u8>, Failure> {
     Ok(piece)
 }
 
-/// How the store in a backup was partitioned.
+/// Which parts a backup has.
 pub struct Contents {
     /// The layout that its servers must be configured with.
     pub configured: Option<Layout>,
     pub routes: Routes,
+    /// The named groups, in the order of their parts.
+    pub groups: Vec<String>,
 }
 
 impl Contents {
@@ -103,6 +145,7 @@ impl Contents {
     pub fn describe(&self) -> String {
         let partitions = self.routes.partitions();
         match &self.configured {
+            None if partitions == 0 => String::new(),
             Some(layout) if layout.partitions() == partitions => format!(", {layout}"),
             Some(layout) => format!(", {partitions} partitions, created with {layout}"),
             None => format!(", {partitions} partitions, created without partition options"),
@@ -113,7 +156,10 @@ impl Contents {
 /// The contents of `backup`; `None` if it is a plain snapshot. Fails with `Corrupt`.
 pub fn contents(backup: &OpenSnapshot) -> Result<Option<Contents>, Failure> {
     let note = |wanted: &[u8]| backup.notes.iter().find(|(key, _)| key == wanted).map(|(_, stored)| stored);
-    let Some(stored) = note(LAYOUT_KEY) else { return Ok(None) };
+    let groups = note(GROUPS_KEY).map(|stored| group_names(stored)).transpose()?.unwrap_or_default();
+    let Some(stored) = note(LAYOUT_KEY) else {
+        return Ok((!groups.is_empty()).then(|| Contents { configured: None, routes: Routes::undivided(), groups }));
+    };
     let layout: Layout = postcard::from_bytes(stored).map_err(damaged)?;
     layout.validate().map_err(damaged)?;
     let mut splits = Splits::default();
@@ -121,7 +167,16 @@ pub fn contents(backup: &OpenSnapshot) -> Result<Option<Contents>, Failure> {
         (splits.began_undivided, splits.published) = postcard::from_bytes(stored).map_err(damaged)?;
     }
     let map = Map { epoch: 0, layout, partitions: Vec::new(), draining: [].into(), splits };
-    Ok(Some(Contents { configured: map.configured().cloned(), routes: map.routes() }))
+    Ok(Some(Contents { configured: map.configured().cloned(), routes: map.routes(), groups }))
+}
+
+/// The names become paths in a restore, so they are checked.
+fn group_names(stored: &[u8]) -> Result<Vec<String>, Failure> {
+    let names: Vec<String> = postcard::from_bytes(stored).map_err(damaged)?;
+    match names.iter().find(|name| check_group(name).is_err() || name.starts_with(GROUP_PREFIX)) {
+        Some(name) => Err(damaged(format!("{name:?} is not the name of a group"))),
+        None => Ok(names),
+    }
 }
 
 /// The head and the state of group `number` in `backup`. Fails with `Corrupt`, `Io`.
@@ -145,8 +200,8 @@ impl Part {
     }
 }
 
-/// Calls `visit` with the number, the position and the state of each group in `backup`; it must read the state to its
-/// end. Fails as `visit` does, and with `Corrupt`, `Io`.
+/// Calls `visit` with the number, the position and the state of each numbered group in `backup`; it must read the
+/// state to its end. Fails as `visit` does, and with `Corrupt`, `Io`.
 pub fn each_part(
     backup: &OpenSnapshot,
     contents: &Contents,
@@ -183,13 +238,15 @@ impl<R: Read> Read for State<R> {
     }
 }
 
-/// The index of `backup`. Reads all of it. Fails with `Corrupt`, `Io`.
-pub fn index(backup: &OpenSnapshot, contents: &Contents) -> Result<u64, Failure> {
+/// The index of `backup`, and that of each of its named groups. Reads all of it. Fails with `Corrupt`, `Io`.
+pub fn indexes(backup: &OpenSnapshot, contents: &Contents) -> Result<(u64, Vec<u64>), Failure> {
     let mut payload = backup.payload()?;
-    (0..=contents.routes.partitions()).try_fold(0_u64, |sum, _| {
+    let mut next = || {
         let head = read_head(&mut payload)?;
-        copy_state(&mut payload, &mut io::sink()).map(|()| add_index(sum, head.index))
-    })
+        copy_state(&mut payload, &mut io::sink()).map(|()| head.index)
+    };
+    let index = (0..=contents.routes.partitions()).try_fold(0_u64, |sum, _| next().map(|part| add_index(sum, part)))?;
+    Ok((index, contents.groups.iter().map(|_| next()).collect::<Result<_, _>>()?))
 }
 
 /// The index of a backup with one more `part`. After a restore, indexes no longer count writes and their sum could
@@ -201,10 +258,15 @@ pub fn add_index(index: u64, part: u64) -> u64 {
 
 /// Makes the next part of `payload` the snapshot of `dir`, durably. Fails with `Corrupt`, `Io`.
 pub fn unpack_part(payload: &mut impl Read, dir: &SnapshotDir) -> Result<(), Failure> {
+    stage_part(payload, dir)?.finish().map(drop)
+}
+
+/// [`unpack_part`], except that the caller finishes the snapshot.
+pub fn stage_part(payload: &mut impl Read, dir: &SnapshotDir) -> Result<SnapshotWriter, Failure> {
     let head = read_head(payload)?;
     let mut snapshot = dir.create(&head.meta, head.index, &head.notes)?;
     copy_state(payload, &mut snapshot)?;
-    snapshot.finish().map(drop)
+    Ok(snapshot)
 }
 
 fn read_head(payload: &mut impl Read) -> Result<Head, Failure> {
@@ -259,9 +321,8 @@ mod tests {
     /// The payload of a backup with one part.
     fn packed(dir: &SnapshotDir, mut state: &[u8]) -> Vec<u8> {
         let partitioned = Layout { replicas: 3, split_keys: vec![b"m".into()], everywhere: Vec::new() };
-        let mut writer =
-            Writer::begin(dir, &quorate_session::partitions::placement::first(&partitioned, &["a".into()], &[].into()))
-                .unwrap();
+        let map = quorate_session::partitions::placement::first(&partitioned, &["a".into()], &[].into());
+        let mut writer = Writer::begin(dir, Some(&map), &[]).unwrap();
         writer.head(&Head { meta: SnapshotMeta::default(), index: 7, notes: vec![(vec![1], vec![2])] }).unwrap();
         while !state.is_empty() {
             writer.piece(&cut_piece(&mut state).unwrap()).unwrap();

@@ -117,16 +117,20 @@ impl Opened {
     }
 }
 
-/// What a backup has.
-fn backup(file: &Path, meter: &Meter) -> Part {
-    let found = open_metered(file, meter).and_then(|open| {
-        let (index, partitioned) = match backup::contents(&open)? {
-            Some(contents) => (backup::index(&open, &contents)?, contents.describe()),
-            None => (open.index, String::new()),
+/// What a backup has: first the node's own data, then each named group.
+fn backup(file: &Path, meter: &Meter) -> Vec<Part> {
+    let parts = open_metered(file, meter).and_then(|open| {
+        let own = |index: u64, layout: &str| Part {
+            name: "backup".into(),
+            found: Ok(format!("index {index}, {} bytes{layout}", open.file.len)),
         };
-        Ok(format!("index {index}, {} bytes{partitioned}", open.file.len))
+        let Some(contents) = backup::contents(&open)? else { return Ok(vec![own(open.index, "")]) };
+        let (index, indexes) = backup::indexes(&open, &contents)?;
+        let group = |(name, index)| Part { name: format!("{name}/backup"), found: Ok(format!("index {index}")) };
+        let groups = contents.groups.iter().zip(indexes).map(group);
+        Ok([own(index, &contents.describe())].into_iter().chain(groups).collect())
     });
-    Part { name: "backup".into(), found }
+    parts.unwrap_or_else(|failure| vec![Part { name: "backup".into(), found: Err(failure) }])
 }
 
 /// See [`Op::Parameters`].
@@ -178,7 +182,7 @@ impl Session for Archive {
             Op::History => history::page(&*self.opened()?, body),
             Op::StateBefore => history::state_before(&*self.opened()?, body),
             // A damaged log is one of the things that it finds.
-            Op::Verify if self.dir.is_file() => Ok(encode(&[backup(&self.dir, &self.meter)])),
+            Op::Verify if self.dir.is_file() => Ok(encode(&backup(&self.dir, &self.meter))),
             Op::Verify => Ok(encode(&Offline::open(&self.dir)?.metered(&self.meter).verify(path(&body)?))),
             Op::Parameters if self.dir.is_file() => backup_layout(&self.dir, &self.meter),
             Op::Describe => self.opened()?.describe(body),

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use quorate_base::datadir::{DataDir, LOCK, group_dir, order_recovery, unfinished};
+use quorate_base::datadir::{DataDir, LOCK, group_dir, order_recovery, ordered_in, unfinished};
 use quorate_base::error::Failure;
 use quorate_base::limits::PARTITIONS_MAX;
 use quorate_base::meter::{Counter, Meter};
@@ -18,7 +18,7 @@ use quorate_base::runtime::free_space;
 use quorate_raft::snapshot::{self, OpenSnapshot, SnapshotDir};
 use quorate_session::partitions::group_name;
 
-use crate::partitions::backup;
+use crate::partitions::backup::{self, Contents};
 
 const COPY_BYTES: usize = 1 << 20;
 /// A data directory is opened under some name, even before its node has one.
@@ -37,7 +37,13 @@ pub fn restore(backup: &Path, dir: &Path, revision: Option<u64>) -> Result<u64, 
 /// [`restore`], with its progress on `meter`.
 pub fn restore_metered(backup: &Path, dir: &Path, revision: Option<u64>, meter: &Meter) -> Result<u64, Failure> {
     check_target(dir)?;
-    let backup_bytes = snapshot::open_head(backup)?.file.len;
+    let head = snapshot::open_head(backup)?;
+    let backup_bytes = head.file.len;
+    let named = backup::contents(&head)?.map(|contents| contents.groups).unwrap_or_default();
+    // After an interruption, they are what that restore has left.
+    if ordered_in(dir)?.is_none() {
+        named.iter().try_for_each(|name| check_target(&group_dir(dir, name)))?;
+    }
     // A group may be restored before its node, whose directory must be private too.
     let is_group = dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"group-"));
     if let Some(node) = dir.parent().filter(|_| is_group) {
@@ -49,12 +55,13 @@ pub fn restore_metered(backup: &Path, dir: &Path, revision: Option<u64>, meter: 
     check_target(dir)?;
     let was_unfinished = data.recovery().is_some();
     let restored = order_recovery(dir, fresh_cluster()?, revision)
-        .and_then(|()| remove_groups(dir))
+        .and_then(|()| remove_groups(dir, &named))
         .and_then(|()| check_room(dir, backup_bytes))
         .and_then(|()| fill(backup, &data, revision, meter));
     if restored.is_err() {
         // After an interruption, the marker must go on keeping the node from starting empty.
-        let undone = remove_groups(dir).and_then(|()| if was_unfinished { Ok(()) } else { unmark(data, created) });
+        let undone =
+            remove_groups(dir, &named).and_then(|()| if was_unfinished { Ok(()) } else { unmark(data, created) });
         if let Err(failure) = undone {
             tracing::warn!("Cannot remove the unfinished copy in {}: {failure}", dir.display());
         }
@@ -62,7 +69,7 @@ pub fn restore_metered(backup: &Path, dir: &Path, revision: Option<u64>, meter: 
     restored
 }
 
-/// The directories that a restore writes. The root group's comes first: its snapshot makes the others count.
+/// The directories that any restore may write. The root group's comes first: its snapshot makes the others count.
 fn groups(dir: &Path) -> impl Iterator<Item = PathBuf> {
     let partitions = (1..=PARTITIONS_MAX as u16).map(|number| group_dir(dir, &group_name(number)));
     [dir.join(ROOT_GROUP)].into_iter().chain(partitions)
@@ -87,8 +94,12 @@ fn check_room(dir: &Path, backup_bytes: u64) -> Result<(), Failure> {
     })
 }
 
-fn remove_groups(dir: &Path) -> Result<(), Failure> {
-    groups(dir).filter(|path| path.exists()).try_for_each(|path| remove(&path))
+/// Leaves alone any named groups besides `named`, which were restored from backups of their own.
+fn remove_groups(dir: &Path, named: &[String]) -> Result<(), Failure> {
+    groups(dir)
+        .chain(named.iter().map(|name| group_dir(dir, name)))
+        .filter(|path| path.exists())
+        .try_for_each(|path| remove(&path))
 }
 
 /// Removes the recovery marker, and what was `created` by opening `data`.
@@ -111,31 +122,43 @@ fn remove(dir: &Path) -> Result<(), Failure> {
 fn fill(backup: &Path, data: &DataDir, revision: Option<u64>, meter: &Meter) -> Result<u64, Failure> {
     let open = snapshot::open_metered(backup, meter)?;
     let contents = backup::contents(&open)?;
-    let index = contents.as_ref().map_or(Ok(open.index), |contents| backup::index(&open, contents))?;
-    revision::check_order(index, wall_ms(), revision)?;
+    let (index, of_groups) = match &contents {
+        Some(contents) => backup::indexes(&open, contents)?,
+        None => (open.index, Vec::new()),
+    };
+    revision::check_order(of_groups.into_iter().fold(index, u64::max), wall_ms(), revision)?;
     let counter = meter.begin("copy", open.file.len);
     match contents {
-        Some(contents) => unpack(&open, contents.routes.partitions(), data, revision, &counter)?,
+        Some(contents) => unpack(&open, &contents, data, revision, &counter)?,
         None => copy(backup, data, &counter)?,
     }
     Ok(index)
 }
 
-/// Gives the node of `data` all `partitions` of `backup`.
+/// Gives the node of `data` all parts of `backup`.
 fn unpack(
     backup: &OpenSnapshot,
-    partitions: u16,
+    contents: &Contents,
     data: &DataDir,
     revision: Option<u64>,
     counter: &Counter,
 ) -> Result<(), Failure> {
     let mut payload = counter.wrap(backup.payload()?);
-    for number in 1..=partitions {
-        let replica = DataDir::open(&group_dir(data.path(), &group_name(number)), NOBODY)?;
-        backup::unpack_part(&mut payload, &SnapshotDir::open(&replica.snapshots_dir(0))?)?;
-        order_recovery(replica.path(), fresh_cluster()?, revision)?;
+    for number in 1..=contents.routes.partitions() {
+        unpack_group(&mut payload, &group_dir(data.path(), &group_name(number)), revision)?;
     }
-    backup::unpack_part(&mut payload, &SnapshotDir::open(&data.snapshots_dir(0))?)
+    let root = backup::stage_part(&mut payload, &SnapshotDir::open(&data.snapshots_dir(0))?)?;
+    for name in &contents.groups {
+        unpack_group(&mut payload, &group_dir(data.path(), name), revision)?;
+    }
+    root.finish().map(drop)
+}
+
+/// Puts the next part of `payload` into `dir`, the data directory of a partition or a named group.
+fn unpack_group(payload: &mut impl Read, dir: &Path, revision: Option<u64>) -> Result<(), Failure> {
+    let replica = DataDir::open(dir, NOBODY)?;
+    backup::unpack_part(payload, &SnapshotDir::open(&replica.snapshots_dir(0))?)?;
+    order_recovery(replica.path(), fresh_cluster()?, revision)
 }
 
 fn copy(backup: &Path, data: &DataDir, counter: &Counter) -> Result<(), Failure> {

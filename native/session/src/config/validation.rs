@@ -186,7 +186,7 @@ impl NodeConfig {
 }
 
 /// A group's name is also that of a directory, on every file system, and tells it from `group-0`.
-pub(super) fn check_group(name: &str) -> Result<(), Failure> {
+pub fn check_group(name: &str) -> Result<(), Failure> {
     let fits = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
     if name.starts_with(|first: char| first.is_ascii_lowercase())
         && name.len() <= GROUP_NAME_BYTES_MAX

@@ -13,11 +13,12 @@
   "A future of the response with the state of the cluster as a file; see `quorate.backup`."
   [{:keys [store]} _]
   (then (store/backup store)
-        (fn [{:keys [index cluster-id time-ms] :as opened}]
+        (fn [{:keys [index cluster-id time-ms disputed?] :as opened}]
           (let [{:keys [stream bytes]} (spi/backup-content opened)]
             (-> (response/stream 200 "application/octet-stream" stream bytes)
                 (response/header "Content-Disposition" (str "attachment; filename=\"quorate-" index ".backup\""))
-                (response/header "Backup-Id" (str cluster-id "-" time-ms)))))))
+                (response/header "Backup-Id" (str cluster-id "-" time-ms))
+                (cond-> disputed? (response/header "Backup-Disputed" "true")))))))
 
 (defn record!
   "A future of the response to the confirmation of a download."

@@ -121,6 +121,7 @@
                 "Content-Location"    [string "The same, relative to the request's URL."]
                 "Content-Disposition" [string "A file name."]
                 "Backup-Id"           [string "The id with which to confirm this backup."]
+                "Backup-Disputed"     [(choice "true") "No majority shows that its state is the right one." :optional]
                 "Fencing-Token"       [natural "Grows with each holder of the lock."]
                 "Job-Status"          [(choice "added" "duplicate" "replaced" "successor") "What became of the job."]
                 "Job-Id"              [string "The job's id, percent-encoded, if it is a string." :optional]

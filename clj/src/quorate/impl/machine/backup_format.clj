@@ -3,11 +3,13 @@
   `snapshot/format.rs` has the layout.
 
   A backup is a snapshot whose header ends with a *stamp*, `time_ms u64 · \"taken at\"`. Every release ignores that. It
-  is added when the snapshot is read, because an idle cluster serves the same snapshot for days."
+  is added when the snapshot is read, because an idle cluster serves the same snapshot for days. The stamp of a
+  *disputed* backup, taken while no majority showed whose state is right, has a mark before it."
   (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors])
   (:import (clojure.lang ExceptionInfo SeqEnumeration)
-           (java.io ByteArrayInputStream EOFException FilterInputStream InputStream SequenceInputStream)
+           (java.io BufferedInputStream ByteArrayInputStream EOFException FilterInputStream InputStream
+                    SequenceInputStream)
            (java.nio ByteBuffer ByteOrder)
            (java.nio.charset StandardCharsets)
            (java.util Arrays)
@@ -20,6 +22,7 @@
 
 (def ^:private magic (ascii "quorsnap"))
 (def ^:private stamp-mark (ascii "taken at"))
+(def ^:private disputed-mark (ascii "\u0000disputed state\u0000"))
 (def ^:private ^:const version 1)
 (def ^:private ^:const fixed-bytes "The magic, the version and the header's length." 16)
 (def ^:private ^:const stamp-bytes 16)
@@ -126,23 +129,63 @@
       (.close in)
       (throw t))))
 
+(defn- piece
+  "The next piece of the `payload` of a backup that has parts. An empty one ends a part."
+  ^ByteBuffer [payload]
+  (extended (buffer 0) payload (.getInt (extended (buffer 0) payload 4) 0)))
+
+(defn- part-pieces
+  "The pieces of the next part's state, lazily."
+  [payload]
+  (piece payload)
+  (take-while #(pos? (.capacity ^ByteBuffer %)) (repeatedly #(piece payload))))
+
+(defn count-parts
+  "The number of parts in the verified backup `in`, which has partitions or named groups; see the engine's
+  `partitions/backup.rs`. Closes `in`."
+  [in]
+  (with-open [parts (BufferedInputStream. (payload in))]
+    (loop [n 0]
+      (.mark parts 1)
+      (if (neg? (.read parts))
+        n
+        (do (.reset parts) (dorun (part-pieces parts)) (recur (inc n)))))))
+
+(defn part
+  "The state machine's bytes in the part `n` of such a backup, from 0. Closing the stream closes `in`."
+  ^InputStream [in n]
+  (let [parts (payload in)]
+    (try
+      (dotimes [_ n] (dorun (part-pieces parts)))
+      (proxy [FilterInputStream] [(SequenceInputStream. (SeqEnumeration. (seq (map stream-of (part-pieces parts)))))]
+        (close [] (.close parts)))
+      (catch Throwable t
+        (.close parts)
+        (throw t)))))
+
 (defn stamped
   "`{:stream :bytes}` for the snapshot of `size` bytes in `in`, as a backup taken at `time-ms`. Closing the stream
   closes `in`. Throws like [[checked]] for the header."
-  [^InputStream in ^long size ^long time-ms]
-  (let [header (read-header in)
-        longer (-> (buffer (+ (.capacity header) stamp-bytes))
-                   (.put (.array header) 0 (- (.capacity header) 4))
-                   (.putLong time-ms)
-                   (.put ^bytes stamp-mark)
-                   (.putInt 12 (+ (.getInt header 12) stamp-bytes)))]
+  [^InputStream in ^long size ^long time-ms disputed?]
+  (let [header      (read-header in)
+        ^bytes mark (if disputed? disputed-mark (byte-array 0))
+        added       (+ (alength mark) stamp-bytes)
+        longer      (-> (buffer (+ (.capacity header) added))
+                        (.put (.array header) 0 (- (.capacity header) 4))
+                        (.put mark)
+                        (.putLong time-ms)
+                        (.put ^bytes stamp-mark)
+                        (.putInt 12 (+ (.getInt header 12) added)))]
     {:stream (SequenceInputStream. (stream-of (.putInt longer (int (header-checksum longer)))) in)
-     :bytes  (+ size stamp-bytes)}))
+     :bytes  (+ size added)}))
 
-(defn taken-ms
-  "When the backup in `in` was taken, or nil if it has no stamp. Reads only the header, and throws like [[checked]]."
+(defn stamp
+  "`{:time-ms :disputed?}` of the backup in `in`, or nil if it has no stamp. Reads only the header, and throws like
+  [[checked]]."
   [in]
-  (let [header (read-header in)
-        offset (- (.capacity header) 4 stamp-bytes)]
+  (let [header  (read-header in)
+        offset  (- (.capacity header) 4 stamp-bytes)
+        mark-at (- offset (alength ^bytes disputed-mark))]
     (when (and (<= fixed-bytes offset) (has? header (+ offset 8) stamp-mark))
-      (.getLong header offset))))
+      {:time-ms   (.getLong header offset)
+       :disputed? (and (<= fixed-bytes mark-at) (has? header mark-at disputed-mark))})))

@@ -73,14 +73,15 @@
                                       (into-array OpenOption [StandardOpenOption/READ
                                                               StandardOpenOption/DELETE_ON_CLOSE])))}))))
 
-(defn- check-agreed!
-  "Throws ex-info `:raft/unavailable` if this server is known to have diverged."
-  [rt]
+(defn- listed-as-diverged? [rt]
   (let [{:keys [name diverged]} (node/status rt)]
-    (when (some #(= name (:server %)) diverged)
-      (throw (errors/error :raft/unavailable
-                           (str "The state of " name " differs from other members'. Take the backup from a server that "
-                                "is not listed as :diverged. If all are, stop one and copy its data directory."))))))
+    (boolean (some #(= name (:server %)) diverged))))
+
+(defn- disputed?
+  "Whether the state of `rt`, or of one of its groups, differs from other members'. The engine refuses the backup if a
+  majority shows that it is wrong. Otherwise no server has a better one."
+  [rt]
+  (boolean (some listed-as-diverged? (cons rt (map :quorate.raft/runtime (vals @(:groups rt)))))))
 
 (defn- open-snapshot! [rt timeout-ms]
   (let [from-engine  #(node/request! rt abi/kind-backup :backup (byte-array [1]) (node/check-timeout timeout-ms)
@@ -90,7 +91,7 @@
     (if (partitions/partitioned? rt)
       (from-engine)
       (-> (node/barrier! rt {:timeout-ms timeout-ms})
-          ;; The engine streams the backup if the disk has no room for a snapshot.
+          ;; The engine streams the backup if there are named groups, or if the disk has no room for a snapshot.
           (futures/then (fn [_] (from-engine)))
           (futures/then #(or % (own-snapshot)))
           ;; The store may have been split meanwhile, and then it refuses snapshots.
@@ -103,26 +104,25 @@
                                   :else (throw failure))))))))
 
 (defn open!
-  "A CompletableFuture of `{:index :channel :cluster-id :time-ms}`: a snapshot of the whole cluster, open for reading,
-  with every write that was acknowledged before that time. The caller closes it. Throws like [[check-agreed!]]."
+  "A CompletableFuture of `{:index :channel :cluster-id :time-ms :disputed?}`: a snapshot of the whole cluster and its
+  named groups, open for reading, with every write that was acknowledged before that time. The caller closes it."
   ^CompletableFuture [rt timeout-ms]
   (node/member rt "take a backup" "Take it on a member, or with `quorate backup`.")
   (when (get-in rt [:config :state-machine])
     (throw (errors/error :raft/no-snapshots "A :state-machine manages its own snapshots; back those up instead.")))
-  (check-agreed! rt)
   (let [time-ms (System/currentTimeMillis)]
     (futures/then (snapshots/once-allowed rt (node/check-timeout timeout-ms) #(open-snapshot! rt %))
-                  #(assoc % :time-ms time-ms, :cluster-id (:cluster-id (node/status rt))))))
+                  #(assoc % :time-ms time-ms, :cluster-id (:cluster-id (node/status rt)), :disputed? (disputed? rt)))))
 
 (defn content
   "`{:stream :bytes}`, the backup for a result of [[open!]]. The stream takes over the channel. Without `:time-ms`, it
   is the channel's bytes unchanged. `:bytes` is nil unless the channel is a file."
-  [{:keys [^ReadableByteChannel channel time-ms]}]
+  [{:keys [^ReadableByteChannel channel time-ms disputed?]}]
   (try
     (let [stream (Channels/newInputStream channel)
           size   (when (instance? FileChannel channel) (.size ^FileChannel channel))]
       (if time-ms
-        (update (backup-format/stamped stream (or size 0) time-ms) :bytes #(when size %))
+        (update (backup-format/stamped stream (or size 0) time-ms disputed?) :bytes #(when size %))
         {:stream stream, :bytes size}))
     (catch Throwable e
       (.close channel)

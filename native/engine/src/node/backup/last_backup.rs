@@ -64,7 +64,9 @@ pub fn record(core: &Core, time_ms: u64) -> Result<(), Failure> {
     if let Err(failure) = save(core) {
         tracing::warn!("Cannot save the time of the last backup: {failure}");
     }
-    Ok(())
+    // They are in it. One that has no cluster was started later.
+    let groups = core.named_groups();
+    groups.iter().filter(|group| group.cluster().is_some()).try_for_each(|group| learn(group, time_ms))
 }
 
 /// Tells a member when the last backup was taken, in ms since 1970.

@@ -142,13 +142,13 @@ pub fn keep_piped(
 }
 
 /// Rejects a diverged state, which a restore would spread to every server.
-fn check_state(group: &Core) -> Result<(), Failure> {
+pub fn check_state(group: &Core) -> Result<(), Failure> {
     let me = group.identity.read().node;
     if !group.applier.divergence.diverged().iter().any(|one| one.certain && one.node == me) {
         return Ok(());
     }
     let message = format!(
-        "Its state on {} differs from the majority's; first rebuild it, or move it to other servers.",
+        "The state of {} differs from the majority's. Rebuild it first, or let another server provide it.",
         group.config.name
     );
     Err(Failure::new(Code::Unavailable, message))
@@ -196,7 +196,7 @@ mod tests {
         let me = node.inspect().node;
         // The node's own verdict replaces this one every second.
         let refusal = (0..3).find_map(|_| exported(me).err()).unwrap();
-        assert!(refusal.message.starts_with("Its state on a differs"), "{refusal}");
+        assert!(refusal.message.starts_with("The state of a differs"), "{refusal}");
         exported(me ^ 1).unwrap();
     }
 }

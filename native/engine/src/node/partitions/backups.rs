@@ -1,4 +1,5 @@
-//! Writes the [`backup`] of a partitioned store, and streams that of any store whose disk has no space for a file.
+//! Writes the [`backup`] of a partitioned store. Streams that of any other node with named groups, and of any store
+//! whose disk has no space for a file.
 //!
 //! Every group's leader pauses its proposals and freezes a view. Once all have answered, each confirms that nothing
 //! newer has been committed, and resumes. If all confirm, all views were current between the two rounds; otherwise the
@@ -29,6 +30,7 @@ use super::calls;
 use crate::node::apply::apply_queue::FrozenState;
 use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::freezing;
+use crate::node::backup::parts::{self, LEADER_TIMEOUT, Part};
 use crate::node::backup::snapshot_export::{self, Step};
 use crate::node::backup::state::exports::{Export as Kept, IDLE};
 use crate::node::core::Core;
@@ -36,8 +38,6 @@ use crate::node::partition_service::Request;
 use crate::node::peers::messages::decode;
 use crate::partitions::backup::{self, Head};
 
-/// How long a group may be without a leader before the backup fails.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a server may take for one step or piece.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest pause of proposals in each attempt. It grows, so that slow servers succeed too.
@@ -80,8 +80,12 @@ fn streamed(index: u64, id: u64) -> Bytes {
     [&index.to_le_bytes()[..], &[0], &id.to_le_bytes()].concat().into()
 }
 
-/// Streams the snapshot of a store without partitions, if it has no space for one.
-async fn stream_undivided(core: &Core) -> Outcome {
+/// Streams the backup of a node without partitions, unless a snapshot file can serve as that.
+async fn stream_undivided(core: &Core, deadline: Instant) -> Outcome {
+    let (names, groups) = parts::of_named_groups(core, deadline).await?;
+    if !names.is_empty() {
+        return stream_with_groups(core, names, groups).await;
+    }
     if !core.is_store() || !snapshot_export::lacks_space(core).await? {
         return Ok(Bytes::new());
     }
@@ -97,6 +101,27 @@ async fn stream_undivided(core: &Core) -> Outcome {
         writer.finish_apart().map(drop)
     })?;
     Ok(streamed(index, id))
+}
+
+async fn stream_with_groups(core: &Core, names: Vec<String>, groups: Vec<Part>) -> Outcome {
+    let root = parts::take(core).await?;
+    if core.links().is_some() {
+        return Err(Failure::new(Code::Unavailable, "The store was split during the backup; take it again."));
+    }
+    let index = root.head.index;
+    let id = random_u64()?;
+    snapshot_export::keep_piped(&core.applier.links.exports, id, move |pipe| {
+        let mut writer = backup::Writer::piped(pipe, None, &names)?;
+        root.write_to(&mut writer)?;
+        finish(writer, groups).map(drop)
+    })?;
+    Ok(streamed(index, id))
+}
+
+/// Adds the named `groups` to a backup that has all its other parts, and completes it. Blocks.
+fn finish(mut writer: backup::Writer, groups: Vec<Part>) -> Result<PathBuf, Failure> {
+    groups.into_iter().try_for_each(|group| group.write_to(&mut writer))?;
+    writer.finish()
 }
 
 /// Serves [`quorate_session::session::Op::ReadBackup`]. Blocks.
@@ -118,9 +143,10 @@ pub fn read(core: &Core, body: Bytes) -> Result<Vec<u8>, Failure> {
 }
 
 async fn save(core: &Arc<Core>, deadline: Instant, stream: Option<&Stream>) -> Outcome {
+    snapshot_export::check_state(core)?;
     let links = match core.links() {
         Some(links) => links,
-        None if stream.is_some() => return stream_undivided(core).await,
+        None if stream.is_some() => return stream_undivided(core, deadline).await,
         None => return Err(Failure::invalid("This store has no partitions: its snapshot is its backup.")),
     };
     core.check_layout()?;
@@ -163,6 +189,7 @@ struct Job<'a> {
 
 impl Job<'_> {
     async fn at_one_moment(&self) -> Result<Saved, Failure> {
+        let (names, named_groups) = parts::of_named_groups(self.core, self.deadline).await?;
         let mut last = Failure::not_leader();
         for pause_ms in PAUSES_MS {
             let map = self.map().await?;
@@ -170,10 +197,13 @@ impl Job<'_> {
             let exports = try_join_all(groups(&map).map(|number| self.locate(number))).await?;
             let saved = tokio::select! {
                 biased;
-                saved = self.attempt(&map, &exports, pause_ms) => saved,
+                saved = self.attempt(&map, &names, &exports, pause_ms) => saved,
                 never = self.keep_open(&exports) => never,
             };
-            let Err(failure) = saved else { return saved };
+            let failure = match saved {
+                Ok((index, writer)) => return Ok((index, blocking(move || finish(writer, named_groups)).await?)),
+                Err(failure) => failure,
+            };
             self.notify(&exports, Step::Close).await;
             if !calls::is_retryable(&failure) || self.stream.is_some_and(Stream::has_begun) {
                 return Err(failure);
@@ -191,7 +221,14 @@ impl Job<'_> {
         Ok(Export { number, server, id })
     }
 
-    async fn attempt(&self, map: &Arc<Map>, exports: &[Export], pause_ms: u16) -> Result<Saved, Failure> {
+    /// Returns the backup's index, and its writer, which still lacks the parts of the groups `names`.
+    async fn attempt(
+        &self,
+        map: &Arc<Map>,
+        names: &[String],
+        exports: &[Export],
+        pause_ms: u16,
+    ) -> Result<(u64, backup::Writer), Failure> {
         if planted::is(Defect::BackupUnconfirmed) {
             for export in exports.chunks(1) {
                 self.round(export, Step::Freeze { pause_ms }, CALL_TIMEOUT).await?;
@@ -210,13 +247,13 @@ impl Job<'_> {
         }
         let index = heads.iter().map(|head| head.index).fold(0, backup::add_index);
         let mut writer = match self.stream {
-            Some(stream) => self.begin_stream(stream, map, index).await?,
-            None => self.begin(map).await?,
+            Some(stream) => self.begin_stream(stream, map, names.to_vec(), index).await?,
+            None => self.begin(map, names.to_vec()).await?,
         };
         for (export, head) in exports.iter().zip(heads) {
             writer = self.copy(export, head, writer).await?;
         }
-        Ok((index, blocking(move || writer.finish()).await?))
+        Ok((index, writer))
     }
 
     /// Waits for every answer even after a failure, so that no step can arrive after the next one.
@@ -245,20 +282,26 @@ impl Job<'_> {
         }
     }
 
-    async fn begin(&self, map: &Arc<Map>) -> Result<backup::Writer, Failure> {
+    async fn begin(&self, map: &Arc<Map>, names: Vec<String>) -> Result<backup::Writer, Failure> {
         let dir = self.core.snapshots.directory();
         let map = map.clone();
-        blocking(move || backup::Writer::begin(&dir, &map)).await
+        blocking(move || backup::Writer::begin(&dir, Some(&map), &names)).await
     }
 
-    async fn begin_stream(&self, stream: &Stream, map: &Arc<Map>, index: u64) -> Result<backup::Writer, Failure> {
+    async fn begin_stream(
+        &self,
+        stream: &Stream,
+        map: &Arc<Map>,
+        names: Vec<String>,
+        index: u64,
+    ) -> Result<backup::Writer, Failure> {
         let id = random_u64()?;
         let (writer, reader) = pipe();
         let map = map.clone();
         self.core.applier.links.exports.keep(id, Kept::File(Box::new(reader), 0))?;
         *stream.pipe.lock() = Some(writer.clone());
         self.core.answer(stream.ticket, Ok(streamed(index, id)));
-        blocking(move || backup::Writer::piped(writer, &map)).await
+        blocking(move || backup::Writer::piped(writer, Some(&map), &names)).await
     }
 
     async fn copy(&self, from: &Export, mut head: Head, mut writer: backup::Writer) -> Result<backup::Writer, Failure> {
