@@ -8,8 +8,6 @@ name: quorate
 
 x-environment: &environment
   CLUSTER: quorate-1=https://quorate-1:3000,quorate-2=https://quorate-2:3000,quorate-3=https://quorate-3:3000
-  # Set this to true once the cluster is up, so that servers with empty volumes never bootstrap a second one.
-  JOIN: "false"
   LISTEN: 0.0.0.0
   CLIENT_LISTEN: 0.0.0.0
   CLIENT_PORT: "23000"

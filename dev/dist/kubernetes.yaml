@@ -99,8 +99,6 @@ spec:
                 quorate-0=https://quorate-0.quorate-peers.$(NAMESPACE).svc:3000,
                 quorate-1=https://quorate-1.quorate-peers.$(NAMESPACE).svc:3000,
                 quorate-2=https://quorate-2.quorate-peers.$(NAMESPACE).svc:3000
-            # Set this to true once the cluster is up, so that pods with empty volumes never bootstrap a second one.
-            - {name: JOIN, value: "false"}
             - {name: PORT, value: "3000"}
             # In an IPv6-only cluster, set LISTEN and CLIENT_LISTEN to "::".
             - {name: LISTEN, value: 0.0.0.0}

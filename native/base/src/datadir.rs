@@ -6,6 +6,7 @@
 //! DATA_DIR/forming              what the node promised while its cluster was being formed
 //! DATA_DIR/lives                which start of each other member was met last, as text
 //! DATA_DIR/last-backup          when the cluster was last backed up, as text
+//! DATA_DIR/foreign-peers        the configured servers that belong to other clusters, as text
 //! DATA_DIR/recovery             the node is to found a new cluster from what is here, see `order`
 //! DATA_DIR/recovering           a recovery has begun to mark the groups, see `unfinished`
 //! DATA_DIR/group-N/log/         the log
@@ -20,6 +21,7 @@
 
 mod copies;
 pub mod fetch_marker;
+mod foreign_peers;
 mod incarnations;
 mod last_backup;
 mod metadata;
@@ -53,6 +55,7 @@ use crate::runtime::durable::{make_dir, wait_at_most};
 pub use self::size::allocated_in;
 pub use self::size::bytes_in;
 pub use copies::confirm_copy;
+pub use foreign_peers::ForeignRecord;
 pub use incarnations::{Comparison, Incarnation, Incarnations};
 pub use last_backup::BackupRecord;
 pub use metadata::{FileId, Metadata};

@@ -51,16 +51,15 @@
     (deref got 15000 ::never)))
 
 (defn- with-cluster
-  "Starts a node for each server in `tls`, a map from names to certificates. Waits until those in `expected` form a
-  cluster, and calls `(f nodes)`."
-  [directory tls expected f]
+  "Starts a node for each server in `tls`, a map from names to certificates. Waits until they form a cluster, and
+  calls `(f nodes servers)`."
+  [directory tls f]
   (let [servers (zipmap (keys tls) (clusters/free-addresses (count tls)))
         nodes   (atom {})]
     (try
       (doseq [[server files] tls]
         (swap! nodes assoc server (start directory servers server files)))
-      (let [known (map @nodes expected)]
-        (is (eventually #(every? (comp :leader raft/status) known)) (pr-str (map raft/status known))))
+      (is (eventually #(clusters/formed? (vals @nodes))) (pr-str (map raft/status (vals @nodes))))
       (f @nodes servers)
       (finally (run! raft/close (vals @nodes))))))
 
@@ -70,7 +69,7 @@
 (deftest three-servers-with-certificates-are-a-cluster
   (with-certificates
     (fn [directory certificates]
-      (with-cluster directory (into {} (map (juxt identity #(files certificates %))) ["a" "b" "c"]) ["a" "b" "c"]
+      (with-cluster directory (into {} (map (juxt identity #(files certificates %))) ["a" "b" "c"])
         (fn [nodes servers]
           (doseq [[server node] nodes]
             (is (nat-int? (entry! node server)) server))
@@ -114,16 +113,18 @@
                                    ["none, plain text" nil #"speaks TLS, and this node does not"]]]
           (testing kind
             (let [directory (io/file directory (str (hash kind)))]
-              (with-cluster directory {"a" (files certificates "a"), "b" (files certificates "b"), "c" wrong} ["a" "b"]
-                (fn [{:strs [a b c]} _]
-                  (is (nat-int? (entry! a "secret")) "the others go on")
-                  (is (eventually #(= ["secret"] (raft/state b))))
-                  (is (eventually #(re-find said (last-errors c))) (last-errors c))
-                  (let [status (raft/status c)]
-                    (is (= [nil nil 0] ((juxt :cluster-id :leader :index) status)) (pr-str status))
-                    (is (= [] (raft/state c))))
-                  (is (re-find #"is not trusted|ended the connection|not accept" (str (last-errors a) (last-errors b)))
-                      "and the others say why it is not reached"))))))))))
+              (with-cluster directory (into {} (map (juxt identity #(files certificates %))) ["a" "b" "c"])
+                (fn [{:strs [a b] :as nodes} servers]
+                  (raft/close (nodes "c"))
+                  (with-open [^java.io.Closeable c (start (io/file directory "empty") servers "c" wrong)]
+                    (is (nat-int? (entry! a "secret")) "the others go on")
+                    (is (eventually #(= ["secret"] (raft/state b))))
+                    (is (eventually #(re-find said (last-errors c))) (last-errors c))
+                    (let [status (raft/status c)]
+                      (is (= [nil nil 0] ((juxt :cluster-id :leader :index) status)) (pr-str status)))
+                    (is (eventually #(re-find #"is not trusted|ended the connection|not accept"
+                                              (str (last-errors a) (last-errors b))))
+                        "and the others say why it is not reached")))))))))))
 
 (deftest beyond-loopback-plain-text-is-refused
   (clusters/with-directory

@@ -106,7 +106,7 @@
   "Runs the server `server`: a, b or c."
   [& [server]]
   (if (contains? servers server)
-    (do (println "Waiting for a second server ...")
+    (do (println "Waiting for the other servers ...")
         (let [stop (start servers server (str "target/chat/" server))]
           (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable stop))
           (println (str "Open http://127.0.0.1:" (:port (meta stop)) ". Ctrl-C stops this server."))))

@@ -64,7 +64,7 @@
     (map #(str "127.0.0.1:" (.getLocalPort ^ServerSocket %)) sockets)))
 
 (defn- await-packers
-  "Two servers are a cluster already, but it survives the loss of one only once the third has its vote."
+  "The cluster survives the loss of a server only once all three have their votes."
   [store]
   (let [deadline (+ (System/currentTimeMillis) patience-ms)]
     (while (not (and (= 2 (kv/count-keys!! store [:at-work] {:timeout-ms 60000}))

@@ -302,7 +302,7 @@ fn assemble(
     let former = data.recovery().or_else(|| data.identity().map(|former| former.cluster));
     let memory = Memory::new(data.incarnations(), former.filter(|_| identity.cluster.is_none()));
     Ok(Arc::new_cyclic(|weak| Core {
-        foreign: ForeignPeers::default(),
+        foreign: ForeignPeers::load(&config, former),
         last_backup: LastBackup::load(data.path()),
         parent: within.parent(),
         surroundings: within.surroundings(),

@@ -37,14 +37,15 @@ fn three_empty_nodes_found_one_cluster_and_each_takes_writes() {
 }
 
 #[test]
-fn a_minority_alone_founds_nothing_and_says_for_whom_it_waits() {
+fn some_of_the_servers_found_nothing_and_say_for_whom_they_wait() {
     let mut cluster = Cluster::new(&NAMES);
     cluster.start("b");
     assert_eq!(code(cluster.put_within("b", "k", "v", Duration::from_millis(1500))), Code::Unavailable);
     says(cluster.node("b"), "no answer from a, c");
     cluster.start("c");
-    cluster.put("b", "k", "v").unwrap();
+    says(cluster.node("b"), "no answer from a.");
     cluster.start("a");
+    cluster.put("b", "k", "v").unwrap();
     assert_eq!(cluster.get("a", "k").unwrap().as_deref(), Some("v"));
 }
 

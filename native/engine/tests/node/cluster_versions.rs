@@ -37,6 +37,7 @@ fn raises(node: &Node) -> Vec<u16> {
 fn a_late_founder_costs_a_new_cluster_no_feature() {
     run(async |fleet| {
         fleet.start_each("ab").await;
+        fleet.lose_at_bootstrap("c").await;
         let with_ttl = command(&Txn::put_for("k", "v", Lifetime::Ttl(1_000)));
         fleet.node("b").write(with_ttl, TIMEOUT).await.unwrap();
         await_node(fleet.node("a"), |node| node.report().cluster_version == CLUSTER_VERSION).await;
@@ -56,7 +57,7 @@ fn no_command_precedes_the_entry_that_raises_the_version() {
 #[test]
 fn a_directory_has_the_format_of_its_version_however_soon_it_is_closed() {
     run(async |fleet| {
-        fleet.start_each("ab").await;
+        fleet.start_each("abc").await;
         put(fleet.node("a")).await;
         fleet.close("a").await;
         assert_eq!(format_of(fleet, "a"), format!("quorate-node {}", 2 + CLUSTER_VERSION));
@@ -124,9 +125,8 @@ fn a_release_below_the_baseline_is_refused_by_name_as_a_newcomer() {
 fn a_founder_of_an_earlier_release_holds_the_version_back_and_is_named() {
     run(async |fleet| {
         fleet.tune = |config| config.cluster_version = if config.name == "c" { CLUSTER_VERSION } else { NEXT };
-        fleet.start_each("ac").await;
+        fleet.start_each("abc").await;
         put(fleet.node("a")).await;
-        fleet.start_each("b").await;
         fleet.lead("a").await;
         await_node(fleet.node("a"), |node| node.report().members_behind == ["c"]).await;
         fleet.close("c").await;
@@ -139,11 +139,11 @@ fn a_founder_of_an_earlier_release_holds_the_version_back_and_is_named() {
 fn a_group_that_is_founded_during_an_upgrade_stays_at_the_version_of_the_root_group() {
     run(async |fleet| {
         fleet.tune = |config| config.cluster_version = if config.name == "c" { CLUSTER_VERSION } else { NEXT };
-        fleet.start_each("ac").await;
+        fleet.start_each("abc").await;
         put(fleet.node("a")).await;
-        fleet.start_each("b").await;
         let groups = ["a", "b"].map(|name| {
-            let config = NodeConfig { group: Some("orders".into()), ..fleet.config(name) };
+            let mut config = NodeConfig { group: Some("orders".into()), ..fleet.config(name) };
+            config.servers.remove("c");
             fleet.node(name).start_group(config, Arc::new(Events::default())).unwrap()
         });
         put(&groups[0]).await;

@@ -85,10 +85,11 @@ fn a_server_that_lacks_a_group_is_asked_again_until_it_has_it_and_gets_everythin
         error.contains("does not run the group \"orders\". Start it there, too.")
     });
     let second = start(cluster.node("b"), "orders").unwrap();
-    put(&second, "k", "two are a majority").unwrap();
+    eventually("a wait for the last one", || mentions(&second.report(), "no answer from c."));
     cluster.put("c", "k", "c works").unwrap();
     let third = start(cluster.node("c"), "orders").unwrap();
-    assert_eq!(get(&third, "k").as_deref(), Some("two are a majority"));
+    put(&second, "k", "all have answered").unwrap();
+    assert_eq!(get(&third, "k").as_deref(), Some("all have answered"));
     eventually("three votes", || first.report().voters == 3);
 }
 

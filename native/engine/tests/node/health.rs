@@ -100,6 +100,7 @@ fn a_long_snapshot_transfer_shows_on_both_servers() {
 fn a_misnamed_server_does_not_join_beside_the_voter_whose_address_leads_to_it() {
     run(async |fleet| {
         fleet.start_each("ab").await;
+        fleet.lose_at_bootstrap("c").await;
         put(fleet.node("a")).await;
         let mut config = fleet.config("x");
         config.listen = config.servers.remove("c");
@@ -114,6 +115,9 @@ fn a_server_is_added_with_a_warning_while_a_voter_has_never_answered() {
     for (started, warnings) in [("ab", 1), ("abc", 0)] {
         run(async |fleet| {
             fleet.start_each(started).await;
+            if !started.contains('c') {
+                fleet.lose_at_bootstrap("c").await;
+            }
             put(fleet.node("a")).await;
             pass(2).await;
             let log = logged(async {

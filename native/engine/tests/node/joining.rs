@@ -9,11 +9,10 @@ use tokio::time::{sleep, timeout};
 use crate::support::fleet::{Fleet, address, await_node, logged, members, pass, put, run};
 use crate::support::inline::{Dice, NAMES, TIMEOUT};
 
-/// a and b bootstrap without c. Returns as soon as the leader, a, begins to add c under a new id.
+/// c loses its disk while the cluster forms. Returns as soon as the leader, a, begins to add c under a new id.
 async fn start_late(fleet: &mut Fleet) {
-    for name in ["a", "b"] {
-        fleet.start(fleet.config(name)).await;
-    }
+    fleet.start_each("ab").await;
+    fleet.lose_at_bootstrap("c").await;
     put(fleet.node("a")).await;
     fleet.lead("a").await;
     fleet.start(fleet.config("c")).await;

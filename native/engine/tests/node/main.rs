@@ -22,6 +22,7 @@ mod exactly_once;
 mod expiry;
 mod expiry_timing;
 mod foreign;
+mod founding;
 mod gathering;
 mod groups;
 mod health;

@@ -103,16 +103,14 @@
           (doseq [server servers]
             (is (eventually #(healthy? server)))
             (is (eventually #(= three-voters (members server)))))))))
-  (testing "the last one after a majority has bootstrapped with a guess of its port"
+  (testing "the last one after the others have waited for it at a guess of its port"
     (with-servers
       (fn [start]
         (let [[b a] (mapv start ["b" "a"])]
-          (is (eventually #(every? healthy? [a b])))
-          (let [stores (mapv (comp deref :store) [a b])
-                c      (start "c")]
-            (is (eventually #(healthy? c)))
-            (is (eventually #(= three-voters (members a))))
-            (is (every? true? (map identical? stores (map (comp deref :store) [a b]))) "members keep running")))))))
+          (is (eventually #(str/includes? (str (:waiting-for (spi/status (:kv @(:store a))))) "no answer from c.")))
+          (doseq [server [(start "c") a b]]
+            (is (eventually #(healthy? server)))
+            (is (eventually #(= three-voters (members server))))))))))
 
 (deftest a-running-server-ignores-twins-and-other-layouts
   (let [report (atom nil)]

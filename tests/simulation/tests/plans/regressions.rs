@@ -212,3 +212,15 @@ fn a_leader_that_has_removed_itself_changes_no_membership() {
         plan.duration_ms = 1_500;
     });
 }
+
+/// A new cluster needs an answer from every founder, so it must still form if they fail at any step of that.
+#[test]
+fn founders_that_crash_or_are_wiped_while_the_cluster_forms_only_delay_it() {
+    hold("forming", |plan| {
+        // The last founder starts at 100 ms.
+        let at = 100 + plan.seed * 4;
+        plan.faults.push(fault(at, Kind::Crash { who: Who::Any(plan.seed), power: true, down_ms: 1_300 }));
+        plan.faults.push(fault(at + plan.seed % 2 * 1_050, Kind::Wipe { who: Who::Any(plan.seed / 2), down_ms: 20 }));
+        (plan.clients, plan.duration_ms) = (2, 2_000);
+    });
+}

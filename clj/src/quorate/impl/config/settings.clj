@@ -97,8 +97,8 @@
 
    {:key :join?, :in #{:node :server}, :inherited? true, :type :flag, :default false, :engine :join-only
     :variable "JOIN"
-    :doc "Only join an existing cluster, never bootstrap one. Set it on added and replacement servers. An empty server
-          retries until a member responds; one with data starts normally"}
+    :doc "Only join an existing cluster, never bootstrap one. An empty server retries until a member responds; one
+          with data starts normally. Set it on the added and replacement servers of a `:state-machine`"}
    {:key :zone, :in #{:node :server}, :type :text, :valid ["the name of a zone, a string" text?], :engine true
     :variable "QUORATE_ZONE", :placeholder "NAME"
     :doc "This server's [zone](operations.md#zones), such as a data centre. Replicas of partitions are spread over zones

@@ -3,6 +3,9 @@
 //!
 //! Any two majorities of the configured servers share a node, so one list of servers can never form two clusters. A node that
 //! crashes half-way blocks nobody, because any other can complete the agreement.
+//!
+//! A server that has not accepted the id can only join under a new Raft id, like one that has lost its disk. So where
+//! all servers are needed, all must accept: the new cluster then survives the loss of a founder's disk from its start.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +18,7 @@ use quorate_base::error::{Code, Failure};
 use quorate_base::runtime::chance::fill_random;
 use serde::{Deserialize, Serialize};
 
+use crate::node::bootstrap::founders::{needs_all, only_joins};
 use crate::node::core::Core;
 use crate::node::peers::ids::hash;
 use crate::node::peers::messages::{Accept, Ballot, Prepare, Promise, decode, encode};
@@ -122,8 +126,8 @@ pub fn accept(core: &Core, request: &Accept) -> Result<Promise, Failure> {
 }
 
 fn check(core: &Core, asked: &Servers) -> Result<(), Failure> {
-    if core.config.join_only {
-        return Err(Failure::new(Code::Refused, "This node only joins an existing cluster."));
+    if only_joins(core) {
+        return Err(Failure::new(Code::Refused, "This node only joins an existing cluster (:join?, JOIN)."));
     }
     if *asked != servers(core) {
         return Err(Failure::new(Code::Refused, "This node is configured with a different list of servers."));
@@ -135,7 +139,7 @@ fn servers(core: &Core) -> Servers {
     core.config.servers.clone().into_iter().collect()
 }
 
-/// Tries once to have a cluster id chosen; `None` when another proposer interfered or no majority answered.
+/// Tries once to have a cluster id chosen; `None` when another proposer interfered or too few servers agreed.
 pub async fn propose(core: &Arc<Core>) -> Result<Option<ClusterId>, Failure> {
     let servers = servers(core);
     let known = Acceptor::load(&core.data.lock(), &servers)?;
@@ -143,7 +147,7 @@ pub async fn propose(core: &Arc<Core>) -> Result<Option<ClusterId>, Failure> {
     let request = Prepare { ballot, servers: servers.clone() };
     let own = prepare(core, &request)?;
     let promises = ask_all::<SendPrepare>(core, request, own).await;
-    let Some(promises) = majority(core, promises) else { return Ok(None) };
+    let Some(promises) = quorum(core, promises, false) else { return Ok(None) };
     let adopted = promises.iter().filter_map(|promise| promise.accepted).max_by_key(|(ballot, _)| *ballot);
     let cluster = match adopted {
         Some((_, cluster)) => cluster,
@@ -152,7 +156,7 @@ pub async fn propose(core: &Arc<Core>) -> Result<Option<ClusterId>, Failure> {
     let request = Accept { ballot, cluster, servers };
     let own = accept(core, &request)?;
     let answers = ask_all::<SendAccept>(core, request, own).await;
-    Ok(majority(core, answers).map(|_| cluster))
+    Ok(quorum(core, answers, needs_all(core)).map(|_| cluster))
 }
 
 /// Phase 1: asks a server for a promise.
@@ -173,24 +177,49 @@ impl Call for SendAccept {
     type Response = Promise;
 }
 
-async fn ask_all<C>(core: &Core, request: C::Request, own: Promise) -> Vec<Promise>
+/// What the servers have answered in one phase.
+struct Answers {
+    promises: Vec<Promise>,
+    /// By the name of the server.
+    failures: Vec<(String, Failure)>,
+}
+
+async fn ask_all<C>(core: &Core, request: C::Request, own: Promise) -> Answers
 where
     C: Call<Request: Clone, Response = Promise> + 'static,
 {
     let targets = Vec::from_iter(core.config.peers().map(|(_, address)| Target::at(address)));
-    let answers = core.network.ask_all::<C>(targets, &request, PHASE_TIMEOUT);
-    let mut promises = vec![own];
-    // Silence and refusals count the same: that server did not agree.
-    promises.extend(answers.await.into_iter().flatten());
-    promises
+    let responses = core.network.ask_all::<C>(targets, &request, PHASE_TIMEOUT).await;
+    let mut answers = Answers { promises: vec![own], failures: Vec::new() };
+    for ((name, _), response) in core.config.peers().zip(responses) {
+        match response {
+            Ok(promise) => answers.promises.push(promise),
+            Err(failure) => answers.failures.push((name.clone(), failure)),
+        }
+    }
+    answers
 }
 
-fn majority(core: &Core, promises: Vec<Promise>) -> Option<Vec<Promise>> {
+/// The promises that agree, if a majority does. With `unanimous`, so must every server that does not refuse to take
+/// part, as one does that only joins.
+fn quorum(core: &Core, answers: Answers, unanimous: bool) -> Option<Vec<Promise>> {
+    let Answers { promises, mut failures } = answers;
     if let Some(highest) = promises.iter().map(|promise| promise.promised).max() {
         remember_round(core, highest);
     }
+    let is_contested = promises.iter().any(|promise| !promise.agreed);
     let agreed: Vec<Promise> = promises.into_iter().filter(|promise| promise.agreed).collect();
-    (agreed.len() > core.config.servers.len() / 2).then_some(agreed)
+    if agreed.len() > core.config.servers.len() / 2 {
+        failures.retain(|(_, failure)| failure.code != Code::Refused);
+        if !unanimous || !is_contested && failures.is_empty() {
+            return Some(agreed);
+        }
+    }
+    // A contest among proposers ends by itself.
+    if let Some((name, failure)) = failures.first().filter(|_| !is_contested) {
+        core.wait_for(format!("Waiting for {name} to agree to a new cluster: {failure}"));
+    }
+    None
 }
 
 /// The next attempt must be above every round seen.

@@ -3,8 +3,8 @@
 //! Invariants:
 //! - **A cluster's id is chosen once**, by Paxos among the configured servers (`forming`), and the handshake refuses
 //!   nodes of other clusters.
-//! - **A majority waits a few retries for missing servers** before it bootstraps a cluster, so that they become initial
-//!   members too (`startup`).
+//! - **A cluster is founded only once every listed server has answered that it is empty** (`startup`): a silent one may
+//!   have the data. A majority is enough only for a partition or a `:state-machine` (`founders`).
 //! - **A copied data directory votes only once it is known to lack nothing** (`returning`). The inode of `LOCK`
 //!   identifies a copy, so never replace it. Copies of disk images are detected by other members
 //!   (`topology::peer_validation`).
@@ -17,6 +17,7 @@
 //!   snapshot (`apply::jump`).
 
 pub mod forming;
+mod founders;
 pub mod recovery;
 pub mod returning;
 pub mod startup;

@@ -96,6 +96,12 @@ async fn bump_revision(core: &Arc<Core>, last: LogId, subject: &Subject) -> Resu
             }
             Err(failure) => failure,
         };
+        if core.applier.service.stopped().is_some() {
+            // The status has the cause, and only a restart can help.
+            core.problems.clear(Problem::Bootstrap);
+            *core.diagnostics.waiting_for.lock() = Some(failure.message);
+            return std::future::pending().await;
+        }
         let advice = match failure.code {
             // Never retried: damage stays, and a slow clock would be accepted just as it reaches the lost revisions.
             Code::Invalid | Code::Corrupt => {
@@ -111,11 +117,12 @@ async fn bump_revision(core: &Arc<Core>, last: LogId, subject: &Subject) -> Resu
                     tracing::error!("{group}Without a snapshot, the indexes of lost entries are reused: {failure}");
                     return Ok(());
                 }
-                "unless --revision was given, it soon continues without one"
+                " (unless --revision was given, it soon continues without one)"
             }
-            _ => "it needs disk space for two",
+            Code::Io | Code::NoSpace => " (it needs disk space for two)",
+            _ => "",
         };
-        let message = format!("Recovery cannot write a snapshot ({advice}): {failure}");
+        let message = format!("Recovery cannot write a snapshot{advice}: {failure}");
         core.wait_for(message.clone());
         core.problems.set(Problem::Bootstrap, Failure::new(failure.code, message));
         tokio::time::sleep(wait).await;

@@ -1,4 +1,4 @@
-//! How a node without a cluster gets one: it joins an existing cluster, or founds one with a majority of the configured
+//! How a node without a cluster gets one: it joins an existing cluster, or founds one with the other configured
 //! servers, or waits and says for whom. A node with an empty data directory never votes on a guess.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use quorate_base::runtime::chance::{random_u64, wall_ms};
 use quorate_raft::raft_types::Member;
 use tokio::time::Instant;
 
-use crate::node::bootstrap::{forming, recovery, returning};
+use crate::node::bootstrap::{forming, founders, recovery, returning};
 use crate::node::core::{Core, Identity};
 use crate::node::membership::replica_registry;
 use crate::node::monitoring::state::problems::Problem;
@@ -27,8 +27,8 @@ use crate::node::topology::{addresses, machine_check};
 /// How long a node waits for another to introduce itself.
 const ABOUT_TIMEOUT: Duration = Duration::from_millis(1_000);
 
-/// How many retries a majority waits for the missing servers before it founds the cluster without them: servers that come later
-/// have to join it.
+/// How many retries a majority waits for the other servers, if it may found the cluster without them: servers that come
+/// later have to join it.
 const GRACE_RETRIES: u32 = 10;
 
 /// What the other configured servers say about themselves.
@@ -69,7 +69,7 @@ fn pause(core: &Core) -> Duration {
 }
 
 async fn attempt(core: &Arc<Core>, grace: Instant) -> Result<(), Failure> {
-    if core.config.servers.len() == 1 && !core.config.join_only {
+    if core.config.servers.len() == 1 && !founders::only_joins(core) {
         let Some(cluster) = forming::propose(core).await? else { return Ok(()) };
         return found(core, cluster);
     }
@@ -85,7 +85,7 @@ async fn attempt(core: &Arc<Core>, grace: Instant) -> Result<(), Failure> {
             _ => adopt(core, cluster),
         };
     }
-    if core.config.join_only {
+    if founders::only_joins(core) {
         core.wait_for(format!("Waiting for a cluster to join: none of {} belongs to one yet.", names(core)));
         return Ok(());
     }
@@ -151,20 +151,23 @@ async fn consider_founding(core: &Arc<Core>, survey: Survey, grace: Instant) -> 
             return Err(machine_check::refused(core, refusal.clone()));
         }
         if differing.is_empty() {
-            core.wait_for(format!(
-                "Waiting for a majority of {}: no answer from {}.",
-                names(core),
-                Vec::from_iter(survey.silent.into_keys()).join(", ")
-            ));
+            wait_for_silent(core, &survey);
         }
         return Ok(());
     }
     let missing = agreeing.len() + 1 < core.config.servers.len();
-    if missing && Instant::now() < grace {
+    let is_awaited = founders::needs_all(core) && !survey.silent.is_empty();
+    if missing && !is_awaited && Instant::now() < grace {
         return Ok(());
     }
     if let Some((name, failure)) = silent_member(core, &survey).await? {
         core.wait_for(format!("Waiting for {name}, which already belongs to a cluster: {failure}"));
+        return Ok(());
+    }
+    if is_awaited {
+        if differing.is_empty() {
+            wait_for_silent(core, &survey);
+        }
         return Ok(());
     }
     for (about, refusal) in &survey.incompatible {
@@ -174,6 +177,19 @@ async fn consider_founding(core: &Arc<Core>, survey: Survey, grace: Instant) -> 
         Some(cluster) => found(core, cluster),
         None => Ok(()),
     }
+}
+
+fn wait_for_silent(core: &Core, survey: &Survey) {
+    let listed = names(core);
+    let silent = Vec::from_iter(survey.silent.keys().map(String::as_str)).join(", ");
+    core.wait_for(if founders::needs_all(core) {
+        format!(
+            "Waiting for all of {listed}: no answer from {silent}. Any of them may have the cluster's data, so start \
+             them all. If one has never had any, you can leave it out of :servers (CLUSTER) on the others."
+        )
+    } else {
+        format!("Waiting for a majority of {listed}: no answer from {silent}.")
+    });
 }
 
 /// A server that failed the survey, but tells a probe that it has a cluster, as one of too old a release does. Without

@@ -2,16 +2,20 @@
 //!
 //! Clients take such servers for one cluster. So a server reports them, and refuses writes unless its own cluster has
 //! more voters than there are foreign servers: of clusters that list all of each other's servers, at most one
-//! takes writes.
+//! takes writes. It saves them, because they may be silent after its restart.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use quorate_base::cluster_id::ClusterId;
 use quorate_base::cluster_id::short;
+use quorate_base::datadir::ForeignRecord;
 use quorate_base::error::{Code, Failure};
-use tokio::time::{Instant, sleep};
+use quorate_base::runtime::disk::{Disk, OsDisk};
+use quorate_base::runtime::durable::blocking;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
@@ -25,10 +29,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const FORGET_AFTER: Duration = Duration::from_secs(10);
 
 /// Probes the configured servers until dropped.
-pub async fn watch(core: &Core) {
+pub async fn watch(core: &Arc<Core>) {
     // The map of partitions names the one valid cluster of each.
     if core.config.is_partition() || core.config.peers().next().is_none() {
         core.foreign.probed.send_modify(|probed| *probed = true);
+        remember(core).await;
         return std::future::pending().await;
     }
     let mut refused = false;
@@ -38,15 +43,44 @@ pub async fn watch(core: &Core) {
         }
         core.foreign.probed.send_if_modified(|probed| !std::mem::replace(probed, true));
         let refuses = is_outnumbered(core);
-        if !refuses {
+        // A node that is still starting cannot tell whether it is outnumbered.
+        if !refuses && voters(core) > 0 {
             core.foreign.peers.lock().retain(|_, peer| peer.seen.elapsed() < FORGET_AFTER);
         }
         if std::mem::replace(&mut refused, refuses) && !refuses {
             tracing::info!("{}This server accepts writes again.", core.config.of_group());
         }
         report(core);
+        remember(core).await;
         sleep(INTERVAL).await;
     }
+}
+
+/// Saves the foreign servers if they have changed. After a failure, the next round tries again.
+async fn remember(core: &Arc<Core>) {
+    if core.foreign.saved.try_lock().is_none_or(|saved| *saved == core.foreign.clusters()) {
+        return;
+    }
+    let saving = core.clone();
+    // A disk that hangs must not stop the probes.
+    if let Ok(Err(failure)) = timeout(INTERVAL, blocking(move || save(&saving))).await
+        && let Some(line) = core.problems.said.line("foreign", format!("Cannot save the foreign servers: {failure}"))
+    {
+        tracing::warn!("{}{line}", core.config.of_group());
+    }
+}
+
+fn save(core: &Core) -> Result<(), Failure> {
+    let mut saved = core.foreign.saved.lock();
+    let Some(cluster) = core.cluster() else { return Ok(()) };
+    let record = ForeignRecord { cluster, peers: core.foreign.clusters() };
+    let disk: &dyn Disk = match &core.surroundings {
+        Some(around) => around.disk.as_ref(),
+        None => &OsDisk,
+    };
+    record.save(disk, &core.config.data_dir)?;
+    *saved = record.peers;
+    Ok(())
 }
 
 async fn check(core: &Core, ours: ClusterId, name: &str, address: &str) {

@@ -12,6 +12,7 @@ use crate::support::status::purged_index;
 fn an_empty_cluster_waits_for_every_founder_and_starts_at_their_lowest_version_without_migrating() {
     run(async |fleet| {
         fleet.deploy("ab", Release { initial: 700, ..version(3) }).await;
+        fleet.lose_at_bootstrap("c").await;
         let refusal = fleet.try_add("a").await.unwrap_err();
         assert_eq!(refusal.code, Code::Unavailable);
         assert!(refusal.message.contains("Waiting for c: It does not answer"), "{refusal}");
@@ -173,6 +174,7 @@ fn a_server_that_retains_history_for_a_time_gets_the_whole_log() {
 fn removing_the_missing_founder_ends_the_wait() {
     run(async |fleet| {
         fleet.deploy("ab", version(1)).await;
+        fleet.lose_at_bootstrap("c").await;
         fleet.try_add("a").await.unwrap_err();
         let waiting = fleet.node("b").write("".into(), TIMEOUT);
         fleet.node("a").remove_member("c", TIMEOUT).await.unwrap();

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use quorate_engine::session::Consistency::{Linearizable, Local};
+use quorate_engine::session::Op;
 use quorate_engine::snapshot::SnapshotDir;
-use quorate_engine::{Code, recovery};
+use quorate_engine::{Code, archive, recovery};
 use tokio::time::Instant;
 
 use super::counter::{Migration, Release, blockers, effective, run, version};
@@ -184,5 +185,25 @@ fn a_stopped_leader_hands_over_and_leads_only_if_no_other_server_can() {
         fleet.deploy("c", version(1)).await;
         await_node(fleet.node("c"), |node| node.leader().as_deref() == Some("c")).await;
         fleet.add("c").await;
+    });
+}
+
+/// It blamed the disk, and gave the real cause twice.
+#[test]
+fn a_recovery_with_old_code_reports_only_that() {
+    run(async |fleet| {
+        fleet.deploy("abc", version(1)).await;
+        fleet.add("a").await;
+        fleet.deploy("abc", version(2)).await;
+        fleet.await_version(2).await;
+        fleet.add("a").await;
+        fleet.close_each("abc").await;
+        let directory = archive::open(&fleet.dir("a"));
+        directory.control(Op::Recover, vec![1].into()).unwrap();
+        directory.close();
+        fleet.deploy("a", version(1)).await;
+        let cause = fleet.await_out_of_service("a").await;
+        pass(10).await;
+        assert_eq!(fleet.node("a").report().problem, Some(cause));
     });
 }

@@ -193,6 +193,18 @@ impl Fleet {
         pass(2).await;
     }
 
+    /// Lets the running servers bootstrap with the voter `name`, which says that it is empty and is then lost.
+    pub async fn lose_at_bootstrap(&mut self, name: &str) {
+        self.start(NodeConfig { join_only: true, ..self.config(name) }).await;
+        let deadline = Instant::now() + TIMEOUT;
+        while self.nodes.values().all(|node| node.inspect().cluster.is_none()) {
+            assert!(Instant::now() < deadline, "{}", self.node(name).status());
+            pause(1).await;
+        }
+        self.kill(name).await;
+        self.wipe(name);
+    }
+
     pub async fn close(&mut self, name: &str) {
         self.nodes.remove(name).unwrap().close_inline().await;
     }
