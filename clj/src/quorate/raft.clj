@@ -134,7 +134,7 @@
   `:id :config :this-server :other-servers :watch-fns :msg-queue :log-file`, and with the state read from the disk:
   `:status :leader :term :index :commit :latest-index :snapshot-index :snapshot-term :snapshot-pending :voted-for
   :servers`; `:index` is how far the log has been replayed. The node then connects to the other servers by itself.
-  `start` waits until the newest snapshot is loaded, for `:snapshot-timeout-ms` at most.
+  `start` waits until it has loaded its snapshot and replayed its own log, for `:snapshot-timeout-ms` at most.
 
   `config` is a map. The most common keys; `(doc quorate.raft.configuration)` lists all:
 
@@ -145,12 +145,13 @@
                        `:seed` (a random long, the same on every node) `:id` (a string, see `outcome`)
       :initial-state   the reducer's first state (nil)
       :query           (fn [state query ctx] result), for `query`
-      :machine-version the version of the state machine's code (0); see `machine-version`
+      :machine-version the version of the state machine's code (1 for a reducer); see `machine-version`
       :migrate         (fn [state to] state'), pure; converts a reducer's state when that version rises
       :state-machine   instead of a reducer: fluree's (fn [entry raft-state] result), which keeps its own state, with
                        fluree's :snapshot-write :snapshot-reify :snapshot-install :snapshot-xfer :snapshot-list-indexes
       :state-hash      for a :state-machine: (fn [] value), called between two entries. The value must depend on the
-                       whole state; the nodes compare it to detect a state that differs. A :reducer needs none
+                       whole state; the nodes compare it to detect a state that differs. A :reducer needs none,
+                       and neither do README-style snapshot functions
       :send-rpc-fn     fluree's; carries the messages between servers
       :timeout-ms :heartbeat-ms :default-command-timeout   500, 100, 4000
       :leader-change-fn :close-fn :error-fn :validate      your functions
@@ -161,7 +162,8 @@
 
   A state machine must give the same result on every node: it may only use its arguments, not a clock, a random number
   or a file. A reducer must not depend on the order of unsorted maps and sets, nor on metadata. An exception becomes the
-  result of its entry.
+  result of its entry. An error of the JVM, such as a full heap, does not: the server goes out of service before that
+  entry.
 
   Throws ex-info `:raft/config`, or an error of the engine: `:raft/locked`, `:raft/address-in-use`, `:raft/corrupt`,
   `:raft/refused`, `:raft/io`, `:raft/invalid`."
@@ -393,10 +395,12 @@
   (node/metrics (runtime node)))
 
 (defn leader?
-  "True if `node` leads, as far as it knows. Also takes a raft state."
+  "True if `node` leads, as far as it knows. With a reducer, it must also be in service and have applied all entries of
+  earlier leaders, so that it never acts on the past; a `:become-leader` watch waits for that too. Also takes a raft
+  state."
   [node]
   (if (::runtime node)
-    (= :leader (:role (status node)))
+    (describing/leader? (runtime node))
     (= :leader (:status node))))
 
 (defn ^:fluree raft-state
@@ -469,15 +473,16 @@
   has the latest state, and calls of one watch never overlap. A watch that blocks holds up neither the node nor the
   other watches; its exceptions go to `:error-fn`. Watches end with `remove-watch` or [[close]].
 
-  Throws ex-info `:raft/invalid` for a node without a reducer, `:raft/unavailable` while the node has not loaded the
-  snapshot that it started with, and like `sync`."
+  Throws ex-info `:raft/invalid` for a node without a reducer, and like `sync`. Throws `:raft/unavailable` until the
+  node has the cluster's state and has replayed its log, and while its state is known to be wrong; watches are not called
+  meanwhile. An explicit `:consistency :local` still reads a wrong state, for diagnosis."
   ([node] (state node nil))
   ([node opts]
    (let [rt   (state-ref/with-reducer (runtime node))
          opts (options/check! `state #{:timeout-ms :consistency} opts)]
      (when-not (= :local (:consistency opts :local))
        (sync node opts))
-     (state-ref/local rt))))
+     (if (= :local (:consistency opts)) (state-ref/for-diagnosis rt) (state-ref/local rt)))))
 
 (defn query
   "Runs the configuration's `:query`, `(fn [state q ctx] result)`, on the reducer's state of one server: this one, or
@@ -549,10 +554,12 @@
 
 (defn state-at
   "The state of the reducer after the entry `index`, 0 for the initial one. It applies the entries since the last
-  snapshot before it once more, on this thread. `node` may also be the path of a stopped node's data directory, or of a
+  snapshot before it once more, and blocks. `node` may also be the path of a stopped node's data directory, or of a
   copy of it; then `opts` needs the `:reducer`, and any `:initial-state`, `:readers`, `:machine-version` and `:migrate`.
   The state may include a migration that directly followed the entry. Throws ex-info `:raft/compacted` when the log does
-  not reach back that far, see `:keep-history`, and `:raft/invalid` when there is no such entry yet, or no reducer."
+  not reach back that far, see `:keep-history`, and `:raft/invalid` when there is no such entry yet, or no reducer. A
+  cluster that began without a machine version needs its first `:initial-state` in `opts` for the entries before its
+  oldest snapshot."
   ([node index] (state-at node index nil))
   ([node index opts]
    (node/member (::runtime node) "read the log")

@@ -8,6 +8,7 @@
   See `docs/testing.md` for `clojure.test` and JUnit examples. Invalid arguments throw ex-info `:raft/invalid`."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.config :as config]
             [quorate.impl.config.options :as options]
             [quorate.impl.testing.cluster :as cluster]
             [quorate.impl.testing.entries :as entries]
@@ -24,7 +25,8 @@
 (defn- seeds-of [{:keys [seed seeds]}]
   (if seed [seed] (range 1 (inc (long (or seeds seeds-default))))))
 
-(defn- versions-of [{:keys [machine-version from-version migrate] :or {machine-version 0}}]
+(defn- versions-of
+  [{:keys [machine-version from-version migrate] :or {machine-version config/machine-version-default}}]
   (when (and migrate (not from-version))
     (throw (errors/error :raft/invalid
                          "To check :migrate, pass :from-version, and a state of that version as :initial-state."
@@ -45,7 +47,7 @@
       :seeds              the number of seeds to try, starting at 1 (100)
       :seed               a single seed, to reproduce a failure
       :readers :writers   as in the node's configuration
-      :machine-version    the effective version in `ctx` (0)
+      :machine-version    the effective version in `ctx` (1)
       :from-version       checks an upgrade to `:machine-version`: `:initial-state` has this version, and each seed
                           chooses the entry before which the version rises
       :migrate            with `:from-version`, as in the node's configuration

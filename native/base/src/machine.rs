@@ -121,6 +121,9 @@ pub trait StateMachine: Send + 'static {
         Ok(())
     }
 
+    /// The commands from here on were logged under `cluster_version`. It is 0 until the first call.
+    fn set_cluster_version(&mut self, _cluster_version: u16) {}
+
     /// Returns to the initial state of the machine's code. Called before an empty cluster gets its first version, if
     /// the state came from a snapshot, which code without a version took of its own initial state.
     fn reset(&mut self) {}

@@ -249,6 +249,10 @@ pub enum Defect {
     NewcomerReplaysLog = 124,
     /// A server's own replica of a partition answers a linearizable get without a barrier.
     ReplicaGetUnconfirmed = 125,
+    /// Founders start from their own initial states, although these differ.
+    FoundersDisagree = 126,
+    /// Code without a migration applies a raise that had one.
+    MigrationSkipped = 127,
 }
 
 #[cfg(feature = "planted")]

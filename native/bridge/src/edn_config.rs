@@ -204,6 +204,8 @@ fn read_machine(fields: &mut Fields, config: &mut NodeConfig) -> Result<(), Fail
     // A number that is too large is refused when the configuration is validated.
     let version = fields.number("machine-version")?.map(|version| u32::try_from(version).unwrap_or(u32::MAX));
     set(&mut config.machine_version, version);
+    set(&mut config.machine_traits.migrates, fields.flag("machine-migrates")?);
+    config.machine_traits.initial_state = fields.number("initial-state-digest")?;
     set(&mut config.machine_readers, fields.strings("machine-readers")?);
     set(&mut config.strict_kind, fields.flag("strict-kind")?);
     config.storage = fields.choice("storage", &[("sled", Storage::Sled), ("fjall", Storage::Fjall)])?;

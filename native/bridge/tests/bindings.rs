@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::path::Path;
 
 use quorate_engine::access::{Action, Resource};
-use quorate_engine::cluster_version::BASELINE;
+use quorate_engine::cluster_version::{BASELINE, STRICT_MACHINES};
 use quorate_engine::coordination::{Contact, NoticeKind};
 use quorate_engine::records::{ApplyRecord, EventRecord};
 use quorate_engine::session::{Consistency, Kind, Op, Queue};
@@ -98,7 +98,13 @@ fn clojure() -> String {
         ("NoticeKind in coordination/notice.rs", variants!("notice", NoticeKind)),
         ("Contact in coordination/contact.rs", variants!("contact", Contact)),
         ("limits.rs", clojure_limits()),
-        ("cluster_version.rs", vec![("baseline-cluster-version".into(), BASELINE.into())]),
+        (
+            "cluster_version.rs",
+            vec![
+                ("baseline-cluster-version".into(), BASELINE.into()),
+                ("strict-machines-version".into(), STRICT_MACHINES.into()),
+            ],
+        ),
         ("Code in error.rs", variants!("code", Code)),
     ];
     let mut out = format!(

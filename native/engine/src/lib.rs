@@ -28,7 +28,7 @@ pub use quorate_base::error::{self, Code, Failure};
 pub use quorate_base::meter::{Meter, Phase};
 pub use quorate_base::runtime::disk;
 pub use quorate_base::storage::Storage;
-pub use quorate_base::{limits, machine, memory};
+pub use quorate_base::{limits, machine, machine_version, memory};
 pub use quorate_session::config::NodeConfig;
 pub use quorate_session::{client, config, session};
 

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use quorate_base::cluster_version::CLUSTER_VERSION;
 use quorate_base::datadir::group_dir;
 use quorate_base::error::Failure;
+use quorate_base::machine_version::CodeTraits;
 use quorate_base::storage::Storage;
 
 use crate::partitions::{GROUP_PREFIX, Layout, group_name};
@@ -76,6 +77,8 @@ pub struct NodeConfig {
     /// The version of the application's state machine on this server; 0 for none. The cluster's effective version rises
     /// to the lowest of its members, and a server stops applying before anything of a higher version than its own.
     pub machine_version: u32,
+    /// What a change of that version depends on in this server's code.
+    pub machine_traits: CodeTraits,
     /// The tags that a hosted machine on this server can read, see `Node::majority_reads`.
     pub machine_readers: Vec<String>,
     /// Interval of the leader's heartbeats.
@@ -215,6 +218,7 @@ impl NodeConfig {
             snapshot_format: None,
             strict_kind: false,
             machine_version: 0,
+            machine_traits: CodeTraits::default(),
             machine_readers: Vec::new(),
             heartbeat_ms: HEARTBEAT_MS,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
@@ -293,6 +297,7 @@ impl NodeConfig {
             snapshot_format: self.snapshot_format,
             strict_kind: self.strict_kind,
             machine_version: self.machine_version,
+            machine_traits: self.machine_traits,
             machine_readers: self.machine_readers,
             storage: self.storage.or(node.storage.filter(|_| self.machine == MachineKind::KeyValue)),
             snapshot_commands: self.snapshot_commands,

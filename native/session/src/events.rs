@@ -169,14 +169,23 @@ impl Observer for Events {
     }
 
     /// Dropped if the queue is full; the status and the log have it too.
+    /// Never dropped: the host would keep showing a wrong state.
     fn state_problem(&self, problem: StateProblem, message: &str) {
         let name = match problem {
             StateProblem::Diverged => "diverged",
             StateProblem::OutOfService => "out-of-service",
+            StateProblem::Stuck => "stuck",
         };
         let mut encoded = Vec::new();
         records::problem(&mut encoded, &Edn::map().keyword("problem", name).text("message", message).end());
-        self.queue.offer(encoded);
+        self.queue.push(encoded);
+    }
+
+    /// Never dropped; each needs progress of the host.
+    fn caught_up(&self) {
+        let mut encoded = Vec::new();
+        records::problem(&mut encoded, &Edn::map().end());
+        self.queue.push(encoded);
     }
 
     /// Never dropped; the number of partitions bounds these records.

@@ -76,6 +76,8 @@ pub enum StateProblem {
     Diverged,
     /// The replica has stopped applying, or its divergence is confirmed, so it refuses requests.
     OutOfService,
+    /// The host has not finished an entry or a migration for a long time.
+    Stuck,
 }
 
 /// Receives a node's events. Called on engine threads, so it must not block and must not call back into the node.
@@ -88,6 +90,10 @@ pub trait Observer: Send + Sync {
 
     /// This replica has a new `problem`. The `message` names the cause and the remedy.
     fn state_problem(&self, _problem: StateProblem, _message: &str) {}
+
+    /// The host has replayed its log or applied a term's first entry, or the replica is in service again. So
+    /// `Node::visibility` may have changed.
+    fn caught_up(&self) {}
 
     /// The store was split. Precedes the answers and watch events that depend on the new routes, and may be repeated.
     fn routes(&self, _routes: &Routes) {}

@@ -33,7 +33,7 @@ numbered! {
         Routes = 8,
         /// A notice about a lock, ephemeral keys or watches.
         Notice = 9,
-        /// The replica has diverged, or is out of service.
+        /// The replica has diverged, is stuck or out of service, or has caught up.
         Problem = 10,
     }
 }
@@ -58,6 +58,8 @@ numbered! {
         TryMigration = 7,
         /// A request to return to the initial state.
         Reset = 8,
+        /// The cluster version of the commands that follow.
+        ClusterVersion = 9,
     }
 }
 
@@ -212,6 +214,11 @@ pub fn version_change(out: &mut Vec<u8>, kind: ApplyRecord, ticket: u64, index: 
 /// Appends a RESET request.
 pub fn reset(out: &mut Vec<u8>) {
     record(out, ApplyRecord::Reset as u8, |_| {});
+}
+
+/// Appends a CLUSTER_VERSION record.
+pub fn cluster_version(out: &mut Vec<u8>, version: u16) {
+    record(out, ApplyRecord::ClusterVersion as u8, |out| out.put_u64_le(version.into()));
 }
 
 /// Appends the CLOSED record of the apply queue.

@@ -22,7 +22,8 @@
 //!                   answer with Op::Answered. Without a `from` it is a client's: time left u32 (ms) · query
 //!   ROUTES     8 := EDN map in UTF-8, with the routing keys of Op::Parameters: the store was split
 //!   NOTICE     9 := see coordination/notice.rs
-//!   PROBLEM   10 := EDN map in UTF-8, with :problem (:diverged or :out-of-service) and :message
+//!   PROBLEM   10 := EDN map in UTF-8, with :problem (:diverged, :out-of-service or :stuck) and :message; empty if
+//!                   the answer to Op::Visibility may have changed
 //!
 //! Queue::Apply
 //!   ENTRY      1 := index u64 · term u64 · time_ms u64 · seed u64 · local u8 · node u64 · incarnation u64 · sequence u64 · body
@@ -34,6 +35,7 @@
 //!                   from here on. Migrate the state if asked to, then Op::MigrationDone
 //!   TRY_MIGRATION 7 := the same fields: migrate a copy of the state in the background, then Op::MigrationDone
 //!   RESET      8 := nothing: return to the initial state of the code, without an answer
+//!   CLUSTER_VERSION 9 := version u64: that of the entries from here on
 //! ```
 //!
 //! The ticket of a command is the `sequence` of its id, with the number of its partition from bit 48 on; tickets of other requests start at 2^62.
@@ -167,13 +169,18 @@ numbered! {
         /// would make the others wait for its sync. Empty answer.
         Gather = 11,
         /// The host computed the digest requested by a DIGEST record: `index u64 · digest u64 · processor time in µs
-        /// u64 · optional inconclusive u8`, see `Node::host_digested_inconclusively`. Empty answer.
+        /// u64 · optional uses_code u8`, see `Node::host_digested_with_code`. Empty answer.
         /// `Invalid` when it is no longer wanted: harmless.
         Digested = 12,
         /// The host finished a VERSION or TRY_MIGRATION request: the body of [`Op::SnapshotDone`]. Empty answer.
         MigrationDone = 44,
         /// `Node::stop_applying`: the cause in UTF-8. Empty answer.
         StopApplying = 45,
+        /// `Node::set_failing`: the cause in UTF-8, or nothing once the host works again. Empty answer.
+        SetFailing = 80,
+        /// `Node::visibility`: the index that the host has applied, `u64` → an EDN map with `:term`, the last one whose
+        /// first entry it has applied. If its state must not be shown, also `:hidden`, a `Hidden`, and `:message`.
+        Visibility = 81,
         /// `Node::majority_reads`: the tag in UTF-8 → `known u8`. Blocks while it asks the voters.
         MajorityReads = 46,
         /// A page of the commands that took effect, see `node::apply::history`. Blocks while it reads the log.

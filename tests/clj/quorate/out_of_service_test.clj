@@ -39,36 +39,48 @@
       (f (qt/node cluster "a") (qt/node cluster "c") errors))))
 
 ;; It served linearizable reads from its wrong state, and confirmed entries that the majority refused.
-(deftest a-diverged-server-with-a-version-stops-answering-until-it-is-rebuilt
-  (with-wrong-server {:machine-version 1}
+(deftest a-diverged-server-stops-answering-until-it-is-rebuilt
+  (with-wrong-server {}
     (fn [a c errors]
       (eventually #(= #{["c" :diverged] ["c" :out-of-service]} @errors))
       (is (str/includes? (:out-of-service (raft/status c)) "rebuild!"))
       (is (= :raft/unavailable (error-of (raft/state c linearizable)) (error-of (raft/submit!! c -60))))
-      (is (= [{:balance 100} {:balance 0}] [@c (raft/state a linearizable)]) "local reads stay possible")
+      (is (= :raft/unavailable (error-of @c) (error-of (raft/state c))))
+      (is (= [{:balance 100} {:balance 0}] [(raft/state c {:consistency :local}) (raft/state a linearizable)]))
       (is (str/includes? (ex-message (ex-cause (is (thrown? Exception @(raft/rebuild! c {:from :x})))))
                          "Cannot rebuild from \"x\""))
       @(raft/rebuild! c {:from "a"})
       (eventually #(not (:out-of-service (raft/status c))))
-      (is (= {:balance 0} (raft/state c linearizable))))))
+      (is (= {:balance 0} (raft/state c linearizable) @c)))))
 
-(deftest a-divergence-that-may-be-a-false-alarm-is-only-reported
-  (doseq [config [{} (assoc currencies :machine-version 1, :initial-state {:balance 0, :currency euro})]]
-    (with-wrong-server config
-      (fn [a c errors]
-        (eventually #(seq (:diverged (raft/status a))))
-        (is (= :ok (raft/submit!! c 0 patient)))
-        (is (= #{["c" :diverged]} @errors))))))
+(deftest a-state-with-writers-is-no-exception
+  (with-wrong-server (assoc currencies :initial-state {:balance 0, :currency euro})
+    (fn [_ c errors]
+      (eventually #(contains? @errors ["c" :out-of-service]))
+      (is (= :raft/unavailable (error-of (raft/submit!! c 0)))))))
+
+(deftest a-state-machine-is-compared-by-what-its-readme-style-functions-return
+  (let [config-of (fn [server]
+                    (let [state (java.util.ArrayList.)]
+                      {:state-machine    (fn [n _] (.add state (if (= "c" server) 0 n)))
+                       :snapshot-reify   (fn [] state)
+                       :snapshot-write   (fn [_ _])
+                       :snapshot-install (fn [_ _])
+                       :snapshot-xfer    (fn [_ _])}))]
+    (with-open [cluster (clusters/start 3 config-of)]
+      (raft/submit!! (qt/node cluster "a") 1 patient)
+      (is (eventually #(= :raft/unavailable (error-of (raft/sync (qt/node cluster "c") patient)))))
+      (is (raft/sync (qt/node cluster "b") patient)))))
 
 (defrecord Basket [items])
 (defrecord Cart [items coupon])
 
 ;; The digest covered class names and nil fields, so following the manual raised an alarm that nothing could clear.
-(deftest a-renamed-and-extended-record-raises-no-alarm-with-a-version
-  (let [config {:machine-version 1, :initial-state {}, :reducer (fn [carts [id cart] _] [(assoc carts id cart) :ok])}]
-    (with-open [cluster (clusters/start 3 #(cond-> config
-                                             (= "c" %) (assoc :machine-version 2
-                                                              :readers {(symbol (.getName Basket)) map->Cart})))]
+(deftest a-renamed-and-extended-record-raises-no-alarm
+  (let [config (atom {:initial-state {}, :reducer (fn [carts [id cart] _] [(assoc carts id cart) :ok])})]
+    (with-open [cluster (clusters/start 3 (fn [_] @config))]
+      (swap! config assoc :machine-version 2, :readers {(symbol (.getName Basket)) map->Cart})
+      (raft/sync (qt/restart! cluster "c") patient)
       (let [nodes (map #(qt/node cluster %) (qt/servers cluster))]
         (raft/submit!! (first nodes) [1 (->Basket [:tea])] patient)
         (is (eventually (fn [] (every? #(= [1 []] ((juxt :agreed-index :diverged) (raft/status %))) nodes))))
@@ -85,13 +97,23 @@
 
 (defrecord Cached [value cache])
 
-(deftest a-digest-that-depends-on-the-users-functions-is-inconclusive
-  (are [inconclusive? config state] (= inconclusive? (:inconclusive? (digests/digest config 1 state)))
+(deftest a-digest-says-whether-it-depends-on-the-users-functions
+  (are [uses-code? config state] (= uses-code? (:uses-code? (digests/digest config 1 state)))
     false currencies            {:since (java.time.LocalDate/of 2024 1 1)}
     true  currencies            {:currency euro}
     true  {:state-machine list} 7
-    ;; Its writer may leave out a field, which the digest includes.
     true  {:writers {Cached (fn [cached] ['my/cached (:value cached)])}} {:cached (->Cached 1 2)}))
+
+(deftype Tags [names])
+
+(deftest a-strict-digest-covers-what-a-writer-keeps-in-whatever-order-it-writes
+  (let [config  {:writers {Cached (fn [cached] ['my/cached (:value cached)])
+                           Tags   (fn [^Tags tags] ['my/tags (.getBytes (pr-str (vec (.-names tags))))])}
+                 :readers {'my/tags #(Tags. (set (read-string (String. ^bytes %))))}}
+        hash-of #(digests/hash-if-any config 1 %)]
+    (is (= (hash-of [(->Cached 1 2)]) (hash-of [(->Cached 1 nil)])))
+    (is (= (hash-of (Tags. [:a :b])) (hash-of (Tags. [:b :a]))))
+    (is (apply distinct? nil (map hash-of [(->Cached 1 2) (->Cached 2 2) (Tags. [:a]) (Tags. [:b])])))))
 
 (defn- totals [state {:keys [^Currency currency amount]} _ctx]
   [(update state (.getCurrencyCode currency) (fnil + 0) amount) :ok])

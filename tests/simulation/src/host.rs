@@ -218,6 +218,7 @@ impl Host {
             self.config.storage = Storage::ALL.into_iter().find(|other| Some(*other) != self.config.storage);
         }
         self.config.machine_version = self.build.map_or(0, |build| build.version);
+        self.config.machine_traits = self.build.map(Build::traits).unwrap_or_default();
         let config = self.config.clone();
         let (begun, started) = runtime.block_on(async {
             let begun = Instant::now();

@@ -142,6 +142,8 @@ pub const ALL: &[Mutant] = &[
     Mutant { number: 123, name: "the version rises without a dry run", focus: Focus::Upgrades },
     Mutant { number: 124, name: "a newcomer replays the log from its own initial state", focus: Focus::Upgrades },
     Mutant { number: 125, name: "a gateway's replica answers a get without a barrier", focus: Focus::Partitions },
+    Mutant { number: 126, name: "founders start from different initial states", focus: Focus::Upgrades },
+    Mutant { number: 127, name: "code without a migration applies a raise that had one", focus: Focus::Upgrades },
     Mutant { number: 130, name: "schedules enqueue jobs without room", focus: Focus::Space },
     Mutant { number: 131, name: "a split's copy counts towards the quota", focus: Focus::Space },
     Mutant { number: 132, name: "a partition returns to a slow server", focus: Focus::Liveness },

@@ -35,6 +35,7 @@ const DIGEST: u8 = 5;
 const VERSION: u8 = 6;
 const TRY_MIGRATION: u8 = 7;
 const RESET: u8 = 8;
+const CLUSTER_VERSION: u8 = 9;
 
 /// The behaviour of a run's host processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -267,7 +268,7 @@ impl Process {
                 }
                 Ok(())
             }
-            CLOSED => Ok(()),
+            CLOSED | CLUSTER_VERSION => Ok(()),
             other => Err(Failure::internal(format!("unknown kind {other}"))),
         }
     }

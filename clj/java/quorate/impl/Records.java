@@ -41,6 +41,11 @@ public final class Records {
         limit = 0;
     }
 
+    /** Whether it has ever been given records. */
+    public boolean hasRecords() {
+        return direct != null;
+    }
+
     /** Moves to the next record; returns false if there is none. */
     public boolean next() {
         int left = limit - end - LENGTH_BYTES;

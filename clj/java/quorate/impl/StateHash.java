@@ -104,12 +104,16 @@ public final class StateHash {
 
     private final IFn others;
     private final Mode mode;
+    private final IFn hasWriter;
+    private final long sequenceMax;
     /** One per depth, so that small maps need no allocation. */
     private final List<Entries> entries = new ArrayList<>();
 
     private int depth;
 
-    private StateHash(IFn others, Mode mode) {
+    private StateHash(IFn others, Mode mode, IFn hasWriter, long sequenceMax) {
+        this.hasWriter = hasWriter;
+        this.sequenceMax = sequenceMax;
         this.others = others;
         this.mode = mode;
     }
@@ -124,8 +128,16 @@ public final class StateHash {
 
     /** Like {@link #of(Object, IFn)}, with a choice of how records count. */
     public static long of(Object value, IFn others, Mode mode) {
+        return of(value, others, mode, null, Long.MAX_VALUE);
+    }
+
+    /**
+     * Like {@link #of(Object, IFn, Mode)}. {@code others} also gets the collections for which {@code hasWriter}, if it
+     * is given, returns a true value. A sequence of more than {@code sequenceMax} elements is refused.
+     */
+    public static long of(Object value, IFn others, Mode mode, IFn hasWriter, long sequenceMax) {
         try {
-            return new StateHash(others, mode).any(value);
+            return new StateHash(others, mode, hasWriter, sequenceMax).any(value);
         } catch (Refusal refusal) {
             throw refusal;
         } catch (RuntimeException | StackOverflowError failure) {
@@ -151,7 +163,7 @@ public final class StateHash {
         } else if (x instanceof Number) {
             return number((Number) x);
         } else if (x instanceof IPersistentCollection || x instanceof Map || x instanceof Set || x instanceof List) {
-            return collection(x);
+            return hasWriter != null && RT.booleanCast(hasWriter.invoke(x)) ? other(x) : collection(x);
         }
         return other(x);
     }
@@ -357,7 +369,9 @@ public final class StateHash {
         long n = 0;
         for (ISeq rest = items; rest != null; rest = rest.next()) {
             hash = mix(hash, any(rest.first()));
-            n++;
+            if (++n > sequenceMax) {
+                throw new Refusal(List.of(), "a sequence may be infinite");
+            }
         }
         return mix(hash, n);
     }

@@ -215,11 +215,9 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     /** Converts a {@link Held} state to and from its form in a snapshot. Calling it returns the plain form. */
     private static final class Snapshots<S> extends AFn implements TypedWriter {
         private final Codec<S> states;
-        private final boolean versioned;
 
-        Snapshots(Codec<S> states, boolean versioned) {
+        Snapshots(Codec<S> states) {
             this.states = states;
-            this.versioned = versioned;
         }
 
         private Codec<S> under(StateRules rules) {
@@ -239,11 +237,11 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
 
         @Override
         public Object writeTyped(Object held) {
-            StateRules rules = new StateRules(versioned);
+            StateRules rules = new StateRules();
             Object form = Bytes.write(under(rules), Held.<S>unwrap(held));
             if (rules.mayLoseComparators()) {
                 // A record's constructor may put them back.
-                StateRules restored = new StateRules(versioned);
+                StateRules restored = new StateRules();
                 Bytes.write(under(restored), read(form).value());
                 rules.checkComparators(restored);
             }
@@ -251,7 +249,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         }
 
         Held<S> read(Object form) {
-            return new Held<>(Bytes.read(under(new StateRules(versioned)), form));
+            return new Held<>(Bytes.read(under(new StateRules()), form));
         }
     }
 
@@ -284,8 +282,8 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
          * a codec loses; {@link #check} tests for that.
          *
          * <p>With {@link Codec#record}, a command's {@code Map} or {@code Set} loses its order. The state's keeps it.
-         * With a {@link #machineVersion}, a snapshot is refused if it
-         * would lose a custom comparator, and is not loaded if it has a value for a component that the record lacks.
+         * A snapshot is refused if it would lose a custom comparator, and is not loaded if it has a value for a
+         * component that the record lacks.
          *
          * @param codec both codecs
          * @return this object
@@ -341,7 +339,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
          * at one position of its log; see {@link Context#machineVersion}. Until then any server can be rolled back.
          * Afterwards a server with older code goes out of service instead of applying commands.
          *
-         * @param version 0, the default, to 2147483647
+         * @param version 1, the default, to 2147483647
          * @return this object
          */
         public Builder<S, C, R> machineVersion(long version) {
@@ -376,8 +374,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
             }
             // The server must not see what is done to this builder later.
             Codec<S> states = codec.states();
-            boolean versioned = Clj.get(settings(), "machine-version") instanceof Number n && n.longValue() > 0;
-            Snapshots<S> snapshots = new Snapshots<>(states, versioned);
+            Snapshots<S> snapshots = new Snapshots<>(states);
             return Clj.with(
                     settings(),
                     "initial-state",
@@ -491,8 +488,8 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
      * Returns the local replica's state, which may be stale.
      *
      * @return the value, which must not be mutated
-     * @throws QuorateException with the reason {@code UNAVAILABLE} until the server has loaded its snapshot,
-     *     or if it has no state yet and cannot load the one that it was sent
+     * @throws QuorateException with the reason {@code UNAVAILABLE} until the server has the cluster's state and has
+     *     replayed its log, and while its state is known to be wrong
      */
     public S local() {
         return Held.unwrap(Clj.call(() -> STATE.invoke(node)));

@@ -21,8 +21,8 @@ import java.util.function.Predicate;
 import java.util.function.UnaryOperator;
 
 /**
- * What {@link Codec#record} does differently for the state in a snapshot: it keeps the order of maps and sets, and with
- * a machine version it drops no field that is not {@link Codec.Retired}.
+ * What {@link Codec#record} does differently for the state in a snapshot: it keeps the order of maps and sets, and it
+ * drops no field that is not {@link Codec.Retired}.
  *
  * <p>Maps and sets are written as Java collections, whose order a typed snapshot keeps. A sorted or enum collection has
  * one of the markers below as an extra key or element. No data looks like that, since its keywords have no namespace.
@@ -32,13 +32,8 @@ final class StateRules {
     private static final Keyword DESCENDING = Keyword.intern("quorate.java", "descending");
     private static final Keyword ENUM = Keyword.intern("quorate.java", "enum");
 
-    private final boolean versioned;
     /** How many collections were written without their comparator, by component. */
     private final Map<String, Integer> comparators = new HashMap<>();
-
-    StateRules(boolean versioned) {
-        this.versioned = versioned;
-    }
 
     /** Whether {@code collection} may have an order. That of {@code Set.of} and {@code Map.of} differs between JVMs. */
     static boolean ordered(Object collection) {
@@ -125,7 +120,7 @@ final class StateRules {
 
     /** Whether {@link #checkComparators} has anything to check. */
     boolean mayLoseComparators() {
-        return versioned && !comparators.isEmpty();
+        return !comparators.isEmpty();
     }
 
     /** Throws unless the state that {@code restored} has written has as many comparators as the one written here. */
@@ -140,9 +135,6 @@ final class StateRules {
 
     /** Throws if reading {@code fields} as {@code record} would drop the value of a key that is {@code unknown}. */
     void checkFields(Class<?> record, Predicate<Object> unknown, Map<?, ?> fields) {
-        if (!versioned) {
-            return;
-        }
         fields.forEach((key, value) -> {
             if (value != null && unknown.test(key)) {
                 // Any other key is the user's data.

@@ -60,20 +60,23 @@
     (str "The configuration key " k " is unknown; did you mean " near "?")
     (str "The configuration key " (pr-str k) " is unknown.")))
 
+(defn- refuses-unknown-keys?
+  "A misspelt key could send the data to another directory. But fluree's programs keep their own keys in this map."
+  [{:keys [strict-config state-machine compat]}]
+  (if (some? strict-config) strict-config (not (or state-machine (= :strict compat)))))
+
 (defn- check-keys [config]
   (doseq [k (keys config)
           :when (not (or (contains? known k)
                          (qualified-keyword? k)))]
     (cond
-      (:strict-config config)      (refuse! k (unknown-key k))
+      (refuses-unknown-keys? config)  (refuse! k (str (unknown-key k) " Give keys of your own a namespace."))
       (not= :strict (:compat config)) (log/warn (unknown-key k))))
   (doseq [[k because] (sort-by key (select-keys without-need (keys config)))]
     (log/debug (str "The configuration key " k " is ignored: " because ".")))
   (doseq [k (conj (vec conventions/snapshot-keys) :state-hash)
           :when (and (some? (get config k)) (nil? (:state-machine config)))]
-    (log/warn (str "The configuration key " k " has no effect without a :state-machine.")))
-  (when (and (some? (:migrate config)) (nil? (:machine-version config)))
-    (log/warn "The configuration key :migrate has no effect without a :machine-version.")))
+    (log/warn (str "The configuration key " k " has no effect without a :state-machine."))))
 
 (defn check-values
   "Checks `config` against `rules`, a map like [[known]]."
@@ -236,21 +239,19 @@
   (when (and (:query config) (nil? reducer))
     (refuse! :query ":query needs a :reducer, whose state it reads.")))
 
-(defn migrate
-  "The `:migrate` of `config`, which counts only with a `:machine-version`."
-  [config]
-  (when (:machine-version config)
-    (:migrate config)))
+(def ^:const machine-version-default "The version of a reducer that names none." 1)
 
-(defn- check-version [{:keys [machine machine-version reducer] :as config}]
+(defn- check-version [{:keys [machine machine-version reducer migrate]}]
   (when (and machine machine-version)
     (refuse! :machine-version "The key-value store has no machine version: leave out :machine-version."))
-  (when-some [f (migrate config)]
-    (when-not reducer
-      (refuse! :migrate (str ":migrate needs a :reducer. A :state-machine converts its own state, when :machine-version"
-                             " rises in the raft state that it gets with an entry.")))
-    (when-not (ifn? f)
-      (refuse! :migrate (str ":migrate must be a function (fn [state to] state'), not " (errors/brief f) ".")))))
+  (when (and reducer (= 0 machine-version))
+    (refuse! :machine-version (str "A reducer's :machine-version must be 1 or higher. Leave it out; data of version 0"
+                                   " opens as before.")))
+  (when (and migrate (not reducer))
+    (refuse! :migrate (str ":migrate needs a :reducer. A :state-machine converts its own state, when :machine-version"
+                           " rises in the raft state that it gets with an entry.")))
+  (when (and migrate (not machine-version))
+    (refuse! :migrate ":migrate needs a :machine-version. Set the version that it migrates to, or remove it.")))
 
 (defn- check-times [{:keys [timeout-ms heartbeat-ms]}]
   (let [least (* 2 (long heartbeat-ms))]
@@ -288,8 +289,8 @@
                                  " Use the keyword :this-server, not the string \"this-server\".")))))
 
 (defn checked
-  "`config` with the defaults, after all checks that need neither disk nor network. Unknown keys cause a warning that
-  names the nearest known key, or with `:strict-config` an error. Throws ex-info `:raft/config` with the `:key`."
+  "`config` with the defaults, after all checks that need neither disk nor network. The error or warning for an
+  unknown key names the nearest known one. Throws ex-info `:raft/config` with the `:key`."
   [config]
   (log-queue/name-sources!)
   (let [config (doto (from-java config) check-named check-keys (->> (check-values known)) check-types)
@@ -305,7 +306,7 @@
       (check-layout! config (contains? config ::group)))
     (conventions/check! config)
     (with-addresses config names)
-    config))
+    (cond->> config (:reducer config) (merge {:machine-version machine-version-default}))))
 
 ;; --------------------------------------------------------------------------------------------------------- groups
 
@@ -399,9 +400,10 @@
 
 (defn- machine-for-engine
   "What a node and a group have in common; `rows` are the settings of the one in question."
-  [rows {:keys [machine reducer state-machine readers] :as config}]
+  [rows {:keys [machine reducer state-machine readers migrate] :as config}]
   (cond-> (merge (rules/for-engine rows config) (snapshots-for-engine config) {:machine (or machine :hosted)})
     reducer                           (assoc :machine-name "reducer")
+    migrate                           (assoc :machine-migrates true)
     state-machine                     (assoc :machine-name "state machine")
     (and (seq readers) (not machine)) (assoc :machine-readers (vec (sort (map str (keys readers)))))))
 

@@ -10,8 +10,8 @@
   the same on every replica, and a reducer's state stays unchanged. Each node reports the error, also for entries from
   other nodes.
 
-  The exception is an entry that fails on this node only, because the class of a record or the reader of a tag is
-  missing. This node's state would then differ from the others', so it stops applying entries.
+  The exception is an entry that fails on this node only: the class of a record or the reader of a tag is missing, or
+  the JVM itself has failed. This node's state would then differ from the others', so the entry gets no result.
 
   A machine also holds the effective machine version, which starts at 0 and changes only when it is told to."
   (:require [quorate.impl.codec :as codec]
@@ -34,8 +34,8 @@
 (defprotocol-once Machine
   "Called from the apply thread only, except [[current]], [[version]], [[pending-index]] and [[digest-failed!]]."
   (step! [_ entry]
-    "Applies `entry`; returns its result, or [[result-unknown]]. Only throws ex-info `:raft/class-missing`, if this node
-    cannot apply the entry like the others; then no later entry may be applied.")
+    "Applies `entry`; returns its result, or [[result-unknown]]. Only throws ex-info `:raft/class-missing` or a
+    [[jvm-error?]], if this node cannot apply the entry like the others; then no later entry may be applied.")
   (begin-snapshot! [_ path finish!]
     "Starts to write the current state to `path`, on another thread. Calls `finish!` once, with nil or with the
     exception. Never throws.")
@@ -130,6 +130,34 @@
                          {:index (.-index e), :tag tag}
                          t))))
 
+(defn- of-this-process?
+  "True if `t` says something about this JVM, and not about the entry. A stack overflow is taken for endless recursion,
+  since entries run on a very large stack, and no heap has room for an array beyond the limit."
+  [t]
+  (or (instance? LinkageError t)
+      (and (instance? VirtualMachineError t)
+           (not (instance? StackOverflowError t))
+           (not= "Requested array size exceeds VM limit" (ex-message t)))))
+
+(def ^:private ^:const causes-max "How many causes of an exception are searched; they may form a cycle." 100)
+
+(defn- stop-when-jvm-failed!
+  "Throws ex-info if the entry `e` failed with an error of the JVM. Before the index `strict-from`, an AtomicLong, entries
+  were logged when that was their result."
+  [{:keys [^AtomicLong strict-from]} ^Entry e t]
+  (when (and strict-from (>= (.-index e) (.get strict-from)))
+    (when-let [error (->> (iterate ex-cause t) (take-while some?) (take causes-max) (filter of-this-process?) first)]
+      (throw (errors/error :raft/unavailable
+                           (str "Its JVM threw " (.getName (class error)) " at entry " (.-index e)
+                                "; see the server's log.")
+                           {:index (.-index e), ::jvm-error? true}
+                           t)))))
+
+(defn jvm-error?
+  "True if [[step!]] threw `t` because of an error of the JVM. The state may be damaged then."
+  [t]
+  (true? (::jvm-error? (ex-data t))))
+
 (defn- failed!
   "Reports that the entry `e` failed with `t` to `report!`, `(fn [throwable data])`."
   [report! ^Entry e t]
@@ -159,6 +187,7 @@
           [(.-state view) failure])))
     (catch Throwable t
       (stop-when-class-missing! e t)
+      (stop-when-jvm-failed! types e t)
       (stop-when-reader-missing! types e t)
       (failed! report! e t)
       [(.-state view) (machine-failure (.-index e) (said t) t)])))
@@ -272,6 +301,12 @@
   (let [old (view machine)]
     (.set ^AtomicReference (.-latest machine) (StateView. state (.-index old) (.-version old) false))))
 
+(defn understudy
+  "A machine with the code of the reducer's `machine`, but without a state. It reports no failures."
+  [^ReducerMachine machine]
+  (ReducerMachine. (.-node_name machine) (.-types machine) (fn [_ _]) (.-reducer machine) nil
+                   (AtomicReference. (StateView. nil 0 0 false)) (atom nil)))
+
 (defn reducer-machine
   "A machine of the node `node-name` that starts with `initial-state` and applies the pure `reducer`,
   `(fn [state entry ctx] [state' result])`. `types` are those of its entries and its state, [[codec/machine-types]];
@@ -304,6 +339,7 @@
       (f (value-of types entry) (with-version (raft-state-at entry) (.get effective)))
       (catch Throwable t
         (stop-when-class-missing! entry t)
+        (stop-when-jvm-failed! types entry t)
         (stop-when-reader-missing! types entry t)
         (failed! report! entry t)
         {:error (str "State machine error: " (said t))})))

@@ -484,6 +484,18 @@
     (totals)
     {:dropped 0, :suppressed 0}))
 
+(defn- failed-entries
+  "The counter for the state machines of `rt` and its groups, if there are any."
+  [rt]
+  (let [metric  "quorate_failed_entries_total"
+        samples (for [{:keys [machine config ^AtomicLong failed-entries]}
+                      (cons rt (map :quorate.raft/runtime (vals @(:groups rt))))
+                      :when machine]
+                  (str metric (some->> (config/group config) (format "{group=\"%s\"}")) " " (.get failed-entries) "\n"))]
+    (when (seq samples)
+      (apply str "# HELP " metric " Entries on which the application's state machine threw since this server's start.\n"
+             "# TYPE " metric " counter\n" samples))))
+
 (defn metrics
   "The engine's metrics and the `:gauges` of this process, in Prometheus' text format."
   [rt]
@@ -492,6 +504,7 @@
            (counter "quorate_unconfirmed_transactions_total"
                     "Transactions that wrote nothing and were answered from the cache, because no leader answered."
                     (.get (unconfirmed rt))))
+         (failed-entries rt)
          (when-not (or (:client? rt) (config/group (:config rt)))
            (let [{:keys [dropped suppressed]} (audit-totals)]
              (str (counter "quorate_audit_dropped_total" "Audit lines that this process could not write." dropped)

@@ -1,9 +1,11 @@
-//! What a replica has learned that took it out of service, so that a restart does not put it back.
+//! What a replica has learned about its own state, so that a restart does not put it back into service, or give a
+//! copied state a vote.
 
 use super::DataDir;
 use crate::error::Failure;
 
 const DIVERGED: &str = "diverged";
+const COPIED: &str = "state-copied";
 const READERS: &str = "readers";
 
 impl DataDir {
@@ -21,6 +23,17 @@ impl DataDir {
             Some(index) => self.replace(DIVERGED, format!("{index}\n").as_bytes()),
             None => self.remove(DIVERGED),
         }
+    }
+
+    /// What [`DataDir::save_copied_at`] stored, or 0. Fails with `Io`.
+    pub fn load_copied_at(&self) -> Result<u64, Failure> {
+        let index = |content: Vec<u8>| String::from_utf8_lossy(&content).trim().parse().ok();
+        Ok(super::read(&self.path.join(COPIED))?.and_then(index).unwrap_or(0))
+    }
+
+    /// Records durably the `index` at which the replica got its state from another member. Fails with `Io`, `Closed`.
+    pub fn save_copied_at(&self, index: u64) -> Result<(), Failure> {
+        self.replace(COPIED, format!("{index}\n").as_bytes())
     }
 
     /// What [`DataDir::save_readers`] stored. Fails with `Io`.

@@ -6,6 +6,7 @@
 //! rebuilt from the newest snapshot and the log.
 
 use std::collections::{HashMap, VecDeque};
+use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -50,8 +51,51 @@ struct Window {
     /// Index of the snapshot that the host is installing, and since when.
     installing: Option<(u64, Instant)>,
     closed: bool,
-    /// When the oldest unacknowledged command was handed over, or the host last acknowledged one.
+    /// The last index that the host is known to have applied. It acknowledges only at the end of a poll's records.
+    reached: u64,
+    /// The migration that it was asked for and has not finished.
+    migrating: Option<VersionChange>,
+    /// When it was given work after having none, or last finished a command.
     moved_at: Option<Instant>,
+}
+
+impl Window {
+    fn reach(&mut self, index: u64) {
+        if index > self.reached {
+            self.reached = index;
+            self.moved_at = Some(Instant::now());
+        }
+    }
+
+    fn activity(&self) -> Option<Activity> {
+        let next = self.handed.get(self.handed.partition_point(|(index, _)| *index <= self.reached));
+        next.map(|(index, _)| Activity::Applying(*index)).or(self.migrating.map(Activity::Migrating))
+    }
+
+    /// Call it before the host gets more work.
+    fn wake(&mut self) {
+        if self.activity().is_none() {
+            self.moved_at = Some(Instant::now());
+        }
+    }
+}
+
+/// What the host's state machine is working on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Activity {
+    /// The command with this index.
+    Applying(u64),
+    /// A migration.
+    Migrating(VersionChange),
+}
+
+impl fmt::Display for Activity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Activity::Applying(index) => write!(f, "applying entry {index}"),
+            Activity::Migrating(VersionChange { from, to, .. }) => write!(f, "migrating from {from} to {to}"),
+        }
+    }
 }
 
 /// The host's side: what it polls, and what it reports back.
@@ -123,7 +167,7 @@ impl Host {
             return;
         }
         window.acknowledged = index;
-        window.moved_at = Some(Instant::now());
+        window.reach(index);
         while let Some((handed, bytes)) = window.handed.front().copied()
             && handed <= index
         {
@@ -162,15 +206,20 @@ impl Host {
         Ok(())
     }
 
-    /// The index up to which the host has applied, the number of commands that it still has, and how long it has made
-    /// no progress on them.
-    pub fn lag(&self) -> (u64, usize, Duration) {
+    /// The host has applied everything up to `index`, but may not have passed on the results yet.
+    pub fn note_progress(&self, index: u64) {
+        self.window.lock().reach(index);
+    }
+
+    /// The number of commands that the host has not acknowledged.
+    pub fn lag(&self) -> usize {
+        self.window.lock().handed.len()
+    }
+
+    /// What the host is working on, and for how long it has been.
+    pub fn activity(&self) -> Option<(Activity, Duration)> {
         let window = self.window.lock();
-        let still = match (&window.moved_at, window.handed.is_empty()) {
-            (Some(at), false) => at.elapsed(),
-            _ => Duration::ZERO,
-        };
-        (window.acknowledged, window.handed.len(), still)
+        window.activity().zip(window.moved_at.map(|at| at.elapsed()))
     }
 
     /// Whether the host is installing a snapshot.
@@ -250,9 +299,7 @@ impl Host {
 
     fn hand_over(&self, commands: &[Committed]) {
         let mut window = self.window.lock();
-        if window.handed.is_empty() {
-            window.moved_at = Some(Instant::now());
-        }
+        window.wake();
         for command in commands {
             window.bytes += command.body.len();
             window.handed.push_back((command.index, command.body.len()));
@@ -318,10 +365,20 @@ impl StateMachine for HostedMachine {
     fn change_version(&mut self, change: VersionChange) -> Result<(), Failure> {
         let (ticket, path) = self.host.open_task()?;
         self.changing = Some(Task { host: self.host.clone(), ticket, path });
+        let mut window = self.host.window.lock();
+        window.wake();
+        window.migrating = change.migrate.then_some(change);
+        drop(window);
         let mut record = Vec::new();
         records::version_change(&mut record, ApplyRecord::Version, ticket, self.index, change);
         self.host.queue.push(record);
         Ok(())
+    }
+
+    fn set_cluster_version(&mut self, cluster_version: u16) {
+        let mut record = Vec::new();
+        records::cluster_version(&mut record, cluster_version);
+        self.host.queue.push(record);
     }
 
     fn reset(&mut self) {
@@ -346,7 +403,9 @@ impl StateMachine for HostedMachine {
     fn settled(&mut self) -> BoxFuture<'_, Result<(), Failure>> {
         async move {
             if let Some(task) = self.changing.take() {
-                self.host.answer(task.ticket).await?;
+                let done = self.host.answer(task.ticket).await;
+                self.host.window.lock().migrating = None;
+                done?;
             }
             if let Some(bytes) = self.wanted.take() {
                 let host = &self.host;

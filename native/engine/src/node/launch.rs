@@ -277,6 +277,7 @@ fn open_applier(
         kept: ResultCache::default(),
         lineage: Default::default(),
         service: Default::default(),
+        marks: Default::default(),
         code: MachineCode::of(config),
     });
     let applier = Applier::open(machine, snapshots.latest()?, shared.clone())?.reviving(snapshots.clone());

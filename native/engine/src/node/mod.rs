@@ -47,6 +47,7 @@ pub use self::api::Node;
 pub use self::core::OldestState;
 pub use self::gateway::state::client_port::ClientConnection;
 pub use self::machine::state::upgrade::Blocker;
+pub use self::machine::visibility::{Hidden, Visibility};
 pub use self::machine_kind::{Around, Machine};
 pub use self::monitoring::snapshot_transfers::SnapshotTransfer;
 pub use self::partitions::watching::Watching;

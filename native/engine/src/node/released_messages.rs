@@ -122,8 +122,8 @@ fn calls_on_state_machines_and_disks() {
     check("newcomers", origins.map(|origin| newcomers::Newcomer { machine_version: 7, origin }));
     let digests = vec![Digest { index: 1, hash: 2 }];
     let positions = vec![Digest { index: 3, hash: 4 }];
-    let inconclusive = vec![6];
-    check("digests", divergence::Report { digests, positions, machine_version: 5, inconclusive, copied_at: 7 });
+    let report = divergence::Report { digests, positions, code_dependent: vec![6], ..Default::default() };
+    check("digests", divergence::Report { machine_version: 5, copied_at: 7, ..report });
     check("give-state", rebuild::Wanted { token: 1, next: 2 });
     let shortages = [Shortage::Disk, Shortage::Quota];
     check("headroom", shortages.map(|shortage| Headroom { bytes: 5, shortage, recheck_bytes: 6 }));

@@ -96,6 +96,8 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
             watchdog::run(&core).boxed(),
             out_of_service::report(&core).boxed(),
             machine::initial_state::run(&core).boxed(),
+            machine::stalls::run(&core).boxed(),
+            machine::visibility::announce(&core).boxed(),
             relays::run(&core).boxed(),
             congestion::run(&core).boxed(),
             watch_deadlines(core.clone()).boxed(),
@@ -317,6 +319,7 @@ async fn open_log(core: &Arc<Core>) -> Result<LogStore, Failure> {
         conflict::drop_entries(&mut log, applied).await?;
     }
     core.applier.hand_over_committed(&mut log).await;
+    core.applier.end_replay(core.identity.read().node, held.last_log_id);
     Ok(log)
 }
 

@@ -120,6 +120,9 @@ impl Session for NodeSession {
         match queue {
             Queue::Events => {
                 self.node.core().own_session.polls();
+                if acknowledged > 0 {
+                    self.node.host_reached(acknowledged);
+                }
                 self.poll_events(out, wait)
             }
             Queue::Apply => self.node.poll_host(out, acknowledged, wait),
@@ -136,6 +139,11 @@ impl Session for NodeSession {
                 self.node.stop_applying(&String::from_utf8_lossy(&body));
                 Ok(Vec::new())
             }
+            Op::SetFailing => {
+                self.node.set_failing(Some(&*String::from_utf8_lossy(&body)).filter(|cause| !cause.is_empty()));
+                Ok(Vec::new())
+            }
+            Op::Visibility => Ok(self.node.visibility(Reader::new(body).u64()?).edn().into_bytes()),
             Op::MajorityReads => self.majority_reads(&body),
             Op::Watch => self.watches.add(body),
             Op::WatchFrom => self.watches.add_resumable(body),
@@ -346,7 +354,7 @@ impl NodeSession {
         let mut reader = Reader::new(body);
         let (index, digest, took) = (reader.u64()?, reader.u64()?, Duration::from_micros(reader.u64()?));
         match reader.remaining() > 0 && reader.u8()? == 1 {
-            true => self.node.host_digested_inconclusively(index, digest, took)?,
+            true => self.node.host_digested_with_code(index, digest, took)?,
             false => self.node.host_digested(index, digest, took)?,
         }
         Ok(Vec::new())

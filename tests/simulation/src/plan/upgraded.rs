@@ -24,7 +24,11 @@ pub(super) fn plan(seed: u64) -> Plan {
     let rng = &mut Rng::new(seed).split(40);
     let mut plan = cluster(seed, rng);
     let first = first_versions(&plan, rng);
-    let mut version = first.iter().copied().min().unwrap_or(0);
+    let mut version = first.iter().copied().max().unwrap_or(0);
+    if version > 0 && !first.contains(&0) && rng.chance(15) {
+        let build = Build { version, flaw: Some(Flaw::OtherInitialState) };
+        plan.faults.push(Fault { at: 0, kind: Kind::Deploy { host: 0, build, kill: true, down_ms: 1 } });
+    }
     plan.duration_ms = rng.range(500, 3_000);
     for _ in 0..rng.range(1, 4) {
         let next = version + if rng.chance(25) { 2 } else { 1 };
@@ -103,6 +107,9 @@ fn upgrade(plan: &mut Plan, from: u32, to: u32, rng: &mut Rng) {
     if (1..3).contains(&mishap) {
         deploy(plan, host, Build::sound(from), rng);
         plan.duration_ms += rng.below(RAISE_MS);
+    }
+    if mishap == 4 {
+        deploy(plan, host, Build { version: to, flaw: Some(Flaw::NoMigration) }, rng);
     }
     if mishap < 3 || is_idle {
         deploy(plan, host, Build::sound(to), rng);

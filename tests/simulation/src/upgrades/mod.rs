@@ -4,8 +4,13 @@
 mod reducer;
 mod rollout;
 
+use quorate_engine::machine_version::CodeTraits;
+
 pub use reducer::{Reducer, Schema};
 pub(crate) use rollout::Rollout;
+
+/// The initial state of a build with [`Flaw::OtherInitialState`], which no version has.
+const OTHER_INITIAL_STATE: u32 = 1_000;
 
 /// The upgrades of a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,9 +37,15 @@ impl Build {
     pub fn sound(version: u32) -> Build {
         Build { version, flaw: None }
     }
+
+    /// What the engine is told about it.
+    pub fn traits(self) -> CodeTraits {
+        let initial = if self.flaw == Some(Flaw::OtherInitialState) { OTHER_INITIAL_STATE } else { self.version };
+        CodeTraits { migrates: self.flaw != Some(Flaw::NoMigration), initial_state: Some(initial.into()) }
+    }
 }
 
-/// A bug that affects only the newest version of a [`Build`].
+/// A bug of a [`Build`]. The first three affect only its newest version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
     /// The migration always fails.
@@ -43,4 +54,8 @@ pub enum Flaw {
     MigrationAtEntry,
     /// A host process lacks a class that the commands need, and stops applying.
     MissingClass,
+    /// The function that migrates was deleted.
+    NoMigration,
+    /// The initial state was changed, but not the version.
+    OtherInitialState,
 }

@@ -85,7 +85,7 @@ impl Reducer {
         }
         let schema = state.schema.get_or_insert_default();
         if change.migrate {
-            schema.migrations += change.to.saturating_sub(change.from);
+            schema.migrations += if self.build.traits().migrates { change.to.saturating_sub(change.from) } else { 0 };
         } else if self.initial == 0 && schema.version != change.to {
             // The code keeps the initial state of version 0 only for a log that has commands of that version.
             schema.initial = self.build.version;

@@ -7,7 +7,7 @@ use std::io;
 
 use quorate_engine::node::{Diverged, Status};
 
-use super::{Build, Flaw};
+use super::{Build, Flaw, OTHER_INITIAL_STATE};
 use crate::agenda::Act;
 use crate::driver::Run;
 use crate::invariants::{Holds, Violation, ensure, voters};
@@ -76,7 +76,11 @@ impl Run<'_> {
             self.rollout.barred.remove(&server);
         }
         let is_protected = !upgrades.first.contains(&0) || self.rollout.protected.contains(&server);
-        self.hosts[host].initial = if is_protected { build.version } else { 0 };
+        self.hosts[host].initial = match build.flaw {
+            Some(Flaw::OtherInitialState) => OTHER_INITIAL_STATE,
+            _ if is_protected => build.version,
+            _ => 0,
+        };
     }
 
     /// Begins a restored or recovered cluster on `first`. All its new servers start from a snapshot.
@@ -147,6 +151,7 @@ impl Run<'_> {
             _ if needed_version(cause) > Some(build.version) && cause.contains("entry") => "stopped before an entry",
             _ if needed_version(cause) > Some(build.version) => "stopped before a snapshot",
             Some(Flaw::Migration | Flaw::MigrationAtEntry) if cause.contains("migration") => "stopped at a migration",
+            Some(Flaw::NoMigration) if cause.contains("no :migrate") => "stopped without a migration",
             Some(Flaw::MissingClass) if cause.contains("class") => "stopped by its host",
             _ if snapshots_fail && former_version(cause).is_some() => "upgraded while every snapshot had failed",
             _ => return Err(Violation::new("out_of_service", format!("node {host} with {build:?} says: {cause}"))),
@@ -165,10 +170,12 @@ impl Run<'_> {
             return Some(Build::sound(former));
         }
         let named = status.out_of_service.as_deref().and_then(needed_version);
-        let needed = named.unwrap_or(0).max(self.shared.lock().versions.effective());
-        let mut blockers = status.machine_version.iter().flat_map(|version| &version.blockers);
-        let fails = blockers.any(|one| one.server == self.hosts[host].name && one.reason.contains("migration fails"));
-        let shows_flaw = build.flaw.is_some() && (fails || status.out_of_service.is_some());
+        let blockers = || status.machine_version.iter().flat_map(|version| &version.blockers);
+        let founders = blockers().filter_map(|one| founders_version(&one.reason)).max();
+        let needed = named.max(founders).unwrap_or(0).max(self.shared.lock().versions.effective());
+        let fails = blockers().any(|one| one.server == self.hosts[host].name && one.reason.contains("migration fails"));
+        let differs = blockers().any(|one| one.reason.contains("this server's"));
+        let shows_flaw = build.flaw.is_some() && (fails || differs || status.out_of_service.is_some());
         (needed > build.version || shows_flaw).then(|| Build::sound(needed.max(build.version)))
     }
 
@@ -230,4 +237,9 @@ fn former_version(cause: &str) -> Option<u32> {
 /// The machine version that a stopped server asks for.
 fn needed_version(cause: &str) -> Option<u32> {
     cause.split_once("needs machine version ")?.1.split_once(',')?.0.parse().ok()
+}
+
+/// The machine version of another founder, which this one must get too.
+fn founders_version(reason: &str) -> Option<u32> {
+    reason.strip_prefix("Its code has machine version ")?.split_once(", but a new cluster")?.0.parse().ok()
 }

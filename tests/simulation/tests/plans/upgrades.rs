@@ -101,14 +101,28 @@ fn a_server_is_rolled_back_before_the_raise_and_the_next_upgrade_skips_a_version
 fn a_server_that_is_rolled_back_after_the_raise_stops_but_still_votes() {
     let rollback = Kind::Operate(Procedure::RollBack { who: Who::Leader, kill: false });
     let plan = plan(1, &[&deploy_all(2, None), &[rollback]]);
-    hold_both("late-rollback", Plan { snapshot_commands: 1_000_000, ..plan.clone() }, &["stopped before an entry"]);
-    hold_both("late-rollback", plan, &["stopped before a snapshot"]);
+    // It has a snapshot of the migrated state, although no other was due.
+    hold_both("late-rollback", Plan { snapshot_commands: 1_000_000, ..plan }, &["stopped before a snapshot"]);
 }
 
 #[test]
 fn corrected_code_finishes_a_migration_that_failed() {
     hold_both("dry-run", plan(1, &[&deploy_all(2, Some(Flaw::Migration))]), &["dry run failed"]);
     hold_both("migration", plan(1, &[&deploy_all(2, Some(Flaw::MigrationAtEntry))]), &["stopped at a migration"]);
+}
+
+#[test]
+fn founders_with_different_initial_states_wait_until_they_agree() {
+    let kind = deploy(1, Build { version: 1, flaw: Some(Flaw::OtherInitialState) });
+    let plan = Plan { faults: vec![Fault { at: 0, kind }], ..plan(1, &[&[]]) };
+    hold_both("founders", plan, &["empty cluster got its version"]);
+}
+
+#[test]
+fn code_without_the_migration_holds_the_version_back() {
+    let [a, b, _] = deploy_all(2, None);
+    let c = deploy(2, Build { version: 2, flaw: Some(Flaw::NoMigration) });
+    hold_both("no-migration", plan(1, &[&[a, b, c], &[]]), &["raised by one step"]);
 }
 
 #[test]

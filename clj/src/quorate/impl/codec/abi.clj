@@ -34,6 +34,8 @@
 (def ^:const op-digested 12)
 (def ^:const op-migration-done 44)
 (def ^:const op-stop-applying 45)
+(def ^:const op-set-failing 80)
+(def ^:const op-visibility 81)
 (def ^:const op-majority-reads 46)
 (def ^:const op-history 14)
 (def ^:const op-state-before 15)
@@ -101,6 +103,7 @@
 (def ^:const apply-version 6)
 (def ^:const apply-try-migration 7)
 (def ^:const apply-reset 8)
+(def ^:const apply-cluster-version 9)
 
 ;; Action in access/questions.rs
 (def ^:const action-read 1)
@@ -154,6 +157,7 @@
 
 ;; cluster_version.rs
 (def ^:const baseline-cluster-version 4)
+(def ^:const strict-machines-version 5)
 
 ;; Code in error.rs
 (def ^:const code-closed 1)

@@ -20,7 +20,7 @@
   (notice! [_ notice] "A notice about a lock, ephemeral keys or watches, as bytes.")
   (datagram! [_ server bytes] "Send `bytes` to the node named `server`; they may get lost.")
   (asked! [_ ticket from question] "The host of the node named `from` sent the request `question`, bytes.")
-  (problem! [_ edn] "This server has diverged or is out of service; EDN as bytes."))
+  (problem! [_ edn] "This server's state has a problem, or has caught up; EDN as bytes."))
 
 (defprotocol-once Applies
   "The handler for records of the apply queue."
@@ -30,7 +30,8 @@
   (digest! [_ index] "Compute a digest of the state, which is as of `index`.")
   (version! [_ change] "Change the machine version: `{:ticket :index :from :to :migrate?}`.")
   (try-migration! [_ change] "Try a migration without keeping its result: `{:ticket :index :from :to}`.")
-  (reset-state! [_] "Return to the initial state."))
+  (reset-state! [_] "Return to the initial state.")
+  (cluster-version! [_ version] "The entries from here on have this cluster version. True pauses the dispatch."))
 
 (deftype-once Entry [^long index ^long term ^long time-ms ^long seed local? ^long node ^long incarnation ^long sequence
                      ^Span body])
@@ -119,11 +120,9 @@
     {:ticket (.u64 in 0), :index (.u64 in 8)
      :from   (bit-and versions 0xffffffff), :to (unsigned-bit-shift-right versions 32)}))
 
-(defn dispatch-applies!
-  "Passes each record of the apply queue in the first `n` bytes of `buffer` to `to`, [[Applies]]; `in` holds them
-  meanwhile. Skips unknown types. Returns true when the queue is closed."
-  [^Records in ^ByteBuffer buffer n to]
-  (.take in buffer (int n))
+(defn resume-applies!
+  "Passes the rest of the records in `in` to `to`, as [[dispatch-applies!]] does."
+  [^Records in to]
   (loop [last? false]
     (if (.next in)
       (let [type (long (.type in))]
@@ -135,5 +134,14 @@
           (== type abi/apply-version)  (version! to (assoc (version-change in) :migrate? (== 1 (.u8 in 24))))
           (== type abi/apply-try-migration) (try-migration! to (version-change in))
           (== type abi/apply-reset)    (reset-state! to))
-        (recur (or last? (== type abi/apply-closed))))
+        (if (and (== type abi/apply-cluster-version) (cluster-version! to (.u64 in 0)))
+          ::paused
+          (recur (or last? (== type abi/apply-closed)))))
       last?)))
+
+(defn dispatch-applies!
+  "Passes each record of the apply queue in the first `n` bytes of `buffer` to `to`, [[Applies]]; `in` holds them
+  meanwhile. Skips unknown types. Returns true when the queue is closed, and `::paused` if `to` has asked for that."
+  [^Records in ^ByteBuffer buffer n to]
+  (.take in buffer (int n))
+  (resume-applies! in to))

@@ -146,18 +146,20 @@
 (def ^:private state-machine
   [{:key :reducer, :in #{:node :group}, :valid ["a function (fn [state entry ctx] [state' result])" ifn?]
     :doc "A pure `(fn [state entry ctx] [state' result])`; see [State machines](state-machines.md). `ctx` has
-          `:index`, `:term`, `:id`, `:time-ms` (the leader's clock) and `:seed` (random, but the same on every node). It
-          has `:machine-version` while the effective one is above 0"}
+          `:index`, `:term`, `:id`, `:time-ms` (the leader's clock), `:seed` (random, but the same on every node) and
+          `:machine-version`"}
    {:key :query, :in #{:node :group}, :valid ["a function (fn [state query ctx] result)" ifn?]
     :doc "`(fn [state query ctx] result)`, which answers [queries](queries.md) of a reducer's state without a log entry.
           `ctx` has the `:index` and `:machine-version` of that state"}
    {:key :initial-state, :in #{:node :group}, :type :any, :default-text "nil"
-    :doc "The reducer's initial state"}
-   {:key :machine-version, :in #{:node :group}, :type :count, :range [0 2147483647], :default 0, :engine true
+    :doc "The reducer's initial state. All servers of a new cluster need the same"}
+   {:key :machine-version, :in #{:node :group}, :type :count, :range [0 2147483647], :engine true
+    :default-text "1; 0 for a `:state-machine`"
     :doc "The version of your state machine's code. Raise it with each [change](changing-a-reducer.md). The cluster
           switches to it once every member has it, and older code then stops applying entries"}
-   {:key :migrate, :in #{:node :group}, :type :any ; Checked separately, since it is ignored without a version.
-    :doc "A pure `(fn [state to] state')`, called for each step when a reducer's `:machine-version` rises"}
+   {:key :migrate, :in #{:node :group}, :valid ["a function (fn [state to] state')" ifn?]
+    :doc "A pure `(fn [state to] state')`, called for each step when a reducer's `:machine-version` rises. It needs an
+          explicit `:machine-version`"}
    {:key :state-machine, :in #{:node :group}, :valid ["a function (fn [entry raft-state] result)" ifn?]
     :doc "`(fn [entry raft-state] result)`, which manages its own state, as in fluree/raft"}
    {:key :machine, :in #{:node :group}, :type [:kv]
@@ -178,12 +180,12 @@
    {:key :merge-duplicates-fn, :in #{:node :group}, :type :function
     :doc "Opens a snapshot in which a map has equal keys, as releases before 0.6.0 could write.
           `(fn [path earlier later])` returns the value to keep; equal elements of a set become one"}
-   {:key :typed-snapshots?, :in #{:node :group}, :type :flag, :default false
+   {:key :typed-snapshots?, :in #{:node :group}, :type :flag, :default true
     :doc "Whether the value of a README-style `:snapshot-reify` reaches `:snapshot-install` with its number and
           collection types, as a reducer's state does"}
    {:key :state-hash, :in #{:node :group}, :type :function
     :doc "`(fn [] value)`, a digest of a `:state-machine`'s whole state, used to detect
-          [divergence](clojure.md#state-divergence)"}])
+          [divergence](clojure.md#state-divergence). The default is a README-style `:snapshot-reify`"}])
 
 (def ^:private partitions
   [{:key :split-at, :in #{:store}, :valid ["a vector of keys other than nil" (sequence-of some?)]
@@ -299,8 +301,9 @@
    {:key :log-level, :in #{:node :client}, :inherited? true, :default :info, :engine true
     :valid ["one of :error :warn :info :debug :trace" #{:error :warn :info :debug :trace}]
     :doc "The engine's log level: `:error` `:warn` `:info` `:debug` `:trace`. `QUORATE_LOG` overrides it"}
-   {:key :strict-config, :in #{:node}, :inherited? true, :type :flag, :default false
-    :doc "Treat unknown keys as errors"}
+   {:key :strict-config, :in #{:node}, :inherited? true, :type :flag
+    :default-text "true; false for a `:state-machine`"
+    :doc "Treat unknown keys as errors rather than warnings. Keys with a namespace are always yours"}
    {:key :engine, :in #{:node}, :inherited? true, :type [:node :echo], :default :node}])
 
 (def ^:private fluree

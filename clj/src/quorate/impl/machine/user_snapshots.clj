@@ -131,8 +131,7 @@
                         :directory  (files/directory config)
                         :timeout-ms (:snapshot-timeout-ms config config/snapshot-timeout-ms-default)
                         :runtime    (atom {:config config})
-                        ;; `:snapshot-install` may rely on getting Longs, Doubles and Clojure's collections.
-                        :types      (assoc (codec/machine-types config) :keep-types? (:typed-snapshots? config))
+                        :types      (assoc (codec/machine-types config) :keep-types? (:typed-snapshots? config true))
                         :overflowed (atom nil)
                         :position   (long-array 3)
                         :pending    (atom nil)
@@ -156,6 +155,22 @@
   "If `m` is a UserMachine, a promise that is delivered once it has tried the snapshots on its own disk."
   [m]
   (:restored (context-of m)))
+
+(defn has-state?
+  "True if `m` is a UserMachine that has restored a snapshot or applied an entry."
+  [m]
+  (boolean (some-> (context-of m) tasks/index-of long pos?)))
+
+(defn reified?
+  "True if the `:snapshot-reify` of `config` hands over the whole state."
+  [config]
+  (and (present? config) (= :readme (kind config))))
+
+(defn capture!
+  "Captures what the README-style `:snapshot-reify` of `m` returns; see [[capture/capture!]]."
+  [m encode!]
+  (let [{:keys [overflowed types] :as context} (context-of m)]
+    (capture/capture! overflowed types #(tasks/call context :snapshot-reify) encode!)))
 
 (defn answer-to
   "The function `(fn [from question] bytes)` that answers other nodes' requests for snapshots of `m`; nil if `m` has

@@ -12,6 +12,7 @@
             [quorate.impl.machine.transfer :as transfer]
             [quorate.impl.node :as node]
             [quorate.impl.node.commands :as commands]
+            [quorate.impl.node.loading :as loading]
             [quorate.impl.node.migrations :as migrations]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
@@ -89,6 +90,7 @@
   "Keeps the last status and the identity for queries after the close. Errors do not prevent the close."
   [rt]
   (node/ask-identity! rt)
+  (loading/refresh! rt)
   (try
     (reset! (:last-status rt) (node/live-status rt))
     (catch clojure.lang.ExceptionInfo e

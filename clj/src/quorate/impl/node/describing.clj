@@ -4,7 +4,8 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.fluree.watches :as watches]
             [quorate.impl.node :as node]
-            [quorate.impl.node.exceptions :as exceptions]))
+            [quorate.impl.node.exceptions :as exceptions]
+            [quorate.impl.node.loading :as loading]))
 
 (set! *warn-on-reflection* true)
 
@@ -18,6 +19,12 @@
     (if-let [warning (exceptions/warning rt status)]
       (apply array-map (concat (mapcat identity status) [:warning warning]))
       status)))
+
+(defn leader?
+  "See `quorate.raft/leader?`."
+  [rt]
+  (let [{:keys [role term]} (status rt)]
+    (and (= :leader role) (loading/may-lead? rt term))))
 
 (defn raft-state
   "See `quorate.raft/raft-state`."

@@ -21,7 +21,9 @@
             [quorate.impl.node.migrations :as migrations]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.queries :as queries]
+            [quorate.impl.node.recovery :as recovery]
             [quorate.impl.node.state-watches :as state-watches]
+            [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
@@ -44,6 +46,22 @@
       (update :new-leader #(node/server rt %))
       (update :server #(node/server rt %))))
 
+(defstate ^:private held
+  "An atom of the `:event` that made this server the leader of `:term`, while its reducer has yet to catch up."
+  [_]
+  (atom nil))
+
+(defn- announce-leader! [rt watchers {:keys [event term]} told]
+  (let [early? (and (= :become-leader event) (not (loading/may-lead? rt term)))]
+    (reset! (held rt) (when early? {:term term, :event told}))
+    (when-not early?
+      (watches/notify! rt watchers told))))
+
+(defn- release-held! [{:keys [leader-watches] :as rt}]
+  (when-let [{:keys [term event] :as waiting} @(held rt)]
+    (when (and (loading/may-lead? rt term) (compare-and-set! (held rt) waiting nil))
+      (watches/notify! rt @leader-watches event))))
+
 (defn- leader-changed! [{:keys [leadership last-raft-state] :as rt} watchers text]
   (let [started (System/nanoTime)
         change  (change-of rt text)
@@ -54,7 +72,7 @@
       (members/declare-configured! rt))
     (swap! leadership changed-by change)
     (reset! last-raft-state new)
-    (watches/notify! rt watchers (watches/leader-event change old new))
+    (announce-leader! rt watchers change (watches/leader-event change old new))
     (node/monitored! rt (:cause change) (dissoc change :event :old-role) started)))
 
 (defn- close-if-failed!
@@ -99,10 +117,27 @@
   (loading/attempted! rt (nil? failure))
   (node/monitored! rt :install-snapshot {:snapshot-index index, :success (nil? failure)} (System/nanoTime)))
 
+(defn- log-stack!
+  "Logs where the apply thread is."
+  [{:keys [threads name]}]
+  (doseq [^Thread thread @threads
+          :when (and (.isAlive thread) (.startsWith (.getName thread) "quorate-apply-"))
+          :let  [stack (doto (Exception. (.getName thread)) (.setStackTrace (.getStackTrace thread)))]]
+    (log-queue/later (log/warn stack (str "The state machine of " name " is here:")))))
+
 (defn- problem!
-  "Tells `:error-fn` that this server has `:diverged` or is `:out-of-service`. The engine has logged it."
+  "Tells `:error-fn` that this server has `:diverged`, or is `:stuck` or `:out-of-service`. The engine has logged it."
   [rt {:keys [problem message]}]
+  (loading/doubt! rt)
+  (when (= :stuck problem)
+    (log-stack! rt))
   (report/notify! rt problem (errors/error :raft/unavailable message {:problem problem}) nil))
+
+(defn- caught-up! [{:keys [config watches] :as rt}]
+  (when (:reducer config)
+    (state-watches/changed! rt)
+    ;; Behind the leader event that it may concern.
+    (runner/offer! watches #(release-held! rt))))
 
 (defn- progressed! [{:keys [monitor ^AtomicLong applied leadership] :as rt}]
   (state-watches/changed! rt)
@@ -122,7 +157,10 @@
                      (if (= "" from)
                        (queries/asked! rt ticket question)
                        (transfer/asked! rt answer-to ticket from question)))
-     :on-problem   (fn [edn] (leading/changed! rt) (problem! rt (codec/read-text edn)))
+     :on-problem   (fn [edn]
+                     (leading/changed! rt)
+                     (if-let [problem (not-empty (codec/read-text edn))] (problem! rt problem) (caught-up! rt)))
+     :on-jvm-error (fn [entry error] (recovery/recover! rt entry error))
      :on-version   (fn [change] (migrations/change! rt change))
      :on-dry-run   (fn [change] (migrations/dry-run! rt change))
      :on-applied   (fn [body result] (entry-applied! rt body result))

@@ -1,5 +1,5 @@
 (ns quorate.impl.node.exceptions
-  "Warns that replicas may differ after a `:state-machine` without `:state-hash` has thrown.
+  "Warns that replicas may differ after a `:state-machine` whose state is not compared has thrown.
 
   Nothing can tell whether the other servers threw too. A snapshot keeps the effect of the failure, so the index of
   the first one is kept in a file and the warning survives a restart. It is not a `:problem`, because many healthy
@@ -8,6 +8,7 @@
             [clojure.tools.logging :as log]
             [quorate.impl.config :as config]
             [quorate.impl.machine.platform :as platform]
+            [quorate.impl.machine.user-snapshots :as user-snapshots]
             [quorate.impl.node :as node]
             [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.gate :as gate]
@@ -27,8 +28,8 @@
 (defn- file ^File [config]
   (io/file (:log-directory config) "state-machine-threw"))
 
-(defn- unchecked? [{:keys [state-machine state-hash]}]
-  (and state-machine (nil? state-hash)))
+(defn- unchecked? [{:keys [state-machine state-hash] :as config}]
+  (and state-machine (nil? state-hash) (not (user-snapshots/reified? config))))
 
 (defn warning
   "The warning for a node with `status`; nil if its state machine has not thrown, or there is no other replica."

@@ -1,16 +1,21 @@
 (ns quorate.impl.node.loading
-  "Tracks whether a node has loaded the snapshot that it started with, or the first that it was sent. Until then a
-  reducer still holds its initial state, which must not be shown."
+  "Keeps a reducer's state hidden unless it is the cluster's present one: while the snapshot loads, while the log is
+  replayed, and while the state is known to be wrong. The engine decides; its consent is cached until it reports a
+  problem."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
+            [quorate.impl.engine :as engine]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.snapshot-files :as files]
             [quorate.impl.machine.user-snapshots :as user-snapshots]
             [quorate.impl.node :as node]
             [quorate.impl.per-node :refer [defstate]])
-  (:import (java.util.concurrent.atomic AtomicLong)))
+  (:import (java.util.concurrent.atomic AtomicLong)
+           (quorate.impl StateView)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -41,37 +46,124 @@
                 loaded?                                         :snapshot
                 (or (= :snapshot source) (pos? (.get applied))) source))))
 
-(defn loaded?
-  "True if the node has a state to show."
+(defn- loaded?
+  "True if the node has a state, however old."
   [rt]
   (some? @(:source (progress rt))))
 
-(defn- version-known?
-  "The engine sends a snapshot's machine version after the snapshot, and only then counts it as applied."
+;; -------------------------------------------------------------------------------------------------- visibility
+
+(defstate ^:private consent
+  "The count of `:doubts` about the state, what it was when the engine last `:cleared` the state, and an atom of the
+  `:recovery` in progress."
+  [_]
+  {:doubts (AtomicLong. 1), :cleared (AtomicLong.), :recovery (atom nil)})
+
+(defn doubt!
+  "Makes the next read ask the engine."
+  [rt]
+  (.incrementAndGet ^AtomicLong (:doubts (consent rt))))
+
+(defn hide!
+  "Hides the state, also from diagnosis, until [[show!]]. Call it before the state is dropped."
+  [rt cause]
+  (reset! (:recovery (consent rt)) (str "This server is out of service. " cause))
+  (doubt! rt))
+
+(defn show!
+  "Ends [[hide!]]."
+  [rt]
+  (reset! (:recovery (consent rt)) nil))
+
+(defn- visibility
+  "See `Op::Visibility` in the engine."
+  [{:keys [handle config ^AtomicLong applied] :as rt}]
+  (if-let [cause @(:recovery (consent rt))]
+    {:hidden :waiting, :message cause, :term 0}
+    (when-not (= :echo (:engine config))
+      (try
+        (codec/read-text (engine/control handle abi/op-visibility (wire/built (wire/u64! (wire/sink) (.get applied)))))
+        (catch clojure.lang.ExceptionInfo e
+          (if (errors/closed? e) {:hidden :closed, :term 0} (throw e)))))))
+
+(defn- view-or
+  "The reducer's current `machine/view`; or if that is hidden, `(otherwise visibility)`. Never waits."
+  [{:keys [machine] :as rt} otherwise]
+  (let [{:keys [^AtomicLong doubts ^AtomicLong cleared]} (consent rt)]
+    (loop []
+      (let [doubt  (.get doubts)
+            answer (when-not (== doubt (.get cleared))
+                     (let [answer (visibility rt)]
+                       (when-not (:hidden answer)
+                         (.set cleared doubt))
+                       answer))
+            view   (machine/view machine)]
+        (cond
+          (:hidden answer)         (otherwise answer)
+          (== doubt (.get doubts)) view
+          :else                    (recur))))))
+
+(defn refresh!
+  "Asks the engine now, so that its consent outlasts it."
   [{:keys [config] :as rt}]
-  (let [{:keys [snapshot-term applied-log-index]} (when (:machine-version config) (node/status rt))]
-    ;; The applied index is 0 while nothing is applied, and the entry with that index is the only one of term 0.
-    (or (zero? (long (or snapshot-term 0))) (pos? (long (or applied-log-index 0))))))
+  (when (:reducer config)
+    (view-or rt identity)))
+
+(defn- refuse [{:keys [hidden message]}]
+  (throw (if (= :closed hidden)
+           (errors/error :raft/shutdown "The node was closed while it had no state to show.")
+           (errors/error :raft/unavailable message))))
+
+(defn view
+  "The reducer's current state with its index and version. Never waits. Throws ex-info `:raft/unavailable` while it is
+  hidden."
+  ^StateView [rt]
+  (view-or rt refuse))
+
+(defn state
+  "The state of the [[view]]."
+  [rt]
+  (.-state (view rt)))
+
+(defn state-or
+  "Like [[state]], but returns `default` while it is hidden."
+  [rt default]
+  (if-let [^StateView shown (view-or rt (constantly nil))] (.-state shown) default))
+
+(defn state-for-diagnosis
+  "Like [[state]], but a server that is out of service shows what it has."
+  [{:keys [machine] :as rt}]
+  (let [despite #(if (and (= :out-of-service (:hidden %)) (loaded? rt)) (machine/view machine) (refuse %))]
+    (.-state ^StateView (view-or rt despite))))
+
+(defn may-lead?
+  "False while the leader of `term` would act on the past: its reducer has not applied that term's first entry."
+  [{:keys [config] :as rt} term]
+  (or (not (:reducer config)) (= term (:term (visibility rt) term))))
+
+;; ---------------------------------------------------------------------------------------------------- starting
 
 (defn- settled?
-  "True if a load was attempted, or never will be."
-  [rt]
-  (or (and (realized? (:attempted (progress rt)))
-           (or (not (loaded? rt)) (version-known? rt)))
-      (:out-of-service (node/status rt))))
+  "True once the log is replayed, or if that takes another server or an operator."
+  [{:keys [machine] :as rt}]
+  (or (not= :starting (:hidden (visibility rt)))
+      ;; The snapshot has failed to load, or its parts must be fetched.
+      (and (realized? (:attempted (progress rt))) (not (loaded? rt)) (not (user-snapshots/has-state? machine)))))
 
-(defn await-attempt!
-  "Waits for the first attempt, for `:snapshot-timeout-ms` at most, if the node's state machine can load snapshots."
-  [{:keys [config] :as rt}]
-  (when (or (:reducer config) (config/user-snapshots? config))
+(defn await-replay!
+  "Waits until the snapshot is loaded and the log after it is replayed, for `:snapshot-timeout-ms` at most."
+  [{:keys [config machine] :as rt}]
+  (when machine
     (let [timeout-ms (long (:snapshot-timeout-ms config config/snapshot-timeout-ms-default))
-          start      (System/nanoTime)]
+          start      (System/nanoTime)
+          attempted? #(or (realized? (:attempted (progress rt))) (:out-of-service (node/status rt)))]
       (loop []
-        (when-not (settled? rt)
+        (when-not (and (or (not (or (:reducer config) (config/user-snapshots? config))) (attempted?)) (settled? rt))
           (if (< (quot (- (System/nanoTime) start) 1000000) timeout-ms)
             (do (Thread/sleep (long poll-ms))
                 (recur))
-            (log/warn "The newest snapshot is still loading; the node is starting without waiting for it.")))))))
+            (log/warn "The newest snapshot is still loading, or the log after it is still being replayed;"
+                      "the node is starting without waiting for that.")))))))
 
 (def ^:private ^:const checked-bytes-max
   "How much of the initial state is checked, as text. It may have an infinite sequence, which keeps what is realized."
@@ -85,23 +177,3 @@
       (machine/digest-failed! machine refusal)
       (log/warn (str "The :initial-state of " (:name rt) " cannot be written to a snapshot. While that is so, the log"
                      " is never trimmed and is replayed at each start. " (ex-message refusal))))))
-
-(defn- not-loaded [rt]
-  (cond
-    (node/closed? rt)
-    (errors/error :raft/shutdown "The node was closed before it had loaded its snapshot, so it has no state.")
-
-    (or (realized? (:attempted (progress rt))) (:out-of-service (node/status rt)))
-    (errors/error :raft/unavailable
-                  "This server has no state, because its snapshot could not be loaded. See :problem in its status.")
-
-    :else
-    (errors/error :raft/unavailable
-                  "This server is still loading its snapshot. Retry later, or wait for it with a linearizable read.")))
-
-(defn state
-  "The reducer's current state. Never waits. Throws ex-info `:raft/unavailable` until it is [[loaded?]]."
-  [{:keys [machine config] :as rt}]
-  (when (and (:reducer config) (not (loaded? rt)))
-    (throw (not-loaded rt)))
-  (machine/current machine))

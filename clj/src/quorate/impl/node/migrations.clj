@@ -64,7 +64,7 @@
   "Tries the migration to the version `to` in the background. Call it on the apply thread."
   [{:keys [machine config] :as rt} {:keys [ticket index from to]}]
   (machine/try-migration!
-   machine to (partial digests/conclusive-hash config to)
+   machine to (partial digests/hash-if-any config to)
    (fn [failure]
      (when-not (gate/refusal? failure)
        (when (news? rt failure)

@@ -3,6 +3,8 @@
   (:require [quorate.impl.config :as config]
             [quorate.impl.engine :as engine]
             [quorate.impl.fluree.watches :as watches]
+            [quorate.impl.machine :as machine]
+            [quorate.impl.machine.digests :as digests]
             [quorate.impl.machine.restoring :as restoring]
             [quorate.impl.machine.user-snapshots :as user-snapshots]
             [quorate.impl.node :as node]
@@ -67,7 +69,7 @@
     (let [threw? (exceptions/threw? rt)]
       (start-threads! rt)
       (await-disk! rt (and snapshot? (user-snapshots/present? config)))
-      (loading/await-attempt! rt)
+      (loading/await-replay! rt)
       (when threw?
         (exceptions/warn! rt)))))
 
@@ -77,7 +79,9 @@
   [config extension]
   (user-snapshots/check! config)
   (restarts/await-previous! config)
-  (let [handle (polling/logging-meanwhile #(engine/open (config/for-engine config)))
+  (let [{:keys [hash failure]} (digests/of-initial-state config)
+        opened (cond-> (config/for-engine config) hash (assoc :initial-state-digest hash))
+        handle (polling/logging-meanwhile #(engine/open opened))
         rt     (try
                  (restoring/clean-up! (:log-directory config))
                  (runtime/create (config/redacted config) handle extension)
@@ -85,6 +89,7 @@
                    (engine/close! handle)
                    (throw t)))]
     (try
+      (some->> failure (machine/digest-failed! (:machine rt)))
       (doto rt begin!)
       (catch Throwable t
         ;; The user's channels may serve another attempt.

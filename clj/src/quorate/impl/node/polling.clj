@@ -78,8 +78,8 @@
 
 (defn poll-loop
   "Polls `queue` until it is closed. `(acknowledged)` is called before each poll. `(take! buffer n)` gets the n bytes of
-  a poll. The last record does not end it: the library frees a session only when a poll of each queue has returned -1
-  (`Slot::finished`)."
+  a poll, and ends the loop by returning `::records/paused`. The last record does not end it: the library frees a
+  session only when a poll of each queue has returned -1 (`Slot::finished`)."
   [handle queue acknowledged take!]
   (loop [^ByteBuffer buffer (await-buffer handle queue abi/poll-buffer-bytes-min)
          grow-after         (System/nanoTime)]
@@ -88,13 +88,14 @@
         (zero? n)  (recur buffer grow-after)
         (= n -1)   nil
         (neg? n)   (recur (await-buffer handle queue (- n)) grow-after)
-        :else      (do (take! buffer n)
-                       (if (and (< (.capacity buffer) (min buffer-bytes (* 2 n)))
-                                (<= 0 (- (System/nanoTime) grow-after)))
-                         (if-let [larger (buffer-if-available handle queue (min buffer-bytes (* 8 n)))]
-                           (recur larger grow-after)
-                           (recur buffer (+ (System/nanoTime) grow-retry-ns)))
-                         (recur buffer grow-after)))))))
+        (identical? ::records/paused (take! buffer n)) ::records/paused
+
+        (and (< (.capacity buffer) (min buffer-bytes (* 2 n))) (<= 0 (- (System/nanoTime) grow-after)))
+        (if-let [larger (buffer-if-available handle queue (min buffer-bytes (* 8 n)))]
+          (recur larger grow-after)
+          (recur buffer (+ (System/nanoTime) grow-retry-ns)))
+
+        :else      (recur buffer grow-after)))))
 
 (defn- survives!
   "Calls `f`. Returns true if it returned, false if it threw; then logs the exception, unless the session is closed."
@@ -175,8 +176,10 @@
       (problem! [_ edn]
         (on-problem edn)))))
 
-(defn- poll-events! [{:keys [handle callbacks] :as node} outcomes window sink]
-  (poll-loop handle abi/queue-events (constantly 0)
+(defn- poll-events!
+  "Also tells the engine how far the state machine is, which the apply thread cannot do while it is stuck."
+  [{:keys [handle callbacks ^AtomicLong applied] :as node} outcomes window sink]
+  (poll-loop handle abi/queue-events (if applied (fn [] (.get applied)) (constantly 0))
              (fn [buffer n]
                (try (records/dispatch-events! buffer n sink)
                     (finally (answers/settle! node outcomes)))
@@ -296,6 +299,22 @@
     (answers/->Failed (.-sequence entry) abi/code-timeout machine/within-a-snapshot)
     result))
 
+(defn- step!
+  "The result of `entry`. After an error of the JVM, that is what `:on-jvm-error` returns."
+  [node ^Machine machine entry]
+  (try
+    (.step! machine entry)
+    (catch clojure.lang.ExceptionInfo e
+      (if (machine/jvm-error? e)
+        ((:on-jvm-error node) entry e)
+        (throw e)))))
+
+(defn- turns-strict!
+  "Notes the cluster `version` of the next entry. True if that is the first under the strict rules."
+  [{:keys [^AtomicLong strict-from ^AtomicLong applied]} version]
+  (and (>= (long version) abi/strict-machines-version)
+       (.compareAndSet strict-from Long/MAX_VALUE (inc (.get applied)))))
+
 (defn- apply-sink
   "Skips every record once the gate is shut. `applied` then stays at the last entry that is known to be in the state."
   [{:keys [^Machine machine ^AtomicLong applied on-applied on-digest on-version on-dry-run pending gate] :as node}]
@@ -307,7 +326,7 @@
       (entry! [_ entry]
         (when (pos? (.getCount open))
           (let [^Entry entry entry
-                result (.step! machine entry)]
+                result (step! node machine entry)]
             ;; The gate may have been shut while the entry was being decoded.
             (when-not (.get skipped)
               (.setRelease applied (.-index entry))
@@ -321,7 +340,8 @@
       (digest! [_ index] (when-not (gate/shut? gate) (on-digest index)))
       (version! [_ change] (when-not (gate/shut? gate) (on-version change)))
       (try-migration! [_ change] (when-not (gate/shut? gate) (on-dry-run change)))
-      (reset-state! [_] (machine/reset-reducer! machine (:initial-state (:config node)))))))
+      (reset-state! [_] (machine/reset-reducer! machine (:initial-state (:config node))))
+      (cluster-version! [_ version] (and (not (gate/shut? gate)) (turns-strict! node version))))))
 
 (defn- noted!
   "Calls `f`. If the machine cannot continue, keeps the reason in the atom `problem`."
@@ -333,16 +353,18 @@
         (reset! problem (ex-message e)))
       (throw e))))
 
-(defn- poll-applies! [{:keys [handle ^AtomicLong applied on-progress callbacks] :as node}]
-  (let [in   (Records.)
-        sink (apply-sink node)]
-    (poll-loop handle abi/queue-apply (fn [] (.get applied))
-               (fn [buffer n]
-                 (runner/expect! callbacks true)
-                 (try (records/dispatch-applies! in buffer n sink)
-                      (finally (runner/expect! callbacks false)
-                               (flush! node)
-                               (on-progress)))))))
+(defn- poll-applies!
+  "Passes what is left in `in` to `sink`, and then the records of each poll. May return `::records/paused`."
+  [{:keys [handle ^AtomicLong applied on-progress callbacks] :as node} in sink]
+  (let [dispatch! (fn [buffer n]
+                    (runner/expect! callbacks true)
+                    (try (if buffer (records/dispatch-applies! in buffer n sink) (records/resume-applies! in sink))
+                         (finally (runner/expect! callbacks false)
+                                  (flush! node)
+                                  (on-progress))))]
+    (when (.hasRecords ^Records in)
+      (dispatch! nil 0))
+    (poll-loop handle abi/queue-apply (fn [] (.get applied)) dispatch!)))
 
 (def ^:private internal-error
   "Applying entries stopped after an internal Quorate error; see the log. Restart the node.")
@@ -354,6 +376,19 @@
     (survives! node "apply" #(engine/control handle abi/op-stop-applying (wire/utf-8 cause)))
     (survives! node "apply" #(poll-loop handle abi/queue-apply (fn [] (.get applied)) (fn [_ _])))))
 
+(defn- apply-thread
+  "Starts a thread with `stack-bytes`. Entries under the strict rules get another one, with a deep stack. Older entries
+  may have overflowed the default stack on every server, and must do so again."
+  ^Thread [{:keys [problem gate threads] :as node} in sink stack-bytes]
+  (let [apply-all! (fn []
+                     (when (identical? ::records/paused (gate/inside gate #(poll-applies! node in sink)))
+                       (swap! threads conj (apply-thread node in sink runner/deep-stack-bytes))))]
+    (doto (runner/daemon-with-stack (str "quorate-apply-" (:name node)) stack-bytes
+                                    (fn []
+                                      (when-not (survives! node "apply" #(noted! problem apply-all!))
+                                        (stay-stopped! node))))
+      (.start))))
+
 (defn start-applies!
   "Starts the thread that applies entries to `:machine`. `:applied` (AtomicLong) is the index of the last one;
   `:snapshots-begun` counts the snapshots that the machine was asked for. It calls these functions, which must not
@@ -361,11 +396,7 @@
   `(:on-progress)` after each batch, and `(:on-installed index failure)` after each attempt to install a snapshot;
   `failure` is nil or a Throwable. `:on-version` and `:on-dry-run` get the changes of the machine version. An internal
   error takes the server out of service and is kept in the atom `:problem`, because continuing would skip an entry;
-  errors of the state machine do not. Returns the thread."
-  ^Thread [{:keys [problem gate] :as node}]
-  (let [apply-all! (fn [] (gate/inside gate #(poll-applies! node)))]
-    (doto (runner/daemon (str "quorate-apply-" (:name node))
-                         (fn []
-                           (when-not (survives! node "apply" #(noted! problem apply-all!))
-                             (stay-stopped! node))))
-      (.start))))
+  errors of the state machine do not. `(:on-jvm-error entry error)` returns the entry's result once it has recovered, or
+  throws. Returns the first thread."
+  ^Thread [node]
+  (apply-thread node (Records.) (apply-sink node) 0))

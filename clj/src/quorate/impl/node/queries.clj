@@ -64,9 +64,8 @@
 
 (defn- view-of
   "The current state. Throws like a local read."
-  ^StateView [{:keys [machine config] :as rt} deadline]
-  (loading/state rt)
-  (let [view                  (machine/view machine)
+  ^StateView [{:keys [config] :as rt} deadline]
+  (let [view                  (loading/view rt)
         ^AtomicLong confirmed (:confirmed (queries rt))]
     ;; During an upgrade, a snapshot's version may still be on its way. A barrier waits for it.
     (if (and (.-loaded view)

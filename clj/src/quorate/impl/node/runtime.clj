@@ -54,18 +54,18 @@
   (let [wrap (fn [config ks f] (reduce #(cond-> %1 (get %1 %2) (update %2 (partial f gate))) config ks))]
     ;; The wrappers hide the arities, from which the convention is inferred.
     (-> (cond-> config (user-snapshots/present? config) (assoc :callbacks (user-snapshots/kind config)))
-        (assoc :migrate (config/migrate config))
         (wrap [:state-machine :reducer] gate/step-fn)
         (wrap (conj conventions/snapshot-keys :state-hash :migrate) gate/guarded))))
 
 (defn- entry-failed
   "The function that hears of each entry that failed, or that the gate refused."
-  [{:keys [^AtomicBoolean skipped] :as rt}]
+  [{:keys [^AtomicBoolean skipped ^AtomicLong failed-entries] :as rt}]
   (let [report! (report/often rt)]
     (fn [where error data]
       (if (gate/refusal? error)
         (.set skipped true)
-        (do (report! where error data)
+        (do (.incrementAndGet failed-entries)
+            (report! where error data)
             (exceptions/note! rt (:index data)))))))
 
 (defn- machine-for
@@ -73,7 +73,7 @@
   [{:keys [config handle this-server leadership] :as rt} guarded]
   (let [{:keys [reducer state-machine initial-state migrate]} guarded
         types   (codec/machine-types config)
-        types   (assoc types :missing-reader (missing-readers/finder handle types))
+        types   (assoc types :missing-reader (missing-readers/finder handle types), :strict-from (:strict-from rt))
         others  (vec (remove #{this-server} (config/names config)))
         base    {:config config, :this-server this-server, :other-servers others}
         failed! (entry-failed rt)]
@@ -151,6 +151,8 @@
      ;; node.polling
      {:threads         (atom [])
       :applied         (AtomicLong.)
+      :strict-from     (AtomicLong. Long/MAX_VALUE) ; the first entry from `abi/strict-machines-version` on
+      :failed-entries  (AtomicLong.)
       :skipped         (AtomicBoolean.)      ; whether the gate has refused an entry
       :gathered        (polling/gathered {:handle handle, :config config})
       :problem         (atom nil)            ; why applying has stopped

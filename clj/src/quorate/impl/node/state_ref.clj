@@ -25,6 +25,11 @@
   [rt]
   (loading/state (with-reducer rt)))
 
+(defn for-diagnosis
+  "Like [[local]], but also a state that is known to be wrong."
+  [rt]
+  (loading/state-for-diagnosis (with-reducer rt)))
+
 (defn linearizable
   "The state after a barrier, or `default` if that gets no answer within `ms`."
   [rt ms default]

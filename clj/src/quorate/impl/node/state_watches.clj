@@ -5,7 +5,6 @@
   the state of that moment, so changes are coalesced and no backlog builds up. Sweeps run on a relay of their own, which
   starts with the first watch; when a watch blocks it, another thread continues with the others."
   (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.machine :as machine]
             [quorate.impl.node :as node]
             [quorate.impl.node.loading :as loading]
             [quorate.impl.per-node :refer [defstate]]
@@ -25,7 +24,7 @@
    :report! (report/often rt)})
 
 (defn- state-or-unseen [rt]
-  (if (loading/loaded? rt) (machine/current (:machine rt)) ::unseen))
+  (loading/state-or rt ::unseen))
 
 (defn- call! [rt {:keys [key notify seen] :as watch}]
   (let [{:keys [watches report!]} (registry rt)

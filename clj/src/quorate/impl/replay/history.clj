@@ -1,20 +1,18 @@
 (ns quorate.impl.replay.history
-  "Reads applied entries from the log of a running or stopped node. Each page carries a continuation token, so the
-  engine keeps no state between pages.
+  "Reads applied entries from the log of a running or stopped node.
 
-  A *source* is `{:using (fn [f] ..) :config map}`, where `:using` calls `f` with an engine handle."
+  A *source* is `{:using (fn [f] ..) :config map}`, where `:using` calls `f` with an engine handle. With
+  `:initial-state?`, the caller vouches that the cluster began with the one in `:config`."
   (:require [quorate.impl.codec :as codec]
-            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.wire :as wire]
-            [quorate.impl.engine :as engine]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.archive :as archive]
-            [quorate.impl.replay.versions :as versions])
+            [quorate.impl.machine.past :as past]
+            [quorate.impl.replay.versions :as versions]
+            [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang IReduceInit)
            (java.io File)
-           (java.nio ByteBuffer)
-           (java.nio.charset StandardCharsets)
+           (java.util.concurrent.atomic AtomicLong)
            (quorate.impl Span)
            (quorate.impl.codec.records Entry)))
 
@@ -23,23 +21,23 @@
 
 (defn- of-node
   "The source for the runtime `rt`."
-  [{:keys [handle config]}]
-  {:using (fn [f] (f handle)), :config config})
+  [{:keys [handle config]} given]
+  {:using (fn [f] (f handle)), :config (merge config given), :initial-state? (contains? given :initial-state)})
 
 (defn- of-directory
   "The source for a stopped node's directory. `config` supplies its `:reducer`, `:initial-state` and `:readers` as
   needed."
   [dir config]
-  {:using (partial archive/using dir), :config config})
+  {:using (partial archive/using dir), :config config, :initial-state? (contains? config :initial-state)})
 
 (defn source
   "The source for a running node, or for a stopped node's directory and its `config`."
   [node config]
   (if-let [rt (:quorate.raft/runtime node)]
-    (if (seq config)
-      (throw (errors/error :raft/invalid (str "A running node already has its " (first (keys config))
+    (if-let [k (first (keys (dissoc config :initial-state)))]
+      (throw (errors/error :raft/invalid (str "A running node already has its " k
                                               "; pass it only with a stopped node's directory.")))
-      (of-node rt))
+      (of-node rt config))
     (if (or (string? node) (instance? File node))
       (of-directory node config)
       (throw (errors/error :raft/invalid "Expected a node or the path of a stopped node's data directory.")))))
@@ -54,60 +52,6 @@
 
 ;; ------------------------------------------------------------------------------------------------------- entries
 
-(defn- entry ^Entry [^bytes payload ^ByteBuffer in]
-  (let [index       (.getLong in)
-        term        (.getLong in)
-        time-ms     (.getLong in)
-        seed        (.getLong in)
-        node        (.getLong in)
-        incarnation (.getLong in)
-        number      (.getLong in)
-        size        (.getInt in)
-        from        (.position in)]
-    (.position in (+ from size))
-    (Entry. index term time-ms seed false node incarnation number (Span. payload from (+ from size)))))
-
-(defn- version!
-  "The next machine version in `in`. The engine leaves versions out where they are all 0."
-  [^ByteBuffer in]
-  (if (.hasRemaining in) (long (.getInt in)) 0))
-
-(defn- page!
-  "Reads a page of `:entries`, with a continuation `:state` unless it is the last. See
-  `native/engine/src/node/apply/history.rs` for the format. Each is `[entry machine-version]`."
-  [handle from to state]
-  (let [request (-> (wire/sink) (wire/u64! from) (wire/u64! to) (wire/blob! state) wire/built)
-        payload (engine/control handle abi/op-history request)
-        in      (wire/buffer payload)
-        state   (wire/take-blob in)
-        found   (vec (repeatedly (.getInt in) (fn [] (entry payload in))))]
-    {:state   (when (pos? (alength state)) state)
-     :entries (mapv (fn [e] [e (version! in)]) found)}))
-
-(def ^:private ^:const attempts-max "Attempts to read the first page before reporting compaction." 3)
-
-(defn- first-page!
-  "Reads the first page, retrying if the log is compacted concurrently. That is safe because nothing has been returned
-  yet."
-  [handle from to]
-  (loop [attempts 1]
-    (or (try
-          (page! handle from to (byte-array 0))
-          (catch clojure.lang.ExceptionInfo e
-            (when-not (and (= :raft/compacted (:error (ex-data e))) (< attempts attempts-max))
-              (throw e))))
-        (recur (inc attempts)))))
-
-(defn- reduce-pages [handle from to f init]
-  (loop [acc init, state nil]
-    (let [{:keys [state entries]} (if state (page! handle from to state) (first-page! handle from to))
-          ;; A reduced value must also end the outer loop.
-          acc (reduce (fn [acc e] (let [acc (f acc e)] (if (reduced? acc) (reduced acc) acc))) acc entries)]
-      (cond
-        (reduced? acc) @acc
-        state          (recur acc state)
-        :else          acc))))
-
 (defn entries
   "A reducible of `[entry machine-version]` from `from` to `to` inclusive; nil means unbounded. Reducing it throws
   ex-info `:raft/compacted` if `from` is no longer in the log."
@@ -116,7 +60,7 @@
     (reduce [_ f init]
       (if (and from to (> (long from) (long to)))
         init
-        (using (fn [handle] (reduce-pages handle (or from 0) (or to Long/MAX_VALUE) f init)))))))
+        (using (fn [handle] (past/reduce-entries handle (or from 0) (or to Long/MAX_VALUE) f init)))))))
 
 (defn shown
   "The public form of an entry. For a key-value store, `:entry` is the encoded transaction."
@@ -148,18 +92,6 @@
 
 ;; -------------------------------------------------------------------------------------------------------- states
 
-(defn- state-before!
-  "Writes the newest snapshot state at or before `index` to `file`. Returns its `:index` and `:version`, or nil
-  if there is none."
-  [handle index ^File file]
-  (let [path   (.getBytes (.getAbsolutePath file) StandardCharsets/UTF_8)
-        answer (engine/control handle abi/op-state-before
-                               (-> (wire/sink) (wire/u64! index) (wire/raw! path) wire/built))]
-    (when (pos? (alength answer))
-      (let [in    (wire/buffer answer)
-            index (.getLong in)]
-        {:index index, :version (version! in)}))))
-
 (defn- with-temporary [f]
   (let [file (File/createTempFile "quorate" ".state")]
     (try
@@ -173,7 +105,7 @@
   (with-temporary
     (fn [file]
       (loop [oldest nil]
-        (let [found (:index (state-before! handle (if oldest (dec (long oldest)) Long/MAX_VALUE) file))]
+        (let [found (:index (past/state-before! handle (if oldest (dec (long oldest)) Long/MAX_VALUE) file))]
           (if (and found (<= (max 1 least) (long found)))
             (recur found)
             oldest))))))
@@ -181,7 +113,17 @@
 (defn- newest-snapshot
   "The index of the newest snapshot, or 0."
   ^long [{:keys [using]}]
-  (long (:index (with-temporary (fn [file] (using #(state-before! % Long/MAX_VALUE file)))) 0)))
+  (long (:index (with-temporary (fn [file] (using #(past/state-before! % Long/MAX_VALUE file)))) 0)))
+
+(defn- lacks-initial-state?
+  "True if the cluster began before it had a machine version, so that no snapshot has its initial state. That of today's
+  code may be another."
+  [{:keys [using initial-state?]}]
+  (with-temporary
+    (fn [file]
+      (and (not initial-state?)
+           (nil? (using #(past/state-before! % 0 file)))
+           (some? (using #(past/state-before! % Long/MAX_VALUE file)))))))
 
 (defn last-state
   "The highest index for which [[machine-at]] works. The log may have no entry after the newest snapshot."
@@ -195,8 +137,15 @@
   ^long [{:keys [using] :as source}]
   (let [before (reduce (fn [_ [^Entry e]] (reduced (dec (.-index e)))) nil (entries source nil nil))]
     (long (cond (nil? before) (newest-snapshot source)
-                (= 0 before)  0
-                :else         (or (using #(oldest-snapshot % (long before))) 0)))))
+                (and (= 0 before) (not (lacks-initial-state? source))) 0
+                :else (or (using #(oldest-snapshot % (long before))) 0)))))
+
+(defn- check-initial-state [source index]
+  (when (and (lacks-initial-state? source) (zero? (first-state (assoc source :initial-state? true))))
+    (throw (errors/error :raft/compacted
+                         (str "Entry " index " precedes this server's oldest snapshot, and the cluster has not stored"
+                              " the state that it began with. Pass that as :initial-state.")
+                         {:index index}))))
 
 (defn- apply-from!
   "Applies the entries after `base`, up to `index`, to the machine `m`. Returns the last index applied."
@@ -230,15 +179,17 @@
   [{:keys [using config] :as source} index]
   (check-reducer config)
   (let [{:keys [reducer initial-state]} config
-        m       (machine/reducer-machine "history" reducer initial-state (codec/machine-types config) (fn [_ _])
-                                         (:migrate config))
+        ;; An error of this JVM says nothing about what the entry did.
+        types   (assoc (codec/machine-types config) :strict-from (AtomicLong. 0))
+        m       (machine/reducer-machine "history" reducer initial-state types (fn [_ _]) (:migrate config))
         base    (with-temporary (fn [file]
-                                  (when-let [{base :index, :keys [version]} (using #(state-before! % index file))]
+                                  (when-let [{base :index, :keys [version]} (using #(past/state-before! % index file))]
                                     (versions/assume! m config version)
                                     (machine/replace! m (str file) base)
                                     base)))
-        reached (apply-from! m source (or base 0) index)]
-    (when (< reached (long index))
+        _       (when-not base (check-initial-state source index))
+        reached (runner/on-stack "quorate-history" runner/deep-stack-bytes #(apply-from! m source (or base 0) index))]
+    (when (< (long reached) (long index))
       (throw (errors/error :raft/invalid (str "There is no entry " index " yet; the last one is " reached ".")
                            {:index index, :last reached})))
     m))

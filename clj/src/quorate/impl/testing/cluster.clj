@@ -295,6 +295,14 @@
     (refuse! (str "A test cluster has 1 to " servers-max " servers, not " (pr-str n) ".")))
   (mapv #(str (char (+ (int \a) (long %)))) (range n)))
 
+(defn- obstacles
+  "What the first server that names any is waiting for, as sentences."
+  [{:keys [nodes]}]
+  (some (fn [{:keys [machine-version-blockers waiting-for]}]
+          (not-empty (apply str (some->> waiting-for (str " "))
+                            (for [{:keys [server reason]} machine-version-blockers] (str " " server ": " reason)))))
+        (map raft/status (vals @nodes))))
+
 (defn open
   "Starts `n` nodes configured by `(config-of server)` and waits for them to form a cluster. Cleans up on failure."
   [n config-of]
@@ -304,7 +312,8 @@
     (try
       (start-all! cluster)
       (when-not (until bootstrap-ms #(formed? cluster))
-        (throw (errors/error :raft/unavailable (str "The nodes did not form a cluster: " (pr-str cluster) "."))))
+        (throw (errors/error :raft/unavailable
+                             (str "The nodes did not form a cluster: " (pr-str cluster) "." (obstacles cluster)))))
       cluster
       (catch Throwable t
         (close! cluster)

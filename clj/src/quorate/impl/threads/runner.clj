@@ -33,6 +33,28 @@
   ^Thread [thread-name f]
   (.unstarted (daemons thread-name) f))
 
+(def ^:const deep-stack-bytes
+  "The stack of the threads that run a state machine. How much of it a call takes depends on the JIT, so it must be so
+  large that only endless recursion overflows it. It takes memory only as far as it is used."
+  (* 128 1024 1024))
+
+(defn daemon-with-stack
+  "A [[daemon]] with a stack of `bytes`, or 0 for the JVM's default."
+  ^Thread [^String thread-name bytes f]
+  (-> (Thread/ofPlatform) .daemon (.name thread-name) (.stackSize (long bytes)) (.unstarted f)))
+
+(defn on-stack
+  "Returns `(f)` or throws as it does, but calls it on a [[daemon-with-stack]]. Passes an interrupt on."
+  [thread-name bytes f]
+  (let [task (java.util.concurrent.FutureTask. ^Callable (bound-fn* f))]
+    (.start (daemon-with-stack thread-name bytes task))
+    (try
+      (.get task)
+      (catch java.util.concurrent.ExecutionException e
+        (throw (.getCause e)))
+      (finally
+        (.cancel task true)))))
+
 (def ^:private ^:const idle-ms "Idle timer threads exit after this time, releasing Quorate's class loader." 2000)
 
 (def ^:private ^ClassLoader own-loader (.getClassLoader Runner))

@@ -15,6 +15,7 @@ use quorate_session::session::Polled;
 use super::Node;
 use crate::hosted::Host;
 use crate::node::machine::readers;
+use crate::node::machine::visibility::Visibility;
 
 impl Node {
     fn host(&self) -> Result<&Host, Failure> {
@@ -59,10 +60,28 @@ impl Node {
     }
 
     /// As [`Node::host_digested`], for a digest that depends on the application's code. An upgrade may change it for
-    /// the same state, so it is compared, but never takes a server out of service.
-    pub fn host_digested_inconclusively(&self, index: u64, digest: u64, took: Duration) -> Result<(), Failure> {
-        self.core.applier.divergence.own.mark_inconclusive(index);
+    /// the same state, so it is compared only with those of the same code.
+    pub fn host_digested_with_code(&self, index: u64, digest: u64, took: Duration) -> Result<(), Failure> {
+        self.core.applier.divergence.own.mark_code_dependent(index);
         self.host_digested(index, digest, took)
+    }
+
+    /// What the host may do with its state after the command `applied`.
+    pub fn visibility(&self, applied: u64) -> Visibility {
+        Visibility::of(&self.core, applied)
+    }
+
+    /// Takes this replica out of service while its host recovers from a failure of its own, or with `None` puts it back.
+    /// `cause` is as for [`Node::stop_applying`].
+    pub fn set_failing(&self, cause: Option<&str>) {
+        self.core.applier.service.set_failing(cause);
+    }
+
+    /// The host has applied the command `index`. Unlike [`Node::poll_host`], this is for a thread that never runs the
+    /// state machine, and so can tell at which command that is stuck.
+    pub fn host_reached(&self, index: u64) {
+        let _clock = self.clock();
+        self.core.host.iter().for_each(|host| host.note_progress(index));
     }
 
     /// Takes this replica out of service until it is restarted, because its state machine cannot apply the next command

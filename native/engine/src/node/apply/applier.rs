@@ -26,7 +26,7 @@ use quorate_session::pending::{Due, Needs};
 use self::revival::Revival;
 use self::round::Round;
 use crate::node::apply::apply_queue::{FrozenState, Hold, Replacement, Work};
-use crate::node::apply::bookkeeping::Books;
+use crate::node::apply::bookkeeping::{Applied, Books};
 use crate::node::apply::machine_code::{InitialState, no_initial_state};
 use crate::node::apply::placed::other_layout;
 use crate::node::apply::shared::{Numbered, Shared};
@@ -59,6 +59,10 @@ pub struct Applier {
     /// The effective version that the machine knows of. `books` are ahead while a snapshot waits to be installed.
     machine_version: u32,
     initial_state: InitialState,
+    /// The cluster version that the machine knows of.
+    cluster_version: u16,
+    /// See [`Progress::migrated_at`](crate::node::apply::shared::Progress::migrated_at).
+    migrated_at: Option<u64>,
 }
 
 fn published_splits(books: &Books) -> usize {
@@ -90,6 +94,8 @@ impl Applier {
             commands,
             backlog_time,
             initial_state: InitialState::Present,
+            cluster_version: 0,
+            migrated_at: None,
         };
         // Before the snapshot counts: nobody may read what is not installed yet.
         applier.shared.lineage.stored.lock().clone_from(&applier.books.lineage);
@@ -97,6 +103,7 @@ impl Applier {
         if applier.machine_version > 0 && applier.supports(applier.machine_version, "Its state") {
             applier.shared.divergence.own.forget_for(applier.machine_version);
         }
+        applier.follow_cluster_version();
         applier.publish();
         if let Some(snapshot) = snapshot {
             applier.shared.has_snapshot(&snapshot);
@@ -160,7 +167,7 @@ impl Applier {
             Work::Entries(entries) => entries.last().map(|entry| entry.log_id.index),
             Work::Range(_, last) => Some(*last),
             Work::Install(snapshot) => snapshot.meta.last_log_id.map(|log_id| log_id.index),
-            Work::Hold(_) | Work::Freeze(_) | Work::Digest | Work::Check | Work::TryMigration(..) => None,
+            Work::Hold(_) | Work::Freeze(_) | Work::Digest | Work::Check | Work::Mark | Work::TryMigration(..) => None,
         });
         match work {
             Work::Entries(entries) => self.apply_merged(entries).await,
@@ -172,6 +179,7 @@ impl Applier {
                 let _told = self.persistently("writing applied commands", |this| this.machine.apply(&[], &[])).await;
             }
             Work::Hold(hold) => self.hold(hold).await,
+            Work::Mark => self.mark(),
             Work::Digest => self.take_digest(false),
             Work::TryMigration(change, done) => self.try_migration(change, done),
             Work::Freeze(reply) => {
@@ -206,6 +214,15 @@ impl Applier {
             let splits = published_splits(&self.books);
             if let Err(failure) = self.enter(entry, &mut round) {
                 return self.stop_applying("applying a committed entry", &failure).await;
+            }
+            self.mark();
+            if self.books.cluster_version() != self.cluster_version {
+                let ends_period = round.ends_period;
+                if !self.finish(std::mem::take(&mut round)).await {
+                    return false;
+                }
+                round.ends_period = ends_period;
+                self.follow_cluster_version();
             }
             if std::mem::take(&mut round.ends_period) {
                 if !self.finish(std::mem::take(&mut round)).await {
@@ -327,6 +344,25 @@ impl Applier {
         }
     }
 
+    /// Updates the marks. Call it after each entry, before the machine sees a later one.
+    fn mark(&self) {
+        let Applied { log_id, index } = self.books.applied;
+        let term = log_id.map_or(0, |log_id| log_id.leader_id.term);
+        let has_state = (index > 0 || self.books.machine_version() > 0) && !self.initial_state.is_missing();
+        self.shared.marks.send_if_modified(|marks| {
+            let before = *marks;
+            if marks.replay_end.is_some_and(|end| self.next_log_index() >= end) {
+                marks.replayed_at.get_or_insert(index);
+            }
+            if term > marks.term {
+                marks.term = term;
+                marks.term_began_at = index;
+            }
+            marks.has_state = has_state;
+            *marks != before
+        });
+    }
+
     /// Starts a digest of the current state, if one is due.
     fn take_digest(&mut self, ends_period: bool) {
         if let Some(done) = self.shared.divergence.own.begin(self.books.applied.index, ends_period) {
@@ -405,6 +441,8 @@ impl Applier {
         if std::mem::take(&mut self.initial_state) == InitialState::Needed {
             self.shared.queue.put_back(None, self.taken.map(|last| (self.next_log_index(), last)));
         }
+        self.follow_cluster_version();
+        self.mark();
         self.shared.divergence.own.forget_for(self.machine_version);
         self.shared.has_snapshot(snapshot);
         self.shared.lineage.stored.lock().clone_from(&self.books.lineage);
@@ -510,6 +548,7 @@ impl Applier {
                 progress.next_log_index = next;
                 progress.index = self.books.applied.index;
                 progress.machine_version = self.machine_version;
+                progress.migrated_at = self.migrated_at;
                 progress.initial_state = self.initial_state;
                 progress.data_bytes = data_bytes;
                 raised = cluster_version > progress.cluster_version;

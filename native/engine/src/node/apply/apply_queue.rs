@@ -54,6 +54,8 @@ pub enum Work {
     Hold(Hold),
     /// Find out why the machine reported a failure.
     Check,
+    /// Check whether the replay is over.
+    Mark,
     /// Take a digest of the state as of now.
     Digest,
     /// Try to migrate the state as of now, without changing it.

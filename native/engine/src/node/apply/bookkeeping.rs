@@ -434,7 +434,7 @@ mod tests {
     #[test]
     fn a_machine_version_rises_only_from_the_current_one_and_skips_migration_only_in_an_empty_cluster() {
         let log = |books: &mut Books, from, to, migrate| {
-            let commands = VersionChange { from, to, migrate }.to_batch(0).decode().unwrap().commands;
+            let commands = VersionChange { from, to, migrate }.to_batch(0, None).decode().unwrap().commands;
             assert_eq!(books.admit(&commands[0]), Verdict::Repeated, "it takes no index");
             books.machine_version()
         };

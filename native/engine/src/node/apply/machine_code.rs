@@ -2,6 +2,8 @@
 
 use parking_lot::Mutex;
 use quorate_base::error::{Code, Failure};
+use quorate_base::machine_version::CodeTraits;
+use quorate_base::planted::{self, Defect};
 use quorate_session::config::NodeConfig;
 use tokio::sync::{Notify, oneshot};
 
@@ -15,7 +17,7 @@ pub enum InitialState {
     Present,
     /// It comes from this server's code, and is being written to a snapshot.
     Unsaved,
-    /// The cluster has started at a lower version than that of this server's code, so another member must send it.
+    /// The cluster has started with other code than this server has now, so another member must send it.
     /// Entries that leave the state alone are still applied.
     Missing,
     /// It is missing, and the next entry cannot be applied without it.
@@ -49,6 +51,8 @@ pub struct MachineCode {
     pub version: u32,
     /// See [`NodeConfig::has_initial_state`].
     pub has_initial_state: bool,
+    /// See [`NodeConfig::machine_traits`].
+    pub traits: CodeTraits,
     request: Mutex<Option<Save>>,
     requested: Notify,
 }
@@ -57,7 +61,14 @@ impl MachineCode {
     /// That of a node with `config`.
     pub fn of(config: &NodeConfig) -> MachineCode {
         let has_initial_state = config.has_initial_state();
-        MachineCode { version: config.machine_version, has_initial_state, ..MachineCode::default() }
+        let traits = config.machine_traits;
+        MachineCode { version: config.machine_version, has_initial_state, traits, ..MachineCode::default() }
+    }
+
+    /// False if its initial state is known to differ from that of the `other` code.
+    pub fn may_start_from(&self, other: CodeTraits) -> bool {
+        self.traits.initial_state.zip(other.initial_state).is_none_or(|(own, other)| own == other)
+            || planted::is(Defect::FoundersDisagree)
     }
 
     /// Passes `request` to the core thread: the applying thread has no threads for the disk.

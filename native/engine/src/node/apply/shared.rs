@@ -15,10 +15,11 @@ use quorate_raft::snapshot::OpenSnapshot;
 use quorate_session::observer::Observer;
 use quorate_session::pending::Pending;
 
-use crate::node::apply::apply_queue::ApplyQueue;
+use crate::node::apply::apply_queue::{ApplyQueue, Work};
 use crate::node::apply::machine_code::{InitialState, MachineCode};
 use crate::node::apply::placed::Placed;
 use crate::node::backup::state::lineage::Lineage;
+use crate::node::machine::state::marks::Marks;
 use crate::node::machine::state::service::Service;
 use crate::node::monitoring::state::problems::{Problem, Problems};
 use crate::node::partitions::state::links::Links;
@@ -38,7 +39,9 @@ pub struct Progress {
     pub cluster_version: u16,
     /// The effective version of the application's state machine.
     pub machine_version: u32,
-    /// Only a reducer with a machine version is ever without it.
+    /// The log index of the last migration since the start.
+    pub migrated_at: Option<u64>,
+    /// Only a reducer is ever without it.
     pub initial_state: InitialState,
     /// This node's own low-water mark as the applied log knows it.
     pub own_low: u64,
@@ -117,6 +120,8 @@ pub struct Shared {
     pub renewals: Renewals,
     /// Whether the state may still be used to answer requests.
     pub service: Service,
+    /// From where on the state may be shown.
+    pub marks: watch::Sender<Marks>,
     /// What the machine's code supports.
     pub code: MachineCode,
 }
@@ -190,6 +195,17 @@ impl Shared {
         {
             next = last.log_id.index + 1;
             self.hand_over(entries);
+        }
+    }
+
+    /// Notes that the replay ends with what was handed over so far. An only voter has acknowledged entries that its log
+    /// does not mark as committed yet, and commits all up to `last` again. Only the first call counts.
+    pub fn end_replay(&self, me: u64, last: Option<LogId>) {
+        let (queued, membership) = self.queued_state();
+        let end = if membership.voter_ids().eq([me]) { queued.max(last) } else { queued };
+        let end = end.map_or(0, |log_id| log_id.index + 1);
+        if self.marks.send_if_modified(|marks| marks.replay_end.is_none() && marks.replay_end.replace(end).is_none()) {
+            self.queue.push(Work::Mark);
         }
     }
 

@@ -217,7 +217,7 @@ impl Snapshots {
             self.purge(&raft, config, &mut purge).await;
             let (progress, logged) = (*self.shared.progress.borrow(), self.logged_bytes());
             let shrunk = shrinkage.is_due(&progress, Instant::now());
-            let is_overdue = shrunk || self.has_failed_to_keep_initial_state(&progress);
+            let is_overdue = shrunk || self.has_failed_to_keep_initial_state(&progress) || lacks_migration(&progress);
             let due = is_due(config, &progress, growth.since(progress.snapshot_log_id, logged)) || is_overdue;
             if !due && failed {
                 // Another member sent one before this node could take its own.
@@ -284,6 +284,11 @@ impl Snapshots {
     fn logged_bytes(&self) -> u64 {
         self.shared.log.lock().as_ref().map_or(0, |log| log.stats().bytes)
     }
+}
+
+/// Until a snapshot has the migrated state, a crash runs the migration again, with whatever code starts next.
+fn lacks_migration(progress: &Progress) -> bool {
+    progress.migrated_at > progress.snapshot_log_id.map(|log_id| log_id.index)
 }
 
 /// Resets [`Shared::covering`], also if a last resort interrupts the start.

@@ -67,9 +67,9 @@ pub fn grade(core: &Core) -> Result<Grade, Failure> {
     Ok(Grade::from(core.health.fitness()).min(ceiling))
 }
 
-/// Whether the state machine in the host has entries waiting, and has applied none for a long time.
+/// Whether the state machine in the host has spent a long time on one entry or migration.
 pub fn is_host_stuck(core: &Core) -> bool {
-    core.host.as_ref().map(|host| host.lag()).is_some_and(|(_, waiting, still)| waiting > 0 && still >= STUCK_HOST)
+    core.host.as_ref().and_then(|host| host.activity()).is_some_and(|(_, still)| still >= STUCK_HOST)
 }
 
 /// Answers [`AskFitness`] from the member `from`.

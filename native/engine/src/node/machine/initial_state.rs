@@ -1,7 +1,7 @@
-//! Makes all founders of a cluster with a machine version start from the same state, and keep it.
+//! Makes all founders of a cluster start from the same state, and keep it.
 //!
-//! A reducer's initial state comes from its code, so it has that code's version. Founders with the version at which the
-//! cluster starts write theirs to a snapshot. Those with newer code, as in a rolling upgrade, fetch one of these.
+//! A reducer's initial state comes from its code. Founders that still have the code with which the cluster starts write
+//! theirs to a snapshot. Those that have been given other code meanwhile fetch one of these.
 //! No server submits a command before it and a majority have the snapshot, so losing a minority's disks cannot leave
 //! commands without their state. If all are upgraded before any has it, the cluster is still empty, and starts again at
 //! their version.
@@ -164,10 +164,9 @@ fn give_up(core: &Core, progress: &Progress) {
     if is_unchanged && !core.applier.queue.is_superseded() {
         let version = progress.machine_version;
         core.applier.stop_applying(&format!(
-            "Its log starts from the initial state of machine version {version}, but its code has version {}, and \
-             neither it nor another member has a snapshot. Start it once with the code of version {version}, or \
-             restore a backup.",
-            core.config.machine_version
+            "Its log starts from the initial state of machine version {version}, which its code does not have, and \
+             neither it nor another member has a snapshot. Start it once with the code of version {version}, as it \
+             was when the cluster began, or restore a backup."
         ));
     }
 }

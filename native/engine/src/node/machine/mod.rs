@@ -4,6 +4,8 @@
 //! - [`initial_state`]: the founders start from the same state.
 //! - [`newcomers`]: a server joins only with code for the effective version, and starts from the cluster's state.
 //! - [`readers`]: a server that cannot read an entry stops only if a majority can.
+//! - [`visibility`]: a host shows neither the past nor a wrong state.
+//! - [`stalls`]: a host that gets stuck is reported.
 //!
 //! Invariants:
 //! - **No code sees an entry or a snapshot of a higher version than its own** (`applier::versions`). The applying
@@ -13,12 +15,13 @@
 //! - **Progress is published after the migration**, so a barrier that follows the entry sees the migrated state.
 //! - **An empty cluster logs its version before its first command** (`Needs::machine_started`). Otherwise it would
 //!   migrate an initial state that is already the new one.
-//! - **Only a snapshot says what a reducer's log was applied to**, since its initial state comes from its code. With a
-//!   version, each replica takes one before the first command or the first raise. A founder with newer code than the
-//!   cluster starts with fetches one instead (`machine::initial_state`). No server submits before a majority has
-//!   one, so it is as durable as the commands, and a cluster in which nobody has it is still empty and can start again
-//!   at a higher version. The leader sends one to a newcomer before it adds it, and gives it a vote once it is loaded
-//!   (`machine::newcomers`).
+//! - **Only a snapshot says what a reducer's log was applied to**, since its initial state comes from its code. The
+//!   founders must have the same version and initial state, and each takes a snapshot of it before the first command.
+//!   One whose code has changed by then fetches a snapshot instead (`machine::initial_state`). No server submits before
+//!   a majority has one, so it is as durable as the commands, and a cluster in which nobody has it is still empty and
+//!   can start again at a higher version. The leader sends one to a newcomer before it adds it, and gives it a vote
+//!   once it is loaded (`machine::newcomers`).
+//! - **A snapshot follows each migration**, and code without a migration stops before a raise that had one.
 //! - **A replica that is out of service answers no barrier, submission or client** (`machine::state::service`). It
 //!   still votes and stores the log, and as the leader it still proposes the others' commands, so it never costs a
 //!   quorum.
@@ -30,8 +33,10 @@ pub mod initial_state;
 pub mod newcomers;
 pub mod out_of_service;
 pub mod readers;
+pub mod stalls;
 pub mod state;
 pub mod versions;
+pub mod visibility;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,6 +75,8 @@ pub enum Question {
     Applied,
     /// → whether it has the cluster's initial state or a later one, a `bool`.
     Started,
+    /// → the `CodeTraits` of its code. 0.6.0 answers with `Corrupt`.
+    Traits,
 }
 
 /// Answers `question` about this server, without waiting for its state machine.
@@ -81,6 +88,7 @@ pub fn answer(core: &Arc<Core>, question: Question) -> Outcome {
         Question::Readers => encode(&core.config.machine_readers),
         Question::Applied => encode(&newcomers::applied(core)),
         Question::Started => encode(&core.applier.progress.borrow().has_started()),
+        Question::Traits => encode(&core.config.machine_traits),
     }
 }
 

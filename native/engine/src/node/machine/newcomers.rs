@@ -56,8 +56,7 @@ pub(super) fn introduce(core: &Core) -> Newcomer {
     let origin = match keeps_history {
         _ if !is_empty || !config.has_initial_state() => Origin::Log,
         false => Origin::NewestSnapshot,
-        true if config.machine_version > 0 => Origin::OldestSnapshot,
-        true => Origin::Log,
+        true => Origin::OldestSnapshot,
     };
     Newcomer { machine_version: config.machine_version, origin }
 }
@@ -91,11 +90,11 @@ pub(super) fn applied(core: &Core) -> Option<u64> {
     (!core.applier.service.is_out()).then(|| core.applier.progress.borrow().next_log_index)
 }
 
-/// With a machine version, waits until the learner `id` has loaded the snapshot that it was sent. Otherwise the servers
+/// For a machine with a version, waits until the learner `id` has loaded the snapshot that it was sent. Otherwise the servers
 /// could be replaced one by one with code that cannot read the state. Fails with `Unavailable`.
 pub async fn await_loaded(core: &Arc<Core>, id: u64, member: &Member) -> Result<(), Failure> {
     let progress = *core.applier.progress.borrow();
-    let Some(snapshot) = progress.snapshot_log_id.filter(|_| progress.machine_version > 0) else { return Ok(()) };
+    let Some(snapshot) = progress.snapshot_log_id.filter(|_| core.config.machine_version > 0) else { return Ok(()) };
     let deadline = Instant::now() + LOAD_TIMEOUT;
     let cause = loop {
         match once_started(|| ask::<Option<u64>>(core, id, member, Question::Applied)).await? {

@@ -4,17 +4,19 @@
 //! the lowest of them. Once every member has also migrated a copy of its state to it, the leader logs the change. Until
 //! then any server can be rolled back, and the status names the members that are not ready.
 //!
-//! A cluster without a state starts at that version without migrating, and its submissions wait until it has.
+//! A cluster without a state starts without migrating, once all members have the same version and initial state. Its
+//! submissions wait until it has.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
+use quorate_base::cluster_version::STRICT_MACHINES;
 use quorate_base::error::{Code, Failure};
 use quorate_base::machine::VersionChange;
+use quorate_base::machine_version::CodeTraits;
 use quorate_base::planted::{self, Defect};
 use quorate_base::runtime::aligned;
 use quorate_base::runtime::chance::wall_ms;
@@ -58,8 +60,7 @@ impl Core {
             return None;
         }
         let progress = *self.applier.progress.borrow();
-        let is_unversioned = progress.is_empty() && self.upgrade.starts_unversioned.load(Ordering::Relaxed);
-        if is_unversioned || progress.has_started() && !initial_state::awaits_majority(self, &progress) {
+        if progress.has_started() && !initial_state::awaits_majority(self, &progress) {
             return None;
         }
         if let Some(problem) = self.problems.of(Problem::Machine) {
@@ -72,8 +73,8 @@ impl Core {
              missing servers, or see the logs of the others."
                 .into()
         } else {
-            "This server does not know the cluster's machine version yet. A new cluster chooses it once it has heard \
-             from all of its servers."
+            "This server does not know the cluster's machine version yet. A new cluster starts once all of its servers \
+             have reported the same version and initial state."
                 .into()
         };
         Some(cause + &describe(&self.upgrade.blockers.lock()))
@@ -88,13 +89,14 @@ fn describe(blockers: &[Blocker]) -> String {
 pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
     let mut leadership = core.leadership.subscribe();
     let mut progress = core.applier.progress.subscribe();
+    let mut trial = None;
     loop {
         let before = *progress.borrow_and_update();
         if before.machine_version >= core.config.machine_version {
             core.upgrade.blockers.lock().clear();
             return std::future::pending().await;
         }
-        poll(core, raft).await;
+        poll(core, raft, &mut trial).await;
         // A new cluster should not wait for the next poll.
         let has_risen = |now: &Progress| {
             now.cluster_version != before.cluster_version || now.machine_version != before.machine_version
@@ -108,15 +110,20 @@ pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
     }
 }
 
-async fn poll(core: &Arc<Core>, raft: &RaftNode) {
-    if next_change(core, raft).await.is_none() || !core.leads() {
+/// The verdict of the dry run that a server makes while others still hold its version back.
+type Trial = Option<(VersionChange, Readiness)>;
+
+async fn poll(core: &Arc<Core>, raft: &RaftNode, trial: &mut Trial) {
+    if next_change(core, raft, trial).await.is_none() || !core.leads() {
         return;
     }
     // No server can join between the second check and the entry.
     let Ok(one_at_a_time) = timeout(POLL_INTERVAL, core.changing.lock()).await else { return };
-    let Some(change) = next_change(core, raft).await else { return };
+    let Some(change) = next_change(core, raft, trial).await else { return };
+    let is_strict = core.applier.progress.borrow().cluster_version >= STRICT_MACHINES;
+    let batch = change.to_batch(wall_ms(), is_strict.then_some(core.config.machine_traits));
     // After a failure, the next poll tries again.
-    let Ok(Ok(logged)) = timeout(RAISE_TIMEOUT, raft.client_write(change.to_batch(wall_ms()))).await else { return };
+    let Ok(Ok(logged)) = timeout(RAISE_TIMEOUT, raft.client_write(batch)).await else { return };
     let mut progress = core.applier.progress.subscribe();
     let mut applied = Box::pin(progress.wait_for(|now| now.next_log_index > logged.log_id.index).map(drop));
     let is_late = timeout(RAISE_TIMEOUT, &mut applied).await.is_err();
@@ -131,35 +138,50 @@ async fn poll(core: &Arc<Core>, raft: &RaftNode) {
 }
 
 /// The change that all members are ready for, if any. Updates the blockers.
-async fn next_change(core: &Arc<Core>, raft: &RaftNode) -> Option<VersionChange> {
-    let mut blockers = Vec::new();
+async fn next_change(core: &Arc<Core>, raft: &RaftNode, trial: &mut Trial) -> Option<VersionChange> {
     let versions: Vec<Answer<u32>> = ask_all(core, raft, Question::Version).await;
-    let mut lowest = core.config.machine_version;
-    for Answer { server, answer } in &versions {
-        let (version, reason) = match answer {
-            Ok(version) if *version >= core.config.machine_version => continue,
-            Ok(version) => (*version, format!("Its code has machine version {version}. Upgrade it.")),
-            Err(_) => (0, SILENT.into()),
-        };
-        // The cluster starts without a version, so there is nothing to wait for.
-        if version == 0 && answer.is_ok() {
-            core.upgrade.starts_unversioned.store(true, Ordering::Relaxed);
-            core.pending.reach(Needs::MACHINE_STARTED);
-        }
-        lowest = lowest.min(version);
-        blockers.push(Blocker { server: server.clone(), reason });
-    }
+    let own = core.config.machine_version;
+    let lowest = versions.iter().map(|member| *member.answer.as_ref().unwrap_or(&0)).fold(own, u32::min);
     let progress = *core.applier.progress.borrow();
     let from = progress.machine_version;
+    let migrate = may_have_state(core, raft, &progress).await;
+    let mut blockers = blockers_among(versions, |version| match version {
+        _ if version < own => Some(format!("Its code has machine version {version}. Upgrade it.")),
+        _ if version > own && !migrate => Some(format!(
+            "Its code has machine version {version}, but a new cluster needs the same on all servers. Upgrade this one."
+        )),
+        _ => None,
+    });
+    let is_running = core.has_baseline() && raft.voter_ids().next().is_some();
     let mut ready = None;
-    if lowest > from && core.has_baseline() && !versions.is_empty() {
-        let change = VersionChange { from, to: lowest, migrate: may_have_state(core, raft, &progress).await };
-        let unready = unready_members(core, raft, change).await;
+    if is_running && lowest > from && (migrate || blockers.is_empty()) {
+        let change = VersionChange { from, to: lowest, migrate };
+        let mut unready = unready_members(core, raft, change).await;
+        unready.extend(members_with_other_code(core, raft, change).await);
         ready = unready.is_empty().then_some(change);
         blockers.extend(unready);
+    } else if is_running && migrate && from < own {
+        blockers.extend(try_early(core, VersionChange { from, to: own, migrate }, trial));
     }
     publish(core, blockers);
     ready
+}
+
+/// Tries `change` once, so that a faulty migration shows on the first upgraded server, not on all at the end.
+fn try_early(core: &Arc<Core>, change: VersionChange, trial: &mut Trial) -> Option<Blocker> {
+    let is_replayed = core.applier.marks.borrow().replayed_at.is_some();
+    if is_replayed && trial.is_none_or(|(tried, _)| tried != change) {
+        match prepare(core, change) {
+            Readiness::Ready => {
+                tracing::info!("{}The dry run for machine version {} has passed.", core.config.of_group(), change.to);
+                *trial = Some((change, Readiness::Ready));
+            }
+            Readiness::MigrationFailed => *trial = Some((change, Readiness::MigrationFailed)),
+            _ => {}
+        }
+    }
+    let (_, readiness) = trial.filter(|(tried, _)| *tried == change)?;
+    Some(Blocker { server: core.config.name.clone(), reason: why_unready(readiness)?.into() })
 }
 
 /// Whether the cluster may have a state to migrate. A stored initial state counts: commands for it may be on their way,
@@ -175,26 +197,57 @@ async fn may_have_state(core: &Arc<Core>, raft: &RaftNode, progress: &Progress) 
 }
 
 async fn unready_members(core: &Arc<Core>, raft: &RaftNode, change: VersionChange) -> Vec<Blocker> {
+    let answers = ask_all(core, raft, Question::Prepare(change)).await;
+    blockers_among(answers, |readiness| why_unready(readiness).map(str::to_owned))
+}
+
+fn why_unready(readiness: Readiness) -> Option<&'static str> {
+    Some(match readiness {
+        Readiness::Ready => return None,
+        Readiness::Checking => "It is trying the migration on a copy of its state.",
+        Readiness::Behind => "It is still catching up, or has just been rolled back.",
+        Readiness::MigrationFailed => {
+            "The migration fails on its state, or its result cannot be written to a snapshot; see its log. Deploy \
+             corrected code, or roll back."
+        }
+        Readiness::SnapshotFailed => "It cannot take the snapshot that must come first; see its log.",
+        Readiness::OutOfService => "It is out of service; its status has the cause and the remedy.",
+    })
+}
+
+/// The members whose code would make something else of `change` than this server's.
+async fn members_with_other_code(core: &Arc<Core>, raft: &RaftNode, change: VersionChange) -> Vec<Blocker> {
+    let own = core.config.machine_traits;
+    let mut answers: Vec<Answer<CodeTraits>> = ask_all(core, raft, Question::Traits).await;
+    // 0.6.0 does not know the question.
+    let is_strict = core.applier.progress.borrow().cluster_version >= STRICT_MACHINES;
+    answers.retain(|member| member.answer.is_ok() || is_strict);
+    blockers_among(answers, |theirs| match change.migrate {
+        true if theirs.migrates != own.migrates => {
+            let has = if theirs.migrates { "has a :migrate, unlike" } else { "has no :migrate, unlike" };
+            Some(format!("Its code {has} this server's. Deploy the same code on all servers."))
+        }
+        false if !core.applier.code.may_start_from(theirs) => Some(
+            "Its :initial-state differs from this server's. Give all servers of a new cluster the same, without \
+             clocks or random values."
+                .into(),
+        ),
+        _ => None,
+    })
+}
+
+/// The members that are silent, or for whose answer there is a `reason`.
+fn blockers_among<T>(answers: Vec<Answer<T>>, reason: impl Fn(T) -> Option<String>) -> Vec<Blocker> {
     let blocker = |Answer { server, answer }| {
-        let reason = match answer {
-            Ok(Readiness::Ready) => return None,
-            Ok(Readiness::Checking) => "It is trying the migration on a copy of its state.",
-            Ok(Readiness::Behind) => "It is still catching up, or has just been rolled back.",
-            Ok(Readiness::MigrationFailed) => {
-                "The migration fails on its state, or its result cannot be written to a snapshot; see its log. Deploy \
-                 corrected code, or roll back."
-            }
-            Ok(Readiness::SnapshotFailed) => "It cannot take the snapshot that must come first; see its log.",
-            Ok(Readiness::OutOfService) => "It is out of service; its status has the cause and the remedy.",
-            Err(_) => SILENT,
-        };
-        Some(Blocker { server, reason: reason.into() })
+        let reason = answer.map_or_else(|_| Some(SILENT.into()), &reason)?;
+        Some(Blocker { server, reason })
     };
-    ask_all(core, raft, Question::Prepare(change)).await.into_iter().filter_map(blocker).collect()
+    answers.into_iter().filter_map(blocker).collect()
 }
 
 fn publish(core: &Core, mut blockers: Vec<Blocker>) {
     blockers.sort();
+    blockers.dedup();
     let changed = std::mem::replace(&mut *core.upgrade.blockers.lock(), blockers.clone()) != blockers;
     if changed && !blockers.is_empty() && core.leads() {
         let line =
@@ -271,8 +324,8 @@ async fn dry_run(core: &Core, change: VersionChange) -> Option<Readiness> {
     let (reply, outcome) = oneshot::channel();
     core.applier.queue.push(Work::TryMigration(change, Box::new(move |outcome| drop(reply.send(outcome)))));
     let Err(failure) = outcome.await.ok()? else { return Some(Readiness::Ready) };
-    let line = format!("Machine version {} is held back, because its migration fails: {failure}", change.to);
-    if let Some(line) = core.problems.said.line("dry run", line) {
+    let line = format!("Machine version {} is held back, because its migration fails. {failure}", change.to);
+    if let Some(line) = core.problems.said.line("dry run", line.trim_end().into()) {
         tracing::warn!("{}{line}", core.config.of_group());
     }
     Some(Readiness::MigrationFailed)

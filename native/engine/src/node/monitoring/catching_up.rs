@@ -1,6 +1,7 @@
 //! Tells whether this node is behind its cluster, for the status and for the errors of requests that time out.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use quorate_base::error::{Code, Failure};
@@ -10,6 +11,9 @@ use quorate_session::requests::no_quorum;
 
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
+
+/// The host reports its progress within a batch of entries only once a second.
+const SLOW_ACTIVITY: Duration = Duration::from_secs(2);
 
 fn next_index(log_id: Option<LogId>) -> u64 {
     log_id.map_or(0, |log_id| log_id.index + 1)
@@ -70,8 +74,17 @@ impl Core {
         if unapplied(progress.snapshot_log_id) || host.is_some_and(|host| host.is_installing()) {
             return Some("This server is still loading a snapshot.".into());
         }
-        let behind = unapplied(self.log_ends().0) || host.is_some_and(|host| host.lag().1 > 0);
+        if let Some(activity) = self.slow_activity() {
+            return Some(activity);
+        }
+        let behind = unapplied(self.log_ends().0) || host.is_some_and(|host| host.lag() > 0);
         behind.then(|| format!("This server is still applying committed entries (at index {}).", self.visible_index()))
+    }
+
+    /// A sentence that says which entry or migration the host has been working on for a while.
+    pub fn slow_activity(&self) -> Option<String> {
+        let (activity, still) = self.host.as_ref()?.activity().filter(|(_, still)| *still >= SLOW_ACTIVITY)?;
+        Some(format!("This server's state machine has been {activity}, for {} s.", still.as_secs()))
     }
 
     /// Adds the cause to the errors of commands that timed out while this node was catching up, or unable to.

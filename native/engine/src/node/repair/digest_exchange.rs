@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -42,12 +43,20 @@ impl Call for ExchangeDigests {
 
 impl Body for Report {
     fn encode(self) -> Result<Bytes, Failure> {
-        encode(&self)
+        let fields = (self.digests, self.positions, self.machine_version, self.code_dependent, self.copied_at);
+        match self.cluster_version {
+            0 => encode(&fields),
+            version => encode(&(fields, version, self.code_version)),
+        }
     }
 
     fn decode(bytes: Bytes) -> Result<Report, Failure> {
-        let (digests, positions, machine_version, inconclusive, copied_at) = decode(&bytes)?;
-        let report = Report { digests, positions, machine_version, inconclusive, copied_at };
+        // Up to the baseline, it ends before the last two fields.
+        let (fields, cluster_version, code_version) =
+            decode(&bytes).or_else(|_| decode(&bytes).map(|fields| (fields, 0, 0)))?;
+        let (digests, positions, machine_version, code_dependent, copied_at) = fields;
+        let report =
+            Report { digests, positions, machine_version, code_dependent, copied_at, cluster_version, code_version };
         let ascends = |digests: &[Digest]| digests.is_sorted_by(|one, next| one.index < next.index);
         if !ascends(&report.digests) || !ascends(&report.positions) {
             return Err(Failure::new(Code::Corrupt, "The digests are not in ascending order."));
@@ -76,6 +85,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
         } else if own.is_due_in_quiet(index, since.elapsed()) {
             core.applier.queue.push(Work::Digest);
         }
+        save_copy(&core).await;
         let membership = || raft.server_metrics().borrow_watched().membership_config.clone();
         tell(&core, &membership(), &mut told).await;
         // New members may have sent their digests meanwhile, and do not repeat them.
@@ -88,7 +98,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
 /// Sends this node's digests to the members that do not have them yet.
 async fn tell(core: &Arc<Core>, membership: &StoredMembership, told: &mut BTreeMap<u64, u64>) {
     let me = core.identity.read().node;
-    let (report, version) = core.applier.divergence.enter_own(me);
+    let (report, version) = core.applier.divergence.enter_own(me, core.config.machine_version);
     if version == 0 {
         return;
     }
@@ -124,7 +134,7 @@ pub fn hear(core: &Core, from: u64, report: &Report) -> Result<Report, Failure> 
         return Err(Failure::new(Code::Unavailable, format!("This node does not know {from:x} as a member.")));
     }
     // First, so that `report` is compared with this node's current machine version.
-    let (own, _) = core.applier.divergence.enter_own(core.identity.read().node);
+    let (own, _) = core.applier.divergence.enter_own(core.identity.read().node, core.config.machine_version);
     core.applier.divergence.enter(from, report);
     Ok(own)
 }
@@ -138,8 +148,11 @@ pub async fn state_replaced(core: &Arc<Core>) {
     save_verdict(core).await;
 }
 
-/// Keeps this node out of service if its state was known to be wrong when it stopped. Fails with `Io`.
+/// Recalls whether this node's state was a copy, or known to be wrong, when it stopped. Fails with `Io`.
 pub fn recall_verdict(core: &Core) -> Result<(), Failure> {
+    let copied_at = core.data.lock().load_copied_at()?;
+    core.applier.divergence.own.note_copy(copied_at);
+    core.applier.divergence.saved_copied_at.store(copied_at, Ordering::Relaxed);
     let wrong_at = core.data.lock().load_diverged()?;
     *core.applier.divergence.wrong_at.lock() = wrong_at;
     // Nothing else runs yet.
@@ -169,6 +182,25 @@ async fn save_verdict(core: &Arc<Core>) {
     }
 }
 
+/// After a failure, the next check tries again.
+async fn save_copy(core: &Arc<Core>) {
+    let divergence = &core.applier.divergence;
+    let copied_at = divergence.own.copied_at();
+    if divergence.saved_copied_at.load(Ordering::Relaxed) == copied_at {
+        return;
+    }
+    let owner = core.clone();
+    match blocking(move || owner.data.lock().save_copied_at(copied_at)).await {
+        Ok(()) => divergence.saved_copied_at.store(copied_at, Ordering::Relaxed),
+        Err(failure) => {
+            let line = format!("Cannot record that this server's state is a copy: {failure}");
+            if let Some(line) = core.problems.said.line("copy marker", line) {
+                tracing::warn!("{}{line}", core.config.of_group());
+            }
+        }
+    }
+}
+
 fn set_service(core: &Core, wrong_at: Option<u64>) {
     let cause = wrong_at.map(|_| format!("Its state differs from the majority's. {}", remedy(core)));
     core.applier.service.set_diverged(cause.as_deref());
@@ -189,8 +221,7 @@ fn evaluate(core: &Core, membership: &StoredMembership) {
     if former != diverged {
         report(core, &former, &diverged);
     }
-    // Without a machine version, an upgrade of the application may change the digest of the same state.
-    if core.is_store() || core.applier.divergence.machine_version() > 0 {
+    if core.is_store() || core.applier.divergence.can_confirm(core.config.has_initial_state()) {
         let me = core.identity.read().node;
         set_service(core, core.applier.divergence.judge_own(me, &voters));
     }
@@ -265,9 +296,10 @@ mod tests {
     #[test]
     fn fuzz_reports() {
         let digests = vec![Digest { index: 3, hash: 9 }, Digest { index: 4, hash: 1 }];
-        let report = Report { digests, inconclusive: vec![3], ..Report::default() };
+        let report = Report { digests, code_dependent: vec![3], cluster_version: 5, ..Report::default() };
+        assert_eq!(Report::decode(report.clone().encode().unwrap()).as_ref(), Ok(&report));
         let allowance = quorate_fuzz::Allowance { fixed: 4 << 20, per_byte: 64 };
-        let samples = [encode(&report).unwrap().to_vec()];
+        let samples = [report.encode().unwrap().to_vec()];
         quorate_fuzz::fuzz("digests", &samples, &[], allowance, |body| drop(Report::decode(body.into())));
     }
 

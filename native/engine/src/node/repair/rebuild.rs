@@ -119,8 +119,7 @@ fn check_choice(core: &Core, from: Option<&str>, is_donor: bool) -> Result<(), F
         Some(name) if !is_donor => {
             format!("Cannot rebuild from {name:?}: it is not another member, or its state differs from the majority's.")
         }
-        // Without a version, any member is copied.
-        None if is_disputed && core.applier.divergence.machine_version() > 0 => {
+        None if is_disputed => {
             "No majority shows which state is right, and it may be this server's. Compare the states, then name the \
              server to copy with :from."
                 .into()

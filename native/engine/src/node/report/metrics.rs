@@ -76,7 +76,7 @@ fn own(core: &Core) -> String {
         spent,
     );
     if let Some(host) = &core.host {
-        gauge(&mut out, "quorate_host_lag", "Commands that the host has yet to apply.", host.lag().1 as f64);
+        gauge(&mut out, "quorate_host_lag", "Commands that the host has yet to apply.", host.lag() as f64);
     }
     if last_backup::applies(core) {
         let seconds = (last_backup::time_ms(core).unwrap_or(0) / 1000) as f64;

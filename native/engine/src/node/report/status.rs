@@ -83,7 +83,7 @@ pub fn status(core: &Core) -> Status {
         members_behind: core.behind(progress.cluster_version + 1),
         machine_version: machine_version(core, progress.machine_version),
         log: None,
-        apply_lag: core.host.as_ref().map_or(0, |host| host.lag().1 as u64),
+        apply_lag: core.host.as_ref().map_or(0, |host| host.lag() as u64),
         members: Vec::new(),
         split: splits::current(core),
         unsplittable: splits::unsplittable(core),
@@ -227,6 +227,7 @@ fn problem(core: &Core) -> Option<String> {
         sentences.extend(core.applier.service.refusal().map(|refusal| refusal.message));
     }
     sentences.extend(watchdog::describe(core));
+    sentences.extend(core.slow_activity().filter(|_| core.problems.has(Problem::Stuck)));
     sentences.extend(core.host.as_ref().and_then(|host| host.overdue()));
     if core.links().is_some() && core.problems.loss().is_some() {
         sentences.push("Partitions that have a leader keep working inside the JVM.".into());

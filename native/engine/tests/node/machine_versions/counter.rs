@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_engine::config::REDUCER;
 use quorate_engine::machine::{Applied, Committed, Digested, Frozen, Note, Notes, StateMachine, Tried, VersionChange};
+use quorate_engine::machine_version::CodeTraits;
 use quorate_engine::node::{Machine, Node};
 use quorate_engine::{Code, Failure, NodeConfig};
 
@@ -19,6 +20,8 @@ pub enum Migration {
     Fails,
     /// As it may if the state changes after the dry run.
     FailsOnlyForReal,
+    /// The code has no function for it.
+    Absent,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -32,6 +35,8 @@ pub struct Release {
     pub failing_loads: u32,
     /// How many attempts to take a snapshot fail.
     pub failing_snapshots: u32,
+    /// Its initial state cannot be hashed.
+    pub lacks_digest: bool,
 }
 
 pub fn version(version: u32) -> Release {
@@ -59,7 +64,7 @@ impl StateMachine for Counter {
 
     fn change_version(&mut self, change: VersionChange) -> Result<(), Failure> {
         assert!(change.from == self.effective && change.to <= self.code.version, "{change:?}");
-        if change.migrate {
+        if change.migrate && self.code.migration != Migration::Absent {
             if self.code.migration != Migration::Works {
                 return Err(Failure::internal("the secret balance is negative"));
             }
@@ -135,7 +140,9 @@ impl Fleet {
             if self.nodes.contains_key(&name) {
                 self.close(&name).await;
             }
-            let config = NodeConfig { machine_version: code.version, ..self.config(&name) };
+            let initial_state = Some(code.initial).filter(|_| !code.lacks_digest);
+            let machine_traits = CodeTraits { migrates: code.migration != Migration::Absent, initial_state };
+            let config = NodeConfig { machine_version: code.version, machine_traits, ..self.config(&name) };
             let counter = Counter { code, count: code.initial, effective: 0 };
             self.start_machine(config, Machine::Own(Box::new(counter))).await;
         }

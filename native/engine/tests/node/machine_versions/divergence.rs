@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use quorate_engine::kv::KvMachine;
 use quorate_engine::kv::op::Txn;
 use quorate_engine::machine::{Applied, Committed, Digested, Frozen, Note, Notes, StateMachine};
-use quorate_engine::node::Machine;
+use quorate_engine::node::{Hidden, Machine};
 use quorate_engine::session::Consistency::{Linearizable, Local};
 use quorate_engine::{Code, Failure};
 
@@ -34,6 +34,7 @@ fn a_confirmed_divergence_takes_a_server_out_of_service_until_it_is_rebuilt() {
         assert_eq!(fleet.try_add("c").await.unwrap_err().message, cause);
         assert_eq!(fleet.node("c").barrier(Linearizable, TIMEOUT).await.unwrap_err().message, cause);
         fleet.node("c").barrier(Local, TIMEOUT).await.unwrap();
+        assert_eq!(fleet.node("c").visibility(2).hidden, Some((Hidden::OutOfService, cause)));
         assert!(fleet.node("c").metrics().contains("\nquorate_out_of_service 1"));
         await_node(fleet.node("a"), |node| node.leader().is_some_and(|leader| leader != "c")).await;
 
@@ -140,7 +141,7 @@ fn without_a_version_a_divergence_is_only_reported() {
 fn replicas_that_all_differ_keep_serving() {
     run(async |fleet| {
         for (name, initial) in [("a", 10), ("b", 20), ("c", 30)] {
-            fleet.deploy(name, Release { initial, ..version(1) }).await;
+            fleet.deploy(name, Release { initial, lacks_digest: true, ..version(1) }).await;
         }
         fleet.add("a").await;
         fleet.await_status("c", "no majority shows which is right").await;

@@ -1,6 +1,7 @@
 //! Every replica applies the log to the cluster's initial state, whatever that of its own code is.
 
 use quorate_engine::Code;
+use quorate_engine::node::Hidden;
 use quorate_engine::session::Consistency::Linearizable;
 
 use super::counter::{Release, effective, run, version};
@@ -9,18 +10,25 @@ use crate::support::inline::TIMEOUT;
 use crate::support::status::purged_index;
 
 #[test]
-fn an_empty_cluster_waits_for_every_founder_and_starts_at_their_lowest_version_without_migrating() {
+fn an_empty_cluster_waits_until_its_founders_have_the_same_version_and_initial_state() {
     run(async |fleet| {
-        fleet.deploy("ab", Release { initial: 700, ..version(3) }).await;
+        let release = Release { initial: 700, ..version(3) };
+        fleet.deploy("ab", release).await;
         fleet.lose_at_bootstrap("c").await;
         let refusal = fleet.try_add("a").await.unwrap_err();
-        assert_eq!(refusal.code, Code::Unavailable);
         assert!(refusal.message.contains("Waiting for c: It does not answer"), "{refusal}");
-        let refusal = fleet.node("a").barrier(Linearizable, TIMEOUT).await.unwrap_err();
-        assert!(refusal.message.contains("Waiting for c"), "its state is not the cluster's: {refusal}");
-        fleet.deploy("c", Release { initial: 5, ..version(2) }).await;
-        assert_eq!((fleet.add("a").await, effective(fleet.node("a"))), (6, 2), "the initial state of version 2");
-        assert_eq!(fleet.add("b").await, 7);
+        for (other, reason) in [(version(2), "Its code has machine version 2"), (version(3), "Its :initial-state")] {
+            fleet.deploy("c", other).await;
+            let refusal = fleet.try_add("a").await.unwrap_err();
+            assert_eq!(refusal.code, Code::Unavailable);
+            assert!(refusal.message.contains(&format!("Waiting for c: {reason}")), "{refusal}");
+            let refusal = fleet.node("c").barrier(Linearizable, TIMEOUT).await.unwrap_err();
+            assert!(refusal.message.contains("Waiting for a"), "its state is not the cluster's: {refusal}");
+            assert_eq!(fleet.node("c").visibility(0).hidden.unwrap().0, Hidden::Waiting);
+        }
+        fleet.deploy("c", release).await;
+        assert_eq!((fleet.add("a").await, effective(fleet.node("a"))), (701, 3), "without migrating");
+        assert_eq!((fleet.add("c").await, fleet.node("c").visibility(2).hidden), (702, None));
     });
 }
 
@@ -59,8 +67,7 @@ fn an_upgrade_before_the_first_command_migrates_a_stored_initial_state_and_other
             if is_wiped {
                 fleet.wipe("c");
             }
-            fleet.deploy("ab", Release { initial: 700, ..version(3) }).await;
-            fleet.deploy("c", Release { initial: 80, ..version(2) }).await;
+            fleet.deploy("abc", Release { initial: 80, ..version(2) }).await;
             fleet.await_version(2).await;
             let initial = if has_snapshots { 50 } else { 80 };
             assert_eq!((fleet.add("a").await, fleet.add("c").await), (initial + 1, initial + 2));
@@ -71,6 +78,9 @@ fn an_upgrade_before_the_first_command_migrates_a_stored_initial_state_and_other
 #[test]
 fn no_command_or_barrier_passes_while_only_a_minority_has_the_initial_state() {
     run(async |fleet| {
+        fleet.deploy("abc", Release { initial: 5, failing_snapshots: u32::MAX, ..version(1) }).await;
+        fleet.await_version(1).await;
+        fleet.close_each("abc").await;
         fleet.deploy("ab", Release { initial: 700, ..version(2) }).await;
         fleet.deploy("c", Release { initial: 5, failing_snapshots: u32::MAX, ..version(1) }).await;
         fleet.await_version(1).await;
@@ -160,21 +170,21 @@ fn newer_code_that_has_lost_its_snapshots_gets_another_members_state_or_stops() 
 fn a_server_that_retains_history_for_a_time_gets_the_whole_log() {
     run(async |fleet| {
         fleet.tune = |config| config.history_retention_ms = 3_600_000;
-        fleet.deploy("abc", version(0)).await;
+        fleet.deploy("abc", version(1)).await;
         fleet.add("a").await;
         fleet.lead("a").await;
         fleet.node("a").snapshot(TIMEOUT).await.unwrap();
-        fleet.deploy("d", version(0)).await;
+        fleet.deploy("d", version(1)).await;
         fleet.await_members("a b c d").await;
-        assert_eq!((fleet.add("d").await, purged_index(fleet.node("d"))), (2, None));
+        assert_eq!((fleet.add("d").await, fleet.node("d").report().snapshot_index), (2, 0));
     });
 }
 
 #[test]
-fn removing_the_missing_founder_ends_the_wait() {
+fn removing_the_founder_that_differs_ends_the_wait() {
     run(async |fleet| {
         fleet.deploy("ab", version(1)).await;
-        fleet.lose_at_bootstrap("c").await;
+        fleet.deploy("c", Release { initial: 5, ..version(1) }).await;
         fleet.try_add("a").await.unwrap_err();
         let waiting = fleet.node("b").write("".into(), TIMEOUT);
         fleet.node("a").remove_member("c", TIMEOUT).await.unwrap();
@@ -231,21 +241,30 @@ fn a_read_replica_also_needs_current_code_and_gets_the_clusters_state() {
 }
 
 #[test]
-fn a_server_that_keeps_history_gets_the_whole_log_and_with_a_version_the_state_before_it() {
-    for (number, initial) in [(0, 5), (1, 700)] {
-        run(async |fleet| {
-            fleet.tune = |config| config.keep_history = 1_000;
-            fleet.deploy("abc", Release { initial: 5, ..version(number) }).await;
-            fleet.add("a").await;
-            for node in fleet.nodes.values() {
-                node.barrier(Linearizable, TIMEOUT).await.unwrap();
-                node.snapshot(TIMEOUT).await.unwrap();
-            }
-            fleet.deploy("d", Release { initial, ..version(number) }).await;
-            fleet.await_members("a b c d").await;
-            assert_eq!(fleet.add("d").await, 7);
-            let status = fleet.node("d").report();
-            assert_eq!((status.snapshot_index, status.snapshot_term.is_some()), (0, number > 0));
-        });
-    }
+fn a_server_that_keeps_history_gets_the_whole_log_and_the_state_before_it() {
+    run(async |fleet| {
+        fleet.tune = |config| config.keep_history = 1_000;
+        fleet.deploy("abc", Release { initial: 5, ..version(1) }).await;
+        fleet.add("a").await;
+        for node in fleet.nodes.values() {
+            node.barrier(Linearizable, TIMEOUT).await.unwrap();
+            node.snapshot(TIMEOUT).await.unwrap();
+        }
+        fleet.deploy("d", Release { initial: 700, ..version(1) }).await;
+        fleet.await_members("a b c d").await;
+        assert_eq!(fleet.add("d").await, 7);
+        let status = fleet.node("d").report();
+        assert_eq!((status.snapshot_index, status.snapshot_term.is_some()), (0, true));
+    });
+}
+
+#[test]
+fn another_initial_state_of_the_same_version_does_not_replace_a_lost_snapshot() {
+    run(async |fleet| {
+        fleet.deploy("abc", Release { initial: 5, ..version(1) }).await;
+        assert_eq!(fleet.add("c").await, 6);
+        close_and_lose_snapshots(fleet, "c").await;
+        fleet.deploy("c", Release { initial: 700, ..version(1) }).await;
+        assert_eq!(fleet.add("c").await, 7);
+    });
 }

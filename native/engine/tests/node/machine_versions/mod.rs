@@ -4,4 +4,5 @@ pub mod counter;
 mod divergence;
 mod initial_state;
 mod readers;
+mod replay;
 mod upgrades;

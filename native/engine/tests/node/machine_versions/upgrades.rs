@@ -46,13 +46,15 @@ fn the_version_rises_after_the_last_server_is_upgraded_and_any_can_be_rolled_bac
 #[test]
 fn code_without_a_machine_version_keeps_the_version_at_zero_and_holds_up_no_command() {
     run(async |fleet| {
-        fleet.deploy("ab", version(1)).await;
-        fleet.deploy("c", version(0)).await;
+        fleet.deploy("abc", version(0)).await;
         assert_eq!(fleet.add("a").await, 1);
+        fleet.deploy("ab", version(1)).await;
+        pass(5).await;
+        assert_eq!(fleet.add("a").await, 2);
         assert_eq!(blockers(fleet.node("a")), ["c: Its code has machine version 0. Upgrade it."]);
         fleet.deploy("c", version(1)).await;
         fleet.await_version(1).await;
-        assert_eq!(fleet.add("a").await, 11, "it has data, so it migrates");
+        assert_eq!(fleet.add("a").await, 21, "it has data, so it migrates");
         assert!(fleet.nodes.values().all(|node| node.report().snapshot_term.is_some()), "before its first raise");
     });
 }
@@ -72,6 +74,38 @@ fn a_migration_that_fails_its_dry_run_holds_the_version_back_and_stops_nobody() 
         fleet.await_version(2).await;
         assert_eq!(fleet.add("c").await, 21);
     });
+}
+
+#[test]
+fn the_first_upgraded_server_tries_the_migration_at_once() {
+    run(async |fleet| {
+        fleet.deploy("abc", version(1)).await;
+        fleet.add("a").await;
+        fleet.deploy("c", Release { migration: Migration::Fails, ..version(2) }).await;
+        await_node(fleet.node("c"), |node| blockers(node).concat().contains("c: The migration fails")).await;
+        assert_eq!(fleet.add("c").await, 2);
+    });
+}
+
+#[test]
+fn a_snapshot_follows_a_migration_and_without_one_code_that_cannot_migrate_stops() {
+    for failing_snapshots in [0, u32::MAX] {
+        run(async |fleet| {
+            fleet.deploy("abc", version(1)).await;
+            fleet.add("c").await;
+            fleet.deploy("abc", Release { failing_snapshots, ..version(2) }).await;
+            fleet.await_version(2).await;
+            pass(2).await;
+            fleet.kill("c").await;
+            fleet.deploy("c", Release { migration: Migration::Absent, ..version(3) }).await;
+            if failing_snapshots > 0 {
+                let cause = fleet.await_out_of_service("c").await;
+                assert!(cause.contains("from machine version 1 to 2, but its code has no :migrate"), "{cause}");
+                fleet.deploy("c", version(3)).await;
+            }
+            assert_eq!(fleet.add("c").await, 11);
+        });
+    }
 }
 
 #[test]
@@ -96,11 +130,10 @@ fn old_code_stops_before_a_newer_entry_or_snapshot_but_still_votes_and_resumes_w
         run(async |fleet| {
             fleet.deploy("abc", version(1)).await;
             fleet.add("a").await;
-            fleet.deploy("abc", version(2)).await;
+            let failing_snapshots = if from_snapshot { 0 } else { u32::MAX };
+            fleet.deploy("abc", Release { failing_snapshots, ..version(2) }).await;
             fleet.await_version(2).await;
-            if from_snapshot {
-                fleet.node("c").snapshot(TIMEOUT).await.unwrap();
-            }
+            pass(2).await;
             fleet.deploy("c", version(1)).await;
             let cause = fleet.await_out_of_service("c").await;
             assert!(cause.contains("needs machine version 2, but its code has version 1"), "{cause}");

@@ -88,6 +88,7 @@ fn build(
         kept: Default::default(),
         lineage: Default::default(),
         service: Default::default(),
+        marks: Default::default(),
         code: Default::default(),
     });
     let thread = Applier::open(machine, None, shared.clone()).unwrap().spawn("suite").unwrap();

@@ -95,7 +95,7 @@ impl Applier {
             tracing::error!("The state machine failed while {doing}: {failure}");
         }
         self.shared.problems.set(Problem::Machine, failure.clone());
-        // Without a version, requests keep waiting for the next attempt.
+        // The requests of a store or a :state-machine keep waiting for the next attempt.
         if failure.code == Code::StateMachine && self.shared.code.version > 0 {
             self.shared.service.set_failing(Some(&format!(
                 "Its state machine fails while {doing}; see the server's log. It keeps trying. If its code lacks a \

@@ -83,6 +83,7 @@ fn shared() -> Arc<Shared> {
         kept: Default::default(),
         lineage: Default::default(),
         service: Default::default(),
+        marks: Default::default(),
         code: Default::default(),
     })
 }

@@ -1,7 +1,8 @@
-//! How the applying thread changes the effective machine version, and stops before a version that its code lacks.
+//! How the applying thread changes the machine's versions, and stops before a change that its code cannot make.
 
 use quorate_base::error::{Code, Failure};
 use quorate_base::machine::{Tried, VersionChange};
+use quorate_base::machine_version::CodeTraits;
 use quorate_base::planted::{self, Defect};
 use quorate_raft::raft_types::{Entry, Payload};
 use tokio::sync::oneshot;
@@ -36,6 +37,13 @@ impl Applier {
         if !self.supports(change.to, "The next entry in its log") {
             return false;
         }
+        let logged = match &entry.payload {
+            Payload::Normal(batch) => CodeTraits::of_batch(batch),
+            _ => CodeTraits::default(),
+        };
+        if change.migrate && logged.migrates && !self.can_migrate(change) {
+            return false;
+        }
         let starts_from_code = !change.migrate && self.shared.code.has_initial_state;
         let has_snapshot = self.shared.progress.borrow().snapshot_log_id.is_some();
         if starts_from_code && has_snapshot {
@@ -52,14 +60,18 @@ impl Applier {
         if !planted::is(Defect::DigestsSurviveMigration) {
             self.shared.divergence.own.forget_for(change.to);
         }
+        if change.migrate {
+            self.migrated_at = Some(entry.log_id.index);
+        }
         let mut round = Round::default();
         if let Err(failure) = self.enter(entry, &mut round) {
             return self.stop_applying("applying a committed entry", &failure).await;
         }
         if starts_from_code {
-            let is_own = change.to == self.shared.code.version;
+            let is_own = change.to == self.shared.code.version && self.shared.code.may_start_from(logged);
             self.initial_state = if is_own { InitialState::Unsaved } else { InitialState::Missing };
         }
+        self.mark();
         if !self.finish(round).await {
             return false;
         }
@@ -71,6 +83,27 @@ impl Applier {
             self.publish();
         }
         true
+    }
+
+    /// Whether this server's code has a migration, as the one that logged `change` had. If not, it goes out of service.
+    fn can_migrate(&self, VersionChange { from, to, .. }: VersionChange) -> bool {
+        if self.shared.code.traits.migrates || planted::is(Defect::MigrationSkipped) {
+            return true;
+        }
+        self.shared.stop_applying(&format!(
+            "The next entry in its log is the migration from machine version {from} to {to}, but its code has no \
+             :migrate. Restart it with code that has these steps; it resumes where it stopped."
+        ));
+        false
+    }
+
+    /// Tells the machine the cluster version of the commands that follow, if that has changed.
+    pub(super) fn follow_cluster_version(&mut self) {
+        let version = self.books.cluster_version();
+        if std::mem::replace(&mut self.cluster_version, version) != version {
+            self.machine.set_cluster_version(version);
+            self.shared.divergence.own.follow_cluster_version(version);
+        }
     }
 
     /// Whether `entry` must stay in the log until another member has sent its state. Other entries are applied, so that
@@ -116,7 +149,10 @@ impl Applier {
 
     /// The application's message may quote its state, so only the log gets it.
     fn stop_at_migration(&self, VersionChange { from, to, .. }: VersionChange, failure: &Failure) {
-        tracing::error!("The migration from machine version {from} to {to} failed: {failure}");
+        // A host logs the cause itself, with its stack trace.
+        if !failure.message.is_empty() {
+            tracing::error!("The migration from machine version {from} to {to} failed: {failure}");
+        }
         self.shared.stop_applying(&format!(
             "The migration from machine version {from} to {to} failed; see the server's log. Restart it with \
              corrected code, which resumes at that migration."

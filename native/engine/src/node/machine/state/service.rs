@@ -1,7 +1,7 @@
 //! Whether a replica is out of service: it has stopped applying, cannot load a snapshot, or has a wrong state.
 //!
-//! Such a replica refuses barriers, submissions and clients, and leads only if no other can. It still votes, stores the
-//! log and answers local reads.
+//! Such a replica refuses barriers, submissions and clients, and leads only if no other can. It still votes and stores
+//! the log.
 
 use quorate_base::error::{Code, Failure};
 use quorate_base::runtime::watch;
@@ -11,7 +11,7 @@ use quorate_base::runtime::watch;
 pub struct Causes {
     /// It applies nothing more until it is restarted.
     stopped: Option<Failure>,
-    /// Its machine fails, for example to load a snapshot. It returns once an attempt succeeds.
+    /// Its machine fails, for example to load a snapshot, or for lack of memory. It returns once an attempt succeeds.
     failing: Option<Failure>,
     /// A majority agrees on another state. It keeps applying, and returns once it agrees too.
     diverged: Option<Failure>,
@@ -50,6 +50,11 @@ impl Service {
     /// Whether the replica is out of service.
     pub fn is_out(&self) -> bool {
         self.0.borrow().first().is_some()
+    }
+
+    /// Whether the replica's state is known to be wrong.
+    pub fn has_diverged(&self) -> bool {
+        self.0.borrow().diverged.is_some()
     }
 
     /// The refusal, if the replica has stopped applying.

@@ -96,8 +96,6 @@ pub struct Readers {
 pub struct Upgrade {
     /// Ordered by name; empty unless this server's code has a higher version than the effective one.
     pub blockers: Mutex<Vec<Blocker>>,
-    /// Set once a member has reported version 0. An empty cluster then starts without a version.
-    pub starts_unversioned: AtomicBool,
     /// Set once a majority of the voters is known to have the initial state.
     pub majority_has_started: AtomicBool,
     /// Those of this server.

@@ -37,6 +37,8 @@ pub enum Problem {
     Machine,
     /// The state machine applies nothing more until the server is restarted.
     Stopped,
+    /// The state machine in the host does not finish an entry or a migration.
+    Stuck,
     /// Taking snapshots.
     Snapshot,
     /// The certificates on disk cannot be used; the former ones stay in use.

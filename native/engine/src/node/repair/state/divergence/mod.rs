@@ -6,6 +6,8 @@
 //! different moments compare less often, but never wrongly.
 //!
 //! A migration changes the state but not the index, so digests must also be of the same effective machine version.
+//! The same goes for the cluster version, on which the host's way of hashing depends. And a digest that needs the
+//! application's code is comparable only between servers whose code has the same version.
 //!
 //! Replicas that applied different numbers of commands may never take a digest at the same index. So nodes also compare
 //! *positions*: which index they had reached at a log entry. A position is a [`Digest`] whose `index` counts log
@@ -14,11 +16,12 @@
 mod own;
 mod table;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
+use quorate_base::cluster_version::STRICT_MACHINES;
 use quorate_raft::snapshot::OpenSnapshot;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -43,7 +46,7 @@ pub struct Digest {
 }
 
 /// What members tell each other about their states.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// The newest digests, by ascending index.
     pub digests: Vec<Digest>,
@@ -51,10 +54,43 @@ pub struct Report {
     pub positions: Vec<Digest>,
     /// The effective machine version of the digests.
     pub machine_version: u32,
-    /// The indexes of the digests that depend on the application's code, and so cannot confirm a divergence.
-    pub inconclusive: Vec<u64>,
-    /// The index at which it last got its state from another member; 0 if it has not since it was started.
+    /// The indexes of the digests that depend on the application's code. Up to the baseline, they confirm nothing.
+    pub code_dependent: Vec<u64>,
+    /// The index at which it last got its state from another member; 0 if it never has.
     pub copied_at: u64,
+    /// The cluster version of the digests; 0 up to the baseline.
+    pub cluster_version: u16,
+    /// The machine version of the server's code. Sent only above the baseline.
+    pub code_version: u32,
+}
+
+/// What this node's own digests are like, which decides whose are comparable.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Basis {
+    machine_version: u32,
+    cluster_version: u16,
+    code_version: u32,
+    uses_code: bool,
+}
+
+impl Basis {
+    fn of(report: &Report) -> Basis {
+        let Report { machine_version, cluster_version, code_version, .. } = *report;
+        Basis { machine_version, cluster_version, code_version, uses_code: !report.code_dependent.is_empty() }
+    }
+
+    fn has_versions_of(self, other: Basis) -> bool {
+        (self.machine_version, self.cluster_version) == (other.machine_version, other.cluster_version)
+    }
+
+    fn is_strict(self) -> bool {
+        self.cluster_version >= STRICT_MACHINES
+    }
+
+    /// Whether the code could give equal states different digests.
+    fn may_hash_unlike(self, other: Basis) -> bool {
+        self.is_strict() && self.code_version != other.code_version && (self.uses_code || other.uses_code)
+    }
 }
 
 /// A member whose state is not what it should be.
@@ -89,14 +125,18 @@ pub struct Divergence {
     pub table: Mutex<Table>,
     /// All members' positions.
     pub positions: Mutex<Table>,
-    /// The machine version of everything in these two tables.
-    machine_version: AtomicU32,
+    /// What everything in these two tables is comparable with.
+    basis: Mutex<Basis>,
+    /// That of each member's last report.
+    bases: Mutex<BTreeMap<u64, Basis>>,
     /// The members that differ.
     pub diverged: Mutex<Vec<Diverged>>,
     /// While this node's own divergence is confirmed: an index at which its state was wrong.
     pub wrong_at: Mutex<Option<u64>>,
     /// What the data directory has of that. Locked while it is written.
     pub saved_wrong_at: tokio::sync::Mutex<Option<u64>>,
+    /// What the data directory has of [`Report::copied_at`].
+    pub saved_copied_at: AtomicU64,
     /// Held while this node's state is being replaced.
     pub rebuilding: tokio::sync::Mutex<()>,
     /// The snapshot that is to replace it.
@@ -109,27 +149,36 @@ impl Divergence {
         self.diverged.lock().clone()
     }
 
-    /// Enters this node's own digests under its id `me`, and returns [`Own::report`]. After a change of the machine
-    /// version, it first discards all digests and verdicts. Only for the core thread, like [`Divergence::enter`].
-    pub fn enter_own(&self, me: u64) -> (Report, u64) {
+    /// Enters this node's own digests under its id `me`, and returns [`Own::report`]. It first discards the digests and
+    /// verdicts that are no longer comparable. Only for the core thread, like [`Divergence::enter`].
+    pub fn enter_own(&self, me: u64, code_version: u32) -> (Report, u64) {
         let (report, revision) = self.own.report();
-        if self.machine_version.swap(report.machine_version, Ordering::Relaxed) != report.machine_version {
+        let report = Report { code_version, ..report };
+        let basis = Basis::of(&report);
+        let former = std::mem::replace(&mut *self.basis.lock(), basis);
+        if !former.has_versions_of(basis) {
             *self.table.lock() = Table::default();
             *self.positions.lock() = Table::default();
+            self.bases.lock().clear();
         }
         self.enter(me, &report);
+        for (node, _) in self.bases.lock().extract_if(.., |_, theirs| basis.may_hash_unlike(*theirs)) {
+            self.table.lock().tell(node, &[], &[], Instant::now());
+        }
         (report, revision)
     }
 
-    /// Replaces the digests of `node`. Those of another machine version count as none.
+    /// Replaces the digests of `node`. Those that are not comparable count as none.
     pub fn enter(&self, node: u64, report: &Report) {
+        let own = *self.basis.lock();
         let none = Report::default();
-        let report = if report.machine_version == self.machine_version() { report } else { &none };
-        self.table.lock().tell(node, &report.digests, &report.inconclusive, Instant::now());
-        // Without a version, a copy votes like any other state.
-        if report.machine_version > 0 {
-            self.table.lock().note_copy(node, report.copied_at);
-        }
+        let report = if own.has_versions_of(Basis::of(report)) { report } else { &none };
+        let theirs = Basis::of(report);
+        let digests = if own.may_hash_unlike(theirs) { &none.digests } else { &report.digests };
+        let inconclusive = if own.is_strict() { &none.code_dependent } else { &report.code_dependent };
+        self.bases.lock().insert(node, theirs);
+        self.table.lock().tell(node, digests, inconclusive, Instant::now());
+        self.table.lock().note_copy(node, report.copied_at);
         self.positions.lock().tell(node, &report.positions, &[], Instant::now());
     }
 
@@ -141,9 +190,11 @@ impl Divergence {
         }
     }
 
-    /// The machine version of the digests that are being compared.
-    pub fn machine_version(&self) -> u32 {
-        self.machine_version.load(Ordering::Relaxed)
+    /// Whether the digests of an application's state machine may take a server out of service. A reducer's may not before
+    /// its first version, since records count by class until then.
+    pub fn can_confirm(&self, is_reducer: bool) -> bool {
+        let basis = self.basis.lock();
+        basis.machine_version > 0 || basis.is_strict() && !is_reducer
     }
 
     /// Updates and returns [`Divergence::wrong_at`] for this node, `me`, after an evaluation. A confirmed divergence
@@ -208,8 +259,35 @@ mod tests {
         [2, 3].into_iter().for_each(|node| divergence.enter(node, &report(0, 10, 8)));
         assert!(is_wrong(&divergence, &[1, 2, 3]));
         divergence.own.forget_for(1);
-        divergence.enter_own(2);
+        divergence.enter_own(2, 1);
         assert!(divergence.table.lock().confirmed().is_empty() && divergence.table.lock().hash(1, 10).is_none());
+    }
+
+    #[test]
+    fn digests_that_need_the_code_confirm_a_divergence_only_from_version_5_and_within_one_version_of_the_code() {
+        for (cluster_version, their_code, is_confirmed) in [(4, 1, false), (5, 1, true), (5, 2, false)] {
+            let divergence = Divergence::default();
+            divergence.own.follow_cluster_version(cluster_version);
+            let (before, _) = divergence.enter_own(1, 1);
+            let theirs = Report { digests: report(0, 10, 8).digests, code_version: their_code, ..before };
+            [2, 3].into_iter().for_each(|node| divergence.enter(node, &theirs));
+            divergence.own.mark_code_dependent(10);
+            divergence.own.begin(10, true).into_iter().for_each(|done| done(7, std::time::Duration::ZERO));
+            divergence.enter_own(1, 1);
+            assert_eq!(is_wrong(&divergence, &[1, 2, 3]), is_confirmed);
+            assert_eq!(divergence.diverged().is_empty(), their_code == 2, "a deploy raises no alarm");
+        }
+    }
+
+    #[test]
+    fn digests_from_before_cluster_version_5_meet_none_from_after_it() {
+        let divergence = Divergence::default();
+        let late = divergence.own.begin(10, true);
+        divergence.own.follow_cluster_version(5);
+        late.into_iter().for_each(|done| done(7, std::time::Duration::ZERO));
+        assert!(divergence.enter_own(1, 0).0.digests.is_empty());
+        divergence.enter(2, &report(0, 10, 8));
+        assert_eq!(divergence.table.lock().hash(2, 10), None);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_base::cluster_version::BASELINE;
 use quorate_base::machine::Digested;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -47,8 +48,10 @@ struct State {
     taken: Vec<Digest>,
     /// By log index, ascending.
     positions: Vec<Digest>,
-    /// The indexes of those in `taken` that cannot confirm a divergence, ascending.
-    inconclusive: Vec<u64>,
+    /// The indexes of those in `taken` that depend on the application's code, ascending.
+    code_dependent: Vec<u64>,
+    /// See [`Report::cluster_version`].
+    cluster_version: u16,
     /// The effective machine version of them all.
     machine_version: u32,
     /// See [`Report::copied_at`].
@@ -83,7 +86,8 @@ impl Default for Own {
         let state = State {
             taken: Vec::new(),
             positions: Vec::new(),
-            inconclusive: Vec::new(),
+            code_dependent: Vec::new(),
+            cluster_version: 0,
             machine_version: 0,
             copied_at: 0,
             version: 0,
@@ -99,6 +103,14 @@ impl Default for Own {
 }
 
 impl State {
+    fn forget(&mut self) {
+        self.code_dependent.clear();
+        self.taken.clear();
+        self.positions.clear();
+        self.version += 1;
+        self.generation += 1;
+    }
+
     fn is_due(&self, index: u64, ends_period: bool) -> bool {
         let (last, costs) = if ends_period { (self.met, REST_COSTS) } else { (self.begun, PERIOD_COSTS) };
         index > 0 && self.asked != Some(index) && last.is_none_or(|last| last.elapsed() >= self.cost * costs)
@@ -162,29 +174,41 @@ impl Own {
         }
     }
 
-    /// Notes that the digest of `index`, which is about to arrive, cannot confirm a divergence.
-    pub fn mark_inconclusive(&self, index: u64) {
+    /// Notes that the digest of `index`, which is about to arrive, depends on the application's code.
+    pub fn mark_code_dependent(&self, index: u64) {
         let mut state = self.state.lock();
         let oldest = state.taken.first().map_or(index, |digest| digest.index);
-        state.inconclusive.retain(|marked| (oldest..index).contains(marked));
-        state.inconclusive.push(index);
+        state.code_dependent.retain(|marked| (oldest..index).contains(marked));
+        state.code_dependent.push(index);
     }
 
     /// Notes that the state is about to be replaced by another member's as of `index`.
     pub fn note_copy(&self, index: u64) {
         self.state.lock().copied_at = index;
+        self.news.notify_one();
+    }
+
+    /// See [`Report::copied_at`].
+    pub fn copied_at(&self) -> u64 {
+        self.state.lock().copied_at
     }
 
     /// Drops all digests, since the state was replaced or migrated. It has `machine_version` now.
     pub fn forget_for(&self, machine_version: u32) {
         let mut state = self.state.lock();
         state.machine_version = machine_version;
-        state.inconclusive.clear();
-        state.taken.clear();
-        state.positions.clear();
-        state.version += 1;
-        state.generation += 1;
+        state.forget();
         state.asked = None;
+    }
+
+    /// Drops all digests if `cluster_version` has new rules for them. The last index is not asked for again: the host
+    /// may still be hashing it by the old rules, and its answer would not say so.
+    pub fn follow_cluster_version(&self, cluster_version: u16) {
+        let mut state = self.state.lock();
+        if cluster_version > BASELINE.max(state.cluster_version) {
+            state.cluster_version = cluster_version;
+            state.forget();
+        }
     }
 
     /// The newest digests and positions, and a number that changes whenever they do.
@@ -194,8 +218,10 @@ impl Own {
             digests: state.taken.clone(),
             positions: state.positions.clone(),
             machine_version: state.machine_version,
-            inconclusive: state.inconclusive.clone(),
+            code_dependent: state.code_dependent.clone(),
             copied_at: state.copied_at,
+            cluster_version: state.cluster_version,
+            code_version: 0,
         };
         (report, state.version)
     }

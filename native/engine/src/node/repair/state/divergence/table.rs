@@ -85,7 +85,7 @@ impl Table {
         *self.spoke.entry(node).or_default() += 1;
     }
 
-    /// Notes that `node` got its state from another member at `index`. It forgets that when it restarts.
+    /// Notes that `node` got its state from another member at `index`.
     pub fn note_copy(&mut self, node: u64, index: u64) {
         let known = self.copied_at.entry(node).or_default();
         *known = index.max(*known);
