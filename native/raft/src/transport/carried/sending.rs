@@ -3,6 +3,7 @@
 //! A segment is lost if one that was sent later has arrived and reordering no longer explains that (as in RACK,
 //! RFC 8985). A timeout proves less: the link may have become slow. So it retransmits only the oldest data, and each
 //! further timeout sends half as much. The wait grows only linearly, since a late heartbeat costs an election.
+//! Both count as a loss for the path: if the segments are too large for the host's queue, no later one ever arrives.
 //! [`Path`] provides the timeouts and the congestion window.
 
 use std::collections::VecDeque;
@@ -286,6 +287,7 @@ impl Sending {
                 }
                 let len = segment.bytes.len().min(budget);
                 budget -= len;
+                path.lost(segment.len(), now);
                 pieces.push(self.retransmit(index, len, path, now));
             }
             index += 1;

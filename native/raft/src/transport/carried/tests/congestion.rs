@@ -260,6 +260,19 @@ async fn a_short_queue_that_drops_is_not_flooded() {
     }
 }
 
+/// Only timeouts reveal the loss of segments that are all larger than the queue, and the window ignored timeouts. The
+/// link then delivered as little as 7% of its speed, and a leader took it for congested and stepped down.
+#[tokio::test(start_paused = true)]
+async fn segments_shrink_until_they_fit_the_queue_of_a_slow_link() {
+    for (queue_bytes, speed, sent) in [(4_000, 45_000, 2.2), (7_000, 60_000, 1.6), (10_000, 90_000, 1.3)] {
+        for start_ms in (0..100).step_by(10) {
+            let mut pair = Pair::new(Link { queue_bytes, ..lossless(MB / 10) }).await;
+            sleep(start_ms * MS).await;
+            pair.transfer(MB / 2, MB, (1, 0)).await.assert(speed, sent, HEARTBEAT_TIMEOUT);
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_slow_link_that_also_loses_and_reorders_is_not_flooded() {
     for (lost_percent, jitter_ms) in [(5, 0), (10, 20)] {
