@@ -38,11 +38,21 @@ fn key(number: u64) -> String {
     format!("{}{number}", ["a", "h", "z"][number as usize % 3])
 }
 
-/// Text that hardly compresses.
+/// Text that hardly compresses. Test programs are not optimised, so an iterator over its bytes would be slow.
 fn value(number: u64) -> String {
-    let next = |state: &u64| Some(state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
-    let states = std::iter::successors(Some(number), next).take(VALUE_BYTES as usize / 8);
-    String::from_utf8(states.flat_map(|state| (state & 0x7f7f_7f7f_7f7f_7f7f).to_le_bytes()).collect()).unwrap()
+    let mut state = number;
+    let mut bytes = vec![0; VALUE_BYTES as usize];
+    for word in bytes.as_chunks_mut().0 {
+        *word = (state & 0x7f7f_7f7f_7f7f_7f7f).to_le_bytes();
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+    }
+    String::from_utf8(bytes).unwrap()
+}
+
+/// Sizes the file `filler` so that `bytes` are free.
+fn leave_free(volume: &SmallVolume, bytes: u64) {
+    fs::File::create(volume.path.join("filler")).unwrap();
+    fs::write(volume.path.join("filler"), vec![1; (volume.free_bytes() - bytes) as usize]).unwrap();
 }
 
 fn put_all(cluster: &Cluster, name: &str, numbers: Range<u64>) {
@@ -117,25 +127,37 @@ fn deletes_give_space_back_in_partitions() {
     deletes_give_space_back(Storage::Fjall, configure_partitions);
 }
 
-#[test]
-fn deletes_give_space_back_although_the_store_has_no_space_for_them() {
+/// Restarts a server with `free_at_start` bytes, if given, and has `take_space` run once its log is being written.
+fn unstored_deletes_give_space_back(free_at_start: Option<u64>, take_space: fn(&SmallVolume)) {
     for storage in ENGINES {
         let Some(volume) = SmallVolume::new(80) else { return };
         let mut cluster = Cluster::new(&["a"]);
         start(&mut cluster, "a", storage, &volume);
         put_all(&cluster, "a", 0..160);
         cluster.stop("a");
+        free_at_start.into_iter().for_each(|bytes| leave_free(&volume, bytes));
         start(&mut cluster, "a", storage, &volume);
-        cluster.sees("a", &key(159), &value(159));
-        // Enough for the log, but less than the store leaves to it.
-        volume.fill("filler");
-        volume.give_back("filler", MIB);
         let node = cluster.node("a");
+        eventually(node, "a read", || cluster.get("a", "k").is_ok());
+        take_space(&volume);
         delete(node, 40..160);
         eventually(node, "a write", || cluster.put("a", "after", "v").is_ok());
         eventually(node, "the end of the problems", || node.report().problem.is_none());
         (0..40).for_each(|number| cluster.sees("a", &key(number), &value(number)));
     }
+}
+
+#[test]
+fn deletes_give_space_back_although_the_store_has_no_space_for_them() {
+    // Enough for the log, but less than the store leaves to it.
+    unstored_deletes_give_space_back(None, |volume| leave_free(volume, MIB));
+}
+
+/// sled's first checkpoint needed a block for its mark. So the last resort failed for ever if the log had taken the last
+/// free one, and had no spare files to delete.
+#[test]
+fn deletes_give_space_back_although_not_a_byte_is_free() {
+    unstored_deletes_give_space_back(Some(2 * MIB), |volume| volume.fill("filler"));
 }
 
 #[test]

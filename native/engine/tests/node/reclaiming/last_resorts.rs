@@ -9,16 +9,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_engine::codec::Reader;
 use quorate_engine::datadir::bytes_in;
+use quorate_engine::kv::KvMachine;
 use quorate_engine::kv::op::Txn;
 use quorate_engine::node::{self, Node};
 use quorate_engine::session::{Consistency, Kind, Op, Polled, Queue, Session};
 use quorate_engine::{Code, Failure, NodeConfig, Storage};
 
-use super::{MIB, delete, eventually, key, put_all, start, value};
+use super::{MIB, delete, eventually, key, leave_free, put_all, start, value};
 use crate::support::small_volume::SmallVolume;
 use crate::support::status::mentions;
 use crate::support::store::command;
-use crate::support::{Cluster, Events, LONG, block_on, id};
+use crate::support::{Cluster, Events, LONG, block_on, copy, id};
 
 /// Too few for a snapshot. The last 14 are in the current log file, which a snapshot cannot free.
 const KEYS: u64 = 110;
@@ -35,11 +36,6 @@ fn replica(volume: &SmallVolume) -> PathBuf {
 fn files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir).unwrap().map(|file| file.unwrap().path());
     paths.filter(|path| path.extension().is_some_and(|found| found == extension)).collect()
-}
-
-fn leave_free(volume: &SmallVolume, bytes: u64) {
-    File::create(volume.path.join("filler")).unwrap();
-    fs::write(volume.path.join("filler"), vec![1; (volume.free_bytes() - bytes) as usize]).unwrap();
 }
 
 fn config(cluster: &Cluster, name: &str, volume: &SmallVolume, reserve_mib: u64) -> NodeConfig {
@@ -196,6 +192,11 @@ fn damage(path: &Path) {
     File::options().write(true).open(path).unwrap().write_all_at(&[0xff; 256 << 10], 256 << 10).unwrap();
 }
 
+fn damage_values(state: &Path) {
+    let values = fs::read_dir(state.join("values")).unwrap().map(|file| file.unwrap().path());
+    damage(&values.max_by_key(|path| path.metadata().unwrap().len()).unwrap());
+}
+
 #[test]
 fn the_store_is_kept_if_the_log_is_damaged() {
     let Some(volume) = SmallVolume::new(80) else { return };
@@ -224,8 +225,7 @@ fn the_log_is_kept_if_the_store_is_damaged() {
     delete(cluster.node("a"), (0..KEYS).filter(is_deleted));
     // These give a new snapshot something to gain.
     (0..3).for_each(|_| put_all(&cluster, "a", 105..KEYS));
-    let values = fs::read_dir(state.join("values")).unwrap().map(|file| file.unwrap().path());
-    damage(&values.max_by_key(|path| path.metadata().unwrap().len()).unwrap());
+    damage_values(&state);
     leave_free(&volume, 5 * MIB);
     // Whether it fails depends on who finds the damage first.
     drop(compact(cluster.node("a")));
@@ -234,6 +234,51 @@ fn the_log_is_kept_if_the_store_is_damaged() {
     volume.give_back("filler", u64::MAX);
     start(&mut cluster, "a", Storage::Sled, &volume);
     has_kept_keys(&cluster, "a");
+}
+
+/// The store stayed in service, and each further last resort found the same damage.
+#[test]
+fn a_store_fails_once_a_last_resort_has_found_it_damaged() {
+    let mut cluster = Cluster::start_all(&["a"]);
+    put_all(&cluster, "a", 0..16);
+    cluster.stop("a");
+    let state = cluster.data_dir("a").join("group-0/state");
+    let (_machine, store) = KvMachine::open(&state).unwrap();
+    damage_values(&state);
+    assert_eq!(store.verify_durable(|_| Ok(())).unwrap_err().code, Code::Corrupt);
+    assert!(!store.is_readable());
+}
+
+/// The server paused every three seconds, each time with an election, for an attempt that could not succeed.
+#[test]
+fn a_last_resort_that_lacks_space_waits_for_more() {
+    let Some(volume) = SmallVolume::new(80) else { return };
+    let mut cluster = Cluster::new(&["a"]);
+    let state = replica(&volume).join("state");
+    let early_state = cluster.data_dir("early");
+    start(&mut cluster, "a", Storage::Sled, &volume);
+    put_all(&cluster, "a", 0..1);
+    cluster.stop("a");
+    copy(&state, &early_state);
+    start(&mut cluster, "a", Storage::Sled, &volume);
+    put_all(&cluster, "a", 1..KEYS);
+    cluster.stop("a");
+    // As after a crash: only the log has the data, so none of it may be deleted before there is a snapshot.
+    fs::remove_dir_all(&state).unwrap();
+    copy(&early_state, &state);
+    leave_free(&volume, 2 * MIB);
+    start(&mut cluster, "a", Storage::Sled, &volume);
+    let node = cluster.node("a");
+    eventually(node, "a read", || cluster.get("a", "k").is_ok());
+    let term = node.report().term;
+    delete(node, 32..KEYS);
+    eventually(node, "the first attempt", || node.report().term > term);
+    std::thread::sleep(Duration::from_secs(8));
+    // One more if the first began before the last delete.
+    assert!(node.report().term <= term + 2, "{}", node.status());
+    volume.give_back("filler", 5 * MIB);
+    eventually(node, "a write", || cluster.put("a", "after", "v").is_ok());
+    (0..32).for_each(|number| cluster.sees("a", &key(number), &value(number)));
 }
 
 /// Stops `c` with a log that has taken its whole disk and an empty store. The others have deleted all but 20 keys.

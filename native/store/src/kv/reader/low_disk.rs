@@ -48,22 +48,25 @@ impl KvReader {
     }
 
     /// Makes as much durable as the disk has space for, verifies that state, and returns its notes. `read` gets the
-    /// size of each record. Blocks. Fails with `Corrupt`, `Io`, `Unavailable`, `Closed`, and as `read` does.
+    /// size of each record. Blocks. Fails with `Io`, `Unavailable`, `Closed`, as `read` does, and with `Corrupt`, after
+    /// which the store is rebuilt.
     pub fn verify_durable(&self, mut read: impl FnMut(usize) -> Result<(), Failure>) -> Result<Notes, Failure> {
         let away = || Failure::new(Code::Unavailable, "The store is closed or being reopened; try again.");
         let behind = self.writer().ok_or_else(away)?;
         behind.write_all().or_else(|failure| self.lack_of_room().map(drop).ok_or(failure))?;
-        let mut open = behind.lock()?;
-        let mut notes = Notes::new();
-        open.store.checkpoint()?;
-        open.store.verify_all(|(key, stored)| {
-            let stored = stored.unwrap_or_default();
-            if let [NOTE, name @ ..] = &key[..] {
-                notes.push((name.to_vec(), stored.to_vec()));
-            }
-            read(key.len() + stored.len())
-        })?;
-        Ok(notes)
+        self.guarded(|| {
+            let mut open = behind.lock()?;
+            let mut notes = Notes::new();
+            open.store.checkpoint()?;
+            open.store.verify_all(|(key, stored)| {
+                let stored = stored.unwrap_or_default();
+                if let [NOTE, name @ ..] = &key[..] {
+                    notes.push((name.to_vec(), stored.to_vec()));
+                }
+                read(key.len() + stored.len())
+            })?;
+            Ok(notes)
+        })
     }
 
     /// Fails the machine, so that its files are deleted when it is reopened. Call this until `discard` is done. The

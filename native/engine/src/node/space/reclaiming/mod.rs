@@ -8,6 +8,7 @@ mod footprint;
 pub mod last_resort;
 pub mod leftovers;
 pub mod members;
+mod setback;
 pub mod steps;
 
 use std::future::pending;
@@ -21,6 +22,7 @@ use quorate_raft::raft_types::LogId;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::footprint::{Footprint, live_bytes};
+use self::setback::Setback;
 use crate::node::core::Core;
 use crate::node::monitoring::state::problems::Problem;
 use crate::node::space::state::reclaiming::LastResort;
@@ -90,6 +92,7 @@ struct Reclaimer {
     /// The gains that were still estimated after the last snapshot and compaction, and so are not real.
     snapshot_residue: u64,
     store_residue: u64,
+    setback: Option<Setback>,
 }
 
 impl Reclaimer {
@@ -123,6 +126,19 @@ impl Reclaimer {
         if !due {
             return Ok(());
         }
+        self.setback.as_mut().map_or(Ok(()), |setback| setback.check(&found))?;
+        let pauses = || core.reclaiming.pauses.load(Ordering::Relaxed);
+        let before = pauses();
+        let outcome = self.rewrite(core, snapshot).await;
+        let previous = self.setback.take();
+        // The other failures pass by themselves, or cost nothing.
+        let failure = outcome.clone().err().filter(|failure| failure.code == Code::Io && pauses() > before);
+        self.setback = failure.map(|failure| Setback::new(failure, &found, previous));
+        outcome
+    }
+
+    /// Renews the `snapshot`, or else compacts the store.
+    async fn rewrite(&mut self, core: &Arc<Core>, snapshot: bool) -> Result<(), Failure> {
         let server = core.parent.upgrade().unwrap_or_else(|| core.clone());
         let _turn = timeout(TURN_TIMEOUT, server.reclaiming.turn.lock()).await;
         if snapshot {

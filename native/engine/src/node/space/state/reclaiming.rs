@@ -1,6 +1,6 @@
 //! What the tasks that give disk space back share.
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use quorate_base::error::Failure;
@@ -26,6 +26,8 @@ pub struct Reclaiming {
     ordered: Notify,
     /// This replica is out of service for a last resort, or about to be.
     pub busy: AtomicBool,
+    /// How many last resorts have been ordered.
+    pub pauses: AtomicU64,
     /// The most live data since the store was last rewritten, as the size of its snapshot.
     pub peak: AtomicU64,
     /// Why the last attempt failed, while the server is short of space.
@@ -39,6 +41,7 @@ impl Reclaiming {
     pub fn order(&self, what: LastResort) -> oneshot::Receiver<Result<(), Failure>> {
         let (done, outcome) = oneshot::channel();
         *self.order.lock() = Some((what, done));
+        self.pauses.fetch_add(1, Ordering::Relaxed);
         self.ordered.notify_one();
         outcome
     }

@@ -28,6 +28,10 @@ impl DurableMark {
         let mut file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(dir.join(NAME))?;
         let mut found = Vec::with_capacity(BYTES);
         (&mut file).take(BYTES as u64).read_to_end(&mut found)?;
+        if found.is_empty() {
+            // Takes its space now: a full disk is freed by deleting the log, which needs a checkpoint first.
+            file.write_all_at(&encode(0), 0)?;
+        }
         let mut batches = [0; 8];
         if found.len() == BYTES && found == encode(u64::from_le_bytes(word(&found))) {
             batches = word(&found);
