@@ -9,12 +9,30 @@ classes_are_current() {
         [ -e "$(head -n 1 $classes | xargs -d '\n' dirname)/done" ]
 }
 
+# compile_core_async CLASS-PATH: prints a folder with its classes. It ships as source, which each JVM that starts a node
+# would compile for seconds. Tests that need a class path without it know the folder by its name.
+compile_core_async() {
+    local jars folder
+    jars=$(tr : '\n' <<<"$1" | grep '\.jar$' | paste -sd:)
+    folder=$PWD/target/tests/core.async-$(cksum <<<"$jars" | cut -d ' ' -f 1)
+    if [ ! -e "$folder/done" ]; then
+        rm -rf "$folder" && mkdir -p "$folder"
+        # shellcheck disable=SC2086  # a list of options
+        java $short_jvm -Dclojure.spec.skip-macros=true -Dclojure.compile.path="$folder" -cp "$jars:$folder" \
+            clojure.lang.Compile clojure.core.async >&2 || return
+        touch "$folder/done"
+    fi
+    echo "$folder"
+}
+
 build_classes() {
-    local answer
+    local answer async
     classes_are_current && return
+    mkdir -p target/tests
     touch $classes.new # its time tells which sources were compiled
     answer=$(lein "do" server-classes, with-profile +compiled,+test classpath) || return
-    tail -n 3 <<<"$answer" >$classes
+    async=$(compile_core_async "$(tail -n 1 <<<"$answer")") || return
+    tail -n 3 <<<"$answer:$async" >$classes
     touch -r $classes.new $classes
 }
 

@@ -7,14 +7,20 @@ cd "$(dirname "$0")/../.."
 . dev/releases.sh
 # shellcheck source=dev/short-jvms.sh
 . dev/short-jvms.sh
+# shellcheck source=dev/test/jvm.sh
+. dev/test/jvm.sh
 
 root=$PWD
 release=$(mktemp -d)
 trap 'rm -rf "$release"' EXIT
 git archive "$(commit_of "$(last_release)")" README.md docs examples tests/workers | tar -x -C "$release"
 
+lein with-profile +test native-library
+# From the sources, each server would take so long to start that a busy machine makes its test time out.
+build_classes
+{ read -r archive; read -r servers; read -r classpath; } <"$classes"
 # Without the current examples, so that none can stand in for a released one.
-current=$(lein with-profile +test "do" native-library, javac, classpath | tail -n 1 | tr : '\n' | grep -v "^$root/examples/" | paste -sd:)
+current=$(tr : '\n' <<<"$classpath" | grep -v "^$root/examples/" | paste -sd:)
 library=$(realpath -e -- "${QUORATE_LIBRARY:-${CARGO_TARGET_DIR:-target}/${QUORATE_PROFILE:-checks}/libquorate.so}")
 
 # The tests find pages and examples in the working directory.
@@ -23,6 +29,7 @@ cd "$release"
 java $short_jvm --enable-native-access=ALL-UNNAMED -Dclojure.spec.skip-macros=true \
     -Djava.util.logging.config.file="$root/clj/resources/quorate/logging.properties" \
     -Dclojure.tools.logging.factory=clojure.tools.logging.impl/jul-factory \
-    -Dquorate.library="$library" -Dquorate.server.classpath="$current" \
-    -cp "$current:$root/tests/cluster$(printf ':%s' "$release"/examples/{kv-fluree,kv-reducer,orders}/src)" \
+    -Dquorate.library="$library" -Dquorate.server.options="$short_jvm" \
+    -Dquorate.server.archive="$archive" -Dquorate.server.classpath="$servers" \
+    -cp "$servers:$current:$root/tests/cluster$(printf ':%s' "$release"/examples/{kv-fluree,kv-reducer,orders}/src)" \
     clojure.main -m quorate.released.manual "${ONLY:-}" </dev/null

@@ -160,6 +160,9 @@
                      :launched         (atom [])
                      :results          (atom [])}]
         (run! #(start! cluster % 1) names)
+        ;; Otherwise the client's timeout would include the start of three JVMs, and hide one that has exited.
+        (doseq [server names]
+          (is (nil? (:error (ask cluster server :status))) server))
         (with-open [^Closeable client (raft/connect {:servers (vec (vals (:client-addresses cluster)))
                                                      :connect-timeout-ms patience-ms, :log-level :error
                                                      :default-command-timeout patience-ms})]

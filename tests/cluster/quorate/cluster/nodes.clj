@@ -58,9 +58,10 @@
   (first (start (merge (:variables server) changes))))
 
 (defn with-folder
-  "Calls `(f folder)` with a new folder. Then ends all servers and deletes the folder."
+  "Calls `(f folder)` with a new folder. Then ends all servers and deletes the folder. An exception gets their output."
   [f]
   (clusters/with-directory #(try (f (str %))
+                                 (catch Exception e (throw (process/with-reports e)))
                                  (finally (process/kill-all)))))
 
 (defn leader-port

@@ -73,13 +73,13 @@
             (.redirectOutput out))))
 
 (defn interactive
-  "Like [[program]], with pipes for stdin and stdout. Returns `{:process :err}`; [[kill-all]] ends it. With `paths`, it
-  has those and the servers' [[classpath]], and starts faster: on the tests' class path, a node compiles core.async."
+  "Like [[program]], with pipes for stdin and stdout. Returns `{:process :err :label}`; [[kill-all]] ends it. With
+  `paths`, it has those and the servers' [[classpath]] in place of the tests' class path."
   [jvm-options main args & {:keys [paths]}]
   (let [err     (doto (File/createTempFile "quorate-program" ".err") .deleteOnExit)
         ;; The JVM would write its own warnings to stdout.
         builder (program-builder (concat ["-Xlog:disable" "-Xlog:all=warning:stderr"] jvm-options) paths main args)]
-    (doto {:process (.start (.redirectError builder err)), :err err}
+    (doto {:process (.start (.redirectError builder err)), :err err, :label (str main " " (first args))}
       (->> (swap! started conj)))))
 
 (defn url [{:keys [port variables]} path]
@@ -112,10 +112,17 @@
     (quot (- (System/nanoTime) began) 1000000)))
 
 (defn report
-  "The server's output, for failing tests."
-  [server]
-  (str "--- server " (:port server) (if (alive? server) "" (str ", exited with " (wait-exit server 0)))
-       "\n" (str/join "\n" (take-last 40 (str/split-lines (str (out-text server) (err-text server)))))))
+  "The output of a server or an [[interactive]] program, for failing tests."
+  [{:keys [label port out] :as server}]
+  (str "--- " (or label (str "server " port)) (if (alive? server) "" (str ", exited with " (wait-exit server 0)))
+       "\n" (str/join "\n" (take-last 40 (str/split-lines (str (some-> out slurp) (err-text server)))))))
+
+(defn with-reports
+  "The exception `e` with the [[report]] of every process since the last [[kill-all]], unless it has that already."
+  [e]
+  (let [message (or (ex-message e) (str e))
+        reports (remove #(str/includes? message %) (map report @started))]
+    (ex-info (str/join "\n" (cons message reports)) (or (ex-data e) {}) e)))
 
 (defn await!
   "Like `clusters/eventually`, with the output of `servers` in the error."
