@@ -67,6 +67,7 @@ rust_test() {
     local name directory program path began=${EPOCHREALTIME/./} log status ms reason
     IFS=$'\t' read -r name directory program path <<<"$1"
     log=$run/logs/$(file_name "$name")
+    [[ $name != rust/engine/node/* || -z ${in_memory:-} ]] || export TMPDIR=$in_memory
     (cd "$directory" && timeout --foreground --verbose --kill-after 30 "$limit_s" "$program" --exact "$path") >"$log" 2>&1 </dev/null
     status=$?
     ms=$(((${EPOCHREALTIME/./} - began) / 1000))
@@ -92,8 +93,20 @@ rust_tests() {
 
 list_all_rust_tests() { list_rust_tests --tests >"$run/rust"; }
 
-# The simulation never waits, so it comes last and yields to the clusters that run in real time.
+# Whole nodes spend a third of their processor time on syncing a disk, so they get a folder in memory if there is room.
+# The tests of the log and the store, the crash tests and the quick tier keep the disk.
+use_memory() {
+    local free_kib_min=$((4 << 20)) free_kib
+    free_kib=$(df -Pk /dev/shm 2>/dev/null | awk 'NR == 2 { print $4 }')
+    [ "${free_kib:-0}" -ge $free_kib_min ] && in_memory=$(mktemp -d /dev/shm/quorate-tests.XXXXXX) || return 0
+    export in_memory
+    trap 'rm -rf "$in_memory"' EXIT
+}
+
+# The simulation never waits, so it comes last and yields to the clusters that run in real time. Run this with `start`,
+# because it replaces the trap on EXIT.
 listed_rust_tests() {
+    use_memory
     grep -v ^rust/simulation/ "$run/rust" | rust_tests 3
     grep ^rust/simulation/ "$run/rust" | yielding rust_tests 2
 }

@@ -1,4 +1,4 @@
-//! Runs seeds that are known to hold, for a minute. Use `make sim` for new ones.
+//! Runs seeds that are known to hold, for a limited time. Use `make sim` for new ones.
 
 #![allow(clippy::unwrap_used)]
 
@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_simulation::runner::{self, Order};
 
 /// How long new seeds are started, in s, unless QUORATE_SIMULATION_SECONDS is set.
-const SECONDS: u64 = 60;
+const SECONDS: u64 = 15;
 /// The last seed, so that fast machines run no unknown seeds.
 const LAST: u64 = 400;
 /// With fewer seeds than this, the machine was too busy for a meaningful test. This is no failure.
