@@ -153,8 +153,8 @@ fn deletes_give_space_back_although_the_store_has_no_space_for_them() {
     unstored_deletes_give_space_back(None, |volume| leave_free(volume, MIB));
 }
 
-/// sled's first checkpoint needed a block for its mark. So the last resort failed for ever if the log had taken the last
-/// free one, and had no spare files to delete.
+/// sled's first checkpoint needed a block for its mark. So the last resort failed for ever if the log had taken the
+/// last free one, and had no spare files to delete.
 #[test]
 fn deletes_give_space_back_although_not_a_byte_is_free() {
     unstored_deletes_give_space_back(Some(2 * MIB), |volume| volume.fill("filler"));
