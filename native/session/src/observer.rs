@@ -109,7 +109,7 @@ pub trait Observer: Send + Sync {
     fn rejoined(&self) {}
 
     /// The host of `from` asks this one; its answer goes to `Node::answer` under `ticket`. An error rejects the
-    /// question and says why. By default, all questions are rejected. `from` is empty for a client's query.
+    /// question and says why. By default, all questions are rejected. `from` is empty for clients' queries.
     fn asked(&self, _ticket: u64, _from: &str, _question: Bytes) -> Result<(), Failure> {
         Err(Failure::new(Code::Unavailable, "This server's application does not accept peer requests."))
     }

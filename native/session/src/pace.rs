@@ -11,7 +11,7 @@ use quorate_base::limits::{BATCH_BYTES_MAX, PROPOSALS_IN_FLIGHT_MAX};
 use tokio::time::{Instant, sleep_until};
 
 /// The linger time.
-const GATHER: Duration = Duration::from_millis(2);
+pub const GATHER: Duration = Duration::from_millis(2);
 /// A batch with this many commands is large.
 const LARGE_COMMANDS: usize = 512;
 /// So is a batch with this many payload bytes.

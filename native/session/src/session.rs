@@ -19,7 +19,8 @@
 //!   DATAGRAM   6 := server (u16 length, UTF-8) · datagram: carry it to that server, where it goes into Op::Deliver.
 //!                   Only with a transport of the host's (NodeConfig::transport). May be lost, doubled, late
 //!   ASK        7 := ticket u64 · from (u16 length, UTF-8) · question: the host of the server `from` asks this one;
-//!                   answer with Op::Answered. Without a `from` it is a client's: time left u32 (ms) · query
+//!                   answer with Op::Answered. Without a `from`, it has clients' queries, for Op::QueryResults:
+//!                   (ticket u64 · time left u32 (ms) · query: u32 length, bytes)*
 //!   ROUTES     8 := EDN map in UTF-8, with the routing keys of Op::Parameters: the store was split
 //!   NOTICE     9 := see coordination/notice.rs
 //!   PROBLEM   10 := EDN map in UTF-8, with :problem (:diverged, :out-of-service or :stuck) and :message; empty if
@@ -242,6 +243,9 @@ numbered! {
         /// The results of entries from clients, whose incarnation is at least 2^62: `(node u64 · incarnation u64 ·
         /// sequence u64 · status u8 (0, or a Code) · result or message: u32 length, bytes)*`. Empty answer.
         Results = 26,
+        /// The host answers clients' queries: `(ticket u64 · result: u32 length, bytes)*`. Results that nobody waits
+        /// for any more are dropped. Empty answer.
+        QueryResults = 75,
         /// Answers a local get on the calling thread, which may wait for the disk. Body and answer as for
         /// [`Kind::Read`]. The answer is empty for any other read, and for one that would have to wait or would fail:
         /// submit it instead.

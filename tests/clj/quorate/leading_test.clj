@@ -2,6 +2,8 @@
   "`raft/lead!`."
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [error-of eventually]]
+            [quorate.impl.codec.abi :as abi]
+            [quorate.impl.node :as node]
             [quorate.raft :as raft]
             [quorate.test :as qt])
   (:import (java.io Closeable)))
@@ -44,6 +46,15 @@
           (qt/partition! cluster successor)
           (eventually #(and (= 1 (count @running)) (not (@running successor)))))))
     (is (empty? @running) "closing a node ends it")))
+
+(deftest it-ends-when-the-only-server-goes-out-of-service
+  (with-open [cluster (clusters/start 1 sum)]
+    (let [node    (qt/node cluster "a")
+          running (atom {})]
+      (occupy! node "a" running)
+      (eventually #(seq @running))
+      (node/control (::raft/runtime node) abi/op-stop-applying (.getBytes "A test has stopped it."))
+      (is (eventually #(empty? @running))))))
 
 (deftest it-runs-again-after-an-exception-until-it-is-closed
   (let [errors  (atom [])

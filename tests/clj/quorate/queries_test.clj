@@ -2,6 +2,8 @@
   "`raft/query` on members and clients. The barrier, the grants and the protocol are tested in the engine."
   (:require [clojure.test :refer [are deftest is testing]]
             [quorate.clusters :as clusters :refer [error-of eventually failure]]
+            [quorate.impl.codec.abi :as abi]
+            [quorate.impl.node :as node]
             [quorate.raft :as raft]
             [quorate.test :as qt])
   (:import (java.time Instant)
@@ -68,6 +70,14 @@
               (.countDown release)
               @closing))
           (is (= :raft/shutdown (error-of (raft/query!! node :sum {:consistency :local})))))))))
+
+(deftest a-server-that-is-out-of-service-answers-no-query
+  (with-open [cluster (clusters/start 1 (counter {:sum (fn [sum _] sum)}))]
+    (let [node (qt/node cluster "a")]
+      (raft/submit!! node 1)
+      (node/control (::raft/runtime node) abi/op-stop-applying (.getBytes "A test has stopped it."))
+      (doseq [consistency [:linearizable :local]]
+        (is (eventually #(= :raft/unavailable (error-of (raft/query!! node :sum {:consistency consistency})))))))))
 
 (deftest a-query-needs-a-query-function-and-that-a-reducer
   (with-open [cluster (clusters/start 1 (dissoc (counter {}) :query))]

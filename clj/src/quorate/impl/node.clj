@@ -12,6 +12,7 @@
       quorate-lane-NAME-n       run leader watches and `:error-fn`, each in its own lane
       quorate-state-watches-NAME   runs the watches of a reducer's state, from the first one on
       quorate-monitor-NAME quorate-timers-NAME quorate-snapshot-NAME   exist while they are needed
+      quorate-queries-NAME      runs the `:query` function, from the first query on
       quorate-transfer-NAME     sends users' snapshots to other nodes
       quorate-send-NAME-SERVER  calls a user's `:send-rpc-fn`
 

@@ -150,6 +150,7 @@ impl Session for NodeSession {
             Op::TakeChanges => self.watches.take(body),
             Op::Unwatch => self.watches.remove(body, &self.coordinator),
             Op::Results => self.results(body),
+            Op::QueryResults => self.query_results(body),
             Op::TryRead => Ok(self.try_read(&body).unwrap_or_default()),
             Op::CatchUp => {
                 self.node.catch_up();
@@ -312,6 +313,16 @@ impl NodeSession {
         let payload = reader.take(reader.remaining())?;
         let outcome = if ok { Ok(payload) } else { Err(host_failure(&String::from_utf8_lossy(&payload))) };
         self.node.answer(ticket, outcome)?;
+        Ok(Vec::new())
+    }
+
+    fn query_results(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
+        let mut reader = Reader::new(body);
+        let mut results = Vec::new();
+        while reader.remaining() > 0 {
+            results.push((reader.u64()?, reader.bytes()?));
+        }
+        self.node.core().asks.answered_all(results);
         Ok(Vec::new())
     }
 

@@ -61,7 +61,7 @@ impl Connection<'_> {
             if !outbound.unflushed() {
                 self.send(&mut outbound)?;
             }
-            let paused_until = self.state.reads.lock().paused_until.filter(|_| !outbound.unflushed());
+            let reads_due = self.state.reads.lock().due_at().filter(|_| !outbound.unflushed());
             let mut responses = Vec::new();
             tokio::select! {
                 biased;
@@ -74,7 +74,7 @@ impl Connection<'_> {
                     silence.as_mut().reset(inbound.heard_at() + SILENCE_MAX);
                 }
                 () = self.state.outgoing.notified() => {}
-                () = sleep_until(paused_until.unwrap_or_else(Instant::now)), if paused_until.is_some() => {}
+                () = sleep_until(reads_due.unwrap_or_else(Instant::now)), if reads_due.is_some() => {}
             }
             let drained = inbound.drain(&mut responses);
             let mut due = Vec::new();

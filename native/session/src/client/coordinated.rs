@@ -43,9 +43,12 @@ impl State {
             self.requests.open(timeout, reply, Effect::None).or_else(|refusal| self.check_open().and(Err(refusal)))?;
         let routes = self.routes();
         let query = Query { id, consistency: consistency as u8, timeout_ms: 0, barrier, body };
-        self.reads.lock().push(&routes, query);
+        let lingers = !barrier && self.config.machine == MachineKind::Hosted;
+        let is_due = self.reads.lock().push(&routes, query, lingers);
         self.submitted.notify_one();
-        self.outgoing.notify_one();
+        if is_due {
+            self.outgoing.notify_one();
+        }
         Ok(id)
     }
 

@@ -1,6 +1,9 @@
 //! The reads that a client has yet to send, or may have to send again.
 //!
 //! Reads of the same partitions form a lane. No lane can fill the window, so a dead partition delays only its own.
+//!
+//! Queries of an application's state machine linger until they are as many as those in flight, or for [`GATHER`] after
+//! the last were sent. Otherwise they trickle in, and the servers spend most of their time on barriers for a few each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -10,6 +13,7 @@ use quorate_base::limits::{CLIENT_READS_MAX, PARTITIONS_MAX};
 use quorate_store::kv::op::{Barrier, Read};
 use tokio::time::Instant;
 
+use crate::pace::GATHER;
 use crate::partitions::Routes;
 use crate::protocol::Query;
 use crate::requests::Requests;
@@ -60,12 +64,30 @@ pub struct Reads {
     /// How many may be in flight. Halved when the gateway has no room, so that large answers are not read in vain.
     window: usize,
     /// Nothing is sent before this time.
-    pub paused_until: Option<Instant>,
+    paused_until: Option<Instant>,
+    /// How many of the unsent ones may linger.
+    lingering: usize,
+    /// When they stop doing so.
+    linger_until: Option<Instant>,
 }
 
 impl Reads {
-    pub fn push(&mut self, routes: &Routes, query: Query) {
+    /// Queues `query`, which `lingers` or not. Returns whether the connection has to look at it.
+    pub fn push(&mut self, routes: &Routes, query: Query, lingers: bool) -> bool {
         self.lanes.entry(lane_of(routes, &query)).or_default().unsent.insert(query.id, query);
+        self.lingering += usize::from(lingers);
+        // The first one sets the timer.
+        self.lingering == 1 || !self.wait_for_more()
+    }
+
+    fn wait_for_more(&self) -> bool {
+        (1..self.sent.len()).contains(&self.lingering)
+            && self.lanes.values().map(|lane| lane.unsent.len()).sum::<usize>() <= self.lingering
+    }
+
+    /// When to call [`Reads::take`] again, even if nothing else happens.
+    pub fn due_at(&self) -> Option<Instant> {
+        self.paused_until.or(self.linger_until.filter(|_| self.lingering > 0))
     }
 
     fn requeue(&mut self, entry: Entry) {
@@ -91,6 +113,12 @@ impl Reads {
         let now = Instant::now();
         let mut taken = Vec::new();
         self.paused_until.take_if(|until| *until <= now);
+        if self.linger_until.is_some_and(|until| now < until) && self.wait_for_more() {
+            return taken;
+        }
+        if mem::take(&mut self.lingering) > 0 {
+            self.linger_until = Some(now + GATHER);
+        }
         // A lane leaves as much of the window free as it uses.
         let has_room = |all: usize, own: usize| match own {
             _ if routes.partitions() == 0 => all < self.window,

@@ -56,6 +56,7 @@
 (def ^:const op-export-at 43)
 (def ^:const op-parameters 25)
 (def ^:const op-results 26)
+(def ^:const op-query-results 75)
 (def ^:const op-try-read 27)
 (def ^:const op-catch-up 28)
 (def ^:const op-tokens 50)

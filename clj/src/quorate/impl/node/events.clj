@@ -155,7 +155,7 @@
      :on-datagram  (fn [server data] (when courier (user-transport/send! courier server data)))
      :on-ask       (fn [ticket from question]
                      (if (= "" from)
-                       (queries/asked! rt ticket question)
+                       (queries/asked! rt question)
                        (transfer/asked! rt answer-to ticket from question)))
      :on-problem   (fn [edn]
                      (leading/changed! rt)

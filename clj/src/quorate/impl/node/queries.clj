@@ -4,22 +4,22 @@
 
   A state that is changed in place is no value. A query's outcome therefore counts only if no entry began meanwhile, or
   if the state has no mutable part; otherwise the query runs again."
-  (:require [clojure.tools.logging :as log]
-            [quorate.impl.codec :as codec]
+  (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.wire :as wire]
-            [quorate.impl.engine :as engine]
             [quorate.impl.futures :as futures]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.results :as results]
             [quorate.impl.node :as node]
             [quorate.impl.node.loading :as loading]
+            [quorate.impl.node.query-results :as query-results]
             [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang ExceptionInfo)
+           (java.nio ByteBuffer)
            (java.util.concurrent.atomic AtomicLong)
            (java.util.concurrent.locks LockSupport)
            (quorate.impl Answer Mutability StateCopy StateView)))
@@ -31,18 +31,20 @@
 (def ^:private ^:const overhead-bytes "What a waiting query costs besides its text." 1024)
 (def ^:private ^:const retry-ns "The pause before a query that overlapped an entry runs again." 100000)
 (def ^:private ^:const retrying-ns-max "For how long it does, unless that is over half of its time." 1000000000)
-(def ^:private ^:const query-at "A client's question is the time left, u32 in ms, and then its query." 4)
 (def ^:private ran "Begins the error for a result that cannot reach its client." "The query ran, but ")
 
 (defstate ^:private queries
   "The `:thread`, a delay, is a relay, so that a slow query holds up the others only for a moment. `:confirmed` is the
   index of the last snapshot whose version is known."
-  [{:keys [config name]}]
-  {:thread     (delay (runner/relay (str "quorate-queries-" name) Integer/MAX_VALUE))
-   :waiting    (AtomicLong.)
-   :confirmed  (AtomicLong. -1)
-   :mutability (Mutability.)
-   :types      (update (codec/machine-types config) :tags reader/without-classes)})
+  [{:keys [config handle name]}]
+  (let [batch (query-results/batch handle)]
+    {:thread     (delay (runner/relay (str "quorate-queries-" name) Integer/MAX_VALUE
+                                      (fn [_] (query-results/flush! batch))))
+     :batch      batch
+     :waiting    (AtomicLong.)
+     :confirmed  (AtomicLong. -1)
+     :mutability (Mutability.)
+     :types      (update (codec/machine-types config) :tags reader/without-classes)}))
 
 (defn stop!
   "Ends the query thread of `rt`, if it has one, and waits up to `ms` for that."
@@ -115,24 +117,26 @@
                               " (fn [state query ctx] result); in Java, call query(..) on its builder.")))))
 
 (defn- enqueue!
-  "Calls `(reply! (run))` on the query thread, or `(reply! exception)`. Calls neither once `deadline` has passed, since
-  the caller has been told then. Throws ex-info `:raft/overloaded`, `:raft/shutdown`."
-  [rt bytes deadline run reply!]
-  (let [{:keys [thread ^AtomicLong waiting]} (queries rt)
-        cost    (+ (long bytes) overhead-bytes)
-        refuse! (fn [error]
-                  (.addAndGet waiting (- cost))
-                  (throw error))
-        task    (fn []
-                  (.addAndGet waiting (- cost))
+  "For each of `jobs`, calls `(reply! (run))` on the query thread, or `(reply! exception)`. Skips one whose `deadline`
+  has passed, since its caller has been told. Throws ex-info `:raft/overloaded`, `:raft/shutdown`."
+  [rt jobs]
+  (let [{:keys [thread batch ^AtomicLong waiting]} (queries rt)
+        total   (long (transduce (map :cost) + jobs))
+        perform (fn [{:keys [cost deadline run reply!]}]
+                  (.addAndGet waiting (- (long cost)))
                   (when (and (pos? (ns-until deadline)) (not (node/closed? rt)))
                     (reply! (try (run) (catch Throwable t t)))))]
-    (when (< waiting-bytes-max (.addAndGet waiting cost))
-      (refuse! (errors/error :raft/overloaded
-                             (str "Too many queries are waiting on " (:name rt) ". Send fewer at a time, or make them"
-                                  " cheaper."))))
-    (when (or (node/closed? rt) (not (runner/offer! @thread task)))
-      (refuse! (shutdown rt)))))
+    (when (node/closed? rt)
+      (throw (shutdown rt)))
+    (when (< waiting-bytes-max (.addAndGet waiting total))
+      (.addAndGet waiting (- total))
+      (throw (errors/error :raft/overloaded
+                           (str "Too many queries are waiting on " (:name rt) ". Send fewer at a time, or make them"
+                                " cheaper."))))
+    (runner/offer-items! @thread (count jobs)
+                         (fn [items]
+                           (runner/each-item [i items] (runner/guarded "A query got no answer." (perform (nth jobs i))))
+                           (query-results/flush! batch)))))
 
 ;; ------------------------------------------------------------------------------------------ for the node's program
 
@@ -156,7 +160,8 @@
 (defn- run-here! [{:keys [callbacks] :as rt} query ^long deadline]
   (let [answer (node/answer rt)
         reply! (fn [outcome] (runner/offer-each! callbacks #(complete! answer %) [outcome]))]
-    (enqueue! rt 0 deadline #(outcome rt query detached deadline) reply!)
+    (enqueue! rt [{:cost overhead-bytes, :deadline deadline, :run #(outcome rt query detached deadline)
+                   :reply! reply!}])
     (runner/cancel-with! answer (background/later! rt (max 0 (quot (ns-until deadline) 1000000))
                                                    #(complete! answer (too-late rt))))
     answer))
@@ -186,30 +191,37 @@
 
 ;; --------------------------------------------------------------------------------------------------- for clients
 
-(defn- answer! [{:keys [handle]} ticket payload]
+(defn- decoded [types ^bytes query]
   (try
-    (engine/control handle abi/op-answered (wire/answered-body ticket true payload))
-    (catch ExceptionInfo e
-      ;; The client has timed out or left, or the node has closed. The engine has told whoever is still there.
-      (log/debug e "The engine rejected the result of a query."))))
-
-(defn- decoded [types ^bytes question]
-  (try
-    (codec/decode types question query-at (alength question))
+    (codec/decode types query)
     (catch Throwable t
       (throw (errors/error :raft/invalid (str "The server cannot decode the query. " (machine/said t)) nil t)))))
 
+(defn- next-job
+  "The job for the next query in an ASK record."
+  [rt {:keys [types batch]} ^ByteBuffer in]
+  (let [ticket   (.getLong in)
+        deadline (deadline-after (Integer/toUnsignedLong (.getInt in)))
+        query    (byte-array (.getInt in))
+        encode   #(results/encode types nil % ran)]
+    (.get in query)
+    {:cost     (+ (alength query) overhead-bytes)
+     :deadline deadline
+     :run      #(outcome rt (decoded types query) encode deadline)
+     :reply!   #(query-results/add! batch ticket (if (bytes? %) % (encode %)))}))
+
 (defn asked!
-  "Answers a client's `question` under `ticket`, on the query thread. Never blocks and never throws."
-  [rt ticket ^bytes question]
-  (let [{:keys [types]} (queries rt)
-        deadline (deadline-after (Integer/toUnsignedLong (.getInt (wire/buffer question))))
-        encode   #(results/encode types nil % ran)
-        reply!   #(answer! rt ticket (if (bytes? %) % (encode %)))]
+  "Answers the clients' queries in `question`, on the query thread. Never blocks."
+  [rt ^bytes question]
+  (let [state (queries rt)
+        in    (wire/buffer question)
+        jobs  (loop [jobs []]
+                (if (.hasRemaining in) (recur (conj jobs (next-job rt state in))) jobs))]
     (try
       (check-query-fn rt)
-      (enqueue! rt (alength question) deadline #(outcome rt (decoded types question) encode deadline) reply!)
+      (enqueue! rt jobs)
       (catch ExceptionInfo refusal
-        ;; A closing server drops the connection instead, so that the client repeats the query elsewhere.
+        ;; A closing server drops the connection instead, so that the client repeats its queries elsewhere.
         (when-not (errors/closed? refusal)
-          (reply! refusal))))))
+          (run! #((:reply! %) refusal) jobs)
+          (query-results/flush! (:batch state)))))))

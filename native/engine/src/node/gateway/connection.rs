@@ -89,6 +89,7 @@ pub async fn serve(
             Err(failure) = send_heartbeats(gateway, caller, outbound) => return Err(failure),
         }
         requests.into_iter().try_for_each(|request| connection.handle(request))?;
+        connection.work.extend(reads.begin_queries());
         while let Some(Some(())) = connection.work.next().now_or_never() {}
         if !outbound.unflushed() {
             connection.respond(outbound)?;

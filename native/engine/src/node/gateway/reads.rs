@@ -1,12 +1,14 @@
 //! Checks a client's reads, and runs them as reads of this node, or as queries of its host.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use quorate_base::error::{Code, Failure};
 use quorate_base::limits::TIMEOUT_MAX;
@@ -51,6 +53,22 @@ pub struct Reads<'a> {
     allowance: Allowance,
     listings: Semaphore,
     lanes: Mutex<BTreeMap<Lane, Arc<Semaphore>>>,
+    /// Those that wait for [`Reads::begin_queries`], by their consistency.
+    queries: Mutex<BTreeMap<u8, Vec<HostQuery>>>,
+}
+
+/// A query of an application's state machine.
+struct HostQuery {
+    terms: Terms,
+    body: Bytes,
+    held: Held,
+}
+
+impl HostQuery {
+    fn finish(self, outbox: &Outbox, outcome: Outcome) {
+        drop(self.held);
+        respond(outbox, self.terms.id, outcome);
+    }
 }
 
 /// The terms of one query.
@@ -77,6 +95,7 @@ impl<'a> Reads<'a> {
             allowance: gateway.reads.allowance(),
             listings: Semaphore::new(LISTINGS_MAX),
             lanes: Mutex::default(),
+            queries: Mutex::default(),
         }
     }
 
@@ -92,6 +111,13 @@ impl<'a> Reads<'a> {
 
     fn try_begin(&self, query: Query, held: Held) -> Result<Option<BoxFuture<'_, ()>>, Failure> {
         let terms = self.terms(&query)?;
+        let Caller { target, rights, trail, .. } = self.caller;
+        if !query.barrier && !target.is_store() {
+            let allowed = rights.check_machine(MachineUse::Query, target.config.group.as_deref());
+            allowed.inspect_err(|failure| trail.refused("runQuery", Target::None, failure))?;
+            self.queries.lock().entry(query.consistency).or_default().push(HostQuery { terms, body: query.body, held });
+            return Ok(None);
+        }
         let outbox = self.outbox.clone();
         let reply = move |outcome| {
             drop(held);
@@ -100,12 +126,6 @@ impl<'a> Reads<'a> {
         if query.barrier {
             check_prefix(&query.body)?;
             return self.run(terms, Question::Revision(query.body), reply).map(|()| None);
-        }
-        if !self.caller.target.is_store() {
-            let allowed =
-                self.caller.rights.check_machine(MachineUse::Query, self.caller.target.config.group.as_deref());
-            allowed.inspect_err(|failure| self.caller.trail.refused("runQuery", Target::None, failure))?;
-            return Ok(Some(self.query(terms, query.body).map(reply).boxed()));
         }
         let read = Read::decode(&query.body)?;
         self.check(&read).inspect_err(|failure| self.caller.trail.refused_read(&read, failure))?;
@@ -123,12 +143,32 @@ impl<'a> Reads<'a> {
         Ok(None)
     }
 
-    /// The host has applied all that the barrier waited for, so any later state of it will do.
-    async fn query(&self, terms: Terms, query: Bytes) -> Outcome {
+    /// Starts the queries for the host that [`Reads::begin`] has collected. Those that arrive together share a barrier.
+    pub fn begin_queries(&self) -> impl Iterator<Item = BoxFuture<'_, ()>> {
+        let batches = mem::take(&mut *self.queries.lock());
+        batches.into_values().map(|batch| self.run_queries(batch).boxed())
+    }
+
+    async fn run_queries(&self, batch: Vec<HostQuery>) {
+        let Some(latest) = batch.iter().map(|one| one.terms).max_by_key(|terms| terms.deadline) else { return };
+        let queries = batch.iter().map(|one| (one.body.clone(), one.terms.deadline)).collect();
+        // The host has applied all that the barrier waited for, so any later state of it will do.
+        match self.barrier(latest).await.and_then(|_| asking::run_queries(&self.caller.target, queries)) {
+            Ok(results) => {
+                let mut running = FuturesUnordered::new();
+                for (one, result) in batch.into_iter().zip(results) {
+                    running.push(result.map(move |outcome| one.finish(&self.outbox, outcome)));
+                }
+                while running.next().await.is_some() {}
+            }
+            Err(failure) => batch.into_iter().for_each(|one| one.finish(&self.outbox, Err(failure.clone()))),
+        }
+    }
+
+    async fn barrier(&self, terms: Terms) -> Outcome {
         let (reply, passed) = oneshot::channel();
         self.run(terms, Question::Revision(Bytes::new()), move |index| drop(reply.send(index)))?;
-        passed.await.map_err(|_| Failure::closed())??;
-        asking::query(&self.caller.target, &query, terms.deadline).await
+        passed.await.map_err(|_| Failure::closed())?
     }
 
     fn check(&self, read: &Read) -> Result<(), Failure> {

@@ -77,17 +77,35 @@ pub async fn receive(core: &Arc<Core>, from: &str, question: Question) -> Result
     serve(core, from, question.text, question.within).await.map(Raw)
 }
 
-/// Has this node's host run a client's `query`. Fails with `Unavailable` after `deadline`, and with `Overloaded`.
-pub async fn query(core: &Core, query: &[u8], deadline: Instant) -> Outcome {
-    let left_ms = u32::try_from((deadline - Instant::now()).as_millis()).unwrap_or(u32::MAX);
-    let (open, answer) = core.asks.open()?;
-    core.observer.asked(open.ticket, "", [&left_ms.to_le_bytes(), query].concat().into())?;
-    let late = |_| {
-        let name = &core.config.name;
-        let message = format!("The query did not finish in time on {name:?}. Allow more time, or make it cheaper.");
-        Failure::new(Code::Unavailable, message)
-    };
-    tokio::time::timeout_at(deadline, answer).await.map_err(late)?.map_err(|_| Failure::closed())?
+/// Has this node's host run clients' `queries`, each with its deadline. They are one question, so that they share a
+/// wakeup, but each has its own result, which is `Unavailable` after its deadline. Fails with `Overloaded`, `Closed`.
+pub fn run_queries<'a>(
+    core: &'a Core,
+    queries: Vec<(Bytes, Instant)>,
+) -> Result<Vec<impl Future<Output = Outcome> + use<'a>>, Failure> {
+    let now = Instant::now();
+    let mut question = BytesMut::new();
+    let mut results = Vec::with_capacity(queries.len());
+    for (query, deadline) in queries {
+        let (open, answer) = core.asks.open()?;
+        question.put_u64_le(open.ticket);
+        question.put_u32_le((deadline - now).as_millis().try_into().unwrap_or(u32::MAX));
+        question.put_u32_le(query.len() as u32);
+        question.put_slice(&query);
+        results.push(async move {
+            let answered = tokio::time::timeout_at(deadline, answer).await;
+            drop(open);
+            answered.map_err(|_| late_query(core))?.map_err(|_| Failure::closed())?
+        });
+    }
+    core.observer.asked(0, "", question.freeze())?;
+    Ok(results)
+}
+
+fn late_query(core: &Core) -> Failure {
+    let name = &core.config.name;
+    let message = format!("The query did not finish in time on {name:?}. Allow more time, or make it cheaper.");
+    Failure::new(Code::Unavailable, message)
 }
 
 /// Puts a question of `from` to this node's host and waits for the answer.

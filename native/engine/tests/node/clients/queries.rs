@@ -46,8 +46,8 @@ async fn connect(fleet: &Fleet, gateway: &str, token: &str) -> Client {
 /// Acts as the host of `gateway`: waits for `count` queries, and answers each with itself.
 async fn echo(fleet: &Fleet, gateway: &str, count: usize) {
     until(|| fleet.events.2.lock().len() == count).await;
-    for (ticket, question) in fleet.events.2.lock().drain(..) {
-        fleet.node(gateway).answer(ticket, Ok(question.slice(4..))).unwrap();
+    for (ticket, query) in fleet.events.2.lock().drain(..) {
+        fleet.node(gateway).answer(ticket, Ok(query)).unwrap();
     }
 }
 
@@ -69,6 +69,18 @@ fn the_host_of_the_gateway_answers_queries_without_a_log_entry() {
         let unanswered = client.read(Linearizable, "q".into(), Duration::from_secs(1)).await.unwrap_err();
         assert_eq!(unanswered.code, Code::Unavailable);
         assert!(unanswered.message.contains("did not finish in time on \"b\""), "{unanswered}");
+    });
+}
+
+#[test]
+fn a_query_that_lingers_for_company_does_not_wait_for_slow_ones() {
+    run(async |fleet| {
+        let client = connect(fleet, "b", "reader").await;
+        let _slow = [(); 8].map(|()| client.read(Local, "slow".into(), LONG));
+        pause(1).await;
+        let _later = client.read(Local, "later".into(), LONG);
+        pause(100).await;
+        assert_eq!(fleet.events.2.lock().len(), 9);
     });
 }
 

@@ -53,11 +53,16 @@ impl Observer for Events {
         self.1.lock().push((kind, entry.into()));
     }
 
-    fn asked(&self, ticket: u64, from: &str, question: Bytes) -> Result<(), Failure> {
+    fn asked(&self, _ticket: u64, from: &str, question: Bytes) -> Result<(), Failure> {
         if !from.is_empty() {
             return Err(Failure::new(Code::Unavailable, "This server's application does not accept peer requests."));
         }
-        self.2.lock().push((ticket, question));
+        let mut queries = quorate_engine::codec::Reader::new(question);
+        while queries.remaining() > 0 {
+            let ticket = queries.u64()?;
+            let _left_ms = queries.u32()?;
+            self.2.lock().push((ticket, queries.bytes()?));
+        }
         Ok(())
     }
 }

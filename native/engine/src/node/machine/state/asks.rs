@@ -45,11 +45,20 @@ impl Asks {
         let asked =
             asked.ok_or_else(|| Failure::invalid(format!("No pending peer request has the ticket {ticket}.")))?;
         let len = outcome.as_ref().map_or_else(|failure| failure.message.len(), Bytes::len);
-        let checked =
-            if len <= ASK_ANSWER_BYTES_MAX { Ok(()) } else { Err(too_large("answer", len, ASK_ANSWER_BYTES_MAX)) };
+        let checked = check_answer(len);
         // The asker may have given up a moment ago.
         drop(asked.send(checked.clone().and(outcome)));
         checked
+    }
+
+    /// The host answers several tickets, of which those that nobody waits for are skipped. The askers need the lock to
+    /// finish, so they go on together.
+    pub fn answered_all(&self, answers: Vec<(u64, Bytes)>) {
+        let mut state = self.answering.lock();
+        for (ticket, answer) in answers {
+            let outcome = check_answer(answer.len()).map(|()| answer);
+            drop(state.open.remove(&ticket).map(|asked| asked.send(outcome)));
+        }
     }
 
     /// Refuses new questions; the askers of open ones get `Closed`.
@@ -101,6 +110,10 @@ pub fn check(question: &Bytes) -> Result<(), Failure> {
         len if len > ASK_QUESTION_BYTES_MAX => Err(too_large("question", len, ASK_QUESTION_BYTES_MAX)),
         _ => Ok(()),
     }
+}
+
+fn check_answer(len: usize) -> Result<(), Failure> {
+    if len <= ASK_ANSWER_BYTES_MAX { Ok(()) } else { Err(too_large("answer", len, ASK_ANSWER_BYTES_MAX)) }
 }
 
 fn too_large(what: &str, len: usize, max: usize) -> Failure {
