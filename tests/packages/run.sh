@@ -68,23 +68,24 @@ with_deps_edn() {
     stored env -u QUORATE_LIBRARY java -cp "$(cat path)" clojure.main -m hello
 }
 
-# block LANGUAGE: the code in that language in README.md.
-block() { awk -v "fence=\`\`\`$1" '/^```$/ { inside = 0 } inside; $0 == fence { inside = 1 }' "$root/README.md"; }
+# block LANGUAGE PAGE: the code in that language in that page.
+block() { awk -v "fence=\`\`\`$1" '/^```$/ { inside = 0 } inside; $0 == fence { inside = 1 }' "$root/$2"; }
 
 readme_clojure() {
     mkdir "$work/readme-clojure" && cd "$work/readme-clojure"
     cp "$jar" .
     echo "{:deps {quorate/quorate {:local/root \"quorate-$version.jar\"}}}" >deps.edn
     resolve_deps
-    block clojure | sed "s#/tmp/quorate#$PWD/data#" | java -cp "$(cat path)" clojure.main -r | tee said
+    block clojure README.md | sed "s#/tmp/quorate#$PWD/data#" | java -cp "$(cat path)" clojure.main -r | tee said
     grep -q :ok said
+    grep -q 100 said
     grep -q '{:name "Ada"}' said
 }
 
-readme_java() {
-    mkdir "$work/readme-java" && cd "$work/readme-java"
+hello_java() {
+    mkdir "$work/hello-java" && cd "$work/hello-java"
     ln -s "$root/target/lein/quorate-server.jar" .
-    block java | sed "s#/tmp/quorate#$PWD/data#" >Hello.java
+    block java docs/installation.md | sed "s#/tmp/quorate#$PWD/data#" >Hello.java
     java -cp quorate-server.jar Hello.java | tee said
     grep -qx Ada said
 }
@@ -321,7 +322,7 @@ scala() {
 
 tools_deps=$(tool org.clojure tools.deps 0.31.1646)
 check "the first lines of README.md, in Clojure" readme_clojure
-check "the first lines of README.md, in Java" readme_java
+check "the Java program of installation.md" hello_java
 check "deps.edn names the jar" deps_jar
 check "deps.edn names a Maven repository" deps_maven
 check "deps.edn names a checkout" deps_folder

@@ -1,5 +1,5 @@
 (ns bench.new-entry
-  "The README's rows for `quorate.raft/new-entry`: `bench.peers` with only those systems and loads."
+  "The published rows for `quorate.raft/new-entry`: `bench.peers` with only those systems and loads."
   (:require [bench.peers :as peers]
             [clojure.string :as str]))
 

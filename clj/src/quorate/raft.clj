@@ -188,7 +188,7 @@
 (defn start-group
   "Starts the group `group` beside `node`, and returns it: a node like that of [[start]], which all functions here take.
   A group is a state machine with a log, a leader and an index of its own, on the same servers. It uses the node's port,
-  and a directory in its `:log-directory`. Start it on every server; it works as soon as a majority has done so.
+  and a directory in its `:log-directory`. A new group starts once all of its servers have started it.
 
   `group` is a string or a keyword: a letter, then up to 63 of a-z, 0-9, - and _. `config` has a state machine, as for
   [[start]], and what else concerns it: snapshots, log, functions, `:readers` and `:writers`. Addresses, times and
@@ -352,7 +352,7 @@
       :partitions :draining                 with partitions: see `quorate.kv/partitions`, and the servers that give
                                             theirs up to be removed
       :local-replicas                       with partitions: [{:partition :revision :has-leader} ...] on this server
-      :machine-version                      with a version: the effective one, see `machine-version`
+      :machine-version                      the effective one, see `machine-version`
       :supported-machine-version            the version of this server's code
       :machine-version-blockers             [{:server :reason} ...] that keep the effective version below that
       :index                                index of the last entry applied here
@@ -746,8 +746,7 @@
   state is unchanged. Not for a `:state-machine`: close its node, move its directory and its state aside, and start it
   again. `opts`:
 
-    :from        the server to copy. If no majority agrees, a reducer with a machine version requires it; otherwise
-                 any other member's state may be copied
+    :from        the server to copy. It is required if no majority agrees
     :timeout-ms  600000"
   ([node] (rebuild! node nil))
   ([node opts]

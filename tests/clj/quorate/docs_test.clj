@@ -29,7 +29,7 @@
 (def ^:private not-run
   "By language, the pages whose code is a fragment, or is run by another test."
   {"clojure" #{"configuration" "embedding-http" "getting-started" "security"}
-   "java"    #{"README" "embedding-http" "getting-started" "shedlock" "spring-boot" "spring-details" "testing"}})
+   "java"    #{"embedding-http" "getting-started" "installation" "shedlock" "spring-boot" "spring-details" "testing"}})
 
 ;; -------------------------------------------------------------------------------------------------- reading a page
 
@@ -222,6 +222,16 @@
 
 (defn- code-lines [text]
   (remove str/blank? (map str/trim (str/split-lines text))))
+
+;; A reader who has run the README's example skips those steps of the tutorial.
+(deftest the-first-tutorial-continues-the-readme
+  (let [forms    #(read-string (str "[" (str/join (map second %)) "]"))
+        ;; Each reading of #(..) names its arguments anew.
+        plain    #(str/replace (pr-str %) #"__\d+#" "")
+        example  (forms (take 1 (blocks "clojure" (slurp "README.md"))))
+        tutorial (forms (blocks "clojure" (slurp "docs/first-state-machine.md")))]
+    (is (seq example))
+    (is (= (map plain example) (map plain (take (count example) tutorial))))))
 
 ;; The example's own tests run these. An excerpt may leave out lines only at its blank lines and before its last one.
 (deftest excerpts-match-the-spring-example

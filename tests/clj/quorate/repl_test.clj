@@ -37,11 +37,15 @@
 (deftest the-first-example-reports-its-leader-and-logs-under-quorates-names
   (clusters/with-directory
    (fn [directory]
-     (let [example  (-> (second (re-find #"(?s)```clojure\n(.*?)```" (slurp "README.md")))
-                        (str/replace "/tmp/" (str directory "/")))
+     (let [free     (zipmap ["127.0.0.1:7101" "127.0.0.1:7102" "127.0.0.1:7103"] (clusters/free-addresses 3))
+           example  (-> (second (re-find #"(?s)```clojure\n(.*?)```" (slurp "README.md")))
+                        (str/replace "/tmp/" (str directory "/"))
+                        (str/replace #"127\.0\.0\.1:\d+" free))
            ;; The unknown setting causes a warning from Clojure code.
-           code     (str/replace example ":initial-state" ":no-such-setting 1, :initial-state")
-           expected [#"Leader: a" #" quorate\.engine[\w.]*\RINFO: " #" quorate\.impl\.config[\w.]*\RWARNING: "]
+           code     (str/replace example ":initial-state"
+                                 (str ":strict-config false, :no-such-setting 1, :default-command-timeout 60000"
+                                      ", :initial-state"))
+           expected [#"Leader: [abc]" #" quorate\.engine[\w.]*\RINFO: " #" quorate\.impl\.config[\w.]*\RWARNING: "]
            said     (output-of directory code (fn [said] (every? #(re-find % said) expected)))]
        (doseq [line expected]
          (is (re-find line said) said))

@@ -137,7 +137,7 @@
   (last (sort-by :median (keep #(figure rows system % server-mib) headline-cases))))
 
 (defn headline
-  "The README's table."
+  "The table that compares the stores."
   [rows]
   (let [title (fn [system]
                 (let [version (some #(when (= system (:system %)) (:version (:more %))) rows)]
@@ -177,7 +177,7 @@
   (sort (set (map :n rows))))
 
 (defn new-entry-headline
-  "The README's table for the `rows` of `bench.new-entry`. The other libraries are measured only with bytes."
+  "The table of rates for the `rows` of `bench.new-entry`. The other libraries are measured only with bytes."
   [rows]
   (let [median (fn [system variant n] (:median (figure (filter #(= n (:n %)) rows) system variant :ops_per_s)))
         best   (fn [n] (reduce max 0 (keep #(median % "bytes" n) libraries)))

@@ -1,5 +1,5 @@
 (ns bench.side-by-side.plot
-  "Draws the README's table as SVG: a panel of bars for each case, each with its own linear scale."
+  "Draws the headline table as SVG: a panel of bars for each case, each with its own linear scale."
   (:require [bench.side-by-side.figures :as figures]
             [clojure.string :as str]))
 

@@ -96,8 +96,7 @@
 
 (def places
   "The generated sections of each page."
-  {"README.md"                 ["new-entry headline" "headline"]
-   "docs/benchmark-results.md" ["new-entry" "ratios" "details" "sizes"]})
+  {"docs/benchmark-results.md" ["headline" "ratios" "details" "sizes" "new-entry headline" "new-entry"]})
 
 (defn- publish! [out]
   (let [{:keys [rows] :as results} (read-rows out "side-by-side")
@@ -116,7 +115,7 @@
                         [file (reduce #(replace-section %1 %2 (texts %2)) (slurp file) names)]))]
       (doseq [[file text] files]
         (spit file text)))
-    (println "Updated README.md, docs/benchmark-results.md and the plots in docs/images.")))
+    (println "Updated docs/benchmark-results.md and the plots in docs/images. Copy the new figures into README.md.")))
 
 (defn -main [out]
   (try (publish! out)

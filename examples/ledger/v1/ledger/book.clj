@@ -27,6 +27,5 @@
 
 (def machine
   "The state machine's part of a node's configuration."
-  {:machine-version 1
-   :initial-state   {:accounts {}, :payments 0}
-   :reducer         apply-entry})
+  {:initial-state {:accounts {}, :payments 0}
+   :reducer       apply-entry})

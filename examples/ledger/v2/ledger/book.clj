@@ -34,7 +34,7 @@
     [(charge book to (- fees)) {:refunded fees}]
     [book :unknown-account]))
 
-(defn- apply-entry [book entry {:keys [machine-version] :or {machine-version 0}}]
+(defn- apply-entry [book entry {:keys [machine-version]}]
   (case (:op entry)
     :deposit     (deposit book entry)
     :pay         (pay book entry machine-version)
