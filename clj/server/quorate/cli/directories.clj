@@ -137,8 +137,10 @@
     :else
     (say context {:confirmed false} (str directory " is not a copy, so it needs no confirmation."))))
 
-(defn- initial-state [options]
-  (try (edn/read-string (get options "--initial-state" "{}"))
+(defn- initial-state
+  "The option for `raft/state-at`, if it was given. A default would be taken for the state that the cluster began with."
+  [options]
+  (try (some->> (options "--initial-state") edn/read-string (hash-map :initial-state))
        (catch RuntimeException e (stop 2 "--initial-state is not valid EDN: " (ex-message e) "."))))
 
 (defn- function [text]
@@ -156,7 +158,7 @@
       (stop 2 "--to and --initial-state apply only to data directories; a recording is replayed in full."))
     (if (.isDirectory (File. ^String path))
       (refusing (prn (raft/state-at path (or (index "--to" (options "--to") nil) (directories/last-index path))
-                                    {:reducer f, :initial-state (initial-state options), :migrate migrate})))
+                                    (merge {:reducer f, :migrate migrate} (initial-state options)))))
       (let [{:keys [ok?] :as result} (refusing (replay/run path f {:migrate migrate}))]
         (prn result)
         (when-not ok?

@@ -90,11 +90,12 @@ pub(super) fn applied(core: &Core) -> Option<u64> {
     (!core.applier.service.is_out()).then(|| core.applier.progress.borrow().next_log_index)
 }
 
-/// For a machine with a version, waits until the learner `id` has loaded the snapshot that it was sent. Otherwise the servers
+/// For an application's machine, waits until the learner `id` has loaded the snapshot that it was sent. Otherwise the servers
 /// could be replaced one by one with code that cannot read the state. Fails with `Unavailable`.
 pub async fn await_loaded(core: &Arc<Core>, id: u64, member: &Member) -> Result<(), Failure> {
     let progress = *core.applier.progress.borrow();
-    let Some(snapshot) = progress.snapshot_log_id.filter(|_| core.config.machine_version > 0) else { return Ok(()) };
+    let has_own_code = core.host.is_some() || core.config.machine_version > 0;
+    let Some(snapshot) = progress.snapshot_log_id.filter(|_| has_own_code) else { return Ok(()) };
     let deadline = Instant::now() + LOAD_TIMEOUT;
     let cause = loop {
         match once_started(|| ask::<Option<u64>>(core, id, member, Question::Applied)).await? {
