@@ -4,7 +4,8 @@
             [clojure.test :refer [are deftest is]]
             [quorate.clusters :as clusters :refer [error-of eventually failure]]
             [quorate.raft :as raft]
-            [quorate.test :as qt]))
+            [quorate.test :as qt])
+  (:import (quorate.java Cluster Leadership)))
 
 (set! *warn-on-reflection* true)
 
@@ -45,6 +46,22 @@
         (deliver gate true)
         (is (eventually #(= {[:state 10] 1, [:leader 10] 1} (frequencies @seen))))
         (is (raft/leader? node))))))
+
+(deftest javas-leadership-waits-for-the-replay-too
+  (let [gate    (promise)
+        config  (atom {:reducer sum, :initial-state 0})
+        leading (atom [])]
+    (with-open [cluster (clusters/start 1 (fn [_] @config))]
+      (raft/submit!! (qt/node cluster "a") 7 patient)
+      (qt/kill! cluster "a")
+      (swap! config assoc :reducer (sum-after gate), :snapshot-timeout-ms 200)
+      (let [node (qt/restart! cluster "a")
+            wrap (doto (.getDeclaredConstructor Cluster (into-array Class [Object])) (.setAccessible true))]
+        (eventually #(= :leader (:role (raft/status node))))
+        (.watch ^Cluster (.newInstance wrap (object-array [node])) #(swap! leading conj (.leading ^Leadership %)))
+        (is (= [false] @leading))
+        (deliver gate true)
+        (is (eventually #(= [false true] @leading)))))))
 
 (deftest founders-with-different-initial-states-do-not-start
   (clusters/with-directory

@@ -22,6 +22,7 @@ import java.util.stream.Collectors;
  */
 public final class Cluster {
     private static final IFn STATUS = Clj.function("quorate.raft", "status");
+    private static final IFn IS_LEADER = Clj.function("quorate.raft", "leader?");
     private static final IFn METRICS = Clj.function("quorate.raft", "metrics");
     private static final IFn SYNC = Clj.function("quorate.raft", "sync");
     private static final IFn ADD = Clj.function("quorate.raft", "add-server!");
@@ -300,7 +301,7 @@ public final class Cluster {
 
         @Override
         public synchronized Object invoke(Object event) {
-            Leadership now = Leadership.of(Status.of(status()));
+            Leadership now = Leadership.of(Status.of(status()), (Boolean) Clj.call(() -> IS_LEADER.invoke(node)));
             boolean changed = reported == null || (now.hasQuorum() ? !now.equals(reported) : reported.hasQuorum());
             if (changed && !closed) {
                 reported = now;

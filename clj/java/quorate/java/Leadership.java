@@ -8,11 +8,13 @@ import java.util.Optional;
  *
  * @param leader the leader's name; empty while this process is not in contact with a quorum
  * @param term the Raft term
- * @param leading whether this process is the leader
+ * @param leading whether this process is the leader. A {@link ReplicatedState} must also have applied all that earlier
+ *     leaders committed, so that it never acts on the past
  */
 public record Leadership(Optional<String> leader, long term, boolean leading) {
-    static Leadership of(Status status) {
-        return new Leadership(Optional.ofNullable(status.leader()), status.term(), status.role() == Status.Role.LEADER);
+    static Leadership of(Status status, boolean mayLead) {
+        boolean leading = mayLead && status.role() == Status.Role.LEADER;
+        return new Leadership(Optional.ofNullable(status.leader()), status.term(), leading);
     }
 
     /**

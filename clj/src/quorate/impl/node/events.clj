@@ -51,16 +51,18 @@
   [_]
   (atom nil))
 
-(defn- announce-leader! [rt watchers {:keys [event term]} told]
-  (let [early? (and (= :become-leader event) (not (loading/may-lead? rt term)))]
-    (reset! (held rt) (when early? {:term term, :event told}))
-    (when-not early?
-      (watches/notify! rt watchers told))))
-
 (defn- release-held! [{:keys [leader-watches] :as rt}]
   (when-let [{:keys [term event] :as waiting} @(held rt)]
     (when (and (loading/may-lead? rt term) (compare-and-set! (held rt) waiting nil))
       (watches/notify! rt @leader-watches event))))
+
+(defn- announce-leader! [rt watchers {:keys [event term]} told]
+  (let [early? (and (= :become-leader event) (not (loading/may-lead? rt term)))]
+    (reset! (held rt) (when early? {:term term, :event told}))
+    (if early?
+      ;; The reducer may have caught up meanwhile, and another thread of the relay have found nothing to release.
+      (release-held! rt)
+      (watches/notify! rt watchers told))))
 
 (defn- leader-changed! [{:keys [leadership last-raft-state] :as rt} watchers text]
   (let [started (System/nanoTime)
