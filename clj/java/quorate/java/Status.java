@@ -13,7 +13,7 @@ import java.util.Locale;
  * @param term the Raft term
  * @param index the last applied log index
  * @param members the names of all servers of the cluster
- * @param problem the current problem and its remedy, or null if healthy
+ * @param problem the current problem and its remedy, or else what the server waits for; null if healthy
  */
 public record Status(
         String name, Role role, String leader, long term, long index, List<String> members, String problem) {
@@ -38,6 +38,7 @@ public record Status(
     static Status of(Object status) {
         Keyword role = Clj.get(status, "role");
         List<Object> members = Clj.get(status, "members");
+        String problem = Clj.get(status, "problem");
         return new Status(
                 Clj.get(status, "name"),
                 Role.valueOf(role.getName().toUpperCase(Locale.ROOT)),
@@ -49,6 +50,6 @@ public record Status(
                         : members.stream()
                                 .map(member -> Clj.<String>get(member, "name"))
                                 .toList(),
-                Clj.get(status, "problem"));
+                problem == null ? Clj.get(status, "waiting-for") : problem);
     }
 }
