@@ -131,9 +131,8 @@
   [{:keys [reducer initial-state machine-version engine] :as config}]
   (when (and reducer (= :node engine))
     (try
-      {:hash (some-> (hash-if-any (assoc config :sequence-max initial-sequence-max) machine-version initial-state)
-                     long
-                     (bit-and Long/MAX_VALUE))}
+      (when-some [found (hash-if-any (assoc config :sequence-max initial-sequence-max) machine-version initial-state)]
+        {:hash (bit-and (long found) Long/MAX_VALUE)})
       (catch Exception e
         {:failure e}))))
 

@@ -159,7 +159,9 @@
 (defn has-state?
   "True if `m` is a UserMachine that has restored a snapshot or applied an entry."
   [m]
-  (boolean (some-> (context-of m) tasks/index-of long pos?)))
+  (if-let [context (context-of m)]
+    (pos? (tasks/index-of context))
+    false))
 
 (defn reified?
   "True if the `:snapshot-reify` of `config` hands over the whole state."
