@@ -61,7 +61,8 @@
                         (str/join File/pathSeparator (cons (classpath) paths))
                         (System/getProperty "java.class.path"))
         ^List command (concat (java-with-library) jvm-options
-                              ["-Dclojure.spec.skip-macros=true" "-cp" class-path "clojure.main" "-m" (str main)]
+                              ["-Dclojure.spec.skip-macros=true" "-cp" class-path]
+                              (if (symbol? main) ["clojure.main" "-m" (str main)] [main])
                               args)]
     (ProcessBuilder. command)))
 
@@ -74,7 +75,8 @@
 
 (defn interactive
   "Like [[program]], with pipes for stdin and stdout. Returns `{:process :err :label}`; [[kill-all]] ends it. With
-  `paths`, it has those and the servers' [[classpath]] in place of the tests' class path."
+  `paths`, it has those and the servers' [[classpath]] in place of the tests' class path. A `main` that is a string
+  names a Java class."
   [jvm-options main args & {:keys [paths]}]
   (let [err     (doto (File/createTempFile "quorate-program" ".err") .deleteOnExit)
         ;; The JVM would write its own warnings to stdout.
