@@ -90,8 +90,8 @@ pub(super) fn applied(core: &Core) -> Option<u64> {
     (!core.applier.service.is_out()).then(|| core.applier.progress.borrow().next_log_index)
 }
 
-/// For an application's machine, waits until the learner `id` has loaded the snapshot that it was sent. Otherwise the servers
-/// could be replaced one by one with code that cannot read the state. Fails with `Unavailable`.
+/// For an application's machine, waits until the learner `id` has loaded the snapshot that it was sent. Otherwise the
+/// servers could be replaced one by one with code that cannot read the state. Fails with `Unavailable`.
 pub async fn await_loaded(core: &Arc<Core>, id: u64, member: &Member) -> Result<(), Failure> {
     let progress = *core.applier.progress.borrow();
     let has_own_code = core.host.is_some() || core.config.machine_version > 0;
