@@ -38,6 +38,31 @@
         (is (every? #{[10 20 60] [10 20 60 5]} @seen) "no watch sees the replay, or the entry twice")
         (is (eventually #(nil? (:out-of-service (raft/status c)))))))))
 
+;; The entries are queued before the snapshot that follows the migration, so the replay must begin at the old version.
+(deftest a-server-that-fails-just-after-a-migration-returns-by-itself
+  (doseq [amounts [[60] [5 60]]
+          :let [error     (atom (OutOfMemoryError. "Java heap space"))
+                config    (atom (failing-payments error))
+                migrating (promise)
+                gate      (promise)
+                migrate   (fn [payments _]
+                            (when (str/starts-with? (.getName (Thread/currentThread)) "quorate-apply")
+                              (deliver migrating true)
+                              (deref gate 60000 nil))
+                            (ArrayList. ^java.util.Collection (mapv - payments)))]]
+    (with-open [cluster (clusters/start 1 (fn [_] @config))]
+      (raft/submit!! (qt/node cluster "a") 10 patient)
+      (swap! config assoc :machine-version 2, :migrate migrate)
+      (let [node   (qt/restart! cluster "a")
+            _      (is (deref migrating 60000 false))
+            logged (:committed-index (raft/status node))]
+        (run! #(raft/submit node % patient) amounts)
+        (eventually #(< logged (:committed-index (raft/status node))))
+        (deliver gate true)
+        (eventually #(:out-of-service (raft/status node)))
+        (reset! error nil)
+        (is (eventually #(= (cons -10 amounts) (vec @node))))))))
+
 (deftest a-state-machine-waits-for-a-restart
   (with-open [cluster (clusters/start 1 {:state-machine (fn [_ _] (throw (NoClassDefFoundError. "my/Rates")))})]
     (let [node (qt/node cluster "a")]

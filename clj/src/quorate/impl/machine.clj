@@ -304,7 +304,7 @@
 (defn understudy
   "A machine with the code of the reducer's `machine`, but without a state. It reports no failures."
   [^ReducerMachine machine]
-  (ReducerMachine. (.-node_name machine) (.-types machine) (fn [_ _]) (.-reducer machine) nil
+  (ReducerMachine. (.-node_name machine) (.-types machine) (fn [_ _]) (.-reducer machine) (.-migrate machine)
                    (AtomicReference. (StateView. nil 0 0 false)) (atom nil)))
 
 (defn reducer-machine

@@ -17,7 +17,8 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (defstate ^:private notes
-  "An atom of whether the state was `:migrated?` since the start, and the `:reported` failure of a dry run."
+  "An atom of whether the state was `:migrated?` since the start, the version `:migrated-from` which it has changed by
+  migrations only, and the `:reported` failure of a dry run."
   [_]
   (atom {}))
 
@@ -25,6 +26,12 @@
   "True if the state was migrated since the node started. That changes the state but not its index."
   [rt]
   (:migrated? @(notes rt) false))
+
+(defn leads-here?
+  "True if a state of the machine `version` becomes this node's by entries, and by migrations that this code has run."
+  [{:keys [machine] :as rt} version]
+  (let [current (long (machine/version machine))]
+    (<= (long (:migrated-from @(notes rt) current)) (long version) current)))
 
 (defn- answer! [{:keys [handle]} ticket failure]
   (try
@@ -48,7 +55,8 @@
                           (str "The migration from machine version " from " to " to " failed after entry " index
                                ". Restart this server with a corrected :migrate.")
                           {:index index, :from from, :to to, :dry-run? false})
-        migrate? (swap! (notes rt) assoc :migrated? true))
+        migrate? (swap! (notes rt) #(merge {:migrated-from from} % {:migrated? true}))
+        :else    (swap! (notes rt) dissoc :migrated-from))
       ;; A digest of the old state must not reach the engine after this answer.
       (locking machine
         (answer! rt ticket failure)))))

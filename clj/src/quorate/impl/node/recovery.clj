@@ -14,6 +14,7 @@
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.past :as past]
             [quorate.impl.node.loading :as loading]
+            [quorate.impl.node.migrations :as migrations]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.runner :as runner])
   (:import (java.nio.file Files)
@@ -30,36 +31,46 @@
 (def ^:private remedy "more heap, the missing classes, or code that rejects the entry")
 
 (defn- load-snapshot!
-  "Gives `spare` the newest state before `index`, and returns its index. Returns nil if there is none of `version`: a
-  migration is not repeated here."
-  [{:keys [handle config]} spare index version]
+  "Gives `spare` the newest state before `index`, and returns its index. Returns nil if there is none to replay from."
+  [{:keys [handle config] :as rt} spare index]
   (let [folder (.toPath (io/file (:log-directory config) "group-0" "state" "exchange"))
         file   (Files/createTempFile folder "replay" ".state" (make-array FileAttribute 0))]
     (try
       (let [found (past/state-before! handle (dec (long index)) (.toFile file))]
-        (when (and found (= version (:version found)))
+        (when (and found (migrations/leads-here? rt (:version found)))
           (machine/replace! spare (str file) (:index found))
-          (machine/set-version! spare version)
+          (machine/set-version! spare (:version found))
           (:index found)))
       (finally
         (Files/deleteIfExists file)))))
 
+(defn- reach-version!
+  "Repeats a migration. The snapshot that follows one cannot be taken while a later entry fails."
+  [spare version]
+  (when (not= version (machine/version spare))
+    (machine/migrate! spare version)))
+
 (defn- replay! [{:keys [handle gate]} spare ^long from ^long to]
   (when (<= from to)
     (past/reduce-entries handle from to
-                         (fn [_ [entry]] (if (gate/shut? gate) (reduced nil) (do (machine/step! spare entry) nil)))
+                         (fn [_ [entry version]]
+                           (if (gate/shut? gate)
+                             (reduced nil)
+                             (do (doto spare (reach-version! version) (machine/step! entry))
+                                 nil)))
                          nil)))
 
 (defn- rebuild!
   "Gives the machine its state before the entry `index` again. Returns nil if no snapshot allows that."
   [{:keys [machine ^AtomicLong strict-from] :as rt} index]
   (let [spare (machine/understudy machine)]
-    (when-let [base (load-snapshot! rt spare index (machine/version machine))]
+    (when-let [base (load-snapshot! rt spare index)]
       (let [from   (inc (long base))
             strict (max from (.get strict-from))]
         ;; As when they were first applied; see `polling/apply-thread`.
         (runner/on-stack (str "quorate-replay-" (:name rt)) 0 #(replay! rt spare from (dec strict)))
         (replay! rt spare strict (dec (long index)))
+        (reach-version! spare (machine/version machine))
         (machine/reset-reducer! machine (machine/current spare))
         true))))
 
