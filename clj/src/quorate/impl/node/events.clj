@@ -131,6 +131,7 @@
   "Tells `:error-fn` that this server has `:diverged`, or is `:stuck` or `:out-of-service`. The engine has logged it."
   [rt {:keys [problem message]}]
   (loading/doubt! rt)
+  (queries/problem! rt)
   (when (= :stuck problem)
     (log-stack! rt))
   (report/notify! rt problem (errors/error :raft/unavailable message {:problem problem}) nil))

@@ -35,7 +35,8 @@
 
 (defstate ^:private queries
   "The `:thread`, a delay, is a relay, so that a slow query holds up the others only for a moment. `:confirmed` is the
-  index of the last snapshot whose version is known."
+  index of the last snapshot whose version is known. `:problems` counts those since the server was last seen in
+  service."
   [{:keys [config handle name]}]
   (let [batch (query-results/batch handle)]
     {:thread     (delay (runner/relay (str "quorate-queries-" name) Integer/MAX_VALUE
@@ -43,6 +44,7 @@
      :batch      batch
      :waiting    (AtomicLong.)
      :confirmed  (AtomicLong. -1)
+     :problems   (AtomicLong.)
      :mutability (Mutability.)
      :types      (update (codec/machine-types config) :tags reader/without-classes)}))
 
@@ -64,9 +66,25 @@
 (defn- shutdown [rt]
   (node/closed-error rt (errors/error :raft/shutdown "The node is closed.")))
 
+(defn problem!
+  "Makes queries look at the status until that shows the server in service."
+  [rt]
+  (.incrementAndGet ^AtomicLong (:problems (queries rt))))
+
+(defn- check-in-service
+  "A server that has merely stopped applying still allows local reads of its last state, but no queries."
+  [rt]
+  (let [^AtomicLong problems (:problems (queries rt))
+        seen                 (.get problems)]
+    (when (pos? seen)
+      (if-let [cause (:out-of-service (node/status rt))]
+        (throw (errors/error :raft/unavailable cause))
+        (.compareAndSet problems seen 0)))))
+
 (defn- view-of
-  "The current state. Throws like a local read."
+  "The current state. Throws like a local read, and while the server is out of service."
   ^StateView [{:keys [config] :as rt} deadline]
+  (check-in-service rt)
   (let [view                  (loading/view rt)
         ^AtomicLong confirmed (:confirmed (queries rt))]
     ;; During an upgrade, a snapshot's version may still be on its way. A barrier waits for it.
